@@ -1,4 +1,4 @@
-//! Parses, runs, exits; everything else is in [`argosy::cli`].
+//! Entry point of the `argosy` binary. The commands are implemented in [`argosy::cli`].
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;

@@ -1,5 +1,5 @@
-//! FTP and both kinds of FTPS through every node with the clients that people have: curl, lftp, ncftp, Python's ftplib,
-//! rclone, FileZilla; bytes compared.
+//! Tests FTP, explicit FTPS and implicit FTPS on every node with curl, lftp, ncftp, Python's ftplib, rclone and
+//! FileZilla, and compares the transferred bytes.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -8,182 +8,200 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use crate::admin::events::journal;
-use crate::support::account::noise;
-use crate::support::tree::{make_plain_tree, same_tree};
-use crate::support::{Account, Cluster, Service, eventually, limits, process, repository, shared, target};
+use crate::admin::events::read_journal;
+use crate::support::account::random_bytes;
+use crate::support::tree::{assert_same_tree, create_plain_tree};
+use crate::support::{
+    Account, Cluster, Service, eventually, limits, process, repository_root, shared_cluster, target_dir,
+};
 
-/// Without TLS, with TLS after AUTH, with TLS from the first byte.
+/// Service kinds: plain FTP, explicit TLS (`AUTH TLS`) and implicit TLS.
 const KINDS: [&str; 3] = ["ftp", "ftps", "ftps-implicit"];
 
-/// A service of a kind on every node, on a port of its own.
-fn service<'a>(cluster: &'a Cluster, kind: &str) -> Service<'a> {
+/// Creates a service of `kind` on a unique port.
+fn create_service<'a>(cluster: &'a Cluster, kind: &str) -> Service<'a> {
     Service::create_with_tls(cluster, kind, &json!({"ftp": {"passive_ports": "23000-23999"}}))
 }
 
-fn plain(cluster: &Cluster) -> Service<'_> {
-    service(cluster, "ftp")
+fn create_plain_service(cluster: &Cluster) -> Service<'_> {
+    create_service(cluster, "ftp")
 }
 
-fn url(cluster: &Cluster, service: &Service<'_>, at: usize, path: &str) -> String {
-    format!("ftp://{}:{}/{path}", cluster.nodes[at].address, service.port)
+fn url(cluster: &Cluster, service: &Service<'_>, index: usize, path: &str) -> String {
+    format!("ftp://{}:{}/{path}", cluster.nodes[index].address, service.port)
 }
 
-/// curl with the password of `account`.
-pub fn curl(account: &Account, arguments: &[&str]) -> Command {
+/// Builds a curl command that authenticates with the password of `account`.
+pub fn curl(account: &Account, args: &[&str]) -> Command {
     let mut command = process::command("curl");
     command
         .args(["--silent", "--show-error", "--max-time", "60", "--user"])
         .arg(format!("{}:{}", account.name, account.password))
-        .args(arguments);
+        .args(args);
     command
 }
 
 #[test]
-fn curl_moves_files_resumes_lists_and_goes_active_on_every_node() {
-    let shared = shared();
+fn curl_transfers_resumes_and_lists() {
+    let shared = shared_cluster();
     let cluster = &*shared;
-    let (account, service) = (Account::create(cluster), plain(cluster));
-    let local = crate::support::folder();
+    let (account, service) = (Account::create(cluster), create_plain_service(cluster));
+    let local = crate::support::temp_dir();
     let path = |name: &str| local.path().join(name).display().to_string();
-    let whole = noise(31, 3_000_001);
-    std::fs::write(path("whole"), &whole).unwrap();
-    std::fs::write(path("half"), &whole[..1_000_000]).unwrap();
-    for at in 0..cluster.nodes.len() {
-        let there = |name: &str| url(cluster, &service, at, name);
-        let run = |arguments: &[&str]| process::run(curl(&account, arguments), b"").ok();
-        run(&["--ftp-create-dirs", "-T", &path("whole"), &there(&format!("at-{at}/f"))]);
+    let content = random_bytes(31, 3_000_001);
+    std::fs::write(path("whole"), &content).unwrap();
+    std::fs::write(path("half"), &content[..1_000_000]).unwrap();
+    for index in 0..cluster.nodes.len() {
+        let remote = |name: &str| url(cluster, &service, index, name);
+        let run = |args: &[&str]| process::run(curl(&account, args), b"").assert_ok();
+        run(&[
+            "--ftp-create-dirs",
+            "-T",
+            &path("whole"),
+            &remote(&format!("at-{index}/f")),
+        ]);
         assert!(
-            std::fs::read(account.home.join(format!("at-{at}/f"))).unwrap() == whole,
-            "an upload"
+            std::fs::read(account.home.join(format!("at-{index}/f"))).unwrap() == content,
+            "upload"
         );
-        let other = url(cluster, &service, (at + 1) % cluster.nodes.len(), &format!("at-{at}/f"));
+        let other = url(
+            cluster,
+            &service,
+            (index + 1) % cluster.nodes.len(),
+            &format!("at-{index}/f"),
+        );
         run(&["-o", &path("back"), &other]);
         assert!(
-            std::fs::read(path("back")).unwrap() == whole,
-            "a download through another node"
+            std::fs::read(path("back")).unwrap() == content,
+            "download through another node"
         );
         std::fs::copy(path("half"), path("part")).unwrap();
         run(&["-C", "-", "-o", &path("part"), &other]);
-        assert!(std::fs::read(path("part")).unwrap() == whole, "a resumed download");
-        run(&["-T", &path("half"), &there(&format!("at-{at}/r"))]);
-        run(&["-C", "-", "-T", &path("whole"), &there(&format!("at-{at}/r"))]);
+        assert!(std::fs::read(path("part")).unwrap() == content, "resumed download");
+        run(&["-T", &path("half"), &remote(&format!("at-{index}/r"))]);
+        run(&["-C", "-", "-T", &path("whole"), &remote(&format!("at-{index}/r"))]);
         assert!(
-            std::fs::read(account.home.join(format!("at-{at}/r"))).unwrap() == whole,
-            "a resumed upload"
+            std::fs::read(account.home.join(format!("at-{index}/r"))).unwrap() == content,
+            "resumed upload"
         );
         run(&["--ftp-port", "-", "-o", &path("active"), &other]);
-        assert!(std::fs::read(path("active")).unwrap() == whole, "active mode");
+        assert!(std::fs::read(path("active")).unwrap() == content, "active mode");
         run(&["--disable-epsv", "-o", &path("pasv"), &other]);
-        assert!(std::fs::read(path("pasv")).unwrap() == whole, "PASV");
-        let listed = run(&[&there(&format!("at-{at}/"))]);
-        assert!(listed.out.contains("3000001"), "{}", listed.out);
-        process::run(curl(&account, &[&there("missing")]), b"").refused();
-        let mut foreign = account.clone();
-        foreign.password = "wrong".to_owned();
-        process::run(curl(&foreign, &[&there("")]), b"").refused();
+        assert!(std::fs::read(path("pasv")).unwrap() == content, "PASV");
+        let listed = run(&[&remote(&format!("at-{index}/"))]);
+        assert!(listed.stdout.contains("3000001"), "{}", listed.stdout);
+        process::run(curl(&account, &[&remote("missing")]), b"").assert_failed();
+        let mut wrong_password = account.clone();
+        wrong_password.password = "wrong".to_owned();
+        process::run(curl(&wrong_password, &[&remote("")]), b"").assert_failed();
     }
 }
 
 #[test]
-fn curl_moves_files_and_resumes_by_explicit_and_implicit_tls_on_every_node() {
-    let shared = shared();
+fn curl_transfers_and_resumes_over_tls() {
+    let shared = shared_cluster();
     let cluster = &*shared;
     let account = Account::create(cluster);
-    let local = crate::support::folder();
+    let local = crate::support::temp_dir();
     let file = |name: &str| local.path().join(name).display().to_string();
-    let whole = noise(41, 3_000_001);
-    std::fs::write(file("whole"), &whole).unwrap();
-    std::fs::write(file("half"), &whole[..1_000_000]).unwrap();
+    let content = random_bytes(41, 3_000_001);
+    std::fs::write(file("whole"), &content).unwrap();
+    std::fs::write(file("half"), &content[..1_000_000]).unwrap();
     for kind in ["ftps", "ftps-implicit"] {
-        let service = service(cluster, kind);
-        for (at, node) in cluster.nodes.iter().enumerate() {
-            let run = |name: &str, arguments: &[&str]| {
-                let there = format!("{}:{}/{kind}-{at}-{name}", node.address, service.port);
-                process::run(curl_by(kind, &account, arguments, &there), b"").ok()
+        let service = create_service(cluster, kind);
+        for (index, node) in cluster.nodes.iter().enumerate() {
+            let run = |name: &str, args: &[&str]| {
+                let remote = format!("{}:{}/{kind}-{index}-{name}", node.address, service.port);
+                process::run(curl_for_kind(kind, &account, args, &remote), b"").assert_ok()
             };
-            let arrived = |name: &str| std::fs::read(account.home.join(format!("{kind}-{at}-{name}"))).unwrap();
+            let read_uploaded =
+                |name: &str| std::fs::read(account.home.join(format!("{kind}-{index}-{name}"))).unwrap();
             run("f", &["-T", &file("whole")]);
-            assert!(arrived("f") == whole, "an upload");
+            assert!(read_uploaded("f") == content, "upload");
             run("f", &["-o", &file("back")]);
-            assert!(std::fs::read(file("back")).unwrap() == whole, "a download");
+            assert!(std::fs::read(file("back")).unwrap() == content, "download");
             std::fs::copy(file("half"), file("part")).unwrap();
             run("f", &["-C", "-", "-o", &file("part")]);
-            assert!(std::fs::read(file("part")).unwrap() == whole, "a resumed download");
+            assert!(std::fs::read(file("part")).unwrap() == content, "resumed download");
             run("r", &["-T", &file("half")]);
             run("r", &["-C", "-", "-T", &file("whole")]);
-            assert!(arrived("r") == whole, "a resumed upload");
+            assert!(read_uploaded("r") == content, "resumed upload");
         }
     }
 }
 
-/// The nodes share the one address that every machine has, each with a port of its own. PASV and PORT have no room for it.
+/// All nodes listen on `::1`, each on a different port. PASV and PORT cannot express an IPv6 address.
 #[test]
-fn curl_moves_files_over_ipv6_by_epsv_with_tls_and_without_and_by_eprt_on_every_node() {
-    let shared = shared();
+fn curl_transfers_over_ipv6_with_epsv_and_eprt() {
+    let shared = shared_cluster();
     let cluster = &*shared;
     let account = Account::create(cluster);
-    let local = crate::support::folder();
+    let local = crate::support::temp_dir();
     let file = |name: &str| local.path().join(name).display().to_string();
-    let whole = noise(46, 3_000_001);
-    std::fs::write(file("whole"), &whole).unwrap();
-    let ways = [("epsv", &[][..]), ("eprt", &["--ftp-port", "-"][..])];
-    // curl 7.88 forgets TLS where the server comes to it.
-    for (kind, ways) in [("ftp", &ways[..]), ("ftps", &ways[..1])] {
-        let mut service = service(cluster, kind);
+    let content = random_bytes(46, 3_000_001);
+    std::fs::write(file("whole"), &content).unwrap();
+    let modes = [("epsv", &[][..]), ("eprt", &["--ftp-port", "-"][..])];
+    // curl 7.88 does not start TLS on an active-mode data connection.
+    for (kind, modes) in [("ftp", &modes[..]), ("ftps", &modes[..1])] {
+        let mut service = create_service(cluster, kind);
         let ports: Vec<u16> = (service.port..).step_by(1_000).take(cluster.nodes.len()).collect();
         let nodes = cluster.nodes.iter().zip(&ports);
         let nodes: Value = nodes
             .map(|(node, port)| (node.name.clone(), json!({"port": port})))
             .collect();
-        service.change(&json!({"address": "::1", "nodes": nodes}));
-        for (at, port) in ports.iter().enumerate() {
-            for (way, flags) in ways {
-                let name = format!("{kind}-{at}-{way}");
-                let there = format!("[::1]:{port}/{name}");
-                let run = |arguments: &[&str]| {
-                    let arguments = [&["--globoff"][..], *flags, arguments].concat();
-                    process::run(curl_by(kind, &account, &arguments, &there), b"").ok()
+        service.update(&json!({"address": "::1", "nodes": nodes}));
+        for (index, port) in ports.iter().enumerate() {
+            for (mode, flags) in modes {
+                let name = format!("{kind}-{index}-{mode}");
+                let remote = format!("[::1]:{port}/{name}");
+                let run = |args: &[&str]| {
+                    let args = [&["--globoff"][..], *flags, args].concat();
+                    process::run(curl_for_kind(kind, &account, &args, &remote), b"").assert_ok()
                 };
                 run(&["-T", &file("whole")]);
-                assert!(std::fs::read(account.home.join(&name)).unwrap() == whole, "{name}: up");
+                assert!(
+                    std::fs::read(account.home.join(&name)).unwrap() == content,
+                    "{name}: up"
+                );
                 run(&["-o", &file(&name)]);
-                assert!(std::fs::read(file(&name)).unwrap() == whole, "{name}: down");
+                assert!(std::fs::read(file(&name)).unwrap() == content, "{name}: down");
             }
         }
     }
 }
 
-/// curl for `host:port/path` at a service of this kind.
-fn curl_by(kind: &str, account: &Account, arguments: &[&str], there: &str) -> Command {
+/// Builds a curl command for `remote` (`host:port/path`) on a service of `kind`.
+fn curl_for_kind(kind: &str, account: &Account, args: &[&str], remote: &str) -> Command {
     let (scheme, tls) = match kind {
         "ftp" => ("ftp", &[][..]),
         "ftps" => ("ftp", &["--insecure", "--ssl-reqd"][..]),
         _ => ("ftps", &["--insecure"][..]),
     };
     let mut command = curl(account, tls);
-    command.args(arguments).arg(format!("{scheme}://{there}"));
+    command.args(args).arg(format!("{scheme}://{remote}"));
     command
 }
 
 #[test]
-fn events_name_ftp_and_ftps_with_who_came_in_who_did_not_what_was_carried_and_what_was_changed() {
-    let shared = shared();
+fn logins_transfers_and_changes_are_journaled() {
+    let shared = shared_cluster();
     let cluster = &*shared;
-    let local = crate::support::folder();
+    let local = crate::support::temp_dir();
     let file = local.path().join("five").display().to_string();
     std::fs::write(&file, b"hello").unwrap();
     for (kind, protocol) in [("ftp", "ftp"), ("ftps", "ftps"), ("ftps-implicit", "ftps")] {
-        let (account, service) = (Account::create(cluster), service(cluster, kind));
-        let there = format!("{}:{}/new", cluster.nodes[1].address, service.port);
-        process::run(curl_by(kind, &account, &["-T", &file], &there), b"").ok();
+        let (account, service) = (Account::create(cluster), create_service(cluster, kind));
+        let remote = format!("{}:{}/new", cluster.nodes[1].address, service.port);
+        process::run(curl_for_kind(kind, &account, &["-T", &file], &remote), b"").assert_ok();
         assert_eq!(
-            process::run(curl_by(kind, &account, &[], &there), b"").ok().out,
+            process::run(curl_for_kind(kind, &account, &[], &remote), b"")
+                .assert_ok()
+                .stdout,
             "hello"
         );
-        let mut stranger = account.clone();
-        stranger.password = "wrong".to_owned();
-        process::run(curl_by(kind, &stranger, &[], &there), b"").refused();
+        let mut wrong_password = account.clone();
+        wrong_password.password = "wrong".to_owned();
+        process::run(curl_for_kind(kind, &wrong_password, &[], &remote), b"").assert_failed();
         let changes = [
             "MKD /folder",
             "RNFR /new",
@@ -193,8 +211,8 @@ fn events_name_ftp_and_ftps_with_who_came_in_who_did_not_what_was_carried_and_wh
         ];
         let changes: Vec<&str> = changes.into_iter().flat_map(|change| ["--quote", change]).collect();
         let root = format!("{}:{}/", cluster.nodes[1].address, service.port);
-        process::run(curl_by(kind, &account, &changes, &root), b"").ok();
-        // Number, name, and fields that it must have.
+        process::run(curl_for_kind(kind, &account, &changes, &root), b"").assert_ok();
+        // Event number, event name and required fields.
         let expected = [
             (
                 10,
@@ -230,31 +248,33 @@ fn events_name_ftp_and_ftps_with_who_came_in_who_did_not_what_was_carried_and_wh
             (25, "folder-created", json!({"path": "/folder", "outcome": "success"})),
             (26, "folder-removed", json!({"path": "/folder", "outcome": "success"})),
         ];
-        written_down(cluster, &account, protocol, &expected);
+        await_events(cluster, &account, protocol, &expected);
     }
 }
 
-/// Waits until the journal of the second node has these events of the account: number, name, and fields.
-fn written_down(cluster: &Cluster, account: &Account, protocol: &str, expected: &[(u64, &str, Value)]) {
-    eventually("all of it is written down", limits::LINE, || {
-        let events = journal(cluster, 1);
-        let own = events.iter().filter(|event| event["account"] == account.name.as_str());
-        let own: Vec<_> = own.filter(|event| event["protocol"] == protocol).collect();
+/// Waits until the second node's journal contains the `expected` events (number, name and fields) for `account`.
+fn await_events(cluster: &Cluster, account: &Account, protocol: &str, expected: &[(u64, &str, Value)]) {
+    eventually("all events are in the journal", limits::LINE, || {
+        let events = read_journal(cluster, 1);
+        let account_events = events.iter().filter(|event| event["account"] == account.name.as_str());
+        let account_events: Vec<_> = account_events.filter(|event| event["protocol"] == protocol).collect();
         let is_missing = |(number, name, fields): &&(u64, &str, Value)| {
-            let has = |event: &&&Value| {
-                let fits = |(key, value): (&String, &Value)| event[key] == *value;
-                event["number"] == *number && event["event"] == *name && fields.as_object().unwrap().iter().all(fits)
+            let is_expected = |event: &&&Value| {
+                let field_matches = |(key, value): (&String, &Value)| event[key] == *value;
+                event["number"] == *number
+                    && event["event"] == *name
+                    && fields.as_object().unwrap().iter().all(field_matches)
             };
-            !own.iter().any(|event| has(&event))
+            !account_events.iter().any(|event| is_expected(&event))
         };
         match expected.iter().find(is_missing) {
             None => Ok(()),
-            Some(missing) => Err(format!("{missing:?} is not in {own:?}")),
+            Some(missing) => Err(format!("{missing:?} is not in {account_events:?}")),
         }
     });
 }
 
-fn lftp(service: &Service<'_>, kind: &str, at: &str, account: &Account, commands: &str) -> Command {
+fn lftp(service: &Service<'_>, kind: &str, host: &str, account: &Account, commands: &str) -> Command {
     let mut command = process::command("lftp");
     let tls = match kind {
         "ftp" => "set ftp:ssl-allow no",
@@ -263,7 +283,7 @@ fn lftp(service: &Service<'_>, kind: &str, at: &str, account: &Account, commands
     let settings = format!("set net:max-retries 1; set net:timeout 20; {tls}; set cmd:fail-exit yes");
     let scheme = if kind == "ftps-implicit" { "ftps" } else { "ftp" };
     let open = format!(
-        "open -p {} -u '{}','{}' {scheme}://{at}",
+        "open -p {} -u '{}','{}' {scheme}://{host}",
         service.port, account.name, account.password
     );
     command.args(["--norc", "-c", &format!("{settings}; {open}; {commands}; bye")]);
@@ -272,44 +292,47 @@ fn lftp(service: &Service<'_>, kind: &str, at: &str, account: &Account, commands
 
 #[test]
 #[ignore = "full: slow client test"]
-fn lftp_mirrors_trees_both_ways_with_tls_and_without_on_every_node() {
-    let shared = shared();
+fn lftp_mirrors_trees_in_both_directions() {
+    let shared = shared_cluster();
     let cluster = &*shared;
     let account = Account::create(cluster);
-    let local = crate::support::folder();
-    let from = local.path().join("tree");
-    make_plain_tree(&from);
+    let local = crate::support::temp_dir();
+    let source = local.path().join("tree");
+    create_plain_tree(&source);
     for kind in KINDS {
-        let service = service(cluster, kind);
-        let run = |at: usize, commands: &str| {
-            let at = cluster.nodes[at % cluster.nodes.len()].address.to_string();
-            process::run(lftp(&service, kind, &at, &account, commands), b"").ok();
+        let service = create_service(cluster, kind);
+        let run = |index: usize, commands: &str| {
+            let host = cluster.nodes[index % cluster.nodes.len()].address.to_string();
+            process::run(lftp(&service, kind, &host, &account, commands), b"").assert_ok();
         };
-        for at in 0..cluster.nodes.len() {
-            let there = format!("{kind}-{at}");
-            run(at, &format!("mirror -R --parallel=3 {} /{there}", from.display()));
-            same_tree(&from, &account.home.join(&there), "what arrived");
-            let back = local.path().join(&there);
-            run(at + 1, &format!("mirror --parallel=3 /{there} {}", back.display()));
-            same_tree(&from, &back, "what came back");
+        for index in 0..cluster.nodes.len() {
+            let remote = format!("{kind}-{index}");
+            run(index, &format!("mirror -R --parallel=3 {} /{remote}", source.display()));
+            assert_same_tree(&source, &account.home.join(&remote), "uploaded tree");
+            let download_dir = local.path().join(&remote);
+            run(
+                index + 1,
+                &format!("mirror --parallel=3 /{remote} {}", download_dir.display()),
+            );
+            assert_same_tree(&source, &download_dir, "downloaded tree");
         }
     }
 }
 
 #[test]
-fn ncftp_carries_trees_both_ways_resumes_lists_and_goes_active_on_every_node() {
-    let shared = shared();
+fn ncftp_transfers_trees_resumes_and_lists() {
+    let shared = shared_cluster();
     let cluster = &*shared;
-    let (account, service) = (Account::create(cluster), plain(cluster));
-    let local = crate::support::folder();
+    let (account, service) = (Account::create(cluster), create_plain_service(cluster));
+    let local = crate::support::temp_dir();
     let path = |name: &str| local.path().join(name).display().to_string();
-    make_plain_tree(Path::new(&path("tree")));
-    // Deeper trees it does not walk through.
+    create_plain_tree(Path::new(&path("tree")));
+    // ncftp does not descend into deeper trees.
     let deep: Vec<_> = (0..=20).map(|depth| format!("depth-{depth}")).collect();
     std::fs::remove_dir_all(Path::new(&path("tree")).join(deep.join("/"))).unwrap();
-    let whole = noise(43, 1_000_001);
-    std::fs::write(path("f"), &whole).unwrap();
-    for (at, node) in cluster.nodes.iter().enumerate() {
+    let content = random_bytes(43, 1_000_001);
+    std::fs::write(path("f"), &content).unwrap();
+    for (index, node) in cluster.nodes.iter().enumerate() {
         let host = node.address.to_string();
         let ncftp = |program: &str, flags: &[&str], rest: &[&str]| {
             let mut command = process::command(program);
@@ -325,182 +348,203 @@ fn ncftp_carries_trees_both_ways_resumes_lists_and_goes_active_on_every_node() {
             command.args(flags).args(rest);
             process::run(command, b"")
         };
-        let put = |flags: &[&str], there: &str, file: &str| ncftp("ncftpput", flags, &["-V", &host, there, file]).ok();
-        let get = |flags: &[&str], back: &str, there: &str| ncftp("ncftpget", flags, &["-V", &host, back, there]);
-        let there = format!("/ncftp-{at}");
-        let arrived = account.home.join(&there[1..]);
-        let back = path(&format!("back-{at}"));
-        std::fs::create_dir(&back).unwrap();
-        put(&["-R", "-m"], &there, &path("tree"));
-        same_tree(Path::new(&path("tree")), &arrived.join("tree"), "what ncftp put");
-        get(&["-R"], &back, &format!("{there}/tree")).ok();
-        same_tree(
+        let put = |flags: &[&str], remote: &str, file: &str| {
+            ncftp("ncftpput", flags, &["-V", &host, remote, file]).assert_ok()
+        };
+        let get = |flags: &[&str], download_dir: &str, remote: &str| {
+            ncftp("ncftpget", flags, &["-V", &host, download_dir, remote])
+        };
+        let remote = format!("/ncftp-{index}");
+        let remote_dir = account.home.join(&remote[1..]);
+        let download_dir = path(&format!("back-{index}"));
+        std::fs::create_dir(&download_dir).unwrap();
+        put(&["-R", "-m"], &remote, &path("tree"));
+        assert_same_tree(
             Path::new(&path("tree")),
-            &Path::new(&back).join("tree"),
-            "what ncftp got",
+            &remote_dir.join("tree"),
+            "tree uploaded by ncftp",
         );
-        // Resume, both ways; then through connections that the node makes.
-        std::fs::write(arrived.join("f"), &whole[..400_000]).unwrap();
-        // Where it goes on with sendfile, it sends the file from its beginning.
-        put(&["-z", "-s"], &there, &path("f"));
-        assert!(std::fs::read(arrived.join("f")).unwrap() == whole, "a resumed upload");
-        std::fs::write(format!("{back}/f"), &whole[..400_000]).unwrap();
-        get(&["-z"], &back, &format!("{there}/f")).ok();
+        get(&["-R"], &download_dir, &format!("{remote}/tree")).assert_ok();
+        assert_same_tree(
+            Path::new(&path("tree")),
+            &Path::new(&download_dir).join("tree"),
+            "tree downloaded by ncftp",
+        );
+        // Resume in both directions, then use active mode.
+        std::fs::write(remote_dir.join("f"), &content[..400_000]).unwrap();
+        // When ncftp resumes with sendfile, it sends the file from the start.
+        put(&["-z", "-s"], &remote, &path("f"));
         assert!(
-            std::fs::read(format!("{back}/f")).unwrap() == whole,
-            "a resumed download"
+            std::fs::read(remote_dir.join("f")).unwrap() == content,
+            "resumed upload"
         );
-        put(&["-E"], &format!("{there}/tree/empty"), &path("f"));
+        std::fs::write(format!("{download_dir}/f"), &content[..400_000]).unwrap();
+        get(&["-z"], &download_dir, &format!("{remote}/f")).assert_ok();
         assert!(
-            std::fs::read(arrived.join("tree/empty/f")).unwrap() == whole,
-            "active mode, up"
+            std::fs::read(format!("{download_dir}/f")).unwrap() == content,
+            "resumed download"
         );
-        std::fs::remove_file(format!("{back}/f")).unwrap();
-        get(&["-E"], &back, &format!("{there}/f")).ok();
+        put(&["-E"], &format!("{remote}/tree/empty"), &path("f"));
         assert!(
-            std::fs::read(format!("{back}/f")).unwrap() == whole,
-            "active mode, down"
+            std::fs::read(remote_dir.join("tree/empty/f")).unwrap() == content,
+            "upload in active mode"
         );
-        for machine in [&["-1"][..], &["-l"], &["-m"]] {
-            let listed = ncftp("ncftpls", machine, &[&format!("ftp://{host}{there}/tree/")])
-                .ok()
-                .out;
-            assert!(listed.contains("size-1000003"), "{machine:?}: {listed}");
+        std::fs::remove_file(format!("{download_dir}/f")).unwrap();
+        get(&["-E"], &download_dir, &format!("{remote}/f")).assert_ok();
+        assert!(
+            std::fs::read(format!("{download_dir}/f")).unwrap() == content,
+            "download in active mode"
+        );
+        for format_flag in [&["-1"][..], &["-l"], &["-m"]] {
+            let listed = ncftp("ncftpls", format_flag, &[&format!("ftp://{host}{remote}/tree/")])
+                .assert_ok()
+                .stdout;
+            assert!(listed.contains("size-1000003"), "{format_flag:?}: {listed}");
         }
-        get(&[], &back, &format!("{there}/missing")).refused();
+        get(&[], &download_dir, &format!("{remote}/missing")).assert_failed();
     }
 }
 
 #[test]
-fn pythons_ftplib_finds_what_it_asks_for_and_resumes_tls_sessions_on_every_node() {
-    let shared = shared();
+fn ftplib_checks_pass_with_tls_resumption() {
+    let shared = shared_cluster();
     let cluster = &*shared;
     let account = Account::create(cluster);
     std::fs::create_dir_all(&account.home).unwrap();
     for kind in KINDS {
-        let service = service(cluster, kind);
+        let service = create_service(cluster, kind);
         for node in &cluster.nodes {
-            let mut command = process::command(target().join("test-venv/bin/python"));
+            let mut command = process::command(target_dir().join("test-venv/bin/python"));
             command
                 .arg("-B")
-                .arg(repository().join("tests/clients/ftp.py"))
+                .arg(repository_root().join("tests/clients/ftp.py"))
                 .args([&node.address.to_string(), &service.port.to_string()])
                 .args([&account.name, &account.password, kind, "/python"]);
-            let done = process::run(command, b"").ok();
-            assert!(done.out.contains("true"), "{}", done.out);
+            let output = process::run(command, b"").assert_ok();
+            assert!(output.stdout.contains("true"), "{}", output.stdout);
         }
     }
 }
 
 #[test]
 #[ignore = "full: slow client test"]
-fn rclone_copies_and_checks_a_tree_with_tls_and_without_on_every_node() {
-    let shared = shared();
+fn rclone_copies_and_checks_tree() {
+    let shared = shared_cluster();
     let cluster = &*shared;
     let account = Account::create(cluster);
-    let local = crate::support::folder();
-    let from = local.path().join("tree");
-    make_plain_tree(&from);
-    let rclone = |arguments: &[&str]| {
+    let local = crate::support::temp_dir();
+    let source = local.path().join("tree");
+    create_plain_tree(&source);
+    let rclone = |args: &[&str]| {
         let mut command = process::command("rclone");
-        command
-            .args(["--config", "/dev/null", "--retries", "1"])
-            .args(arguments);
-        process::run(command, b"").ok()
+        command.args(["--config", "/dev/null", "--retries", "1"]).args(args);
+        process::run(command, b"").assert_ok()
     };
-    let obscured = rclone(&["obscure", &account.password]).out;
+    let obscured = rclone(&["obscure", &account.password]).stdout;
     for kind in KINDS {
-        let service = service(cluster, kind);
+        let service = create_service(cluster, kind);
         let tls = match kind {
             "ftp" => "",
             "ftps" => "explicit_tls=true,no_check_certificate=true,",
             _ => "tls=true,no_check_certificate=true,",
         };
-        for (at, node) in cluster.nodes.iter().enumerate() {
-            let there = format!(
-                ":ftp,{tls}host={},port={},user={},pass={}:/{kind}-{at}",
+        for (index, node) in cluster.nodes.iter().enumerate() {
+            let remote = format!(
+                ":ftp,{tls}host={},port={},user={},pass={}:/{kind}-{index}",
                 node.address,
                 service.port,
                 account.name,
                 obscured.trim()
             );
-            rclone(&["copy", "--create-empty-src-dirs", &from.display().to_string(), &there]);
-            same_tree(&from, &account.home.join(format!("{kind}-{at}")), "what rclone copied");
-            rclone(&["check", "--download", &from.display().to_string(), &there]);
+            rclone(&[
+                "copy",
+                "--create-empty-src-dirs",
+                &source.display().to_string(),
+                &remote,
+            ]);
+            assert_same_tree(
+                &source,
+                &account.home.join(format!("{kind}-{index}")),
+                "tree copied by rclone",
+            );
+            rclone(&["check", "--download", &source.display().to_string(), &remote]);
         }
     }
 }
 
-/// Has FileZilla itself fetch a file and bring another, through whatever `scheme` says that `server` speaks.
+/// Downloads one file and uploads another with FileZilla, using the protocol that `scheme` selects.
 #[track_caller]
-pub fn filezilla_carries(account: &Account, scheme: &str, server: SocketAddr) {
-    let local = crate::support::folder();
-    let (down, up) = (noise(44, 3_000_001), noise(45, 3_000_001));
-    account.plant("there", &down);
+pub fn check_filezilla_transfers(account: &Account, scheme: &str, server: SocketAddr) {
+    let local = crate::support::temp_dir();
+    let (down, up) = (random_bytes(44, 3_000_001), random_bytes(45, 3_000_001));
+    account.write_file("there", &down);
     std::fs::write(local.path().join("here"), &up).unwrap();
-    let mut command = process::command(target().join("test-venv/bin/python"));
+    let mut command = process::command(target_dir().join("test-venv/bin/python"));
     command
         .arg("-B")
-        .arg(repository().join("tests/clients/filezilla.py"))
+        .arg(repository_root().join("tests/clients/filezilla.py"))
         .arg(format!("{scheme}://{}:{}@{server}/", account.name, account.password))
         .arg(local.path())
         .args(["there", "here"]);
-    process::run(command, b"").ok();
-    assert!(std::fs::read(local.path().join("there")).unwrap() == down, "a download");
-    assert!(std::fs::read(account.home.join("here")).unwrap() == up, "an upload");
-    // What has the name would be asked about.
+    process::run(command, b"").assert_ok();
+    assert!(std::fs::read(local.path().join("there")).unwrap() == down, "download");
+    assert!(std::fs::read(account.home.join("here")).unwrap() == up, "upload");
+    // Otherwise FileZilla would ask whether to overwrite the file on the next call.
     std::fs::remove_file(account.home.join("here")).unwrap();
 }
 
 #[test]
 #[ignore = "full: needs FileZilla and an X server"]
-fn filezilla_resumes_its_tls_session_for_each_transfer_on_every_node() {
-    let shared = shared();
+fn filezilla_resumes_tls_session_for_transfers() {
+    let shared = shared_cluster();
     let cluster = &*shared;
     let account = Account::create(cluster);
-    let by_session = json!({"ftp": {"passive_ports": "23000-23999", "data_peer": "resumed"}});
+    let require_resumption = json!({"ftp": {"passive_ports": "23000-23999", "data_peer": "resumed"}});
     let kinds = [("ftps", "ftpes"), ("ftps-implicit", "ftps"), ("ftps", "ftpes")];
     for (node, (kind, scheme)) in cluster.nodes.iter().zip(kinds) {
-        let service = Service::create_with_tls(cluster, kind, &by_session);
-        filezilla_carries(&account, scheme, node.at(service.port));
+        let service = Service::create_with_tls(cluster, kind, &require_resumption);
+        check_filezilla_transfers(&account, scheme, node.socket_addr(service.port));
     }
 }
 
 #[test]
-fn an_account_disabled_in_an_upload_ends_it_at_once_and_nothing_is_published() {
-    let shared = shared();
+fn disabling_account_aborts_upload_unpublished() {
+    let shared = shared_cluster();
     let cluster = &*shared;
-    let (account, service) = (Account::create(cluster), plain(cluster));
-    let local = crate::support::folder();
+    let (account, service) = (Account::create(cluster), create_plain_service(cluster));
+    let local = crate::support::temp_dir();
     let long = local.path().join("long");
-    std::fs::write(&long, noise(3, 8_000_000)).unwrap();
+    std::fs::write(&long, random_bytes(3, 8_000_000)).unwrap();
     let slow = ["--limit-rate", "100K", "-T", &long.display().to_string()].map(str::to_owned);
-    let there = url(cluster, &service, 1, "f");
-    let mut arguments: Vec<&str> = slow.iter().map(String::as_str).collect();
-    arguments.push(&there);
+    let remote = url(cluster, &service, 1, "f");
+    let mut args: Vec<&str> = slow.iter().map(String::as_str).collect();
+    args.push(&remote);
     let mut child = process::spawn({
-        let mut command = curl(&account, &arguments);
+        let mut command = curl(&account, &args);
         command
             .stdout(std::process::Stdio::null())
             .stderr(std::process::Stdio::null());
         command
     })
     .unwrap();
-    let sessions = || cluster.api(1).get("/api/v1/sessions").ok().json().to_string();
-    eventually("a session of the upload", Duration::from_secs(20), || {
+    let sessions = || cluster.api(1).get("/api/v1/sessions").assert_ok().json().to_string();
+    eventually("the upload's session is listed", Duration::from_secs(20), || {
         let all = sessions();
         if all.contains(&account.name) { Ok(()) } else { Err(all) }
     });
     let mut spec = account.spec.clone();
     spec["enabled"] = json!(false);
     let path = format!("/api/v1/accounts/{}?wait=enforced&timeout=10s", account.name);
-    cluster.api(2).put(&path, &spec).enforced();
-    eventually("the upload has ended", limits::LINE, || {
+    cluster.api(2).put(&path, &spec).assert_enforced();
+    eventually("the upload is aborted", limits::LINE, || {
         match child.try_wait().unwrap() {
             Some(status) if !status.success() => Ok(()),
             other => Err(format!("{other:?}")),
         }
     });
-    assert!(!Path::new(&account.home.join("f")).exists(), "it was not published");
+    assert!(
+        !Path::new(&account.home.join("f")).exists(),
+        "the aborted upload was published"
+    );
     assert!(!sessions().contains(&account.name));
 }

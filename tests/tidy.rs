@@ -2,8 +2,8 @@
 
 use std::path::PathBuf;
 
-use crate::cluster::secrets::finds;
-use crate::support::repository;
+use crate::cluster::secrets::literal_regex;
+use crate::support::repository_root;
 
 /// A file of the repository.
 struct Source {
@@ -38,7 +38,7 @@ impl Source {
 /// Returns all files below `folders` whose names have one of the `endings`.
 fn sources(folders: &[&str], endings: &[&str]) -> Vec<Source> {
     let mut found = Vec::new();
-    let mut pending: Vec<PathBuf> = folders.iter().map(|folder| repository().join(folder)).collect();
+    let mut pending: Vec<PathBuf> = folders.iter().map(|folder| repository_root().join(folder)).collect();
     while let Some(path) = pending.pop() {
         let name = path.file_name().unwrap().to_string_lossy().into_owned();
         if path.is_dir() {
@@ -47,7 +47,11 @@ fn sources(folders: &[&str], endings: &[&str]) -> Vec<Source> {
             }
         } else if endings.iter().any(|ending| name.ends_with(ending)) {
             let text = std::fs::read_to_string(&path).unwrap_or_default();
-            let path = path.strip_prefix(repository()).unwrap().to_string_lossy().into_owned();
+            let path = path
+                .strip_prefix(repository_root())
+                .unwrap()
+                .to_string_lossy()
+                .into_owned();
             found.push(Source { path, text });
         }
     }
@@ -114,7 +118,7 @@ fn modules_do_not_use_forbidden_paths() {
             let code = source.product_lines().join("\n");
             let is_used = |path: &&&str| {
                 code.match_indices(**path)
-                    .any(|(at, _)| !code[..at].ends_with(is_identifier))
+                    .any(|(index, _)| !code[..index].ends_with(is_identifier))
             };
             let used = paths.iter().filter(is_used);
             violations.extend(used.map(|path| format!("{}: `{path}` ({reason})", source.path)));
@@ -129,18 +133,18 @@ fn injected_bugs_are_behind_their_feature() {
     // In the cluster crate, these are constants without the feature. Elsewhere the module does not exist without it.
     let constants = [
         "use crate::injected_bugs::{self, Bug};",
-        "injected_bugs::is(",
-        "injected_bugs::is_each(",
+        "injected_bugs::is_active(",
+        "injected_bugs::is_active_every(",
     ];
     let mut violations = Vec::new();
     for source in sources(&["cluster/src"], &[".rs"]) {
         let lines = source.product_lines();
-        for (at, line) in lines.iter().enumerate() {
+        for (index, line) in lines.iter().enumerate() {
             let is_allowed = source.path.ends_with("/injected_bugs.rs")
                 || constants.iter().any(|constant| line.contains(constant))
-                || lines[at.saturating_sub(3)..at].contains(&gate);
+                || lines[index.saturating_sub(3)..index].contains(&gate);
             if line.contains("injected_bugs::") && !is_allowed {
-                violations.push(format!("{}:{}: `{line}`", source.path, at + 1));
+                violations.push(format!("{}:{}: `{line}`", source.path, index + 1));
             }
         }
     }
@@ -148,9 +152,9 @@ fn injected_bugs_are_behind_their_feature() {
 }
 
 #[test]
-fn the_program_under_test_has_no_injected_bugs() {
+fn binary_has_no_injected_bugs() {
     let program = std::fs::read(env!("CARGO_BIN_EXE_argosy")).unwrap();
-    let contains = |text: &str| finds(text.as_bytes()).is_match(&program);
+    let contains = |text: &str| literal_regex(text.as_bytes()).is_match(&program);
     assert!(contains("publishing the upload"), "the search must find a known string");
     assert!(!contains("ARGOSY_INJECTED_BUG"));
 }
@@ -205,7 +209,7 @@ fn snake_case(name: &str) -> String {
 }
 
 #[test]
-fn the_repository_describes_only_the_product() {
+fn repository_has_no_forbidden_words() {
     let words = [
         concat!("cla", "ude"),
         concat!("anthr", "opic"),

@@ -1,11 +1,11 @@
-//! Argosy with one bug, named in `ARGOSY_INJECTED_BUG`: what the harness must find. A program of its own, so that no build
-//! of it stands where the product's does.
+//! Argosy with the bug named in `ARGOSY_INJECTED_BUG` enabled, to prove that the harness detects it. This is a separate
+//! binary so that building it never overwrites the product binary.
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> std::process::ExitCode {
-    match argosy_model::injected_bugs::named() {
+    match argosy_model::injected_bugs::selected_name() {
         Ok(_) => argosy::cli::run(std::env::args_os()),
         Err(reason) => {
             eprintln!("{reason}");

@@ -1,14 +1,14 @@
-//! What the reports of all levels share: pages that a person can read, without scripts.
+//! Building blocks for the script-free HTML reports of all test levels.
 
-/// How wide a page is, in pixels.
+/// Page width, in pixels.
 pub const WIDTH: f64 = 1_100.0;
 
-/// Text as it stands in a page.
+/// Escapes text for use as HTML content.
 pub fn escape(text: &str) -> String {
     text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;")
 }
 
-/// A whole page; `body` is HTML.
+/// Renders a complete page. `body` is HTML and is not escaped.
 pub fn page(title: &str, body: &str) -> String {
     let title = escape(title);
     format!(
@@ -19,7 +19,7 @@ pub fn page(title: &str, body: &str) -> String {
     )
 }
 
-/// A table; all cells are HTML.
+/// Renders a table. The cells are HTML and are not escaped.
 pub fn table(head: &[&str], rows: impl IntoIterator<Item = Vec<String>>) -> String {
     let line = |cells: String| format!("<tr>{cells}\n");
     let head = line(head.iter().map(|cell| format!("<th>{cell}")).collect());
@@ -34,7 +34,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_a_run_said_does_not_become_part_of_the_page() {
+    fn escapes_title_and_text() {
         let page = page("a<b", &table(&["x"], [vec![escape("<script>")]]));
         assert!(page.contains("<title>a&lt;b</title>"), "{page}");
         assert!(page.contains("<td>&lt;script&gt;"), "{page}");

@@ -1,15 +1,14 @@
-//! Chaos: breaks a cluster on purpose and judges whether it kept its promises. Never linked into the product.
+//! Chaos testing: injects faults into a cluster and checks its invariants. Never linked into the product.
 //!
-//! Two levels share one oracle, one list of nemeses and one set of invariants.
+//! The two test levels, [`sim`] and [`live`], share one oracle, one list of faults and one set of invariants.
 //!
-//! * [`oracle`]: what was asked and answered, and whether one register could have answered so.
-//! * [`invariants`]: one file per promise.
-//! * [`nemeses`]: what is done to a cluster.
-//! * [`sim`]: the real cluster crate on simulated time, network and disks; one seed derives a whole run.
+//! * [`oracle`]: the history of operations and a linearizability checker for registers.
+//! * [`invariants`]: one module per invariant.
+//! * [`nemeses`]: the list of faults.
+//! * [`sim`]: the real cluster crate on simulated time, network and disks. One seed determines the entire run.
+//! * [`live`]: the real binary with real clients, one process and network namespace per node, and external faults.
 //!
-//! * [`live`]: the real binary, one process and one network namespace a node, real clients, faults from outside.
-//!
-//! What a run found is told by `README.md` beside this crate.
+//! This crate's `README.md` lists the bugs found so far.
 
 mod html;
 pub mod invariants;
@@ -20,4 +19,4 @@ pub mod sim;
 mod timeline;
 mod verdict;
 
-pub use verdict::Word;
+pub use verdict::RunVerdict;

@@ -1,13 +1,13 @@
-//! The command line of the chaos harness: `sim` for simulated clusters, `live` for real ones, `power` for power cuts.
+//! Command line of the chaos harness: `sim` for simulated clusters, `live` for real ones, `power` for power cuts.
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
-use argosy_chaos::Word;
-use argosy_chaos::invariants::Broken;
+use argosy_chaos::RunVerdict;
+use argosy_chaos::invariants::Violation;
 use argosy_chaos::live::{self, Nemesis, power};
-use argosy_chaos::sim::{Asked, Plan, Scenario, search};
+use argosy_chaos::sim::{Plan, Scenario, SearchConfig, search};
 use argosy_cluster::harness_error;
 use argosy_cluster::sim::HarnessError;
 use clap::{Parser, Subcommand};
@@ -15,15 +15,15 @@ use clap::{Parser, Subcommand};
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// How many breaks of one promise are printed; the report has all.
-const SHOWN_OF_EACH: usize = 3;
+/// Maximum number of violations printed per invariant. The report lists all of them.
+const MAX_PRINTED_PER_INVARIANT: usize = 3;
 
-/// What the exit code says, and what it does not.
+/// Help text that explains the exit codes.
 const EXIT_CODES: &str = "\
-Exit code: 1 where a promise was broken, else 2 where a run could not be made, else 0. It is 0 too where none was broken
-and some could not be judged, as on a busy machine: only the output and the report tell that from all promises kept.";
+Exit code: 1 if an invariant was violated, otherwise 2 if a run could not be completed, otherwise 0. Inconclusive
+checks (for example on a busy machine) also exit with 0; only the output and the report distinguish them from a pass.";
 
-/// Breaks a cluster on purpose and judges what it promised.
+/// Inject faults into a cluster and check its invariants
 #[derive(Parser)]
 #[command(name = "argosy-chaos", after_help = EXIT_CODES)]
 struct Arguments {
@@ -33,144 +33,144 @@ struct Arguments {
 
 #[derive(Subcommand)]
 enum Level {
-    /// The cluster crate on simulated time; one seed derives a run.
+    /// Run the cluster crate in a deterministic, seeded simulation
     #[command(after_help = EXIT_CODES)]
-    Sim(Sim),
-    /// The real binary: processes in network namespaces, or on loopback addresses behind proxies; real clients.
+    Sim(SimArgs),
+    /// Run the real binary with real clients, in network namespaces or behind loopback proxies
     #[command(after_help = EXIT_CODES)]
-    Live(Live),
-    /// The real binary in virtual machines, as root: the power is cut under load.
+    Live(LiveArgs),
+    /// Run the real binary in virtual machines and cut the power under load (requires root)
     #[command(after_help = EXIT_CODES)]
-    Power(Power),
+    Power(PowerArgs),
 }
 
 #[derive(clap::Args)]
-struct Power {
-    /// How many seeds.
+struct PowerArgs {
+    /// Number of seeds to run
     #[arg(long, default_value_t = 1)]
     seeds: u64,
-    /// The first seed.
+    /// First seed
     #[arg(long, default_value_t = 1)]
     seed: u64,
-    /// How many cuts for each.
+    /// Number of power cuts per seed
     #[arg(long, default_value_t = 5)]
     cuts: usize,
-    /// How many machines, all cut at once.
+    /// Number of virtual machines; all lose power at the same time
     #[arg(long, default_value_t = 1)]
     nodes: usize,
-    /// A bug that must be caught: then the verdict is that a promise was broken.
+    /// Bug to inject; the run is then expected to report a violation
     #[arg(long, value_enum)]
-    planted: Option<power::Planted>,
-    /// The kernel of the machines; the newest in /boot by default.
+    injected_bug: Option<power::PowerCutBug>,
+    /// Guest kernel image [default: the newest in /boot]
     #[arg(long)]
     kernel: Option<PathBuf>,
-    /// How QEMU runs them: `tcg` anywhere, `kvm` where it is there.
+    /// QEMU accelerator: `tcg` works everywhere, `kvm` where available
     #[arg(long, default_value = "tcg")]
     accelerator: String,
-    /// The program under test.
+    /// Path of the binary under test
     #[arg(long, default_value = "target/debug/argosy")]
     program: PathBuf,
-    /// Where folders, logs and reports go.
+    /// Output directory for data, logs and reports
     #[arg(long, default_value = "target/chaos")]
     folder: PathBuf,
 }
 
 #[derive(clap::Args)]
-struct Live {
-    /// What is done to the cluster; several are run one after the other.
+struct LiveArgs {
+    /// Fault to inject; repeat the option to run several scenarios in sequence
     #[arg(long, value_enum)]
     scenario: Vec<Nemesis>,
-    /// All of them.
+    /// Run all scenarios
     #[arg(long)]
     all: bool,
-    /// How long each goes on.
+    /// Duration of each run, in minutes
     #[arg(long, default_value_t = 1.0)]
     minutes: f64,
-    /// How many seeds of each; by default 1, with --all 3, and 10 where the leader is killed, paused or cut off.
+    /// Seeds per scenario [default: 1; with --all, 3, or 10 if the leader is killed, paused or partitioned]
     #[arg(long)]
     seeds: Option<u64>,
-    /// The first seed.
+    /// First seed
     #[arg(long, default_value_t = 1)]
     seed: u64,
-    /// How many nodes; by default 3, with --all 5 where three would show what another nemesis does.
+    /// Number of nodes [default: 3; with --all, 5 for scenarios that would duplicate another one on 3 nodes]
     #[arg(long)]
     nodes: Option<usize>,
-    /// Loopback addresses behind proxies, even where network namespaces are allowed.
+    /// Use loopback addresses behind proxies even if network namespaces are available
     #[arg(long)]
     loopback: bool,
-    /// The program under test.
+    /// Path of the binary under test
     #[arg(long, default_value = "target/debug/argosy")]
     program: PathBuf,
-    /// Where folders, logs and reports go.
+    /// Output directory for data, logs and reports
     #[arg(long, default_value = "target/chaos")]
     folder: PathBuf,
 }
 
 #[derive(clap::Args)]
-struct Sim {
-    /// How many seeds, a simulated minute each.
+struct SimArgs {
+    /// Number of seeds to run, one simulated minute each
     #[arg(long, default_value_t = 50)]
     seeds: u64,
-    /// The first seed.
+    /// First seed
     #[arg(long, default_value_t = 1)]
     first: u64,
-    /// Only this seed.
+    /// Run only this seed
     #[arg(long)]
     seed: Option<u64>,
-    /// What each seed runs.
+    /// Scenario to run with each seed
     #[arg(long, value_enum, default_value = "minute")]
     scenario: Scenario,
-    /// Threads.
+    /// Number of threads
     #[arg(long, default_value_t = 2)]
     jobs: usize,
-    /// Where the report goes.
+    /// Output directory for the report
     #[arg(long, default_value = "target/chaos")]
     folder: PathBuf,
 }
 
-/// How it all ended, the worst last: a broken promise is told whatever else could not be run.
+/// Overall result, in order of increasing severity: a violation takes precedence over runs that could not be completed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum End {
-    Kept,
+enum OverallResult {
+    Passed,
     NotRun,
-    Broken,
+    Violated,
 }
 
-impl End {
-    fn of(done: &Result<Word, HarnessError>) -> Self {
-        match done {
-            Ok(Word::Kept | Word::NotAllJudged) => Self::Kept,
-            Ok(Word::Broken) => Self::Broken,
-            Ok(Word::NotRun) | Err(_) => Self::NotRun,
+impl OverallResult {
+    fn from_run(outcome: &Result<RunVerdict, HarnessError>) -> Self {
+        match outcome {
+            Ok(RunVerdict::Passed | RunVerdict::Inconclusive) => Self::Passed,
+            Ok(RunVerdict::Violated) => Self::Violated,
+            Ok(RunVerdict::NotRun) | Err(_) => Self::NotRun,
         }
     }
 
-    fn code(self) -> u8 {
+    fn exit_code(self) -> u8 {
         match self {
-            Self::Kept => 0,
-            Self::Broken => 1,
+            Self::Passed => 0,
+            Self::Violated => 1,
             Self::NotRun => 2,
         }
     }
 }
 
 fn main() -> ExitCode {
-    let end = match Arguments::parse().level {
+    let overall = match Arguments::parse().level {
         Level::Sim(sim) => run_seeds(&sim),
         Level::Live(live) => run_live(&live),
-        Level::Power(asked) => run_power(&asked),
+        Level::Power(options) => run_power(&options),
     };
-    ExitCode::from(end.code())
+    ExitCode::from(overall.exit_code())
 }
 
-fn run_seeds(sim: &Sim) -> End {
+fn run_seeds(sim: &SimArgs) -> OverallResult {
     let (first, seeds) = sim.seed.map_or((sim.first, sim.seeds), |seed| (seed, 1));
     let scenario = sim.scenario;
-    let found = search(&Asked {
-        first,
+    let results = search(&SearchConfig {
+        first_seed: first,
         seeds,
         threads: sim.jobs,
-        failures_max: 10,
+        max_failures: 10,
         plan: Box::new(move |seed| Plan {
             trace: seeds == 1,
             ..scenario.plan(seed)
@@ -178,194 +178,209 @@ fn run_seeds(sim: &Sim) -> End {
         prepare: Box::new(|| {}),
         progress: true,
     });
-    print!("{}", found.summary());
+    print!("{}", results.summary());
     let name = clap::ValueEnum::to_possible_value(&scenario);
     let name = name.map(|value| value.get_name().to_owned()).unwrap_or_default();
     let replay = |seed: u64| format!("cargo run -p argosy-chaos -- sim --scenario {name} --seed {seed}");
-    for (what, seeds) in [("failed", &found.failures), ("was not judged in all", &found.doubtful)] {
-        for (seed, told) in seeds {
-            println!("seed {seed} {what}; replay: {}", replay(*seed));
-            for one in told.iter().take(5) {
-                println!("  {one}");
+    for (label, seeds) in [
+        ("failed", &results.failures),
+        ("was inconclusive", &results.inconclusive),
+    ] {
+        for (seed, violations) in seeds {
+            println!("seed {seed} {label}; replay: {}", replay(*seed));
+            for violation in violations.iter().take(5) {
+                println!("  {violation}");
             }
         }
     }
     let file = sim.folder.join("sim.html");
-    let page = argosy_chaos::sim::page(&found, replay);
+    let page = argosy_chaos::sim::page(&results, replay);
     match std::fs::create_dir_all(&sim.folder).and_then(|()| std::fs::write(&file, page)) {
         Ok(()) => println!("report: {}", file.display()),
         Err(error) => eprintln!("{}: {error}", file.display()),
     }
-    End::of(&Ok(found.word()))
+    OverallResult::from_run(&Ok(results.verdict()))
 }
 
-/// How many nodes it is done to.
-fn nodes(asked: &Live, nemesis: Nemesis) -> usize {
-    asked.nodes.unwrap_or(if asked.all { nemesis.nodes() } else { 3 })
+/// Returns the cluster size for `nemesis`.
+fn node_count(options: &LiveArgs, nemesis: Nemesis) -> usize {
+    options
+        .nodes
+        .unwrap_or(if options.all { nemesis.default_nodes() } else { 3 })
 }
 
-/// What is run, seed after seed: a long call that is ended early has seen every nemesis.
-fn runs(asked: &Live) -> Vec<(u64, Nemesis)> {
-    let scenarios = if asked.all {
+/// Lists the runs ordered by seed, so that a session that is interrupted early has still covered every nemesis.
+fn planned_runs(options: &LiveArgs) -> Vec<(u64, Nemesis)> {
+    let scenarios = if options.all {
         Nemesis::ALL.to_vec()
     } else {
-        asked.scenario.clone()
+        options.scenario.clone()
     };
-    let seeds = |nemesis: Nemesis| asked.seeds.unwrap_or(if asked.all { nemesis.seeds() } else { 1 });
-    let seeds_of = |nemesis| (0..seeds(nemesis)).map(move |turn| (asked.seed + turn, nemesis));
+    let seeds = |nemesis: Nemesis| {
+        options
+            .seeds
+            .unwrap_or(if options.all { nemesis.default_seeds() } else { 1 })
+    };
+    let seeds_of = |nemesis| (0..seeds(nemesis)).map(move |offset| (options.seed + offset, nemesis));
     let mut runs: Vec<_> = scenarios.into_iter().flat_map(seeds_of).collect();
     runs.sort_by_key(|(seed, _)| *seed);
     runs
 }
 
-fn run_live(asked: &Live) -> End {
-    let runs = runs(asked);
+fn run_live(options: &LiveArgs) -> OverallResult {
+    let runs = planned_runs(options);
     if runs.is_empty() {
-        eprintln!("say --scenario NAME or --all");
-        return End::NotRun;
+        eprintln!("specify --scenario NAME or --all");
+        return OverallResult::NotRun;
     }
-    // Of any run: another harness may have disks of its own there.
+    // Clean up the mounts of all earlier runs, unless another harness is running and may still be using some of them.
     if live::other_harnesses().is_empty() {
-        live::sweep(&asked.folder);
+        live::unmount_leftovers(&options.folder);
     }
-    let (mut end, mut index) = (End::Kept, live::Index::default());
-    for (at, (seed, nemesis)) in runs.iter().enumerate() {
-        println!("run {} of {}", at + 1, runs.len());
-        let done = one_live(asked, *nemesis, *seed);
-        if let Err(error) = &done {
+    let (mut overall, mut index) = (OverallResult::Passed, live::RunIndex::default());
+    for (position, (seed, nemesis)) in runs.iter().enumerate() {
+        println!("run {} of {}", position + 1, runs.len());
+        let outcome = run_live_once(options, *nemesis, *seed);
+        if let Err(error) = &outcome {
             eprintln!("{} seed {seed} could not be run: {error}", nemesis.name());
         }
-        index.add(*nemesis, *seed, &done);
-        // After each: a long call that is ended early leaves what it has.
-        if let Err(error) = index.write(&asked.folder) {
+        index.add(*nemesis, *seed, &outcome);
+        // Write the index after every run, so that an interrupted session keeps its results.
+        if let Err(error) = index.write(&options.folder) {
             eprintln!("{error}");
         }
-        end = end.max(End::of(&done.map(|verdict| verdict.word())));
+        overall = overall.max(OverallResult::from_run(&outcome.map(|result| result.verdict())));
     }
     println!("\n{}", index.table());
-    println!("all reports: {}", asked.folder.join("index.html").display());
-    end
+    println!("all reports: {}", options.folder.join("index.html").display());
+    overall
 }
 
-/// The first of each invariant: one bug breaks a promise many times, and may break several.
-fn some_of_each(broken: &[Broken]) -> Vec<&Broken> {
-    let mut shown: Vec<&Broken> = Vec::new();
-    for one in broken {
-        let same = shown.iter().filter(|other| other.invariant == one.invariant);
-        if same.count() < SHOWN_OF_EACH {
-            shown.push(one);
+/// Returns the first few violations of each invariant. One bug can violate several invariants, each many times.
+fn first_per_invariant(violations: &[Violation]) -> Vec<&Violation> {
+    let mut selected: Vec<&Violation> = Vec::new();
+    for violation in violations {
+        let same = selected.iter().filter(|other| other.invariant == violation.invariant);
+        if same.count() < MAX_PRINTED_PER_INVARIANT {
+            selected.push(violation);
         }
     }
-    shown
+    selected
 }
 
-/// What contradicts a promise, and what could not be judged.
-fn tell(broken: &[Broken], doubtful: &[Broken]) {
-    for broken in some_of_each(broken) {
-        println!("  BROKEN {broken}");
+/// Prints the violations and the inconclusive checks.
+fn print_findings(violations: &[Violation], inconclusive: &[Violation]) {
+    for violation in first_per_invariant(violations) {
+        println!("  BROKEN {violation}");
     }
-    for doubtful in some_of_each(doubtful) {
-        println!("  NOT JUDGED {doubtful}");
+    for finding in first_per_invariant(inconclusive) {
+        println!("  INCONCLUSIVE {finding}");
     }
 }
 
-/// Runs one.
-fn one_live(asked: &Live, nemesis: Nemesis, seed: u64) -> Result<live::Verdict, HarnessError> {
-    let folder = asked.folder.join(format!("{}-{seed}", nemesis.name()));
-    live::sweep(&folder);
-    let folder = fresh(&folder)?;
-    let nodes = nodes(asked, nemesis);
+/// Runs one nemesis with one seed and prints the result.
+fn run_live_once(options: &LiveArgs, nemesis: Nemesis, seed: u64) -> Result<live::RunResult, HarnessError> {
+    let folder = options.folder.join(format!("{}-{seed}", nemesis.name()));
+    live::unmount_leftovers(&folder);
+    let folder = recreate_dir(&folder)?;
+    let nodes = node_count(options, nemesis);
     println!(
         "{} seed {seed}: {nodes} nodes, {} minutes",
         nemesis.name(),
-        asked.minutes
+        options.minutes
     );
-    let verdict = live::run(&live::Asked {
+    let result = live::run(&live::RunOptions {
         nemesis,
         seed,
-        lasts: Duration::from_secs_f64(asked.minutes * 60.0),
+        duration: Duration::from_secs_f64(options.minutes * 60.0),
         nodes,
-        loopback: asked.loopback,
-        program: absolute(&asked.program)?,
+        loopback: options.loopback,
+        program: absolute(&options.program)?,
         folder: folder.clone(),
     })?;
-    println!("{}", verdict.summary());
-    if let Some(reason) = &verdict.not_run {
-        println!("  could not be run to its end: {reason}");
+    println!("{}", result.summary());
+    if let Some(reason) = &result.not_run {
+        println!("  could not be run to completion: {reason}");
     }
-    tell(&verdict.broken, &verdict.doubtful);
-    if !verdict.broken.is_empty() {
-        println!("  to run it again: {}", again(asked, nemesis, seed));
+    print_findings(&result.violations, &result.inconclusive);
+    if !result.violations.is_empty() {
+        println!("  to reproduce: {}", replay_command(options, nemesis, seed));
     }
     println!("  report: {}", folder.join("report.html").display());
-    if matches!(verdict.word(), Word::Kept | Word::NotAllJudged) {
-        keep_report(&folder);
+    if matches!(result.verdict(), RunVerdict::Passed | RunVerdict::Inconclusive) {
+        remove_run_data(&folder);
     }
-    Ok(verdict)
+    Ok(result)
 }
 
-/// The command that runs one again: with the same choices, though a real cluster takes its own time.
-fn again(asked: &Live, nemesis: Nemesis, seed: u64) -> String {
-    let (name, program) = (nemesis.name(), asked.program.display());
-    let (minutes, nodes) = (asked.minutes, nodes(asked, nemesis));
-    let loopback = if asked.loopback { " --loopback" } else { "" };
+/// Returns the command that repeats a run. The random choices are the same, but the timing of a real cluster varies.
+fn replay_command(options: &LiveArgs, nemesis: Nemesis, seed: u64) -> String {
+    let (name, program) = (nemesis.name(), options.program.display());
+    let (minutes, nodes) = (options.minutes, node_count(options, nemesis));
+    let loopback = if options.loopback { " --loopback" } else { "" };
     format!(
         "cargo run -p argosy-chaos -- live --scenario {name} --seed {seed} --minutes {minutes} --nodes {nodes}{loopback} \
          --program {program}"
     )
 }
 
-/// Leaves logs and the report: all else is half a gigabyte a run, and nobody looks there for the reason of anything.
-fn keep_report(folder: &Path) {
+/// Deletes everything except the logs and the report. The rest takes half a gigabyte per run and is not needed for
+/// diagnosis.
+fn remove_run_data(folder: &Path) {
     for entry in std::fs::read_dir(folder).into_iter().flatten().flatten() {
         let path = entry.path();
-        let stays = path.extension().is_some_and(|end| end == "log" || end == "html");
+        let keep = path
+            .extension()
+            .is_some_and(|extension| extension == "log" || extension == "html");
         drop(match path.is_dir() {
             true => std::fs::remove_dir_all(&path),
-            false if stays => Ok(()),
+            false if keep => Ok(()),
             false => std::fs::remove_file(&path),
         });
     }
 }
 
-fn run_power(asked: &Power) -> End {
-    let seeds = asked.seed..asked.seed + asked.seeds;
-    let ends = seeds.map(|seed| {
-        let done = one_power(asked, seed);
-        if let Err(error) = &done {
+fn run_power(options: &PowerArgs) -> OverallResult {
+    let seeds = options.seed..options.seed + options.seeds;
+    let outcomes = seeds.map(|seed| {
+        let outcome = run_power_once(options, seed);
+        if let Err(error) = &outcome {
             eprintln!("power cuts, seed {seed}, could not be run: {error}");
         }
-        End::of(&done)
+        OverallResult::from_run(&outcome)
     });
-    ends.max().unwrap_or(End::NotRun)
+    outcomes.max().unwrap_or(OverallResult::NotRun)
 }
 
-/// Runs one; how far the promises were kept.
-fn one_power(asked: &Power, seed: u64) -> Result<Word, HarnessError> {
-    println!("power cuts, seed {seed}: {} nodes, {} cuts", asked.nodes, asked.cuts);
-    let folder = fresh(&asked.folder.join(format!("power-{seed}")))?;
-    let verdict = power::run(&power::Asked {
+/// Runs the power-cut test with one seed and returns the verdict.
+fn run_power_once(options: &PowerArgs, seed: u64) -> Result<RunVerdict, HarnessError> {
+    println!(
+        "power cuts, seed {seed}: {} nodes, {} cuts",
+        options.nodes, options.cuts
+    );
+    let folder = recreate_dir(&options.folder.join(format!("power-{seed}")))?;
+    let result = power::run(&power::PowerCutConfig {
         seed,
-        cuts: asked.cuts,
-        nodes: asked.nodes,
-        program: absolute(&asked.program)?,
-        kernel: asked.kernel.clone(),
-        accelerator: asked.accelerator.clone(),
+        cuts: options.cuts,
+        nodes: options.nodes,
+        program: absolute(&options.program)?,
+        kernel: options.kernel.clone(),
+        accelerator: options.accelerator.clone(),
         folder: folder.clone(),
-        planted: asked.planted,
+        injected_bug: options.injected_bug,
     })?;
-    println!("  {}", verdict.summary());
-    tell(&verdict.broken, &verdict.doubtful);
+    println!("  {}", result.summary());
+    print_findings(&result.violations, &result.inconclusive);
     println!("  report: {}", folder.join("report.html").display());
-    Ok(verdict.word())
+    Ok(result.verdict())
 }
 
 fn absolute(path: &Path) -> Result<PathBuf, HarnessError> {
     std::fs::canonicalize(path).map_err(|error| harness_error!("{}: {error}", path.display()))
 }
 
-/// An empty folder, by its absolute path.
-fn fresh(folder: &Path) -> Result<PathBuf, HarnessError> {
+/// Creates an empty directory, replacing any existing one, and returns its absolute path.
+fn recreate_dir(folder: &Path) -> Result<PathBuf, HarnessError> {
     drop(std::fs::remove_dir_all(folder));
     std::fs::create_dir_all(folder).map_err(|error| harness_error!("{}: {error}", folder.display()))?;
     absolute(folder)
@@ -375,17 +390,17 @@ fn fresh(folder: &Path) -> Result<PathBuf, HarnessError> {
 mod tests {
     use super::*;
 
-    fn asked(words: &str) -> Live {
-        let words = ["argosy-chaos", "live"].into_iter().chain(words.split_whitespace());
-        match Arguments::try_parse_from(words).map(|arguments| arguments.level) {
+    fn parse_live_args(args: &str) -> LiveArgs {
+        let args = ["argosy-chaos", "live"].into_iter().chain(args.split_whitespace());
+        match Arguments::try_parse_from(args).map(|arguments| arguments.level) {
             Ok(Level::Live(live)) => live,
-            _ => panic!("these words ask for no live run"),
+            _ => panic!("the arguments are not a valid `live` command"),
         }
     }
 
     #[test]
-    fn a_long_run_has_every_nemesis_thrice_and_the_loss_of_a_leader_ten_times() {
-        let count = |words: &str| runs(&asked(words)).len();
+    fn all_runs_three_seeds_and_ten_for_leader_faults() {
+        let count = |args: &str| planned_runs(&parse_live_args(args)).len();
         assert_eq!(count("--all"), 20 * 3 + 3 * 10);
         assert_eq!(count("--all --seeds 1"), Nemesis::ALL.len());
         assert_eq!(count("--scenario loss"), 1);
@@ -393,40 +408,52 @@ mod tests {
     }
 
     #[test]
-    fn the_command_for_a_run_that_broke_a_promise_runs_the_same_again() {
-        let first = asked("--all --minutes 0.5 --nodes 5 --loopback --program a/b");
-        let command = again(&first, Nemesis::Loss, 7);
-        let words = command.split_once(" live ").map(|(_, words)| words);
-        let other = asked(words.unwrap_or_default());
-        assert_eq!(runs(&other), [(7, Nemesis::Loss)]);
+    fn replay_command_repeats_same_run() {
+        let first = parse_live_args("--all --minutes 0.5 --nodes 5 --loopback --program a/b");
+        let command = replay_command(&first, Nemesis::Loss, 7);
+        let args = command.split_once(" live ").map(|(_, args)| args);
+        let other = parse_live_args(args.unwrap_or_default());
+        assert_eq!(planned_runs(&other), [(7, Nemesis::Loss)]);
         assert_eq!((other.minutes, other.nodes, other.loopback), (0.5, Some(5), true));
         assert_eq!(other.program, first.program);
     }
 
     #[test]
-    fn a_long_run_has_five_nodes_where_three_would_show_what_another_nemesis_does() {
-        let all = asked("--all");
-        let five = |nemesis: &Nemesis| nodes(&all, *nemesis) == 5;
+    fn all_uses_five_nodes_where_three_are_too_few() {
+        let all = parse_live_args("--all");
+        let five = |nemesis: &Nemesis| node_count(&all, *nemesis) == 5;
         let with_five: Vec<_> = Nemesis::ALL.into_iter().filter(five).collect();
         assert_eq!(with_five, [Nemesis::KillMinority, Nemesis::PartitionHalves]);
-        assert_eq!(nodes(&asked("--all --nodes 3"), Nemesis::KillMinority), 3);
-        assert_eq!(nodes(&asked("--scenario kill-minority"), Nemesis::KillMinority), 3);
-        let command = again(&all, Nemesis::PartitionHalves, 2);
+        assert_eq!(
+            node_count(&parse_live_args("--all --nodes 3"), Nemesis::KillMinority),
+            3
+        );
+        assert_eq!(
+            node_count(&parse_live_args("--scenario kill-minority"), Nemesis::KillMinority),
+            3
+        );
+        let command = replay_command(&all, Nemesis::PartitionHalves, 2);
         assert!(command.contains("--nodes 5"), "{command}");
     }
 
     #[test]
-    fn a_broken_promise_is_told_whatever_could_not_be_run() {
-        let ends = |done: &[Result<Word, HarnessError>]| done.iter().map(End::of).max().map(End::code);
-        let not_begun = || Err(harness_error!("no strace"));
-        for (done, code) in [
-            (vec![Ok(Word::Kept), Ok(Word::Kept)], 0),
-            (vec![Ok(Word::Kept), Ok(Word::NotAllJudged)], 0),
-            (vec![Ok(Word::Kept), Ok(Word::NotRun)], 2),
-            (vec![not_begun(), Ok(Word::Kept)], 2),
-            (vec![Ok(Word::Broken), not_begun(), Ok(Word::Kept)], 1),
+    fn violation_takes_precedence_in_exit_code() {
+        let exit_code = |outcome: &[Result<RunVerdict, HarnessError>]| {
+            outcome
+                .iter()
+                .map(OverallResult::from_run)
+                .max()
+                .map(OverallResult::exit_code)
+        };
+        let not_started = || Err(harness_error!("no strace"));
+        for (outcome, code) in [
+            (vec![Ok(RunVerdict::Passed), Ok(RunVerdict::Passed)], 0),
+            (vec![Ok(RunVerdict::Passed), Ok(RunVerdict::Inconclusive)], 0),
+            (vec![Ok(RunVerdict::Passed), Ok(RunVerdict::NotRun)], 2),
+            (vec![not_started(), Ok(RunVerdict::Passed)], 2),
+            (vec![Ok(RunVerdict::Violated), not_started(), Ok(RunVerdict::Passed)], 1),
         ] {
-            assert_eq!(ends(&done), Some(code), "{done:?}");
+            assert_eq!(exit_code(&outcome), Some(code), "{outcome:?}");
         }
     }
 }

@@ -1,14 +1,12 @@
-//! The one list of what is done to a cluster, and the names under which each level does it.
-//!
-//! How it is done is left to the levels.
+//! The list of all fault categories, with the faults that each test level implements for them.
 
 use crate::live::Nemesis;
 use crate::sim::Fault;
 
-/// What is done; the faults that simulate it; and those of real nodes.
+/// Each fault category: its description, its simulated faults and its live faults.
 pub const ALL: &[(&str, &[Fault], &[Nemesis])] = &[
     (
-        "processes are killed",
+        "process crash",
         &[Fault::LeaderKilled],
         &[
             Nemesis::KillLeader,
@@ -18,17 +16,17 @@ pub const ALL: &[(&str, &[Fault], &[Nemesis])] = &[
         ],
     ),
     (
-        "the power fails",
+        "power loss",
         &[Fault::LeaderLosesPower, Fault::NodeLosesPower, Fault::AllLosePower],
         &[],
     ),
     (
-        "processes stand still, and wake",
+        "process pause",
         &[Fault::LeaderPaused, Fault::NodePaused],
         &[Nemesis::PauseLeader, Nemesis::PauseNode],
     ),
     (
-        "nodes do not reach one another",
+        "network partition",
         &[Fault::LeaderCutOff, Fault::NodeCutOff, Fault::Halves, Fault::Ring],
         &[
             Nemesis::PartitionLeader,
@@ -37,45 +35,37 @@ pub const ALL: &[(&str, &[Fault], &[Nemesis])] = &[
         ],
     ),
     (
-        "nodes reach one another one way only",
+        "one-way partition",
         &[Fault::LeaderMute, Fault::LeaderDeaf],
         &[Nemesis::PartitionOneWay],
     ),
     (
-        "messages are lost, or overtake one another",
+        "message loss or reordering",
         &[Fault::Loss, Fault::Reorder],
         &[Nemesis::Loss],
     ),
     (
-        "links are slow",
+        "slow network",
         &[Fault::Delay],
         &[Nemesis::SlowLinks, Nemesis::LateLinks],
     ),
+    ("slow or stalled log disk", &[Fault::SlowDisk, Fault::StalledDisk], &[]),
     (
-        "the log's disk is slow, or stands still",
-        &[Fault::SlowDisk, Fault::StalledDisk],
-        &[],
-    ),
-    (
-        "disks fail, or are full",
+        "disk error or full disk",
         &[],
         &[Nemesis::FailedFsync, Nemesis::Eio, Nemesis::EioFiles, Nemesis::FullDisk],
     ),
+    ("stalled storage", &[Fault::StalledStorage], &[Nemesis::StalledStorage]),
+    ("clock skew", &[Fault::ClockSkew], &[Nemesis::ClockJump]),
+    ("membership change", &[Fault::Replacement], &[Nemesis::Membership]),
     (
-        "the storage stands still",
-        &[Fault::StalledStorage],
-        &[Nemesis::StalledStorage],
-    ),
-    ("clocks are wrong", &[Fault::ClockSkew], &[Nemesis::ClockJump]),
-    ("members change", &[Fault::Replacement], &[Nemesis::Membership]),
-    (
-        "the leadership is handed over, nodes restart in order",
+        "leadership transfer or rolling restart",
         &[Fault::HandOver],
         &[Nemesis::RollingRestart],
     ),
-    ("keys and certificates change", &[], &[Nemesis::Certificate]),
-    ("snapshots are written under load", &[Fault::Snapshots], &[]),
-    ("nothing", &[], &[Nemesis::Nothing]),
+    ("key and certificate rotation", &[], &[Nemesis::Certificate]),
+    ("snapshots under load", &[Fault::Snapshots], &[]),
+    ("no fault", &[], &[Nemesis::Nothing]),
 ];
 
 #[cfg(test)]
@@ -85,7 +75,7 @@ mod tests {
     const README: &str = include_str!("../README.md");
 
     #[test]
-    fn every_fault_of_both_levels_is_in_the_list_once() {
+    fn every_fault_is_listed_once() {
         let mut simulated: Vec<Fault> = ALL.iter().flat_map(|(_, faults, _)| faults.to_vec()).collect();
         simulated.sort_unstable();
         assert_eq!(simulated, Fault::ALL);
@@ -95,15 +85,15 @@ mod tests {
     }
 
     #[test]
-    fn the_readme_has_the_list() {
+    fn readme_contains_fault_table() {
         let cell = |names: Vec<String>| match names.is_empty() {
             true => "–".to_owned(),
             false => format!("`{}`", names.join("`, `")),
         };
-        for (what, simulated, live) in ALL {
+        for (description, simulated, live) in ALL {
             let simulated = cell(simulated.iter().map(|fault| fault.name()).collect());
             let live = cell(live.iter().map(|nemesis| nemesis.name()).collect());
-            let row = format!("| {what} | {simulated} | {live} |\n");
+            let row = format!("| {description} | {simulated} | {live} |\n");
             assert!(README.contains(&row), "{row}");
         }
     }

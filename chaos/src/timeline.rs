@@ -1,135 +1,154 @@
-//! What the pages of all levels show of one run: faults, leaders and operations over time, how operations ended and how
-//! long they took, and those that contradict a promise.
+//! Report sections shared by all test levels: the timeline of faults, leaders and operations, the outcomes and
+//! latencies of operations, and the operations that violate an invariant.
 
 use std::time::Duration;
 
 use crate::html::{WIDTH, escape, table};
-use crate::invariants::Broken;
+use crate::invariants::Violation;
 use crate::oracle::{Action, Operation, Outcome};
 
-/// One run.
-pub struct Story<'a> {
-    /// How long it lasted.
-    pub lasted: Duration,
-    /// Each fault: from when, until when, and what.
+/// Events of one run.
+pub struct Timeline<'a> {
+    /// Duration of the run.
+    pub duration: Duration,
+    /// Start, end and description of each fault.
     pub faults: Vec<(Duration, Duration, String)>,
-    /// New leaders: when, and who.
+    /// Time and node name of each leader change.
     pub leaders: Vec<(Duration, String)>,
-    /// What was asked and answered.
+    /// Client operations and their outcomes.
     pub operations: &'a [Operation],
 }
 
-/// The class of an outcome, and its colour.
-fn kind(outcome: &Outcome) -> (usize, &'static str, &'static str) {
+/// Returns the category index, label and colour of an outcome.
+fn category(outcome: &Outcome) -> (usize, &'static str, &'static str) {
     match outcome {
-        Outcome::Written { .. } | Outcome::Read(_) => (0, "done", "#2a7"),
-        Outcome::Stale { .. } => (1, "another revision stood there", "#88a"),
-        Outcome::Failed(_) => (2, "refused", "#d80"),
+        Outcome::Written { .. } | Outcome::Read(_) => (0, "succeeded", "#2a7"),
+        Outcome::Stale { .. } => (1, "revision conflict", "#88a"),
+        Outcome::Failed(_) => (2, "rejected", "#d80"),
         Outcome::Unknown(_) => (3, "unknown", "#c22"),
     }
 }
 
-/// A time as it is shown.
-pub fn seconds(time: Duration) -> String {
+/// Formats a duration as seconds with two decimals.
+pub fn format_seconds(time: Duration) -> String {
     format!("{:.2} s", time.as_secs_f64())
 }
 
-/// A percentile of durations that are in order.
-fn percentile(sorted: &[Duration], of_hundred: usize) -> Duration {
-    let at = sorted.len().saturating_sub(1) * of_hundred / 100;
-    sorted.get(at).copied().unwrap_or_default()
+/// Returns a percentile of a sorted list of durations.
+fn percentile(sorted: &[Duration], percent: usize) -> Duration {
+    let index = sorted.len().saturating_sub(1) * percent / 100;
+    sorted.get(index).copied().unwrap_or_default()
 }
 
-/// Each thing that contradicts a promise, with those of the operations that show it.
-pub fn told(operations: &[Operation], all: &[Broken], class: &str, before: &str) -> String {
+/// Renders each violation as a heading, followed by a table of the operations involved.
+pub fn render_violations(operations: &[Operation], violations: &[Violation], class: &str, prefix: &str) -> String {
     let mut text = String::new();
-    for broken in all {
-        text += &format!("<h2 class={class}>{before}{}</h2>\n", escape(&broken.to_string()));
-        let shown = operations.iter().filter(|one| broken.operations.contains(&one.number));
-        let rows: Vec<_> = shown.map(cells).collect();
+    for violation in violations {
+        text += &format!("<h2 class={class}>{prefix}{}</h2>\n", escape(&violation.to_string()));
+        let involved = operations
+            .iter()
+            .filter(|operation| violation.operations.contains(&operation.number));
+        let rows: Vec<_> = involved.map(cells).collect();
         if !rows.is_empty() {
-            let head = ["operation", "node", "register", "asked", "answered", "what", "outcome"];
+            let head = [
+                "operation",
+                "node",
+                "register",
+                "invoked",
+                "completed",
+                "action",
+                "outcome",
+            ];
             text += &table(&head, rows);
         }
     }
     text
 }
 
-fn cells(one: &Operation) -> Vec<String> {
-    let action = match one.action {
+fn cells(operation: &Operation) -> Vec<String> {
+    let action = match operation.action {
         Action::Read => "read".to_owned(),
         Action::Write { expected: None } => "write".to_owned(),
-        Action::Write { expected: Some(over) } => format!("write over {over}"),
+        Action::Write {
+            expected: Some(revision),
+        } => format!("write if at revision {revision}"),
     };
     vec![
-        one.number.to_string(),
-        escape(&one.node),
-        escape(&one.key),
-        seconds(one.invoked),
-        seconds(one.completed),
+        operation.number.to_string(),
+        escape(&operation.node),
+        escape(&operation.key),
+        format_seconds(operation.invoked),
+        format_seconds(operation.completed),
         action,
-        escape(&format!("{:?}", one.outcome)),
+        escape(&format!("{:?}", operation.outcome)),
     ]
 }
 
-impl Story<'_> {
-    /// Faults, leaders and operations over time; higher is slower.
-    pub fn time_line(&self) -> String {
-        let whole = self.lasted.as_secs_f64().max(1.0);
-        let x = |time: Duration| time.as_secs_f64() / whole * WIDTH;
-        let mut drawn = String::new();
-        for (from, to, what) in &self.faults {
+impl Timeline<'_> {
+    /// Renders faults, leaders and operations as an SVG chart. Slower operations are drawn higher.
+    pub fn render_chart(&self) -> String {
+        let total_seconds = self.duration.as_secs_f64().max(1.0);
+        let x = |time: Duration| time.as_secs_f64() / total_seconds * WIDTH;
+        let mut svg = String::new();
+        for (from, to, label) in &self.faults {
             let (from, to) = (x(*from), x(*to));
-            drawn += &format!(
+            svg += &format!(
                 "<rect x={from:.1} y=0 width={:.1} height=230 fill='#fdd'><title>{}</title></rect>\n",
                 (to - from).max(1.0),
-                escape(what),
+                escape(label),
             );
         }
-        for (at, who) in &self.leaders {
+        for (at, leader) in &self.leaders {
             let from = x(*at);
-            drawn += &format!("<line x1={from:.1} x2={from:.1} y1=0 y2=230 stroke='#36c'/>");
-            drawn += &format!(
+            svg += &format!("<line x1={from:.1} x2={from:.1} y1=0 y2=230 stroke='#36c'/>");
+            svg += &format!(
                 "<text x={:.1} y=12 fill='#36c' font-size=11>{} leads</text>\n",
                 from + 2.0,
-                escape(who)
+                escape(leader)
             );
         }
-        for one in self.operations {
-            let took = one.completed.saturating_sub(one.invoked).as_secs_f64().max(0.001);
-            let y = 220.0 - (took / 0.001).log10() / 4.0 * 190.0;
-            let (_, what, colour) = kind(&one.outcome);
-            drawn += &format!(
-                "<circle cx={:.1} cy={y:.1} r=1.6 fill='{colour}'><title>{} {what}, {:.0} ms</title></circle>\n",
-                x(one.invoked),
-                one.number,
-                took * 1_000.0,
+        for operation in self.operations {
+            let latency = operation
+                .completed
+                .saturating_sub(operation.invoked)
+                .as_secs_f64()
+                .max(0.001);
+            let y = 220.0 - (latency / 0.001).log10() / 4.0 * 190.0;
+            let (_, label, colour) = category(&operation.outcome);
+            svg += &format!(
+                "<circle cx={:.1} cy={y:.1} r=1.6 fill='{colour}'><title>{} {label}, {:.0} ms</title></circle>\n",
+                x(operation.invoked),
+                operation.number,
+                latency * 1_000.0,
             );
         }
         format!(
-            "<h2>Time line</h2><p>Red: a fault lasts. Blue: a new leader. Dots: operations, the slower the higher (1 ms \
-             below, 10 s above).</p><svg width={WIDTH} height=230 style='border:1px solid #ccc'>{drawn}</svg>\n"
+            "<h2>Timeline</h2><p>Red: active fault. Blue: new leader. Dots: operations by latency (1 ms at the \
+            bottom, 10 s at the top).</p><svg width={WIDTH} height=230 style='border:1px solid #ccc'>{svg}</svg>\n"
         )
     }
 
-    /// How many operations ended how, and how long they took.
-    pub fn outcomes(&self) -> String {
+    /// Renders a table of operation counts and latencies by outcome.
+    pub fn render_outcomes(&self) -> String {
         let mut rows: Vec<Vec<String>> = Vec::new();
-        for at in 0..4 {
-            let of_kind = self.operations.iter().filter(|one| kind(&one.outcome).0 == at);
-            let mut took: Vec<Duration> = of_kind
+        for category_index in 0..4 {
+            let matching = self
+                .operations
+                .iter()
+                .filter(|operation| category(&operation.outcome).0 == category_index);
+            let mut latencies: Vec<Duration> = matching
                 .clone()
-                .map(|one| one.completed.saturating_sub(one.invoked))
+                .map(|operation| operation.completed.saturating_sub(operation.invoked))
                 .collect();
-            took.sort_unstable();
-            let Some(what) = of_kind.map(|one| kind(&one.outcome).1).next() else {
+            latencies.sort_unstable();
+            let Some(label) = matching.map(|operation| category(&operation.outcome).1).next() else {
                 continue;
             };
-            let times = [50, 99, 100].map(|part| seconds(percentile(&took, part)));
-            let first = [what.to_owned(), took.len().to_string()];
+            let times = [50, 99, 100].map(|percent| format_seconds(percentile(&latencies, percent)));
+            let first = [label.to_owned(), latencies.len().to_string()];
             rows.push(first.into_iter().chain(times).collect());
         }
-        let head = ["outcome", "how many", "median", "99th of 100", "worst"];
+        let head = ["outcome", "count", "median", "p99", "max"];
         format!("<h2>Operations</h2>{}", table(&head, rows))
     }
 }

@@ -1,47 +1,47 @@
-//! How far the promises were kept, in the words that all levels share.
+//! The verdict of a run, shared by all test levels.
 
-/// How far the promises were kept.
+/// Overall result of checking the invariants of a run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Word {
-    /// All were judged and kept.
-    Kept,
-    /// None was broken, and some could not be judged.
-    NotAllJudged,
-    /// None was broken as far as it went.
+pub enum RunVerdict {
+    /// Every invariant was checked and holds.
+    Passed,
+    /// No invariant was violated, but some checks were inconclusive.
+    Inconclusive,
+    /// The run could not be completed. No invariant was violated up to that point.
     NotRun,
-    /// At least one was broken.
-    Broken,
+    /// At least one invariant was violated.
+    Violated,
 }
 
-impl Word {
-    /// Every word, the best first.
-    pub const ALL: [Self; 4] = [Self::Kept, Self::NotAllJudged, Self::NotRun, Self::Broken];
+impl RunVerdict {
+    /// All verdicts, from best to worst.
+    pub const ALL: [Self; 4] = [Self::Passed, Self::Inconclusive, Self::NotRun, Self::Violated];
 
-    /// What it comes to where all was run: this is broken, and this could not be judged.
-    pub fn of<T>(broken: &[T], doubtful: &[T]) -> Self {
-        match (broken.is_empty(), doubtful.is_empty()) {
-            (false, _) => Self::Broken,
-            (true, false) => Self::NotAllJudged,
-            (true, true) => Self::Kept,
+    /// Returns the verdict of a completed run, given its violations and inconclusive checks.
+    pub fn from_findings<T>(violations: &[T], inconclusive: &[T]) -> Self {
+        match (violations.is_empty(), inconclusive.is_empty()) {
+            (false, _) => Self::Violated,
+            (true, false) => Self::Inconclusive,
+            (true, true) => Self::Passed,
         }
     }
 
-    /// How it is told.
-    pub fn told(self) -> &'static str {
+    /// Returns the label used in reports.
+    pub fn as_str(self) -> &'static str {
         match self {
-            Self::Kept => "kept",
-            Self::NotAllJudged => "not all judged",
-            Self::NotRun => "not judged",
-            Self::Broken => "broken",
+            Self::Passed => "passed",
+            Self::Inconclusive => "inconclusive",
+            Self::NotRun => "not checked",
+            Self::Violated => "violated",
         }
     }
 
-    /// The class that gives it its colour in a page.
-    pub fn class(self) -> &'static str {
+    /// Returns the CSS class that colours the verdict in reports.
+    pub fn css_class(self) -> &'static str {
         match self {
-            Self::Kept => "kept",
-            Self::NotAllJudged | Self::NotRun => "doubtful",
-            Self::Broken => "broken",
+            Self::Passed => "kept",
+            Self::Inconclusive | Self::NotRun => "doubtful",
+            Self::Violated => "broken",
         }
     }
 }

@@ -1,5 +1,5 @@
-//! Every bug that the harness found stays found: the README names where it was seen and the tests that hold it, and all
-//! of these are there.
+//! Checks the README's table of bugs found by the harness. Each row must name where the bug was observed and its
+//! regression tests, and all of these must exist.
 #![allow(clippy::unwrap_used, clippy::panic, reason = "tests fail by panicking")]
 
 use std::path::Path;
@@ -10,25 +10,25 @@ use clap::ValueEnum;
 
 const README: &str = include_str!("../README.md");
 
-/// All source text below a folder.
-fn sources(folder: &Path, text: &mut String) {
+/// Appends all Rust source files under `folder` to `text`.
+fn read_sources(folder: &Path, text: &mut String) {
     for entry in std::fs::read_dir(folder).unwrap() {
         let path = entry.unwrap().path();
         if path.is_dir() {
-            sources(&path, text);
-        } else if path.extension().is_some_and(|end| end == "rs") {
+            read_sources(&path, text);
+        } else if path.extension().is_some_and(|extension| extension == "rs") {
             *text += &std::fs::read_to_string(path).unwrap();
         }
     }
 }
 
-/// Whether there is what these words name: a scenario of either level, or else a module of tests.
-fn is_there(words: &str, text: &str) -> bool {
-    let Some((level, asked)) = words.split_once(" --scenario ") else {
-        let module = words.rsplit("::").next().unwrap();
+/// Returns `true` if `reference` names an existing simulated or live scenario, or a test module.
+fn reference_exists(reference: &str, text: &str) -> bool {
+    let Some((level, args)) = reference.split_once(" --scenario ") else {
+        let module = reference.rsplit("::").next().unwrap();
         return text.contains(&format!("mod {module};"));
     };
-    let name = asked.split(' ').next().unwrap();
+    let name = args.split(' ').next().unwrap();
     match level {
         "sim" => Scenario::from_str(name, false).is_ok(),
         "live" => Nemesis::from_str(name, false).is_ok(),
@@ -36,39 +36,45 @@ fn is_there(words: &str, text: &str) -> bool {
     }
 }
 
-/// What stands in a cell as code.
-fn quoted(cell: &str) -> Vec<&str> {
+/// Returns the code spans in a Markdown table cell.
+fn code_spans(cell: &str) -> Vec<&str> {
     cell.split('`').skip(1).step_by(2).collect()
 }
 
 #[test]
-fn each_bug_that_was_found_names_where_it_was_seen_and_tests_that_are_there() {
+fn found_bugs_reference_existing_scenarios_and_tests() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
     let mut text = String::new();
     for folder in ["src", "cluster/src", "chaos/src", "chaos/tests"] {
-        sources(&root.join(folder), &mut text);
+        read_sources(&root.join(folder), &mut text);
     }
     let section = README.split("\n## ").find(|section| section.starts_with("Found"));
     let rows = section.unwrap().lines().filter(|line| line.starts_with("| "));
-    let mut seen = 0;
+    let mut row_count = 0;
     for row in rows.skip(1) {
         let cells: Vec<&str> = row.trim_matches('|').split('|').collect();
-        let [_, found, _, held] = cells[..] else {
-            panic!("not four cells: {row}");
+        let [_, observed_in, _, regression_tests] = cells[..] else {
+            panic!("expected four cells: {row}");
         };
-        let places = quoted(found);
-        assert!(!places.is_empty(), "nobody knows where this was seen: {row}");
-        for place in places {
-            assert!(is_there(place, &text), "there is no `{place}`");
+        let references = code_spans(observed_in);
+        assert!(
+            !references.is_empty(),
+            "row does not name where the bug was observed: {row}"
+        );
+        for reference in references {
+            assert!(
+                reference_exists(reference, &text),
+                "scenario or module `{reference}` does not exist"
+            );
         }
-        let seed = found.contains(" --seed ") || found.contains("no seed");
-        assert!(seed, "neither a seed nor that there is none: {row}");
-        let tests = quoted(held);
-        assert!(!tests.is_empty(), "nothing holds this: {row}");
+        let mentions_seed = observed_in.contains(" --seed ") || observed_in.contains("no seed");
+        assert!(mentions_seed, "row must give a seed or contain \"no seed\": {row}");
+        let tests = code_spans(regression_tests);
+        assert!(!tests.is_empty(), "row names no regression test: {row}");
         for test in tests {
-            assert!(text.contains(&format!("fn {test}()")), "there is no test `{test}`");
+            assert!(text.contains(&format!("fn {test}()")), "test `{test}` does not exist");
         }
-        seen += 1;
+        row_count += 1;
     }
-    assert!(seen > 0, "the table was not found");
+    assert!(row_count > 0, "the table was not found");
 }

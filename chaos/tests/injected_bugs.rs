@@ -1,6 +1,7 @@
-//! Every planted bug is caught by the invariant that guards against it, and the harness's README says so: those of the
-//! cluster crate in simulation, those that only real nodes show with a program of their own. Needs the feature
-//! `planted`, and root for the real nodes:
+//! Checks that every injected bug is caught by the expected invariant, and that the harness README documents this. Bugs
+//! in the cluster crate are tested in simulation. Bugs that need real nodes use a separate binary.
+//!
+//! Requires the `injected-bugs` feature, and root for the real nodes:
 //! `cargo test --workspace --features argosy-chaos/injected-bugs --test injected_bugs`.
 #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 
@@ -9,32 +10,32 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-use argosy_chaos::invariants::{self, Broken};
-use argosy_chaos::sim::{Asked, Fault, Plan, search};
-use argosy_cluster::injected_bugs::{Bug, VARIABLE, plant};
+use argosy_chaos::invariants::{self, Violation};
+use argosy_chaos::sim::{Fault, Plan, SearchConfig, search};
+use argosy_cluster::injected_bugs::{Bug, ENV_VAR, inject};
 use parking_lot::{Mutex, MutexGuard};
 
-/// How many seeds each bug may take at most.
-const SEEDS_MAX: u64 = 60;
-/// How often real nodes may be run to see one bug: a busy machine does not let promises about time be judged.
-const RUNS_MAX: usize = 3;
-/// The load before the one fault, in minutes.
+/// Maximum number of seeds to try per bug.
+const MAX_SEEDS: u64 = 60;
+/// Maximum number of live runs per bug. On a busy machine, timing invariants can be inconclusive.
+const MAX_LIVE_RUNS: usize = 3;
+/// Duration of the load before the single fault, in minutes.
 const MINUTES: &str = "0.02";
 
 const README: &str = include_str!("../README.md");
 
-/// Simulations need the processor and real nodes the time: one of the two at a time.
-static ALONE: Mutex<()> = Mutex::new(());
+/// Serializes the tests, because simulations are CPU-bound and live runs are sensitive to timing.
+static SERIAL: Mutex<()> = Mutex::new(());
 
-fn alone() -> MutexGuard<'static, ()> {
-    ALONE.lock()
+fn lock_serial() -> MutexGuard<'static, ()> {
+    SERIAL.lock()
 }
 
-/// The faults that bring a bug out in simulation, and the invariants of which one must catch it; `run`: consensus
-/// itself panics, and the run ends.
-fn seek(bug: Bug) -> (&'static [Fault], &'static [&'static str]) {
+/// Returns the faults that expose a bug in simulation, and the invariants of which at least one must catch it. `run`
+/// means that Raft itself panics and aborts the run.
+fn detection_plan(bug: Bug) -> (&'static [Fault], &'static [&'static str]) {
     match bug {
-        Bug::AnswerBeforeFsync => (
+        Bug::AckBeforeFsync => (
             &[Fault::AllLosePower, Fault::LeaderLosesPower, Fault::SlowDisk],
             &["acknowledged"],
         ),
@@ -42,30 +43,30 @@ fn seek(bug: Bug) -> (&'static [Fault], &'static [&'static str]) {
         Bug::VotesTwice => (&[Fault::LeaderKilled], &["one-leader"]),
         Bug::ReadWithoutQuorum => (&Fault::ALL, &["linearizable"]),
         Bug::RetryAppliedTwice => (&[Fault::Loss, Fault::LeaderDeaf], &["applied-once"]),
-        Bug::UnknownCalledFailed => (&[Fault::Loss, Fault::LeaderDeaf], &["never-called-failed"]),
-        Bug::ApplyDiffers => (&[Fault::Loss], &["same-state"]),
+        Bug::UnknownReportedAsFailed => (&[Fault::Loss, Fault::LeaderDeaf], &["never-called-failed"]),
+        Bug::ApplyDiverges => (&[Fault::Loss], &["same-state"]),
         Bug::NeverVotesForOthers => (&[Fault::LeaderKilled], &["back-again"]),
         Bug::LogWaitsForStorage => (&[Fault::StalledStorage], &["no-needless-election"]),
-        Bug::WokenLeaderAnswers => (&[Fault::LeaderPaused], &["woken-leader"]),
-        Bug::StopsAtAnElection => (&[Fault::LeaderKilled], &["goes-on"]),
-        Bug::WantsToLead => (&[Fault::Snapshots], &["no-needless-election"]),
+        Bug::StaleLeaderAcks => (&[Fault::LeaderPaused], &["woken-leader"]),
+        Bug::StopsOnElection => (&[Fault::LeaderKilled], &["goes-on"]),
+        Bug::SpuriousElection => (&[Fault::Snapshots], &["no-needless-election"]),
     }
 }
 
-/// What the invariant must say of a bug, where it looks at more than one thing.
-fn says(bug: &str) -> &'static str {
+/// Returns text that the violation message must contain, for invariants that check more than one condition.
+fn expected_message(bug: &str) -> &'static str {
     match bug {
         "wants-to-lead" => "the term went from ",
         "late-port" => ": FTPS: ",
         "leak-handles" => " open files ",
         "leak-memory" => " bytes in memory ",
-        "leak-disk" => " bytes in the data folder ",
+        "leak-disk" => " bytes in the data directory ",
         _ => "",
     }
 }
 
-/// A bug that real nodes show: its name, what is done to them, and the invariant that must catch it.
-const LIVE: &[(&str, &str, &str)] = &[
+/// Bugs that are tested on real nodes: name, scenario, and the invariant that must catch the bug.
+const LIVE_BUGS: &[(&str, &str, &str)] = &[
     ("skip-rename", "nothing", "whole-files"),
     ("lose-the-end", "nothing", "whole-files"),
     ("publish-early", "nothing", "whole-files"),
@@ -84,53 +85,56 @@ const LIVE: &[(&str, &str, &str)] = &[
     ("woken-leader-answers", "pause-leader", "woken-leader"),
 ];
 
-fn only(seed: u64, faults: &[Fault]) -> Plan {
+fn plan_with_faults(seed: u64, faults: &[Fault]) -> Plan {
     Plan {
         faults: faults.to_vec(),
-        faults_last: Duration::from_secs(15),
+        fault_phase: Duration::from_secs(15),
         ..Plan::minute(seed)
     }
 }
 
-/// Why this bug is not proven to be caught in simulation, if so.
-fn miss(bug: Bug) -> Option<String> {
-    let (faults, guards) = seek(bug);
-    let (mut first, begun, mut others) = (1, Instant::now(), BTreeSet::new());
-    while first <= SEEDS_MAX {
-        let found = search(&Asked {
-            first,
-            seeds: SEEDS_MAX + 1 - first,
+/// Searches for `bug` in simulation. Returns an error message if the expected invariant does not catch it.
+fn check_in_simulation(bug: Bug) -> Option<String> {
+    let (faults, expected_invariants) = detection_plan(bug);
+    let (mut first_seed, started, mut others) = (1, Instant::now(), BTreeSet::new());
+    while first_seed <= MAX_SEEDS {
+        let results = search(&SearchConfig {
+            first_seed,
+            seeds: MAX_SEEDS + 1 - first_seed,
             threads: 2,
-            failures_max: 1,
-            plan: Box::new(move |seed| only(seed, faults)),
-            prepare: Box::new(move || plant(Some(bug))),
+            max_failures: 1,
+            plan: Box::new(move |seed| plan_with_faults(seed, faults)),
+            prepare: Box::new(move || inject(Some(bug))),
             progress: false,
         });
-        for (seed, broken) in &found.failures {
-            let caught =
-                |broken: &&Broken| guards.contains(&broken.invariant) && broken.what.contains(says(bug.name()));
-            if let Some(by) = broken.iter().find(caught) {
+        for (seed, violations) in &results.failures {
+            let caught = |violation: &&Violation| {
+                expected_invariants.contains(&violation.invariant)
+                    && violation.message.contains(expected_message(bug.name()))
+            };
+            if let Some(violation) = violations.iter().find(caught) {
                 println!(
-                    "{}: seed {seed}, {:.1} s: {by}",
+                    "{}: seed {seed}, {:.1} s: {violation}",
                     bug.name(),
-                    begun.elapsed().as_secs_f64()
+                    started.elapsed().as_secs_f64()
                 );
                 return None;
             }
-            others.extend(broken.iter().map(|broken| broken.invariant));
+            others.extend(violations.iter().map(|violation| violation.invariant));
         }
-        first += found.seeds.max(1);
+        first_seed += results.seeds.max(1);
     }
     let name = bug.name();
     Some(format!(
-        "{name}: not seen by {guards:?} in {SEEDS_MAX} seeds; {others:?} saw it"
+        "{name}: not caught by {expected_invariants:?} in {MAX_SEEDS} seeds; caught by {others:?}"
     ))
 }
 
-/// The program with the bugs, built beside the harness; the product's own stays as it is. Nothing is left to do where
-/// `tests/run` has built it. The harness is named too: without a test among what is built, dependencies have fewer
-/// features, and are built once more.
-fn program() -> PathBuf {
+/// Builds the binary with injected bugs next to the harness, leaving the production binary untouched. This is a no-op
+/// if `tests/run` has already built it.
+///
+/// The command also names this test target. Without one, dependencies would get fewer features and be rebuilt.
+fn build_binary() -> PathBuf {
     let workspace = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
     let built = Command::new(env!("CARGO"))
         .args(["build", "--quiet", "--workspace"])
@@ -138,104 +142,118 @@ fn program() -> PathBuf {
         .args(["--test", "injected_bugs", "--bin", "argosy-injected-bugs"])
         .current_dir(workspace)
         .status();
-    assert!(built.unwrap().success(), "the program with the bugs was not built");
+    assert!(
+        built.unwrap().success(),
+        "failed to build the binary with injected bugs"
+    );
     Path::new(env!("CARGO_BIN_EXE_argosy-chaos")).with_file_name("argosy-injected-bugs")
 }
 
-/// One run of real nodes with this bug; what the harness said, and its exit code.
+/// Runs a live scenario with `bug` injected. Returns the output and the exit code of the harness.
 fn run_live(program: &Path, bug: &str, scenario: &str) -> (String, Option<i32>) {
     let folder = program.with_file_name("chaos-injected-bugs").join(bug);
     std::fs::create_dir_all(&folder).unwrap();
-    let said = Command::new(env!("CARGO_BIN_EXE_argosy-chaos"))
+    let output = Command::new(env!("CARGO_BIN_EXE_argosy-chaos"))
         .args(["live", "--scenario", scenario, "--minutes", MINUTES])
         .arg("--program")
         .arg(program)
         .arg("--folder")
         .arg(&folder)
-        .env(VARIABLE, bug)
+        .env(ENV_VAR, bug)
         .stdin(Stdio::null())
         .output()
         .unwrap();
-    let both = [said.stdout, said.stderr].concat();
-    (String::from_utf8_lossy(&both).into_owned(), said.status.code())
+    let combined = [output.stdout, output.stderr].concat();
+    (String::from_utf8_lossy(&combined).into_owned(), output.status.code())
 }
 
-/// Why this bug is not proven to be caught with real nodes, if so.
-fn miss_live(program: &Path, (bug, scenario, guard): (&str, &str, &str)) -> Option<String> {
-    let mut said = String::new();
-    for _ in 0..RUNS_MAX {
-        let begun = Instant::now();
-        let (all, code) = run_live(program, bug, scenario);
-        said = all;
-        let took = begun.elapsed().as_secs_f64();
-        let mut broken = said.lines().filter_map(|line| line.trim().strip_prefix("BROKEN "));
-        let caught = |broken: &&str| broken.starts_with(&format!("{guard}: ")) && broken.contains(says(bug));
-        if let Some(by) = broken.find(caught) {
-            println!("{bug}: live, {took:.1} s: {by}");
+/// Searches for `bug` on real nodes. Returns an error message if the expected invariant does not catch it.
+fn check_on_real_nodes(program: &Path, (bug, scenario, invariant): (&str, &str, &str)) -> Option<String> {
+    let mut output = String::new();
+    for _ in 0..MAX_LIVE_RUNS {
+        let started = Instant::now();
+        let (run_output, code) = run_live(program, bug, scenario);
+        output = run_output;
+        let elapsed = started.elapsed().as_secs_f64();
+        let mut violations = output.lines().filter_map(|line| line.trim().strip_prefix("BROKEN "));
+        let caught = |violation: &&str| {
+            violation.starts_with(&format!("{invariant}: ")) && violation.contains(expected_message(bug))
+        };
+        if let Some(violation) = violations.find(caught) {
+            println!("{bug}: live, {elapsed:.1} s: {violation}");
             return (code != Some(1))
-                .then(|| format!("{bug}: the exit code is {code:?}, not 1, though {guard} caught it"));
+                .then(|| format!("{bug}: caught by {invariant}, but the exit code is {code:?} instead of 1"));
         }
-        if said.contains("could not be run") {
+        if output.contains("could not be run") {
             break;
         }
     }
-    Some(format!("{bug}: {guard} did not catch it with real nodes:\n{said}"))
+    Some(format!("{bug}: not caught by {invariant} on real nodes:\n{output}"))
 }
 
 #[test]
-fn planted_bugs_are_caught_in_simulation() {
-    let _alone = alone();
-    let missed: Vec<_> = Bug::ALL.into_iter().filter_map(miss).collect();
+fn injected_bugs_are_caught_in_simulation() {
+    let _serial = lock_serial();
+    let missed: Vec<_> = Bug::ALL.into_iter().filter_map(check_in_simulation).collect();
     assert!(missed.is_empty(), "{missed:#?}");
 }
 
-/// Without root, or where there are no network namespaces, it fails and says so: nothing was proven.
+/// Fails instead of skipping when root or network namespaces are unavailable, because the test would check nothing.
 #[test]
-fn planted_bugs_are_caught_with_real_nodes() {
-    let _alone = alone();
-    let program = program();
-    let missed: Vec<_> = LIVE.iter().filter_map(|row| miss_live(&program, *row)).collect();
+fn injected_bugs_are_caught_on_real_nodes() {
+    let _serial = lock_serial();
+    let program = build_binary();
+    let missed: Vec<_> = LIVE_BUGS
+        .iter()
+        .filter_map(|row| check_on_real_nodes(&program, *row))
+        .collect();
     assert!(missed.is_empty(), "{}", missed.join("\n"));
 }
 
-/// The rows of the README's table under this heading: the first cell, and the invariants named in the last.
-fn rows(heading: &str) -> Vec<(String, Vec<String>)> {
+/// Parses the README table under `heading`. Returns the first cell of each row and the invariants named in its last
+/// cell.
+fn readme_rows(heading: &str) -> Vec<(String, Vec<String>)> {
     let section = README.split("\n## ").find(|section| section.starts_with(heading));
-    let quoted = |cell: &str| cell.split('`').skip(1).step_by(2).map(str::to_owned).collect();
+    let code_spans = |cell: &str| cell.split('`').skip(1).step_by(2).map(str::to_owned).collect();
     let rows = section.unwrap().lines().filter(|line| line.starts_with("| `"));
     rows.map(|row| {
         let cells: Vec<&str> = row.trim_matches('|').split('|').collect();
-        let first: Vec<String> = quoted(cells[0]);
-        (first[0].clone(), quoted(cells[cells.len() - 1]))
+        let first_cell: Vec<String> = code_spans(cells[0]);
+        (first_cell[0].clone(), code_spans(cells[cells.len() - 1]))
     })
     .collect()
 }
 
 #[test]
-fn the_readme_names_each_invariant_and_each_bug_with_what_catches_it() {
+fn readme_lists_all_invariants_and_injected_bugs() {
     let known: BTreeSet<String> = invariants::ALL.iter().map(|(name, _)| (*name).to_owned()).collect();
-    let told: BTreeSet<String> = rows("Invariants").into_iter().map(|(name, _)| name).collect();
-    assert_eq!(told, known, "the table of invariants");
+    let documented: BTreeSet<String> = readme_rows("Invariants").into_iter().map(|(name, _)| name).collect();
+    assert_eq!(documented, known, "the README table of invariants is out of date");
 
-    let mut seen: BTreeSet<(String, String)> = BTreeSet::new();
+    let mut tested: BTreeSet<(String, String)> = BTreeSet::new();
     for bug in Bug::ALL {
-        let guards = seek(bug).1.iter();
-        seen.extend(guards.map(|guard| (bug.name().to_owned(), (*guard).to_owned())));
+        let expected_invariants = detection_plan(bug).1.iter();
+        tested.extend(expected_invariants.map(|invariant| (bug.name().to_owned(), (*invariant).to_owned())));
     }
-    seen.extend(
-        LIVE.iter()
-            .map(|(bug, _, guard)| ((*bug).to_owned(), (*guard).to_owned())),
+    tested.extend(
+        LIVE_BUGS
+            .iter()
+            .map(|(bug, _, invariant)| ((*bug).to_owned(), (*invariant).to_owned())),
     );
-    let rows = rows("It can fail").into_iter();
-    let told: BTreeSet<_> = rows
-        .flat_map(|(bug, guards)| guards.into_iter().map(move |guard| (bug.clone(), guard)))
+    let rows = readme_rows("It can fail").into_iter();
+    let documented: BTreeSet<_> = rows
+        .flat_map(|(bug, expected_invariants)| {
+            expected_invariants
+                .into_iter()
+                .map(move |invariant| (bug.clone(), invariant))
+        })
         .collect();
-    assert_eq!(told, seen, "the table of bugs");
+    assert_eq!(documented, tested, "the README table of injected bugs is out of date");
 
-    let caught: BTreeSet<String> = seen.into_iter().map(|(_, guard)| guard).collect();
-    let never: Vec<_> = known.difference(&caught).collect();
+    let caught: BTreeSet<String> = tested.into_iter().map(|(_, invariant)| invariant).collect();
+    let untested: Vec<_> = known.difference(&caught).collect();
     assert!(
-        never.is_empty(),
-        "{never:?}: what was never seen to fail proves nothing"
+        untested.is_empty(),
+        "no injected bug exercises these invariants: {untested:?}"
     );
 }

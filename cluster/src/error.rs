@@ -1,6 +1,6 @@
-//! The error of creating, starting or changing a node.
+//! Error type for creating, starting and reconfiguring a node.
 
-/// Why a node could not be made, started or changed: what was tried, on what, why, and what to do.
+/// A failure to create, start or reconfigure a node. The message names the operation, the cause and the remedy.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub struct NodeError(pub String);

@@ -1,70 +1,71 @@
-//! Bugs that are planted on purpose, so that the chaos harness can show that it would find them.
+//! Deliberate bugs that verify that the chaos harness detects real ones.
 //!
-//! Without the feature `injected-bugs`, which the product never has, [`is`] is a constant `false` and this file is nothing.
+//! Production builds never enable the `injected-bugs` feature. Without it, [`is_active`] is a constant `false` and the
+//! bugs compile to nothing.
 
-/// A bug to be planted.
+/// A bug that can be injected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[cfg_attr(not(feature = "injected-bugs"), allow(dead_code))]
 pub enum Bug {
-    /// The log answers before its fsync.
-    AnswerBeforeFsync,
-    /// A vote is not on disk when it is given.
+    /// The log acknowledges a write before the fsync.
+    AckBeforeFsync,
+    /// A vote is granted without being persisted.
     ForgetVote,
-    /// A leader confirms a read without asking a quorum.
+    /// The leader serves a linearizable read without confirming its leadership with a quorum.
     ReadWithoutQuorum,
     /// A retried request is applied again.
     RetryAppliedTwice,
-    /// A forward that broke is called refused, not unknown.
-    UnknownCalledFailed,
-    /// Apply gives other rows on some nodes.
-    ApplyDiffers,
-    /// No vote is given to another node.
+    /// A proposal whose outcome is unknown is reported as rejected.
+    UnknownReportedAsFailed,
+    /// Applying a command produces different rows on some nodes.
+    ApplyDiverges,
+    /// A node never votes for another node.
     NeverVotesForOthers,
-    /// The log waits for the storage.
+    /// Raft log writes block while the file storage is stalled.
     LogWaitsForStorage,
-    /// An old leader hardly hears that there is a newer one, and meanwhile answers without asking anyone.
-    WokenLeaderAnswers,
-    /// A node stops when another one wants to lead.
-    StopsAtAnElection,
-    /// Every vote is given, also where another node has it, and a newer leader is hardly heard.
+    /// A deposed leader drops most messages from its successor and keeps acknowledging proposals without a quorum.
+    StaleLeaderAcks,
+    /// A node stops when it receives a vote request.
+    StopsOnElection,
+    /// A node grants every vote request, even if it has already voted, and drops most messages from a newer leader.
     VotesTwice,
-    /// Now and then a follower asks for votes, though it hears its leader.
-    WantsToLead,
+    /// A follower periodically starts an election although it is in contact with its leader.
+    SpuriousElection,
 }
 
 #[cfg(feature = "injected-bugs")]
 impl Bug {
-    /// Every bug.
+    /// All injectable bugs.
     pub const ALL: [Self; 12] = [
-        Self::AnswerBeforeFsync,
+        Self::AckBeforeFsync,
         Self::ForgetVote,
         Self::ReadWithoutQuorum,
         Self::RetryAppliedTwice,
-        Self::UnknownCalledFailed,
-        Self::ApplyDiffers,
+        Self::UnknownReportedAsFailed,
+        Self::ApplyDiverges,
         Self::NeverVotesForOthers,
         Self::LogWaitsForStorage,
-        Self::WokenLeaderAnswers,
-        Self::StopsAtAnElection,
+        Self::StaleLeaderAcks,
+        Self::StopsOnElection,
         Self::VotesTwice,
-        Self::WantsToLead,
+        Self::SpuriousElection,
     ];
 
-    /// The word for it in commands and tables.
+    /// Returns the name used on the command line and in reports.
     pub fn name(self) -> &'static str {
         match self {
-            Self::AnswerBeforeFsync => "answer-before-fsync",
+            Self::AckBeforeFsync => "answer-before-fsync",
             Self::ForgetVote => "forget-vote",
             Self::ReadWithoutQuorum => "read-without-quorum",
             Self::RetryAppliedTwice => "retry-applied-twice",
-            Self::UnknownCalledFailed => "unknown-called-failed",
-            Self::ApplyDiffers => "apply-differs",
+            Self::UnknownReportedAsFailed => "unknown-called-failed",
+            Self::ApplyDiverges => "apply-differs",
             Self::NeverVotesForOthers => "never-votes-for-others",
             Self::LogWaitsForStorage => "log-waits-for-storage",
-            Self::WokenLeaderAnswers => "woken-leader-answers",
-            Self::StopsAtAnElection => "stops-at-an-election",
+            Self::StaleLeaderAcks => "woken-leader-answers",
+            Self::StopsOnElection => "stops-at-an-election",
             Self::VotesTwice => "votes-twice",
-            Self::WantsToLead => "wants-to-lead",
+            Self::SpuriousElection => "wants-to-lead",
         }
     }
 }
@@ -76,49 +77,49 @@ mod switch {
 
     use super::Bug;
 
-    /// The variable that plants a bug in a whole process.
-    pub const VARIABLE: &str = "ARGOSY_INJECTED_BUG";
+    /// Environment variable that injects a bug into the whole process.
+    pub const ENV_VAR: &str = "ARGOSY_INJECTED_BUG";
 
     thread_local! {
-        static HERE: Cell<Option<Bug>> = const { Cell::new(None) };
-        static TURNS: Cell<u64> = const { Cell::new(0) };
+        static THREAD_BUG: Cell<Option<Bug>> = const { Cell::new(None) };
+        static CALL_COUNT: Cell<u64> = const { Cell::new(0) };
     }
-    static EVERYWHERE: LazyLock<Option<Bug>> = LazyLock::new(|| {
-        let name = std::env::var(VARIABLE).ok()?;
+    static PROCESS_BUG: LazyLock<Option<Bug>> = LazyLock::new(|| {
+        let name = std::env::var(ENV_VAR).ok()?;
         Bug::ALL.into_iter().find(|bug| bug.name() == name)
     });
 
-    /// Plants `bug` in all that runs on this thread from now on; `None` takes it out.
-    pub fn plant(bug: Option<Bug>) {
-        HERE.set(bug);
-        TURNS.set(0);
+    /// Injects `bug` into all code that runs on this thread from now on. `None` removes it.
+    pub fn inject(bug: Option<Bug>) {
+        THREAD_BUG.set(bug);
+        CALL_COUNT.set(0);
     }
 
-    /// Whether this bug is planted.
-    pub fn is(bug: Bug) -> bool {
-        HERE.get() == Some(bug) || *EVERYWHERE == Some(bug)
+    /// Returns `true` if `bug` is injected.
+    pub fn is_active(bug: Bug) -> bool {
+        THREAD_BUG.get() == Some(bug) || *PROCESS_BUG == Some(bug)
     }
 
-    /// Whether it is, for each `turns`-th question only.
-    pub fn is_each(bug: Bug, turns: u64) -> bool {
-        is(bug) && {
-            TURNS.set(TURNS.get() + 1);
-            TURNS.get().is_multiple_of(turns)
+    /// Returns `true` on every `period`-th call if `bug` is injected.
+    pub fn is_active_every(bug: Bug, period: u64) -> bool {
+        is_active(bug) && {
+            CALL_COUNT.set(CALL_COUNT.get() + 1);
+            CALL_COUNT.get().is_multiple_of(period)
         }
     }
 }
 
 #[cfg(feature = "injected-bugs")]
-pub use switch::{VARIABLE, is, is_each, plant};
+pub use switch::{ENV_VAR, inject, is_active, is_active_every};
 
-/// Never.
+/// Always returns `false`: bug injection is compiled out.
 #[cfg(not(feature = "injected-bugs"))]
-pub(crate) const fn is(_bug: Bug) -> bool {
+pub(crate) const fn is_active(_bug: Bug) -> bool {
     false
 }
 
-/// Never.
+/// Always returns `false`: bug injection is compiled out.
 #[cfg(not(feature = "injected-bugs"))]
-pub(crate) const fn is_each(_bug: Bug, _turns: u64) -> bool {
+pub(crate) const fn is_active_every(_bug: Bug, _period: u64) -> bool {
     false
 }

@@ -1,26 +1,27 @@
-//! Replicates a [`StateMachine`] over Raft between a handful of nodes.
+//! Replicates a [`StateMachine`] across a small number of nodes using Raft.
 //!
-//! This crate knows no account and no file: it moves opaque commands into a log that a majority keeps on disk,
-//! applies them in one order on every node, and publishes what results as an immutable view. It is the only
-//! importer of the stores (`raft-log` for log and vote, `sled` for applied state).
+//! This crate has no knowledge of accounts or files. It appends opaque commands to a log that a majority stores
+//! durably, applies them in the same order on every node, and publishes the result as an immutable view. It is the only
+//! crate that depends on the storage engines (`raft-log` for the log and vote, `sled` for the applied state).
 //!
-//! # Rooms, in reading order
+//! # Modules, in reading order
 //!
-//! * [`machine`]: the contract with whoever uses this crate: command, outcome, view, changes.
-//! * [`outcome`]: what a caller can be told about a proposal or a read; *unknown* is one of the answers.
-//! * `envelope`: the versioned bytes that are stored and sent; no library's own form is ever stored.
-//! * `raft`: openraft behind our own types: type configuration, state machine, log stores, snapshots. Generic
-//!   over runtime, network and log store, so that it runs on simulated time.
-//! * `store`: applied state in sled, rebuildable; snapshot files.
-//! * `identity`: this node's certificate and secrets, the cluster's authority, join tokens, the key ring.
-//! * `transport`: HTTP/2 over mutual TLS between nodes; bytes only.
-//! * `sim`: a simulated cluster of the same core, for tests and the chaos harness; `injected_bugs`: bugs that prove both.
-//! * `node`: the running node: [`Cluster`], forwarding, reads, membership, join, removal.
+//! * [`machine`]: the interface that the application implements: commands, outcomes, views and row changes.
+//! * [`outcome`]: results of proposals and reads, including the case that the outcome is *unknown*.
+//! * `envelope`: versioned storage and wire formats. Third-party types are never stored directly.
+//! * `raft`: openraft wrapped in our own types: type configuration, state machine, log stores and snapshots. It is
+//!   generic over the runtime, network and log store, so it can run in simulated time.
+//! * `store`: the applied state in sled, which can be rebuilt, and snapshot files.
+//! * `identity`: this node's certificate and secrets, the cluster CA, join tokens and the key ring.
+//! * `transport`: HTTP/2 over mutual TLS between nodes. Payloads are opaque bytes.
+//! * `sim`: a simulated cluster that runs the same core, for tests and the chaos harness.
+//! * `injected_bugs`: deliberate bugs that verify that the simulation and the harness detect failures.
+//! * `node`: the running node: [`Cluster`], forwarding, reads, membership, joining and removal.
 //!
-//! # Absences
+//! # Architecture invariants
 //!
-//! The state machine never sees a clock, randomness, a disk or a socket. `transport` never sees openraft.
-//! `raft` never names tokio: time, tasks and channels come through its runtime parameter.
+//! The state machine has no access to a clock, randomness, the disk or the network. `transport` does not depend on
+//! openraft. `raft` does not use tokio directly: time, tasks and channels come from its runtime parameter.
 
 mod envelope;
 mod error;
@@ -46,7 +47,7 @@ pub use identity::Passphrase;
 pub use machine::{Applied, ApplyContext, Change, CodecError, RestoreError, StateMachine, StoredRow, interlaced};
 pub use node::{
     Cluster, ClusterStatus, InitOptions, JoinOptions, Member, NodeHealth, PeerError, PeerService, PeerServiceError,
-    RefusedJoin, Row, RowsAsk, StartOptions,
+    RejectedJoin, Row, RowQuery, StartOptions,
 };
 pub use node_id::NodeId;
 pub use outcome::{Committed, ProposeError, ReadError, RequestId};

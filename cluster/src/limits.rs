@@ -1,127 +1,132 @@
-//! Every bound of this crate, with its unit and its reason.
+//! Limits, timeouts and intervals of this crate, with their units and rationale.
 
 use std::time::Duration;
 
-/// The leader is heard this often, unless a start says otherwise; an election comes after 3 to 6 times as long. The chaos
-/// harness simulates the same: with far datacenters these times must hold.
-pub const HEARTBEAT: Duration = Duration::from_millis(100);
-/// The largest encoded command, in bytes. An `apply` of some thousand objects fits; a file does not.
-pub const COMMAND_BYTES_MAX: usize = 4 * 1024 * 1024;
-/// How many request ids the state remembers.
-pub const REQUEST_IDS_MAX: u64 = 1_000_000;
-/// How long a request is retried by ourselves before it is answered as unknown.
-pub const RETRY_MAX: Duration = Duration::from_secs(60);
-/// How many applied entries are stored, published and answered together.
-pub const APPLY_CHUNK_MAX: usize = 256;
-/// How many join tokens the state keeps; the one that ends first makes room.
-pub const JOIN_TOKENS_MAX: usize = 1_000;
-/// How long a snapshot may take on its way to one member.
-pub const SNAPSHOT_SEND_MAX: Duration = Duration::from_secs(600);
-/// How long the first start of a new cluster may take.
-pub const FOUND_MAX: Duration = Duration::from_secs(10);
-/// How long one confirmation of the leadership (for a read) may take inside the core.
-pub const READ_INDEX_MAX: Duration = Duration::from_secs(5);
-/// Log entries in one message to a follower.
-pub const APPEND_ENTRIES_MAX: u64 = 64;
-/// How many messages with entries are under way to one member at once: one is written to its disk while the next
-/// travels, and what comes meanwhile goes together.
-pub const APPENDS_UNDER_WAY_MAX: usize = 2;
-/// The size at which a block of a snapshot is closed, in bytes.
+/// Default heartbeat interval. The election timeout is 3 to 6 times as long. The chaos harness simulates the same
+/// value, which must also work between distant datacenters.
+pub const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(100);
+/// Maximum size of an encoded command, in bytes. Enough for an `apply` of a few thousand objects, but not for file
+/// contents.
+pub const MAX_COMMAND_BYTES: usize = 4 * 1024 * 1024;
+/// Maximum number of request IDs that the state retains for deduplication.
+pub const MAX_REQUEST_IDS: u64 = 1_000_000;
+/// Maximum time that a proposal is retried internally before its outcome is reported as unknown.
+pub const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
+/// Maximum number of applied entries that are stored, published and acknowledged as one batch.
+pub const MAX_APPLY_BATCH: usize = 256;
+/// Maximum number of join tokens in the state. The token that expires first is evicted.
+pub const MAX_JOIN_TOKENS: usize = 1_000;
+/// Timeout for sending a snapshot to one member.
+pub const SNAPSHOT_SEND_TIMEOUT: Duration = Duration::from_secs(600);
+/// Timeout for bootstrapping a new cluster on its first start.
+pub const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(10);
+/// Timeout for one leadership confirmation (ReadIndex) in the Raft core.
+pub const READ_INDEX_TIMEOUT: Duration = Duration::from_secs(5);
+/// Maximum number of log entries in one message to a follower.
+pub const MAX_APPEND_ENTRIES: u64 = 64;
+/// Maximum number of AppendEntries messages in flight to one member. The member writes one to disk while the next is in
+/// transit; entries that arrive in the meantime are batched.
+pub const MAX_APPENDS_IN_FLIGHT: usize = 2;
+/// Size at which a snapshot block is closed, in bytes.
 pub const SNAPSHOT_BLOCK_BYTES: usize = 64 * 1024;
-/// The largest block of a snapshot, in bytes: one row of the largest command, and what was before it in the block.
-pub const SNAPSHOT_BLOCK_BYTES_MAX: usize = 4 * COMMAND_BYTES_MAX;
-/// For how many log entries none is tried after a snapshot that could not be written. Consensus asks for the next one no
-/// earlier than at its usual distance.
-pub const SNAPSHOT_AGAIN_AFTER: u64 = 500;
-/// A snapshot waits until so many of the state's rows come on each log entry since the last: a change then costs as much
-/// in a large state as in a small one.
+/// Maximum size of a snapshot block, in bytes. Covers one row from the largest command plus the preceding rows of the
+/// block.
+pub const MAX_SNAPSHOT_BLOCK_BYTES: usize = 4 * MAX_COMMAND_BYTES;
+/// Number of log entries to wait before retrying a failed snapshot. Raft never requests the retry earlier than at its
+/// regular snapshot interval.
+pub const SNAPSHOT_RETRY_ENTRIES: u64 = 500;
+/// A snapshot is deferred until the log has grown by one entry per this many state rows. This keeps the amortized cost
+/// of a change independent of the size of the state.
 pub const SNAPSHOT_ROWS_PER_ENTRY: u64 = 8;
-/// After how many log entries it waits no longer: a node that was killed applies them again when it starts. This and the
-/// next bound are looked at when consensus asks, so that what comes between two of its questions is added.
-pub const SNAPSHOT_ENTRIES_MAX: u64 = 25_000;
-/// After how many bytes of log entries it waits no longer: they take disk space on each node.
-pub const SNAPSHOT_LOG_BYTES_MAX: u64 = 32 * 1024 * 1024;
-/// How many snapshots are kept.
-pub const SNAPSHOTS_KEPT: usize = 2;
-/// How many snapshots that were found broken are kept, for whoever looks for the reason.
-pub const SNAPSHOTS_BROKEN_KEPT: usize = 2;
-/// How many copies of applied state that could not be used are kept.
-pub const APPLIED_BAD_KEPT: usize = 2;
-/// How many rows are held back where rows are put in order into a map: as many as two of its nodes take, so that a node
-/// is closed before it is filled up.
-pub const ROWS_HELD_BACK: usize = 32;
-/// From how many rows on a state that is restored is packed into full nodes: below it that saves less than a MiB, and takes
-/// longer than the rest of a restore.
-pub const ROWS_PACKED_FROM: usize = 10_000;
-/// How many rows are put into sled together.
+/// Number of log entries after which a snapshot is no longer deferred, because a killed node must replay them on
+/// startup. This limit and the next are checked only when Raft requests a snapshot, so they can be exceeded by the
+/// entries between two requests.
+pub const MAX_ENTRIES_SINCE_SNAPSHOT: u64 = 25_000;
+/// Bytes of log entries after which a snapshot is no longer deferred, because they use disk space on every node.
+pub const MAX_LOG_BYTES_SINCE_SNAPSHOT: u64 = 32 * 1024 * 1024;
+/// Number of snapshots to retain.
+pub const RETAINED_SNAPSHOTS: usize = 2;
+/// Number of corrupt snapshots to retain for diagnosis.
+pub const RETAINED_CORRUPT_SNAPSHOTS: usize = 2;
+/// Number of unusable copies of the applied state to retain.
+pub const RETAINED_BAD_APPLIED_STATES: usize = 2;
+/// Number of rows that are delayed when sorted rows are inserted into a map. It equals the capacity of two tree nodes,
+/// so that a node is split before the delayed rows fill it.
+pub const DELAYED_ROWS: usize = 32;
+/// Minimum number of rows at which a restored state is packed into full tree nodes. For smaller states, packing saves
+/// less than 1 MiB and takes longer than the rest of the restore.
+pub const MIN_ROWS_TO_PACK: usize = 10_000;
+/// Number of rows written to sled in one batch.
 pub const APPLIED_BATCH_ROWS: usize = 1_000;
-/// With so many rows a pack in sled takes no more.
+/// Number of rows at which a pack in sled is full.
 pub const PACK_ROWS: usize = 64;
-/// With so many bytes a pack in sled takes no more rows. sled puts up to 16 records on a page, and a page of more than
-/// 128 KiB into a file of its own.
+/// Size at which a pack in sled is full, in bytes. sled stores up to 16 records per page and moves pages larger than
+/// 128 KiB into separate files.
 pub const PACK_BYTES: usize = 4 * 1024;
-/// For so many bytes of a record sled is asked once more. It has 256 lists of pages in memory, and shortens one after 64
-/// look-ups in it: up to 16 MiB wait for that.
-pub const PACK_BYTES_PER_LOOK_UP: usize = 1024;
-/// The size at which a file of the Raft log is closed and the next begun, in bytes. The entries of the newest file are
+/// One extra sled lookup is made per this many bytes of a record, to trigger cache eviction. sled has 256 in-memory
+/// page lists and trims a list only after 64 lookups in it, so up to 16 MiB can be awaiting eviction.
+pub const PACK_BYTES_PER_LOOKUP: usize = 1024;
+/// Size at which a Raft log file is closed and a new one is started, in bytes. The entries of the newest file are kept
 /// in memory.
 pub const LOG_CHUNK_BYTES: usize = 8 * 1024 * 1024;
-/// The blocks that each file of the log gets at its beginning: its size, and the entry that goes beyond it.
-pub const LOG_ROOM_BYTES: u64 = (LOG_CHUNK_BYTES + COMMAND_BYTES_MAX + 1024 * 1024) as u64;
-/// The blocks that are kept for the log's next file.
-pub const LOG_RESERVE_BYTES: u64 = LOG_ROOM_BYTES + 3 * 1024 * 1024;
-/// After how many appended bytes it is made sure that the file of the log has its blocks.
-pub const LOG_PREPARE_EVERY: usize = 64 * 1024;
-/// With fewer free bytes than this, the data folder is nearly full.
+/// Bytes preallocated for each log file: its nominal size plus the entry that crosses it.
+pub const LOG_PREALLOCATE_BYTES: u64 = (LOG_CHUNK_BYTES + MAX_COMMAND_BYTES + 1024 * 1024) as u64;
+/// Disk space reserved for the next log file, in bytes.
+pub const LOG_RESERVE_BYTES: u64 = LOG_PREALLOCATE_BYTES + 3 * 1024 * 1024;
+/// Number of appended bytes between checks that the current log file is preallocated.
+pub const LOG_PREALLOCATE_INTERVAL_BYTES: usize = 64 * 1024;
+/// Free space below which the data directory is considered nearly full, in bytes.
 pub const SPACE_LOW_BYTES: u64 = 64 * 1024 * 1024;
-/// With as many, it has room again.
-pub const SPACE_BACK_BYTES: u64 = 96 * 1024 * 1024;
-/// How many bytes of log entries stay in memory.
+/// Free space at which the low-space condition is cleared, in bytes.
+pub const SPACE_RECOVERED_BYTES: u64 = 96 * 1024 * 1024;
+/// Bytes of log entries cached in memory.
 pub const LOG_CACHE_BYTES: usize = 8 * 1024 * 1024;
-/// How many log entries stay in memory.
+/// Number of log entries cached in memory.
 pub const LOG_CACHE_ENTRIES: usize = 20_000;
-/// How long an fsync of the log waits for others to share it. Longer costs a lone writer; zero costs a busy one.
+/// Time that a log fsync waits for more writes to batch. A longer wait slows down a single writer; no wait reduces
+/// throughput under load.
 pub const LOG_SYNC_WAIT: Duration = Duration::from_micros(20);
-/// How long a commit index waits for entries to be written with. A node that is killed meanwhile and then starts alone
-/// begins that much earlier.
+/// Time that a commit index update waits to be written together with log entries. A node that is killed during the wait
+/// and restarts without its peers resumes from the older commit index.
 pub const LOG_COMMIT_WAIT: Duration = Duration::from_millis(20);
-/// The bytes of log entries in one message to a follower; a single larger entry still goes alone.
-pub const APPEND_BYTES_MAX: usize = COMMAND_BYTES_MAX;
-/// How many rows one read gives at most.
-pub const ROWS_READ_MAX: usize = 1_000;
-/// How many bytes of keys and values one read gives at most; a single larger row still comes alone.
-pub const ROWS_READ_BYTES_MAX: usize = 8 * 1024 * 1024;
-/// The state hash is kept for comparison at each index that this divides. All releases must use the same.
-pub const CHECKPOINT_EVERY: u64 = 32;
-/// How many of those a node keeps: a member that lags by more is compared later.
-pub const CHECKPOINTS_KEPT: usize = 256;
-/// How long a node waits to come as far as one that wants its state.
-pub const MEND_WAIT_MAX: Duration = Duration::from_secs(10);
-/// How often a node is mended between two starts before it stops for good.
-pub const MENDS_MAX: u32 = 10;
-/// How many log entries a node that is being mended remembers until the state comes that they belong to.
-pub const MEND_ENTRIES_MAX: usize = 100_000;
-/// How many bytes of them.
-pub const MEND_BYTES_MAX: usize = 128 * 1024 * 1024;
-/// How many states that differed from the majority's are kept.
-pub const DIFFERENT_KEPT: usize = 2;
-/// How long applied changes wait in memory before they are written, so that a row that changes often is written once.
-pub const APPLIED_WRITE_EVERY: Duration = Duration::from_secs(2);
-/// With so many bytes waiting they are written at once.
+/// Maximum bytes of log entries in one message to a follower. A larger entry is sent on its own.
+pub const MAX_APPEND_BYTES: usize = MAX_COMMAND_BYTES;
+/// Maximum number of rows returned by one read.
+pub const MAX_READ_ROWS: usize = 1_000;
+/// Maximum bytes of keys and values returned by one read. A larger row is returned on its own.
+pub const MAX_READ_BYTES: usize = 8 * 1024 * 1024;
+/// The state hash is recorded for comparison at every log index that is a multiple of this. All releases must use the
+/// same value.
+pub const CHECKPOINT_INTERVAL: u64 = 32;
+/// Number of checkpoints that a node retains. A member that lags further behind is compared later.
+pub const RETAINED_CHECKPOINTS: usize = 256;
+/// Maximum time that a node waits to catch up with a peer that has requested its state for a repair.
+pub const REPAIR_CATCH_UP_TIMEOUT: Duration = Duration::from_secs(10);
+/// Maximum number of state repairs since startup. A node that needs more stops permanently.
+pub const MAX_REPAIRS: u32 = 10;
+/// Maximum number of log entries that a node buffers while it waits for the replacement state during a repair.
+pub const MAX_REPAIR_BUFFER_ENTRIES: usize = 100_000;
+/// Maximum bytes of log entries buffered during a repair.
+pub const MAX_REPAIR_BUFFER_BYTES: usize = 128 * 1024 * 1024;
+/// Number of states that diverged from the majority to retain.
+pub const RETAINED_DIVERGED_STATES: usize = 2;
+/// Time that applied changes are buffered in memory, so that a frequently changed row is written only once.
+pub const APPLIED_WRITE_INTERVAL: Duration = Duration::from_secs(2);
+/// Number of buffered bytes that triggers an immediate write.
 pub const APPLIED_WRITE_BYTES: usize = 8 * 1024 * 1024;
-/// The blocks that applied state has on the disk before any of it is written.
-pub const APPLIED_ROOM_BYTES: u64 = 2 * APPLIED_WRITE_BYTES as u64;
-/// How often is looked for them on a full disk.
-pub const APPLIED_ROOM_EVERY: Duration = Duration::from_secs(1);
-/// With so many bytes waiting, apply itself waits.
-pub const APPLIED_PENDING_BYTES_MAX: usize = 128 * 1024 * 1024;
-/// How long the start waits for the lock of applied state.
-pub const APPLIED_LOCK_MAX: Duration = Duration::from_secs(2);
-/// How much of the applied state sled keeps in memory, in bytes: what is read often is in memory anyhow.
+/// Disk space that must be available before applied state is written, in bytes.
+pub const APPLIED_HEADROOM_BYTES: u64 = 2 * APPLIED_WRITE_BYTES as u64;
+/// Interval between checks for that space while the disk is full.
+pub const APPLIED_HEADROOM_POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// Number of buffered bytes at which applying entries blocks.
+pub const MAX_APPLIED_PENDING_BYTES: usize = 128 * 1024 * 1024;
+/// Timeout for locking the applied state on startup.
+pub const APPLIED_LOCK_TIMEOUT: Duration = Duration::from_secs(2);
+/// Size of the sled cache, in bytes. It is small because frequently read rows are already in memory.
 pub const APPLIED_CACHE_BYTES: u64 = 4 * 1024 * 1024;
-/// How long entries may take to a member, where consensus itself asks for less: its own time-out is made for
-/// heartbeats, which have a task of their own. A busy disk must not make the same entries travel again and again; a
-/// dead peer is noticed by its connection.
-pub const APPEND_MAX: Duration = Duration::from_secs(10);
-/// A message up to this size, in bytes, is a heartbeat or a vote, and keeps its time-out.
-pub const HEARTBEAT_BYTES_MAX: usize = 256;
+/// Timeout for sending entries to a member, used when Raft asks for a shorter one. Raft's own timeout is meant for
+/// heartbeats, which have a separate task. A busy disk must not cause the same entries to be resent repeatedly; a dead
+/// peer is detected through its connection.
+pub const APPEND_TIMEOUT: Duration = Duration::from_secs(10);
+/// A message of at most this many bytes is treated as a heartbeat or vote and keeps Raft's own timeout.
+pub const MAX_HEARTBEAT_BYTES: usize = 256;

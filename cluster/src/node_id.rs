@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-/// A node's number; given out once and never used again.
+/// ID of a node. IDs are never reused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct NodeId(pub u64);
 

@@ -1,8 +1,6 @@
-//! What a caller can be told about a proposal or a read.
-//!
-//! How the answer was reached (forwarding, retries, elections) is left to `node`.
+//! Results and errors of proposals and reads.
 
-/// Names one request, so that a retry is applied once. 128 bits from the system's generator.
+/// Identifies a request, so that a retry is applied only once. Consists of 128 bits from the system RNG.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, serde::Serialize, serde::Deserialize)]
 pub struct RequestId(pub [u8; 16]);
 
@@ -18,53 +16,53 @@ impl std::fmt::Debug for RequestId {
     }
 }
 
-/// A command that a majority holds on disk and that this node has applied.
+/// A command that a majority has stored durably and that this node has applied.
 #[derive(Debug, Clone)]
 pub struct Committed<O> {
-    /// The log index of the command; reads with at least this revision see its effect.
+    /// Log index of the command. Reads at this revision or later see its effect.
     pub revision: u64,
-    /// What the state machine answered; a refusal by the machine is here too.
+    /// Outcome returned by the state machine, which may be a rejection.
     pub outcome: O,
 }
 
-/// Why a proposal was not answered with [`Committed`].
+/// The reason why a proposal did not return [`Committed`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ProposeError {
-    /// Refused before anything was appended: nothing was changed, and a later try is safe.
-    #[error("the change was refused, nothing was changed: {reason}")]
+    /// Rejected before anything was appended to the log. Nothing was changed, and it is safe to retry.
+    #[error("the change was rejected and nothing was changed: {reason}")]
     Unavailable {
-        /// What is missing, for instance `"no quorum: 1 of 3 voters answers"`.
+        /// Cause, for example `"no quorum: 1 of 3 voters are reachable"`.
         reason: String,
     },
-    /// It may or may not be applied: ask again with the same request id.
-    #[error("it is not known whether the change was made: {reason}; ask again with request id {request}")]
+    /// The command may or may not have been applied. Retry with the same request ID.
+    #[error("the outcome of the change is unknown: {reason}; retry with request ID {request}")]
     OutcomeUnknown {
-        /// The id to retry with.
+        /// Request ID to use for the retry.
         request: RequestId,
-        /// What broke the wait.
+        /// Cause of the interruption.
         reason: String,
     },
-    /// The request id was used before with another body; nothing was changed.
-    #[error("request id {request} was used before for another change")]
+    /// The request ID was already used with a different body. Nothing was changed.
+    #[error("request ID {request} was already used for a different change")]
     RequestReused {
-        /// The id that was used twice.
+        /// The reused request ID.
         request: RequestId,
     },
-    /// The command is larger than [`crate::limits::COMMAND_BYTES_MAX`]; nothing was changed.
+    /// The command is larger than [`crate::limits::MAX_COMMAND_BYTES`]. Nothing was changed.
     #[error(
-        "a change of {bytes} bytes is over the limit of {} bytes",
-        crate::limits::COMMAND_BYTES_MAX
+        "a change of {bytes} bytes exceeds the limit of {} bytes",
+        crate::limits::MAX_COMMAND_BYTES
     )]
     TooLarge {
-        /// Its size in bytes.
+        /// Size of the command in bytes.
         bytes: usize,
     },
 }
 
-/// Why a linearizable read could not be given.
+/// A failure to perform a linearizable read.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("the current state cannot be confirmed: {reason}")]
+#[error("cannot confirm the current state: {reason}")]
 pub struct ReadError {
-    /// What is missing, for instance `"no leader is known"`.
+    /// Cause, for example `"no leader is known"`.
     pub reason: String,
 }

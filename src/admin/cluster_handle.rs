@@ -1,14 +1,13 @@
-//! What the admin API needs of the cluster, as a trait: the running node implements it, and so does the tests'
-//! one-process cluster.
+//! The cluster operations that the admin API uses, as a trait.
 //!
-//! What the calls mean is told in [`argosy_cluster::Cluster`].
+//! [`argosy_cluster::Cluster`] implements and documents them. Tests use an in-process fake.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use argosy_cluster::{
-    Cluster, ClusterStatus, Committed, NodeError, NodeId, PeerError, ProposeError, ReadError, RequestId, Row, RowsAsk,
+    Cluster, ClusterStatus, Committed, NodeError, NodeId, PeerError, ProposeError, ReadError, RequestId, Row, RowQuery,
 };
 use argosy_model::catalog::{Catalog, Command, Outcome, View};
 use bytes::Bytes;
@@ -16,9 +15,9 @@ use futures_util::future::BoxFuture;
 use tokio::sync::watch;
 use zeroize::Zeroizing;
 
-/// The cluster as the admin API sees it; each method is the one of the same name in [`Cluster`].
-#[expect(missing_docs, reason = "documented where they are implemented")]
-pub trait ClusterPort: Send + Sync + 'static {
+/// The admin API's interface to the cluster. Each method corresponds to the [`Cluster`] method of the same name.
+#[expect(missing_docs, reason = "the methods are documented on `Cluster`")]
+pub trait ClusterHandle: Send + Sync + 'static {
     fn propose_request(
         &self,
         request: RequestId,
@@ -28,7 +27,7 @@ pub trait ClusterPort: Send + Sync + 'static {
     ) -> BoxFuture<'_, Result<Committed<Outcome>, ProposeError>>;
     fn view(&self) -> Arc<View>;
     fn revisions(&self) -> watch::Receiver<u64>;
-    fn rows(&self, ask: RowsAsk) -> BoxFuture<'_, Result<Vec<Row>, ReadError>>;
+    fn rows(&self, query: RowQuery) -> BoxFuture<'_, Result<Vec<Row>, ReadError>>;
     fn linearize(&self, deadline: Duration) -> BoxFuture<'_, Result<u64, ReadError>>;
     fn applied(&self, revision: u64, deadline: Duration) -> BoxFuture<'_, Result<(), ReadError>>;
     fn status(&self) -> ClusterStatus;
@@ -41,7 +40,7 @@ pub trait ClusterPort: Send + Sync + 'static {
         request: Bytes,
         deadline: Duration,
     ) -> BoxFuture<'_, Result<Bytes, PeerError>>;
-    fn create_join_token(&self, valid: Duration) -> BoxFuture<'_, Result<String, NodeError>>;
+    fn create_join_token(&self, ttl: Duration) -> BoxFuture<'_, Result<String, NodeError>>;
     fn known_nodes(&self) -> BTreeMap<NodeId, String>;
     fn remove_node(&self, node: NodeId) -> BoxFuture<'_, Result<(), NodeError>>;
     fn transfer_leadership(&self, node: Option<NodeId>) -> BoxFuture<'_, Result<(), NodeError>>;
@@ -54,7 +53,7 @@ pub trait ClusterPort: Send + Sync + 'static {
     fn data_key_id(&self) -> u32;
 }
 
-impl ClusterPort for Cluster<Catalog> {
+impl ClusterHandle for Cluster<Catalog> {
     fn propose_request(
         &self,
         request: RequestId,
@@ -79,8 +78,8 @@ impl ClusterPort for Cluster<Catalog> {
         Self::revisions(self)
     }
 
-    fn rows(&self, ask: RowsAsk) -> BoxFuture<'_, Result<Vec<Row>, ReadError>> {
-        Box::pin(Self::rows(self, ask))
+    fn rows(&self, query: RowQuery) -> BoxFuture<'_, Result<Vec<Row>, ReadError>> {
+        Box::pin(Self::rows(self, query))
     }
 
     fn linearize(&self, deadline: Duration) -> BoxFuture<'_, Result<u64, ReadError>> {
@@ -113,8 +112,8 @@ impl ClusterPort for Cluster<Catalog> {
         Box::pin(Self::call(self, node, route, request, deadline))
     }
 
-    fn create_join_token(&self, valid: Duration) -> BoxFuture<'_, Result<String, NodeError>> {
-        Box::pin(Self::create_join_token(self, valid))
+    fn create_join_token(&self, ttl: Duration) -> BoxFuture<'_, Result<String, NodeError>> {
+        Box::pin(Self::create_join_token(self, ttl))
     }
 
     fn known_nodes(&self) -> BTreeMap<NodeId, String> {

@@ -1,6 +1,7 @@
-//! The border to cryptography and key formats: imported key pairs, API tokens.
+//! Cryptographic helpers for host keys, imported password hashes and API tokens.
 //!
-//! Hashing passwords, making key pairs and judging public keys is left to `auth`, so that what is taken here is what lets in there.
+//! Password hashing, key generation and public key validation are delegated to `argosy_auth`, so that everything
+//! accepted here also works at login.
 
 use argosy_auth::keys::GenerateKeyError;
 use argosy_auth::password::RandomError;
@@ -17,15 +18,15 @@ use argosy_model::catalog::PasswordHash;
 #[derive(Debug, thiserror::Error)]
 #[allow(missing_docs, reason = "the messages describe the variants")]
 pub enum HostKeyImportError {
-    #[error("has {0} bytes, over the limit of {max}", max = limits::PRIVATE_KEY_BYTES_MAX)]
+    #[error("has {0} bytes, over the limit of {max}", max = limits::MAX_PRIVATE_KEY_BYTES)]
     TooLarge(usize),
     #[error("is protected by a passphrase; remove it first with `ssh-keygen -p`")]
     Encrypted,
-    #[error("is not a private key in PEM form (OpenSSH, PKCS#8 or PKCS#1)")]
+    #[error("is not a private key in PEM format (OpenSSH, PKCS#8 or PKCS#1)")]
     NotPem,
-    #[error("is a key of the kind {0}, which cannot be a host key")]
+    #[error("has the key type {0}, which cannot be a host key")]
     UnsupportedAlgorithm(String),
-    #[error("cannot be written as an OpenSSH key")]
+    #[error("cannot be encoded as an OpenSSH key")]
     Encode,
     #[error(transparent)]
     Key(#[from] argosy_auth::keys::SshKeyError),
@@ -35,37 +36,38 @@ pub enum HostKeyImportError {
 #[derive(Debug, thiserror::Error)]
 #[allow(missing_docs, reason = "the messages describe the variants")]
 pub enum HashImportError {
-    #[error("is not a hash that an export has: argon2id in PHC form")]
+    #[error("is not an exported password hash (argon2id in PHC format)")]
     Malformed,
-    #[error("asks for more memory or time than is given to a password")]
+    #[error("needs more memory or time than is allowed for a password hash")]
     TooCostly,
 }
 
-/// The fingerprint `SHA256:...` of a key in the form `algorithm base64`; what is no key has an empty one.
+/// Returns the `SHA256:...` fingerprint of a key in the form `algorithm base64`, or an empty string if the key is
+/// invalid.
 pub fn fingerprint(key: &str) -> String {
     PublicKey::from_openssh(key)
         .map(|key| key.fingerprint(HashAlg::Sha256).to_string())
         .unwrap_or_default()
 }
 
-/// What new host key to make.
+/// Algorithm of a host key to generate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum HostKeyAlgorithm {
-    /// The default.
+    /// Ed25519, the default.
     Ed25519,
-    /// For clients that know no elliptic curves.
+    /// 3072-bit RSA, for clients without elliptic curve support.
     Rsa3072,
-    /// For the names that FIPS 140-3 approves.
+    /// ECDSA on NIST P-256, approved by FIPS 140-3.
     EcdsaNistP256,
-    /// The same, stronger.
+    /// ECDSA on NIST P-384, approved by FIPS 140-3.
     EcdsaNistP384,
-    /// The same, the strongest.
+    /// ECDSA on NIST P-521, approved by FIPS 140-3.
     EcdsaNistP521,
 }
 
 impl HostKeyAlgorithm {
-    /// The words for people.
-    pub const WORDS: [&str; 5] = [
+    /// The algorithm names that the API and CLI document.
+    pub const NAMES: [&str; 5] = [
         "ed25519",
         "rsa-3072",
         "ecdsa-nistp256",
@@ -73,9 +75,9 @@ impl HostKeyAlgorithm {
         "ecdsa-nistp521",
     ];
 
-    /// The algorithm that `word` (one of [`WORDS`](Self::WORDS), or the name in an SSH key line) names.
-    pub fn from_word(word: &str) -> Option<Self> {
-        match word {
+    /// Parses one of [`NAMES`](Self::NAMES), or the algorithm name of an SSH key line.
+    pub fn from_name(name: &str) -> Option<Self> {
+        match name {
             "ed25519" | "ssh-ed25519" => Some(Self::Ed25519),
             "rsa-3072" | "ssh-rsa" | "rsa-sha2-512" => Some(Self::Rsa3072),
             "ecdsa-nistp256" | "ecdsa-sha2-nistp256" => Some(Self::EcdsaNistP256),
@@ -86,17 +88,17 @@ impl HostKeyAlgorithm {
     }
 }
 
-/// A host key pair, not sealed yet.
+/// A host key pair whose private key is not sealed yet.
 pub struct KeyPair {
-    /// `ssh-ed25519`, `rsa-sha2-512` and their kind.
+    /// SSH algorithm name, such as `ssh-ed25519` or `rsa-sha2-512`.
     pub algorithm: String,
-    /// `algorithm base64`.
+    /// Public key in the form `algorithm base64`.
     pub public: String,
-    /// OpenSSH PEM.
+    /// Private key in OpenSSH PEM format.
     pub private: Zeroizing<Vec<u8>>,
 }
 
-/// Makes a new key pair. RSA takes about a second.
+/// Generates a key pair. RSA takes about a second.
 pub fn generate_host_key(algorithm: HostKeyAlgorithm) -> Result<KeyPair, GenerateKeyError> {
     let algorithm = match algorithm {
         HostKeyAlgorithm::Ed25519 => "ssh-ed25519",
@@ -113,9 +115,9 @@ pub fn generate_host_key(algorithm: HostKeyAlgorithm) -> Result<KeyPair, Generat
     })
 }
 
-/// Takes a private key in PEM form (OpenSSH, PKCS#8, PKCS#1), without a passphrase. The reason never repeats it.
+/// Imports an unencrypted private key in PEM format (OpenSSH, PKCS#8 or PKCS#1). The error never contains key material.
 pub fn import_host_key(pem: &str) -> Result<KeyPair, HostKeyImportError> {
-    if pem.len() > limits::PRIVATE_KEY_BYTES_MAX {
+    if pem.len() > limits::MAX_PRIVATE_KEY_BYTES {
         return Err(HostKeyImportError::TooLarge(pem.len()));
     }
     let key = russh::keys::decode_secret_key(pem, None).map_err(|error| match error {
@@ -126,21 +128,21 @@ pub fn import_host_key(pem: &str) -> Result<KeyPair, HostKeyImportError> {
 }
 
 fn key_pair(key: &PrivateKey) -> Result<KeyPair, HostKeyImportError> {
-    let unsupported = |word: &str| Err(HostKeyImportError::UnsupportedAlgorithm(word.to_owned()));
+    let unsupported = |name: &str| Err(HostKeyImportError::UnsupportedAlgorithm(name.to_owned()));
     let algorithm = match key.algorithm() {
         ssh_key::Algorithm::Ed25519 => "ssh-ed25519".to_owned(),
         ssh_key::Algorithm::Rsa { .. } => "rsa-sha2-512".to_owned(),
         algorithm @ ssh_key::Algorithm::Ecdsa { .. } => algorithm.as_str().to_owned(),
         other => return unsupported(other.as_str()),
     };
-    let failed = |_| HostKeyImportError::Encode;
+    let encode_error = |_| HostKeyImportError::Encode;
     let public = PublicKey::new(key.public_key().key_data().clone(), "");
-    let public = public.to_openssh().map_err(failed)?;
-    // The same rule as for accounts' keys: nothing weak.
+    let public = public.to_openssh().map_err(encode_error)?;
+    // Rejects weak keys by the same rule as for account keys.
     let (public, _) = argosy_auth::parse_public_key(&public)?;
-    let mut plain = key.clone();
-    plain.set_comment("");
-    let private = plain.to_openssh(LineEnding::LF).map_err(failed)?;
+    let mut uncommented = key.clone();
+    uncommented.set_comment("");
+    let private = uncommented.to_openssh(LineEnding::LF).map_err(encode_error)?;
     Ok(KeyPair {
         algorithm,
         public,
@@ -148,43 +150,44 @@ fn key_pair(key: &PrivateKey) -> Result<KeyPair, HostKeyImportError> {
     })
 }
 
-/// Takes over a password's hash from another cluster: argon2id in PHC form, at a bounded cost.
-pub fn password_hash(text: &str) -> Result<PasswordHash, HashImportError> {
-    let refused = || HashImportError::Malformed;
-    if text.len() > limits::PASSWORD_HASH_BYTES_MAX {
-        return Err(refused());
+/// Validates a password hash exported from another cluster. It must be argon2id in PHC format, with a limited cost.
+pub fn import_password_hash(text: &str) -> Result<PasswordHash, HashImportError> {
+    let malformed = || HashImportError::Malformed;
+    if text.len() > limits::MAX_PASSWORD_HASH_BYTES {
+        return Err(malformed());
     }
-    let parsed = argon2::PasswordHash::new(text).map_err(|_| refused())?;
-    let params = argon2::Params::try_from(&parsed).map_err(|_| refused())?;
+    let parsed = argon2::PasswordHash::new(text).map_err(|_| malformed())?;
+    let params = argon2::Params::try_from(&parsed).map_err(|_| malformed())?;
     if parsed.algorithm != argon2::ARGON2ID_IDENT || parsed.hash.is_none() || parsed.salt.is_none() {
-        return Err(refused());
+        return Err(malformed());
     }
-    let (memory, passes, lanes) = limits::PASSWORD_HASH_COST_MAX;
+    let (memory, passes, lanes) = limits::MAX_PASSWORD_HASH_COST;
     if params.m_cost() > memory || params.t_cost() > passes || params.p_cost() > lanes {
         return Err(HashImportError::TooCostly);
     }
     Ok(PasswordHash(text.to_owned()))
 }
 
-/// What every API token begins with, so that scanners of repositories find it.
+/// Prefix of every API token, which lets secret scanners find tokens in repositories.
 pub const TOKEN_PREFIX: &str = "argosy_";
 
-/// A new API token: [`TOKEN_PREFIX`] and 256 random bits.
+/// Generates an API token: [`TOKEN_PREFIX`] followed by 256 random bits.
 pub fn new_token() -> Result<Zeroizing<String>, RandomError> {
     let secret = Zeroizing::new(random::<32>()?);
     let text = Zeroizing::new(base64::engine::general_purpose::URL_SAFE_NO_PAD.encode(*secret));
     Ok(Zeroizing::new(format!("{TOKEN_PREFIX}{}", &*text)))
 }
 
-/// SHA-256, by which a token is found.
+/// Returns the SHA-256 of `bytes`. Tokens are looked up by this hash.
 pub fn sha256(bytes: &[u8]) -> [u8; 32] {
     let mut hash = [0; 32];
     hash.copy_from_slice(aws_lc_rs::digest::digest(&aws_lc_rs::digest::SHA256, bytes).as_ref());
     hash
 }
 
-/// A hash of `bytes` that is as slow to guess at as a password's: argon2id with 19 MiB and 2 passes.
-/// Takes some tens of milliseconds: never call it on an async thread.
+/// Hashes `bytes` at the cost of a password hash (argon2id with 19 MiB and 2 passes), to resist brute force.
+///
+/// Takes tens of milliseconds, so it must not be called on a runtime thread.
 pub fn slow_hash(bytes: &[u8], salt: &[u8; 16]) -> Result<[u8; 32], argon2::Error> {
     let params = argon2::Params::new(19 * 1024, 2, 1, Some(32))?;
     let mut hash = [0; 32];
@@ -198,8 +201,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_generated_key_of_each_kind_can_be_read_again() {
-        for (algorithm, word) in [
+    fn generated_keys_can_be_imported() {
+        for (algorithm, name) in [
             (HostKeyAlgorithm::Ed25519, "ssh-ed25519"),
             (HostKeyAlgorithm::Rsa3072, "ssh-rsa"),
             (HostKeyAlgorithm::EcdsaNistP256, "ecdsa-sha2-nistp256"),
@@ -207,9 +210,9 @@ mod tests {
             (HostKeyAlgorithm::EcdsaNistP521, "ecdsa-sha2-nistp521"),
         ] {
             let pair = generate_host_key(algorithm).unwrap();
-            assert!(pair.public.starts_with(word), "{}", pair.public);
-            let again = import_host_key(std::str::from_utf8(&pair.private).unwrap()).unwrap();
-            assert_eq!(again.public, pair.public);
+            assert!(pair.public.starts_with(name), "{}", pair.public);
+            let imported = import_host_key(std::str::from_utf8(&pair.private).unwrap()).unwrap();
+            assert_eq!(imported.public, pair.public);
             assert!(fingerprint(&pair.public).starts_with("SHA256:"));
         }
     }

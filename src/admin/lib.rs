@@ -30,102 +30,104 @@ use std::sync::Arc;
 
 use argosy_events::Journal;
 use argosy_model::clock::Clock;
-use argosy_net::Banned;
+use argosy_net::BanCheck;
 use argosy_session::Registry;
 use tokio::sync::Semaphore;
 
-use self::changes::watch::{Changes, Follower};
-use self::cluster_handle::ClusterPort;
-use self::metrics_cache::Scrapes;
-use self::security::token_throttle::Failures;
+use self::changes::watch::{ChangeLog, ChangeRecorder};
+use self::cluster_handle::ClusterHandle;
+use self::metrics_cache::MetricsCache;
+use self::security::token_throttle::TokenThrottle;
 
-/// Whether the node should be sent clients, and why not.
+/// Readiness of the node to accept clients.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Readiness {
-    /// Every reason against it; none: ready.
+    /// Reasons why the node is not ready; empty if it is ready.
     pub reasons: Vec<String>,
 }
 
-/// What the node tells of its own health.
+/// Callbacks that report the node's health.
 #[derive(Clone)]
 pub struct NodeHealth {
-    /// For `/health/ready`; must not depend on a quorum.
+    /// Returns the readiness for `/health/ready`. Must not depend on a quorum.
     pub ready: Arc<dyn Fn() -> Readiness + Send + Sync>,
-    /// For `/metrics`: Prometheus' text format.
+    /// Renders the metrics for `/metrics` in the Prometheus text format.
     pub metrics: Arc<dyn Fn() -> String + Send + Sync>,
-    /// For `/api/v1/status`: the background workers, as a JSON array.
+    /// Returns the status of the background workers for `/api/v1/status`, as a JSON array.
     pub workers: Arc<dyn Fn() -> serde_json::Value + Send + Sync>,
 }
 
-/// What an [`AdminApi`] is made of.
-pub struct AdminParts {
-    /// The cluster.
-    pub cluster: Arc<dyn ClusterPort>,
-    /// This node's sessions.
+/// Dependencies of an [`AdminApi`].
+pub struct AdminApiDeps {
+    /// Handle to the cluster.
+    pub cluster: Arc<dyn ClusterHandle>,
+    /// Registry of this node's sessions.
     pub registry: Arc<Registry>,
-    /// Where events go.
+    /// Journal that receives audit events.
     pub journal: Journal,
-    /// The clock.
+    /// Source of the current time.
     pub clock: Clock,
-    /// This node's name.
+    /// Name of this node.
     pub node: String,
-    /// This node's health.
+    /// Health callbacks of this node.
     pub health: NodeHealth,
-    /// Whose requests are refused where they need a token.
-    pub banned: Banned,
+    /// Ban lookup. Requests that need a token are rejected if they come from a banned address.
+    pub banned: BanCheck,
 }
 
 /// The admin API of a node.
 pub struct AdminApi {
-    pub(crate) cluster: Arc<dyn ClusterPort>,
+    pub(crate) cluster: Arc<dyn ClusterHandle>,
     pub(crate) registry: Arc<Registry>,
     pub(crate) journal: Journal,
     pub(crate) clock: Clock,
     pub(crate) node: String,
     pub(crate) health: NodeHealth,
-    pub(crate) scrapes: Scrapes,
-    banned: Banned,
-    tokens: security::authn::Tokens,
-    pub(crate) failures: Failures,
-    pub(crate) builds: Arc<Semaphore>,
-    pub(crate) watchers: Arc<Semaphore>,
-    pub(crate) watch_pace: changes::watch::Pace,
+    pub(crate) metrics_cache: MetricsCache,
+    banned: BanCheck,
+    tokens: security::authn::TokenIndex,
+    pub(crate) token_throttle: TokenThrottle,
+    pub(crate) hash_permits: Arc<Semaphore>,
+    pub(crate) watch_permits: Arc<Semaphore>,
+    pub(crate) watch_timing: changes::watch::WatchTiming,
     /// Must be run by the owner of the API, or watches report no changes.
-    pub follower: Arc<Follower>,
+    pub change_recorder: Arc<ChangeRecorder>,
 }
 
 impl AdminApi {
-    /// Puts it together; serves nothing yet.
-    pub fn new(parts: AdminParts) -> Arc<Self> {
+    /// Creates the API. It serves no requests until its [`router`](Self::router) is attached to a listener.
+    pub fn new(deps: AdminApiDeps) -> Arc<Self> {
         Arc::new(Self {
-            follower: Arc::new(Follower::new(parts.cluster.clone())),
-            cluster: parts.cluster,
-            registry: parts.registry,
-            journal: parts.journal,
-            clock: parts.clock,
-            node: parts.node,
-            health: parts.health,
-            scrapes: Scrapes::default(),
-            banned: parts.banned,
-            tokens: security::authn::Tokens::default(),
-            failures: Failures::default(),
-            builds: Arc::new(Semaphore::new(limits::BUILDS_MAX)),
-            watchers: Arc::new(Semaphore::new(limits::WATCHERS_MAX)),
-            watch_pace: changes::watch::Pace::default(),
+            change_recorder: Arc::new(ChangeRecorder::new(deps.cluster.clone())),
+            cluster: deps.cluster,
+            registry: deps.registry,
+            journal: deps.journal,
+            clock: deps.clock,
+            node: deps.node,
+            health: deps.health,
+            metrics_cache: MetricsCache::default(),
+            banned: deps.banned,
+            tokens: security::authn::TokenIndex::default(),
+            token_throttle: TokenThrottle::default(),
+            hash_permits: Arc::new(Semaphore::new(limits::MAX_CONCURRENT_HASHES)),
+            watch_permits: Arc::new(Semaphore::new(limits::MAX_WATCHERS)),
+            watch_timing: changes::watch::WatchTiming::default(),
         })
     }
 
-    /// The routes, guarded. Requests must carry a [`security::authn::Origin`] as extension, or they are refused.
+    /// Returns the router, with authentication and authorization applied.
+    ///
+    /// A request without a [`security::authn::Origin`] extension is rejected.
     pub fn router(self: &Arc<Self>) -> axum::Router {
         routes::router(self.clone())
     }
 
-    /// Why requests from there are refused just now, if they are; the local socket's never.
-    pub(crate) fn banned(&self, origin: security::authn::Origin) -> Option<String> {
+    /// Returns the reason if `origin` is currently banned. The local socket is never banned.
+    pub(crate) fn ban_reason(&self, origin: security::authn::Origin) -> Option<String> {
         origin.address().and_then(|address| (self.banned)(address))
     }
 
-    pub(crate) fn changes(&self) -> Arc<Changes> {
-        self.follower.changes.clone()
+    pub(crate) fn changes(&self) -> Arc<ChangeLog> {
+        self.change_recorder.changes.clone()
     }
 }

@@ -1,33 +1,33 @@
-//! The metrics, for whoever asks, without a token: made only so often, however many ask.
-//!
-//! What they tell is left to the node.
+//! Limits how often the metrics are rendered, because the endpoint needs no token.
 
 use bytes::Bytes;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep_until};
 
-use super::limits::SCRAPE_PAUSE;
+use super::limits::MIN_SCRAPE_INTERVAL;
 
-/// The metrics that were made last, and when that was begun.
+/// The most recently rendered metrics, with the time at which rendering started.
 #[derive(Debug, Default)]
-pub struct Scrapes {
+pub struct MetricsCache {
     latest: Mutex<Option<(Instant, Bytes)>>,
 }
 
-impl Scrapes {
-    /// What `make` gives, begun after the question. Who asks soon after another waits; all who wait share one answer.
-    pub async fn answer(&self, make: impl FnOnce() -> String) -> Bytes {
-        let asked = Instant::now();
+impl MetricsCache {
+    /// Returns metrics whose rendering started after this call.
+    ///
+    /// A call that closely follows another one waits, and all waiting callers share one result of `render`.
+    pub async fn get_or_render(&self, render: impl FnOnce() -> String) -> Bytes {
+        let requested_at = Instant::now();
         let mut latest = self.latest.lock().await;
-        if let Some((begun, text)) = &*latest {
-            if *begun > asked {
+        if let Some((started, text)) = &*latest {
+            if *started > requested_at {
                 return text.clone();
             }
-            sleep_until(*begun + SCRAPE_PAUSE).await;
+            sleep_until(*started + MIN_SCRAPE_INTERVAL).await;
         }
-        let begun = Instant::now();
-        let text = Bytes::from(make());
-        *latest = Some((begun, text.clone()));
+        let started = Instant::now();
+        let text = Bytes::from(render());
+        *latest = Some((started, text.clone()));
         text
     }
 }
@@ -41,14 +41,14 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn who_asks_at_one_time_shares_metrics_and_nobody_gets_older_ones_than_the_question() {
-        let (scrapes, made) = (Scrapes::default(), AtomicU64::new(0));
-        let ask = || scrapes.answer(|| made.fetch_add(1, Ordering::SeqCst).to_string());
-        let begun = Instant::now();
-        assert_eq!(ask().await, "0");
-        let answers = join_all((0..100).map(|_| ask())).await;
-        assert!(answers.iter().all(|text| text == "1"), "{answers:?}");
-        assert_eq!(ask().await, "2");
-        assert!(begun.elapsed() >= SCRAPE_PAUSE * 2, "{:?}", begun.elapsed());
+    async fn concurrent_scrapes_share_one_fresh_rendering() {
+        let (cache, renders) = (MetricsCache::default(), AtomicU64::new(0));
+        let scrape = || cache.get_or_render(|| renders.fetch_add(1, Ordering::SeqCst).to_string());
+        let started = Instant::now();
+        assert_eq!(scrape().await, "0");
+        let results = join_all((0..100).map(|_| scrape())).await;
+        assert!(results.iter().all(|text| text == "1"), "{results:?}");
+        assert_eq!(scrape().await, "2");
+        assert!(started.elapsed() >= MIN_SCRAPE_INTERVAL * 2, "{:?}", started.elapsed());
     }
 }

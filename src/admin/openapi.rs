@@ -1,7 +1,7 @@
-//! OpenAPI 3.1 of the admin API, made from the same table that routes: every route brings its [`Doc`].
+//! Generates the OpenAPI 3.1 document of the admin API from the routing table, in which every route has a
+//! [`OperationDoc`].
 //!
-//! How a document is put together is every API's own and stands in `argosy_model::openapi`; fields of objects come from
-//! `dto::schema`, roles from `route_authz`.
+//! `argosy_model::openapi` assembles the document. Object schemas come from `dto::schema` and roles from `route_authz`.
 
 use argosy_model::catalog::Kind;
 use argosy_model::openapi::Document;
@@ -9,96 +9,106 @@ use serde_json::{Map, Value, json};
 
 use super::dto::schema::{self, Usage};
 use super::dto::{self};
-use super::limits::{PAGE_DEFAULT, PAGE_MAX, WAIT_SECONDS_DEFAULT, WAIT_SECONDS_MAX};
+use super::limits::{DEFAULT_PAGE_SIZE, DEFAULT_WAIT_SECONDS, MAX_PAGE_SIZE, MAX_WAIT_SECONDS};
 use super::problem::ProblemKind;
 use super::request::etag;
-use super::request::list_query::Takes;
+use super::request::list_query::FilterType;
 use super::routes::Route;
-use super::security::route_authz::{self, Needs};
-pub use argosy_model::openapi::{Doc, fields, list, named, of_type};
+use super::security::route_authz::{self, Requirement};
+pub use argosy_model::openapi::{OperationDoc, array_schema, object_schema, schema_ref, type_schema};
 
-/// Adds the options and headers that routes of the admin API share to a [`Doc`].
+/// Adds the options and headers that routes of the admin API share to a [`OperationDoc`].
 pub trait DocExt {
-    /// How fresh a read must be.
+    /// Adds the parameters that select the consistency of a read.
     #[must_use]
-    fn reads(self) -> Self;
+    fn with_consistency(self) -> Self;
 
-    /// Pages.
+    /// Adds the pagination parameters. `after` is the schema of the cursor.
     #[must_use]
-    fn pages(self, after: Value) -> Self;
+    fn with_pagination(self, after: Value) -> Self;
 
-    /// A change: its repetition and its wait.
+    /// Adds the `Idempotency-Key` header and the `wait` and `timeout` parameters of a change.
     #[must_use]
-    fn writes(self) -> Self;
+    fn with_write_options(self) -> Self;
 
-    /// A change that can be planned.
+    /// Adds the options of a change and the `dry_run` parameter.
     #[must_use]
-    fn plans(self) -> Self;
+    fn with_dry_run(self) -> Self;
 
-    /// Preconditions of a change of one object.
+    /// Adds the precondition headers for a change to one object.
     #[must_use]
-    fn conditional(self) -> Self;
+    fn with_preconditions(self) -> Self;
 }
 
-impl DocExt for Doc {
-    fn reads(self) -> Self {
-        let fresh = json!({ "type": "string", "enum": ["linearizable", "local"], "default": "linearizable" });
+impl DocExt for OperationDoc {
+    fn with_consistency(self) -> Self {
+        let consistency = json!({ "type": "string", "enum": ["linearizable", "local"], "default": "linearizable" });
         let revision = json!({ "type": "integer", "minimum": 0 });
-        self.option(
+        self.query(
             "consistency",
-            fresh,
-            "Local: whatever this node has applied, quorum or not.",
+            consistency,
+            "With `local`, read the state that this node has applied, even without a quorum.",
         )
-        .option("min_revision", revision, "Never older than this revision.")
+        .query(
+            "min_revision",
+            revision,
+            "Return state that is at least as new as this revision.",
+        )
     }
 
-    fn pages(self, after: Value) -> Self {
-        let limit = json!({ "type": "integer", "minimum": 1, "maximum": PAGE_MAX, "default": PAGE_DEFAULT });
-        self.option("limit", limit, "Entries a page.").option(
+    fn with_pagination(self, after: Value) -> Self {
+        let limit = json!({ "type": "integer", "minimum": 1, "maximum": MAX_PAGE_SIZE, "default": DEFAULT_PAGE_SIZE });
+        self.query("limit", limit, "Maximum number of entries per page.").query(
             "after",
             after,
-            "Begin behind this entry: `next` of the page before.",
+            "Start after this entry. Use `next` from the previous page.",
         )
     }
 
-    fn writes(self) -> Self {
+    fn with_write_options(self) -> Self {
         let id = json!({ "type": "string", "pattern": "^[0-9A-Fa-f]{32}$" });
-        let seconds = format!("From 1s to {WAIT_SECONDS_MAX}s, {WAIT_SECONDS_DEFAULT}s by default; only with `wait`.");
-        self.option(
+        let seconds = format!(
+            "How long to wait: from 1s to {MAX_WAIT_SECONDS}s, {DEFAULT_WAIT_SECONDS}s by default. Requires `wait`."
+        );
+        self.query(
             "wait",
             json!({ "type": "string", "enum": ["enforced"] }),
-            "Answer once every member enforces it.",
+            "Respond only after every member has enforced the change.",
         )
-        .option(
+        .query(
             "timeout",
             json!({ "type": "string", "pattern": "^[1-9][0-9]?s?$" }),
             &seconds,
         )
-        .header("Idempotency-Key", id, "The same request with the same id is made once.")
+        .header(
+            "Idempotency-Key",
+            id,
+            "A request that is repeated with the same key is applied only once.",
+        )
     }
 
-    fn plans(self) -> Self {
-        let described = "Answer what would be done, and do nothing.";
-        self.writes().option("dry_run", of_type("boolean"), described)
+    fn with_dry_run(self) -> Self {
+        let description = "Report what would change without changing anything.";
+        self.with_write_options()
+            .query("dry_run", type_schema("boolean"), description)
     }
 
-    fn conditional(self) -> Self {
-        let tag =
-            json!({ "type": "string", "pattern": "^([*]|\"(0|[1-9][0-9]{0,18})\")$", "examples": [etag::of(12)] });
+    fn with_preconditions(self) -> Self {
+        let tag = json!({ "type": "string", "pattern": "^([*]|\"(0|[1-9][0-9]{0,18})\")$", "examples": [etag::from_revision(12)] });
         self.header(
             "If-Match",
             tag,
-            "Only if this is the object's revision; `*`: only if it exists.",
+            "Apply the change only if the object has this revision or, with `*`, if it exists.",
         )
         .header(
             "If-None-Match",
             json!({ "type": "string", "enum": ["*"] }),
-            "Only if it does not exist.",
+            "Apply the change only if the object does not exist.",
         )
     }
 }
 
-/// The name of a kind's schema.
+/// Returns the name of a kind's schema.
 pub fn kind_name(kind: Kind) -> String {
     kind.as_str()
         .split('-')
@@ -109,16 +119,16 @@ pub fn kind_name(kind: Kind) -> String {
         .collect()
 }
 
-/// The value of a filter.
-pub fn filter(takes: Takes) -> Value {
-    match takes {
-        Takes::Flag => json!({ "type": "string", "enum": ["true", "false"] }),
-        Takes::Text => json!({ "type": "string", "maxLength": super::limits::FILTER_BYTES_MAX }),
-        Takes::Word(words) => json!({ "type": "string", "enum": words }),
+/// Returns the schema of a list filter's value.
+pub fn filter_schema(value_type: FilterType) -> Value {
+    match value_type {
+        FilterType::Bool => json!({ "type": "string", "enum": ["true", "false"] }),
+        FilterType::Text => json!({ "type": "string", "maxLength": super::limits::MAX_FILTER_BYTES }),
+        FilterType::Enum(values) => json!({ "type": "string", "enum": values }),
     }
 }
 
-/// The document of these routes.
+/// Returns the OpenAPI document for `routes`.
 pub fn document(routes: &[Route]) -> Value {
     let mut paths = Map::new();
     for route in routes {
@@ -127,12 +137,12 @@ pub fn document(routes: &[Route]) -> Value {
     }
     Document {
         title: "Argosy admin API",
-        description: "Every node answers everything. Refusals are problem details (RFC 9457).",
+        description: "Any node accepts any request. Errors are problem details (RFC 9457).",
         paths,
         schemas: schemas(),
-        proofs: Map::from_iter([("token".to_owned(), json!({ "type": "http", "scheme": "bearer" }))]),
+        security_schemes: Map::from_iter([("token".to_owned(), json!({ "type": "http", "scheme": "bearer" }))]),
     }
-    .json()
+    .into_json()
 }
 
 fn operation(route: &Route) -> Value {
@@ -141,22 +151,22 @@ fn operation(route: &Route) -> Value {
         "revision" => json!({ "type": "integer", "minimum": 0 }),
         _ => json!({ "type": "string", "minLength": 1 }),
     });
-    match route_authz::needs(route.method, &route.path) {
-        Some(Needs::Role(role)) => operation["x-role"] = role.as_str().into(),
-        Some(Needs::Nothing) => operation["security"] = json!([]),
+    match route_authz::requirement(route.method, &route.path) {
+        Some(Requirement::Role(role)) => operation["x-role"] = role.as_str().into(),
+        Some(Requirement::Public) => operation["security"] = json!([]),
         None => {}
     }
     operation
 }
 
 fn schemas() -> Map<String, Value> {
-    let text = || of_type("string");
+    let text = || type_schema("string");
     let revision = || json!({ "type": "integer", "minimum": 0 });
     let mut schemas = Map::new();
     for kind in Kind::ALL {
         let name = kind_name(kind);
         let spec = schema::publish(dto::output_schema(kind), Usage::Response);
-        let mut object = fields(&[
+        let mut object = object_schema(&[
             ("kind", json!({ "const": kind.as_str() })),
             ("name", schema::name()),
             ("revision", revision()),
@@ -172,10 +182,10 @@ fn schemas() -> Map<String, Value> {
         put["required"] = json!(["spec"]);
         for read_only in ["kind", "name"] {
             put["properties"][read_only] = json!({ "type": ["string", "null"],
-                "description": "As in the path, or left out" });
+                "description": "Optional; must match the path" });
         }
         for read_only in ["revision", "changed_by", "changed_at"] {
-            put["properties"][read_only] = json!({ "description": "Not looked at" });
+            put["properties"][read_only] = json!({ "description": "Ignored" });
         }
         schemas.insert(format!("{name}Put"), put);
         let patch = schema::object(Map::from_iter([(
@@ -183,42 +193,42 @@ fn schemas() -> Map<String, Value> {
             schema::publish(dto::input_schema(kind), Usage::Patch),
         )]));
         schemas.insert(format!("{name}Patch"), patch);
-        let page = fields(&[
+        let page = object_schema(&[
             ("revision", revision()),
-            ("objects", list(named(&name))),
+            ("objects", array_schema(schema_ref(&name))),
             ("next", json!({ "type": ["string", "null"] })),
         ]);
         schemas.insert(format!("{name}List"), page);
     }
-    let any: Vec<_> = Kind::ALL.into_iter().map(|kind| named(&kind_name(kind))).collect();
+    let any: Vec<_> = Kind::ALL.into_iter().map(|kind| schema_ref(&kind_name(kind))).collect();
     schemas.insert("Object".to_owned(), json!({ "oneOf": any }));
     let kinds: Vec<_> = Kind::ALL.into_iter().map(Kind::as_str).collect();
     schemas.insert("Kind".to_owned(), json!({ "type": "string", "enum": kinds }));
-    schemas.insert("Changed".to_owned(), changed());
-    schemas.insert("Problem".to_owned(), problem());
+    schemas.insert("Changed".to_owned(), change_result_schema());
+    schemas.insert("Problem".to_owned(), problem_schema());
     schemas
 }
 
-fn changed() -> Value {
-    let secret = fields(&[
-        ("kind", named("Kind")),
+fn change_result_schema() -> Value {
+    let secret = object_schema(&[
+        ("kind", schema_ref("Kind")),
         ("name", schema::name()),
         ("secret", json!({ "type": ["string", "null"] })),
     ]);
-    let mut changed = fields(&[("revision", of_type("integer")), ("request", of_type("string"))]);
-    changed["properties"]["secrets"] = list(secret);
-    changed["properties"]["enforced"] = json!({ "type": "object", "additionalProperties": fields(&[
+    let mut changed = object_schema(&[("revision", type_schema("integer")), ("request", type_schema("string"))]);
+    changed["properties"]["secrets"] = array_schema(secret);
+    changed["properties"]["enforced"] = json!({ "type": "object", "additionalProperties": object_schema(&[
         ("state", json!({ "type": "string", "enum": ["enforced", "pending", "failed", "unreachable"] })),
     ]) });
     changed
 }
 
-fn problem() -> Value {
+fn problem_schema() -> Value {
     let types: Vec<_> = ProblemKind::ALL
         .into_iter()
-        .map(|kind| format!("urn:argosy:problem:{}", kind.row().0))
+        .map(|kind| format!("urn:argosy:problem:{}", kind.definition().0))
         .collect();
-    argosy_model::openapi::problem(json!({ "type": "string", "enum": types }))
+    argosy_model::openapi::problem_schema(json!({ "type": "string", "enum": types }))
 }
 
 #[cfg(test)]
@@ -229,10 +239,10 @@ mod tests {
     use crate::routes;
 
     #[test]
-    fn every_route_stands_in_the_document_and_nothing_else() {
+    fn documents_exactly_the_registered_routes() {
         let document = document(&routes::all());
         let paths = document["paths"].as_object().unwrap();
-        let told: BTreeSet<_> = paths
+        let documented: BTreeSet<_> = paths
             .iter()
             .flat_map(|(path, methods)| {
                 let methods = methods.as_object().unwrap().keys();
@@ -243,13 +253,13 @@ mod tests {
             .iter()
             .map(|row| (row.0.to_owned(), row.1.clone()))
             .collect();
-        assert_eq!(told, rows);
+        assert_eq!(documented, rows);
     }
 
     #[test]
-    fn every_reference_leads_somewhere_and_every_operation_has_its_own_id() {
+    fn references_resolve_and_operation_ids_are_unique() {
         let document = document(&routes::all());
-        let (complaints, operations) = argosy_model::openapi::look_through(&document);
-        assert_eq!((complaints, operations), (Vec::new(), route_authz::table().len()));
+        let (errors, operations) = argosy_model::openapi::lint_document(&document);
+        assert_eq!((errors, operations), (Vec::new(), route_authz::table().len()));
     }
 }

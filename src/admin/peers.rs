@@ -1,6 +1,6 @@
-//! What nodes ask of one another outside the log: sessions, closing one, enforced revisions. JSON both ways.
+//! Node-to-node requests outside the Raft log: listing and closing sessions, and querying enforced revisions.
 //!
-//! Carrying the questions is left to the cluster crate, which lets only members ask.
+//! Requests and responses are JSON. The cluster crate transports them and accepts them only from members.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -21,38 +21,38 @@ use super::limits;
 #[derive(Debug, thiserror::Error)]
 #[allow(missing_docs, reason = "the messages describe the variants")]
 pub enum PeerMessageError {
-    #[error("cannot write an answer: {0}")]
+    #[error("failed to encode a message: {0}")]
     Encode(#[source] serde_json::Error),
-    #[error("cannot read a message of `{route}`: {error}")]
+    #[error("failed to decode a `{route}` message: {error}")]
     Decode {
         route: String,
         #[source]
         error: serde_json::Error,
     },
-    #[error("this node knows no route `{0}`")]
+    #[error("unknown route `{0}`")]
     UnknownRoute(String),
     #[error("`{0}` is not a session ID")]
     InvalidSessionId(String),
 }
 
-/// The route that lists sessions.
+/// Route that lists sessions.
 pub const SESSIONS: &str = "sessions";
-/// The route that closes one.
+/// Route that closes a session.
 pub const CLOSE_SESSION: &str = "close-session";
-/// The route that tells what is enforced.
+/// Route that reports the enforced revision.
 pub const ENFORCED: &str = "enforced";
 
-/// The route that lists the sessions of one account, for that account.
-pub const OWN_SESSIONS: &str = "own-sessions";
-/// The route that closes one of them.
-pub const CLOSE_OWN_SESSION: &str = "close-own-session";
+/// Route that lists an account's sessions on behalf of that account.
+pub const ACCOUNT_SESSIONS: &str = "own-sessions";
+/// Route that closes one of an account's sessions on behalf of that account.
+pub const CLOSE_ACCOUNT_SESSION: &str = "close-own-session";
 
-/// What a node has enforced, as its reconciler says.
+/// The enforcement status that a node's reconciler reports.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EnforcementReport {
-    /// The revision up to which everything was tried: view swapped, sessions closed, ports opened and closed.
+    /// The latest revision for which the node has swapped its view, closed sessions and tried to open and close ports.
     pub revision: u64,
-    /// What could not be done, for people: `service sftp: port 22 is in use`.
+    /// Descriptions of the steps that failed, such as `service sftp: port 22 is in use`.
     #[serde(default)]
     pub failures: Vec<String>,
     /// Other problems that need an operator's attention, such as clock skew or a failing worker.
@@ -60,29 +60,29 @@ pub struct EnforcementReport {
     pub advice: Vec<String>,
 }
 
-/// Gives this node's report; cheap.
-pub type Enforcement = Arc<dyn Fn() -> EnforcementReport + Send + Sync>;
+/// Callback that returns this node's report. Must be cheap.
+pub type EnforcementSource = Arc<dyn Fn() -> EnforcementReport + Send + Sync>;
 
-/// A session, as nodes and the API tell it.
+/// A session as it is reported between nodes and by the API.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[expect(missing_docs, reason = "named as in `Session`")]
+#[expect(missing_docs, reason = "the fields are documented on `Session`")]
 pub struct SessionRow {
     pub id: String,
     pub account: String,
     pub service: String,
     pub protocol: String,
     pub peer: String,
-    /// RFC 3339.
+    /// Start time in RFC 3339 format.
     pub started_at: String,
     pub bytes_in: u64,
     pub bytes_out: u64,
-    /// `password`, or a key's fingerprint.
+    /// `password`, or the fingerprint of a key.
     pub credential: String,
 }
 
 impl SessionRow {
-    /// The row of a live session.
-    pub fn of(session: &Session) -> Self {
+    /// Creates the row for an open session.
+    pub fn from_session(session: &Session) -> Self {
         Self {
             id: session.id.to_string(),
             account: session.principal.account.to_string(),
@@ -92,198 +92,207 @@ impl SessionRow {
             started_at: session.started_at.to_rfc3339(),
             bytes_in: session.bytes_in.load(Ordering::Relaxed),
             bytes_out: session.bytes_out.load(Ordering::Relaxed),
-            credential: session.principal.credential.shown(),
+            credential: session.principal.credential.describe(),
         }
     }
 }
 
-/// The question of [`SESSIONS`]: those that fit all that is given.
+/// Request for [`SESSIONS`]. A session must match every filter that is set.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct SessionsQuestion {
-    /// The account.
+pub struct ListSessionsRequest {
+    /// Filter by account name.
     pub account: Option<String>,
-    /// The service.
+    /// Filter by service name.
     pub service: Option<String>,
-    /// The protocol.
+    /// Filter by protocol.
     pub protocol: Option<String>,
-    /// The id after which they come.
+    /// Pagination cursor; only sessions with a greater ID match.
     pub after: Option<String>,
 }
 
-impl SessionsQuestion {
-    /// Whether a session fits.
-    pub fn takes(&self, row: &SessionRow) -> bool {
-        let fits = |asked: &Option<String>, found: &str| asked.as_deref().is_none_or(|asked| asked == found);
-        fits(&self.account, &row.account)
-            && fits(&self.service, &row.service)
-            && fits(&self.protocol, &row.protocol)
+impl ListSessionsRequest {
+    /// Returns whether `row` matches the request.
+    pub fn matches(&self, row: &SessionRow) -> bool {
+        let field_matches =
+            |filter: &Option<String>, value: &str| filter.as_deref().is_none_or(|filter| filter == value);
+        field_matches(&self.account, &row.account)
+            && field_matches(&self.service, &row.service)
+            && field_matches(&self.protocol, &row.protocol)
             && self.after.as_deref().is_none_or(|after| row.id.as_str() > after)
     }
 }
 
-/// The answer of [`SESSIONS`].
+/// Response to [`SESSIONS`].
 #[derive(Debug, Default, Serialize, Deserialize)]
-pub struct SessionsAnswer {
-    /// At most [`limits::SESSIONS_LISTED_MAX`], by id.
+pub struct ListSessionsResponse {
+    /// The matching sessions, ordered by ID; at most [`limits::MAX_LISTED_SESSIONS`].
     pub sessions: Vec<SessionRow>,
-    /// How many there are, whether they fit or not.
+    /// Total number of sessions on the node, ignoring the filters.
     pub count: usize,
 }
 
-/// The question of [`CLOSE_SESSION`].
+/// Request for [`CLOSE_SESSION`].
 #[derive(Debug, Serialize, Deserialize)]
-pub struct CloseQuestion {
-    /// Which session.
+pub struct CloseSessionRequest {
+    /// ID of the session to close.
     pub id: String,
 }
 
-/// The answer of [`CLOSE_SESSION`].
+/// Response to [`CLOSE_SESSION`] and [`CLOSE_ACCOUNT_SESSION`].
 #[derive(Debug, Serialize, Deserialize)]
-pub struct CloseAnswer {
-    /// Whether it was here.
+pub struct CloseSessionResponse {
+    /// Whether the session was found on this node and closed.
     pub closed: bool,
 }
 
-/// The question of [`OWN_SESSIONS`]; the answer is a list of [`OwnSessionRow`].
+/// Request for [`ACCOUNT_SESSIONS`]. The response is a list of [`AccountSessionRow`].
 #[derive(Debug, Serialize, Deserialize)]
-pub struct OwnSessionsQuestion {
-    /// Whose.
+pub struct AccountSessionsRequest {
+    /// Name of the account.
     pub account: String,
 }
 
-/// A session as its account is told of it.
+/// A session as it is reported to its account.
 #[derive(Debug, Serialize, Deserialize)]
-#[expect(missing_docs, reason = "named as in `Session`")]
-pub struct OwnSessionRow {
+#[expect(missing_docs, reason = "the fields are documented on `Session`")]
+pub struct AccountSessionRow {
     pub id: String,
     pub protocol: String,
-    /// The client's address, without its port.
+    /// The client's IP address.
     pub from: String,
-    /// Unix milliseconds.
+    /// Start time in Unix milliseconds.
     pub started_at: i64,
     pub credential: String,
-    /// The browser's session, in hexadecimal digits, and its end in Unix milliseconds.
+    /// ID of the web session in hexadecimal, and its expiry time in Unix milliseconds.
     pub web: Option<(String, i64)>,
 }
 
-impl OwnSessionRow {
-    fn of(session: &Session) -> Self {
+impl AccountSessionRow {
+    fn from_session(session: &Session) -> Self {
         Self {
             id: session.id.to_string(),
             protocol: session.protocol().to_owned(),
             from: session.peer.ip().to_string(),
             started_at: session.started_at.0,
-            credential: session.principal.credential.shown(),
-            web: session.web().map(|web| (format!("{:032x}", web.id), web.until.0)),
+            credential: session.principal.credential.describe(),
+            web: session
+                .web_session()
+                .map(|web| (format!("{:032x}", web.id), web.until.0)),
         }
     }
 }
 
-/// The question of [`CLOSE_OWN_SESSION`]; the answer is a [`CloseAnswer`].
+/// Request for [`CLOSE_ACCOUNT_SESSION`]. The response is a [`CloseSessionResponse`].
 #[derive(Debug, Serialize, Deserialize)]
-pub struct CloseOwnQuestion {
-    /// Which session.
+pub struct CloseAccountSessionRequest {
+    /// ID of the session to close.
     pub id: String,
-    /// Whose it must be.
+    /// The account that the session must belong to.
     pub account: String,
 }
 
-/// The question of [`ENFORCED`].
+/// Request for [`ENFORCED`].
 #[derive(Debug, Serialize, Deserialize)]
-pub struct EnforcedQuestion {
-    /// Answer once this revision is enforced ...
+pub struct EnforcedRequest {
+    /// The node responds as soon as it has enforced this revision.
     pub revision: u64,
-    /// ... or after this long, in milliseconds; at most [`limits::PEER_DEADLINE`].
+    /// Maximum time to wait for the revision, in milliseconds. Capped at [`limits::PEER_DEADLINE`].
     pub wait_millis: u64,
 }
 
-/// Answers other members' questions about this node.
-pub struct Peers {
+/// Handles requests from other members about this node.
+pub struct PeerHandler {
     registry: Arc<Registry>,
-    enforcement: Enforcement,
+    enforcement: EnforcementSource,
 }
 
-impl Peers {
-    /// Answers from `registry` and `enforcement`.
-    pub fn new(registry: Arc<Registry>, enforcement: Enforcement) -> Arc<Self> {
+impl PeerHandler {
+    /// Creates a handler that responds with data from `registry` and `enforcement`.
+    pub fn new(registry: Arc<Registry>, enforcement: EnforcementSource) -> Arc<Self> {
         Arc::new(Self { registry, enforcement })
     }
 
-    /// This node's sessions.
+    /// Returns this node's session registry.
     pub fn registry(&self) -> &Registry {
         &self.registry
     }
 
-    fn sessions(&self, question: &SessionsQuestion) -> SessionsAnswer {
+    fn sessions(&self, request: &ListSessionsRequest) -> ListSessionsResponse {
         let live = self.registry.list();
-        let rows = live.iter().map(|session| SessionRow::of(session));
-        let rows = rows.filter(|row| question.takes(row));
-        SessionsAnswer {
+        let rows = live.iter().map(|session| SessionRow::from_session(session));
+        let rows = rows.filter(|row| request.matches(row));
+        ListSessionsResponse {
             count: live.len(),
-            sessions: rows.take(limits::SESSIONS_LISTED_MAX).collect(),
+            sessions: rows.take(limits::MAX_LISTED_SESSIONS).collect(),
         }
     }
 
-    fn of_account<'a>(&self, account: &'a str) -> impl Iterator<Item = Arc<Session>> + use<'a> {
+    fn account_sessions<'a>(&self, account: &'a str) -> impl Iterator<Item = Arc<Session>> + use<'a> {
         let live = self.registry.list().into_iter();
         live.filter(move |session| session.account().as_str() == account)
     }
 
-    async fn enforced(&self, question: &EnforcedQuestion) -> EnforcementReport {
-        let wait = Duration::from_millis(question.wait_millis).min(limits::PEER_DEADLINE);
-        let until = tokio::time::Instant::now() + wait;
+    async fn enforced(&self, request: &EnforcedRequest) -> EnforcementReport {
+        let wait = Duration::from_millis(request.wait_millis).min(limits::PEER_DEADLINE);
+        let deadline = tokio::time::Instant::now() + wait;
         loop {
             let report = (self.enforcement)();
-            if report.revision >= question.revision || tokio::time::Instant::now() >= until {
+            if report.revision >= request.revision || tokio::time::Instant::now() >= deadline {
                 return report;
             }
-            tokio::time::sleep(limits::ENFORCED_POLL).await;
+            tokio::time::sleep(limits::ENFORCED_POLL_INTERVAL).await;
         }
     }
 
-    async fn answer(&self, route: &str, request: &[u8]) -> Result<Bytes, PeerMessageError> {
+    async fn handle(&self, route: &str, body: &[u8]) -> Result<Bytes, PeerMessageError> {
         match route {
-            SESSIONS => encode(&self.sessions(&decode(route, request)?)),
+            SESSIONS => encode(&self.sessions(&decode(route, body)?)),
             CLOSE_SESSION => {
-                let question: CloseQuestion = decode(route, request)?;
-                let id: SessionId = question
+                let request: CloseSessionRequest = decode(route, body)?;
+                let id: SessionId = request
                     .id
                     .parse()
-                    .map_err(|_| PeerMessageError::InvalidSessionId(question.id.escape_debug().to_string()))?;
+                    .map_err(|_| PeerMessageError::InvalidSessionId(request.id.escape_debug().to_string()))?;
                 let closed = self.registry.close(id, CloseReason::Administrator);
-                encode(&CloseAnswer { closed })
+                encode(&CloseSessionResponse { closed })
             }
-            OWN_SESSIONS => {
-                let question: OwnSessionsQuestion = decode(route, request)?;
-                let own = self.of_account(&question.account).take(limits::SESSIONS_LISTED_MAX);
-                encode(&own.map(|session| OwnSessionRow::of(&session)).collect::<Vec<_>>())
+            ACCOUNT_SESSIONS => {
+                let request: AccountSessionsRequest = decode(route, body)?;
+                let sessions = self
+                    .account_sessions(&request.account)
+                    .take(limits::MAX_LISTED_SESSIONS);
+                encode(
+                    &sessions
+                        .map(|session| AccountSessionRow::from_session(&session))
+                        .collect::<Vec<_>>(),
+                )
             }
-            CLOSE_OWN_SESSION => {
-                let question: CloseOwnQuestion = decode(route, request)?;
-                let id: SessionId = question
+            CLOSE_ACCOUNT_SESSION => {
+                let request: CloseAccountSessionRequest = decode(route, body)?;
+                let id: SessionId = request
                     .id
                     .parse()
-                    .map_err(|_| PeerMessageError::InvalidSessionId(question.id.escape_debug().to_string()))?;
-                let own = self.of_account(&question.account).find(|session| session.id == id);
-                let ended = || CloseReason::Revoked("ended by its account".to_owned());
-                let closed = own.map(|session| session.close(ended())).is_some();
-                encode(&CloseAnswer { closed })
+                    .map_err(|_| PeerMessageError::InvalidSessionId(request.id.escape_debug().to_string()))?;
+                let target = self.account_sessions(&request.account).find(|session| session.id == id);
+                let close_reason = || CloseReason::Revoked("ended by its account".to_owned());
+                let closed = target.map(|session| session.close(close_reason())).is_some();
+                encode(&CloseSessionResponse { closed })
             }
-            ENFORCED => encode(&self.enforced(&decode(route, request)?).await),
+            ENFORCED => encode(&self.enforced(&decode(route, body)?).await),
             unknown => Err(PeerMessageError::UnknownRoute(unknown.escape_debug().to_string())),
         }
     }
 }
 
-impl PeerService for Peers {
+impl PeerService for PeerHandler {
     fn call<'a>(
         &'a self,
         _from: NodeId,
         route: &'a str,
         request: Bytes,
     ) -> Pin<Box<dyn Future<Output = Result<Bytes, PeerServiceError>> + Send + 'a>> {
-        Box::pin(async move { Ok(self.answer(route, &request).await?) })
+        Box::pin(async move { Ok(self.handle(route, &request).await?) })
     }
 
     fn may_wait(&self, route: &str) -> bool {
@@ -291,14 +300,14 @@ impl PeerService for Peers {
     }
 }
 
-/// A question or an answer as bytes.
+/// Serializes a request or response.
 pub fn encode<T: Serialize>(message: &T) -> Result<Bytes, PeerMessageError> {
     serde_json::to_vec(message)
         .map(Bytes::from)
         .map_err(PeerMessageError::Encode)
 }
 
-/// The reverse of [`encode`].
+/// Deserializes a request or response of `route`.
 pub fn decode<T: DeserializeOwned>(route: &str, bytes: &[u8]) -> Result<T, PeerMessageError> {
     serde_json::from_slice(bytes).map_err(|error| PeerMessageError::Decode {
         route: route.to_owned(),

@@ -1,6 +1,4 @@
-//! Refusals as RFC 9457 problem details: one closed list, each with its type, title and status.
-//!
-//! Deciding that something is refused is left to the routes, the shapes and the catalog.
+//! Error responses as problem details (RFC 9457). Each kind has a fixed type, title and status.
 
 use argosy_cluster::{ProposeError, ReadError};
 use argosy_model::catalog::Rejection;
@@ -8,9 +6,9 @@ use axum::response::{IntoResponse, Response};
 use http::{HeaderValue, StatusCode, header};
 use serde_json::{Map, Value, json};
 
-/// What kind of refusal it is; the word stands in `urn:argosy:problem:WORD` and never changes.
+/// The kind of a problem. Its code appears in the type `urn:argosy:problem:CODE` and never changes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[expect(missing_docs, reason = "title and status below say it")]
+#[expect(missing_docs, reason = "the titles describe the variants")]
 pub enum ProblemKind {
     Malformed,
     Unauthorized,
@@ -21,11 +19,11 @@ pub enum ProblemKind {
     BodyTimeout,
     InUse,
     Gone,
-    Stale,
+    PreconditionFailed,
     TooLarge,
     UnsupportedMediaType,
     Invalid,
-    Dangling,
+    MissingReference,
     RequestReused,
     TooManyFailures,
     TooManyWatchers,
@@ -48,11 +46,11 @@ impl ProblemKind {
         Self::BodyTimeout,
         Self::InUse,
         Self::Gone,
-        Self::Stale,
+        Self::PreconditionFailed,
         Self::TooLarge,
         Self::UnsupportedMediaType,
         Self::Invalid,
-        Self::Dangling,
+        Self::MissingReference,
         Self::RequestReused,
         Self::TooManyFailures,
         Self::TooManyWatchers,
@@ -63,57 +61,53 @@ impl ProblemKind {
         Self::OutcomeUnknown,
     ];
 
-    /// The last part of its type, its HTTP status and its title.
-    pub fn row(self) -> (&'static str, u16, &'static str) {
+    /// Returns the code (the last part of the type), the HTTP status and the title.
+    pub fn definition(self) -> (&'static str, u16, &'static str) {
         match self {
-            Self::Malformed => ("malformed", 400, "The request cannot be read"),
-            Self::Unauthorized => ("unauthorized", 401, "A valid token is needed"),
-            Self::Forbidden => ("forbidden", 403, "The role does not allow this"),
-            Self::Banned => ("banned", 403, "This address is banned"),
-            Self::NotFound => ("not-found", 404, "There is no such thing"),
-            Self::MethodNotAllowed => ("method-not-allowed", 405, "This cannot be done here"),
-            Self::BodyTimeout => ("body-timeout", 408, "The request did not arrive in time"),
-            Self::InUse => ("in-use", 409, "Something else refers to it"),
-            Self::Gone => ("gone", 410, "It is not kept any more"),
-            Self::Stale => ("precondition-failed", 412, "It was changed meanwhile"),
-            Self::TooLarge => ("too-large", 413, "The request is over a limit"),
-            Self::UnsupportedMediaType => ("unsupported-media-type", 415, "The body is of another type"),
-            Self::Invalid => ("invalid", 422, "A value is not acceptable"),
-            Self::Dangling => ("missing-reference", 422, "It refers to something that does not exist"),
-            Self::RequestReused => (
-                "request-reused",
-                422,
-                "The request id was used before for another change",
-            ),
-            Self::TooManyFailures => ("too-many-failures", 429, "Too many failed tokens"),
-            Self::TooManyWatchers => ("too-many-watchers", 429, "Too many watches are open"),
-            Self::Internal => ("internal", 500, "Something went wrong here"),
-            Self::Unavailable => ("unavailable", 503, "The change was refused; nothing was changed"),
-            Self::NotConfirmed => ("not-confirmed", 503, "The current state cannot be confirmed"),
-            Self::NodeOperationFailed => ("node-operation-failed", 503, "The cluster could not do this"),
-            Self::OutcomeUnknown => ("outcome-unknown", 504, "It is not known whether the change was made"),
+            Self::Malformed => ("malformed", 400, "Malformed request"),
+            Self::Unauthorized => ("unauthorized", 401, "Authentication required"),
+            Self::Forbidden => ("forbidden", 403, "Permission denied"),
+            Self::Banned => ("banned", 403, "Address banned"),
+            Self::NotFound => ("not-found", 404, "Not found"),
+            Self::MethodNotAllowed => ("method-not-allowed", 405, "Method not allowed"),
+            Self::BodyTimeout => ("body-timeout", 408, "Request timeout"),
+            Self::InUse => ("in-use", 409, "Object in use"),
+            Self::Gone => ("gone", 410, "No longer available"),
+            Self::PreconditionFailed => ("precondition-failed", 412, "Precondition failed"),
+            Self::TooLarge => ("too-large", 413, "Request too large"),
+            Self::UnsupportedMediaType => ("unsupported-media-type", 415, "Unsupported media type"),
+            Self::Invalid => ("invalid", 422, "Invalid value"),
+            Self::MissingReference => ("missing-reference", 422, "Missing reference"),
+            Self::RequestReused => ("request-reused", 422, "Request ID reused for a different change"),
+            Self::TooManyFailures => ("too-many-failures", 429, "Too many failed authentication attempts"),
+            Self::TooManyWatchers => ("too-many-watchers", 429, "Too many open watches"),
+            Self::Internal => ("internal", 500, "Internal server error"),
+            Self::Unavailable => ("unavailable", 503, "Cluster unavailable; nothing was changed"),
+            Self::NotConfirmed => ("not-confirmed", 503, "Current state cannot be confirmed"),
+            Self::NodeOperationFailed => ("node-operation-failed", 503, "Cluster operation failed"),
+            Self::OutcomeUnknown => ("outcome-unknown", 504, "Outcome unknown"),
         }
     }
 
-    /// Its HTTP status.
+    /// Returns the HTTP status.
     pub fn status(self) -> StatusCode {
-        StatusCode::from_u16(self.row().1).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR)
+        StatusCode::from_u16(self.definition().1).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR)
     }
 }
 
-/// A refusal as it is answered.
+/// An error response of the admin API.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Problem {
-    /// Which kind.
+    /// The kind, which determines the type, title and status.
     pub kind: ProblemKind,
-    /// What was tried, on what, why it was refused, what to do. Never holds a secret.
+    /// Description of what failed, why, and what to do about it. Never contains a secret.
     pub detail: String,
-    /// Further members.
+    /// Extension members (RFC 9457, section 3.2).
     pub fields: Map<String, Value>,
 }
 
 impl Problem {
-    /// A problem of `kind`.
+    /// Creates a problem of `kind`.
     pub fn new(kind: ProblemKind, detail: impl Into<String>) -> Self {
         Self {
             kind,
@@ -122,33 +116,34 @@ impl Problem {
         }
     }
 
-    /// A value that is not acceptable: `field` is its path (`spec.keys[0].key`), `reason` a clause that follows it.
+    /// Reports an invalid value. `field` is its path, such as `spec.keys[0].key`, and `reason` is a clause that follows
+    /// the path.
     pub fn invalid(field: &str, reason: impl std::fmt::Display) -> Self {
         Self::new(ProblemKind::Invalid, format!("`{field}` {reason}")).with("field", field)
     }
 
-    /// The problem with one more member.
+    /// Adds an extension member.
     #[must_use]
     pub fn with(mut self, name: &str, value: impl Into<Value>) -> Self {
         self.fields.insert(name.to_owned(), value.into());
         self
     }
 
-    /// What the catalog refused.
-    pub fn from_refusal(refusal: &Rejection) -> Self {
-        let detail = refusal.to_string();
+    /// Converts a rejection by the catalog.
+    pub fn from_rejection(rejection: &Rejection) -> Self {
+        let detail = rejection.to_string();
         let object = |key: &argosy_model::catalog::ObjectKey| json!({ "kind": key.kind, "name": key.name });
-        match refusal {
-            Rejection::Stale { key, current: None } => {
+        match rejection {
+            Rejection::PreconditionFailed { key, current: None } => {
                 Self::new(ProblemKind::NotFound, detail).with("object", object(key))
             }
-            Rejection::Stale {
+            Rejection::PreconditionFailed {
                 key,
                 current: Some(revision),
-            } => Self::new(ProblemKind::Stale, detail)
+            } => Self::new(ProblemKind::PreconditionFailed, detail)
                 .with("object", object(key))
                 .with("revision", *revision),
-            Rejection::Dangling { from, to } => Self::new(ProblemKind::Dangling, detail)
+            Rejection::MissingReference { from, to } => Self::new(ProblemKind::MissingReference, detail)
                 .with("object", object(from))
                 .with("refers_to", object(to)),
             Rejection::InUse { key, by } => Self::new(ProblemKind::InUse, detail)
@@ -160,7 +155,7 @@ impl Problem {
         }
     }
 
-    /// Why a proposal has no answer.
+    /// Converts the error of a failed proposal.
     pub fn from_propose(error: &ProposeError) -> Self {
         let detail = error.to_string();
         match error {
@@ -175,20 +170,20 @@ impl Problem {
         }
     }
 
-    /// Why a linearizable read was not given.
+    /// Converts the error of a failed linearizable read.
     pub fn from_read(error: &ReadError) -> Self {
         Self::new(
             ProblemKind::NotConfirmed,
-            format!("{error}; ask with `consistency=local` for what this node has applied"),
+            format!("{error}; use `consistency=local` to read the state that this node has applied"),
         )
         .with("alternative", "consistency=local")
     }
 
-    /// The JSON object of RFC 9457.
+    /// Returns the JSON object defined by RFC 9457.
     pub fn to_json(&self) -> Value {
-        let (word, status, title) = self.kind.row();
+        let (code, status, title) = self.kind.definition();
         let mut object = self.fields.clone();
-        object.insert("type".to_owned(), format!("urn:argosy:problem:{word}").into());
+        object.insert("type".to_owned(), format!("urn:argosy:problem:{code}").into());
         object.insert("title".to_owned(), title.into());
         object.insert("status".to_owned(), status.into());
         object.insert("detail".to_owned(), self.detail.clone().into());
@@ -241,10 +236,10 @@ mod tests {
     }
 
     #[track_caller]
-    fn check(problem: Problem, status: u16, word: &str, part: &str) {
+    fn check(problem: Problem, status: u16, code: &str, part: &str) {
         let json = problem.to_json();
         assert_eq!(json["status"], status, "{json}");
-        assert_eq!(json["type"], format!("urn:argosy:problem:{word}"), "{json}");
+        assert_eq!(json["type"], format!("urn:argosy:problem:{code}"), "{json}");
         assert!(json["detail"].as_str().unwrap().contains(part), "{json}");
         let response = problem.into_response();
         assert_eq!(response.status().as_u16(), status);
@@ -254,38 +249,48 @@ mod tests {
     }
 
     #[test]
-    fn every_refusal_and_every_failed_proposal_has_its_problem() {
+    fn maps_rejections_and_proposal_errors() {
         let alice = key(Kind::Account, "alice");
         let disk = key(Kind::Storage, "disk");
-        let refused = |refusal: Rejection| Problem::from_refusal(&refusal);
-        let stale = |current| Rejection::Stale {
+        let rejected = |rejection: Rejection| Problem::from_rejection(&rejection);
+        let stale = |current| Rejection::PreconditionFailed {
             key: alice.clone(),
             current,
         };
-        check(refused(stale(Some(7))), 412, "precondition-failed", "revision is 7");
-        check(refused(stale(None)), 404, "not-found", "account `alice` does not exist");
+        check(
+            rejected(stale(Some(7))),
+            412,
+            "precondition-failed",
+            "now at revision 7",
+        );
+        check(
+            rejected(stale(None)),
+            404,
+            "not-found",
+            "account `alice` does not exist",
+        );
         let (from, to) = (alice.clone(), disk.clone());
         check(
-            refused(Rejection::Dangling { from, to }),
+            rejected(Rejection::MissingReference { from, to }),
             422,
             "missing-reference",
             "storage `disk`",
         );
         let (key, by) = (disk, alice);
         check(
-            refused(Rejection::InUse { key, by }),
+            rejected(Rejection::InUse { key, by }),
             409,
             "in-use",
             "in use by account `alice`",
         );
         let denial = argosy_model::catalog::Denial::NotAdministrator;
-        check(refused(denial.into()), 403, "forbidden", "cannot administer");
+        check(rejected(denial.into()), 403, "forbidden", "cannot administer");
         let violation = argosy_model::catalog::Violation::TooManySteps { steps: 22 };
-        check(refused(violation.into()), 422, "invalid", "22 changes");
+        check(rejected(violation.into()), 422, "invalid", "22 changes");
 
         let failed = |error: ProposeError| Problem::from_propose(&error);
         let request = RequestId([0xab; 16]);
-        let reason = || "no quorum: 1 of 3 voters answers".to_owned();
+        let reason = || "no quorum: 1 of 3 voters is reachable".to_owned();
         check(
             failed(ProposeError::Unavailable { reason: reason() }),
             503,
@@ -317,10 +322,10 @@ mod tests {
     }
 
     #[test]
-    fn no_two_kinds_of_problem_share_a_type() {
-        let mut words: Vec<_> = ProblemKind::ALL.iter().map(|kind| kind.row().0).collect();
-        words.sort_unstable();
-        words.dedup();
-        assert_eq!(words.len(), ProblemKind::ALL.len());
+    fn problem_types_are_unique() {
+        let mut codes: Vec<_> = ProblemKind::ALL.iter().map(|kind| kind.definition().0).collect();
+        codes.sort_unstable();
+        codes.dedup();
+        assert_eq!(codes.len(), ProblemKind::ALL.len());
     }
 }

@@ -1,9 +1,9 @@
 //! Re-encrypts secrets with the newest data key. A node that has been removed may still know the older keys.
 
 use argosy_cluster::NodeError;
-use argosy_model::catalog::{Expected, Kind, Object, ObjectKey, Secret, Spec, Transaction, View};
+use argosy_model::catalog::{Kind, Object, ObjectKey, Precondition, Secret, Spec, Transaction, View};
 
-use super::cluster_handle::ClusterPort;
+use super::cluster_handle::ClusterHandle;
 
 /// Why the secrets of an object could not be resealed.
 #[derive(Debug, thiserror::Error)]
@@ -38,7 +38,7 @@ pub fn stale_objects(view: &View, newest: u32) -> Vec<Object<Spec>> {
 }
 
 /// Returns a transaction that replaces `object` with a resealed copy, unless it has been changed in the meantime.
-pub async fn transaction(cluster: &dyn ClusterPort, object: &Object<Spec>) -> Result<Transaction, ResealError> {
+pub async fn transaction(cluster: &dyn ClusterHandle, object: &Object<Spec>) -> Result<Transaction, ResealError> {
     let (kind, name) = (object.spec.kind(), object.name.clone());
     let context = Secret::context(kind, &name);
     let mut secrets = object.spec.secrets();
@@ -48,7 +48,7 @@ pub async fn transaction(cluster: &dyn ClusterPort, object: &Object<Spec>) -> Re
     }
     Ok(Transaction {
         puts: vec![(name.clone(), object.spec.with_secrets(&secrets)?)],
-        expected: vec![(ObjectKey { kind, name }, Expected::Revision(object.revision))],
+        expected: vec![(ObjectKey { kind, name }, Precondition::Revision(object.revision))],
         ..Transaction::default()
     })
 }

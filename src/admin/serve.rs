@@ -1,13 +1,15 @@
-//! The two ways in: a TLS port for everybody with a token, and a local socket for root.
+//! The listeners of the admin API: a TLS port for clients with a token, and a local socket for root.
 //!
-//! What is served is left to `routes`; accepting on the port, PROXY headers and TLS, to `listener`. The node opens both.
+//! For the TLS port, `argosy_net` accepts connections and handles PROXY headers and the handshake.
 
 use std::io;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::sync::Arc;
 
-use argosy_net::{Accepted, AdmissionPolicy, PermitLimits, Security, Serve, ServeError, Serving, TlsSource};
+use argosy_net::{
+    AcceptedConnection, AdmissionPolicy, PermitLimits, Security, Serve, ServeError, ServeFuture, TlsSource,
+};
 use axum::Router;
 use ipnet::IpNet;
 use tokio::io::{AsyncBufReadExt, BufReader};
@@ -17,7 +19,7 @@ use tokio::sync::{Semaphore, mpsc, watch};
 use super::security::authn::Origin;
 use super::{connection, limits};
 
-/// The admin API as a service of the common accept loop; its terms are this node's own.
+/// Adapts the admin API to the shared accept loop. Its admission policy is local to this node.
 pub struct AdminService {
     router: Router,
     tls: TlsSource,
@@ -25,7 +27,8 @@ pub struct AdminService {
 }
 
 impl AdminService {
-    /// Answers by `router`, inside TLS; `proxy_networks` are the balancers that speak for their clients.
+    /// Creates a service that serves `router` over TLS. `proxy_networks` are the load balancers trusted to send PROXY
+    /// headers.
     pub fn new(router: Router, tls: TlsSource, proxy_networks: Vec<IpNet>) -> Arc<Self> {
         Arc::new(Self {
             router,
@@ -36,12 +39,15 @@ impl AdminService {
 }
 
 impl Serve for AdminService {
-    fn terms(&self) -> Result<AdmissionPolicy, ServeError> {
+    fn admission_policy(&self) -> Result<AdmissionPolicy, ServeError> {
         Ok(AdmissionPolicy {
-            unauthenticated: limits::CONNECTIONS,
-            connections: PermitLimits { all: 0, per_address: 0 },
+            unauthenticated: limits::CONNECTION_LIMITS,
+            connections: PermitLimits {
+                total: 0,
+                per_address: 0,
+            },
             proxy_networks: self.proxy_networks.clone(),
-            sources: Vec::new(),
+            allowed_networks: Vec::new(),
         })
     }
 
@@ -49,127 +55,129 @@ impl Serve for AdminService {
         Ok(Security::Tls((self.tls)()?))
     }
 
-    fn serve(self: Arc<Self>, accepted: Accepted) -> Serving {
+    fn serve(self: Arc<Self>, accepted: AcceptedConnection) -> ServeFuture {
         let router = self.router.clone();
         Box::pin(serve_remote(router, accepted))
     }
 }
 
-async fn serve_remote(router: Router, accepted: Accepted) {
-    let Accepted {
+async fn serve_remote(router: Router, accepted: AcceptedConnection) {
+    let AcceptedConnection {
         stream,
         peer,
         permit,
         mut drain,
         ..
     } = accepted;
-    // Each request proves itself anew, so that a connection never stops counting among those that may be a stranger's.
-    let _counted = permit;
+    // Each request is authenticated separately, so the connection counts as unauthenticated for as long as it is open.
+    let _guard = permit;
     let (stop, mut stopped) = watch::channel(false);
     let serving = async {
         let mut stream = BufReader::with_capacity(limits::FIRST_READ_BYTES, stream);
-        // What speaks first has no timer further in: a silent peer is cut off here.
+        // Protocol detection in hyper has no timeout, so a silent peer must be disconnected here.
         let first = tokio::time::timeout(limits::HANDSHAKE_DEADLINE, stream.fill_buf());
-        match until(&mut stopped, first).await {
+        match unless_stopped(&mut stopped, first).await {
             Some(Ok(Ok(first))) if !first.is_empty() => {}
-            Some(Err(_)) => return tracing::debug!(%peer, "a connection to the admin port stayed silent for too long"),
+            Some(Err(_)) => return tracing::debug!(%peer, "admin connection timed out before the first request"),
             _ => return,
         }
         connection::serve(stream, router, Origin::Remote(peer), limits::IDLE_DEADLINE, stopped).await;
     };
-    let told = async {
-        drain.begun().await;
+    let forward_shutdown = async {
+        drain.started().await;
         stop.send_replace(true);
         std::future::pending::<()>().await;
     };
     tokio::select! {
         () = serving => {}
-        () = told => {}
+        () = forward_shutdown => {}
     }
 }
 
-/// Serves `router` on the local socket, to root and to the node's own user, until `stop` turns true.
+/// Serves `router` on the local socket to root and to the user that runs the node, until `stop` becomes true.
 pub async fn serve_socket(listener: Arc<UnixListener>, router: Router, mut stop: watch::Receiver<bool>) {
-    let permits = Arc::new(Semaphore::new(limits::SOCKET_CONNECTIONS_MAX));
-    let (alive, ended) = mpsc::channel(1);
+    let permits = Arc::new(Semaphore::new(limits::MAX_SOCKET_CONNECTIONS));
+    let (alive, closed) = mpsc::channel(1);
     loop {
-        let Some(permit) = until(&mut stop, permits.clone().acquire_owned()).await else {
+        let Some(permit) = unless_stopped(&mut stop, permits.clone().acquire_owned()).await else {
             break;
         };
         let Ok(permit) = permit else { break };
-        let stream = match until(&mut stop, listener.accept()).await {
+        let stream = match unless_stopped(&mut stop, listener.accept()).await {
             None => break,
             Some(Ok((stream, _))) => stream,
             Some(Err(error)) => {
-                pause_after(&error).await;
+                back_off(&error).await;
                 continue;
             }
         };
-        if let Err(reason) = peer_allowed(&stream) {
-            tracing::warn!(%reason, "a connection to the admin socket was refused");
+        if let Err(reason) = check_peer(&stream) {
+            tracing::warn!(%reason, "rejected a connection to the admin socket");
             continue;
         }
         let (router, alive, stop) = (router.clone(), alive.clone(), stop.clone());
         tokio::spawn(async move {
-            let _counted = (permit, alive);
+            let _guard = (permit, alive);
             connection::serve(stream, router, Origin::Local, limits::IDLE_DEADLINE, stop).await;
         });
     }
-    drain(alive, ended).await;
+    drain(alive, closed).await;
 }
 
-/// Opens the local socket at `path`, readable by its owner alone; a socket left behind by a killed node is replaced.
-/// The caller holds the data folder's lock, so that no other node lives there.
+/// Binds the local socket at `path` with mode 0600, replacing a socket left behind by a killed node.
+///
+/// The caller must hold the lock on the data directory, which guarantees that no other node uses the socket.
 pub fn bind_socket(path: &Path) -> io::Result<UnixListener> {
-    let told = |what: &str, error: io::Error| {
+    let with_context = |action: &str, error: io::Error| {
         io::Error::new(
             error.kind(),
-            format!("cannot {what} the admin socket {}: {error}", path.display()),
+            format!("failed to {action} the admin socket {}: {error}", path.display()),
         )
     };
     match std::fs::remove_file(path) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(told("replace", error)),
+        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(with_context("replace", error)),
         _ => {}
     }
-    let listener = UnixListener::bind(path).map_err(|error| told("open", error))?;
-    std::fs::set_permissions(path, std::fs::Permissions::from_mode(0o600)).map_err(|error| told("protect", error))?;
+    let listener = UnixListener::bind(path).map_err(|error| with_context("open", error))?;
+    std::fs::set_permissions(path, std::fs::Permissions::from_mode(0o600))
+        .map_err(|error| with_context("protect", error))?;
     Ok(listener)
 }
 
 /// Why a client of the local socket is rejected.
 #[derive(Debug, thiserror::Error)]
 enum SocketPeerError {
-    #[error("its peer credentials cannot be read: {0}")]
+    #[error("failed to read the peer credentials: {0}")]
     Credentials(#[from] std::io::Error),
-    #[error("its user {peer} is neither root nor the node's own {own}")]
-    OtherUser { peer: u32, own: u32 },
+    #[error("peer UID {peer_uid} is neither root nor the node's UID {node_uid}")]
+    OtherUser { peer_uid: u32, node_uid: u32 },
 }
 
-fn peer_allowed(stream: &UnixStream) -> Result<(), SocketPeerError> {
-    let (peer, own) = (stream.peer_cred()?.uid(), rustix::process::geteuid().as_raw());
-    match peer == 0 || peer == own {
+fn check_peer(stream: &UnixStream) -> Result<(), SocketPeerError> {
+    let (peer_uid, node_uid) = (stream.peer_cred()?.uid(), rustix::process::geteuid().as_raw());
+    match peer_uid == 0 || peer_uid == node_uid {
         true => Ok(()),
-        false => Err(SocketPeerError::OtherUser { peer, own }),
+        false => Err(SocketPeerError::OtherUser { peer_uid, node_uid }),
     }
 }
 
-/// The outcome of `work`, or `None` once the node stops.
-async fn until<T>(stop: &mut watch::Receiver<bool>, work: impl Future<Output = T>) -> Option<T> {
+/// Returns the output of `work`, or `None` if the node shuts down first.
+async fn unless_stopped<T>(stop: &mut watch::Receiver<bool>, work: impl Future<Output = T>) -> Option<T> {
     tokio::select! {
         biased;
         _ = stop.wait_for(|stop| *stop) => None,
-        done = work => Some(done),
+        output = work => Some(output),
     }
 }
 
-/// Out of file descriptors and the like: a moment's pause instead of a busy loop.
-async fn pause_after(error: &io::Error) {
-    tracing::error!(%error, "the admin API cannot accept connections");
-    tokio::time::sleep(limits::UNREACHABLE_PAUSE).await;
+/// Logs an `accept` error, such as running out of file descriptors, and sleeps to avoid a busy loop.
+async fn back_off(error: &io::Error) {
+    tracing::error!(%error, "failed to accept a connection on the admin socket");
+    tokio::time::sleep(limits::RETRY_DELAY).await;
 }
 
-/// Waits until every connection has ended.
-async fn drain(alive: mpsc::Sender<()>, mut ended: mpsc::Receiver<()>) {
+/// Waits until every connection has closed, for at most [`limits::DRAIN_DEADLINE`].
+async fn drain(alive: mpsc::Sender<()>, mut closed: mpsc::Receiver<()>) {
     drop(alive);
-    let _ = tokio::time::timeout(limits::DRAIN_DEADLINE, ended.recv()).await;
+    let _ = tokio::time::timeout(limits::DRAIN_DEADLINE, closed.recv()).await;
 }

@@ -1,14 +1,14 @@
-//! A cluster in one process for tests: the real catalog behind the port, members that answer or do not.
+//! An in-process fake cluster for tests. It runs the real catalog, and its members can be made unreachable.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::time::Duration;
 
-use argosy_auth::lockout::bans::Bans;
+use argosy_auth::lockout::bans::BanIndex;
 use argosy_cluster::{
     ApplyContext, ClusterStatus, Committed, Member, NodeError, NodeId, PeerError, PeerService, ProposeError, ReadError,
-    RequestId, Row, RowsAsk, StateMachine,
+    RequestId, Row, RowQuery, StateMachine,
 };
 use argosy_events::Journal;
 use argosy_model::catalog::{Catalog, Command, Outcome, View, history};
@@ -19,40 +19,40 @@ use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use zeroize::Zeroizing;
 
-use super::cluster_handle::ClusterPort;
-use super::peers::{EnforcementReport, Peers};
+use super::cluster_handle::ClusterHandle;
+use super::peers::{EnforcementReport, PeerHandler};
 use super::security::authn::Origin;
-use super::{AdminApi, AdminParts, NodeHealth, Readiness};
+use super::{AdminApi, AdminApiDeps, NodeHealth, Readiness};
 
-/// A request's body and its answer.
-type Seen = ([u8; 32], Committed<Outcome>);
+/// The body hash and result of a request, stored for deduplication.
+type RecordedRequest = ([u8; 32], Committed<Outcome>);
 
-/// What the members answer and what the log holds.
+/// A fake cluster that applies proposals immediately and can inject faults.
 pub struct FakeCluster {
     state: Mutex<(Catalog, u64)>,
-    seen: Mutex<HashMap<RequestId, Seen>>,
-    /// Without it every proposal and linearizable read is refused.
+    requests: Mutex<HashMap<RequestId, RecordedRequest>>,
+    /// If false, every proposal and linearizable read fails.
     pub quorum: AtomicBool,
-    /// Proposals are made, but answered as unknown.
-    pub forgetful: AtomicBool,
-    /// The next removal takes the quorum away.
-    pub deposed: AtomicBool,
-    /// While a test holds it, a removal is made and not answered.
-    pub removing: tokio::sync::Mutex<()>,
-    /// Raised by the removal of a node.
+    /// If true, proposals are applied but their outcome is reported as unknown.
+    pub lose_outcomes: AtomicBool,
+    /// If true, the next removal of a node loses the quorum.
+    pub lose_quorum_on_removal: AtomicBool,
+    /// While a test holds this lock, a removal takes effect but does not return.
+    pub removal_gate: tokio::sync::Mutex<()>,
+    /// ID of the current data key. Removing a node increments it.
     pub data_key: AtomicU32,
-    /// Keys before this one are gone.
+    /// ID of the oldest data key that can still unseal secrets.
     pub oldest_data_key: AtomicU32,
-    /// What all members support.
+    /// The feature level that all members support.
     pub feature_level: AtomicU32,
-    /// Members that answer questions.
-    pub peers: Mutex<BTreeMap<NodeId, Arc<Peers>>>,
+    /// Request handlers of the reachable members.
+    pub peers: Mutex<BTreeMap<NodeId, Arc<PeerHandler>>>,
     members: Mutex<BTreeMap<NodeId, Member>>,
     revisions: tokio::sync::watch::Sender<u64>,
-    /// Stored rows, the history's among them.
+    /// The stored rows, including those of the history.
     pub rows: Mutex<BTreeMap<Vec<u8>, Vec<u8>>>,
-    /// Revisions up to this one are gone from the history once something was read of it.
-    pub forgotten: AtomicU64,
+    /// History rows up to this revision are pruned after each read.
+    pub prune_history_up_to: AtomicU64,
 }
 
 impl FakeCluster {
@@ -65,18 +65,18 @@ impl FakeCluster {
         };
         Arc::new(Self {
             state: Mutex::new((Catalog::default(), 0)),
-            seen: Mutex::default(),
+            requests: Mutex::default(),
             quorum: AtomicBool::new(true),
-            forgetful: AtomicBool::new(false),
-            deposed: AtomicBool::new(false),
-            removing: tokio::sync::Mutex::default(),
+            lose_outcomes: AtomicBool::new(false),
+            lose_quorum_on_removal: AtomicBool::new(false),
+            removal_gate: tokio::sync::Mutex::default(),
             data_key: 1.into(),
             oldest_data_key: 1.into(),
-            feature_level: Catalog::FEATURE_LEVEL_MAX.into(),
+            feature_level: Catalog::MAX_FEATURE_LEVEL.into(),
             peers: Mutex::default(),
             revisions: tokio::sync::watch::Sender::new(0),
             rows: Mutex::default(),
-            forgotten: 0.into(),
+            prune_history_up_to: 0.into(),
             members: Mutex::new(BTreeMap::from([
                 (NodeId(1), member("node-1")),
                 (NodeId(2), member("node-2")),
@@ -87,17 +87,17 @@ impl FakeCluster {
     fn propose_now(
         &self,
         request: RequestId,
-        body: [u8; 32],
+        body_hash: [u8; 32],
         command: &Command,
     ) -> Result<Committed<Outcome>, ProposeError> {
         if !self.quorum.load(Ordering::SeqCst) {
             return Err(ProposeError::Unavailable {
-                reason: "no quorum: 1 of 2 voters answers".to_owned(),
+                reason: "no quorum: 1 of 2 voters is reachable".to_owned(),
             });
         }
-        if let Some((seen, answer)) = self.seen.lock().get(&request) {
-            return if *seen == body {
-                Ok(answer.clone())
+        if let Some((recorded_hash, committed)) = self.requests.lock().get(&request) {
+            return if *recorded_hash == body_hash {
+                Ok(committed.clone())
             } else {
                 Err(ProposeError::RequestReused { request })
             };
@@ -123,16 +123,16 @@ impl FakeCluster {
         drop(state);
         self.revisions.send_replace(revision);
         let committed = Committed { revision, outcome };
-        self.seen.lock().insert(request, (body, committed.clone()));
-        if self.forgetful.load(Ordering::SeqCst) {
-            let reason = "the leader broke off".to_owned();
+        self.requests.lock().insert(request, (body_hash, committed.clone()));
+        if self.lose_outcomes.load(Ordering::SeqCst) {
+            let reason = "lost the connection to the leader".to_owned();
             return Err(ProposeError::OutcomeUnknown { request, reason });
         }
         Ok(committed)
     }
 }
 
-impl ClusterPort for FakeCluster {
+impl ClusterHandle for FakeCluster {
     fn propose_request(
         &self,
         request: RequestId,
@@ -152,31 +152,31 @@ impl ClusterPort for FakeCluster {
         self.revisions.subscribe()
     }
 
-    fn rows(&self, ask: RowsAsk) -> BoxFuture<'_, Result<Vec<Row>, ReadError>> {
+    fn rows(&self, query: RowQuery) -> BoxFuture<'_, Result<Vec<Row>, ReadError>> {
         Box::pin(async move {
             let mut rows = self.rows.lock();
-            let inside = rows.iter().filter(|(key, _)| key.starts_with(&ask.prefix));
+            let with_prefix = rows.iter().filter(|(key, _)| key.starts_with(&query.prefix));
             let row = |(key, value): (&Vec<u8>, &Vec<u8>)| Row {
                 key: key.clone(),
                 value: value.clone(),
             };
-            let from = ask.from.as_ref();
-            let found: Vec<Row> = if ask.reverse {
-                inside
+            let from = query.from.as_ref();
+            let found: Vec<Row> = if query.reverse {
+                with_prefix
                     .rev()
                     .filter(|(key, _)| from.is_none_or(|from| *key <= from))
-                    .take(ask.limit)
+                    .take(query.limit)
                     .map(row)
                     .collect()
             } else {
-                inside
+                with_prefix
                     .filter(|(key, _)| from.is_none_or(|from| *key >= from))
-                    .take(ask.limit)
+                    .take(query.limit)
                     .map(row)
                     .collect()
             };
-            let forgotten = self.forgotten.load(Ordering::SeqCst);
-            rows.retain(|key, _| history::parse_row_key(key).is_none_or(|(revision, _)| revision > forgotten));
+            let pruned_up_to = self.prune_history_up_to.load(Ordering::SeqCst);
+            rows.retain(|key, _| history::parse_row_key(key).is_none_or(|(revision, _)| revision > pruned_up_to));
             Ok(found)
         })
     }
@@ -194,11 +194,11 @@ impl ClusterPort for FakeCluster {
 
     fn applied(&self, revision: u64, _deadline: Duration) -> BoxFuture<'_, Result<(), ReadError>> {
         Box::pin(async move {
-            let now = self.state.lock().1;
-            if now >= revision {
+            let applied = self.state.lock().1;
+            if applied >= revision {
                 Ok(())
             } else {
-                let reason = format!("only revision {now} is applied here");
+                let reason = format!("this node has only applied revision {applied}");
                 Err(ReadError { reason })
             }
         })
@@ -223,7 +223,7 @@ impl ClusterPort for FakeCluster {
             state_hash: String::new(),
             log_fsyncs: 0,
             log_fsync_seconds: 0.0,
-            standing: Default::default(),
+            health: Default::default(),
         }
     }
 
@@ -245,13 +245,13 @@ impl ClusterPort for FakeCluster {
                 Some(peer) => peer
                     .call(NodeId(1), route, request)
                     .await
-                    .map_err(|error| PeerError::Refused(error.to_string())),
+                    .map_err(|error| PeerError::Rejected(error.to_string())),
             }
         })
     }
 
-    fn create_join_token(&self, valid: Duration) -> BoxFuture<'_, Result<String, NodeError>> {
-        Box::pin(async move { Ok(format!("argosy-join-{}", valid.as_secs())) })
+    fn create_join_token(&self, ttl: Duration) -> BoxFuture<'_, Result<String, NodeError>> {
+        Box::pin(async move { Ok(format!("argosy-join-{}", ttl.as_secs())) })
     }
 
     fn known_nodes(&self) -> BTreeMap<NodeId, String> {
@@ -263,15 +263,15 @@ impl ClusterPort for FakeCluster {
 
     fn remove_node(&self, node: NodeId) -> BoxFuture<'_, Result<(), NodeError>> {
         Box::pin(async move {
-            // Node 7 stands for one whose removal stopped half-way.
+            // Node 7 represents a node whose removal was interrupted.
             if self.members.lock().remove(&node).is_none() && node != NodeId(7) {
                 return Err(NodeError(format!("node {node} is not a member")));
             }
-            if self.deposed.load(Ordering::SeqCst) {
+            if self.lose_quorum_on_removal.load(Ordering::SeqCst) {
                 self.quorum.store(false, Ordering::SeqCst);
             }
             self.data_key.fetch_add(1, Ordering::SeqCst);
-            drop(self.removing.lock().await);
+            drop(self.removal_gate.lock().await);
             Ok(())
         })
     }
@@ -280,7 +280,7 @@ impl ClusterPort for FakeCluster {
         Box::pin(async move { Err(NodeError("node-2 is not up to date".to_owned())) })
     }
 
-    /// Sealing for tests: key id, context, and the secret turned round, so that it's not found as it was.
+    /// Returns the key ID, the context and the secret, which is XOR-masked so that a search for the plaintext fails.
     fn seal(&self, context: &[u8], secret: &[u8]) -> Result<Vec<u8>, NodeError> {
         let mut sealed = self.data_key.load(Ordering::SeqCst).to_be_bytes().to_vec();
         sealed.extend(context);
@@ -296,11 +296,11 @@ impl ClusterPort for FakeCluster {
     ) -> BoxFuture<'a, Result<Zeroizing<Vec<u8>>, NodeError>> {
         Box::pin(async move {
             if sealed[..4] < self.oldest_data_key.load(Ordering::SeqCst).to_be_bytes()[..] {
-                return Err(NodeError("its data key is gone".to_owned()));
+                return Err(NodeError("the data key is no longer available".to_owned()));
             }
             let secret = sealed[4..]
                 .strip_prefix(context)
-                .ok_or(NodeError("another context".to_owned()))?;
+                .ok_or(NodeError("context mismatch".to_owned()))?;
             Ok(Zeroizing::new(secret[1..].iter().map(|byte| byte ^ 0x55).collect()))
         })
     }
@@ -314,49 +314,49 @@ impl ClusterPort for FakeCluster {
     }
 }
 
-/// A node's admin API over a [`FakeCluster`], with everything that a test turns.
-pub struct Node {
-    /// The cluster.
+/// A node's admin API on a [`FakeCluster`], with the state that tests control.
+pub struct TestNode {
+    /// The fake cluster.
     pub cluster: Arc<FakeCluster>,
-    /// This node's sessions.
+    /// Registry of this node's sessions.
     pub registry: Arc<Registry>,
-    /// The clock, standing still.
+    /// A fixed clock.
     pub clock: Clock,
-    /// What this node says it has enforced; also answered as node-1 by [`FakeCluster::call`].
+    /// The report that this node returns, including through [`FakeCluster::call`] as node-1.
     pub enforced: Arc<Mutex<EnforcementReport>>,
-    /// Whether it is ready.
+    /// The readiness that this node reports.
     pub ready: Arc<Mutex<Readiness>>,
-    /// The API.
+    /// The API under test.
     pub api: Arc<AdminApi>,
 }
 
-/// An answer.
+/// A buffered response of the API.
 #[derive(Debug)]
-pub struct Answer {
-    /// Its status.
+pub struct TestResponse {
+    /// HTTP status code.
     pub status: u16,
-    /// Its headers.
+    /// Response headers.
     pub headers: http::HeaderMap,
-    /// Its body.
+    /// The body parsed as JSON, or null if it is not JSON.
     pub body: serde_json::Value,
-    /// Its body as it came.
+    /// The body as text.
     pub text: String,
 }
 
-#[expect(clippy::new_without_default, reason = "a test says what it makes")]
-impl Node {
-    /// node-1 of a cluster of two; node-2 does not answer.
+#[expect(clippy::new_without_default, reason = "tests construct the node explicitly")]
+impl TestNode {
+    /// Creates node-1 of a two-node cluster in which node-2 is unreachable.
     pub fn new() -> Self {
-        Self::on(FakeCluster::new())
+        Self::with_cluster(FakeCluster::new())
     }
 
-    /// Returns a new node with the same catalog, which remembers none of the changes made so far.
+    /// Returns a new node with the same catalog but an empty log of recent changes.
     #[must_use]
     pub fn restarted(self) -> Self {
-        Self::on(self.cluster)
+        Self::with_cluster(self.cluster)
     }
 
-    fn on(cluster: Arc<FakeCluster>) -> Self {
+    fn with_cluster(cluster: Arc<FakeCluster>) -> Self {
         let registry = Arc::new(Registry::default());
         let clock = Clock::fixed(UnixMillis(1_800_000_000_000));
         let report = EnforcementReport {
@@ -366,9 +366,9 @@ impl Node {
         let enforced = Arc::new(Mutex::new(report));
         let ready = Arc::new(Mutex::new(Readiness::default()));
         let (report, readiness) = (enforced.clone(), ready.clone());
-        let peers = Peers::new(registry.clone(), Arc::new(move || report.lock().clone()));
+        let peers = PeerHandler::new(registry.clone(), Arc::new(move || report.lock().clone()));
         cluster.peers.lock().insert(NodeId(1), peers);
-        let api = AdminApi::new(AdminParts {
+        let api = AdminApi::new(AdminApiDeps {
             cluster: cluster.clone(),
             registry: registry.clone(),
             journal: Journal::default(),
@@ -382,14 +382,14 @@ impl Node {
             banned: {
                 let (cluster, clock) = (cluster.clone(), clock.clone());
                 Arc::new(move |address| {
-                    let bans = Bans::of(&cluster.view());
-                    let kept = bans.address(address, clock.now());
-                    kept.map(|kept| format!("{address} is {kept}"))
+                    let bans = BanIndex::new(&cluster.view());
+                    let ban = bans.address_ban(address, clock.now());
+                    ban.map(|ban| format!("{address} is {ban}"))
                 })
             },
         });
         if let Ok(runtime) = tokio::runtime::Handle::try_current() {
-            runtime.spawn(api.follower.clone().run());
+            runtime.spawn(api.change_recorder.clone().run());
         }
         Self {
             cluster,
@@ -401,8 +401,8 @@ impl Node {
         }
     }
 
-    /// Sends a request as it is.
-    pub async fn send(&self, mut request: http::Request<String>, origin: Option<Origin>) -> Answer {
+    /// Sends `request` to the router, with `origin` as an extension if it is given.
+    pub async fn send(&self, mut request: http::Request<String>, origin: Option<Origin>) -> TestResponse {
         use http_body_util::BodyExt;
         use tower::ServiceExt;
         if let Some(origin) = origin {
@@ -416,7 +416,7 @@ impl Node {
             .unwrap();
         let (parts, body) = response.into_parts();
         let bytes = body.collect().await.unwrap().to_bytes();
-        Answer {
+        TestResponse {
             status: parts.status.as_u16(),
             headers: parts.headers,
             body: serde_json::from_slice(&bytes).unwrap_or_default(),
@@ -424,8 +424,8 @@ impl Node {
         }
     }
 
-    /// Asks as root on the local socket; `headers` as `name: value`.
-    pub async fn ask(&self, method: &str, path: &str, headers: &[&str], body: &str) -> Answer {
+    /// Sends a request as root on the local socket. Each header has the form `name: value`.
+    pub async fn request(&self, method: &str, path: &str, headers: &[&str], body: &str) -> TestResponse {
         let mut request = http::Request::builder().method(method).uri(path);
         for header in headers {
             let (name, value) = header.split_once(": ").unwrap();
@@ -435,11 +435,11 @@ impl Node {
             .await
     }
 
-    /// Puts a spec as root and expects it to be taken.
-    pub async fn put(&self, path: &str, spec: serde_json::Value) -> Answer {
+    /// Puts a spec as root and asserts that the request succeeds.
+    pub async fn put(&self, path: &str, spec: serde_json::Value) -> TestResponse {
         let body = serde_json::json!({ "spec": spec }).to_string();
-        let answer = self.ask("PUT", &format!("/api/v1/{path}"), &[], &body).await;
-        assert_eq!(answer.status, 200, "{path}: {}", answer.text);
-        answer
+        let response = self.request("PUT", &format!("/api/v1/{path}"), &[], &body).await;
+        assert_eq!(response.status, 200, "{path}: {}", response.text);
+        response
     }
 }

@@ -1,24 +1,24 @@
-//! A table that never outgrows its bound and is never searched: the entries written longest ago are forgotten first.
+//! A map with a size limit that evicts the least recently written entries without scanning.
 
 use std::borrow::Borrow;
 use std::collections::HashMap;
 use std::hash::Hash;
 
-/// Two halves: once the young one is full it becomes the old one, and the old one is forgotten.
+/// A bounded map with two generations. When the young generation is full, it replaces the old one, which is dropped.
 #[derive(Debug)]
-pub(super) struct Table<K, V> {
+pub(super) struct BoundedMap<K, V> {
     young: HashMap<K, V>,
     old: HashMap<K, V>,
-    max: usize,
+    capacity: usize,
 }
 
-impl<K: Hash + Eq, V> Table<K, V> {
-    /// At most `max` entries.
-    pub(super) fn new(max: usize) -> Self {
+impl<K: Hash + Eq, V> BoundedMap<K, V> {
+    /// Creates a map that holds at most `capacity` entries.
+    pub(super) fn new(capacity: usize) -> Self {
         Self {
             young: HashMap::new(),
             old: HashMap::new(),
-            max,
+            capacity,
         }
     }
 
@@ -29,15 +29,14 @@ impl<K: Hash + Eq, V> Table<K, V> {
         self.young.get(key).or_else(|| self.old.get(key))
     }
 
-    pub(super) fn put(&mut self, key: K, value: V) {
+    pub(super) fn insert(&mut self, key: K, value: V) {
         self.old.remove(&key);
-        if self.young.len() >= self.max / 2 && !self.young.contains_key(&key) {
+        if self.young.len() >= self.capacity / 2 && !self.young.contains_key(&key) {
             self.old = std::mem::take(&mut self.young);
         }
         self.young.insert(key, value);
     }
 
-    /// Takes an entry out.
     pub(super) fn remove<Q: Hash + Eq + ?Sized>(&mut self, key: &Q) -> Option<V>
     where
         K: Borrow<Q>,
@@ -53,14 +52,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_table_is_bounded_and_forgets_the_oldest_first() {
-        let mut table = Table::new(10);
+    fn evicts_oldest_entries_at_capacity() {
+        let mut map = BoundedMap::new(10);
         for number in 0..100 {
-            table.put(number, number);
-            assert!(table.young.len() + table.old.len() <= 10);
+            map.insert(number, number);
+            assert!(map.young.len() + map.old.len() <= 10);
         }
-        assert!(table.get(&99).is_some() && table.get(&95).is_some() && table.get(&80).is_none());
-        assert_eq!(table.remove(&99), Some(99));
-        assert!(table.get(&99).is_none());
+        assert!(map.get(&99).is_some() && map.get(&95).is_some() && map.get(&80).is_none());
+        assert_eq!(map.remove(&99), Some(99));
+        assert!(map.get(&99).is_none());
     }
 }

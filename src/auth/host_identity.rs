@@ -1,63 +1,63 @@
-//! What a service shows of itself: host keys, and the certificates that vouch for them.
+//! SSH host keys and host certificates.
 //!
-//! Which key is shown to whom is left to `protocols`; opening sealed keys, to `reconcile`.
+//! The SSH server chooses which key to present to a client, and the reconciler unseals the private keys.
 
-use argosy_model::catalog::limits::KEY_BYTES_MAX;
+use argosy_model::catalog::limits::MAX_KEY_BYTES;
 use argosy_model::clock::UnixMillis;
 use russh::keys::ssh_key::PrivateKey;
 use russh::keys::ssh_key::certificate::CertType;
 use russh::keys::{Algorithm, Certificate, PublicKey};
 
-use super::certificates::{moment, signed_well};
-use super::shown_claim;
+use super::certificates::{timestamp_from_seconds, verify_ca_signature};
+use super::sanitize_for_log;
 
 /// An invalid host key or host certificate. The message follows a field name.
 #[derive(Debug, thiserror::Error)]
 #[allow(missing_docs, reason = "the messages describe the variants")]
 pub enum HostIdentityError {
-    #[error("is no OpenSSH private key: {0}")]
+    #[error("is not an OpenSSH private key: {0}")]
     InvalidPrivateKey(#[source] russh::keys::ssh_key::Error),
-    #[error("has an unreadable certificate: {0}")]
+    #[error("has an invalid certificate: {0}")]
     InvalidStoredCertificate(#[source] russh::keys::ssh_key::Error),
-    #[error("has {0} bytes, over the limit of {KEY_BYTES_MAX}")]
+    #[error("must not exceed {MAX_KEY_BYTES} bytes (got {0})")]
     TooLarge(usize),
-    #[error("is no OpenSSH certificate, one line as in a `-cert.pub` file: {0}")]
+    #[error("is not an OpenSSH certificate (expected the single line of a `-cert.pub` file): {0}")]
     InvalidCertificate(#[source] russh::keys::ssh_key::Error),
-    #[error("is a user's certificate; sign the host key with `ssh-keygen -h`")]
+    #[error("is a user certificate; sign the host key with `ssh-keygen -h`")]
     UserCertificate,
-    #[error("belongs to an unreadable host key: {0}")]
+    #[error("belongs to a host key that cannot be parsed: {0}")]
     InvalidPublicKey(#[source] russh::keys::ssh_key::Error),
-    #[error("certifies another key than this host key; sign the `public` that is shown here")]
+    #[error("was issued for a different key; sign the key in this host key's `public` field")]
     KeyMismatch,
-    #[error("has ended; sign the host key again")]
+    #[error("has expired; sign the host key again")]
     Expired,
-    #[error("is not valid yet; set it once it is, or sign the host key again with `-V -5m:+52w`")]
+    #[error("is not valid yet; wait until it is, or sign the host key again with `-V -5m:+52w`")]
     NotYetValid,
-    #[error("has critical options, for which clients refuse it; sign the host key without `-O`")]
+    #[error("has critical options, so clients would reject it; sign the host key without `-O`")]
     CriticalOptions,
-    #[error("cannot be written: {0}")]
+    #[error("cannot be encoded: {0}")]
     Encode(#[source] russh::keys::ssh_key::Error),
     #[error(transparent)]
     Signature(#[from] super::SshSignatureError),
 }
 
-/// A host key in use.
+/// An unsealed host key and its optional certificate.
 #[derive(Debug)]
 pub struct HostIdentity {
     /// The key pair.
     pub key: PrivateKey,
-    /// The certificate of its public half.
+    /// The host certificate for the public key.
     pub certificate: Option<Certificate>,
 }
 
 impl HostIdentity {
-    /// A key that nobody vouches for.
-    pub fn plain(key: PrivateKey) -> Self {
+    /// Creates an identity without a certificate.
+    pub fn without_certificate(key: PrivateKey) -> Self {
         Self { key, certificate: None }
     }
 
-    /// Reads what the catalog holds: a private key in OpenSSH's PEM form, a certificate as
-    /// [`parse_host_certificate`] gives it. A certificate that cannot be read is an error: nothing is left out silently.
+    /// Parses a host key from the catalog: a private key in OpenSSH PEM format, and a certificate as returned by
+    /// [`parse_host_certificate`]. An invalid certificate is an error and is not silently ignored.
     pub fn parse(pem: &str, certificate: Option<&str>) -> Result<Self, HostIdentityError> {
         let key = PrivateKey::from_openssh(pem).map_err(HostIdentityError::InvalidPrivateKey)?;
         let certificate = certificate
@@ -66,37 +66,41 @@ impl HostIdentity {
         Ok(Self { key, certificate })
     }
 
-    /// The key's algorithm.
+    /// Returns the key's algorithm.
     pub fn algorithm(&self) -> Algorithm {
         self.key.algorithm()
     }
 
-    /// When its certificate ends; `None`: there is none, or it never ends.
-    pub fn certified_until(&self) -> Option<UnixMillis> {
+    /// Returns the expiry time of the certificate, or `None` if there is no certificate or it never expires.
+    pub fn certificate_expires_at(&self) -> Option<UnixMillis> {
         self.certificate
             .as_ref()
-            .and_then(|certificate| moment(certificate.valid_before()))
+            .and_then(|certificate| timestamp_from_seconds(certificate.valid_before()))
     }
 }
 
-/// The id of a host certificate that the catalog holds, fit for a journal, and when it ends; `None`: it never does. One
-/// that cannot be read has none either: opening its key tells of it.
-pub fn host_certificate_end(line: &str) -> Option<(String, UnixMillis)> {
+/// Returns the key ID (sanitized for logging) and the expiry time of a stored host certificate.
+///
+/// Returns `None` if the certificate never expires or cannot be parsed. A parse error is reported when the host key is
+/// loaded.
+pub fn host_certificate_expiry(line: &str) -> Option<(String, UnixMillis)> {
     let certificate = Certificate::from_openssh(line).ok()?;
-    let end = moment(certificate.valid_before())?;
-    Some((shown_claim(certificate.key_id()), end))
+    let expires_at = timestamp_from_seconds(certificate.valid_before())?;
+    Some((sanitize_for_log(certificate.key_id()), expires_at))
 }
 
-/// Reads the line of a `-cert.pub` file that certifies the host key `public` (`algorithm base64`). Gives it without the
-/// comment. Refused with the reason: a user's certificate, another key's, a weak or wrong signature, one with critical
-/// options, one that is not valid yet `now`, or has ended unless it `may_have_ended`.
+/// Validates a `-cert.pub` line for the host key `public` (`algorithm base64`) and returns it without its comment.
+///
+/// # Errors
+/// Rejects user certificates, certificates for another key, weak or invalid signatures, critical options, and
+/// certificates that are not yet valid at `now`. Rejects expired certificates unless `allow_expired` is set.
 pub fn parse_host_certificate(
     line: &str,
     public: &str,
     now: UnixMillis,
-    may_have_ended: bool,
+    allow_expired: bool,
 ) -> Result<String, HostIdentityError> {
-    if line.len() > KEY_BYTES_MAX {
+    if line.len() > MAX_KEY_BYTES {
         return Err(HostIdentityError::TooLarge(line.len()));
     }
     let mut certificate = Certificate::from_openssh(line.trim()).map_err(HostIdentityError::InvalidCertificate)?;
@@ -107,13 +111,13 @@ pub fn parse_host_certificate(
     if key.key_data() != certificate.public_key() {
         return Err(HostIdentityError::KeyMismatch);
     }
-    signed_well(&certificate)?;
-    let end = moment(certificate.valid_before());
-    if !may_have_ended && end.is_some_and(|end| end <= now) {
+    verify_ca_signature(&certificate)?;
+    let expires_at = timestamp_from_seconds(certificate.valid_before());
+    if !allow_expired && expires_at.is_some_and(|expires_at| expires_at <= now) {
         return Err(HostIdentityError::Expired);
     }
-    // It would take the place of the one that clients accept.
-    if moment(certificate.valid_after()).is_none_or(|start| now < start) {
+    // A certificate that is not valid yet would replace one that clients accept.
+    if timestamp_from_seconds(certificate.valid_after()).is_none_or(|start| now < start) {
         return Err(HostIdentityError::NotYetValid);
     }
     if !certificate.critical_options().is_empty() {

@@ -1,15 +1,15 @@
-//! SSH keys: parsing what an administrator pastes, admitting what a client offers, making host keys.
+//! Parsing, validation and generation of SSH keys.
 //!
-//! Signatures are verified by russh; which keys an account has is the catalog's.
+//! russh verifies signatures, and the catalog stores each account's authorized keys.
 
-use argosy_model::catalog::limits::{KEY_BYTES_MAX, TEXT_BYTES_MAX};
+use argosy_model::catalog::limits::{MAX_KEY_BYTES, MAX_TEXT_BYTES};
 use aws_lc_rs::encoding::AsDer;
 use russh::keys::ssh_key::private::{Ed25519Keypair, KeypairData};
 use russh::keys::ssh_key::{LineEnding, PrivateKey};
 use russh::keys::{Algorithm, EcdsaCurve, HashAlg, PublicKey};
 use zeroize::Zeroizing;
 
-use super::limits::{RSA_BITS_MAX, RSA_BITS_MIN};
+use super::limits::{MAX_RSA_BITS, MIN_RSA_BITS};
 use super::password::{RandomError, random};
 use super::ssh_algorithms::DSA;
 
@@ -17,30 +17,31 @@ use super::ssh_algorithms::DSA;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[allow(missing_docs, reason = "the messages describe the variants")]
 pub enum SshKeyError {
-    #[error("the key has {0} bytes, over the limit of {KEY_BYTES_MAX}")]
+    #[error("the key must not exceed {MAX_KEY_BYTES} bytes (got {0})")]
     TooLarge(usize),
-    #[error("this is a private key; keep it secret and give the public one (`.pub`)")]
+    #[error("this is a private key; keep it secret and provide the public key (`.pub`) instead")]
     PrivateKey,
-    #[error("the key holds a line break or another control character; give one line")]
+    #[error("the key contains a line break or another control character; it must be one line")]
     ControlCharacter,
     #[error(
-        "DSA keys are too weak; use ssh-ed25519 (for a partner that has nothing else a service can set `ssh.legacy_dsa`)"
+        "DSA keys are too weak; use ssh-ed25519, or set `ssh.legacy_dsa` on a service if a partner supports \
+             only DSA"
     )]
     Dsa,
     #[error(
-        "the line must begin with the key's algorithm, such as `ssh-ed25519`; options are not taken (it begins \
-             with `{0}`)"
+        "the line must begin with the key's algorithm, such as `ssh-ed25519`, but begins with `{0}`; options are \
+             not supported"
     )]
     MissingAlgorithm(String),
-    #[error("the key could not be read: {0}")]
+    #[error("failed to parse the key: {0}")]
     Decode(#[source] russh::keys::ssh_key::Error),
-    #[error("the comment is over the limit of {TEXT_BYTES_MAX} bytes")]
+    #[error("the comment must not exceed {MAX_TEXT_BYTES} bytes")]
     CommentTooLong,
-    #[error("the RSA key has {0} bits; between {RSA_BITS_MIN} and {RSA_BITS_MAX} are accepted")]
+    #[error("the RSA key has {0} bits; it must have between {MIN_RSA_BITS} and {MAX_RSA_BITS}")]
     RsaSize(u32),
-    #[error("keys of the kind {0} are not accepted; use ssh-ed25519")]
+    #[error("key algorithm {0} is not supported; use ssh-ed25519")]
     UnsupportedAlgorithm(Algorithm),
-    #[error("the key could not be written: {0}")]
+    #[error("failed to encode the key: {0}")]
     Encode(#[source] russh::keys::ssh_key::Error),
 }
 
@@ -48,17 +49,17 @@ pub enum SshKeyError {
 #[derive(Debug, thiserror::Error)]
 #[allow(missing_docs, reason = "the messages describe the variants")]
 pub enum GenerateKeyError {
-    #[error("the host key could not be made: {0}")]
+    #[error("failed to generate the host key: {0}")]
     Generate(#[source] russh::keys::ssh_key::Error),
-    #[error("the host key could not be written: {0}")]
+    #[error("failed to encode the host key: {0}")]
     Encode(#[source] russh::keys::ssh_key::Error),
-    #[error("host keys of the kind `{0}` are not made; choose one of {known}", known = HOST_KEY_ALGORITHMS.join(", "))]
+    #[error("cannot generate a host key with algorithm `{0}`; choose one of {known}", known = HOST_KEY_ALGORITHMS.join(", "))]
     UnsupportedAlgorithm(String),
-    #[error("the RSA key could not be made")]
+    #[error("failed to generate the RSA key")]
     GenerateRsa,
-    #[error("the RSA key could not be written")]
+    #[error("failed to encode the RSA key")]
     EncodeRsa,
-    #[error("the RSA key was not read: {0}")]
+    #[error("failed to decode the generated RSA key: {0}")]
     DecodeRsa(#[source] russh::keys::Error),
     #[error(transparent)]
     Key(#[from] SshKeyError),
@@ -66,7 +67,7 @@ pub enum GenerateKeyError {
     Random(#[from] RandomError),
 }
 
-/// The algorithms of [`generate_host_key`], the preferred one first.
+/// The algorithms that [`generate_host_key`] supports, in order of preference.
 pub const HOST_KEY_ALGORITHMS: [&str; 5] = [
     "ssh-ed25519",
     "rsa-sha2-512",
@@ -75,16 +76,19 @@ pub const HOST_KEY_ALGORITHMS: [&str; 5] = [
     "ecdsa-sha2-nistp521",
 ];
 
-/// Parses one line of a `.pub` file: `algorithm base64 [comment]`. Gives the key as `algorithm base64` in the one
-/// canonical spelling, and the comment. Options, DSA, RSA under 2048 bits, certificates and anything else are
-/// refused with the reason.
+/// Parses one line of a `.pub` file (`algorithm base64 [comment]`). Returns the key in canonical `algorithm base64`
+/// form, and the comment.
+///
+/// # Errors
+/// Rejects `authorized_keys` options, DSA keys, RSA keys under 2048 bits, certificates and malformed input.
 pub fn parse_public_key(line: &str) -> Result<(String, String), SshKeyError> {
-    parse_users_key(line, false)
+    parse_user_key(line, false)
 }
 
-/// The same for a user's key, which may be DSA where `legacy_dsa`: a service then has that setting.
-pub fn parse_users_key(line: &str, legacy_dsa: bool) -> Result<(String, String), SshKeyError> {
-    if line.len() > KEY_BYTES_MAX {
+/// Like [`parse_public_key`], but also accepts DSA keys if `legacy_dsa` is set, which means that some service allows
+/// them.
+pub fn parse_user_key(line: &str, legacy_dsa: bool) -> Result<(String, String), SshKeyError> {
+    if line.len() > MAX_KEY_BYTES {
         return Err(SshKeyError::TooLarge(line.len()));
     }
     let line = line.trim_matches([' ', '\t', '\r', '\n']);
@@ -105,25 +109,25 @@ pub fn parse_users_key(line: &str, legacy_dsa: bool) -> Result<(String, String),
         .iter()
         .any(|prefix| algorithm.starts_with(prefix));
     if !known || algorithm.contains([',', '=', '"']) {
-        return Err(SshKeyError::MissingAlgorithm(super::shown_claim(algorithm)));
+        return Err(SshKeyError::MissingAlgorithm(super::sanitize_for_log(algorithm)));
     }
     let key = PublicKey::from_openssh(line).map_err(SshKeyError::Decode)?;
     let comment = key.comment().as_str().unwrap_or_default().trim().to_owned();
-    if comment.len() > TEXT_BYTES_MAX {
+    if comment.len() > MAX_TEXT_BYTES {
         return Err(SshKeyError::CommentTooLong);
     }
-    Ok((admit(&key, legacy_dsa)?, comment))
+    Ok((validate(&key, legacy_dsa)?, comment))
 }
 
-/// The canonical `algorithm base64` of a key that is strong enough.
-pub(super) fn admit(key: &PublicKey, legacy_dsa: bool) -> Result<String, SshKeyError> {
+/// Checks that `key` has an accepted algorithm and size, and returns it in canonical `algorithm base64` form.
+pub(super) fn validate(key: &PublicKey, legacy_dsa: bool) -> Result<String, SshKeyError> {
     match key.algorithm() {
         Algorithm::Dsa if legacy_dsa => {}
         Algorithm::Dsa => return Err(SshKeyError::Dsa),
         Algorithm::Ed25519 | Algorithm::Ecdsa { .. } | Algorithm::SkEd25519 | Algorithm::SkEcdsaSha2NistP256 => {}
         Algorithm::Rsa { .. } => {
             let bits = key.key_data().rsa().map_or(0, |rsa| rsa.key_size());
-            if !(RSA_BITS_MIN..=RSA_BITS_MAX).contains(&bits) {
+            if !(MIN_RSA_BITS..=MAX_RSA_BITS).contains(&bits) {
                 return Err(SshKeyError::RsaSize(bits));
             }
         }
@@ -135,14 +139,15 @@ pub(super) fn admit(key: &PublicKey, legacy_dsa: bool) -> Result<String, SshKeyE
         .map_err(SshKeyError::Encode)
 }
 
-/// `SHA256:...`, as ssh-keygen shows it.
+/// Returns the `SHA256:...` fingerprint, in the format of `ssh-keygen`.
 pub fn fingerprint(key: &PublicKey) -> String {
     key.fingerprint(HashAlg::Sha256).to_string()
 }
 
-/// Makes a host key. `algorithm` is one of [`HOST_KEY_ALGORITHMS`]; RSA keys have 3072 bits. Gives the public half
-/// as `algorithm base64` and the private one in OpenSSH's PEM form. RSA takes about a second: call it off the async
-/// threads.
+/// Generates a host key for one of [`HOST_KEY_ALGORITHMS`]. Returns the public key as `algorithm base64` and the
+/// private key in OpenSSH PEM format.
+///
+/// RSA keys have 3072 bits and take about a second to generate, so do not call this on an async runtime thread.
 pub fn generate_host_key(algorithm: &str) -> Result<(String, Zeroizing<String>), GenerateKeyError> {
     let key = match algorithm {
         "ssh-ed25519" => {
@@ -155,10 +160,10 @@ pub fn generate_host_key(algorithm: &str) -> Result<(String, Zeroizing<String>),
         "ecdsa-sha2-nistp384" => generate_ecdsa(EcdsaCurve::NistP384)?,
         "ecdsa-sha2-nistp521" => generate_ecdsa(EcdsaCurve::NistP521)?,
         other => {
-            return Err(GenerateKeyError::UnsupportedAlgorithm(super::shown_claim(other)));
+            return Err(GenerateKeyError::UnsupportedAlgorithm(super::sanitize_for_log(other)));
         }
     };
-    let public = admit(key.public_key(), false)?;
+    let public = validate(key.public_key(), false)?;
     let private = key.to_openssh(LineEnding::LF).map_err(GenerateKeyError::Encode)?;
     Ok((public, private))
 }
@@ -183,7 +188,7 @@ mod tests {
     const ED25519: &str = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIB9dG4kjRhQTtWTVzd2t27+t0DEHBPW7iOD23TUiYLio";
 
     #[test]
-    fn a_key_is_read_into_one_spelling_with_its_comment() {
+    fn parses_canonical_key_and_comment() {
         for line in [
             format!("{ED25519} alice@example.org"),
             format!("  {ED25519} alice@example.org\r\n"),
@@ -195,29 +200,29 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_acceptable_key_is_refused_with_the_reason() {
-        for (line, word) in [
+    fn rejects_invalid_keys() {
+        for (line, expected) in [
             ("", "algorithm"),
             ("/etc/passwd", "algorithm"),
             ("../../../home/admin/.ssh/authorized_keys", "algorithm"),
-            ("ssh-ed25519 /etc/passwd", "read"),
-            ("ssh-ed25519 ../../key", "read"),
-            ("ssh-ed25519", "read"),
-            ("ssh-ed25519 AAAA", "read"),
+            ("ssh-ed25519 /etc/passwd", "failed to parse"),
+            ("ssh-ed25519 ../../key", "failed to parse"),
+            ("ssh-ed25519", "failed to parse"),
+            ("ssh-ed25519 AAAA", "failed to parse"),
             ("ssh-dss AAAAB3NzaC1kc3MAAACB", "DSA"),
             (&format!("command=\"rm -rf /\" {ED25519}"), "options"),
             (&format!("{ED25519}\n{ED25519}"), "one line"),
-            (&format!("{ED25519} {}", "x".repeat(KEY_BYTES_MAX)), "limit"),
+            (&format!("{ED25519} {}", "x".repeat(MAX_KEY_BYTES)), "must not exceed"),
             ("-----BEGIN OPENSSH PRIVATE KEY-----", "private"),
-            ("ssh-unknown AAAAC3NzaC1lZDI1NTE5", "read"),
+            ("ssh-unknown AAAAC3NzaC1lZDI1NTE5", "failed to parse"),
         ] {
             let error = parse_public_key(line).unwrap_err();
-            assert!(error.to_string().contains(word), "{line:?}: {error}");
+            assert!(error.to_string().contains(expected), "{line:?}: {error}");
         }
     }
 
     #[test]
-    fn a_short_rsa_key_is_refused() {
+    fn rejects_short_rsa_key() {
         let pair = russh::keys::ssh_key::private::RsaKeypair::random(&mut russh::keys::key::safe_rng(), 1024);
         let key = PublicKey::from(pair.unwrap().public().clone());
         let error = parse_public_key(&key.to_openssh().unwrap()).unwrap_err();
@@ -225,13 +230,13 @@ mod tests {
     }
 
     #[test]
-    fn host_keys_are_made_and_read_again() {
+    fn generated_host_keys_round_trip() {
         for algorithm in HOST_KEY_ALGORITHMS {
             let (public, private) = generate_host_key(algorithm).unwrap();
             let prefix = algorithm.replace("rsa-sha2-512", "ssh-rsa") + " ";
             assert!(public.starts_with(&prefix), "{public}");
-            let read = HostIdentity::parse(&private, None).unwrap();
-            assert_eq!(admit(read.key.public_key(), false).unwrap(), public);
+            let identity = HostIdentity::parse(&private, None).unwrap();
+            assert_eq!(validate(identity.key.public_key(), false).unwrap(), public);
         }
         assert!(
             generate_host_key("ssh-dss")

@@ -34,26 +34,28 @@ use tokio::time::Instant;
 use zeroize::Zeroizing;
 
 pub use certificates::SshSignatureError;
-pub use host_identity::{HostIdentity, host_certificate_end, parse_host_certificate};
+pub use host_identity::{HostIdentity, host_certificate_expiry, parse_host_certificate};
 pub use hours::HoursError;
-pub use keys::{generate_host_key, parse_public_key, parse_users_key};
-pub use lockout::bans::{Bans, LatestBans};
-pub use methods::{Joined, Missing};
+pub use keys::{generate_host_key, parse_public_key, parse_user_key};
+pub use lockout::bans::{BanIndex, BanIndexCache};
+pub use methods::{AuthProgress, MissingMethod};
 pub use password::hash_password;
-pub use password_change::{Beside, ChangeOwnAccount, NotChanged, NotWritten, OwnChange, PasswordOutcome};
-pub use revalidate::{judge_among, revalidate_session};
+pub use password_change::{
+    AccountWriteError, AccountWriter, CredentialChange, PasswordChangeContext, PasswordChangeError, PasswordOutcome,
+};
+pub use revalidate::{revalidate_session, revalidate_with_bans};
 pub use self_service::{NewKey, NewToken, SelfServiceError};
 
-use bounded_map::Table;
-use lockout::throttle::{Alone, Leader, Lockout, Proof, Throttle};
-use password_cache::Verified;
-use pool::{Answer, Pool};
+use bounded_map::BoundedMap;
+use lockout::throttle::{AuthMethod, FailureReporter, Lockout, Standalone, Throttle};
+use password_cache::PasswordCache;
+use pool::{HashPool, VerifyResult};
 
 /// The reason for a failed authentication. It is logged, but never sent to the client.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[allow(missing_docs, reason = "the messages describe the variants")]
 pub enum AuthError {
-    #[error("too many verifications wait; the try was not looked at")]
+    #[error("the password verification queue is full")]
     Busy,
     #[error("{0}")]
     Stale(String),
@@ -61,17 +63,17 @@ pub enum AuthError {
     Random(password::RandomError),
     #[error("{0}")]
     SessionClosed(argosy_session::CloseReason),
-    #[error("the connection is ending")]
+    #[error("the connection is closing")]
     ConnectionClosing,
-    #[error("the password could not be changed: {0}")]
+    #[error("failed to change the password: {0}")]
     PasswordChangeFailed(String),
     #[error("{0}")]
     Throttled(String),
     #[error("{0}")]
     MustChangePassword(String),
-    #[error("the server failed to judge the password")]
+    #[error("internal error while verifying the password")]
     VerificationFailed,
-    #[error("there is no such account")]
+    #[error("no such account")]
     UnknownAccount,
     #[error("the account has no password")]
     NoPassword,
@@ -79,71 +81,71 @@ pub enum AuthError {
     PasswordChangedDuringLogin,
     #[error("the password is wrong")]
     WrongPassword,
-    #[error("the account signs in by key, passwords are not looked at")]
+    #[error("password authentication is not allowed for this account")]
     PasswordNotAllowed,
     #[error("the account is disabled")]
     AccountDisabled,
     #[error("the account has expired")]
     AccountExpired,
-    #[error("the account may not be used from {0}")]
+    #[error("the account does not allow access from {0}")]
     AccountNetwork(IpAddr),
-    #[error("the account may not be used now: {0}")]
+    #[error("the account does not allow access at this time: {0}")]
     AccountHours(#[source] HoursError),
-    #[error("nobody has used the account for over {0} days; changing it makes it usable again")]
+    #[error("the account has been inactive for more than {0} days; update the account to reactivate it")]
     AccountInactive(i64),
-    #[error("the service may not be used from {0}")]
+    #[error("the service does not allow access from {0}")]
     ServiceNetwork(IpAddr),
-    #[error("the service may not be used now: {0}")]
+    #[error("the service does not allow access at this time: {0}")]
     ServiceHours(#[source] HoursError),
-    #[error("the service is not for this account")]
+    #[error("the service does not allow this account")]
     ServiceNotAllowed,
-    #[error("the account asks for a password and a key")]
+    #[error("the account requires both a password and a key")]
     PasswordAndKeyRequired,
-    #[error("the account asks for a password")]
+    #[error("the account requires a password")]
     PasswordRequired,
-    #[error("the account asks for a key")]
+    #[error("the account requires a key")]
     KeyRequired,
     #[error("the password was removed")]
     PasswordRemoved,
     #[error("the password was changed")]
     PasswordChanged,
-    #[error("the key does not let this account in: {0}")]
+    #[error("the key is not authorized for this account: {0}")]
     UnknownKey(String),
     #[error("the key has expired: {0}")]
     KeyExpired(String),
-    #[error("the service takes no DSA keys")]
+    #[error("the service does not accept DSA keys")]
     DsaNotAllowed,
     #[error("the token was deleted")]
     TokenDeleted,
     #[error("the token has expired")]
     TokenExpired,
-    #[error("the certificate is a host's, not a user's")]
+    #[error("the certificate is a host certificate, not a user certificate")]
     HostCertificate,
     #[error("the certificate {0}")]
     CertificateSignature(#[source] SshSignatureError),
-    #[error("of the certificate: {0}")]
+    #[error("invalid key in the certificate: {0}")]
     CertificateKey(#[source] keys::SshKeyError),
-    #[error("the certificate names no principal, so it would be anybody's")]
+    #[error("the certificate lists no principals and would be valid for any account")]
     NoPrincipal,
     #[error(
-        "the certificate is too big: at most {} principals and {} bytes each, and the same for its id",
-        limits::CERTIFICATE_PRINCIPALS_MAX,
-        limits::CERTIFICATE_TEXT_BYTES_MAX
+        "the certificate is too large: the limits are {} principals and {} bytes per principal or key ID",
+        limits::MAX_CERTIFICATE_PRINCIPALS,
+        limits::MAX_CERTIFICATE_TEXT_BYTES
     )]
     CertificateTooLarge,
-    #[error("the certificate's source-address is not a list of networks")]
+    #[error("the certificate's source-address option is not a valid list of networks")]
     InvalidSourceAddress,
-    #[error("the certificate forces a command, and this service runs none")]
+    #[error("the certificate has a force-command option, which is not supported")]
     ForcedCommand,
-    #[error("the certificate has the critical option `{0}`, which is not known here")]
+    #[error("the certificate has the unsupported critical option `{0}`")]
     UnknownCriticalOption(String),
-    #[error("the service does not trust the certificate's authority")]
+    #[error("the service does not trust the certificate's CA")]
     UntrustedAuthority,
     #[error("the certificate is not valid yet")]
     CertificateNotYetValid,
     #[error("the certificate has expired")]
     CertificateExpired,
-    #[error("the certificate may not be used from {0}")]
+    #[error("the certificate does not allow access from {0}")]
     CertificateNetwork(IpAddr),
     #[error("the certificate's {0} is revoked")]
     SshCertificateRevoked(&'static str),
@@ -155,39 +157,39 @@ pub enum AuthError {
     TrustPath(#[from] argosy_model::x509::TrustPathError),
     #[error("the certificate {0}")]
     InvalidCertificate(#[source] argosy_model::x509::X509ParseError),
-    #[error("the service is gone")]
+    #[error("the service no longer exists")]
     ServiceRemoved,
-    #[error("the service requires a client certificate, and the connection has shown none")]
+    #[error("the service requires a client certificate, but none was presented")]
     ClientCertificateRequired,
-    #[error("the service takes no client certificates")]
+    #[error("the service does not accept client certificates")]
     ClientCertificatesOff,
-    #[error("the certificate, or one above it, is revoked")]
+    #[error("the certificate or a CA certificate in its chain is revoked")]
     CertificateRevoked,
-    #[error("a revocation list of the certificate's issuer is older than it promised to be")]
+    #[error("the CRL of the certificate's issuer is out of date")]
     StaleCrl,
-    #[error("the certificate of {0} does not let this account in")]
+    #[error("the certificate for {0} is not authorized for this account")]
     WrongSubject(String),
-    #[error("two accounts were proven, each by half")]
+    #[error("the two credentials belong to different accounts")]
     AccountMismatch,
-    #[error("that was proven before; something else is missing")]
+    #[error("this authentication method was already used; a different one is required")]
     RepeatedMethod,
-    #[error("the account signs in by password, keys are not looked at")]
+    #[error("key authentication is not allowed for this account")]
     KeyNotAllowed,
-    #[error("it has not the form of a token")]
+    #[error("malformed token")]
     MalformedToken,
-    #[error("the token is another account's")]
+    #[error("the token belongs to another account")]
     TokenOfOtherAccount,
-    #[error("the account has no such token, or has it no more")]
+    #[error("the account has no such token")]
     UnknownToken,
-    #[error("the password must be changed, and before that the account's key be proven")]
+    #[error("the password must be changed, which requires key authentication first")]
     PasswordChangeNeedsKey,
-    #[error("the account needs a further proof, a client certificate for instance")]
+    #[error("the account requires a second credential, such as a client certificate")]
     Incomplete,
-    #[error("the certificate that it began with is not shown")]
+    #[error("the client certificate used to start the session was not presented")]
     SessionCertificateMissing,
-    #[error("it proves nothing")]
+    #[error("no credential was provided")]
     NoCredential,
-    #[error("signatures of the kind {0} are not accepted")]
+    #[error("signature algorithm {0} is not accepted")]
     SignatureAlgorithm(russh::keys::Algorithm),
 }
 
@@ -195,15 +197,15 @@ pub enum AuthError {
 #[derive(Debug, thiserror::Error)]
 #[allow(missing_docs, reason = "the messages describe the variants")]
 pub enum AuthenticatorError {
-    #[error("the authenticator could not start: {0}")]
+    #[error("failed to start the authenticator: {0}")]
     Random(#[from] password::RandomError),
-    #[error("the authenticator could not start: {0}")]
+    #[error("failed to start the authenticator: {0}")]
     Hash(#[from] password::PasswordHashError),
-    #[error("the authenticator could not start: a hashing thread could not be started: {0}")]
+    #[error("failed to start the authenticator: cannot spawn a hashing thread: {0}")]
     Thread(#[source] std::io::Error),
 }
 
-/// Verifies proofs. One per node, shared by all protocols, so that their failures count together.
+/// Verifies credentials. All protocols on a node share one instance, so their failed logins are counted together.
 #[derive(Clone)]
 pub struct Authenticator {
     inner: Arc<Inner>,
@@ -212,223 +214,248 @@ pub struct Authenticator {
 struct Inner {
     views: ViewSource,
     clock: Clock,
-    pool: Pool,
-    verified: Verified,
+    pool: HashPool,
+    password_cache: PasswordCache,
     throttle: Throttle,
-    /// Hashed for accounts that do not exist or have no password, so that they cost the same.
-    dummy: String,
-    /// How a password that an account gives itself gets into the catalog.
-    changes: OnceLock<Arc<dyn ChangeOwnAccount>>,
-    /// How many changes of themselves accounts have made since when.
-    own_changes: Mutex<Table<Name, (UnixMillis, u32)>>,
-    /// How long ago a leader was confirmed; unset: not known, and nobody is refused for it.
-    confirmed: OnceLock<AgeSource>,
+    /// The hash to verify against if the account does not exist or has no password, so that every login attempt takes
+    /// the same time.
+    dummy_hash: String,
+    /// Writes self-service credential changes to the catalog.
+    account_writer: OnceLock<Arc<dyn AccountWriter>>,
+    /// For each account, the start of its rate limit window and the number of self-service changes since then.
+    self_service_counts: Mutex<BoundedMap<Name, (UnixMillis, u32)>>,
+    /// Returns the time since a leader was last confirmed. If unset, the staleness check is skipped.
+    leader_contact_age: OnceLock<AgeSource>,
 }
 
 impl Authenticator {
-    /// Starts the hashing threads; failures are counted by this node alone.
+    /// Creates an authenticator that counts failed logins on this node only, and starts the hashing threads.
     pub fn new(views: ViewSource, clock: Clock) -> Result<Self, AuthenticatorError> {
-        Self::led(views, clock, Arc::new(Alone))
+        Self::with_leader(views, clock, Arc::new(Standalone))
     }
 
-    /// Starts the hashing threads; failures are counted by `leader`.
-    pub fn led(views: ViewSource, clock: Clock, leader: Arc<dyn Leader>) -> Result<Self, AuthenticatorError> {
+    /// Creates an authenticator that reports failed logins to `leader`, and starts the hashing threads.
+    pub fn with_leader(
+        views: ViewSource,
+        clock: Clock,
+        leader: Arc<dyn FailureReporter>,
+    ) -> Result<Self, AuthenticatorError> {
         let random: [u8; 16] = password::random()?;
-        let dummy = hash_password(&format!("{:032x}", u128::from_le_bytes(random)))?;
+        let dummy_hash = hash_password(&format!("{:032x}", u128::from_le_bytes(random)))?;
         Ok(Self {
             inner: Arc::new(Inner {
                 throttle: Throttle::new(views.clone(), clock.clone(), leader),
                 views,
                 clock,
-                pool: Pool::start().map_err(AuthenticatorError::Thread)?,
-                verified: Verified::new()?,
-                dummy: dummy.0,
-                changes: OnceLock::new(),
-                own_changes: Mutex::new(Table::new(limits::OWN_CHANGERS_MAX)),
-                confirmed: OnceLock::new(),
+                pool: HashPool::start().map_err(AuthenticatorError::Thread)?,
+                password_cache: PasswordCache::new()?,
+                dummy_hash: dummy_hash.0,
+                account_writer: OnceLock::new(),
+                self_service_counts: Mutex::new(BoundedMap::new(limits::MAX_SELF_SERVICE_COUNTERS)),
+                leader_contact_age: OnceLock::new(),
             }),
         })
     }
 
-    /// From now on accounts can change their own passwords, keys and tokens, through `port`; the first that is given stays.
-    pub fn change_accounts_through(&self, port: Arc<dyn ChangeOwnAccount>) {
-        let _ = self.inner.changes.set(port);
+    /// Enables self-service changes of passwords, keys and tokens through `writer`. Only the first call has an effect.
+    pub fn set_account_writer(&self, writer: Arc<dyn AccountWriter>) {
+        let _ = self.inner.account_writer.set(writer);
     }
 
-    /// From now on nobody is let in while `confirmed` is above the settings' `max_staleness`; the first that
-    /// is given stays.
-    pub fn refuse_when_older(&self, confirmed: AgeSource) {
-        let _ = self.inner.confirmed.set(confirmed);
+    /// Enables the staleness check: logins are rejected while `leader_contact_age` exceeds the `max_staleness` setting.
+    /// Only the first call has an effect.
+    pub fn set_leader_contact_age(&self, leader_contact_age: AgeSource) {
+        let _ = self.inner.leader_contact_age.set(leader_contact_age);
     }
 
-    /// Refused where this node has not heard of a confirmed leader for too long. Every way in asks.
-    pub fn fresh(&self) -> Result<(), AuthError> {
-        let Some(confirmed) = self.inner.confirmed.get() else {
+    /// Fails if this node has had no contact with a confirmed leader for too long. Every authentication method calls
+    /// this.
+    pub fn check_staleness(&self) -> Result<(), AuthError> {
+        let Some(leader_contact_age) = self.inner.leader_contact_age.get() else {
             return Ok(());
         };
         #[cfg(feature = "injected-bugs")]
-        if argosy_model::injected_bugs::is(argosy_model::injected_bugs::Bug::LoginAsksTheLeader)
-            && confirmed() > Duration::from_millis(500)
+        if argosy_model::injected_bugs::is_active(argosy_model::injected_bugs::Bug::LoginWaitsForLeader)
+            && leader_contact_age() > Duration::from_millis(500)
         {
-            return Err(AuthError::Stale("no leader answers".to_owned()));
+            return Err(AuthError::Stale("the leader is not responding".to_owned()));
         }
-        match (self.inner.views)().stale(|| confirmed()) {
+        match (self.inner.views)().staleness_error(|| leader_contact_age()) {
             Some(reason) => Err(AuthError::Stale(reason)),
             None => Ok(()),
         }
     }
 
-    /// How long a peer has to wait before its next try is looked at, for what failed before.
-    pub fn delay(&self, claimed: &str, from: IpAddr) -> Duration {
-        self.inner.throttle.delay(claimed, from)
+    /// Returns the delay that earlier failures impose on the client's next login attempt.
+    pub fn delay(&self, username: &str, client_ip: IpAddr) -> Duration {
+        self.inner.throttle.delay(username, client_ip)
     }
 
-    /// [`prove_password`](Self::prove_password) for a protocol in which a password cannot be changed: one that must
-    /// be is refused.
-    pub async fn password(
+    /// Like [`verify_password`](Self::verify_password), for protocols that cannot change a password. Rejects a password
+    /// that must be changed.
+    pub async fn authenticate_password(
         &self,
-        claimed: &str,
+        username: &str,
         password: Zeroizing<String>,
         service: &Name,
-        from: IpAddr,
+        client_ip: IpAddr,
     ) -> Result<Principal, AuthError> {
-        match self.prove_password(claimed, password, service, from).await? {
-            PasswordOutcome::SignedIn(principal) => Ok(principal),
+        match self.verify_password(username, password, service, client_ip).await? {
+            PasswordOutcome::Authenticated(principal) => Ok(principal),
             PasswordOutcome::MustChange { reason, .. } => Err(AuthError::MustChangePassword(reason)),
         }
     }
 
-    /// Verifies a password for the account that the peer claims. Waits out [`delay`](Self::delay) first. Unknown,
-    /// disabled, expired and foreign accounts, and those for whom `service` is not, cost one hash like all others.
-    pub async fn prove_password(
+    /// Verifies the password of the account `username`, after waiting for the [`delay`](Self::delay).
+    ///
+    /// The attempt costs one hash even if the account is unknown, disabled or expired, or is not allowed from this
+    /// address or on `service`.
+    pub async fn verify_password(
         &self,
-        claimed: &str,
+        username: &str,
         password: Zeroizing<String>,
         service: &Name,
-        from: IpAddr,
+        client_ip: IpAddr,
     ) -> Result<PasswordOutcome, AuthError> {
-        if let Some(Lockout::AtOnce(reason)) = self.inner.throttle.keeps_out(claimed, from, Proof::Password) {
+        if let Some(Lockout::Immediate(reason)) = self.inner.throttle.lockout(username, client_ip, AuthMethod::Password)
+        {
             return Err(AuthError::Throttled(reason));
         }
-        let delay = self.delay(claimed, from);
+        let delay = self.delay(username, client_ip);
         if !delay.is_zero() {
             tokio::time::sleep(delay).await;
         }
-        // A task of its own: who hangs up while the password is hashed has guessed all the same. Else the hashing threads
-        // could be kept busy for ever by somebody whom no delay and no ban meets.
-        let (judge, claimed, service) = (self.clone(), claimed.to_owned(), service.clone());
-        let judging = tokio::spawn(async move { judge.judge_password(&claimed, password, &service, from).await });
-        let judged = judging.await;
-        judged.unwrap_or(Err(AuthError::VerificationFailed))
+        // Run in a separate task, so that the attempt is counted even if the client disconnects during hashing.
+        // Otherwise an attacker could keep the hashing threads busy indefinitely without being delayed or banned.
+        let (this, username, service) = (self.clone(), username.to_owned(), service.clone());
+        let task = tokio::spawn(async move {
+            this.check_password_and_record(&username, password, &service, client_ip)
+                .await
+        });
+        let result = task.await;
+        result.unwrap_or(Err(AuthError::VerificationFailed))
     }
 
-    /// Looks at a password that has waited for its turn, and counts what comes of it.
-    async fn judge_password(
+    /// Checks a password after the login delay has elapsed, and records the outcome in the throttle.
+    async fn check_password_and_record(
         &self,
-        claimed: &str,
+        username: &str,
         password: Zeroizing<String>,
         service: &Name,
-        from: IpAddr,
+        client_ip: IpAddr,
     ) -> Result<PasswordOutcome, AuthError> {
         let throttle = &self.inner.throttle;
-        let checked = self.check_password(claimed, password, service, from).await;
-        // Asked again: much may have failed elsewhere while this try waited.
-        let result = match throttle.keeps_out(claimed, from, Proof::Password) {
-            Some(Lockout::AtOnce(reason) | Lockout::AfterTheProof(reason)) => Err(AuthError::Throttled(reason)),
+        let checked = self.check_password(username, password, service, client_ip).await;
+        // Check the lockout again, because other attempts may have failed while this one was waiting.
+        let result = match throttle.lockout(username, client_ip, AuthMethod::Password) {
+            Some(Lockout::Immediate(reason) | Lockout::AfterVerification(reason)) => Err(AuthError::Throttled(reason)),
             None => checked,
         };
         match &result {
-            Ok(_) => throttle.held(claimed, from),
-            // What this node could not judge, or may not for now, is no guess.
-            Err(refused) if matches!(refused, AuthError::Busy) || self.fresh().is_err() => {}
-            Err(_) => throttle.failed(claimed, from).await,
+            Ok(_) => throttle.record_success(username, client_ip),
+            // An attempt rejected because this node is busy or stale does not count as a failed login.
+            Err(error) if matches!(error, AuthError::Busy) || self.check_staleness().is_err() => {}
+            Err(_) => throttle.record_failure(username, client_ip).await,
         }
         result
     }
 
     async fn check_password(
         &self,
-        claimed: &str,
+        username: &str,
         password: Zeroizing<String>,
         service: &Name,
-        from: IpAddr,
+        client_ip: IpAddr,
     ) -> Result<PasswordOutcome, AuthError> {
         let inner = &self.inner;
-        let too_long = password.len() > limits::PASSWORD_BYTES_MAX;
-        let stored = stored_hash(&(inner.views)(), claimed);
-        let hash = stored.clone().unwrap_or_else(|| inner.dummy.clone());
-        let matches = if self.is_remembered(claimed, &hash, &password, (service, from)) {
+        let too_long = password.len() > limits::MAX_PASSWORD_BYTES;
+        let stored = stored_hash(&(inner.views)(), username);
+        let hash = stored.clone().unwrap_or_else(|| inner.dummy_hash.clone());
+        let matches = if self.can_skip_hash(username, &hash, &password, (service, client_ip)) {
             true
         } else {
-            // An over-long password costs a hash too: of nothing.
+            // An oversized password also costs one hash, computed over empty input.
             let bytes = Zeroizing::new(if too_long {
                 Vec::new()
             } else {
                 password.as_bytes().to_vec()
             });
-            match inner.pool.verify(from, bytes, hash.clone()).await {
-                Answer::Matches => true,
-                Answer::Differs => false,
-                Answer::Busy => {
+            match inner.pool.verify(client_ip, bytes, hash.clone()).await {
+                VerifyResult::Match => true,
+                VerifyResult::Mismatch => false,
+                VerifyResult::Busy => {
                     return Err(AuthError::Busy);
                 }
             }
         };
         let view = (inner.views)();
-        let account = view.account(claimed).ok_or(AuthError::UnknownAccount)?;
+        let account = view.account(username).ok_or(AuthError::UnknownAccount)?;
         if stored.is_none() {
             return Err(AuthError::NoPassword);
         }
-        if stored_hash(&view, claimed) != stored {
+        if stored_hash(&view, username) != stored {
             return Err(AuthError::PasswordChangedDuringLogin);
         }
         if too_long || !matches {
             return Err(AuthError::WrongPassword);
         }
-        let scene = self.scene(&view, service, from);
-        self.fresh()?;
-        scene.may_sign_in(&account)?;
+        let context = self.auth_context(&view, service, client_ip);
+        self.check_staleness()?;
+        context.check_login_allowed(&account)?;
         if account.spec.required_auth == RequiredAuth::Key {
             return Err(AuthError::PasswordNotAllowed);
         }
-        inner.verified.insert(claimed, &hash, &password, Instant::now());
+        inner.password_cache.insert(username, &hash, &password, Instant::now());
         let principal = Principal {
             account: account.name.clone(),
             credential: Credential::Password {
                 hash_digest: password::digest(&hash),
             },
         };
-        Ok(match password_policy::must_change(&view, &account, scene.now) {
-            None => PasswordOutcome::SignedIn(principal),
-            Some(reason) => PasswordOutcome::MustChange { principal, reason },
-        })
+        Ok(
+            match password_policy::required_change_reason(&view, &account, context.now) {
+                None => PasswordOutcome::Authenticated(principal),
+                Some(reason) => PasswordOutcome::MustChange { principal, reason },
+            },
+        )
     }
 
-    /// Whether this proof held a moment ago. Who would be refused all the same pays for a hash: the time must not tell
-    /// that the password is right.
-    fn is_remembered(&self, claimed: &str, hash: &str, password: &str, (service, from): (&Name, IpAddr)) -> bool {
+    /// Returns `true` if this password was verified recently and hashing can be skipped.
+    ///
+    /// Returns `false` if the login would be rejected for another reason, so that the response time does not reveal
+    /// that the password is correct.
+    fn can_skip_hash(&self, username: &str, hash: &str, password: &str, (service, client_ip): (&Name, IpAddr)) -> bool {
         let inner = &self.inner;
         let view = (inner.views)();
-        let may_sign_in = view.account(claimed).is_some_and(|account| {
+        let login_allowed = view.account(username).is_some_and(|account| {
             account.spec.required_auth != RequiredAuth::Key
-                && self.scene(&view, service, from).may_sign_in(&account).is_ok()
+                && self
+                    .auth_context(&view, service, client_ip)
+                    .check_login_allowed(&account)
+                    .is_ok()
         });
-        may_sign_in
-            && self.fresh().is_ok()
-            && inner.throttle.keeps_out(claimed, from, Proof::Password).is_none()
-            && inner.verified.contains(claimed, hash, password, Instant::now())
+        login_allowed
+            && self.check_staleness().is_ok()
+            && inner
+                .throttle
+                .lockout(username, client_ip, AuthMethod::Password)
+                .is_none()
+            && inner.password_cache.contains(username, hash, password, Instant::now())
     }
 }
 
-fn stored_hash(view: &View, claimed: &str) -> Option<String> {
-    view.account(claimed)?.spec.password.as_ref().map(|hash| hash.0.clone())
+fn stored_hash(view: &View, username: &str) -> Option<String> {
+    view.account(username)?
+        .spec
+        .password
+        .as_ref()
+        .map(|hash| hash.0.clone())
 }
 
-/// A claimed name as it may stand in a journal: bounded, control characters escaped.
-pub fn shown_claim(claimed: &str) -> String {
-    claimed
-        .chars()
-        .take(limits::CLAIM_CHARS_MAX)
+/// Truncates a client-supplied string and escapes its control characters, so that it is safe to log.
+pub fn sanitize_for_log(text: &str) -> String {
+    text.chars()
+        .take(limits::MAX_USERNAME_CHARS)
         .flat_map(|character| {
             let escape = character.is_control();
             let plain = (!escape).then_some(character);

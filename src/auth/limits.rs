@@ -1,59 +1,61 @@
-//! Bounds of the proofs: queues, tables, sizes.
+//! Limits and parameters for authentication.
 
-/// Threads that hash passwords, apart from every other pool.
+/// Number of dedicated password hashing threads.
 pub const VERIFY_THREADS: usize = 2;
-/// Verifications that wait, in all.
-pub const VERIFY_QUEUE_MAX: usize = 256;
-/// Verifications that wait for one address.
-pub const VERIFY_QUEUE_PER_ADDRESS_MAX: usize = 16;
-/// Bytes of a password.
-pub const PASSWORD_BYTES_MAX: usize = 1024;
-/// Bytes of a token: its prefix, its secret, and the name of its account.
-pub const TOKEN_BYTES_MAX: usize = 256;
-/// How often a change that an account makes of itself is tried while others change the account too.
-pub const OWN_CHANGE_TRIES: usize = 5;
-/// Changes that one account makes of its password, keys and tokens through one node within
-/// [`OWN_CHANGES_WITHIN_MILLIS`]: each takes a place in the history, which is kept for all.
-pub const OWN_CHANGES_MAX: u32 = 100;
-/// See [`OWN_CHANGES_MAX`].
-pub const OWN_CHANGES_WITHIN_MILLIS: i64 = 3600 * 1000;
-/// Accounts whose changes are counted.
-pub const OWN_CHANGERS_MAX: usize = 10_000;
-/// Proofs that are remembered.
-pub const VERIFIED_MAX: usize = 10_000;
-/// Seconds that a proof is remembered.
-pub const VERIFIED_SECONDS: u64 = 300;
-/// Addresses, wider networks and accounts whose failures are remembered.
-pub const FAILURES_MAX: usize = 100_000;
-/// The wider IPv6 networks whose failures are counted besides those of each /64: the bits of the prefix, and how many
-/// times as many failures as those of one address ban it. A home or a small firm holds a /56, a site a /48; but a /48 can
-/// also be a provider's, with a /56 or a /64 for each customer. An address adds no more than the failures that ban it,
-/// so that four of them at least must guess before a /56 is banned, and four /56 before a /48 is: a customer who guesses
-/// bans what is the customer's own, and never all of a provider's.
-pub const WIDER_NETWORKS: [(u8, u32); 2] = [(56, 4), (48, 16)];
-/// Characters of a claimed account name that are kept.
-pub const CLAIM_CHARS_MAX: usize = 128;
-/// Bits of an RSA key of a user, at least.
-pub const RSA_BITS_MIN: u32 = 2048;
-/// Bits of an RSA key, at most: checking a signature must stay cheap.
-pub const RSA_BITS_MAX: u32 = 16_384;
-/// Principals of a user's certificate.
-pub const CERTIFICATE_PRINCIPALS_MAX: usize = 256;
-/// Principals of a certificate that is for others, as far as the journal names them.
-pub const PRINCIPALS_TOLD_MAX: usize = 4;
-/// Bytes of a principal or of the id of a user's certificate.
-pub const CERTIFICATE_TEXT_BYTES_MAX: usize = 1024;
-/// Memory that one verification may take, in KiB; a stored hash that asks for more is refused.
-pub const HASH_MEMORY_KIB_MAX: u32 = 256 * 1024;
-/// Memory of a new hash, in KiB (OWASP's second recommendation).
+/// Maximum number of queued hashing jobs.
+pub const MAX_QUEUED_JOBS: usize = 256;
+/// Maximum number of queued hashing jobs per client address.
+pub const MAX_QUEUED_JOBS_PER_ADDRESS: usize = 16;
+/// Maximum length of a password, in bytes.
+pub const MAX_PASSWORD_BYTES: usize = 1024;
+/// Maximum length of a token in bytes, including its prefix, secret and account name.
+pub const MAX_TOKEN_BYTES: usize = 256;
+/// Maximum number of attempts at a self-service change that conflicts with concurrent updates of the account.
+pub const MAX_SELF_SERVICE_ATTEMPTS: usize = 5;
+/// Maximum number of password, key and token changes that one account can make through one node within
+/// [`SELF_SERVICE_WINDOW_MILLIS`]. Each change adds an entry to the catalog history, which all accounts share.
+pub const MAX_SELF_SERVICE_CHANGES: u32 = 100;
+/// Length of the rate limit window for [`MAX_SELF_SERVICE_CHANGES`].
+pub const SELF_SERVICE_WINDOW_MILLIS: i64 = 3600 * 1000;
+/// Maximum number of accounts tracked by the self-service rate limit.
+pub const MAX_SELF_SERVICE_COUNTERS: usize = 10_000;
+/// Maximum number of entries in the password cache.
+pub const MAX_PASSWORD_CACHE_ENTRIES: usize = 10_000;
+/// Lifetime of a password cache entry, in seconds.
+pub const PASSWORD_CACHE_TTL_SECONDS: u64 = 300;
+/// Maximum number of addresses, IPv6 prefixes and accounts with a failed login counter.
+pub const MAX_FAILURE_COUNTERS: usize = 100_000;
+/// The IPv6 prefixes for which failed logins are counted in addition to each /64, as `(prefix length, multiplier)`. A
+/// prefix is banned at `multiplier` times the per-address limit.
+///
+/// A home or a small business has a /56 and a site has a /48, but a /48 can also belong to a provider that assigns a
+/// /56 or a /64 to each customer. One /64 contributes at most the per-address limit, so it takes at least four /64
+/// networks to ban a /56, and four /56 networks to ban a /48. A single customer can therefore get its own network
+/// banned, but never the provider's.
+pub const WIDE_PREFIXES: [(u8, u32); 2] = [(56, 4), (48, 16)];
+/// Number of characters to which a client-supplied username is truncated.
+pub const MAX_USERNAME_CHARS: usize = 128;
+/// Minimum size of a user's RSA key, in bits.
+pub const MIN_RSA_BITS: u32 = 2048;
+/// Maximum size of an RSA key, in bits. Keeps signature verification cheap.
+pub const MAX_RSA_BITS: u32 = 16_384;
+/// Maximum number of principals in an SSH user certificate.
+pub const MAX_CERTIFICATE_PRINCIPALS: usize = 256;
+/// Maximum number of principals listed in the journal when a certificate does not match the account.
+pub const MAX_LOGGED_PRINCIPALS: usize = 4;
+/// Maximum length of a principal or the key ID in an SSH user certificate, in bytes.
+pub const MAX_CERTIFICATE_TEXT_BYTES: usize = 1024;
+/// Maximum Argon2 memory cost, in KiB. A stored hash with a higher cost never matches.
+pub const MAX_HASH_MEMORY_KIB: u32 = 256 * 1024;
+/// Argon2 memory cost of new hashes, in KiB (OWASP's second recommended configuration).
 pub const HASH_MEMORY_KIB: u32 = 19 * 1024;
-/// Passes of a new hash.
+/// Argon2 time cost (number of passes) of new hashes.
 pub const HASH_PASSES: u32 = 2;
-/// Lanes of a new hash.
+/// Argon2 parallelism (number of lanes) of new hashes.
 pub const HASH_LANES: u32 = 1;
-/// Addresses from which accounts signed in, that are remembered.
-pub const KNOWN_MAX: usize = 50_000;
-/// Seconds that they are.
-pub const KNOWN_SECONDS: u64 = 24 * 3600;
-/// The longest that the answer to a failed login waits for the leader's count, besides its delay.
-pub const TALLY_WAIT: std::time::Duration = std::time::Duration::from_secs(1);
+/// Maximum number of (account, address) pairs tracked as recent successful logins.
+pub const MAX_RECENT_LOGINS: usize = 50_000;
+/// How long a successful login counts as recent, in seconds.
+pub const RECENT_LOGIN_TTL_SECONDS: u64 = 24 * 3600;
+/// How long the response to a failed login waits for the leader's totals, in addition to the login delay.
+pub const FAILURE_REPORT_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(1);

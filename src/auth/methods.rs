@@ -1,7 +1,7 @@
-//! What must be proven: keys, certificates, and how one proof after another becomes enough.
+//! Authentication with SSH keys and certificates, and combination of several credentials in one login.
 //!
-//! Verifying a password is left to the parent; carrying the proofs and forgetting them with the user name, to
-//! `protocols`.
+//! The crate root verifies passwords. The protocol servers store partial results and discard them when the username
+//! changes.
 
 use std::net::IpAddr;
 
@@ -10,149 +10,166 @@ use argosy_model::ids::Name;
 use argosy_session::{CertifiedKey, CloseReason, Credential, Principal, Session};
 use russh::keys::{Certificate, PublicKey};
 
-use super::lockout::throttle::{Lockout, Proof};
+use super::lockout::throttle::{AuthMethod, Lockout};
 use super::revalidate::{self, AuthContext};
 use super::{AuthError, Authenticator, certificates, keys};
 
-/// How far a login has come with one more proof.
+/// The state of a login after a credential was accepted.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Joined {
-    /// All that the account asks for.
-    Enough(Principal),
-    /// Not yet: this much, and what is missing.
-    Partly(Principal, Missing),
+pub enum AuthProgress {
+    /// The client has provided every credential that the account requires.
+    Complete(Principal),
+    /// Another credential is required. Contains the result so far and the missing method.
+    Partial(Principal, MissingMethod),
 }
 
-/// What a login still needs.
+/// The authentication method that a partial login still requires.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Missing {
-    /// The password.
+pub enum MissingMethod {
+    /// A password.
     Password,
     /// A key or a certificate.
     Key,
 }
 
 impl Authenticator {
-    /// Whether this public key lets the claimed account in through `service`. The caller has verified, or will verify,
-    /// the signature: for an offer without a signature a principal means only that signing is worth while.
-    pub fn key(&self, claimed: &str, key: &PublicKey, service: &Name, from: IpAddr) -> Result<Principal, AuthError> {
-        self.keeps_out(claimed, from)?;
+    /// Checks that `key` authenticates the account `username` on `service`.
+    ///
+    /// The caller must verify the signature. If the client offered the key without a signature, success only means that
+    /// the key would be accepted.
+    pub fn authenticate_key(
+        &self,
+        username: &str,
+        key: &PublicKey,
+        service: &Name,
+        client_ip: IpAddr,
+    ) -> Result<Principal, AuthError> {
+        self.check_key_lockout(username, client_ip)?;
         let view = (self.inner.views)();
-        let scene = self.scene(&view, service, from);
+        let context = self.auth_context(&view, service, client_ip);
         let credential = Credential::Key {
-            key: keys::admit(key, scene.takes_dsa())?,
+            key: keys::validate(key, context.accepts_dsa())?,
             fingerprint: keys::fingerprint(key),
         };
-        self.fresh()?;
-        admitted(&scene, claimed, credential)
+        self.check_staleness()?;
+        authenticate_key_credential(&context, username, credential)
     }
 
-    /// Whether this certificate lets the claimed account in through `service`. The caller has verified that the peer
-    /// holds the certified key.
-    pub fn certificate(
+    /// Checks that an SSH user certificate authenticates the account `username` on `service`.
+    ///
+    /// The caller must have verified that the client holds the certified key.
+    pub fn authenticate_certificate(
         &self,
-        claimed: &str,
+        username: &str,
         certificate: &Certificate,
         service: &Name,
-        from: IpAddr,
+        client_ip: IpAddr,
     ) -> Result<Principal, AuthError> {
-        self.keeps_out(claimed, from)?;
-        let certified: CertifiedKey = certificates::read(certificate)?;
+        self.check_key_lockout(username, client_ip)?;
+        let certified: CertifiedKey = certificates::parse(certificate)?;
         let view = (self.inner.views)();
-        // Connections outlive their service for a moment, and then nothing says whose authority counts.
+        // A connection can briefly outlive its service. Without the service, there is no list of trusted CAs to check.
         if !view.services.contains_key(service) {
             return Err(AuthError::ServiceRemoved);
         }
-        let scene = self.scene(&view, service, from);
-        self.fresh()?;
-        admitted(&scene, claimed, Credential::Certificate(Box::new(certified)))
+        let context = self.auth_context(&view, service, client_ip);
+        self.check_staleness()?;
+        authenticate_key_credential(&context, username, Credential::Certificate(Box::new(certified)))
     }
 
-    /// Whether certificates may let anybody in through `service`: then an offered key alone says too little to refuse.
-    pub fn takes_certificates(&self, service: &Name) -> bool {
+    /// Returns `true` if `service` trusts an SSH user CA. If so, an unknown offered key is not enough to reject the
+    /// client, because it may belong to a certificate.
+    pub fn accepts_certificates(&self, service: &Name) -> bool {
         let view = (self.inner.views)();
         let service = view.services.get(service);
         service.is_some_and(|service| !service.spec.user_authorities.is_empty())
     }
 
-    /// Joins what was proven `before` on the connection with the new proof. Both are judged now, so that what was taken
-    /// away in between counts no more. The second proof of a kind is refused: it brings nothing.
-    pub fn join(
+    /// Combines the `new` credential with the `previous` one from the same connection, and checks whether the login is
+    /// complete.
+    ///
+    /// Both are validated against the latest view, so a credential that was revoked in between no longer counts. A
+    /// second credential of the same type is rejected.
+    pub fn combine_credentials(
         &self,
-        before: Option<&Principal>,
+        previous: Option<&Principal>,
         new: Principal,
         service: &Name,
-        from: IpAddr,
-    ) -> Result<Joined, AuthError> {
+        client_ip: IpAddr,
+    ) -> Result<AuthProgress, AuthError> {
         let view = (self.inner.views)();
-        let scene = self.scene(&view, service, from);
+        let context = self.auth_context(&view, service, client_ip);
         let account = view.account(new.account.as_str()).ok_or(AuthError::UnknownAccount)?;
-        let credential = match before {
+        let credential = match previous {
             None => new.credential,
-            Some(before) if before.account != new.account => {
+            Some(previous) if previous.account != new.account => {
                 return Err(AuthError::AccountMismatch);
             }
-            Some(before) if before.credential.has_password() == new.credential.has_password() => {
+            Some(previous) if previous.credential.has_password() == new.credential.has_password() => {
                 return Err(AuthError::RepeatedMethod);
             }
-            Some(before) => Credential::Both(Box::new((before.credential.clone(), new.credential))),
+            Some(previous) => Credential::Both(Box::new((previous.credential.clone(), new.credential))),
         };
-        self.fresh()?;
-        scene.may_sign_in(&account)?;
-        scene.credential_holds(&account.name, &account.spec, &credential)?;
-        let proven = Principal {
+        self.check_staleness()?;
+        context.check_login_allowed(&account)?;
+        context.check_credential(&account.name, &account.spec, &credential)?;
+        let principal = Principal {
             account: account.name.clone(),
             credential,
         };
-        match revalidate::enough(account.spec.required_auth, &proven.credential) {
-            Ok(()) => Ok(Joined::Enough(proven)),
+        match revalidate::check_required_auth(account.spec.required_auth, &principal.credential) {
+            Ok(()) => Ok(AuthProgress::Complete(principal)),
             Err(_) if account.spec.required_auth == RequiredAuth::PasswordAndKey => {
-                let missing = if proven.credential.has_key() {
-                    Missing::Password
+                let missing = if principal.credential.has_key() {
+                    MissingMethod::Password
                 } else {
-                    Missing::Key
+                    MissingMethod::Key
                 };
-                Ok(Joined::Partly(proven, missing))
+                Ok(AuthProgress::Partial(principal, missing))
             }
             Err(reason) => Err(reason),
         }
     }
 
-    /// [`revalidate_session`](super::revalidate_session) for a session that begins, without looking through all bans each time.
-    pub fn judge_new(&self, session: &Session, node: &str) -> Result<(), CloseReason> {
+    /// Runs [`revalidate_session`](super::revalidate_session) on a new session, using the cached ban index.
+    pub fn validate_new_session(&self, session: &Session, node: &str) -> Result<(), CloseReason> {
         #[cfg(feature = "injected-bugs")]
-        if argosy_model::injected_bugs::is(argosy_model::injected_bugs::Bug::LetDisabledIn) {
+        if argosy_model::injected_bugs::is_active(argosy_model::injected_bugs::Bug::AdmitDisabledAccount) {
             return Ok(());
         }
         let view = (self.inner.views)();
         let bans = self.inner.throttle.bans(&view);
-        revalidate::judge_among(&bans, &view, session, node, self.inner.clock.now())
+        revalidate::revalidate_with_bans(&bans, &view, session, node, self.inner.clock.now())
     }
 
-    pub(super) fn keeps_out(&self, claimed: &str, from: IpAddr) -> Result<(), AuthError> {
-        match self.inner.throttle.keeps_out(claimed, from, Proof::Key) {
-            Some(Lockout::AtOnce(reason) | Lockout::AfterTheProof(reason)) => Err(AuthError::Throttled(reason)),
+    pub(super) fn check_key_lockout(&self, username: &str, client_ip: IpAddr) -> Result<(), AuthError> {
+        match self.inner.throttle.lockout(username, client_ip, AuthMethod::Key) {
+            Some(Lockout::Immediate(reason) | Lockout::AfterVerification(reason)) => Err(AuthError::Throttled(reason)),
             None => Ok(()),
         }
     }
 
-    pub(super) fn scene<'a>(&self, view: &'a View, service: &'a Name, from: IpAddr) -> AuthContext<'a> {
+    pub(super) fn auth_context<'a>(&self, view: &'a View, service: &'a Name, client_ip: IpAddr) -> AuthContext<'a> {
         AuthContext {
             view,
             service,
-            from,
+            from: client_ip,
             now: self.inner.clock.now(),
         }
     }
 }
 
-pub(super) fn admitted(scene: &AuthContext<'_>, claimed: &str, credential: Credential) -> Result<Principal, AuthError> {
-    let account = scene.view.account(claimed).ok_or(AuthError::UnknownAccount)?;
+pub(super) fn authenticate_key_credential(
+    context: &AuthContext<'_>,
+    username: &str,
+    credential: Credential,
+) -> Result<Principal, AuthError> {
+    let account = context.view.account(username).ok_or(AuthError::UnknownAccount)?;
     if account.spec.required_auth == RequiredAuth::Password {
         return Err(AuthError::KeyNotAllowed);
     }
-    scene.credential_holds(&account.name, &account.spec, &credential)?;
-    scene.may_sign_in(&account)?;
+    context.check_credential(&account.name, &account.spec, &credential)?;
+    context.check_login_allowed(&account)?;
     Ok(Principal {
         account: account.name.clone(),
         credential,

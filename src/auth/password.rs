@@ -1,12 +1,12 @@
-//! Passwords: hashing with argon2id, checking against a stored hash, and the digest that a session remembers.
+//! Password hashing and verification with Argon2id.
 //!
-//! Where the work runs is left to `pool`.
+//! These functions block; `pool` runs them on dedicated threads.
 
 use argon2::password_hash::{PasswordHasher, PasswordVerifier};
 use argon2::{ARGON2ID_IDENT, Algorithm, Argon2, Params, Version};
 use argosy_model::catalog::PasswordHash;
 
-use super::limits::{HASH_LANES, HASH_MEMORY_KIB, HASH_MEMORY_KIB_MAX, HASH_PASSES, PASSWORD_BYTES_MAX};
+use super::limits::{HASH_LANES, HASH_MEMORY_KIB, HASH_PASSES, MAX_HASH_MEMORY_KIB, MAX_PASSWORD_BYTES};
 
 /// A failure to hash a password.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -14,11 +14,11 @@ use super::limits::{HASH_LANES, HASH_MEMORY_KIB, HASH_MEMORY_KIB_MAX, HASH_PASSE
 pub enum PasswordHashError {
     #[error("the password is empty")]
     Empty,
-    #[error("the password is no text")]
+    #[error("the password is not valid UTF-8")]
     NotUtf8,
-    #[error("the password has {0} bytes, over the limit of {PASSWORD_BYTES_MAX}")]
+    #[error("the password must not exceed {MAX_PASSWORD_BYTES} bytes (got {0})")]
     TooLong(usize),
-    #[error("the password could not be hashed: {0}")]
+    #[error("failed to hash the password: {0}")]
     Hash(#[source] argon2::password_hash::Error),
     #[error(transparent)]
     Parameters(#[from] argon2::Error),
@@ -28,7 +28,7 @@ pub enum PasswordHashError {
 
 /// A failure of the system's random number generator.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("the random generator failed")]
+#[error("the random number generator failed")]
 pub struct RandomError;
 
 /// Returns `N` cryptographically secure random bytes.
@@ -38,13 +38,17 @@ pub fn random<const N: usize>() -> Result<[u8; N], RandomError> {
     Ok(bytes)
 }
 
-/// Hashes a new password with argon2id; takes some 20 ms and [`HASH_MEMORY_KIB`] KiB, so call it off the async
-/// threads. Empty and over-long passwords are refused with the reason.
+/// Hashes a new password with Argon2id.
+///
+/// Takes about 20 ms and [`HASH_MEMORY_KIB`] KiB of memory, so do not call this on an async runtime thread.
+///
+/// # Errors
+/// Rejects empty and oversized passwords.
 pub fn hash_password(password: &str) -> Result<PasswordHash, PasswordHashError> {
     if password.is_empty() {
         return Err(PasswordHashError::Empty);
     }
-    if password.len() > PASSWORD_BYTES_MAX {
+    if password.len() > MAX_PASSWORD_BYTES {
         return Err(PasswordHashError::TooLong(password.len()));
     }
     let params = Params::new(HASH_MEMORY_KIB, HASH_PASSES, HASH_LANES, None)?;
@@ -55,8 +59,8 @@ pub fn hash_password(password: &str) -> Result<PasswordHash, PasswordHashError> 
         .map_err(PasswordHashError::Hash)
 }
 
-/// Whether `password` is the one behind the PHC string `hash`. A hash that is not argon2id, or asks for more than
-/// [`HASH_MEMORY_KIB_MAX`], matches nothing.
+/// Returns `true` if `password` matches the PHC string `hash`. A hash that is not Argon2id, or needs more than
+/// [`MAX_HASH_MEMORY_KIB`], never matches.
 pub(super) fn matches(password: &[u8], hash: &str) -> bool {
     let Ok(parsed) = argon2::PasswordHash::new(hash) else {
         return false;
@@ -65,11 +69,11 @@ pub(super) fn matches(password: &[u8], hash: &str) -> bool {
         return false;
     };
     parsed.algorithm == ARGON2ID_IDENT
-        && params.m_cost() <= HASH_MEMORY_KIB_MAX
+        && params.m_cost() <= MAX_HASH_MEMORY_KIB
         && Argon2::default().verify_password(password, &parsed).is_ok()
 }
 
-/// SHA-256 of a stored hash: what a session keeps of the password that let it in.
+/// Returns the SHA-256 digest of a stored hash. A session stores it to detect a later password change.
 pub fn digest(hash: &str) -> [u8; 32] {
     let mut bytes = [0; 32];
     bytes.copy_from_slice(aws_lc_rs::digest::digest(&aws_lc_rs::digest::SHA256, hash.as_bytes()).as_ref());
@@ -81,7 +85,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_hash_matches_its_password_and_no_other() {
+    fn hash_matches_only_its_password() {
         let hash = hash_password("correct horse").unwrap();
         assert!(hash.0.starts_with("$argon2id$v=19$m=19456,t=2,p=1$"), "{}", hash.0);
         assert!(matches(b"correct horse", &hash.0));
@@ -90,7 +94,7 @@ mod tests {
     }
 
     #[test]
-    fn a_password_out_of_bounds_is_refused_with_the_reason() {
+    fn rejects_empty_and_oversized_passwords() {
         assert!(hash_password("").unwrap_err().to_string().contains("empty"));
         assert!(
             hash_password(&"a".repeat(1025))
@@ -101,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn a_hash_of_another_kind_or_of_absurd_cost_matches_nothing() {
+    fn unsupported_or_expensive_hash_never_matches() {
         for hash in [
             "",
             "$1$abc$def",

@@ -1,6 +1,7 @@
-//! Proofs that held a moment ago, so that a client that signs in ten times a second costs one hash, not ten.
+//! Cache of recently verified passwords, so that a client that logs in frequently does not cost a hash each time.
 //!
-//! An entry is a keyed hash over account, stored hash and password: any change of the password misses.
+//! Each entry is an HMAC of the account name, the stored hash and the password, so a password change causes a cache
+//! miss.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -9,19 +10,19 @@ use aws_lc_rs::hmac;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::limits::{VERIFIED_MAX, VERIFIED_SECONDS};
+use super::limits::{MAX_PASSWORD_CACHE_ENTRIES, PASSWORD_CACHE_TTL_SECONDS};
 use super::password::RandomError;
 use super::password::random;
 
 type Tag = [u8; 32];
 
-/// The remembered proofs of this node, by a key that never leaves it.
-pub(super) struct Verified {
+/// This node's recently verified passwords. The HMAC key is random and never leaves the node.
+pub(super) struct PasswordCache {
     key: hmac::Key,
     entries: Mutex<HashMap<Tag, Instant>>,
 }
 
-impl Verified {
+impl PasswordCache {
     pub(super) fn new() -> Result<Self, RandomError> {
         let secret: [u8; 32] = random()?;
         Ok(Self {
@@ -41,28 +42,32 @@ impl Verified {
         tag
     }
 
-    /// Whether this proof held within the last [`VERIFIED_SECONDS`].
+    /// Returns `true` if this password was verified within the last [`PASSWORD_CACHE_TTL_SECONDS`].
     pub(super) fn contains(&self, account: &str, hash: &str, password: &str, now: Instant) -> bool {
         let tag = self.tag(account, hash, password);
         let entries = self.entries.lock();
-        entries
-            .get(&tag)
-            .is_some_and(|at| now.duration_since(*at) < Duration::from_secs(VERIFIED_SECONDS))
+        entries.get(&tag).is_some_and(|verified_at| {
+            now.duration_since(*verified_at) < Duration::from_secs(PASSWORD_CACHE_TTL_SECONDS)
+        })
     }
 
-    /// Remembers a proof that held. A proof that is still remembered keeps its first time.
+    /// Records a successful verification. Does not extend the lifetime of an unexpired entry.
     pub(super) fn insert(&self, account: &str, hash: &str, password: &str, now: Instant) {
         let tag = self.tag(account, hash, password);
-        let lifetime = Duration::from_secs(VERIFIED_SECONDS);
+        let lifetime = Duration::from_secs(PASSWORD_CACHE_TTL_SECONDS);
         let mut entries = self.entries.lock();
-        if entries.get(&tag).is_some_and(|at| now.duration_since(*at) < lifetime) {
+        if entries
+            .get(&tag)
+            .is_some_and(|verified_at| now.duration_since(*verified_at) < lifetime)
+        {
             return;
         }
-        if entries.len() >= VERIFIED_MAX {
-            entries.retain(|_, at| now.duration_since(*at) < lifetime);
+        if entries.len() >= MAX_PASSWORD_CACHE_ENTRIES {
+            entries.retain(|_, verified_at| now.duration_since(*verified_at) < lifetime);
         }
-        // Still full of fresh ones: forget them all rather than search for the oldest at each login.
-        if entries.len() >= VERIFIED_MAX {
+        // The cache is full of unexpired entries. Clearing it is cheaper than searching for the oldest entry on every
+        // login.
+        if entries.len() >= MAX_PASSWORD_CACHE_ENTRIES {
             entries.clear();
         }
         entries.insert(tag, now);
@@ -74,36 +79,36 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_proof_is_remembered_for_its_account_hash_and_password_only() {
-        let verified = Verified::new().unwrap();
+    fn hit_requires_same_account_hash_and_password() {
+        let cache = PasswordCache::new().unwrap();
         let now = Instant::now();
-        verified.insert("alice", "hash-1", "secret", now);
-        assert!(verified.contains("alice", "hash-1", "secret", now));
-        assert!(!verified.contains("alice", "hash-2", "secret", now));
-        assert!(!verified.contains("alice", "hash-1", "Secret", now));
-        assert!(!verified.contains("bob", "hash-1", "secret", now));
-        assert!(!verified.contains("alicehash-1", "", "secret", now));
+        cache.insert("alice", "hash-1", "secret", now);
+        assert!(cache.contains("alice", "hash-1", "secret", now));
+        assert!(!cache.contains("alice", "hash-2", "secret", now));
+        assert!(!cache.contains("alice", "hash-1", "Secret", now));
+        assert!(!cache.contains("bob", "hash-1", "secret", now));
+        assert!(!cache.contains("alicehash-1", "", "secret", now));
     }
 
     #[test]
-    fn a_proof_is_forgotten_after_five_minutes_even_when_it_is_used() {
-        let verified = Verified::new().unwrap();
+    fn entry_expires_even_if_used() {
+        let cache = PasswordCache::new().unwrap();
         let start = Instant::now();
-        verified.insert("alice", "hash", "secret", start);
-        let later = start + Duration::from_secs(VERIFIED_SECONDS - 1);
-        assert!(verified.contains("alice", "hash", "secret", later));
-        verified.insert("alice", "hash", "secret", later);
-        let end = start + Duration::from_secs(VERIFIED_SECONDS);
-        assert!(!verified.contains("alice", "hash", "secret", end));
+        cache.insert("alice", "hash", "secret", start);
+        let later = start + Duration::from_secs(PASSWORD_CACHE_TTL_SECONDS - 1);
+        assert!(cache.contains("alice", "hash", "secret", later));
+        cache.insert("alice", "hash", "secret", later);
+        let end = start + Duration::from_secs(PASSWORD_CACHE_TTL_SECONDS);
+        assert!(!cache.contains("alice", "hash", "secret", end));
     }
 
     #[test]
-    fn the_table_never_outgrows_its_bound() {
-        let verified = Verified::new().unwrap();
+    fn size_is_bounded() {
+        let cache = PasswordCache::new().unwrap();
         let now = Instant::now();
-        for number in 0..=VERIFIED_MAX {
-            verified.insert("alice", "hash", &number.to_string(), now);
+        for number in 0..=MAX_PASSWORD_CACHE_ENTRIES {
+            cache.insert("alice", "hash", &number.to_string(), now);
         }
-        assert!(verified.entries.lock().len() <= VERIFIED_MAX);
+        assert!(cache.entries.lock().len() <= MAX_PASSWORD_CACHE_ENTRIES);
     }
 }

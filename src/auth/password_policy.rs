@@ -1,72 +1,79 @@
-//! What a password must be: length, estimated entropy, no former one again; and when it must be changed.
+//! Password policy: minimum length, minimum entropy, history and maximum age.
 //!
-//! The rules stand in the settings. Whoever sets a password asks here; saying no, and hashing, is left to them.
+//! The rules are part of the cluster settings. Code that sets a password calls this module, and is itself responsible
+//! for rejecting or hashing the password.
 //!
-//! # The estimate
+//! # Entropy estimate
 //!
-//! Each character counts log2 of the alphabet that the whole password is drawn from: 26 for small letters, 26 for
-//! capital ones, 10 for digits, [`PUNCTUATION`] for what else ASCII has, [`BEYOND_ASCII`] for the rest. One bit only
-//! counts a character that can be foretold: the same as the one before, its neighbour in the alphabet (`abc`, `321`),
-//! the end of three that stood there before, part of the account's name, part of a word of [`COMMON_WORDS`]. It is an
-//! estimate from above: it knows no dictionary.
+//! Each character contributes log2 of the size of the password's alphabet. That size is the sum over the character
+//! classes in use: 26 for lowercase letters, 26 for uppercase letters, 10 for digits, [`PUNCTUATION_CLASS_SIZE`] for
+//! other ASCII characters and [`NON_ASCII_CLASS_SIZE`] for the rest.
+//!
+//! A predictable character contributes only one bit. A character is predictable if it equals or is adjacent to the
+//! previous one (`aaa`, `abc`, `321`), completes a three-character sequence that occurred earlier, or is part of the
+//! account name or of one of [`WEAK_WORDS`]. No dictionary is used, so the estimate is an upper bound.
 
 use argosy_model::catalog::{Account, Object, PasswordHash, PasswordRules, View};
 use argosy_model::clock::UnixMillis;
 
-/// Characters of ASCII that are neither letters nor digits.
-const PUNCTUATION: u32 = 33;
-/// What a character outside of ASCII counts for.
-const BEYOND_ASCII: u32 = 100;
-/// Bytes of the shortest account name that is looked for.
-const NAME_BYTES_MIN: usize = 3;
-/// Words that guessers try first.
-const COMMON_WORDS: [&str; 20] = [
+/// Number of ASCII characters that are neither letters nor digits.
+const PUNCTUATION_CLASS_SIZE: u32 = 33;
+/// Assumed number of non-ASCII characters.
+const NON_ASCII_CLASS_SIZE: u32 = 100;
+/// Account names shorter than this are not searched for in the password.
+const MIN_NAME_BYTES: usize = 3;
+/// Words that attackers try first.
+const WEAK_WORDS: [&str; 20] = [
     "password", "passwort", "passw0rd", "qwerty", "qwertz", "azerty", "asdfgh", "welcome", "letmein", "admin", "login",
     "secret", "dragon", "monkey", "iloveyou", "spring", "summer", "autumn", "winter", "changeme",
 ];
 
-/// Every rule that `password` breaks for the account `account`, each as a clause: `has 5 characters, ...`. Former
-/// passwords are not looked at: that costs hashes.
-pub fn complaints(rules: &PasswordRules, password: &str, account: &str) -> Vec<String> {
-    let mut complaints = Vec::new();
+/// Returns a message for each rule that `password` violates. Each message is a clause without a subject, such as `has 5
+/// characters, ...`.
+///
+/// Does not check the password history, because that requires hashing.
+pub fn violations(rules: &PasswordRules, password: &str, account: &str) -> Vec<String> {
+    let mut violations = Vec::new();
     let length = password.chars().count();
     if length < rules.min_length as usize {
-        complaints.push(format!(
-            "has {length} characters, at least {} are needed",
+        violations.push(format!(
+            "has {length} characters, but at least {} are required",
             rules.min_length
         ));
     }
     let bits = entropy_bits(password, account);
     if bits < rules.min_entropy {
-        complaints.push(format!(
-            "is guessed too easily: some {bits} bits of entropy, at least {} are needed; use more and different words",
+        violations.push(format!(
+            "is too easy to guess (about {bits} bits of entropy, but at least {} are required); use more and \
+                 different words",
             rules.min_entropy
         ));
     }
-    complaints
+    violations
 }
 
-/// The complaint about one that was used before.
-pub fn used_before(rules: &PasswordRules) -> String {
+/// Returns the violation message for a reused password.
+pub fn reuse_violation(rules: &PasswordRules) -> String {
     match rules.history_count {
-        0 => "is the present one".to_owned(),
-        kept => format!("is the present one or one of the last {kept} before it"),
+        0 => "must differ from the current password".to_owned(),
+        count => format!("must differ from the current password and the previous {count}"),
     }
 }
 
-/// The hashes that a new password may not match: the present one and as many former ones as the rules keep.
-pub fn earlier<'a>(rules: &PasswordRules, account: &'a Account) -> impl Iterator<Item = &'a PasswordHash> {
-    let former = account.password_state.former.iter().take(rules.history_count as usize);
-    account.password.iter().chain(former)
+/// Returns the hashes that a new password must not match: the current one and up to `history_count` previous ones.
+pub fn recent_hashes<'a>(rules: &PasswordRules, account: &'a Account) -> impl Iterator<Item = &'a PasswordHash> {
+    let previous = account.password_state.former.iter().take(rules.history_count as usize);
+    account.password.iter().chain(previous)
 }
 
-/// Whether `password` is the one behind a stored hash. Takes as long as a login: call it off the async threads.
-pub fn is_hashed_as(password: &str, hash: &PasswordHash) -> bool {
+/// Returns `true` if `password` matches `hash`. This is as slow as a login, so do not call it on an async runtime
+/// thread.
+pub fn matches_hash(password: &str, hash: &PasswordHash) -> bool {
     super::password::matches(password.as_bytes(), &hash.0)
 }
 
-/// Why the password of `account` must be changed before it lets in again; `None`: it need not be.
-pub fn must_change(view: &View, account: &Object<Account>, now: UnixMillis) -> Option<String> {
+/// Returns the reason why `account` must change its password before it can log in, or `None` if no change is required.
+pub fn required_change_reason(view: &View, account: &Object<Account>, now: UnixMillis) -> Option<String> {
     let state = &account.spec.password_state;
     if state.must_change {
         return Some("the password must be changed".to_owned());
@@ -74,57 +81,60 @@ pub fn must_change(view: &View, account: &Object<Account>, now: UnixMillis) -> O
     let settings = view.settings.get(argosy_model::catalog::settings::SETTINGS_NAME)?;
     let max_age = settings.spec.passwords.max_age?;
     state
-        .is_over(Some(max_age), now)
+        .requires_change(Some(max_age), now)
         .then(|| format!("the password is older than {max_age} and must be changed"))
 }
 
-/// The estimate, in whole bits.
+/// Estimates the entropy of `password` in bits, rounded down.
 fn entropy_bits(password: &str, account: &str) -> u32 {
     let lower: Vec<char> = password
         .chars()
         .map(|character| character.to_ascii_lowercase())
         .collect();
-    let mut foretold = vec![false; lower.len()];
-    for (at, pair) in lower.windows(2).enumerate() {
+    let mut predictable = vec![false; lower.len()];
+    for (index, pair) in lower.windows(2).enumerate() {
         let step = i64::from(u32::from(pair[1])) - i64::from(u32::from(pair[0]));
-        foretold[at + 1] |= step.abs() <= 1;
+        predictable[index + 1] |= step.abs() <= 1;
     }
     for end in 3..lower.len() {
         let last = &lower[end - 2..=end];
-        foretold[end] |= lower[..end].windows(3).any(|earlier| earlier == last);
+        predictable[end] |= lower[..end].windows(3).any(|earlier| earlier == last);
     }
     let account = account.to_ascii_lowercase();
-    let name = (account.len() >= NAME_BYTES_MIN).then_some(account.as_str());
-    for word in COMMON_WORDS.into_iter().chain(name) {
+    let name = (account.len() >= MIN_NAME_BYTES).then_some(account.as_str());
+    for word in WEAK_WORDS.into_iter().chain(name) {
         let word: Vec<char> = word.chars().collect();
-        for (at, found) in lower.windows(word.len()).enumerate() {
+        for (index, found) in lower.windows(word.len()).enumerate() {
             if found == word {
-                foretold[at..at + word.len()].fill(true);
+                predictable[index..index + word.len()].fill(true);
             }
         }
     }
-    let bits: f64 = f64::from(alphabet(password)).log2();
-    let sum: f64 = foretold.iter().map(|foretold| if *foretold { 1.0 } else { bits }).sum();
+    let bits: f64 = f64::from(alphabet_size(password)).log2();
+    let sum: f64 = predictable
+        .iter()
+        .map(|predictable| if *predictable { 1.0 } else { bits })
+        .sum();
     sum as u32
 }
 
-/// How many characters the password is drawn from; at least 2.
-fn alphabet(password: &str) -> u32 {
-    let holds = |is: fn(&char) -> bool, size: u32| {
-        if password.chars().any(|character| is(&character)) {
+/// Returns the combined size of the character classes used in `password`, and at least 2.
+fn alphabet_size(password: &str) -> u32 {
+    let size_if_used = |in_class: fn(&char) -> bool, size: u32| {
+        if password.chars().any(|character| in_class(&character)) {
             size
         } else {
             0
         }
     };
-    let size = holds(char::is_ascii_lowercase, 26)
-        + holds(char::is_ascii_uppercase, 26)
-        + holds(char::is_ascii_digit, 10)
-        + holds(
+    let size = size_if_used(char::is_ascii_lowercase, 26)
+        + size_if_used(char::is_ascii_uppercase, 26)
+        + size_if_used(char::is_ascii_digit, 10)
+        + size_if_used(
             |character| character.is_ascii() && !character.is_ascii_alphanumeric(),
-            PUNCTUATION,
+            PUNCTUATION_CLASS_SIZE,
         )
-        + holds(|character| !character.is_ascii(), BEYOND_ASCII);
+        + size_if_used(|character| !character.is_ascii(), NON_ASCII_CLASS_SIZE);
     size.max(2)
 }
 
@@ -133,7 +143,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_estimate_grows_with_the_alphabet_and_not_with_what_can_be_foretold() {
+    fn entropy_reflects_alphabet_and_predictability() {
         for (password, bits) in [
             ("", 0),
             ("aaaaaaaaaaaaaaaaaaaa", 23),
@@ -151,20 +161,20 @@ mod tests {
     }
 
     #[test]
-    fn every_broken_rule_is_told() {
+    fn reports_every_violation() {
         let rules = PasswordRules {
             min_length: 10,
             min_entropy: 40,
             max_age: None,
             history_count: 0,
         };
-        assert_eq!(complaints(&rules, "tkvx wpzb Qj5", "alice"), Vec::<String>::new());
-        let both = complaints(&rules, "password", "alice");
+        assert_eq!(violations(&rules, "tkvx wpzb Qj5", "alice"), Vec::<String>::new());
+        let both = violations(&rules, "password", "alice");
         assert_eq!(both.len(), 2, "{both:?}");
         assert!(both[0].contains("8 characters") && both[1].contains("bits"), "{both:?}");
-        // Characters, not bytes.
+        // Length is measured in characters, not bytes.
         assert_eq!(
-            complaints(&rules, "\u{e9}\u{fc}\u{f6}\u{e0}\u{ea}\u{f9}\u{e7}", "alice").len(),
+            violations(&rules, "\u{e9}\u{fc}\u{f6}\u{e0}\u{ea}\u{f9}\u{e7}", "alice").len(),
             1
         );
     }

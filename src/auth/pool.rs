@@ -1,6 +1,6 @@
-//! Threads of their own for password hashing, with a bounded queue that is shared fairly by address.
+//! A dedicated thread pool for password hashing, with a bounded queue that serves client addresses round-robin.
 //!
-//! What is hashed is left to `password`.
+//! The hash functions are in `password`.
 
 use std::collections::{HashMap, VecDeque};
 use std::net::IpAddr;
@@ -12,16 +12,16 @@ use parking_lot::{Condvar, Mutex};
 use tokio::sync::oneshot;
 use zeroize::Zeroizing;
 
-use super::limits::{VERIFY_QUEUE_MAX, VERIFY_QUEUE_PER_ADDRESS_MAX, VERIFY_THREADS};
-use super::lockout::backoff::Whose;
+use super::limits::{MAX_QUEUED_JOBS, MAX_QUEUED_JOBS_PER_ADDRESS, VERIFY_THREADS};
+use super::lockout::backoff::FailureKey;
 use super::password;
 use crate::password::PasswordHashError;
 
-/// What came of a verification.
+/// The result of a password verification.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Answer {
-    Matches,
-    Differs,
+pub(super) enum VerifyResult {
+    Match,
+    Mismatch,
     /// The queue is full.
     Busy,
 }
@@ -32,49 +32,46 @@ struct Job {
 }
 
 enum Work {
-    /// Compare with a stored hash.
-    Verify {
-        hash: String,
-        answer: oneshot::Sender<bool>,
-    },
-    /// Make a hash to store.
+    /// Compares the password with a stored hash.
+    Verify { hash: String, reply: oneshot::Sender<bool> },
+    /// Hashes a new password.
     Hash {
-        answer: oneshot::Sender<Result<PasswordHash, PasswordHashError>>,
+        reply: oneshot::Sender<Result<PasswordHash, PasswordHashError>>,
     },
 }
 
-/// Jobs by address, as failures are counted; addresses take turns.
+/// Pending jobs, grouped by the same address key as failed logins and served round-robin.
 #[derive(Default)]
 struct Queue {
-    waiting: HashMap<Whose, VecDeque<Job>>,
-    turns: VecDeque<Whose>,
+    waiting: HashMap<FailureKey, VecDeque<Job>>,
+    rotation: VecDeque<FailureKey>,
     count: usize,
-    ended: bool,
+    closed: bool,
 }
 
 impl Queue {
-    fn push(&mut self, from: IpAddr, job: Job) -> bool {
-        let from = Whose::address(from);
-        let of_address = self.waiting.get(&from).map_or(0, VecDeque::len);
-        if self.count >= VERIFY_QUEUE_MAX || of_address >= VERIFY_QUEUE_PER_ADDRESS_MAX {
+    fn push(&mut self, client_ip: IpAddr, job: Job) -> bool {
+        let key = FailureKey::address(client_ip);
+        let queued = self.waiting.get(&key).map_or(0, VecDeque::len);
+        if self.count >= MAX_QUEUED_JOBS || queued >= MAX_QUEUED_JOBS_PER_ADDRESS {
             return false;
         }
-        if of_address == 0 {
-            self.turns.push_back(from.clone());
+        if queued == 0 {
+            self.rotation.push_back(key.clone());
         }
-        self.waiting.entry(from).or_default().push_back(job);
+        self.waiting.entry(key).or_default().push_back(job);
         self.count += 1;
         true
     }
 
     fn pop(&mut self) -> Option<Job> {
-        let from = self.turns.pop_front()?;
-        let jobs = self.waiting.get_mut(&from)?;
+        let key = self.rotation.pop_front()?;
+        let jobs = self.waiting.get_mut(&key)?;
         let job = jobs.pop_front();
         if jobs.is_empty() {
-            self.waiting.remove(&from);
+            self.waiting.remove(&key);
         } else {
-            self.turns.push_back(from);
+            self.rotation.push_back(key);
         }
         self.count = self.count.saturating_sub(1);
         job
@@ -84,101 +81,101 @@ impl Queue {
 #[derive(Default)]
 struct Shared {
     queue: Mutex<Queue>,
-    arrived: Condvar,
+    job_available: Condvar,
 }
 
-/// The threads. They end when this is dropped.
-pub(super) struct Pool {
+/// The hashing thread pool. Dropping it stops the threads.
+pub(super) struct HashPool {
     shared: Arc<Shared>,
 }
 
-impl Pool {
+impl HashPool {
     pub(super) fn start() -> std::io::Result<Self> {
         let shared = Arc::new(Shared::default());
         for number in 0..VERIFY_THREADS {
             let shared = shared.clone();
             std::thread::Builder::new()
                 .name(format!("password-{number}"))
-                .spawn(move || work(&shared, answer))?;
+                .spawn(move || worker_loop(&shared, run_job))?;
         }
         Ok(Self { shared })
     }
 
-    /// Verifies on one of the threads.
-    pub(super) async fn verify(&self, from: IpAddr, password: Zeroizing<Vec<u8>>, hash: String) -> Answer {
-        let (answer, answered) = oneshot::channel();
-        if !self.submit(from, password, Work::Verify { hash, answer }) {
-            return Answer::Busy;
+    /// Verifies `password` against `hash` on a pool thread.
+    pub(super) async fn verify(&self, client_ip: IpAddr, password: Zeroizing<Vec<u8>>, hash: String) -> VerifyResult {
+        let (reply, receiver) = oneshot::channel();
+        if !self.submit(client_ip, password, Work::Verify { hash, reply }) {
+            return VerifyResult::Busy;
         }
-        match answered.await {
-            Ok(true) => Answer::Matches,
-            Ok(false) => Answer::Differs,
-            Err(_) => Answer::Busy,
+        match receiver.await {
+            Ok(true) => VerifyResult::Match,
+            Ok(false) => VerifyResult::Mismatch,
+            Err(_) => VerifyResult::Busy,
         }
     }
 
-    /// Hashes a new password on one of the threads; `None`: the queue is full.
+    /// Hashes a new password on a pool thread. Returns `None` if the queue is full.
     pub(super) async fn hash(
         &self,
-        from: IpAddr,
+        client_ip: IpAddr,
         password: Zeroizing<Vec<u8>>,
     ) -> Option<Result<PasswordHash, PasswordHashError>> {
-        let (answer, answered) = oneshot::channel();
-        if !self.submit(from, password, Work::Hash { answer }) {
+        let (reply, receiver) = oneshot::channel();
+        if !self.submit(client_ip, password, Work::Hash { reply }) {
             return None;
         }
-        answered.await.ok()
+        receiver.await.ok()
     }
 
-    fn submit(&self, from: IpAddr, password: Zeroizing<Vec<u8>>, work: Work) -> bool {
+    fn submit(&self, client_ip: IpAddr, password: Zeroizing<Vec<u8>>, work: Work) -> bool {
         let mut queue = self.shared.queue.lock();
-        let taken = queue.push(from, Job { password, work });
+        let accepted = queue.push(client_ip, Job { password, work });
         drop(queue);
-        if taken {
-            self.shared.arrived.notify_one();
+        if accepted {
+            self.shared.job_available.notify_one();
         }
-        taken
+        accepted
     }
 }
 
-impl Drop for Pool {
+impl Drop for HashPool {
     fn drop(&mut self) {
-        self.shared.queue.lock().ended = true;
-        self.shared.arrived.notify_all();
+        self.shared.queue.lock().closed = true;
+        self.shared.job_available.notify_all();
     }
 }
 
-/// Gives `answer` one job after the other until the pool ends.
-fn work(shared: &Shared, answer: impl Fn(Job)) {
+/// Calls `run` for each queued job until the pool is dropped.
+fn worker_loop(shared: &Shared, run: impl Fn(Job)) {
     loop {
         let job = {
             let mut queue = shared.queue.lock();
             loop {
-                if queue.ended {
+                if queue.closed {
                     return;
                 }
                 match queue.pop() {
                     Some(job) => break job,
-                    None => shared.arrived.wait(&mut queue),
+                    None => shared.job_available.wait(&mut queue),
                 }
             }
         };
-        // Who waits for it is told that there was no answer; the thread is there for the next.
-        if catch_unwind(AssertUnwindSafe(|| answer(job))).is_err() {
-            tracing::error!("the hashing of a password panicked; whoever gave it was turned away");
+        // A panic drops the reply channel, which notifies the caller. The thread continues with the next job.
+        if catch_unwind(AssertUnwindSafe(|| run(job))).is_err() {
+            tracing::error!("password hashing panicked; the request was rejected");
         }
     }
 }
 
-fn answer(job: Job) {
-    // Where nobody waits any more, the peer went away.
+fn run_job(job: Job) {
+    // A closed reply channel means that the client disconnected, so the job is skipped.
     match job.work {
-        Work::Verify { hash, answer } if !answer.is_closed() => {
-            let _ = answer.send(password::matches(&job.password, &hash));
+        Work::Verify { hash, reply } if !reply.is_closed() => {
+            let _ = reply.send(password::matches(&job.password, &hash));
         }
-        Work::Hash { answer } if !answer.is_closed() => {
+        Work::Hash { reply } if !reply.is_closed() => {
             let text = std::str::from_utf8(&job.password).map_err(|_| PasswordHashError::NotUtf8);
-            let _ = answer.send(text.and_then(password::hash_password));
+            let _ = reply.send(text.and_then(password::hash_password));
         }
         Work::Verify { .. } | Work::Hash { .. } => {}
     }
@@ -193,7 +190,7 @@ mod tests {
             password: Zeroizing::new(Vec::new()),
             work: Work::Verify {
                 hash: name.to_owned(),
-                answer: oneshot::channel().0,
+                reply: oneshot::channel().0,
             },
         }
     }
@@ -206,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn addresses_take_turns() {
+    fn serves_addresses_round_robin() {
         let (flood, other): (IpAddr, IpAddr) = ([10, 0, 0, 1].into(), [10, 0, 0, 2].into());
         let mut queue = Queue::default();
         for name in ["a1", "a2", "a3"] {
@@ -220,40 +217,40 @@ mod tests {
     }
 
     #[test]
-    fn a_thread_goes_on_after_a_password_at_which_it_panicked() {
+    fn worker_survives_panicking_job() {
         let shared = Shared::default();
         for name in ["panics", "next"] {
             assert!(shared.queue.lock().push([10, 0, 0, 1].into(), job(name)));
         }
-        let begun = Mutex::new(Vec::new());
-        work(&shared, |job| {
+        let started = Mutex::new(Vec::new());
+        worker_loop(&shared, |job| {
             let name = name_of(job);
-            begun.lock().push(name.clone());
+            started.lock().push(name.clone());
             assert_ne!(name, "panics");
-            shared.queue.lock().ended = true;
+            shared.queue.lock().closed = true;
         });
-        assert_eq!(*begun.lock(), ["panics", "next"]);
+        assert_eq!(*started.lock(), ["panics", "next"]);
     }
 
     #[test]
-    fn whoever_has_an_ipv6_network_has_no_more_places_than_one_address() {
+    fn ipv6_network_shares_per_address_limit() {
         let mut queue = Queue::default();
-        let taken = (0..VERIFY_QUEUE_MAX as u128).filter(|host| {
+        let accepted = (0..MAX_QUEUED_JOBS as u128).filter(|host| {
             let address = std::net::Ipv6Addr::from((0x2001_0db8_u128 << 96) | host);
             queue.push(address.into(), job("x"))
         });
-        assert_eq!(taken.count(), VERIFY_QUEUE_PER_ADDRESS_MAX);
+        assert_eq!(accepted.count(), MAX_QUEUED_JOBS_PER_ADDRESS);
     }
 
     #[test]
-    fn one_address_cannot_fill_the_queue_and_all_cannot_overfill_it() {
+    fn enforces_per_address_and_total_limits() {
         let mut queue = Queue::default();
         let flood: IpAddr = [10, 0, 0, 1].into();
-        let taken = (0..VERIFY_QUEUE_MAX).filter(|_| queue.push(flood, job("x"))).count();
-        assert_eq!(taken, VERIFY_QUEUE_PER_ADDRESS_MAX);
-        for number in 0..VERIFY_QUEUE_MAX {
+        let accepted = (0..MAX_QUEUED_JOBS).filter(|_| queue.push(flood, job("x"))).count();
+        assert_eq!(accepted, MAX_QUEUED_JOBS_PER_ADDRESS);
+        for number in 0..MAX_QUEUED_JOBS {
             queue.push([10, 1, (number / 256) as u8, (number % 256) as u8].into(), job("x"));
         }
-        assert_eq!(queue.count, VERIFY_QUEUE_MAX);
+        assert_eq!(queue.count, MAX_QUEUED_JOBS);
     }
 }

@@ -1,18 +1,18 @@
-//! Which SSH algorithms there are, what the named policies choose, and whether a service's choice can work.
+//! Supported SSH algorithms, the named policies, and validation of a service's algorithm settings.
 //!
-//! Names only: what they do is russh's, how they are offered is left to `protocols`. Never to be had, whatever is asked
-//! for: `none`, CBC, 3DES, RC4, anything with SHA-1, DSA host keys. DSA keys of users need `legacy_dsa`.
+//! This module handles only names. russh implements the algorithms, and the SSH server offers them. These can never be
+//! enabled: `none`, CBC, 3DES, RC4, anything with SHA-1, and DSA host keys. DSA user keys require `legacy_dsa`.
 //!
 //! | Policy | Key exchange | Ciphers | MACs | Host keys |
 //! |---|---|---|---|---|
 //! | `modern` | ML-KEM with X25519 | AEAD | encrypt-then-MAC | Ed25519, RSA |
-//! | `standard` | then X25519 | then AES-CTR | encrypt-then-MAC | then ECDSA |
-//! | `compatible` | then NIST curves and finite fields | the same | then MAC of plain text | the same |
-//! | `fips-names` | NIST curves and finite fields | AES | HMAC with SHA-2 | ECDSA, RSA |
+//! | `standard` | adds X25519 | adds AES-CTR | encrypt-then-MAC | adds ECDSA |
+//! | `compatible` | adds NIST curves and finite-field DH | as above | adds encrypt-and-MAC | as above |
+//! | `fips-names` | NIST curves and finite-field DH | AES | HMAC with SHA-2 | ECDSA, RSA |
 //!
-//! Finite fields cost the server a multiple of what they cost the peer (CVE-2002-20001); only the two policies for
-//! older partners offer them. A post-quantum exchange under a FIPS name (`mlkem768nistp256-sha256`) is not offered:
-//! OpenSSH knows none.
+//! Finite-field Diffie-Hellman costs the server many times more than the client (CVE-2002-20001), so only the two
+//! policies for older partners offer it. The post-quantum exchange on a NIST curve (`mlkem768nistp256-sha256`) is not
+//! offered, because OpenSSH does not support it.
 
 use std::collections::BTreeSet;
 
@@ -21,40 +21,40 @@ use argosy_model::catalog::{SshPolicy, SshSettings};
 /// An SSH algorithm that cannot be offered. The message follows a field name.
 #[derive(Debug, thiserror::Error)]
 enum AlgorithmError {
-    #[error("names `{0}`, which is always on; leave it out")]
+    #[error("contains `{0}`, which is always enabled; remove it")]
     AlwaysOn(String),
-    #[error("names `{0}`, which is too weak; for a partner that has nothing else set `legacy_dsa`")]
+    #[error("contains `{0}`, which is too weak; set `legacy_dsa` if a partner supports only DSA")]
     Dsa(String),
-    #[error("names `{name}`, which is too weak to be offered; known are {known}")]
+    #[error("contains `{name}`, which is too weak; supported algorithms: {known}")]
     Weak { name: String, known: String },
-    #[error("names `{name}`, which is not known here; known are {known}")]
+    #[error("contains `{name}`, which is unknown; supported algorithms: {known}")]
     Unknown { name: String, known: String },
 }
 
-/// The name of a DSA signature.
+/// The SSH name of the DSA algorithm.
 pub const DSA: &str = "ssh-dss";
 
-/// One of the lists of [`SshSettings`].
+/// One of the algorithm lists in [`SshSettings`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum List {
+pub enum AlgorithmList {
     /// Key exchange methods.
     KeyExchanges,
     /// Ciphers.
     Ciphers,
     /// Message authentication codes.
     Macs,
-    /// Signatures of host keys.
+    /// Signature algorithms for host keys.
     HostKeys,
-    /// Signatures of users' keys.
+    /// Signature algorithms for user keys.
     Signatures,
 }
 
-/// Why a choice cannot be had.
+/// An invalid algorithm setting of a service.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Unfit {
-    /// The field of the service's `ssh` object.
+pub struct SshSettingsError {
+    /// The name of the invalid field in the service's `ssh` object.
     pub field: &'static str,
-    /// The reason as a clause, with what to do.
+    /// The problem and how to fix it, as a clause that follows the field name.
     pub reason: String,
 }
 
@@ -70,7 +70,7 @@ const KEY_EXCHANGES: &[&str] = &[
     "diffie-hellman-group14-sha256",
 ];
 
-/// AES-128-GCM first: the fastest of the safe ones on every processor with AES instructions.
+/// AES-128-GCM comes first because it is the fastest secure cipher on CPUs with AES instructions.
 const CIPHERS: &[&str] = &[
     "aes128-gcm@openssh.com",
     "aes256-gcm@openssh.com",
@@ -107,8 +107,8 @@ const SIGNATURES: &[&str] = &[
     "ecdsa-sha2-nistp521",
 ];
 
-impl List {
-    /// All lists.
+impl AlgorithmList {
+    /// All algorithm lists.
     pub const ALL: [Self; 5] = [
         Self::KeyExchanges,
         Self::Ciphers,
@@ -117,7 +117,7 @@ impl List {
         Self::Signatures,
     ];
 
-    /// The field's name.
+    /// Returns the name of this list's field in [`SshSettings`].
     pub fn field(self) -> &'static str {
         match self {
             Self::KeyExchanges => "key_exchanges",
@@ -128,8 +128,8 @@ impl List {
         }
     }
 
-    /// What can be chosen, the preferred one first.
-    pub fn known(self) -> &'static [&'static str] {
+    /// Returns the supported algorithms in order of preference.
+    pub fn supported(self) -> &'static [&'static str] {
         match self {
             Self::KeyExchanges => KEY_EXCHANGES,
             Self::Ciphers => CIPHERS,
@@ -139,8 +139,8 @@ impl List {
         }
     }
 
-    /// What the service's own list says.
-    fn own(self, settings: &SshSettings) -> &[String] {
+    /// Returns the algorithms that `settings` lists explicitly.
+    fn configured(self, settings: &SshSettings) -> &[String] {
         match self {
             Self::KeyExchanges => &settings.key_exchanges,
             Self::Ciphers => &settings.ciphers,
@@ -150,7 +150,7 @@ impl List {
         }
     }
 
-    /// Whether the policy offers `name`.
+    /// Returns `true` if `policy` includes the algorithm `name` in this list.
     fn in_policy(self, policy: SshPolicy, name: &str) -> bool {
         use SshPolicy::{Compatible, FipsNames, Modern, Standard};
         let rsa = name.starts_with("rsa-");
@@ -172,88 +172,93 @@ impl List {
     }
 }
 
-/// The names that `settings` come to in one list: the service's own, or else the policy's. Unknown ones, which the
-/// border refuses, are left out.
-pub fn chosen(settings: &SshSettings, list: List) -> Vec<&'static str> {
-    let own = list.own(settings);
-    let known = list.known().iter().copied();
-    let mut names: Vec<&'static str> = if own.is_empty() {
-        known.filter(|name| list.in_policy(settings.policy, name)).collect()
+/// Returns the enabled algorithms of `list`: those configured explicitly, or the policy's if there are none. Skips
+/// unknown names, which the admin API rejects.
+pub fn enabled_algorithms(settings: &SshSettings, list: AlgorithmList) -> Vec<&'static str> {
+    let configured = list.configured(settings);
+    let supported = list.supported().iter().copied();
+    let mut names: Vec<&'static str> = if configured.is_empty() {
+        supported.filter(|name| list.in_policy(settings.policy, name)).collect()
     } else {
-        let find = |own: &String| list.known().iter().copied().find(|name| name == own);
-        own.iter().filter_map(find).collect()
+        let find = |configured: &String| list.supported().iter().copied().find(|name| name == configured);
+        configured.iter().filter_map(find).collect()
     };
-    if list == List::Signatures && settings.legacy_dsa {
+    if list == AlgorithmList::Signatures && settings.legacy_dsa {
         names.push(DSA);
     }
     names
 }
 
-/// Whether a host key of `algorithm` (as in [`argosy_model::catalog::HostKey::algorithm`]) can sign as `name`.
-pub fn signs_as(algorithm: &str, name: &str) -> bool {
+/// Returns `true` if a host key of type `algorithm` (see [`argosy_model::catalog::HostKey::algorithm`]) can create
+/// signatures of type `name`.
+pub fn can_sign_with(algorithm: &str, name: &str) -> bool {
     let is_rsa = |text: &str| text.starts_with("rsa-") || text == "ssh-rsa";
     algorithm == name || is_rsa(algorithm) && is_rsa(name)
 }
 
-/// Whether `settings` leave a host key of `algorithm` anything to sign with.
-pub fn may_show(settings: &SshSettings, algorithm: &str) -> bool {
-    let offered = chosen(settings, List::HostKeys);
-    offered.iter().any(|name| signs_as(algorithm, name))
+/// Returns `true` if `settings` enables a signature algorithm for host keys of type `algorithm`.
+pub fn allows_host_key(settings: &SshSettings, algorithm: &str) -> bool {
+    let offered = enabled_algorithms(settings, AlgorithmList::HostKeys);
+    offered.iter().any(|name| can_sign_with(algorithm, name))
 }
 
-/// Refuses settings that name what is not known or should not be offered, that name something twice, or that leave
-/// nothing for the service's host keys, whose algorithms are `host_keys`.
-pub fn check(settings: &SshSettings, host_keys: &[&str]) -> Result<(), Unfit> {
-    for list in List::ALL {
-        let unfit = |reason| Unfit {
+/// Validates a service's algorithm settings. `host_keys` lists the algorithms of the service's host keys.
+///
+/// # Errors
+/// Rejects unknown, weak and duplicate algorithms, and settings under which none of the host keys can be used.
+pub fn check(settings: &SshSettings, host_keys: &[&str]) -> Result<(), SshSettingsError> {
+    for list in AlgorithmList::ALL {
+        let invalid = |reason| SshSettingsError {
             field: list.field(),
             reason,
         };
         let mut seen = BTreeSet::new();
-        for name in list.own(settings) {
-            admissible(list, name, settings.legacy_dsa).map_err(|error| unfit(error.to_string()))?;
+        for name in list.configured(settings) {
+            check_algorithm(list, name, settings.legacy_dsa).map_err(|error| invalid(error.to_string()))?;
             if !seen.insert(name) {
-                return Err(unfit(format!(
-                    "names `{name}` twice; each counts once, the first the most preferred"
+                return Err(invalid(format!(
+                    "contains `{name}` twice; list each algorithm once, in order of preference"
                 )));
             }
         }
     }
-    let offered = chosen(settings, List::HostKeys);
-    if !host_keys.is_empty() && !host_keys.iter().any(|host_key| may_show(settings, host_key)) {
-        let by = if settings.host_key_algorithms.is_empty() {
-            format!("the policy `{}` shows", policy_word(settings.policy))
+    let offered = enabled_algorithms(settings, AlgorithmList::HostKeys);
+    if !host_keys.is_empty() && !host_keys.iter().any(|host_key| allows_host_key(settings, host_key)) {
+        let source = if settings.host_key_algorithms.is_empty() {
+            format!("the policy `{}` allows", policy_name(settings.policy))
         } else {
-            "it names".to_owned()
+            "it lists".to_owned()
         };
-        return Err(Unfit {
-            field: List::HostKeys.field(),
+        return Err(SshSettingsError {
+            field: AlgorithmList::HostKeys.field(),
             reason: format!(
-                "leaves nothing to show: {by} {}, and the service's host keys are {}; make a fitting one with `argosy \
-                 host-key create NAME --algorithm ecdsa-nistp256` (or `ed25519`, `rsa-3072`) and name it in \
+                "matches no host key: {source} {}, but the service's host keys are {}; create a suitable key with `argosy \
+                 host-key create NAME --algorithm ecdsa-nistp256` (or `ed25519`, `rsa-3072`) and add it to \
                  `host_keys`",
                 offered.join(", "),
                 host_keys.join(", ")
             ),
         });
     }
-    rsa_agrees(settings, host_keys)
+    check_rsa_overlap(settings, host_keys)
 }
 
-/// Clients learn the RSA signatures that count from one list for host and user keys, so the two must share one.
-fn rsa_agrees(settings: &SshSettings, host_keys: &[&str]) -> Result<(), Unfit> {
+/// Checks that the host key list and the user key list have an RSA signature algorithm in common. Clients learn the
+/// accepted RSA algorithms for both from a single list.
+fn check_rsa_overlap(settings: &SshSettings, host_keys: &[&str]) -> Result<(), SshSettingsError> {
     let rsa = |list| {
-        let mut names = chosen(settings, list);
+        let mut names = enabled_algorithms(settings, list);
         names.retain(|name| name.starts_with("rsa-"));
         names
     };
-    let (hosts, users) = (rsa(List::HostKeys), rsa(List::Signatures));
-    let shown = host_keys.iter().any(|host_key| signs_as(host_key, "rsa-sha2-512")) && !hosts.is_empty();
-    if shown && !users.is_empty() && !users.iter().any(|name| hosts.contains(name)) {
-        return Err(Unfit {
-            field: List::Signatures.field(),
+    let (hosts, users) = (rsa(AlgorithmList::HostKeys), rsa(AlgorithmList::Signatures));
+    let offers_rsa_host_key =
+        host_keys.iter().any(|host_key| can_sign_with(host_key, "rsa-sha2-512")) && !hosts.is_empty();
+    if offers_rsa_host_key && !users.is_empty() && !users.iter().any(|name| hosts.contains(name)) {
+        return Err(SshSettingsError {
+            field: AlgorithmList::Signatures.field(),
             reason: format!(
-                "names {} for RSA, but host keys sign with {}; let both lists share one",
+                "allows {} for RSA, but host keys sign with {}; the two lists must share one algorithm",
                 users.join(", "),
                 hosts.join(", ")
             ),
@@ -262,19 +267,19 @@ fn rsa_agrees(settings: &SshSettings, host_keys: &[&str]) -> Result<(), Unfit> {
     Ok(())
 }
 
-fn admissible(list: List, name: &str, legacy_dsa: bool) -> Result<(), AlgorithmError> {
-    if list.known().contains(&name) || name == DSA && list == List::Signatures && legacy_dsa {
+fn check_algorithm(list: AlgorithmList, name: &str, legacy_dsa: bool) -> Result<(), AlgorithmError> {
+    if list.supported().contains(&name) || name == DSA && list == AlgorithmList::Signatures && legacy_dsa {
         return Ok(());
     }
-    let shown = super::shown_claim(name);
+    let sanitized = super::sanitize_for_log(name);
     if ["ext-info-", "kex-strict-"]
         .iter()
         .any(|prefix| name.starts_with(prefix))
     {
-        return Err(AlgorithmError::AlwaysOn(shown));
+        return Err(AlgorithmError::AlwaysOn(sanitized));
     }
-    if name == DSA && list == List::Signatures {
-        return Err(AlgorithmError::Dsa(shown));
+    if name == DSA && list == AlgorithmList::Signatures {
+        return Err(AlgorithmError::Dsa(sanitized));
     }
     let weak = ["none", "clear", DSA, "ssh-rsa"].contains(&name)
         || [
@@ -290,7 +295,7 @@ fn admissible(list: List, name: &str, legacy_dsa: bool) -> Result<(), AlgorithmE
         ]
         .iter()
         .any(|part| name.contains(part));
-    let (name, known) = (shown, list.known().join(", "));
+    let (name, known) = (sanitized, list.supported().join(", "));
     Err(if weak {
         AlgorithmError::Weak { name, known }
     } else {
@@ -298,7 +303,7 @@ fn admissible(list: List, name: &str, legacy_dsa: bool) -> Result<(), AlgorithmE
     })
 }
 
-fn policy_word(policy: SshPolicy) -> &'static str {
+fn policy_name(policy: SshPolicy) -> &'static str {
     match policy {
         SshPolicy::Modern => "modern",
         SshPolicy::Standard => "standard",
@@ -318,101 +323,120 @@ mod tests {
         }
     }
 
-    fn with(list: List, names: &[&str]) -> SshSettings {
+    fn settings_with(list: AlgorithmList, names: &[&str]) -> SshSettings {
         let names = names.iter().map(|name| (*name).to_owned()).collect();
         let mut settings = SshSettings::default();
         match list {
-            List::KeyExchanges => settings.key_exchanges = names,
-            List::Ciphers => settings.ciphers = names,
-            List::Macs => settings.macs = names,
-            List::HostKeys => settings.host_key_algorithms = names,
-            List::Signatures => settings.signature_algorithms = names,
+            AlgorithmList::KeyExchanges => settings.key_exchanges = names,
+            AlgorithmList::Ciphers => settings.ciphers = names,
+            AlgorithmList::Macs => settings.macs = names,
+            AlgorithmList::HostKeys => settings.host_key_algorithms = names,
+            AlgorithmList::Signatures => settings.signature_algorithms = names,
         }
         settings
     }
 
     #[test]
-    fn every_policy_offers_something_in_every_list_and_modern_nothing_that_a_quantum_computer_breaks() {
+    fn policies_select_expected_algorithms() {
         for name in [
             SshPolicy::Modern,
             SshPolicy::Standard,
             SshPolicy::Compatible,
             SshPolicy::FipsNames,
         ] {
-            for list in List::ALL {
-                assert!(!chosen(&policy(name), list).is_empty(), "{name:?} {list:?}");
+            for list in AlgorithmList::ALL {
+                assert!(!enabled_algorithms(&policy(name), list).is_empty(), "{name:?} {list:?}");
             }
         }
         let modern = policy(SshPolicy::Modern);
-        assert_eq!(chosen(&modern, List::KeyExchanges), ["mlkem768x25519-sha256"]);
-        assert!(chosen(&modern, List::Ciphers).iter().all(|name| !name.ends_with("ctr")));
+        assert_eq!(
+            enabled_algorithms(&modern, AlgorithmList::KeyExchanges),
+            ["mlkem768x25519-sha256"]
+        );
+        assert!(
+            enabled_algorithms(&modern, AlgorithmList::Ciphers)
+                .iter()
+                .all(|name| !name.ends_with("ctr"))
+        );
         let fips = policy(SshPolicy::FipsNames);
         assert!(
-            !chosen(&fips, List::KeyExchanges)
+            !enabled_algorithms(&fips, AlgorithmList::KeyExchanges)
                 .iter()
                 .any(|name| name.contains("25519"))
         );
-        assert!(!chosen(&fips, List::HostKeys).contains(&"ssh-ed25519"));
+        assert!(!enabled_algorithms(&fips, AlgorithmList::HostKeys).contains(&"ssh-ed25519"));
         let standard = policy(SshPolicy::Standard);
-        assert_eq!(chosen(&standard, List::KeyExchanges).len(), 3);
-        assert!(!chosen(&standard, List::Signatures).contains(&DSA));
+        assert_eq!(enabled_algorithms(&standard, AlgorithmList::KeyExchanges).len(), 3);
+        assert!(!enabled_algorithms(&standard, AlgorithmList::Signatures).contains(&DSA));
     }
 
     #[test]
-    fn what_should_not_be_offered_is_refused_with_the_reason_and_what_is_known() {
-        for (list, names, word) in [
-            (List::KeyExchanges, &["diffie-hellman-group1-sha1"][..], "too weak"),
-            (List::KeyExchanges, &["diffie-hellman-group14-sha1"], "too weak"),
-            (List::KeyExchanges, &["none"], "too weak"),
+    fn rejects_weak_unknown_and_duplicate_algorithms() {
+        for (list, names, expected) in [
             (
-                List::KeyExchanges,
-                &["sntrup761x25519-sha512"],
-                "not known here; known are mlkem",
+                AlgorithmList::KeyExchanges,
+                &["diffie-hellman-group1-sha1"][..],
+                "too weak",
             ),
-            (List::KeyExchanges, &["kex-strict-s-v00@openssh.com"], "always on"),
-            (List::KeyExchanges, &[""], "not known"),
-            (List::Ciphers, &["3des-cbc"], "too weak"),
-            (List::Ciphers, &["arcfour"], "too weak"),
             (
-                List::Ciphers,
+                AlgorithmList::KeyExchanges,
+                &["diffie-hellman-group14-sha1"],
+                "too weak",
+            ),
+            (AlgorithmList::KeyExchanges, &["none"], "too weak"),
+            (
+                AlgorithmList::KeyExchanges,
+                &["sntrup761x25519-sha512"],
+                "unknown; supported algorithms: mlkem",
+            ),
+            (
+                AlgorithmList::KeyExchanges,
+                &["kex-strict-s-v00@openssh.com"],
+                "always enabled",
+            ),
+            (AlgorithmList::KeyExchanges, &[""], "is unknown"),
+            (AlgorithmList::Ciphers, &["3des-cbc"], "too weak"),
+            (AlgorithmList::Ciphers, &["arcfour"], "too weak"),
+            (
+                AlgorithmList::Ciphers,
                 &["aes256-gcm@openssh.com", "aes256-gcm@openssh.com"],
                 "twice",
             ),
-            (List::Macs, &["hmac-sha1"], "too weak"),
-            (List::HostKeys, &["ssh-rsa"], "too weak"),
-            (List::HostKeys, &["ssh-dss"], "too weak"),
-            (List::Signatures, &["ssh-rsa"], "too weak"),
-            (List::Signatures, &["ssh-dss"], "legacy_dsa"),
+            (AlgorithmList::Macs, &["hmac-sha1"], "too weak"),
+            (AlgorithmList::HostKeys, &["ssh-rsa"], "too weak"),
+            (AlgorithmList::HostKeys, &["ssh-dss"], "too weak"),
+            (AlgorithmList::Signatures, &["ssh-rsa"], "too weak"),
+            (AlgorithmList::Signatures, &["ssh-dss"], "legacy_dsa"),
         ] {
-            let unfit = check(&with(list, names), &["ssh-ed25519"]).unwrap_err();
-            assert_eq!(unfit.field, list.field());
-            assert!(unfit.reason.contains(word), "{names:?}: {}", unfit.reason);
+            let error = check(&settings_with(list, names), &["ssh-ed25519"]).unwrap_err();
+            assert_eq!(error.field, list.field());
+            assert!(error.reason.contains(expected), "{names:?}: {}", error.reason);
         }
-        let mut legacy = with(List::Signatures, &["ssh-dss", "rsa-sha2-512"]);
+        let mut legacy = settings_with(AlgorithmList::Signatures, &["ssh-dss", "rsa-sha2-512"]);
         legacy.legacy_dsa = true;
         assert_eq!(check(&legacy, &["ssh-ed25519"]), Ok(()));
     }
 
     #[test]
-    fn a_choice_that_fits_no_host_key_is_refused() {
-        let unfit = check(&policy(SshPolicy::FipsNames), &["ssh-ed25519"]).unwrap_err();
+    fn rejects_settings_without_usable_host_key() {
+        let error = check(&policy(SshPolicy::FipsNames), &["ssh-ed25519"]).unwrap_err();
         assert!(
-            unfit.reason.contains("`fips-names` shows rsa-sha2-512"),
+            error.reason.contains("`fips-names` allows rsa-sha2-512"),
             "{}",
-            unfit.reason
+            error.reason
         );
-        assert!(unfit.reason.contains("ecdsa-nistp256"));
-        for fitting in ["ecdsa-sha2-nistp256", "rsa-sha2-512"] {
-            assert_eq!(check(&policy(SshPolicy::FipsNames), &["ssh-ed25519", fitting]), Ok(()));
+        assert!(error.reason.contains("ecdsa-nistp256"));
+        for suitable in ["ecdsa-sha2-nistp256", "rsa-sha2-512"] {
+            assert_eq!(check(&policy(SshPolicy::FipsNames), &["ssh-ed25519", suitable]), Ok(()));
         }
-        let only = with(List::HostKeys, &["rsa-sha2-256"]);
+        let only = settings_with(AlgorithmList::HostKeys, &["rsa-sha2-256"]);
         assert!(check(&only, &["ssh-ed25519"]).is_err());
         assert_eq!(check(&only, &["rsa-sha2-512"]), Ok(()));
     }
 
     #[test]
-    fn rsa_signatures_that_clients_could_not_learn_of_are_refused() {
-        let mut settings = with(List::HostKeys, &["rsa-sha2-512"]);
+    fn rejects_disjoint_rsa_signature_lists() {
+        let mut settings = settings_with(AlgorithmList::HostKeys, &["rsa-sha2-512"]);
         settings.signature_algorithms = vec!["rsa-sha2-256".to_owned()];
         assert!(
             check(&settings, &["rsa-sha2-512"])

@@ -8,14 +8,14 @@ use russh::keys::PublicKey;
 
 use super::*;
 
-pub(super) const HERE: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(192, 0, 2, 1));
+pub(super) const CLIENT_IP: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(192, 0, 2, 1));
 pub(super) const NOW: UnixMillis = UnixMillis(1_000_000);
 
 fn sftp() -> Name {
     Name::parse("sftp").unwrap()
 }
 
-/// An account that only what a test adds can sign in to.
+/// Returns an enabled account without credentials.
 pub(super) fn account() -> Account {
     Account {
         enabled: true,
@@ -30,30 +30,30 @@ pub(super) fn account() -> Account {
     }
 }
 
-pub(super) struct World {
+pub(super) struct Fixture {
     pub(super) view: Arc<Mutex<Arc<View>>>,
     pub(super) authenticator: Authenticator,
 }
 
-impl World {
-    pub(super) fn with(account: Account) -> Self {
+impl Fixture {
+    pub(super) fn new(account: Account) -> Self {
         let view = Arc::new(Mutex::new(Arc::new(View::default())));
         let source = view.clone();
         let views: ViewSource = Arc::new(move || source.lock().clone());
-        let world = Self {
+        let fixture = Self {
             view,
             authenticator: Authenticator::new(views, Clock::fixed(NOW)).unwrap(),
         };
-        world.put(account);
-        world.settings(Settings {
+        fixture.set_account(account);
+        fixture.set_settings(Settings {
             login_delay: TimeSpan::millis(0),
             ..Settings::default()
         });
-        world
+        fixture
     }
 
-    /// Without delays, unless a test asks for them: its clock is the real one.
-    pub(super) fn settings(&self, settings: Settings) {
+    /// Replaces the cluster settings. The fixture starts without a login delay, because delays use the real clock.
+    pub(super) fn set_settings(&self, settings: Settings) {
         let name = Name::parse("cluster").unwrap();
         let object = Object {
             name: name.clone(),
@@ -67,7 +67,7 @@ impl World {
         *self.view.lock() = Arc::new(view);
     }
 
-    pub(super) fn put(&self, account: Account) {
+    pub(super) fn set_account(&self, account: Account) {
         let name = Name::parse("alice").unwrap();
         let object = Object {
             name: name.clone(),
@@ -81,11 +81,11 @@ impl World {
         *self.view.lock() = Arc::new(view);
     }
 
-    async fn password(&self, claimed: &str, password: &str) -> Result<Principal, String> {
+    async fn log_in(&self, username: &str, password: &str) -> Result<Principal, String> {
         self.authenticator
-            .password(claimed, Zeroizing::new(password.to_owned()), &sftp(), HERE)
+            .authenticate_password(username, Zeroizing::new(password.to_owned()), &sftp(), CLIENT_IP)
             .await
-            .map_err(|refused| refused.to_string())
+            .map_err(|error| error.to_string())
     }
 }
 
@@ -97,26 +97,26 @@ pub(super) fn with_password(password: &str) -> Account {
 }
 
 #[tokio::test]
-async fn a_password_lets_in_and_a_wrong_one_or_an_unknown_account_does_not() {
-    let world = World::with(with_password("secret"));
-    let principal = world.password("alice", "secret").await.unwrap();
+async fn accepts_only_correct_password_of_known_account() {
+    let fixture = Fixture::new(with_password("secret"));
+    let principal = fixture.log_in("alice", "secret").await.unwrap();
     assert_eq!(principal.account.as_str(), "alice");
-    for (claimed, password, word) in [
+    for (username, password, expected) in [
         ("alice", "Secret", "wrong"),
         ("alice", "", "wrong"),
         ("bob", "secret", "no such"),
         ("' OR 1=1 --", "secret", "no such"),
         ("../alice", "secret", "no such"),
     ] {
-        let reason = world.password(claimed, password).await.unwrap_err();
-        assert!(reason.contains(word), "{claimed}: {reason}");
+        let reason = fixture.log_in(username, password).await.unwrap_err();
+        assert!(reason.contains(expected), "{username}: {reason}");
     }
 }
 
 #[tokio::test]
-async fn an_account_that_may_not_sign_in_is_refused_though_the_password_is_right() {
+async fn rejects_unusable_account_despite_correct_password() {
     let account = with_password("secret");
-    for (change, word) in [
+    for (account_spec, expected) in [
         (
             Account {
                 enabled: false,
@@ -153,73 +153,73 @@ async fn an_account_that_may_not_sign_in_is_refused_though_the_password_is_right
             "wrong",
         ),
     ] {
-        let world = World::with(change);
-        let reason = world.password("alice", "secret").await.unwrap_err();
-        assert!(reason.contains(word), "{word}: {reason}");
+        let fixture = Fixture::new(account_spec);
+        let reason = fixture.log_in("alice", "secret").await.unwrap_err();
+        assert!(reason.contains(expected), "{expected}: {reason}");
     }
 }
 
 #[tokio::test]
-async fn a_remembered_proof_is_worth_nothing_once_the_account_changed() {
-    let world = World::with(with_password("secret"));
-    world.password("alice", "secret").await.unwrap();
-    let same = (world.authenticator.inner.views)()
+async fn account_change_overrides_cached_password() {
+    let fixture = Fixture::new(with_password("secret"));
+    fixture.log_in("alice", "secret").await.unwrap();
+    let same = (fixture.authenticator.inner.views)()
         .account("alice")
         .unwrap()
         .spec
         .clone();
-    world.put(Account {
+    fixture.set_account(Account {
         enabled: false,
         ..same.clone()
     });
-    assert!(world.password("alice", "secret").await.is_err());
-    world.put(Account { enabled: true, ..same });
-    world.password("alice", "secret").await.unwrap();
-    world.put(with_password("other"));
-    assert!(world.password("alice", "secret").await.is_err());
+    assert!(fixture.log_in("alice", "secret").await.is_err());
+    fixture.set_account(Account { enabled: true, ..same });
+    fixture.log_in("alice", "secret").await.unwrap();
+    fixture.set_account(with_password("other"));
+    assert!(fixture.log_in("alice", "secret").await.is_err());
 }
 
 #[tokio::test]
-async fn only_a_login_that_will_hold_is_spared_its_hash() {
+async fn skips_hash_only_if_login_would_succeed() {
     let good = with_password("secret");
     let hash = good.password.clone().unwrap().0;
-    let world = World::with(good.clone());
-    world.password("alice", "secret").await.unwrap();
-    let is_spared = |from: IpAddr| {
-        let at = (&sftp(), from);
-        world.authenticator.is_remembered("alice", &hash, "secret", at)
+    let fixture = Fixture::new(good.clone());
+    fixture.log_in("alice", "secret").await.unwrap();
+    let skips_hash = |client_ip: IpAddr| {
+        let origin = (&sftp(), client_ip);
+        fixture.authenticator.can_skip_hash("alice", &hash, "secret", origin)
     };
-    assert!(is_spared(HERE));
-    world.put(Account {
+    assert!(skips_hash(CLIENT_IP));
+    fixture.set_account(Account {
         allowed_networks: vec!["192.0.2.0/24".parse().unwrap()],
         ..good.clone()
     });
-    assert!(is_spared(HERE) && !is_spared([10, 0, 0, 1].into()));
-    world.put(Account {
+    assert!(skips_hash(CLIENT_IP) && !skips_hash([10, 0, 0, 1].into()));
+    fixture.set_account(Account {
         enabled: false,
         ..good.clone()
     });
-    assert!(!is_spared(HERE));
-    world.put(good);
-    assert!(is_spared(HERE));
-    world
+    assert!(!skips_hash(CLIENT_IP));
+    fixture.set_account(good);
+    assert!(skips_hash(CLIENT_IP));
+    fixture
         .authenticator
-        .refuse_when_older(Arc::new(|| Duration::from_secs(61)));
-    world.settings(Settings {
+        .set_leader_contact_age(Arc::new(|| Duration::from_secs(61)));
+    fixture.set_settings(Settings {
         max_staleness: Some(TimeSpan::secs(60)),
         ..Settings::default()
     });
-    assert!(!is_spared(HERE));
+    assert!(!skips_hash(CLIENT_IP));
 }
 
 #[tokio::test]
-async fn a_right_password_earns_the_delay_of_a_wrong_one_where_the_service_is_not_for_the_account() {
-    let world = World::with(with_password("secret"));
-    world.settings(Settings {
+async fn correct_password_on_forbidden_service_counts_as_failure() {
+    let fixture = Fixture::new(with_password("secret"));
+    fixture.set_settings(Settings {
         login_delay: TimeSpan::millis(1),
         ..Settings::default()
     });
-    world.password("alice", "secret").await.unwrap();
+    fixture.log_in("alice", "secret").await.unwrap();
     let service = Object {
         name: sftp(),
         spec: Service {
@@ -230,51 +230,60 @@ async fn a_right_password_earns_the_delay_of_a_wrong_one_where_the_service_is_no
         changed_by: String::new(),
         changed_at: NOW,
     };
-    let mut view = View::clone(&world.view.lock());
+    let mut view = View::clone(&fixture.view.lock());
     view.services.insert(sftp(), Arc::new(service));
-    *world.view.lock() = Arc::new(view);
-    let hash = stored_hash(&world.view.lock(), "alice").unwrap();
-    let at = (&sftp(), HERE);
-    assert!(!world.authenticator.is_remembered("alice", &hash, "secret", at));
-    let reason = world.password("alice", "secret").await.unwrap_err();
-    assert!(reason.contains("not for this account"), "{reason}");
-    assert_eq!(world.authenticator.delay("alice", HERE), Duration::from_millis(1));
+    *fixture.view.lock() = Arc::new(view);
+    let hash = stored_hash(&fixture.view.lock(), "alice").unwrap();
+    let origin = (&sftp(), CLIENT_IP);
+    assert!(!fixture.authenticator.can_skip_hash("alice", &hash, "secret", origin));
+    let reason = fixture.log_in("alice", "secret").await.unwrap_err();
+    assert!(reason.contains("does not allow this account"), "{reason}");
+    assert_eq!(
+        fixture.authenticator.delay("alice", CLIENT_IP),
+        Duration::from_millis(1)
+    );
 }
 
 #[tokio::test]
-async fn who_hangs_up_while_the_password_is_hashed_has_guessed_all_the_same() {
-    let world = World::with(with_password("secret"));
-    world.settings(Settings::default());
-    assert!(world.password("alice", "Secret").now_or_never().is_none());
+async fn counts_failure_if_client_disconnects_during_hashing() {
+    let fixture = Fixture::new(with_password("secret"));
+    fixture.set_settings(Settings::default());
+    assert!(fixture.log_in("alice", "Secret").now_or_never().is_none());
     let counted = async {
-        while world.authenticator.delay("alice", HERE).is_zero() {
+        while fixture.authenticator.delay("alice", CLIENT_IP).is_zero() {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
     };
     let counted = tokio::time::timeout(Duration::from_secs(60), counted).await;
-    counted.expect("the guess is not counted");
+    counted.expect("the failed login was not counted");
 }
 
 #[tokio::test]
-async fn failed_tries_wait_longer_each_time() {
-    let world = World::with(with_password("secret"));
+async fn delay_grows_with_each_failure() {
+    let fixture = Fixture::new(with_password("secret"));
     let settings = Settings {
         login_delay: TimeSpan::millis(5),
         ..Settings::default()
     };
-    world.settings(settings);
+    fixture.set_settings(settings);
     for millis in [0, 5, 10, 20] {
-        assert_eq!(world.authenticator.delay("alice", HERE), Duration::from_millis(millis));
+        assert_eq!(
+            fixture.authenticator.delay("alice", CLIENT_IP),
+            Duration::from_millis(millis)
+        );
         let start = Instant::now();
-        assert!(world.password("alice", "wrong").await.is_err());
+        assert!(fixture.log_in("alice", "wrong").await.is_err());
         assert!(start.elapsed() >= Duration::from_millis(millis));
     }
-    world.password("alice", "secret").await.unwrap();
-    assert_eq!(world.authenticator.delay("alice", [10, 0, 0, 1].into()), Duration::ZERO);
+    fixture.log_in("alice", "secret").await.unwrap();
+    assert_eq!(
+        fixture.authenticator.delay("alice", [10, 0, 0, 1].into()),
+        Duration::ZERO
+    );
 }
 
 #[test]
-fn a_key_lets_in_only_while_it_stands_in_the_account_and_is_fresh() {
+fn accepts_only_authorized_unexpired_keys() {
     let (key, _) = generate_host_key("ssh-ed25519").unwrap();
     let parsed = PublicKey::from_openssh(&key).unwrap();
     let entry = |expires_at| AuthorizedKey {
@@ -282,49 +291,59 @@ fn a_key_lets_in_only_while_it_stands_in_the_account_and_is_fresh() {
         comment: String::new(),
         expires_at,
     };
-    let check = |account: Account, word: Option<&str>| {
-        let world = World::with(account);
-        let result = world.authenticator.key("alice", &parsed, &sftp(), HERE);
-        match (result, word) {
+    let check = |account: Account, expected: Option<&str>| {
+        let fixture = Fixture::new(account);
+        let result = fixture
+            .authenticator
+            .authenticate_key("alice", &parsed, &sftp(), CLIENT_IP);
+        match (result, expected) {
             (Ok(principal), None) => assert!(matches!(principal.credential, Credential::Key { .. })),
-            (Err(refused), Some(word)) => assert!(refused.to_string().contains(word), "{word}: {refused}"),
-            (result, word) => panic!("{word:?}: {result:?}"),
+            (Err(error), Some(expected)) => assert!(error.to_string().contains(expected), "{expected}: {error}"),
+            (result, expected) => panic!("{expected:?}: {result:?}"),
         }
-        assert!(world.authenticator.key("bob", &parsed, &sftp(), HERE).is_err());
+        assert!(
+            fixture
+                .authenticator
+                .authenticate_key("bob", &parsed, &sftp(), CLIENT_IP)
+                .is_err()
+        );
     };
-    let with = |keys| Account { keys, ..account() };
-    check(with(vec![entry(None)]), None);
-    check(with(vec![entry(Some(UnixMillis(NOW.0 + 1)))]), None);
-    check(with(vec![entry(Some(NOW)), entry(None)]), None);
-    // Which of a client's keys it was, only its fingerprint tells.
+    let with_keys = |keys| Account { keys, ..account() };
+    check(with_keys(vec![entry(None)]), None);
+    check(with_keys(vec![entry(Some(UnixMillis(NOW.0 + 1)))]), None);
+    check(with_keys(vec![entry(Some(NOW)), entry(None)]), None);
+    // The error includes the fingerprint, which is the only way to identify which of the client's keys failed.
     let fingerprint = keys::fingerprint(&parsed);
     check(
-        with(vec![]),
-        Some(&format!("does not let this account in: {fingerprint}")),
+        with_keys(vec![]),
+        Some(&format!("not authorized for this account: {fingerprint}")),
     );
-    check(with(vec![entry(Some(NOW))]), Some(&format!("expired: {fingerprint}")));
+    check(
+        with_keys(vec![entry(Some(NOW))]),
+        Some(&format!("expired: {fingerprint}")),
+    );
     check(
         Account {
             enabled: false,
-            ..with(vec![entry(None)])
+            ..with_keys(vec![entry(None)])
         },
         Some("disabled"),
     );
 }
 
 #[test]
-fn a_claimed_name_in_the_journal_is_bounded_and_has_no_control_characters() {
-    assert_eq!(shown_claim("a\nb\x1b[0m"), "a\\nb\\u{1b}[0m");
-    assert_eq!(shown_claim(&"x".repeat(1000)).len(), limits::CLAIM_CHARS_MAX);
+fn sanitize_for_log_truncates_and_escapes() {
+    assert_eq!(sanitize_for_log("a\nb\x1b[0m"), "a\\nb\\u{1b}[0m");
+    assert_eq!(sanitize_for_log(&"x".repeat(1000)).len(), limits::MAX_USERNAME_CHARS);
 }
 
-mod judging {
+mod revalidation {
     use argosy_model::ids::SessionId;
     use argosy_session::{CloseReason, NewSession, Registry};
 
     use super::*;
 
-    fn verdict(credential: Credential, account: Option<Account>) -> Result<(), String> {
+    fn revalidate_with(credential: Credential, account: Option<Account>) -> Result<(), String> {
         let registry = Arc::new(Registry::default());
         let name = Name::parse("alice").unwrap();
         let registered = registry
@@ -337,19 +356,19 @@ mod judging {
                     },
                     service: Name::parse("sftp").unwrap(),
                     protocol: "sftp",
-                    peer: (HERE, 1234).into(),
+                    peer: (CLIENT_IP, 1234).into(),
                     started_at: NOW,
-                    account_max: None,
-                    service_max: 1,
+                    max_account_sessions: None,
+                    max_service_sessions: 1,
                 },
             )
             .unwrap();
-        let world = World::with(super::account());
+        let fixture = Fixture::new(super::account());
         match account {
-            Some(account) => world.put(account),
-            None => *world.view.lock() = Arc::new(View::default()),
+            Some(account) => fixture.set_account(account),
+            None => *fixture.view.lock() = Arc::new(View::default()),
         }
-        let mut view = View::clone(&world.view.lock());
+        let mut view = View::clone(&fixture.view.lock());
         let service = Object {
             name: Name::parse("sftp").unwrap(),
             spec: Service::sftp(22, Vec::new()),
@@ -359,13 +378,13 @@ mod judging {
         };
         view.services.insert(service.name.clone(), Arc::new(service));
         revalidate_session(&view, registered.session(), "node-1", NOW).map_err(|reason| match reason {
-            CloseReason::Revoked(what) => what,
+            CloseReason::Revoked(message) => message,
             other => panic!("{other:?}"),
         })
     }
 
     #[test]
-    fn a_session_holds_only_while_what_let_it_in_holds() {
+    fn session_is_revoked_with_its_credential() {
         let hash = "hash-1".to_owned();
         let password = Credential::Password {
             hash_digest: password::digest(&hash),
@@ -374,36 +393,36 @@ mod judging {
             key: "ssh-ed25519 AAAA".to_owned(),
             fingerprint: String::new(),
         };
-        let known = |expires_at| AuthorizedKey {
+        let authorized_key = |expires_at| AuthorizedKey {
             key: "ssh-ed25519 AAAA".to_owned(),
             comment: String::new(),
             expires_at,
         };
         let good = Account {
             password: Some(PasswordHash(hash)),
-            keys: vec![known(None)],
+            keys: vec![authorized_key(None)],
             ..account()
         };
         let changed = Account {
             password: Some(PasswordHash("hash-2".to_owned())),
             ..good.clone()
         };
-        let old_key = Account {
-            keys: vec![known(Some(NOW))],
+        let expired_key = Account {
+            keys: vec![authorized_key(Some(NOW))],
             ..good.clone()
         };
-        let far = Account {
+        let other_network = Account {
             allowed_networks: vec!["10.0.0.0/8".parse().unwrap()],
             ..good.clone()
         };
-        let near = Account {
+        let same_network = Account {
             allowed_networks: vec!["192.0.2.0/24".parse().unwrap()],
             ..good.clone()
         };
-        for (credential, account, word) in [
+        for (credential, account, expected) in [
             (&password, Some(good.clone()), None),
             (&key, Some(good.clone()), None),
-            (&password, Some(near), None),
+            (&password, Some(same_network), None),
             (&password, None, Some("deleted")),
             (
                 &password,
@@ -438,13 +457,13 @@ mod judging {
                 }),
                 Some("key"),
             ),
-            (&key, Some(old_key), Some("key has expired")),
-            (&key, Some(far), Some("from")),
+            (&key, Some(expired_key), Some("key has expired")),
+            (&key, Some(other_network), Some("from")),
         ] {
-            match (verdict(credential.clone(), account), word) {
+            match (revalidate_with(credential.clone(), account), expected) {
                 (Ok(()), None) => {}
-                (Err(reason), Some(word)) => assert!(reason.contains(word), "{word}: {reason}"),
-                (result, word) => panic!("{word:?}: {result:?}"),
+                (Err(reason), Some(expected)) => assert!(reason.contains(expected), "{expected}: {reason}"),
+                (result, expected) => panic!("{expected:?}: {result:?}"),
             }
         }
     }

@@ -1,4 +1,4 @@
-//! `argosy completion SHELL`: prints what makes a shell complete commands and options.
+//! `argosy completion SHELL`: generates shell completions.
 
 use clap::{Args, CommandFactory, ValueEnum};
 use clap_complete::Shell;
@@ -6,10 +6,10 @@ use clap_complete::Shell;
 use super::error::CliError;
 use super::{Cli, output};
 
-/// Options of `completion`.
+/// Arguments of `argosy completion`.
 #[derive(Debug, Args)]
 pub struct CompletionArgs {
-    /// For which shell
+    /// The shell to generate completions for
     shell: ShellArg,
 }
 
@@ -20,7 +20,7 @@ enum ShellArg {
     Fish,
 }
 
-/// Runs it.
+/// Prints the completion script.
 pub fn run(args: &CompletionArgs) -> Result<(), CliError> {
     let shell = match args.shell {
         ShellArg::Bash => Shell::Bash,

@@ -1,53 +1,53 @@
-//! What can go wrong in a command, and the exit code that says so to a script.
+//! Command errors and their exit codes.
 
 use std::error::Error;
 
 use serde_json::Value;
 
-/// The exit codes, as every `--help` that speaks of them has them.
+/// The list of exit codes in `--help`.
 pub const EXIT_CODES: &str = "\
 Exit codes:
-  0  done
-  1  failed, or refused for a reason that only another request can change
-  2  wrong usage; nothing was sent
-  3  refused because of the present state: it exists already, is in use, or was changed meanwhile
-  4  not known whether the change was made; repeat it with the --request-id that the message names
-  5  unavailable: no node could be asked, or the cluster has no quorum; nothing was changed
-  6  done in part: not every node has enforced the change yet, or not every node has answered";
+  0  success
+  1  the command failed or the request was rejected
+  2  usage error; no request was sent
+  3  conflict: the object already exists, is in use or was modified concurrently
+  4  outcome unknown; retry with the --request-id from the error message
+  5  unavailable: no node is reachable or the cluster has no quorum; nothing was changed
+  6  partial success: some nodes have not enforced the change yet or did not respond";
 
-/// How a command ends that did not succeed.
+/// The exit code of a command that did not succeed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Exit {
-    /// Failed, or refused.
+    /// The command failed or the request was rejected.
     Failed = 1,
-    /// Called in a way that makes no sense.
+    /// The arguments are invalid.
     Usage = 2,
-    /// Refused because of the present state.
+    /// The request conflicts with the current state.
     Precondition = 3,
-    /// Nobody knows what became of a change.
+    /// The change may or may not have been applied.
     Unknown = 4,
-    /// Nobody answered, or nobody could.
+    /// No node was reachable or able to serve the request.
     Unavailable = 5,
-    /// Done, but not everywhere.
-    Partly = 6,
+    /// The command succeeded only in part, for example not on every node.
+    Partial = 6,
 }
 
-/// A failed command.
+/// The error of a failed command.
 #[derive(Debug, thiserror::Error)]
 #[error("{message}")]
 pub struct CliError {
-    /// How the command ends.
+    /// The process exit code.
     pub exit: Exit,
-    /// What was tried, on what, why it failed, what to do.
+    /// The message for the user: what failed, why, and what to do about it.
     pub message: String,
-    /// Why, deeper down.
+    /// The underlying cause.
     pub source: Option<Box<dyn Error + Send + Sync>>,
-    /// The HTTP status, where a node answered.
+    /// The HTTP status, if a node responded.
     pub status: Option<u16>,
 }
 
 impl CliError {
-    /// An error that ends the command by `exit`.
+    /// Creates an error with the exit code `exit`.
     pub fn new(exit: Exit, message: impl Into<String>) -> Self {
         Self {
             exit,
@@ -57,46 +57,50 @@ impl CliError {
         }
     }
 
-    /// Refused or failed.
+    /// Creates an [`Exit::Failed`] error.
     pub fn failed(message: impl Into<String>) -> Self {
         Self::new(Exit::Failed, message)
     }
 
-    /// Reports an error of another module as a failure, with that error's message.
+    /// Creates an [`Exit::Failed`] error with the message of another error.
     pub fn other(error: impl std::fmt::Display) -> Self {
         Self::failed(error.to_string())
     }
 
-    /// Called in a way that makes no sense.
+    /// Creates an [`Exit::Usage`] error.
     pub fn usage(message: impl Into<String>) -> Self {
         Self::new(Exit::Usage, message)
     }
 
-    /// Nobody answered, or nobody could; nothing was changed.
+    /// Creates an [`Exit::Unavailable`] error, which tells the user that nothing was changed.
     pub fn unavailable(message: impl Into<String>) -> Self {
         Self::new(Exit::Unavailable, message)
     }
 
-    /// With the cause.
+    /// Attaches the underlying cause.
     #[must_use]
-    pub fn because(mut self, source: impl Into<Box<dyn Error + Send + Sync>>) -> Self {
+    pub fn with_source(mut self, source: impl Into<Box<dyn Error + Send + Sync>>) -> Self {
         self.source = Some(source.into());
         self
     }
 
-    /// A node's refusal (RFC 9457).
+    /// Converts a node's error response (RFC 9457 problem details).
     pub fn from_problem(status: u16, problem: &Value) -> Self {
         let text = |name: &str| problem.get(name).and_then(Value::as_str);
         let mut message = match (text("title"), text("detail")) {
             (Some(title), Some(detail)) => format!("{title}: {detail}"),
-            (Some(one), None) | (None, Some(one)) => one.to_owned(),
-            (None, None) => format!("the node answered with status {status}"),
+            (Some(text), None) | (None, Some(text)) => text.to_owned(),
+            (None, None) => format!("the node responded with status {status}"),
         };
         if text("alternative") == Some("consistency=local") {
-            message.push_str("; on the command line that is --local, which `list`, `show` and `export` take");
+            message.push_str("; on the command line, pass --local to `list`, `show` or `export`");
         }
         for node in problem["unreachable"].as_array().into_iter().flatten() {
-            message.push_str(&format!("\n  {}: {}", show(&node["node"]), show(&node["reason"])));
+            message.push_str(&format!(
+                "\n  {}: {}",
+                str_or_placeholder(&node["node"]),
+                str_or_placeholder(&node["reason"])
+            ));
         }
         let exit = match (status, text("outcome")) {
             (_, Some("unknown")) | (504, _) => Exit::Unknown,
@@ -111,19 +115,19 @@ impl CliError {
     }
 }
 
-fn show(value: &Value) -> &str {
+fn str_or_placeholder(value: &Value) -> &str {
     value.as_str().unwrap_or("?")
 }
 
-/// The error and what caused it, a line each, without control characters that could change the terminal.
-pub fn chain(error: &(dyn Error + 'static)) -> String {
+/// Formats an error and its causes, one per line, without control characters that could affect the terminal.
+pub fn format_chain(error: &(dyn Error + 'static)) -> String {
     let mut text = format!("error: {error}");
     let mut next = error.source();
     while let Some(cause) = next {
-        text.push_str(&format!("\n  because: {cause}"));
+        text.push_str(&format!("\n  caused by: {cause}"));
         next = cause.source();
     }
-    super::output::clean(&text)
+    super::output::sanitize(&text)
 }
 
 #[cfg(test)]
@@ -133,15 +137,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_reads_without_a_quorum_is_told_the_option_that_answers_all_the_same() {
-        let told = |problem: Value| CliError::from_problem(503, &problem).message;
-        let way_out = json!({ "detail": "ask with `consistency=local`", "alternative": "consistency=local" });
-        assert!(told(way_out).contains("--local"));
-        assert!(!told(json!({ "detail": "the cluster has no quorum" })).contains("--local"));
+    fn no_quorum_error_suggests_local_flag() {
+        let message = |problem: Value| CliError::from_problem(503, &problem).message;
+        let with_alternative = json!({ "detail": "use `consistency=local`", "alternative": "consistency=local" });
+        assert!(message(with_alternative).contains("--local"));
+        assert!(!message(json!({ "detail": "the cluster has no quorum" })).contains("--local"));
     }
 
     #[test]
-    fn a_script_can_tell_refused_from_unknown_from_unavailable() {
+    fn maps_problems_to_exit_codes() {
         for (status, problem, exit) in [
             (400, json!({}), Exit::Failed),
             (401, json!({}), Exit::Failed),

@@ -1,4 +1,4 @@
-//! The command line. All commands except those in `local` and `demo` are clients of the admin API.
+//! The command-line interface. All commands except those in `local` and `demo` are clients of the admin API.
 //!
 //! `resource` derives the commands of every resource kind from its schema; `kinds` holds the hand-written additions.
 
@@ -33,33 +33,33 @@ use self::error::{CliError, EXIT_CODES};
 use self::local::{init, join, node_key, serve, unlock};
 use self::output::Format;
 
-/// The data folder when neither `--data` nor `ARGOSY_DATA` names one.
-pub const DATA_DEFAULT: &str = "/var/lib/argosy";
-/// The admin socket's name in the data folder.
+/// The data directory used when neither `--data` nor `ARGOSY_DATA` is set.
+pub const DEFAULT_DATA_DIR: &str = "/var/lib/argosy";
+/// File name of the admin socket in the data directory.
 pub const SOCKET_NAME: &str = "admin.sock";
 
-const FIRST_STEPS: &str = "\
-First steps:
-  argosy demo                                   three nodes on this machine, to try it out
-  argosy init --help                            the first node of a real cluster
+const GETTING_STARTED: &str = "\
+Getting started:
+  argosy demo                                   run a three-node cluster on this machine
+  argosy init --help                            learn how to create a production cluster
   argosy storage create files --root /srv/files/argosy
   argosy account create alice --home-storage files --home-folder /alice --password
 
-From elsewhere:
+Remote access:
   ARGOSY_TOKEN=... argosy --server https://10.0.0.2:8443 --ca ca.crt account list
   argosy profile add prod --server https://10.0.0.1:8443 --server https://10.0.0.2:8443 --ca ca.crt --use
   argosy account list";
 
-/// Argosy moves files between partners: a managed-file-transfer appliance that runs as a cluster of equal nodes.
+/// Argosy is a clustered managed file transfer server.
 ///
-/// Changes are made on any node and enforced on every node. On a node, root needs no password: commands use the
-/// node's local socket. From elsewhere, use --server with a token and the cluster's authority.
+/// Changes can be made on any node and are enforced on all nodes. On a node, commands use the local admin socket, so
+/// root needs no credentials. For remote access, use --server with an API token and the cluster's CA certificate.
 #[derive(Debug, Parser)]
 #[command(
     name = "argosy",
     version,
     max_term_width = 110,
-    after_help = format!("{FIRST_STEPS}\n\n{EXIT_CODES}")
+    after_help = format!("{GETTING_STARTED}\n\n{EXIT_CODES}")
 )]
 pub struct Cli {
     #[command(flatten)]
@@ -70,87 +70,87 @@ pub struct Cli {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Begin a cluster: make its first node on this machine
+    /// Create a cluster with this machine as its first node
     Init(init::InitArgs),
-    /// Make this machine a node of an existing cluster
+    /// Add this machine to an existing cluster
     Join(join::JoinArgs),
-    /// Run this machine's node
+    /// Run the node on this machine
     Serve(unlock::UnlockArgs),
-    /// The passphrase of the file that holds this machine's secrets; the node must be stopped
+    /// Manage the passphrase of this node's key file (the node must be stopped)
     #[command(subcommand)]
     NodeKey(node_key::NodeKeyCommand),
-    /// Run three nodes on this machine, to try it out
+    /// Run a three-node demo cluster on this machine
     Demo(demo::DemoArgs),
-    /// Show the cluster: quorum, leader, nodes
+    /// Show the cluster's quorum, leader and nodes
     Status,
     #[command(flatten)]
     Resource(resource::ResourceCommand),
-    /// Who is signed in, on which node
+    /// List and close sessions
     #[command(subcommand)]
     Session(session::SessionCommand),
-    /// The members of the cluster
+    /// Manage cluster nodes
     #[command(subcommand)]
     Node(node::NodeCommand),
-    /// One-time tokens for `argosy join`
+    /// Create one-time tokens for `argosy join`
     #[command(subcommand)]
     JoinToken(join_token::JoinTokenCommand),
-    /// Make and change objects from a JSON or YAML file, all or none
+    /// Create or update objects atomically from a JSON or YAML file
     Apply(apply::ApplyArgs),
-    /// Print objects as they are, ready for `argosy apply`
+    /// Print objects in the format that `argosy apply` accepts
     #[command(after_help = "\
 Examples:
   argosy get service
-  argosy get account alice > bob.yaml             a copy: change its `name` and the home's `folder` there
+  argosy get account alice > bob.yaml             copy an account; then edit `name` and the home's `folder`
   argosy apply -f bob.yaml
 
-A copy has the keys and no password. Tokens are made for one account: take `tokens` out. To rename an account, leave
-the `folder` as it is, apply the copy, and delete the account of the old name; its files stay.")]
+A copy includes the public keys but not the password. Remove `tokens` from it, because a token belongs to one account.
+To rename an account, keep `folder` unchanged, apply the copy and delete the old account. Its files are not deleted.")]
     Get(get::GetArgs),
-    /// Show changes as they are made, until Ctrl-C
+    /// Stream changes to objects until interrupted
     #[command(after_help = "\
 Examples:
   argosy watch --kind account,group
   argosy watch --from 120 --output json | jq .name
 
-With json, each change is one line. A watch that breaks goes on at the next server.")]
+With --output json, each change is one line. If the connection is lost, the watch resumes on the next server.")]
     Watch(watch::WatchArgs),
-    /// Print the whole catalog as a file for `argosy apply`
+    /// Export the catalog as a file for `argosy apply`
     #[command(after_help = "\
 Examples:
   argosy export > catalog.yaml
   argosy export --with-credentials --file catalog.yaml
-  argosy apply -f catalog.yaml --batched         on another cluster
+  argosy apply -f catalog.yaml --batched         import into another cluster
 
-Without --with-credentials another cluster makes host keys of its own: host certificates are left out as well, to be
-signed anew there. What is left out is told.
+Without --with-credentials, the importing cluster generates its own host keys, so host certificates are omitted too
+and must be signed again. Omitted data is listed on standard error.
 
-With --local the last node that is left of a cluster writes down what it knows.")]
+Use --local to export without a quorum, for example from the last surviving node of a cluster.")]
     Export(export::ExportArgs),
-    /// Show who changed what, when and from where
+    /// Show the history of changes
     #[command(after_help = "\
 Examples:
   argosy history --kind account --name 'a*'
-  argosy history 120                              what revision 120 changed, before and after")]
+  argosy history 120                              show the changes made by revision 120")]
     History(history::HistoryArgs),
-    /// Show what differs in an object between two revisions, or since one
+    /// Compare an object at two revisions, or at one revision and now
     #[command(after_help = "Example:\n  argosy diff account alice 120")]
     Diff(history::DiffArgs),
-    /// Make objects what they were after a revision, as one more change
+    /// Restore objects to their state at a revision, as a new change
     #[command(after_help = "\
 Examples:
   argosy rollback 120 --dry-run
   argosy rollback 120 --object account/alice --object group/partners
 
-Revision 120 itself stays made. To take it back as well, name the one before it: 119.
-Passwords, keys, tokens, bans, switches and the authorities that a service trusts stay as they are unless
---with-credentials is given.")]
+The changes made by revision 120 are preserved. To undo them too, roll back to 119.
+Passwords, keys, tokens, bans, `enabled` flags and the CAs that a service trusts are only rolled back with
+--with-credentials.")]
     Rollback(rollback::RollbackArgs),
-    /// Print the description of the admin API (OpenAPI), for tools
+    /// Print the OpenAPI description of the admin API
     Openapi,
-    /// Clusters by a name: servers, authority and token, for use from elsewhere
+    /// Manage connection profiles for remote clusters
     #[command(subcommand)]
     Profile(profile::ProfileCommand),
-    /// Print what makes a shell complete commands and options
+    /// Generate shell completions
     #[command(after_help = "\
 Examples:
   argosy completion bash > /etc/bash_completion.d/argosy
@@ -159,11 +159,10 @@ Examples:
     Completion(completion::CompletionArgs),
 }
 
-/// What every client command has.
+/// State shared by all commands that use the admin API.
 struct Context {
-    /// Asks the node.
     client: Client,
-    /// How answers are written.
+    /// The format selected with `--output`.
     format: Format,
 }
 
@@ -173,7 +172,7 @@ trait Run {
     fn run(self, context: &Context) -> impl Future<Output = Result<(), CliError>>;
 }
 
-/// Parses the arguments, runs the command, tells what went wrong; gives the exit code.
+/// Parses the arguments, runs the command, prints any error and returns the exit code.
 pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
     ExitCode::from(execute(arguments))
 }
@@ -182,7 +181,7 @@ fn execute(arguments: impl IntoIterator<Item = OsString>) -> u8 {
     let cli = match Cli::try_parse_from(arguments) {
         Ok(cli) => cli,
         Err(error) => {
-            // Help and version come as errors too, with exit code 0.
+            // clap reports `--help` and `--version` as errors too; they exit with code 0.
             let _ = error.print();
             return if error.use_stderr() { 2 } else { 0 };
         }
@@ -190,7 +189,7 @@ fn execute(arguments: impl IntoIterator<Item = OsString>) -> u8 {
     match dispatch(cli) {
         Ok(()) => 0,
         Err(error) => {
-            eprintln!("{}", error::chain(&*error));
+            eprintln!("{}", error::format_chain(&*error));
             error.downcast_ref::<CliError>().map_or(1, |error| error.exit as u8)
         }
     }
@@ -198,19 +197,19 @@ fn execute(arguments: impl IntoIterator<Item = OsString>) -> u8 {
 
 fn dispatch(cli: Cli) -> Result<(), Box<dyn Error>> {
     let Cli { global, command } = cli;
-    let data = global.data();
+    let data_dir = global.data_dir();
     match command {
         Command::Init(args) => {
-            let passphrase = args.node.unlock.first()?;
-            Ok(init::run(&data, &args, passphrase, global.output)?)
+            let passphrase = args.node.unlock.initial_passphrase()?;
+            Ok(init::run(&data_dir, &args, passphrase, global.output)?)
         }
         Command::Join(args) => {
-            let token = input::join_token(args.token_stdin, global.token_file.as_deref())?;
-            let passphrase = args.node.unlock.first()?;
-            Ok(join::run(&data, &args, &token, passphrase, global.output)?)
+            let token = input::read_join_token(args.token_stdin, global.token_file.as_deref())?;
+            let passphrase = args.node.unlock.initial_passphrase()?;
+            Ok(join::run(&data_dir, &args, &token, passphrase, global.output)?)
         }
-        Command::Serve(unlock) => serve::run(&data, &unlock),
-        Command::NodeKey(command) => Ok(node_key::run(&data, &command, global.output)?),
+        Command::Serve(unlock) => serve::run(&data_dir, &unlock),
+        Command::NodeKey(command) => Ok(node_key::run(&data_dir, &command, global.output)?),
         Command::Demo(args) => Ok(demo::run(&args)?),
         Command::Completion(args) => Ok(completion::run(&args)?),
         Command::Profile(command) => {
@@ -223,12 +222,12 @@ fn dispatch(cli: Cli) -> Result<(), Box<dyn Error>> {
                 format: global.output,
             };
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-            Ok(runtime.block_on(ask(&context, command))?)
+            Ok(runtime.block_on(run_api_command(&context, command))?)
         }
     }
 }
 
-async fn ask(context: &Context, command: Command) -> Result<(), CliError> {
+async fn run_api_command(context: &Context, command: Command) -> Result<(), CliError> {
     match command {
         Command::Init(_)
         | Command::Join(_)

@@ -1,15 +1,15 @@
-//! `argosy openapi`: the description of the admin API, for tools.
+//! `argosy openapi`: prints the OpenAPI description of the admin API.
 
 use super::Context;
 use super::error::CliError;
 use super::output::{self, Format};
 
-/// Runs it.
+/// Fetches and prints the OpenAPI document.
 pub async fn run(context: &Context) -> Result<(), CliError> {
     let document = context.client.get("/api/v1/openapi.json").await?.body;
     let format = match context.format {
         Format::Table => Format::Json,
         format => format,
     };
-    output::value(format, &document)
+    output::print_value(format, &document)
 }

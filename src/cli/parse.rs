@@ -17,16 +17,16 @@ pub enum ValueError {
     #[error("expected {0}")]
     Expected(&'static str),
     /// An integer is outside its inclusive range.
-    #[error("{value} is not in {min}..={max}")]
+    #[error("{value} is not between {min} and {max}")]
     OutOfRange { value: i128, min: i128, max: i128 },
     /// The value is not one of a fixed set.
-    #[error("known {what} are {}", .known.join(", "))]
+    #[error("valid {noun} are {}", .known.join(", "))]
     Unknown {
-        what: &'static str,
+        noun: &'static str,
         known: Vec<&'static str>,
     },
     /// The value is neither a timestamp nor a duration.
-    #[error("`{0}` is neither a time such as 2027-01-31T12:00:00Z nor a duration from now such as 30d")]
+    #[error("`{0}` is neither a timestamp (2027-01-31T12:00:00Z) nor a duration from now (30d)")]
     Timestamp(String),
     /// The parser of the value's own type rejected it.
     #[error(transparent)]
@@ -48,7 +48,7 @@ pub fn name(text: &str) -> Result<String, ValueError> {
 /// Parses the name of a resource kind.
 pub fn kind(text: &str) -> Result<Kind, ValueError> {
     Kind::parse(text).ok_or_else(|| ValueError::Unknown {
-        what: "kinds",
+        noun: "kinds",
         known: Kind::ALL.map(|kind| kind.as_str()).to_vec(),
     })
 }
@@ -60,14 +60,14 @@ pub fn operation(text: &str) -> Result<String, ValueError> {
     if known.contains(&text) {
         return Ok(text.to_owned());
     }
-    let what = "operations";
-    Err(ValueError::Unknown { what, known })
+    let noun = "operations";
+    Err(ValueError::Unknown { noun, known })
 }
 
 /// Parses an absolute virtual path.
 pub fn virtual_path(text: &str) -> Result<VirtualPath, ValueError> {
     if !text.starts_with('/') {
-        return Err(ValueError::Expected("the path to begin with `/`"));
+        return Err(ValueError::Expected("an absolute path that starts with `/`"));
     }
     VirtualPath::parse(text.as_bytes()).map_err(ValueError::invalid)
 }
@@ -102,7 +102,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_timestamp_is_a_time_a_duration_from_now_or_none() {
+    fn parses_timestamp_duration_or_none() {
         assert_eq!(timestamp("none").unwrap(), Value::Null);
         let time = timestamp("2027-01-31T12:00:00+01:00").unwrap();
         assert_eq!(time, "2027-01-31T11:00:00.000Z");

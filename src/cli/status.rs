@@ -1,4 +1,4 @@
-//! `argosy status`: the cluster as a node sees it.
+//! `argosy status`: shows the state of the cluster as reported by one node.
 
 use serde_json::Value;
 
@@ -16,51 +16,52 @@ const COLUMNS: &[Column] = &[
     ("UNREACHABLE", "unreachable"),
 ];
 
-/// Runs it.
+/// Fetches and prints the cluster status.
 pub async fn run(context: &Context) -> Result<(), CliError> {
-    let answer = context.client.get("/api/v1/status").await?.body;
+    let status = context.client.get("/api/v1/status").await?.body;
     if context.format != Format::Table {
-        return output::value(context.format, &answer);
+        return output::print_value(context.format, &status);
     }
     let text = |value: &Value| match value {
         Value::String(text) => text.clone(),
         Value::Null => "-".to_owned(),
         other => other.to_string(),
     };
-    let quorum = if answer["quorum"] == true {
+    let quorum = if status["quorum"] == true {
         "yes"
     } else {
-        "NO: changes are refused, transfers go on"
+        "NO (changes are rejected; transfers continue)"
     };
     let summary = format!(
-        "Cluster {}, asked node {} ({}), version {}\nQuorum: {quorum}\nLeader: {}, term {}\n\
+        "Cluster {}, reported by node {} ({}), version {}\nQuorum: {quorum}\nLeader: {}, term {}\n\
          Applied revision: {}, committed: {}\nSessions on this node: {}\n\n",
-        text(&answer["cluster"]),
-        text(&answer["node"]["name"]),
-        text(&answer["role"]),
-        text(&answer["version"]),
-        text(&answer["leader"]),
-        text(&answer["term"]),
-        text(&answer["applied"]),
-        text(&answer["committed"]),
-        text(&answer["sessions"]),
+        text(&status["cluster"]),
+        text(&status["node"]["name"]),
+        text(&status["role"]),
+        text(&status["version"]),
+        text(&status["leader"]),
+        text(&status["term"]),
+        text(&status["applied"]),
+        text(&status["committed"]),
+        text(&status["sessions"]),
     );
-    output::emit(&output::clean(&summary))?;
-    let health = &answer["health"];
-    let attention = [
+    output::emit(&output::sanitize(&summary))?;
+    let health = &status["health"];
+    let warnings = [
         health["not_ready"].as_str(),
-        (health["no_majority"] == true).then_some("the nodes' states differ without a majority: changes stop"),
-        (health["low_space"] == true).then_some("the data folder of this node is nearly full"),
+        (health["no_majority"] == true)
+            .then_some("node states have diverged and none has a majority; changes are blocked"),
+        (health["low_space"] == true).then_some("the data directory of this node is low on space"),
     ];
-    for reason in attention.into_iter().flatten() {
-        output::emit(&output::clean(&format!("ATTENTION: {reason}\n\n")))?;
+    for reason in warnings.into_iter().flatten() {
+        output::emit(&output::sanitize(&format!("WARNING: {reason}\n\n")))?;
     }
-    let nodes = answer["nodes"].as_array().map_or(&[][..], Vec::as_slice);
-    output::rows(Format::Table, COLUMNS, nodes, &answer)?;
+    let nodes = status["nodes"].as_array().map_or(&[][..], Vec::as_slice);
+    output::print_rows(Format::Table, COLUMNS, nodes, &status)?;
     for node in nodes {
         for failure in node["failures"].as_array().into_iter().flatten() {
             let line = format!("\n{}: {}\n", text(&node["name"]), text(failure));
-            output::emit(&output::clean(&line))?;
+            output::emit(&output::sanitize(&line))?;
         }
     }
     Ok(())

@@ -16,13 +16,13 @@ use super::error::CliError;
 #[derive(Debug, thiserror::Error)]
 pub enum SysError {
     /// The async runtime could not be started.
-    #[error("no runtime could be started: {0}")]
+    #[error("failed to start the async runtime: {0}")]
     Runtime(std::io::Error),
-    /// A folder could not be created.
-    #[error("the folder {} cannot be made: {}", .0.display(), .1)]
-    CreateFolder(PathBuf, std::io::Error),
+    /// A directory could not be created.
+    #[error("failed to create directory {}: {}", .0.display(), .1)]
+    CreateDir(PathBuf, std::io::Error),
     /// A file could not be written.
-    #[error("{} cannot be written: {}", .0.display(), .1)]
+    #[error("failed to write {}: {}", .0.display(), .1)]
     Write(PathBuf, std::io::Error),
     /// No random bytes were available.
     #[error("the system's random number generator failed")]
@@ -35,7 +35,7 @@ impl From<SysError> for CliError {
     }
 }
 
-/// Answers no peer; for a cluster that runs only for one change.
+/// A peer service that rejects every call, for a cluster that runs only to make one change.
 pub struct NoPeers;
 
 impl PeerService for NoPeers {
@@ -45,11 +45,11 @@ impl PeerService for NoPeers {
         route: &'a str,
         _request: Bytes,
     ) -> Pin<Box<dyn Future<Output = Result<Bytes, argosy_cluster::PeerServiceError>> + Send + 'a>> {
-        Box::pin(async move { Err(format!("`{route}` is not answered while the node is being made").into()) })
+        Box::pin(async move { Err(format!("`{route}` is unavailable while the node is being initialized").into()) })
     }
 }
 
-/// A runtime for the services.
+/// Builds the multi-threaded runtime for the services.
 pub fn runtime() -> Result<tokio::runtime::Runtime, SysError> {
     tokio::runtime::Builder::new_multi_thread()
         .enable_all()
@@ -58,40 +58,40 @@ pub fn runtime() -> Result<tokio::runtime::Runtime, SysError> {
         .map_err(SysError::Runtime)
 }
 
-/// Makes a folder that only its owner can enter, with what is missing above it.
-pub fn make_private_folder(path: &Path) -> Result<(), SysError> {
+/// Creates a directory and any missing parents with mode 0700.
+pub fn create_private_dir(path: &Path) -> Result<(), SysError> {
     std::fs::DirBuilder::new()
         .recursive(true)
         .mode(0o700)
         .create(path)
-        .map_err(|error| SysError::CreateFolder(path.to_owned(), error))
+        .map_err(|error| SysError::CreateDir(path.to_owned(), error))
 }
 
-/// Writes a file whole: a new file beside it, synced, renamed over it, the folder synced. The new file has a name that
-/// nobody can foresee: one that is there already would be somebody else's, to be lost or to be read by him.
+/// Writes a file atomically: writes and syncs a temporary file, renames it to `path`, then syncs the directory.
+///
+/// The temporary name is random. With a predictable name, an existing file of another user could be overwritten, or
+/// that user could read the content.
 pub fn write_file(path: &Path, content: &[u8], mode: u32) -> Result<(), SysError> {
     let fail = |error: std::io::Error| SysError::Write(path.to_owned(), error);
-    // Of a bare name the folder is empty, and means this one.
-    let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty());
-    let folder = folder.unwrap_or(Path::new("."));
-    let staged = folder.join(format!(".argosy-{}.new", new_request_id()?));
-    let written = std::fs::OpenOptions::new()
+    // The parent of a bare file name is empty, which means the current directory.
+    let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty());
+    let dir = dir.unwrap_or(Path::new("."));
+    let temp_path = dir.join(format!(".argosy-{}.new", new_request_id()?));
+    let result = std::fs::OpenOptions::new()
         .write(true)
         .create_new(true)
         .mode(mode)
-        .open(&staged)
+        .open(&temp_path)
         .and_then(|mut file| file.write_all(content).and_then(|()| file.sync_all()))
-        .and_then(|()| std::fs::rename(&staged, path));
-    if let Err(error) = written {
-        let _ = std::fs::remove_file(&staged);
+        .and_then(|()| std::fs::rename(&temp_path, path));
+    if let Err(error) = result {
+        let _ = std::fs::remove_file(&temp_path);
         return Err(fail(error));
     }
-    std::fs::File::open(folder)
-        .and_then(|folder| folder.sync_all())
-        .map_err(fail)
+    std::fs::File::open(dir).and_then(|dir| dir.sync_all()).map_err(fail)
 }
 
-/// A fresh request id.
+/// Generates a random request ID.
 pub fn new_request_id() -> Result<RequestId, SysError> {
     random().map(RequestId)
 }
@@ -103,14 +103,14 @@ pub fn random<const N: usize>() -> Result<[u8; N], SysError> {
     Ok(bytes)
 }
 
-/// A password for people to copy: 20 letters and digits, about 100 random bits.
-pub fn new_password() -> Result<Zeroizing<String>, SysError> {
-    const LETTERS: &[u8; 32] = b"abcdefghijkmnpqrstuvwxyz23456789";
+/// Generates a password that is easy to copy: 20 letters and digits, about 100 bits of entropy.
+pub fn generate_password() -> Result<Zeroizing<String>, SysError> {
+    const ALPHABET: &[u8; 32] = b"abcdefghijkmnpqrstuvwxyz23456789";
     let bytes = Zeroizing::new(random::<20>()?);
     Ok(Zeroizing::new(
         bytes
             .iter()
-            .map(|byte| char::from(LETTERS[usize::from(byte % 32)]))
+            .map(|byte| char::from(ALPHABET[usize::from(byte % 32)]))
             .collect(),
     ))
 }

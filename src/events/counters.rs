@@ -32,7 +32,7 @@ pub struct Counters {
 }
 
 impl Default for Counters {
-    /// Counts without exporting.
+    /// Creates counters that are not exported.
     fn default() -> Self {
         Self::new(&Metrics::default())
     }
@@ -109,8 +109,8 @@ impl Counters {
     }
 
     /// Records the duration of an fsync on a storage, whether or not it succeeded.
-    pub fn fsynced(&self, storage: &Name, took: Duration) {
-        self.fsync_duration.observe([storage.as_str()], took);
+    pub fn fsynced(&self, storage: &Name, elapsed: Duration) {
+        self.fsync_duration.observe([storage.as_str()], elapsed);
     }
 
     /// Counts bytes written to a file. Called during the transfer, so that long transfers show up before they finish.

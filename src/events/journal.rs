@@ -1,7 +1,7 @@
-//! The journal: this node's events as JSON lines in files, numbered without a gap, written before the reply.
+//! The event journal: this node's events, stored as consecutively numbered JSON lines.
 //!
-//! A line is in the file when [`Journal::record`] returns, and on stable storage within
-//! [`limits::SYNC_EVERY`]. Who reads it, and copies between nodes, are left to others.
+//! An event is recorded before the client gets its response. The line is in the file when [`Journal::record`] returns,
+//! and on stable storage within [`limits::SYNC_INTERVAL`].
 
 use std::fs::{DirBuilder, File};
 use std::io::Write;
@@ -15,21 +15,23 @@ use parking_lot::Mutex;
 
 use super::counters::Counters;
 use super::metrics::Metrics;
-use super::segments::{begin, create, files, first_number, sync_folder};
-use super::timestamp::Stamp;
+use super::segments::{create, first_sequence, list_files, open_or_create, sync_dir};
+use super::timestamp::TimestampFormatter;
 use super::{Event, json, limits};
 
-/// Why the journal could not be opened.
+/// A failure to open the journal.
 #[derive(Debug, thiserror::Error)]
-#[error("cannot open the event journal at {}", path.display())]
+#[error("failed to open the event journal at {}", path.display())]
 pub struct JournalError {
-    /// On which path.
+    /// The journal's directory.
     pub path: PathBuf,
-    /// Why.
+    /// The underlying I/O error.
     pub source: std::io::Error,
 }
 
-/// Where events go; cheap to clone. The default one writes nowhere but counts (for tests of other rooms).
+/// A cheaply cloneable handle to the event journal.
+///
+/// The default journal counts events without writing them, which is useful in tests.
 #[derive(Debug, Clone, Default)]
 pub struct Journal {
     inner: Arc<Inner>,
@@ -39,75 +41,76 @@ pub struct Journal {
 struct Inner {
     clock: Clock,
     node: String,
-    /// How each line begins, up to its number; empty: nothing is written.
-    head: String,
-    stamp: Stamp,
-    tally: Counters,
-    open: Mutex<Option<Open>>,
-    /// Held during a sync, so that nobody takes for synced what another one has only begun with.
-    syncing: Mutex<()>,
+    /// The start of every line, up to the sequence number. If it is empty, nothing is written.
+    line_prefix: String,
+    timestamps: TimestampFormatter,
+    counters: Counters,
+    writer: Mutex<Option<Writer>>,
+    /// Held during a sync, so that a second caller cannot return while the first caller's sync is still in progress.
+    sync_lock: Mutex<()>,
     stopping: AtomicBool,
 }
 
 #[derive(Debug)]
-struct Open {
-    folder: PathBuf,
+struct Writer {
+    dir: PathBuf,
     file: File,
-    /// Full ones that are not synced yet, nor is the folder since they were.
-    full: Vec<File>,
+    /// Rotated files that have not been synced yet. While there are any, the directory needs a sync too.
+    rotated: Vec<File>,
     bytes: u64,
-    begun: UnixMillis,
-    next: u64,
+    opened_at: UnixMillis,
+    next_sequence: u64,
     unsynced: bool,
-    /// The last event could not be written.
-    failing: bool,
-    /// The last turn to another file failed.
-    stuck: bool,
+    /// Set if the last write failed.
+    write_failed: bool,
+    /// Set if the last rotation failed.
+    rotation_failed: bool,
 }
 
 impl Journal {
-    /// Opens the journal in `folder`, going on after the last whole line; begins a thread that syncs.
-    pub fn open(folder: &Path, node: &str, clock: Clock) -> Result<Self, JournalError> {
-        Self::open_with_metrics(folder, node, clock, &Metrics::default())
+    /// Opens the journal in `dir` and starts a background thread that syncs it. Appending resumes after the last
+    /// complete line.
+    pub fn open(dir: &Path, node: &str, clock: Clock) -> Result<Self, JournalError> {
+        Self::open_with_metrics(dir, node, clock, &Metrics::default())
     }
 
     /// Like [`Journal::open`], and registers the journal's [`Counters`] in `metrics`.
-    pub fn open_with_metrics(folder: &Path, node: &str, clock: Clock, metrics: &Metrics) -> Result<Self, JournalError> {
-        let fail = |source| JournalError {
-            path: folder.to_owned(),
+    pub fn open_with_metrics(dir: &Path, node: &str, clock: Clock, metrics: &Metrics) -> Result<Self, JournalError> {
+        let map_error = |source| JournalError {
+            path: dir.to_owned(),
             source,
         };
-        // Who moves which files from where is nobody else's business, and the folder above may be open to all.
-        let made = DirBuilder::new().recursive(true).mode(0o700).create(folder);
-        made.map_err(fail)?;
-        let newest = files(folder).map_err(fail)?.pop();
-        let first = newest.as_deref().and_then(first_number).unwrap_or(1);
-        let begun = clock.now();
-        let (file, bytes, next) = begin(folder, first).map_err(fail)?;
-        sync_folder(folder).map_err(fail)?;
-        let open = Open {
-            folder: folder.to_owned(),
+        // The journal reveals accounts, addresses and file names, and the parent directory may be world-readable.
+        let created = DirBuilder::new().recursive(true).mode(0o700).create(dir);
+        created.map_err(map_error)?;
+        let newest = list_files(dir).map_err(map_error)?.pop();
+        let first = newest.as_deref().and_then(first_sequence).unwrap_or(1);
+        let opened_at = clock.now();
+        let (file, bytes, next_sequence) = open_or_create(dir, first).map_err(map_error)?;
+        sync_dir(dir).map_err(map_error)?;
+        let writer = Writer {
+            dir: dir.to_owned(),
             file,
-            full: Vec::new(),
+            rotated: Vec::new(),
             bytes,
-            begun,
-            next,
+            opened_at,
+            next_sequence,
             unsynced: false,
-            failing: false,
-            stuck: false,
+            write_failed: false,
+            rotation_failed: false,
         };
         let inner = Arc::new(Inner {
             clock,
             node: node.to_owned(),
-            head: head(node),
-            stamp: Stamp::default(),
-            tally: Counters::new(metrics),
-            open: Mutex::new(Some(open)),
-            syncing: Mutex::default(),
+            line_prefix: line_prefix(node),
+            timestamps: TimestampFormatter::default(),
+            counters: Counters::new(metrics),
+            writer: Mutex::new(Some(writer)),
+            sync_lock: Mutex::default(),
             stopping: AtomicBool::new(false),
         });
         let weak = Arc::downgrade(&inner);
-        let syncer = move || {
+        let sync_loop = move || {
             while let Some(inner) = weak.upgrade() {
                 inner.sync();
                 let stop = inner.stopping.load(Ordering::Relaxed);
@@ -115,58 +118,60 @@ impl Journal {
                 if stop {
                     break;
                 }
-                std::thread::sleep(limits::SYNC_EVERY);
+                std::thread::sleep(limits::SYNC_INTERVAL);
             }
         };
         std::thread::Builder::new()
             .name("journal-sync".to_owned())
-            .spawn(syncer)
-            .map_err(fail)?;
+            .spawn(sync_loop)
+            .map_err(map_error)?;
         Ok(Self { inner })
     }
 
-    /// Writes one event. A journal that cannot be written is counted, and logged once until it can be again; the
-    /// operation goes on.
+    /// Counts an event and writes it to the journal.
+    ///
+    /// A failed write does not fail the caller's operation. Every failure is counted, but only the first is logged
+    /// until the journal recovers.
     pub fn record(&self, event: Event) {
-        self.inner.tally.count(&event);
-        let Inner { node, head, .. } = &*self.inner;
-        if head.is_empty() {
+        self.inner.counters.count(&event);
+        let Inner { node, line_prefix, .. } = &*self.inner;
+        if line_prefix.is_empty() {
             return;
         }
-        // All but the number is made before anybody has to wait for it.
+        // Serialize everything except the sequence number before taking the lock.
         let now = self.inner.clock.now();
-        let rest = json::render(node, &self.inner.stamp.of(now), &event);
-        let mut guard = self.inner.open.lock();
-        let Some(open) = guard.as_mut() else { return };
-        let written = match rest {
-            Ok(rest) => open.append(&whole(head, open.next, &rest), now),
+        let body = json::render(node, &self.inner.timestamps.format(now), &event);
+        let mut guard = self.inner.writer.lock();
+        let Some(writer) = guard.as_mut() else { return };
+        let written = match body {
+            Ok(body) => writer.append(&build_line(line_prefix, writer.next_sequence, &body), now),
             Err(error) => Err(error.into()),
         };
-        let was_failing = std::mem::replace(&mut open.failing, written.is_err());
-        let folder = open.folder.display();
+        let was_failing = std::mem::replace(&mut writer.write_failed, written.is_err());
+        let dir = writer.dir.display();
         match written {
-            Ok(()) if was_failing => tracing::info!(%folder, "events are written to the journal again"),
+            Ok(()) if was_failing => tracing::info!(%dir, "writing to the event journal has recovered"),
             Ok(()) => {}
             Err(error) => {
-                self.inner.tally.journal_failed();
+                self.inner.counters.journal_failed();
                 if !was_failing {
-                    tracing::error!(%folder, %error, "events cannot be written to the journal, this one and until told");
+                    tracing::error!(%dir, %error, "failed to write to the event journal; dropping events until it recovers");
                 }
             }
         }
     }
 
-    /// Counts an event of which there are too many to write each one.
+    /// Counts an event without writing it. Used for events that are too frequent to write individually.
     pub fn count(&self, event: &Event) {
-        self.inner.tally.count(event);
+        self.inner.counters.count(event);
     }
 
-    /// Everything that was counted.
-    pub fn tally(&self) -> &Counters {
-        &self.inner.tally
+    /// Returns the counters that are derived from events.
+    pub fn counters(&self) -> &Counters {
+        &self.inner.counters
     }
 
-    /// Ends the syncing thread; what was written is on stable storage when this returns. For the end of a node.
+    /// Stops the sync thread and syncs all written events to stable storage before returning. Called at node shutdown.
     pub fn stop(&self) {
         self.inner.stopping.store(true, Ordering::Relaxed);
         self.inner.sync();
@@ -174,104 +179,105 @@ impl Journal {
 }
 
 impl Inner {
-    /// Syncs outside the lock, so that nobody waits for the disk to write an event.
+    /// Syncs outside the writer lock, so that recording an event never waits for an fsync.
     fn sync(&self) {
-        let _syncing = self.syncing.lock();
-        let (full, file, folder) = {
-            let mut guard = self.open.lock();
-            let Some(open) = guard.as_mut().filter(|open| open.unsynced) else {
+        let _sync_guard = self.sync_lock.lock();
+        let (rotated, file, dir) = {
+            let mut guard = self.writer.lock();
+            let Some(writer) = guard.as_mut().filter(|writer| writer.unsynced) else {
                 return;
             };
-            open.unsynced = false;
+            writer.unsynced = false;
             (
-                std::mem::take(&mut open.full),
-                open.file.try_clone(),
-                open.folder.clone(),
+                std::mem::take(&mut writer.rotated),
+                writer.file.try_clone(),
+                writer.dir.clone(),
             )
         };
         let sync = || {
-            full.iter().try_for_each(File::sync_data)?;
-            if !full.is_empty() {
-                sync_folder(&folder)?;
+            rotated.iter().try_for_each(File::sync_data)?;
+            if !rotated.is_empty() {
+                sync_dir(&dir)?;
             }
             file?.sync_data()
         };
         if let Err(error) = sync() {
-            self.tally.journal_failed();
-            tracing::error!(%error, "the event journal could not be synced: a power cut may lose recent events");
+            self.counters.journal_failed();
+            tracing::error!(%error, "failed to sync the event journal; recent events may be lost on power failure");
         }
     }
 }
 
-impl Open {
+impl Writer {
     fn append(&mut self, bytes: &[u8], now: UnixMillis) -> std::io::Result<()> {
-        // A clock that was set back by so much ends a file too: else it would grow until that moment comes again.
-        let age = now.0.abs_diff(self.begun.0);
+        // Also rotate if the clock jumped back by the maximum age. Otherwise the file would grow until the clock caught
+        // up.
+        let age = now.0.abs_diff(self.opened_at.0);
         if self.bytes > 0
-            && (self.bytes >= limits::FILE_BYTES_MAX || u128::from(age) >= limits::FILE_AGE_MAX.as_millis())
+            && (self.bytes >= limits::MAX_FILE_BYTES || u128::from(age) >= limits::MAX_FILE_AGE.as_millis())
         {
-            // That costs no event: it is written where the ones before it are.
-            let turned = self.turn(now);
-            let was_stuck = std::mem::replace(&mut self.stuck, turned.is_err());
-            if let Err(error) = turned
-                && !was_stuck
+            // A failed rotation loses no event: the line is appended to the current file.
+            let result = self.rotate(now);
+            let was_failing = std::mem::replace(&mut self.rotation_failed, result.is_err());
+            if let Err(error) = result
+                && !was_failing
             {
-                let folder = self.folder.display();
-                tracing::error!(%folder, %error, "the journal cannot begin a file or remove an old one, and takes more room");
+                let dir = self.dir.display();
+                tracing::error!(%dir, %error, "failed to create a journal file or delete an old one; disk usage will grow");
             }
         }
         #[cfg(feature = "injected-bugs")]
-        if self.next.is_multiple_of(20)
-            && argosy_model::injected_bugs::is(argosy_model::injected_bugs::Bug::TornJournal)
+        if self.next_sequence.is_multiple_of(20)
+            && argosy_model::injected_bugs::is_active(argosy_model::injected_bugs::Bug::TornJournal)
         {
             self.file.write_all(&bytes[..bytes.len() / 2])?;
         }
         #[cfg(feature = "injected-bugs")]
-        if argosy_model::injected_bugs::is(argosy_model::injected_bugs::Bug::LeakDisk) {
-            // So much that few events show it, and no more than a small disk bears.
-            let taken = self.next.min(128) * 2 * 1024 * 1024;
-            rustix::fs::fallocate(&self.file, rustix::fs::FallocateFlags::KEEP_SIZE, 0, taken)?;
+        if argosy_model::injected_bugs::is_active(argosy_model::injected_bugs::Bug::LeakDisk) {
+            // Leak enough for a few events to reveal it, but not enough to fill a small disk.
+            let leaked_bytes = self.next_sequence.min(128) * 2 * 1024 * 1024;
+            rustix::fs::fallocate(&self.file, rustix::fs::FallocateFlags::KEEP_SIZE, 0, leaked_bytes)?;
         }
         if let Err(error) = self.file.write_all(bytes) {
-            // A full disk takes a part of a line: the next one must not stand behind it.
+            // A full disk may have accepted part of the line. Truncate it so that it does not corrupt the next line.
             self.file.set_len(self.bytes)?;
             return Err(error);
         }
         self.bytes += bytes.len() as u64;
-        self.next += 1;
+        self.next_sequence += 1;
         self.unsynced = true;
         Ok(())
     }
 
-    /// Goes on in a new file, and removes the oldest ones.
-    fn turn(&mut self, now: UnixMillis) -> std::io::Result<()> {
-        let file = create(&self.folder, self.next)?;
-        // Synced with the next: nobody who tells of an event waits for the disk.
-        self.full.push(std::mem::replace(&mut self.file, file));
+    /// Switches to a new file and deletes the oldest files beyond the retention limit.
+    fn rotate(&mut self, now: UnixMillis) -> std::io::Result<()> {
+        let file = create(&self.dir, self.next_sequence)?;
+        // Defer the old file to the next periodic sync, so that the caller does not wait for the disk.
+        self.rotated.push(std::mem::replace(&mut self.file, file));
         self.unsynced = true;
         self.bytes = 0;
-        self.begun = now;
-        for old in files(&self.folder)?.iter().rev().skip(limits::FILES_MAX) {
+        self.opened_at = now;
+        for old in list_files(&self.dir)?.iter().rev().skip(limits::MAX_FILES) {
             std::fs::remove_file(old)?;
         }
         Ok(())
     }
 }
 
-/// How a line of `node` begins.
-fn head(node: &str) -> String {
-    let mut head = format!("{{\"id\":{}", serde_json::Value::from(format!("{node}-")));
-    head.pop();
-    head
+/// Returns the start of each line of `node`, up to the sequence number in its `id` field.
+fn line_prefix(node: &str) -> String {
+    let mut prefix = format!("{{\"id\":{}", serde_json::Value::from(format!("{node}-")));
+    prefix.pop();
+    prefix
 }
 
-/// A line: its number put before the rest of its object.
-fn whole(head: &str, number: u64, rest: &[u8]) -> Vec<u8> {
-    let mut line = Vec::with_capacity(head.len() + rest.len() + 24);
-    line.extend_from_slice(head.as_bytes());
-    line.extend_from_slice(number.to_string().as_bytes());
+/// Builds a line by inserting the `id` field at the start of the JSON object `body`.
+fn build_line(prefix: &str, sequence: u64, body: &[u8]) -> Vec<u8> {
+    let mut line = Vec::with_capacity(prefix.len() + body.len() + 24);
+    line.extend_from_slice(prefix.as_bytes());
+    line.extend_from_slice(sequence.to_string().as_bytes());
     line.extend_from_slice(b"\",");
-    line.extend_from_slice(&rest[1..]);
+    line.extend_from_slice(&body[1..]);
     line.push(b'\n');
     line
 }
@@ -285,9 +291,9 @@ mod tests {
     use super::*;
     use crate::{AdminRequest, EventOutcome};
 
-    fn lines(folder: &Path) -> Vec<serde_json::Value> {
+    fn lines(dir: &Path) -> Vec<serde_json::Value> {
         let mut all = Vec::new();
-        for file in files(folder).unwrap() {
+        for file in list_files(dir).unwrap() {
             let text = std::fs::read_to_string(file).unwrap();
             all.extend(text.lines().filter_map(|line| serde_json::from_str(line).ok()));
         }
@@ -295,32 +301,35 @@ mod tests {
     }
 
     #[test]
-    fn events_are_numbered_without_a_gap_over_a_restart_and_a_cut_line() {
-        let folder = tempfile::tempdir().unwrap();
+    fn sequence_has_no_gaps_after_restart_and_torn_line() {
+        let dir = tempfile::tempdir().unwrap();
         let clock = Clock::fixed(UnixMillis(1_800_000_000_000));
-        let journal = Journal::open(folder.path(), "node-1", clock.clone()).unwrap();
+        let journal = Journal::open(dir.path(), "node-1", clock.clone()).unwrap();
         for _ in 0..3 {
             journal.record(Event::NodeStarted { version: "1" });
         }
         drop(journal);
-        let newest = files(folder.path()).unwrap().pop().unwrap();
+        let newest = list_files(dir.path()).unwrap().pop().unwrap();
         OpenOptions::new()
             .append(true)
             .open(newest)
             .unwrap()
             .write_all(b"{\"id\":\"node-1-4\",\"ti")
             .unwrap();
-        let journal = Journal::open(folder.path(), "node-1", clock.clone()).unwrap();
+        let journal = Journal::open(dir.path(), "node-1", clock.clone()).unwrap();
         journal.record(Event::NodeStopped {
             reason: "a\nb".to_owned(),
         });
-        for (hours, files_then) in [(25, 2), (26, 2), (1, 3)] {
+        for (hours, expected_files) in [(25, 2), (26, 2), (1, 3)] {
             clock.set(UnixMillis(1_800_000_000_000 + hours * 3600 * 1000));
             journal.record(Event::NodeStarted { version: "1" });
-            let found = files(folder.path()).unwrap().len();
-            assert_eq!(found, files_then, "{hours}: a day begins a file, forwards and back");
+            let found = list_files(dir.path()).unwrap().len();
+            assert_eq!(
+                found, expected_files,
+                "hour {hours}: a clock jump of a day in either direction must rotate the file"
+            );
         }
-        let ids: Vec<_> = lines(folder.path())
+        let ids: Vec<_> = lines(dir.path())
             .iter()
             .map(|line| line["id"].as_str().unwrap().to_owned())
             .collect();
@@ -329,21 +338,21 @@ mod tests {
     }
 
     #[test]
-    fn nobody_else_on_the_machine_can_read_a_journal() {
+    fn journal_directory_is_private() {
         use std::os::unix::fs::PermissionsExt;
 
-        let folder = tempfile::tempdir().unwrap();
-        std::fs::set_permissions(folder.path(), std::fs::Permissions::from_mode(0o755)).unwrap();
-        let events = folder.path().join("events");
+        let dir = tempfile::tempdir().unwrap();
+        std::fs::set_permissions(dir.path(), std::fs::Permissions::from_mode(0o755)).unwrap();
+        let events = dir.path().join("events");
         drop(Journal::open(&events, "n", Clock::system()).unwrap());
         assert_eq!(std::fs::metadata(events).unwrap().permissions().mode() & 0o777, 0o700);
     }
 
     #[test]
-    fn a_node_that_restarts_often_goes_on_in_one_file_whatever_its_last_line_was() {
-        let folder = tempfile::tempdir().unwrap();
-        let open = || Journal::open(folder.path(), "n", Clock::system()).unwrap();
-        for _ in 0..=limits::FILES_MAX {
+    fn restarts_append_to_same_file_even_after_long_line() {
+        let dir = tempfile::tempdir().unwrap();
+        let open = || Journal::open(dir.path(), "n", Clock::system()).unwrap();
+        for _ in 0..=limits::MAX_FILES {
             open().record(Event::NodeStarted { version: "1" });
         }
         open().record(Event::CatalogChanged {
@@ -354,60 +363,57 @@ mod tests {
             objects: vec!["put account `partner`".to_owned(); 10_000],
         });
         open().record(Event::NodeStarted { version: "1" });
-        let lines = lines(folder.path());
+        let lines = lines(dir.path());
         let ids: Vec<_> = lines.iter().map(|line| line["id"].as_str().unwrap()).collect();
         let expected: Vec<_> = (1..=lines.len()).map(|number| format!("n-{number}")).collect();
         assert_eq!(ids, expected);
-        assert_eq!(lines.len(), limits::FILES_MAX + 3);
-        assert_eq!(files(folder.path()).unwrap().len(), 1);
+        assert_eq!(lines.len(), limits::MAX_FILES + 3);
+        assert_eq!(list_files(dir.path()).unwrap().len(), 1);
     }
 
     #[test]
-    fn a_part_of_the_first_line_is_gone_when_its_file_is_begun_again() {
-        let folder = tempfile::tempdir().unwrap();
-        let journal = Journal::open(folder.path(), "n", Clock::system()).unwrap();
+    fn reopening_truncates_partial_first_line() {
+        let dir = tempfile::tempdir().unwrap();
+        let journal = Journal::open(dir.path(), "n", Clock::system()).unwrap();
         drop(journal);
-        let only = files(folder.path()).unwrap().pop().unwrap();
-        std::fs::write(&only, b"{\"id\":\"n-1\",\"ti").unwrap();
-        let journal = Journal::open(folder.path(), "n", Clock::system()).unwrap();
+        let path = list_files(dir.path()).unwrap().pop().unwrap();
+        std::fs::write(&path, b"{\"id\":\"n-1\",\"ti").unwrap();
+        let journal = Journal::open(dir.path(), "n", Clock::system()).unwrap();
         journal.record(Event::NodeStarted { version: "1" });
-        let text = std::fs::read_to_string(only).unwrap();
-        assert_eq!((text.lines().count(), lines(folder.path()).len()), (1, 1), "{text}");
+        let text = std::fs::read_to_string(path).unwrap();
+        assert_eq!((text.lines().count(), lines(dir.path()).len()), (1, 1), "{text}");
     }
 
     #[test]
     #[ignore = "needs root to mount a tmpfs"]
-    fn a_full_disk_leaves_no_part_of_a_line() {
-        let folder = tempfile::tempdir().unwrap();
+    fn full_disk_leaves_no_partial_line() {
+        let dir = tempfile::tempdir().unwrap();
         let mounted = std::process::Command::new("mount")
             .args(["-t", "tmpfs", "-o", "size=16k", "argosy-test"])
-            .arg(folder.path())
+            .arg(dir.path())
             .status();
         assert!(
             mounted.unwrap().success(),
-            "this test mounts a tmpfs and so runs as root"
+            "failed to mount a tmpfs; this test must run as root"
         );
-        let journal = Journal::open(folder.path(), "n", Clock::system()).unwrap();
+        let journal = Journal::open(dir.path(), "n", Clock::system()).unwrap();
         for _ in 0..500 {
             journal.record(Event::NodeStarted { version: "1" });
         }
-        let only = files(folder.path()).unwrap().pop().unwrap();
-        let text = std::fs::read_to_string(only).unwrap();
-        let whole = lines(folder.path()).len();
+        let path = list_files(dir.path()).unwrap().pop().unwrap();
+        let text = std::fs::read_to_string(path).unwrap();
+        let complete = lines(dir.path()).len();
         drop(journal);
-        let unmounted = std::process::Command::new("umount")
-            .arg("-l")
-            .arg(folder.path())
-            .status();
+        let unmounted = std::process::Command::new("umount").arg("-l").arg(dir.path()).status();
         assert!(unmounted.unwrap().success());
-        assert!((10..500).contains(&whole), "{whole} lines fitted");
-        assert!(text.ends_with('\n') && text.lines().count() == whole, "{text}");
+        assert!((10..500).contains(&complete), "{complete} lines fitted");
+        assert!(text.ends_with('\n') && text.lines().count() == complete, "{text}");
     }
 
     #[test]
-    fn what_was_asked_outside_the_catalog_is_written_with_actor_peer_and_outcome() {
-        let folder = tempfile::tempdir().unwrap();
-        let journal = Journal::open(folder.path(), "n", Clock::system()).unwrap();
+    fn admin_requests_record_actor_peer_and_outcome() {
+        let dir = tempfile::tempdir().unwrap();
+        let journal = Journal::open(dir.path(), "n", Clock::system()).unwrap();
         let request = |outcome| AdminRequest {
             actor: "anna".to_owned(),
             from: "192.0.2.7:4000".to_owned(),
@@ -428,10 +434,10 @@ mod tests {
         journal.record(Event::SessionCloseRequested {
             session: SessionId(0xff),
             target: None,
-            request: request(EventOutcome::Error("no node has it".to_owned())),
+            request: request(EventOutcome::Error("session not found".to_owned())),
         });
-        let lines = lines(folder.path());
-        let told: Vec<_> = lines
+        let lines = lines(dir.path());
+        let recorded: Vec<_> = lines
             .iter()
             .map(|line| (line["number"].as_u64().unwrap(), line["event"].as_str().unwrap()))
             .collect();
@@ -441,7 +447,7 @@ mod tests {
             (44, "leadership-moved"),
             (45, "session-close-requested"),
         ];
-        assert_eq!(told, expected);
+        assert_eq!(recorded, expected);
         for line in &lines {
             assert_eq!(
                 (&line["actor"], &line["from"]),
@@ -464,9 +470,9 @@ mod tests {
     }
 
     #[test]
-    fn text_from_outside_cannot_forge_a_line() {
-        let folder = tempfile::tempdir().unwrap();
-        let journal = Journal::open(folder.path(), "n", Clock::system()).unwrap();
+    fn untrusted_text_cannot_forge_line() {
+        let dir = tempfile::tempdir().unwrap();
+        let journal = Journal::open(dir.path(), "n", Clock::system()).unwrap();
         let account = format!("x\n{{\"event\":\"login-accepted\"}}{}", "y".repeat(5000));
         journal.record(Event::LoginFailed {
             account,
@@ -476,29 +482,29 @@ mod tests {
             method: "password",
             reason: "wrong".to_owned(),
         });
-        let lines = lines(folder.path());
+        let lines = lines(dir.path());
         assert_eq!(lines.len(), 1);
         assert_eq!(lines[0]["event"], "login-failed");
-        assert_eq!(lines[0]["account"].as_str().unwrap().len(), limits::TEXT_BYTES_MAX);
+        assert_eq!(lines[0]["account"].as_str().unwrap().len(), limits::MAX_TEXT_BYTES);
     }
 
     mod sync {
-        //! What was written reaches stable storage by itself, and not one event at a time.
+        //! Tests that events are synced automatically and in batches.
 
         use std::fs::OpenOptions;
         use std::time::{Duration, Instant};
 
         use super::*;
 
-        /// Puts a device, which takes all that is written and cannot be synced, where `place` says: each sync of it is a failure,
-        /// and those are counted.
+        /// Uses `install` to give the writer `/dev/null`, which accepts writes but cannot be synced. Every sync then
+        /// fails, so the failure counter shows the number of syncs.
         #[track_caller]
-        fn check(place: impl FnOnce(&mut Open, File)) {
-            let folder = tempfile::tempdir().unwrap();
-            let journal = Journal::open(folder.path(), "n", Clock::system()).unwrap();
+        fn check(install: impl FnOnce(&mut Writer, File)) {
+            let dir = tempfile::tempdir().unwrap();
+            let journal = Journal::open(dir.path(), "n", Clock::system()).unwrap();
             let device = OpenOptions::new().write(true).open("/dev/null").unwrap();
-            place(journal.inner.open.lock().as_mut().unwrap(), device);
-            let syncs = || journal.tally().counts().journal_failures;
+            install(journal.inner.writer.lock().as_mut().unwrap(), device);
+            let syncs = || journal.counters().counts().journal_failures;
             for _ in 0..1000 {
                 journal.record(Event::NodeStarted { version: "1" });
             }
@@ -511,28 +517,28 @@ mod tests {
         }
 
         #[test]
-        fn events_are_synced_in_groups_without_being_asked_for() {
-            assert!(limits::SYNC_EVERY < Duration::from_secs(1));
-            check(|open, device| open.file = device);
-            // A full file is synced after the next was begun.
-            check(|open, device| open.full.push(device));
+        fn syncs_automatically_in_batches() {
+            assert!(limits::SYNC_INTERVAL < Duration::from_secs(1));
+            check(|writer, device| writer.file = device);
+            // A rotated file must be synced too.
+            check(|writer, device| writer.rotated.push(device));
         }
 
         #[test]
-        fn a_stop_waits_for_a_sync_that_is_still_running() {
-            let folder = tempfile::tempdir().unwrap();
-            let journal = Journal::open(folder.path(), "n", Clock::system()).unwrap();
-            let running = journal.inner.syncing.lock();
-            let (ended, stopped) = std::sync::mpsc::channel();
+        fn stop_waits_for_sync_in_progress() {
+            let dir = tempfile::tempdir().unwrap();
+            let journal = Journal::open(dir.path(), "n", Clock::system()).unwrap();
+            let guard = journal.inner.sync_lock.lock();
+            let (stopped_tx, stopped_rx) = std::sync::mpsc::channel();
             let stopping = journal.clone();
             let thread = std::thread::spawn(move || {
                 stopping.stop();
-                ended.send(()).unwrap();
+                stopped_tx.send(()).unwrap();
             });
-            assert!(stopped.recv_timeout(Duration::from_millis(100)).is_err());
-            drop(running);
+            assert!(stopped_rx.recv_timeout(Duration::from_millis(100)).is_err());
+            drop(guard);
             thread.join().unwrap();
-            stopped.recv().unwrap();
+            stopped_rx.recv().unwrap();
         }
     }
 }

@@ -40,7 +40,7 @@ pub(super) fn render(node: &str, time: &str, event: &Event) -> serde_json::Resul
 
 /// Writes at most [`limits::TEXT_BYTES_MAX`] bytes of `text`.
 pub(super) fn truncated<S: Serializer>(text: &str, serializer: S) -> Result<S::Ok, S::Error> {
-    serializer.serialize_str(&text[..text.floor_char_boundary(limits::TEXT_BYTES_MAX)])
+    serializer.serialize_str(&text[..text.floor_char_boundary(limits::MAX_TEXT_BYTES)])
 }
 
 pub(super) fn display<S: Serializer>(value: &impl Display, serializer: S) -> Result<S::Ok, S::Error> {
@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn the_readme_command_finds_failed_logins_and_operations() {
+    fn readme_command_finds_failed_logins_and_operations() {
         let login = Event::LoginFailed {
             account: "alice".to_owned(),
             peer: peer(),
@@ -171,9 +171,9 @@ mod tests {
             (upload(EventOutcome::Error(String::new())), r#""outcome":"error""#),
         ] {
             let line = line(&event);
-            for sought in [r#""account":"alice""#, pattern] {
-                assert!(line.contains(sought), "{sought} is not in {line}");
-                assert!(readme.contains(sought), "{sought} is not in the README");
+            for needle in [r#""account":"alice""#, pattern] {
+                assert!(line.contains(needle), "{needle} is not in {line}");
+                assert!(readme.contains(needle), "{needle} is not in the README");
             }
         }
     }

@@ -1,41 +1,50 @@
-//! The journal's files: what they are called, and where one is gone on with.
-//!
-//! What is written into them is left to `journal`.
+//! Naming, creation and crash recovery of journal files.
 
 use std::fs::{File, OpenOptions};
 use std::path::{Path, PathBuf};
 
-/// Begins the file whose first event is `first`, or goes on with it after its last whole line: a crash leaves a part of
-/// one. Gives the file's length and the number of its next event too.
-pub(super) fn begin(folder: &Path, first: u64) -> std::io::Result<(File, u64, u64)> {
-    let path = folder.join(format!("events-{first:020}.jsonl"));
+/// Opens or creates the file whose first event has the sequence number `first`, and truncates any partial last line
+/// left by a crash.
+///
+/// Returns the file, its length and the sequence number of the next event.
+pub(super) fn open_or_create(dir: &Path, first: u64) -> std::io::Result<(File, u64, u64)> {
+    let path = dir.join(format!("events-{first:020}.jsonl"));
     let file = OpenOptions::new().create(true).append(true).open(&path)?;
     let lines = std::fs::read(&path)?;
-    let whole = lines.iter().rposition(|byte| *byte == b'\n').map_or(0, |at| at + 1);
-    file.set_len(whole as u64)?;
-    let last = lines[..whole].split(|byte| *byte == b'\n').rev().find_map(number_of);
-    Ok((file, whole as u64, last.map_or(first, |last| last + 1)))
+    let complete_len = lines
+        .iter()
+        .rposition(|byte| *byte == b'\n')
+        .map_or(0, |index| index + 1);
+    file.set_len(complete_len as u64)?;
+    let last = lines[..complete_len]
+        .split(|byte| *byte == b'\n')
+        .rev()
+        .find_map(parse_sequence);
+    Ok((file, complete_len as u64, last.map_or(first, |last| last + 1)))
 }
 
-/// Begins the file whose first event is `first`, where there is none yet. If it cannot, it leaves nothing behind: a restart
-/// would number on from there.
-pub(super) fn create(folder: &Path, first: u64) -> std::io::Result<File> {
-    let path = folder.join(format!("events-{first:020}.jsonl"));
+/// Creates the file whose first event has the sequence number `first`, failing if it exists.
+///
+/// A failure must leave no file behind, because a restart would continue the sequence from that file.
+pub(super) fn create(dir: &Path, first: u64) -> std::io::Result<File> {
+    let path = dir.join(format!("events-{first:020}.jsonl"));
     OpenOptions::new().create_new(true).append(true).open(path)
 }
 
-/// Puts the names of its files on stable storage.
-pub(super) fn sync_folder(folder: &Path) -> std::io::Result<()> {
-    File::open(folder)?.sync_all()
+/// Syncs the directory, so that the names of its files are durable.
+pub(super) fn sync_dir(dir: &Path) -> std::io::Result<()> {
+    File::open(dir)?.sync_all()
 }
 
-/// All files, the oldest first: they are named by the number of their first event. What has another name, as a copy that
-/// somebody made, is not the journal's.
-pub(super) fn files(folder: &Path) -> std::io::Result<Vec<PathBuf>> {
+/// Returns the journal files, oldest first.
+///
+/// Each file is named after the sequence number of its first event. Files with other names, such as manual copies, are
+/// ignored.
+pub(super) fn list_files(dir: &Path) -> std::io::Result<Vec<PathBuf>> {
     let mut found = Vec::new();
-    for entry in std::fs::read_dir(folder)? {
+    for entry in std::fs::read_dir(dir)? {
         let path = entry?.path();
-        if first_number(&path).is_some() {
+        if first_sequence(&path).is_some() {
             found.push(path);
         }
     }
@@ -43,14 +52,14 @@ pub(super) fn files(folder: &Path) -> std::io::Result<Vec<PathBuf>> {
     Ok(found)
 }
 
-/// The number in a file's name.
-pub(super) fn first_number(file: &Path) -> Option<u64> {
+/// Parses the sequence number of the first event from a file's name.
+pub(super) fn first_sequence(file: &Path) -> Option<u64> {
     let name = file.file_name()?.to_str()?;
     name.strip_prefix("events-")?.strip_suffix(".jsonl")?.parse().ok()
 }
 
-/// The number of a line's event.
-fn number_of(line: &[u8]) -> Option<u64> {
+/// Parses the sequence number from the `id` field of a line.
+fn parse_sequence(line: &[u8]) -> Option<u64> {
     let value: serde_json::Value = serde_json::from_slice(line).ok()?;
     value.get("id")?.as_str()?.rsplit('-').next()?.parse().ok()
 }
@@ -64,23 +73,23 @@ mod tests {
 
     const DAY_MILLIS: i64 = 24 * 3600 * 1000;
 
-    /// The numbers of all events, in the order of the files.
-    fn numbers(folder: &Path) -> Vec<u64> {
-        let files = files(folder).unwrap();
+    /// Returns the sequence numbers of all events, in file order.
+    fn numbers(dir: &Path) -> Vec<u64> {
+        let files = list_files(dir).unwrap();
         let text: Vec<u8> = files.iter().flat_map(|file| std::fs::read(file).unwrap()).collect();
-        text.split(|byte| *byte == b'\n').filter_map(number_of).collect()
+        text.split(|byte| *byte == b'\n').filter_map(parse_sequence).collect()
     }
 
     #[test]
-    fn an_event_is_written_though_no_file_can_be_begun_or_an_old_one_not_removed() {
-        for (what, obstacles) in [("begun", 101..=101), ("removed", 1..=limits::FILES_MAX as u64)] {
-            let folder = tempfile::tempdir().unwrap();
-            let path = |first: u64| folder.path().join(format!("events-{first:020}.jsonl"));
+    fn failed_rotation_loses_no_event() {
+        for (case, obstacles) in [("create", 101..=101), ("delete", 1..=limits::MAX_FILES as u64)] {
+            let dir = tempfile::tempdir().unwrap();
+            let path = |first: u64| dir.path().join(format!("events-{first:020}.jsonl"));
             std::fs::write(path(100), "").unwrap();
             let clock = Clock::fixed(UnixMillis(0));
-            let journal = Journal::open(folder.path(), "n", clock.clone()).unwrap();
+            let journal = Journal::open(dir.path(), "n", clock.clone()).unwrap();
             journal.record(Event::NodeStarted { version: "1" });
-            // What stands in the way is a folder: not even root can write to it or unlink it.
+            // Use directories as obstacles, because even root cannot write to or unlink one.
             for first in obstacles.clone() {
                 std::fs::create_dir(path(first)).unwrap();
             }
@@ -90,25 +99,25 @@ mod tests {
                 std::fs::remove_dir(path(first)).unwrap();
             }
             journal.record(Event::NodeStarted { version: "1" });
-            assert_eq!(numbers(folder.path()), [100, 101, 102], "{what}");
-            assert_eq!(files(folder.path()).unwrap().len(), 2, "{what}");
+            assert_eq!(numbers(dir.path()), [100, 101, 102], "{case}");
+            assert_eq!(list_files(dir.path()).unwrap().len(), 2, "{case}");
         }
     }
 
     #[test]
-    fn a_copy_in_the_folder_makes_no_number_come_twice_after_a_restart() {
-        let folder = tempfile::tempdir().unwrap();
+    fn stray_copy_does_not_repeat_sequence_after_restart() {
+        let dir = tempfile::tempdir().unwrap();
         let clock = Clock::fixed(UnixMillis(0));
-        let open = || Journal::open(folder.path(), "n", clock.clone()).unwrap();
+        let open = || Journal::open(dir.path(), "n", clock.clone()).unwrap();
         let journal = open();
         for day in 0..3 {
             clock.set(UnixMillis(day * DAY_MILLIS));
             journal.record(Event::NodeStarted { version: "1" });
         }
         drop(journal);
-        let first = files(folder.path()).unwrap().remove(0);
-        std::fs::copy(first, folder.path().join("incident.jsonl")).unwrap();
+        let first = list_files(dir.path()).unwrap().remove(0);
+        std::fs::copy(first, dir.path().join("incident.jsonl")).unwrap();
         open().record(Event::NodeStarted { version: "1" });
-        assert_eq!(numbers(folder.path()), [1, 2, 3, 4]);
+        assert_eq!(numbers(dir.path()), [1, 2, 3, 4]);
     }
 }

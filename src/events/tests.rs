@@ -1,5 +1,4 @@
-//! The number and the name of each event, as journals out there have them: who reads those is told the same by every
-//! release.
+//! Tests of the journal format. Consumers rely on event numbers and names being the same in every release.
 
 use std::collections::BTreeSet;
 
@@ -31,9 +30,9 @@ fn peer() -> SocketAddr {
     SocketAddr::from(([192, 0, 2, 7], 50_000))
 }
 
-/// Longer than the limit, which falls inside a multi-byte character.
+/// Returns text that exceeds the length limit, which falls inside a multi-byte character.
 fn text() -> String {
-    format!("\"\n}}{}", "é".repeat(limits::TEXT_BYTES_MAX))
+    format!("\"\n}}{}", "é".repeat(limits::MAX_TEXT_BYTES))
 }
 
 fn request() -> AdminRequest {
@@ -44,8 +43,8 @@ fn request() -> AdminRequest {
     }
 }
 
-/// Of sessions, connections and files.
-fn of_clients() -> Vec<(u32, &'static str, Event)> {
+/// Returns the events about sessions, connections and files.
+fn client_events() -> Vec<(u32, &'static str, Event)> {
     let (account, service, session) = (name(), name(), SessionId(1));
     let (protocol, method) = ("sftp", "key");
     let login = Event::LoginAccepted {
@@ -56,7 +55,7 @@ fn of_clients() -> Vec<(u32, &'static str, Event)> {
         method,
         session,
     };
-    let refused = Event::LoginFailed {
+    let rejected = Event::LoginFailed {
         account: text(),
         peer: peer(),
         service: service.clone(),
@@ -85,7 +84,7 @@ fn of_clients() -> Vec<(u32, &'static str, Event)> {
     };
     vec![
         (10, "login-accepted", login),
-        (11, "login-failed", refused),
+        (11, "login-failed", rejected),
         (12, "session-ended", ended),
         (13, "connection-refused", connection),
         (14, "connection-banned", banned),
@@ -106,8 +105,8 @@ fn of_clients() -> Vec<(u32, &'static str, Event)> {
     ]
 }
 
-/// Of what was asked for by administrators and accounts.
-fn of_changes() -> Vec<(u32, &'static str, Event)> {
+/// Returns the events about changes requested by administrators and accounts.
+fn change_events() -> Vec<(u32, &'static str, Event)> {
     let changed = Event::CatalogChanged {
         actor: text(),
         from: text(),
@@ -115,7 +114,7 @@ fn of_changes() -> Vec<(u32, &'static str, Event)> {
         revision: 1,
         objects: Vec::new(),
     };
-    let refused = Event::ChangeRejected {
+    let rejected = Event::ChangeRejected {
         actor: text(),
         from: text(),
         protocol: "admin",
@@ -138,7 +137,7 @@ fn of_changes() -> Vec<(u32, &'static str, Event)> {
         session: SessionId(1),
         target: None,
     };
-    let own = Event::CredentialChanged {
+    let credential = Event::CredentialChanged {
         account: name(),
         peer: peer(),
         protocol: "https",
@@ -154,18 +153,18 @@ fn of_changes() -> Vec<(u32, &'static str, Event)> {
     };
     vec![
         (40, "catalog-changed", changed),
-        (41, "change-rejected", refused),
+        (41, "change-rejected", rejected),
         (42, "join-token-issued", token),
         (43, "node-removed", removed),
         (44, "leadership-moved", moved),
         (45, "session-close-requested", closed),
-        (46, "credential-changed", own),
+        (46, "credential-changed", credential),
         (47, "change-outcome-unknown", unknown),
     ]
 }
 
-/// Of what a node does and sees by itself.
-fn of_nodes() -> Vec<(u32, &'static str, Event)> {
+/// Returns the events that a node generates without a request.
+fn node_events() -> Vec<(u32, &'static str, Event)> {
     let (service, address) = (name(), peer());
     let opened = Event::ServiceOpened {
         service: service.clone(),
@@ -251,14 +250,14 @@ fn of_nodes() -> Vec<(u32, &'static str, Event)> {
 }
 
 /// Returns the event numbers assigned in the source: `Self::QuorumLost => 74,` and `Uploaded = 20,`.
-fn given() -> BTreeSet<u32> {
+fn assigned_numbers() -> BTreeSet<u32> {
     let number = |line: &str| line.strip_suffix(',')?.rsplit_once(' ')?.1.parse().ok();
     include_str!("lib.rs").lines().filter_map(number).collect()
 }
 
 #[test]
-fn every_event_is_one_line_with_the_envelope_first_and_bounded_text() {
-    for (number, name, event) in [of_clients(), of_changes(), of_nodes()].concat() {
+fn events_are_single_lines_with_envelope_and_bounded_text() {
+    for (number, name, event) in [client_events(), change_events(), node_events()].concat() {
         let line = String::from_utf8(render("n1", "now", &event).unwrap()).unwrap();
         let envelope = format!(r#"{{"time":"now","node":"n1","number":{number},"event":"{name}""#);
         assert!(line.starts_with(&envelope) && !line.contains('\n'), "{line}");
@@ -266,7 +265,7 @@ fn every_event_is_one_line_with_the_envelope_first_and_bounded_text() {
         for (key, value) in &fields {
             assert_eq!(line.matches(&format!("\"{key}\":")).count(), 1, "{name}: {key}");
             assert!(
-                value.as_str().map_or(0, str::len) <= limits::TEXT_BYTES_MAX,
+                value.as_str().map_or(0, str::len) <= limits::MAX_TEXT_BYTES,
                 "{name}: {key}"
             );
         }
@@ -274,21 +273,21 @@ fn every_event_is_one_line_with_the_envelope_first_and_bounded_text() {
 }
 
 #[test]
-fn an_event_keeps_its_number_and_its_name_in_every_release() {
-    let all = [of_clients(), of_changes(), of_nodes()].concat();
+fn event_numbers_and_names_are_stable() {
+    let all = [client_events(), change_events(), node_events()].concat();
     for (number, name, event) in &all {
         let line = render("n1", "now", event).unwrap();
         let line: Value = serde_json::from_slice(&line).unwrap();
         assert_eq!((&line["number"], &line["event"]), (&json!(number), &json!(name)));
     }
-    let kept: BTreeSet<u32> = all.iter().map(|(number, ..)| *number).collect();
-    assert_eq!(kept.len(), all.len(), "a number has one meaning");
-    assert_eq!(kept, given(), "a new event has its row here");
+    let listed: BTreeSet<u32> = all.iter().map(|(number, ..)| *number).collect();
+    assert_eq!(listed.len(), all.len(), "two events share a number");
+    assert_eq!(listed, assigned_numbers(), "every event must be listed in this file");
 }
 
 #[test]
-fn what_somebody_has_changed_or_asked_for_is_told_with_its_protocol() {
-    for (number, name, event) in of_changes() {
+fn change_events_include_protocol() {
+    for (number, name, event) in change_events() {
         let line: Value = serde_json::from_slice(&render("n1", "now", &event).unwrap()).unwrap();
         let by_account = matches!(number, 46 | 47);
         assert_eq!(line["protocol"], if by_account { "https" } else { "admin" }, "{name}");

@@ -1,40 +1,40 @@
-//! Local time with its offset as text; what two events of one second have in common is made once.
+//! Formats event timestamps as local time with a UTC offset.
 
 use argosy_model::clock::UnixMillis;
 use jiff::tz::TimeZone;
 use parking_lot::Mutex;
 
-/// The text of the second that was asked for last.
+/// A timestamp formatter that caches the text of the most recently formatted second.
 #[derive(Debug, Default)]
-pub(super) struct Stamp(Mutex<Second>);
+pub(super) struct TimestampFormatter(Mutex<CachedSecond>);
 
 #[derive(Debug, Default)]
-struct Second {
-    /// Seconds since 1970.
-    at: i64,
-    /// `2027-01-31T12:00:00`; empty: none yet.
+struct CachedSecond {
+    /// Seconds since the Unix epoch.
+    unix_seconds: i64,
+    /// Local time, such as `2027-01-31T12:00:00`. Empty until first use.
     time: String,
-    /// `+01:00`
+    /// UTC offset, such as `+01:00`.
     offset: String,
 }
 
-impl Stamp {
-    /// `at` with milliseconds.
-    pub(super) fn of(&self, at: UnixMillis) -> String {
-        let (second, millis) = (at.0.div_euclid(1000), at.0.rem_euclid(1000));
-        let mut last = self.0.lock();
-        if last.time.is_empty() || last.at != second {
+impl TimestampFormatter {
+    /// Formats `time` as RFC 3339 with millisecond precision.
+    pub(super) fn format(&self, time: UnixMillis) -> String {
+        let (second, millis) = (time.0.div_euclid(1000), time.0.rem_euclid(1000));
+        let mut cached = self.0.lock();
+        if cached.time.is_empty() || cached.unix_seconds != second {
             let Ok(timestamp) = jiff::Timestamp::from_second(second) else {
-                return at.to_rfc3339();
+                return time.to_rfc3339();
             };
             let zoned = timestamp.to_zoned_datetime(TimeZone::system());
-            *last = Second {
-                at: second,
+            *cached = CachedSecond {
+                unix_seconds: second,
                 time: zoned.strftime("%Y-%m-%dT%H:%M:%S").to_string(),
                 offset: zoned.strftime("%:z").to_string(),
             };
         }
-        format!("{}.{millis:03}{}", last.time, last.offset)
+        format!("{}.{millis:03}{}", cached.time, cached.offset)
     }
 }
 
@@ -43,9 +43,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_stamp_is_the_same_moment_to_the_millisecond_whatever_was_asked_before() {
-        let stamp = Stamp::default();
-        for at in [
+    fn timestamps_round_trip_regardless_of_cache() {
+        let formatter = TimestampFormatter::default();
+        for millis in [
             0,
             1,
             999,
@@ -56,8 +56,8 @@ mod tests {
             1_800_000_001_000,
             0,
         ] {
-            let text = stamp.of(UnixMillis(at));
-            assert_eq!(UnixMillis::from_rfc3339(&text).ok(), Some(UnixMillis(at)), "{text}");
+            let text = formatter.format(UnixMillis(millis));
+            assert_eq!(UnixMillis::from_rfc3339(&text).ok(), Some(UnixMillis(millis)), "{text}");
             assert_eq!(text.len(), "2027-01-31T12:00:00.000+01:00".len(), "{text}");
         }
     }

@@ -1,6 +1,6 @@
-//! The only source of now.
+//! Timestamps and the clock from which all code reads the current time.
 //!
-//! Formatting for people is left to `cli`; deadlines of I/O use tokio's timers.
+//! I/O deadlines use tokio's timers instead.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -8,12 +8,12 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use rustix::time::{ClockId, clock_gettime};
 
-/// A moment: milliseconds since 1970-01-01T00:00:00Z.
+/// A timestamp in milliseconds since 1970-01-01T00:00:00Z.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct UnixMillis(pub i64);
 
 impl UnixMillis {
-    /// This moment for calendars; out of range becomes the nearest representable.
+    /// Converts to a `jiff` timestamp for calendar calculations, clamping values that are out of range.
     pub fn to_timestamp(self) -> jiff::Timestamp {
         jiff::Timestamp::from_millisecond(self.0).unwrap_or(if self.0 < 0 {
             jiff::Timestamp::MIN
@@ -22,7 +22,7 @@ impl UnixMillis {
         })
     }
 
-    /// This moment as RFC 3339 text in UTC with milliseconds; out of range becomes the nearest representable.
+    /// Formats the timestamp as RFC 3339 in UTC with millisecond precision, clamping values that are out of range.
     pub fn to_rfc3339(self) -> String {
         format!("{:.3}", self.to_timestamp())
     }
@@ -39,13 +39,13 @@ impl UnixMillis {
 
 /// Text that is not an RFC 3339 timestamp.
 #[derive(Debug, Clone, thiserror::Error)]
-#[error("`{text}` is not a time such as 2027-01-31T12:00:00Z: {cause}")]
+#[error("`{text}` is not a timestamp such as 2027-01-31T12:00:00Z: {cause}")]
 pub struct TimestampError {
     text: String,
     cause: jiff::Error,
 }
 
-/// RFC 3339 text in JSON and YAML, and a number in binary formats.
+/// Serializes as RFC 3339 text in JSON and YAML, and as a number in binary formats.
 impl serde::Serialize for UnixMillis {
     fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         match serializer.is_human_readable() {
@@ -74,123 +74,128 @@ impl schemars::JsonSchema for UnixMillis {
     }
 }
 
-/// A clock: the system's, one that a test sets, or the cluster's time on a node.
+/// A source of the current time: the system clock, a fixed clock for tests, or a node's estimate of cluster time.
 #[derive(Debug, Clone, Default)]
 pub struct Clock {
-    kind: Kind,
+    kind: ClockKind,
 }
 
 #[derive(Debug, Clone, Default)]
-enum Kind {
+enum ClockKind {
     #[default]
     System,
     Fixed(Arc<AtomicI64>),
     Cluster(Arc<ClusterTime>),
 }
 
-/// The time that nodes have in common.
+/// A node's estimate of the time that all nodes share.
 #[derive(Debug)]
 struct ClusterTime {
-    machine: Clock,
-    /// What the time was when the machine started, so that its clock is not followed at once if it is set meanwhile;
-    /// [`NOT_AGREED`]: that clock counts.
-    began: AtomicI64,
-    /// By how much that clock may be ahead of the time.
-    ahead_max: AtomicI64,
+    local: Clock,
+    /// The cluster time at which this machine booted, or [`NOT_SYNCHRONIZED`] while the local clock is used instead.
+    /// Counting from boot keeps a step of the local clock from taking effect immediately.
+    boot_time: AtomicI64,
+    /// The maximum number of milliseconds by which this clock may be ahead of cluster time.
+    max_ahead: AtomicI64,
 }
 
-const NOT_AGREED: i64 = i64::MIN;
+const NOT_SYNCHRONIZED: i64 = i64::MIN;
 
 impl Clock {
-    /// The system's clock.
+    /// Returns the system clock.
     pub fn system() -> Self {
         Self::default()
     }
 
-    /// A clock that stands still until [`set`](Self::set).
+    /// Creates a clock that advances only through [`set`](Self::set).
     pub fn fixed(at: UnixMillis) -> Self {
         Self {
-            kind: Kind::Fixed(Arc::new(AtomicI64::new(at.0))),
+            kind: ClockKind::Fixed(Arc::new(AtomicI64::new(at.0))),
         }
     }
 
-    /// The cluster's time on a node whose own clock is `machine`: that clock's until [`agree`](Self::agree).
-    pub fn of_cluster(machine: Self) -> Self {
+    /// Creates a cluster clock, which follows the node's `local` clock until [`synchronize`](Self::synchronize) is
+    /// called.
+    pub fn cluster(local: Self) -> Self {
         Self {
-            kind: Kind::Cluster(Arc::new(ClusterTime {
-                machine,
-                began: AtomicI64::new(NOT_AGREED),
-                ahead_max: AtomicI64::new(i64::MAX),
+            kind: ClockKind::Cluster(Arc::new(ClusterTime {
+                local,
+                boot_time: AtomicI64::new(NOT_SYNCHRONIZED),
+                max_ahead: AtomicI64::new(i64::MAX),
             })),
         }
     }
 
-    /// Moves a fixed clock; no effect on others.
+    /// Sets the time of a fixed clock. Has no effect on other clocks.
     pub fn set(&self, at: UnixMillis) {
-        if let Kind::Fixed(fixed) = &self.kind {
+        if let ClockKind::Fixed(fixed) = &self.kind {
             fixed.store(at.0, Ordering::SeqCst);
         }
     }
 
-    /// The cluster's time is `off` milliseconds after the machine's clock, and goes on from there whatever that clock is
-    /// set to; no effect on others.
-    pub fn agree(&self, off: i64) {
-        if let Kind::Cluster(time) = &self.kind {
-            let now = time.machine.now().0.saturating_add(off);
-            time.began.store(now.saturating_sub(since_start()), Ordering::SeqCst);
-            time.ahead_max.store(0, Ordering::SeqCst);
+    /// Sets cluster time to the local clock plus `offset` milliseconds. From then on it advances regardless of changes
+    /// to the local clock. Has no effect unless this is a cluster clock.
+    pub fn synchronize(&self, offset: i64) {
+        if let ClockKind::Cluster(time) = &self.kind {
+            let now = time.local.now().0.saturating_add(offset);
+            time.boot_time
+                .store(now.saturating_sub(millis_since_boot()), Ordering::SeqCst);
+            time.max_ahead.store(0, Ordering::SeqCst);
         }
     }
 
-    /// It is not known yet what the time is: it may be so many milliseconds earlier than this shows. No effect on others.
-    pub fn doubt(&self, ahead_max: i64) {
-        if let Kind::Cluster(time) = &self.kind {
-            time.ahead_max.store(ahead_max, Ordering::SeqCst);
+    /// Records that cluster time is not known yet and may be up to `max_ahead` milliseconds earlier than this clock
+    /// shows. Has no effect unless this is a cluster clock.
+    pub fn set_uncertainty(&self, max_ahead: i64) {
+        if let ClockKind::Cluster(time) = &self.kind {
+            time.max_ahead.store(max_ahead, Ordering::SeqCst);
         }
     }
 
-    /// Whether it is known what the time is.
-    pub fn is_agreed(&self) -> bool {
+    /// Returns `false` for a cluster clock that has not been synchronized yet, and `true` otherwise.
+    pub fn is_synchronized(&self) -> bool {
         match &self.kind {
-            Kind::System | Kind::Fixed(_) => true,
-            Kind::Cluster(time) => time.began.load(Ordering::SeqCst) != NOT_AGREED,
+            ClockKind::System | ClockKind::Fixed(_) => true,
+            ClockKind::Cluster(time) => time.boot_time.load(Ordering::SeqCst) != NOT_SYNCHRONIZED,
         }
     }
 
-    /// A moment that has surely come, for what cannot be undone: [`now`](Self::now), or earlier while that is in doubt;
-    /// 1970 where nothing is known.
-    pub fn surely(&self) -> UnixMillis {
+    /// Returns a lower bound of the current time, for decisions that cannot be undone.
+    ///
+    /// This is [`now`](Self::now) minus the uncertainty, or the Unix epoch if the uncertainty is unknown.
+    pub fn now_lower_bound(&self) -> UnixMillis {
         match &self.kind {
-            Kind::System | Kind::Fixed(_) => self.now(),
-            Kind::Cluster(time) => {
-                let ahead_max = time.ahead_max.load(Ordering::SeqCst);
-                UnixMillis(self.now().0.saturating_sub(ahead_max).max(0))
+            ClockKind::System | ClockKind::Fixed(_) => self.now(),
+            ClockKind::Cluster(time) => {
+                let max_ahead = time.max_ahead.load(Ordering::SeqCst);
+                UnixMillis(self.now().0.saturating_sub(max_ahead).max(0))
             }
         }
     }
 
-    /// Now.
+    /// Returns the current time.
     pub fn now(&self) -> UnixMillis {
         match &self.kind {
-            Kind::Fixed(fixed) => UnixMillis(fixed.load(Ordering::SeqCst)),
-            Kind::Cluster(time) => match time.began.load(Ordering::SeqCst) {
-                NOT_AGREED => time.machine.now(),
-                began => UnixMillis(began.saturating_add(since_start())),
+            ClockKind::Fixed(fixed) => UnixMillis(fixed.load(Ordering::SeqCst)),
+            ClockKind::Cluster(time) => match time.boot_time.load(Ordering::SeqCst) {
+                NOT_SYNCHRONIZED => time.local.now(),
+                boot_time => UnixMillis(boot_time.saturating_add(millis_since_boot())),
             },
-            Kind::System => UnixMillis(match SystemTime::now().duration_since(UNIX_EPOCH) {
-                Ok(since) => i64::try_from(since.as_millis()).unwrap_or(i64::MAX),
+            ClockKind::System => UnixMillis(match SystemTime::now().duration_since(UNIX_EPOCH) {
+                Ok(elapsed) => i64::try_from(elapsed.as_millis()).unwrap_or(i64::MAX),
                 Err(before) => i64::try_from(before.duration().as_millis()).map_or(i64::MIN, |millis| -millis),
             }),
         }
     }
 }
 
-/// Milliseconds since the machine started. Those that it slept count, which [`std::time::Instant`] leaves out: a node that
-/// wakes while the others are down would stay behind.
-fn since_start() -> i64 {
-    let since = clock_gettime(ClockId::Boottime);
-    since
+/// Returns the milliseconds since boot, including time spent suspended.
+///
+/// [`std::time::Instant`] excludes that time, so a node that resumes while its peers are down would stay behind.
+fn millis_since_boot() -> i64 {
+    let elapsed = clock_gettime(ClockId::Boottime);
+    elapsed
         .tv_sec
         .saturating_mul(1_000)
-        .saturating_add(since.tv_nsec / 1_000_000)
+        .saturating_add(elapsed.tv_nsec / 1_000_000)
 }

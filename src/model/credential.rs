@@ -1,6 +1,6 @@
-//! What a session was let in by; it is judged again for as long as the session lasts.
+//! The credential with which a session authenticated.
 //!
-//! Judging it is left to `auth`.
+//! `auth` revalidates it for as long as the session lasts.
 
 use std::sync::Arc;
 
@@ -10,74 +10,74 @@ use crate::clock::UnixMillis;
 use crate::ids::Name;
 use crate::x509::ClientCertificate;
 
-/// What let a session in; judged again against each new view.
+/// The credential with which a session authenticated. It is revalidated against each new view.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Credential {
-    /// A password; holds SHA-256 of the stored hash that it matched, so that any change of the password shows.
+    /// A password, identified by a digest of the stored hash that it matched, so that any password change is detected.
     Password {
         /// SHA-256 of the PHC string.
         hash_digest: [u8; 32],
     },
-    /// A certificate of a trusted authority.
+    /// An OpenSSH user certificate signed by a trusted CA.
     Certificate(Box<CertifiedKey>),
-    /// A client certificate (TLS) that lets the account in.
+    /// A TLS client certificate that authenticates the account.
     ClientCertificate(Arc<ClientCertificate>),
-    /// What was proven over a connection whose client had shown a certificate that lets nobody in by itself; the
-    /// certificate must stay trusted all the same.
-    Within(Box<(Credential, Arc<ClientCertificate>)>),
-    /// A password and a key or certificate, in the order in which they were proven; both must go on holding.
+    /// A credential used over a TLS connection whose client certificate does not authenticate the account on its own.
+    /// The certificate must nevertheless remain trusted.
+    WithClientCertificate(Box<(Credential, Arc<ClientCertificate>)>),
+    /// A password and a key or certificate, in the order in which they were verified. Both must remain valid.
     Both(Box<(Credential, Credential)>),
-    /// A public key, as `algorithm base64`.
+    /// An SSH public key.
     Key {
-        /// As in [`crate::catalog::AuthorizedKey::key`].
+        /// The key as `algorithm base64`, like [`crate::catalog::AuthorizedKey::key`].
         key: String,
-        /// `SHA256:...`, for people.
+        /// The fingerprint (`SHA256:...`), for display.
         fingerprint: String,
     },
-    /// A token that the account has made for one of its programs. It stands for whatever the account must prove.
+    /// A token that the account created for a program. It satisfies all of the account's authentication requirements.
     Token {
-        /// SHA-256 of its secret.
+        /// SHA-256 of the token's secret.
         secret_hash: [u8; 32],
-        /// Its name, for people.
+        /// The token's name, for display.
         name: Name,
     },
 }
 
 impl Credential {
-    /// Whether a password is (part of) it.
+    /// Returns whether the credential is or includes a password.
     pub fn has_password(&self) -> bool {
         match self {
             Self::Password { .. } => true,
             Self::Key { .. } | Self::Certificate(_) | Self::ClientCertificate(_) | Self::Token { .. } => false,
-            Self::Within(within) => within.0.has_password(),
+            Self::WithClientCertificate(pair) => pair.0.has_password(),
             Self::Both(both) => both.0.has_password() || both.1.has_password(),
         }
     }
 
-    /// Whether a key or a certificate is (part of) it.
+    /// Returns whether the credential is or includes a key or certificate.
     pub fn has_key(&self) -> bool {
         match self {
             Self::Password { .. } | Self::Token { .. } => false,
             Self::Key { .. } | Self::Certificate(_) | Self::ClientCertificate(_) => true,
-            Self::Within(within) => within.0.has_key(),
+            Self::WithClientCertificate(pair) => pair.0.has_key(),
             Self::Both(both) => both.0.has_key() || both.1.has_key(),
         }
     }
 
-    /// Whether the client has shown a certificate in TLS: as a proof, or beside one.
+    /// Returns whether the client presented a TLS certificate, either to authenticate or alongside another credential.
     pub fn has_client_certificate(&self) -> bool {
         match self {
-            Self::ClientCertificate(_) | Self::Within(_) => true,
+            Self::ClientCertificate(_) | Self::WithClientCertificate(_) => true,
             Self::Password { .. } | Self::Key { .. } | Self::Certificate(_) | Self::Token { .. } => false,
             Self::Both(both) => both.0.has_client_certificate() || both.1.has_client_certificate(),
         }
     }
 
-    /// SHA-256 of the token's secret, where it is one.
-    pub fn token(&self) -> Option<&[u8; 32]> {
+    /// Returns the SHA-256 of the token's secret, if the credential is a token.
+    pub fn token_hash(&self) -> Option<&[u8; 32]> {
         match self {
             Self::Token { secret_hash, .. } => Some(secret_hash),
-            Self::Within(within) => within.0.token(),
+            Self::WithClientCertificate(pair) => pair.0.token_hash(),
             Self::Password { .. }
             | Self::Key { .. }
             | Self::Certificate(_)
@@ -86,8 +86,9 @@ impl Credential {
         }
     }
 
-    /// For people: `password`, a token's name, a key's fingerprint, a certificate's id and serial number.
-    pub fn shown(&self) -> String {
+    /// Describes the credential for display: `password`, a token's name, a key's fingerprint, or a certificate's
+    /// identity and serial number.
+    pub fn describe(&self) -> String {
         match self {
             Self::Password { .. } => "password".to_owned(),
             Self::Token { name, .. } => format!("token \"{name}\""),
@@ -101,29 +102,29 @@ impl Credential {
             Self::ClientCertificate(certificate) => {
                 format!("certificate of {} (serial {})", certificate.subject, certificate.serial)
             }
-            Self::Within(within) => within.0.shown(),
-            Self::Both(both) => format!("{} and {}", both.0.shown(), both.1.shown()),
+            Self::WithClientCertificate(pair) => pair.0.describe(),
+            Self::Both(both) => format!("{} and {}", both.0.describe(), both.1.describe()),
         }
     }
 }
 
-/// The facts of an OpenSSH user certificate by which its session is judged.
+/// The fields of an OpenSSH user certificate that are needed to revalidate a session.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CertifiedKey {
-    /// The key that signed it, as `algorithm base64`.
+    /// The CA key that signed the certificate, as `algorithm base64`.
     pub authority_key: String,
-    /// Its serial number.
+    /// The serial number.
     pub serial: u64,
-    /// Its id.
+    /// The key ID.
     pub key_id: String,
-    /// `SHA256:...` of the certified key.
+    /// The fingerprint (`SHA256:...`) of the certified key.
     pub fingerprint: String,
-    /// Whom it lets in.
+    /// The principal names for which the certificate is valid.
     pub principals: Vec<String>,
-    /// Before then it lets nobody in.
+    /// The start of the validity period.
     pub valid_after: UnixMillis,
-    /// From then on it lets nobody in; `None`: without end.
+    /// The exclusive end of the validity period, or `None` if the certificate never expires.
     pub valid_before: Option<UnixMillis>,
-    /// Networks it may be used from; `None`: any.
-    pub sources: Option<Vec<IpNet>>,
+    /// The networks from which the certificate may be used, or `None` for any network.
+    pub allowed_networks: Option<Vec<IpNet>>,
 }

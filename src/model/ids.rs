@@ -1,32 +1,30 @@
-//! Names and numbers as types of their own, validated once, at the border.
-//!
-//! What they name is left to `catalog` and `session`.
+//! Newtypes for object names and session IDs, which are validated once when they are parsed.
 
 use std::fmt;
 use std::sync::Arc;
 
-/// The longest name, in bytes of UTF-8.
-pub const NAME_BYTES_MAX: usize = 128;
+/// Maximum length of a name, in UTF-8 bytes.
+pub const MAX_NAME_BYTES: usize = 128;
 
-/// The name of a replicated object: UTF-8, safe as a file name, in a log line and on a terminal.
+/// The name of a replicated object. It is UTF-8 and safe to use as a file name, in a log line and on a terminal.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Name(Arc<str>);
 
-/// Why a name is invalid.
+/// The reason why a name is invalid.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[expect(missing_docs, reason = "the messages describe the variants")]
 pub enum NameError {
     #[error("the name is empty")]
     Empty,
-    #[error("the name has {0} bytes, over the limit of {NAME_BYTES_MAX}")]
+    #[error("the name is {0} bytes long; the limit is {MAX_NAME_BYTES}")]
     TooLong(usize),
-    #[error("the name is `.` or `..`, which name folders")]
+    #[error("the name must not be `.` or `..`, which refer to folders")]
     Dots,
-    #[error("the name starts with `-` and would read as a flag")]
+    #[error("the name starts with `-` and would be mistaken for a flag")]
     LeadingDash,
-    #[error("the name starts or ends with a blank")]
+    #[error("the name starts or ends with whitespace")]
     Whitespace,
-    #[error("the name contains `{0}`, which separates folders")]
+    #[error("the name contains the path separator `{0}`")]
     Separator(char),
     #[error("the name contains the control character U+{:04X}", u32::from(*.0))]
     Control(char),
@@ -35,12 +33,14 @@ pub enum NameError {
 }
 
 impl Name {
-    /// Accepts 1 to [`NAME_BYTES_MAX`] bytes of text without `/`, `\`, control, bidi or invisible characters, not
-    /// `.` or `..`, no blank at either end, no leading `-` (it would read as a flag).
+    /// Parses a name of 1 to [`MAX_NAME_BYTES`] bytes.
+    ///
+    /// The name must not contain `/`, `\`, or control, bidi or invisible characters. It must not be `.` or `..`, start
+    /// or end with whitespace, or start with `-`, which would be mistaken for a flag.
     pub fn parse(text: &str) -> Result<Self, NameError> {
         match text {
             "" => return Err(NameError::Empty),
-            _ if text.len() > NAME_BYTES_MAX => return Err(NameError::TooLong(text.len())),
+            _ if text.len() > MAX_NAME_BYTES => return Err(NameError::TooLong(text.len())),
             "." | ".." => return Err(NameError::Dots),
             _ if text.starts_with('-') => return Err(NameError::LeadingDash),
             _ if text.trim() != text => return Err(NameError::Whitespace),
@@ -57,13 +57,14 @@ impl Name {
         Ok(Self(text.into()))
     }
 
-    /// The text.
+    /// Returns the name as a string slice.
     pub fn as_str(&self) -> &str {
         &self.0
     }
 }
 
-/// Characters that change direction, join, or show nothing, and so make two names look the same.
+/// Returns whether `character` is a bidi control, a joiner or otherwise invisible, and so could make two names look
+/// alike.
 fn is_invisible(character: char) -> bool {
     matches!(
         character,
@@ -117,11 +118,11 @@ impl schemars::JsonSchema for Name {
     }
 
     fn json_schema(_: &mut schemars::SchemaGenerator) -> schemars::Schema {
-        schemars::json_schema!({ "type": "string", "format": "name", "minLength": 1, "maxLength": NAME_BYTES_MAX })
+        schemars::json_schema!({ "type": "string", "format": "name", "minLength": 1, "maxLength": MAX_NAME_BYTES })
     }
 }
 
-/// One session on one node: 128 random bits, 32 hexadecimal digits.
+/// The ID of a session on a node: 128 random bits, written as 32 hexadecimal digits.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct SessionId(pub u128);
 
@@ -139,14 +140,14 @@ impl fmt::Debug for SessionId {
 
 /// Text that is not a [`SessionId`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("a session id has 32 hexadecimal digits")]
+#[error("a session ID must be 32 hexadecimal digits")]
 pub struct SessionIdError;
 
 impl std::str::FromStr for SessionId {
     type Err = SessionIdError;
     fn from_str(text: &str) -> Result<Self, SessionIdError> {
-        let digits = text.len() == 32 && text.bytes().all(|byte| byte.is_ascii_hexdigit());
-        digits
+        let is_hex = text.len() == 32 && text.bytes().all(|byte| byte.is_ascii_hexdigit());
+        is_hex
             .then(|| u128::from_str_radix(text, 16).ok())
             .flatten()
             .map(Self)
@@ -159,29 +160,29 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_that_could_deceive_is_refused_with_the_reason() {
-        let long = "a".repeat(NAME_BYTES_MAX + 1);
-        for (text, word) in [
+    fn rejects_unsafe_names_with_reason() {
+        let long = "a".repeat(MAX_NAME_BYTES + 1);
+        for (text, expected) in [
             ("", "empty"),
             (".", "folders"),
             ("..", "folders"),
-            ("a/b", "separates"),
-            ("a\\b", "separates"),
+            ("a/b", "separator"),
+            ("a\\b", "separator"),
             ("a\0b", "U+0000"),
             ("a\nb", "U+000A"),
             ("a\u{202E}b", "U+202E"),
             ("a\u{200B}b", "U+200B"),
-            (" a", "blank"),
+            (" a", "whitespace"),
             ("-rf", "flag"),
             (&long, "limit"),
         ] {
             let error = Name::parse(text).unwrap_err();
-            assert!(error.to_string().contains(word), "{text:?}: {error}");
+            assert!(error.to_string().contains(expected), "{text:?}: {error}");
         }
     }
 
     #[test]
-    fn names_that_people_have_are_accepted() {
+    fn accepts_realistic_names() {
         for text in [
             "alice",
             "ACME Ltd.",

@@ -1,76 +1,76 @@
-//! Bugs that are planted on purpose in files, sessions and logins, so that the chaos harness can show that it would
-//! find them. Those of consensus are in the cluster crate.
+//! Bugs that are deliberately injected into file handling, sessions and logins, to prove that the chaos harness detects
+//! them. Consensus bugs are in the cluster crate.
 //!
-//! Compiled with the feature `injected-bugs` alone, which the product never has.
+//! This module is compiled only with the `injected-bugs` feature, which production builds never enable.
 
 use std::sync::LazyLock;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-/// The variable that names the one bug of this process.
-pub use argosy_cluster::injected_bugs::VARIABLE;
+/// The environment variable that selects the bug for this process.
+pub use argosy_cluster::injected_bugs::ENV_VAR;
 
-/// A bug to be planted.
+/// A bug that can be injected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Bug {
-    /// An upload is answered and not put under its name.
+    /// An upload is acknowledged but never published.
     SkipRename,
-    /// A write is answered and the end of the file is not written.
-    LoseTheEnd,
-    /// An upload is put under its name with its first bytes.
+    /// Writes to the tail of a file are acknowledged but discarded.
+    LoseFileTail,
+    /// An upload is published as soon as it starts.
     PublishEarly,
     /// A login waits for a leader with a quorum.
-    LoginAsksTheLeader,
+    LoginWaitsForLeader,
     /// A session is not closed when its account is disabled.
     ForgetEviction,
-    /// A disabled account may sign in; only what was open before is closed.
-    LetDisabledIn,
-    /// A session leaves open files behind.
+    /// A disabled account can still log in. Only its existing sessions are closed.
+    AdmitDisabledAccount,
+    /// A session leaks open files.
     LeakHandles,
-    /// A session leaves memory behind.
+    /// A session leaks memory.
     LeakMemory,
-    /// An interrupted upload counts as open for ever.
+    /// An interrupted upload stays registered as open forever.
     ForgetStaged,
-    /// Every session is closed when a host key is changed.
-    DropAtNewKeys,
-    /// A line of the journal begins before the one before it has ended.
+    /// All sessions are closed when a host key changes.
+    DropOnHostKeyChange,
+    /// A journal line starts before the previous one is complete.
     TornJournal,
-    /// After a restart the port for FTPS opens late.
+    /// The FTPS port opens late after a restart.
     LatePort,
-    /// Each event takes far more room on the disk than its line has.
+    /// Each event allocates far more disk space than its line needs.
     LeakDisk,
 }
 
 impl Bug {
-    /// Every bug.
+    /// All bugs.
     pub const ALL: [Self; 13] = [
         Self::SkipRename,
-        Self::LoseTheEnd,
+        Self::LoseFileTail,
         Self::PublishEarly,
-        Self::LoginAsksTheLeader,
+        Self::LoginWaitsForLeader,
         Self::ForgetEviction,
-        Self::LetDisabledIn,
+        Self::AdmitDisabledAccount,
         Self::LeakHandles,
         Self::LeakMemory,
         Self::ForgetStaged,
-        Self::DropAtNewKeys,
+        Self::DropOnHostKeyChange,
         Self::TornJournal,
         Self::LatePort,
         Self::LeakDisk,
     ];
 
-    /// The word for it in the variable and in tables.
+    /// Returns the name that identifies the bug in the environment variable and in tables.
     pub fn name(self) -> &'static str {
         match self {
             Self::SkipRename => "skip-rename",
-            Self::LoseTheEnd => "lose-the-end",
+            Self::LoseFileTail => "lose-the-end",
             Self::PublishEarly => "publish-early",
-            Self::LoginAsksTheLeader => "login-asks-the-leader",
+            Self::LoginWaitsForLeader => "login-asks-the-leader",
             Self::ForgetEviction => "forget-eviction",
-            Self::LetDisabledIn => "let-disabled-in",
+            Self::AdmitDisabledAccount => "let-disabled-in",
             Self::LeakHandles => "leak-handles",
             Self::LeakMemory => "leak-memory",
             Self::ForgetStaged => "forget-staged",
-            Self::DropAtNewKeys => "drop-at-new-keys",
+            Self::DropOnHostKeyChange => "drop-at-new-keys",
             Self::TornJournal => "torn-journal",
             Self::LatePort => "late-port",
             Self::LeakDisk => "leak-disk",
@@ -78,50 +78,52 @@ impl Bug {
     }
 }
 
-static PLANTED: LazyLock<Option<Bug>> = LazyLock::new(|| {
-    let name = std::env::var(VARIABLE).ok()?;
+static ACTIVE_BUG: LazyLock<Option<Bug>> = LazyLock::new(|| {
+    let name = std::env::var(ENV_VAR).ok()?;
     Bug::ALL.into_iter().find(|bug| bug.name() == name)
 });
 
-/// Whether this bug is planted.
-pub fn is(bug: Bug) -> bool {
-    *PLANTED == Some(bug)
+/// Returns whether `bug` is injected into this process.
+pub fn is_active(bug: Bug) -> bool {
+    *ACTIVE_BUG == Some(bug)
 }
 
-/// How long after the start of its node a late port opens: clearly longer than a node may take to serve again.
-const LATE: Duration = Duration::from_secs(8);
-/// When this process began.
-static BEGUN: LazyLock<SystemTime> = LazyLock::new(SystemTime::now);
+/// Delay between node start and the opening of a late port. It is well above the time that a node may take to recover.
+const LATE_PORT_DELAY: Duration = Duration::from_secs(8);
+/// The start time of this process.
+static STARTED_AT: LazyLock<SystemTime> = LazyLock::new(SystemTime::now);
 
-/// Whether the port of a service that was made then, in milliseconds since 1970, stays closed for now. One that is
-/// younger than this process opens at once: a cluster is made as quickly as ever.
-pub fn is_late(made_ms: i64) -> bool {
-    let begun = BEGUN.duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
-    let older = u128::try_from(made_ms).is_ok_and(|made| made < begun);
-    is(Bug::LatePort) && older && BEGUN.elapsed().is_ok_and(|since| since < LATE)
+/// Returns whether [`Bug::LatePort`] still keeps closed the port of a service created at `created_ms` (Unix
+/// milliseconds).
+///
+/// A service created after this process started opens immediately, so that cluster setup is not delayed.
+pub fn is_port_delayed(created_ms: i64) -> bool {
+    let started_ms = STARTED_AT.duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
+    let predates_process = u128::try_from(created_ms).is_ok_and(|created| created < started_ms);
+    is_active(Bug::LatePort) && predates_process && STARTED_AT.elapsed().is_ok_and(|elapsed| elapsed < LATE_PORT_DELAY)
 }
 
 /// The environment does not name a bug to inject.
 #[derive(Debug, thiserror::Error)]
 pub enum BugNameError {
     /// The variable is not set.
-    #[error("this build has bugs: name one in {VARIABLE}")]
+    #[error("this build has injected bugs: select one with {ENV_VAR}")]
     Missing,
     /// The variable names an unknown bug.
-    #[error("{VARIABLE} names `{0}`, and there is no such bug")]
+    #[error("unknown bug `{0}` in {ENV_VAR}")]
     Unknown(String),
 }
 
-/// The bug that the variable names, here or in the cluster crate. To be asked as the process begins.
+/// Returns the name of the selected bug, which may belong to this crate or the cluster crate. Call it at process start.
 ///
 /// # Errors
-/// It names none: a misspelt name must not pass for a bug that nobody finds.
-pub fn named() -> Result<String, BugNameError> {
-    let _ = LazyLock::force(&BEGUN);
-    let name = std::env::var(VARIABLE).map_err(|_| BugNameError::Missing)?;
-    let here = Bug::ALL.iter().map(|bug| bug.name());
-    let cluster = argosy_cluster::injected_bugs::Bug::ALL.iter().map(|bug| bug.name());
-    match here.chain(cluster).any(|known| known == name) {
+/// Fails if the variable does not name a known bug, so that a misspelled name is not mistaken for an undetected bug.
+pub fn selected_name() -> Result<String, BugNameError> {
+    let _ = LazyLock::force(&STARTED_AT);
+    let name = std::env::var(ENV_VAR).map_err(|_| BugNameError::Missing)?;
+    let model_bugs = Bug::ALL.iter().map(|bug| bug.name());
+    let cluster_bugs = argosy_cluster::injected_bugs::Bug::ALL.iter().map(|bug| bug.name());
+    match model_bugs.chain(cluster_bugs).any(|known| known == name) {
         true => Ok(name),
         false => Err(BugNameError::Unknown(name)),
     }

@@ -1,93 +1,94 @@
-//! OpenAPI 3.1 documents, for every API of the product: what an operation does, and how all of it is put together.
+//! Builders for the OpenAPI 3.1 documents of all APIs.
 //!
-//! What there is to tell is left to the APIs.
+//! Each API describes its own operations with these types.
 
 use serde_json::{Map, Value, json};
 
 const JSON: &str = "application/json";
 
-/// What an operation does, for people and for tools.
-pub struct Doc {
+/// The documentation of one API operation.
+pub struct OperationDoc {
     summary: String,
     parameters: Vec<Value>,
     body: Option<Value>,
-    answers: Map<String, Value>,
+    responses: Map<String, Value>,
 }
 
-impl Doc {
-    /// One that answers JSON of this schema.
-    pub fn new(summary: impl Into<String>, answer: Value) -> Self {
-        Self::of(summary, JSON, answer)
+impl OperationDoc {
+    /// Describes an operation that responds with JSON of the given schema.
+    pub fn new(summary: impl Into<String>, schema: Value) -> Self {
+        Self::with_media_type(summary, JSON, schema)
     }
 
-    /// One that answers another media type.
-    pub fn of(summary: impl Into<String>, media_type: &str, answer: Value) -> Self {
-        let content = json!({ media_type: { "schema": answer } });
-        Self::nothing(summary, "200", "Done").answers("200", json!({ "description": "Done", "content": content }))
+    /// Describes an operation that responds with the given media type.
+    pub fn with_media_type(summary: impl Into<String>, media_type: &str, schema: Value) -> Self {
+        let content = json!({ media_type: { "schema": schema } });
+        Self::without_content(summary, "200", "Success")
+            .set_response("200", json!({ "description": "Success", "content": content }))
     }
 
-    /// One that answers this status without a body.
-    pub fn nothing(summary: impl Into<String>, status: &str, description: &str) -> Self {
+    /// Describes an operation that responds with `status` and no body.
+    pub fn without_content(summary: impl Into<String>, status: &str, description: &str) -> Self {
         Self {
             summary: summary.into(),
             parameters: Vec::new(),
             body: None,
-            answers: Map::from_iter([(status.to_owned(), json!({ "description": description }))]),
+            responses: Map::from_iter([(status.to_owned(), json!({ "description": description }))]),
         }
     }
 
-    fn answers(mut self, status: &str, answer: Value) -> Self {
-        self.answers.insert(status.to_owned(), answer);
+    fn set_response(mut self, status: &str, response: Value) -> Self {
+        self.responses.insert(status.to_owned(), response);
         self
     }
 
-    /// The answer in another media type too.
+    /// Adds another media type to the 200 response.
     #[must_use]
-    pub fn or(mut self, media_type: &str, answer: Value) -> Self {
-        let good = self
-            .answers
+    pub fn alternative_media_type(mut self, media_type: &str, schema: Value) -> Self {
+        let success = self
+            .responses
             .entry("200")
-            .or_insert_with(|| json!({ "description": "Done" }));
-        good["content"][media_type] = json!({ "schema": answer });
+            .or_insert_with(|| json!({ "description": "Success" }));
+        success["content"][media_type] = json!({ "schema": schema });
         self
     }
 
-    /// The same answer with another status.
+    /// Adds a response with another status, and with a JSON body if `schema` is given.
     #[must_use]
-    pub fn also(self, status: &str, description: &str, schema: Option<Value>) -> Self {
-        let mut answer = json!({ "description": description });
+    pub fn response(self, status: &str, description: &str, schema: Option<Value>) -> Self {
+        let mut response = json!({ "description": description });
         if let Some(schema) = schema {
-            answer["content"] = json!({ JSON: { "schema": schema } });
+            response["content"] = json!({ JSON: { "schema": schema } });
         }
-        self.answers(status, answer)
+        self.set_response(status, response)
     }
 
-    /// An option in the query.
+    /// Adds an optional query parameter.
     #[must_use]
-    pub fn option(self, name: &str, schema: Value, description: &str) -> Self {
+    pub fn query(self, name: &str, schema: Value, description: &str) -> Self {
         self.parameter(parameter("query", name, schema, description))
     }
 
-    /// An option in the query that must be given.
+    /// Adds a required query parameter.
     #[must_use]
-    pub fn needs(self, name: &str, schema: Value, description: &str) -> Self {
-        let mut needed = parameter("query", name, schema, description);
-        needed["required"] = true.into();
-        self.parameter(needed)
+    pub fn required_query(self, name: &str, schema: Value, description: &str) -> Self {
+        let mut required = parameter("query", name, schema, description);
+        required["required"] = true.into();
+        self.parameter(required)
     }
 
-    /// A header.
+    /// Adds an optional request header.
     #[must_use]
     pub fn header(self, name: &str, schema: Value, description: &str) -> Self {
         self.parameter(parameter("header", name, schema, description))
     }
 
-    /// A header that must be sent.
+    /// Adds a required request header.
     #[must_use]
-    pub fn needs_header(self, name: &str, schema: Value, description: &str) -> Self {
-        let mut needed = parameter("header", name, schema, description);
-        needed["required"] = true.into();
-        self.parameter(needed)
+    pub fn required_header(self, name: &str, schema: Value, description: &str) -> Self {
+        let mut required = parameter("header", name, schema, description);
+        required["required"] = true.into();
+        self.parameter(required)
     }
 
     fn parameter(mut self, parameter: Value) -> Self {
@@ -95,19 +96,19 @@ impl Doc {
         self
     }
 
-    /// What is sent.
+    /// Sets a required JSON request body.
     #[must_use]
     pub fn body(self, schema: Value) -> Self {
         self.body_as(&[JSON], schema, true)
     }
 
-    /// What may be sent.
+    /// Sets an optional JSON request body.
     #[must_use]
     pub fn optional_body(self, schema: Value) -> Self {
         self.body_as(&[JSON], schema, false)
     }
 
-    /// What is sent, as one of some media types.
+    /// Sets a request body that may have any of the given media types.
     #[must_use]
     pub fn body_as(mut self, media_types: &[&str], schema: Value, required: bool) -> Self {
         let content: Map<_, _> = media_types
@@ -118,22 +119,24 @@ impl Doc {
         self
     }
 
-    /// As it stands in a document; `part` gives the schema of a part of the path by its name.
-    pub fn operation(&self, method: &str, path: &str, part: impl Fn(&str) -> Value) -> Value {
-        let parts = path.split('/').skip(1);
-        let named = parts
+    /// Builds the OpenAPI Operation Object. `path_schema` returns the schema of a path parameter, given its name.
+    pub fn operation(&self, method: &str, path: &str, path_schema: impl Fn(&str) -> Value) -> Value {
+        let segments = path.split('/').skip(1);
+        let path_parameters = segments
             .clone()
-            .filter_map(|part| part.strip_prefix('{')?.strip_suffix('}'));
-        let mut parameters: Vec<_> = named.map(|name| parameter("path", name, part(name), "")).collect();
+            .filter_map(|segment| segment.strip_prefix('{')?.strip_suffix('}'));
+        let mut parameters: Vec<_> = path_parameters
+            .map(|name| parameter("path", name, path_schema(name), ""))
+            .collect();
         parameters.extend(self.parameters.iter().cloned());
-        let mut responses = self.answers.clone();
+        let mut responses = self.responses.clone();
         let problem = json!({ "$ref": "#/components/responses/Problem" });
         for status in ["4XX", "5XX"] {
             responses.entry(status).or_insert_with(|| problem.clone());
         }
-        let words: Vec<_> = parts.map(|part| part.trim_matches(['{', '}'])).collect();
+        let id_parts: Vec<_> = segments.map(|segment| segment.trim_matches(['{', '}'])).collect();
         let mut operation = json!({
-            "operationId": format!("{}-{}", method.to_ascii_lowercase(), words.join("-")),
+            "operationId": format!("{}-{}", method.to_ascii_lowercase(), id_parts.join("-")),
             "summary": self.summary,
             "parameters": parameters,
             "responses": responses,
@@ -145,17 +148,17 @@ impl Doc {
     }
 }
 
-fn parameter(place: &str, name: &str, schema: Value, description: &str) -> Value {
-    json!({ "in": place, "name": name, "required": place == "path", "schema": schema, "description": description })
+fn parameter(location: &str, name: &str, schema: Value, description: &str) -> Value {
+    json!({ "in": location, "name": name, "required": location == "path", "schema": schema, "description": description })
 }
 
-/// A schema of this document by its name.
-pub fn named(name: &str) -> Value {
+/// Returns a reference to the schema `name` in the document's components.
+pub fn schema_ref(name: &str) -> Value {
     json!({ "$ref": format!("#/components/schemas/{name}") })
 }
 
-/// An object with these fields, all of them always there; it may get more in later versions.
-pub fn fields(fields: &[(&str, Value)]) -> Value {
+/// Returns the schema of an object in which all of `fields` are required. Later versions may add fields.
+pub fn object_schema(fields: &[(&str, Value)]) -> Value {
     let properties: Map<_, _> = fields
         .iter()
         .map(|(name, schema)| ((*name).to_owned(), schema.clone()))
@@ -164,44 +167,44 @@ pub fn fields(fields: &[(&str, Value)]) -> Value {
     json!({ "type": "object", "properties": properties, "required": required })
 }
 
-/// A list.
-pub fn list(items: Value) -> Value {
+/// Returns the schema of an array of `items`.
+pub fn array_schema(items: Value) -> Value {
     json!({ "type": "array", "items": items })
 }
 
-/// A schema of one type.
-pub fn of_type(word: &str) -> Value {
-    json!({ "type": word })
+/// Returns a schema that only specifies the JSON type.
+pub fn type_schema(json_type: &str) -> Value {
+    json!({ "type": json_type })
 }
 
-/// A refusal (RFC 9457) whose `type` has this schema.
-pub fn problem(types: Value) -> Value {
-    fields(&[
+/// Returns the schema of a problem details object (RFC 9457) whose `type` member has the schema `types`.
+pub fn problem_schema(types: Value) -> Value {
+    object_schema(&[
         ("type", types),
-        ("title", of_type("string")),
+        ("title", type_schema("string")),
         ("status", json!({ "type": "integer", "minimum": 400, "maximum": 599 })),
-        ("detail", of_type("string")),
+        ("detail", type_schema("string")),
     ])
 }
 
-/// An API.
+/// The OpenAPI document of one API.
 pub struct Document {
-    /// Its name.
+    /// The name of the API.
     pub title: &'static str,
-    /// What holds for all of it.
+    /// General description that applies to all operations.
     pub description: &'static str,
     /// Operations by path and method.
     pub paths: Map<String, Value>,
-    /// Schemas by name; one is `Problem`.
+    /// Schemas by name. Must include `Problem`.
     pub schemas: Map<String, Value>,
-    /// Ways to say who asks; any of them does.
-    pub proofs: Map<String, Value>,
+    /// Authentication schemes by name. Any one of them is sufficient.
+    pub security_schemes: Map<String, Value>,
 }
 
 impl Document {
-    /// As JSON.
-    pub fn json(self) -> Value {
-        let proofs: Vec<_> = self.proofs.keys().map(|name| json!({ name: [] })).collect();
+    /// Converts the document to JSON.
+    pub fn into_json(self) -> Value {
+        let security: Vec<_> = self.security_schemes.keys().map(|name| json!({ name: [] })).collect();
         json!({
             "openapi": "3.1.0",
             "info": {
@@ -209,40 +212,41 @@ impl Document {
                 "version": env!("CARGO_PKG_VERSION"),
                 "description": self.description,
             },
-            "security": proofs,
+            "security": security,
             "paths": self.paths,
             "components": {
                 "schemas": self.schemas,
-                "securitySchemes": self.proofs,
+                "securitySchemes": self.security_schemes,
                 "responses": { "Problem": {
-                    "description": "Refused, with the reason",
-                    "content": { "application/problem+json": { "schema": named("Problem") } },
+                    "description": "The request failed; the body gives the reason",
+                    "content": { "application/problem+json": { "schema": schema_ref("Problem") } },
                 } },
             },
         })
     }
 }
 
-/// What is wrong with a document: references that lead nowhere, ids that stand twice. And how many operations it has.
+/// Checks a document for unresolved references and duplicate operation IDs. Returns the errors and the number of
+/// operations.
 #[cfg(any(test, feature = "testing"))]
-pub fn look_through(document: &Value) -> (Vec<String>, usize) {
-    let (mut complaints, mut ids) = (Vec::new(), std::collections::BTreeSet::new());
-    let mut open = vec![document];
-    while let Some(value) = open.pop() {
+pub fn lint_document(document: &Value) -> (Vec<String>, usize) {
+    let (mut errors, mut ids) = (Vec::new(), std::collections::BTreeSet::new());
+    let mut pending = vec![document];
+    while let Some(value) = pending.pop() {
         match value {
             Value::Object(map) => {
                 if let Some(Value::String(reference)) = map.get("$ref") {
-                    let place = reference.strip_prefix('#').and_then(|place| document.pointer(place));
-                    complaints.extend(place.is_none().then(|| format!("{reference} leads nowhere")));
+                    let target = reference.strip_prefix('#').and_then(|target| document.pointer(target));
+                    errors.extend(target.is_none().then(|| format!("unresolved reference {reference}")));
                 }
                 if let Some(Value::String(id)) = map.get("operationId") {
-                    complaints.extend((!ids.insert(id)).then(|| format!("{id} stands twice")));
+                    errors.extend((!ids.insert(id)).then(|| format!("duplicate operation ID {id}")));
                 }
-                open.extend(map.values());
+                pending.extend(map.values());
             }
-            Value::Array(items) => open.extend(items),
+            Value::Array(items) => pending.extend(items),
             _ => {}
         }
     }
-    (complaints, ids.len())
+    (errors, ids.len())
 }

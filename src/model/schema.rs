@@ -179,11 +179,11 @@ pub fn retain(schema: &Value, value: &mut Value, keep: &dyn Fn(Option<&Value>, &
         Value::Object(members) if schema["x-secret"] != true => members.retain(|name, value| {
             let is_map_entry = schema["additionalProperties"].is_object();
             let schema = member(schema, name);
-            let kept = is_map_entry || keep(schema, value);
-            if let (true, Some(schema)) = (kept, schema) {
+            let retained = is_map_entry || keep(schema, value);
+            if let (true, Some(schema)) = (retained, schema) {
                 retain(schema, value, keep);
             }
-            kept
+            retained
         }),
         _ => {}
     }
@@ -272,7 +272,7 @@ mod tests {
     }
 
     #[test]
-    fn omitting_defaults_leaves_exactly_what_differs() {
+    fn omit_defaults_keeps_only_non_default_fields() {
         for minimal in [
             json!({}),
             json!({ "retries": 0, "tags": [] }),
@@ -287,7 +287,7 @@ mod tests {
     }
 
     #[test]
-    fn a_newer_field_or_variant_needs_its_feature_level_only_when_used() {
+    fn feature_level_counts_only_used_fields() {
         for (value, level) in [
             (json!({ "newer": false, "target": { "type": "local" } }), 0),
             (json!({ "newer": true }), 2),

@@ -214,7 +214,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn durations_are_parsed_and_printed_in_the_largest_unit() {
+    fn durations_parse_and_print_in_largest_unit() {
         for (text, millis, printed) in [
             ("0", 0, "0s"),
             ("500ms", 500, "500ms"),
@@ -242,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn sizes_are_parsed_and_printed_in_the_largest_unit() {
+    fn sizes_parse_and_print_in_largest_unit() {
         for (text, bytes, printed) in [
             ("0", 0, "0B"),
             ("1001", 1001, "1001B"),
@@ -260,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn a_json_number_is_a_size_but_not_a_duration() {
+    fn nonzero_json_number_is_size_but_not_duration() {
         assert_eq!(serde_json::from_str("1024").ok(), Some(ByteSize(1024)));
         assert_eq!(serde_json::from_str("0").ok(), Some(TimeSpan::secs(0)));
         assert!(serde_json::from_str::<TimeSpan>("30").is_err());

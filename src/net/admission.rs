@@ -1,7 +1,7 @@
-//! From an accepted socket to a connection that its protocol may serve: permits, PROXY header, source networks, bans,
-//! TLS, in this order and before the protocol does anything.
+//! Admits or rejects accepted sockets.
 //!
-//! Accepting is left to the loop above; what is said on a connection, to `protocols`.
+//! The steps run in this order, before the protocol sees the connection: permits, PROXY header, allowed networks, bans,
+//! TLS.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -14,181 +14,200 @@ use tokio::net::TcpStream;
 use tokio::time::Instant;
 
 use super::drain::{Connections, Drain};
-use super::limits::{DRAIN_GRACE, HANDSHAKE_DEADLINE, HEADER_DEADLINE};
-use super::permit::{Counted, Permit, Permits};
-use super::proxy::{Claim, read};
-use super::rejections::{Refusal, Register};
-use super::stream::{Security, Stream, Unsecured, is_strangers_header};
-use super::{Accepted, AdmissionPolicy, Banned, Serve};
+use super::limits::{DRAIN_GRACE, HANDSHAKE_TIMEOUT, PROXY_HEADER_TIMEOUT};
+use super::permit::{ConnectionGuard, Permit, Permits};
+use super::proxy::{ProxyHeader, read};
+use super::rejections::{ConnectionRecorder, RejectReason};
+use super::stream::{HandshakeError, Security, Stream, is_untrusted_proxy_header};
+use super::{AcceptedConnection, AdmissionPolicy, BanCheck, Serve};
 
-/// What all connections of a listener share.
+/// State shared by all connections of a listener.
 pub(super) struct Admission {
     pub(super) serve: Arc<dyn Serve>,
-    pub(super) register: Arc<Register>,
-    pub(super) banned: Banned,
+    pub(super) recorder: Arc<ConnectionRecorder>,
+    pub(super) ban_check: BanCheck,
     pub(super) permits: Arc<Permits>,
     pub(super) connections: Arc<Connections>,
 }
 
-/// A connection on its way in.
-struct Arrival {
+/// A connection that has been accepted but not yet admitted.
+struct PendingConnection {
     socket: TcpStream,
-    /// The socket's own peer: the client, or the balancer before it.
+    /// The socket's peer address, which is either the client or a load balancer.
     from: SocketAddr,
-    at: Instant,
+    accepted_at: Instant,
     drain: Drain,
 }
 
-/// A peer that may come in.
+/// A peer that has passed the admission checks.
 struct Admitted {
     peer: SocketAddr,
     permit: Permit,
-    counted: Counted,
+    guard: ConnectionGuard,
 }
 
 impl Admission {
-    /// Refuses at once, or serves in a task of its own.
-    pub(super) fn arrive(self: &Arc<Self>, socket: TcpStream, from: SocketAddr) {
+    /// Rejects a new connection immediately or spawns a task to serve it.
+    pub(super) fn handle_connection(self: &Arc<Self>, socket: TcpStream, from: SocketAddr) {
         let from = SocketAddr::new(from.ip().to_canonical(), from.port());
-        let arrival = Arrival {
+        let pending = PendingConnection {
             socket,
             from,
-            at: Instant::now(),
-            drain: self.connections.drain(),
+            accepted_at: Instant::now(),
+            drain: self.connections.subscribe(),
         };
-        let terms = match self.serve.terms() {
-            Ok(terms) => terms,
-            Err(reason) => return self.register.refused(from, &Refusal::Unready(reason.to_string())),
+        let policy = match self.serve.admission_policy() {
+            Ok(policy) => policy,
+            Err(reason) => {
+                return self
+                    .recorder
+                    .record_rejected(from, &RejectReason::Unavailable(reason.to_string()));
+            }
         };
-        let entered = self.permits.enter(terms.unauthenticated.all).map_err(Refusal::Over);
-        if contains(&terms.proxy_networks, from.ip()) {
-            match entered {
-                Ok(permit) => self.spawn(arrival, Self::serve_behind_balancer, (permit, terms)),
-                Err(refusal) => self.register.refused(from, &refusal),
+        let acquired = self
+            .permits
+            .acquire_unassigned(policy.unauthenticated.total)
+            .map_err(RejectReason::Limit);
+        if contains(&policy.proxy_networks, from.ip()) {
+            match acquired {
+                Ok(permit) => self.spawn(pending, Self::serve_behind_balancer, (permit, policy)),
+                Err(rejection) => self.recorder.record_rejected(from, &rejection),
             }
             return;
         }
-        match entered.and_then(|permit| self.admit(from, permit, &terms)) {
-            Ok(admitted) => self.spawn(arrival, Self::serve_directly, admitted),
-            Err(refusal) => self.register.refused(from, &refusal),
+        match acquired.and_then(|permit| self.admit(from, permit, &policy)) {
+            Ok(admitted) => self.spawn(pending, Self::serve_directly, admitted),
+            Err(rejection) => self.recorder.record_rejected(from, &rejection),
         }
     }
 
-    /// Runs `serving` with a wall round its panics and an end at the drain's deadline.
-    fn spawn<T, F, S>(self: &Arc<Self>, arrival: Arrival, serving: S, with: T)
+    /// Spawns `handler`, catching its panics and dropping it if it outlives the drain deadline and the grace period.
+    fn spawn<T, F, S>(self: &Arc<Self>, pending: PendingConnection, handler: S, args: T)
     where
-        S: FnOnce(Arc<Self>, Arrival, T) -> F,
+        S: FnOnce(Arc<Self>, PendingConnection, T) -> F,
         F: Future<Output = ()> + Send + 'static,
     {
-        let (from, drain, register) = (arrival.from, arrival.drain.clone(), self.register.clone());
-        let serving = serving(self.clone(), arrival, with);
+        let (from, drain, recorder) = (pending.from, pending.drain.clone(), self.recorder.clone());
+        let future = handler(self.clone(), pending, args);
         tokio::spawn(async move {
-            let service = register.service();
-            match AssertUnwindSafe(drain.bound(serving, DRAIN_GRACE)).catch_unwind().await {
+            let service = recorder.service();
+            match AssertUnwindSafe(drain.run_until_deadline(future, DRAIN_GRACE))
+                .catch_unwind()
+                .await
+            {
                 Ok(true) => {}
-                Ok(false) => tracing::warn!(%service, %from, "a connection did not end in time and was dropped"),
-                Err(_) => tracing::error!(%service, %from, "serving a connection panicked; only it has ended"),
+                Ok(false) => {
+                    tracing::warn!(%service, %from, "dropped a connection that did not close before the drain deadline")
+                }
+                Err(_) => {
+                    tracing::error!(%service, %from, "panic while serving a connection; other connections are not affected")
+                }
             }
         });
     }
 
-    async fn serve_behind_balancer(self: Arc<Self>, mut arrival: Arrival, (permit, terms): (Permit, AdmissionPolicy)) {
-        let until = arrival.at + HEADER_DEADLINE;
-        let read = read::read(&mut arrival.socket, until).await;
-        let (claim, early) = match read {
+    async fn serve_behind_balancer(
+        self: Arc<Self>,
+        mut pending: PendingConnection,
+        (permit, policy): (Permit, AdmissionPolicy),
+    ) {
+        let deadline = pending.accepted_at + PROXY_HEADER_TIMEOUT;
+        let read = read::read(&mut pending.socket, deadline).await;
+        let (header, buffered) = match read {
             Ok(Some(read)) => read,
             Ok(None) => return,
-            Err(error) => return self.register.refused(arrival.from, &Refusal::Proxy(error)),
+            Err(error) => return self.recorder.record_rejected(pending.from, &RejectReason::Proxy(error)),
         };
-        let (peer, destination) = match claim {
-            Claim::Own => (arrival.from, None),
-            Claim::Client { source, destination } => (source, Some(destination)),
+        let (peer, destination) = match header {
+            ProxyHeader::Local => (pending.from, None),
+            ProxyHeader::Client { source, destination } => (source, Some(destination)),
         };
-        match self.admit(peer, permit, &terms) {
-            Ok(admitted) => self.serve(arrival, admitted, early, destination).await,
-            Err(refusal) => self.register.refused(peer, &refusal),
+        match self.admit(peer, permit, &policy) {
+            Ok(admitted) => self.serve(pending, admitted, buffered, destination).await,
+            Err(rejection) => self.recorder.record_rejected(peer, &rejection),
         }
     }
 
-    async fn serve_directly(self: Arc<Self>, arrival: Arrival, admitted: Admitted) {
-        self.serve(arrival, admitted, Vec::new(), None).await;
+    async fn serve_directly(self: Arc<Self>, pending: PendingConnection, admitted: Admitted) {
+        self.serve(pending, admitted, Vec::new(), None).await;
     }
 
-    /// Whether `peer` may come in: by its address, then by how many are here.
-    fn admit(&self, peer: SocketAddr, mut permit: Permit, terms: &AdmissionPolicy) -> Result<Admitted, Refusal> {
+    /// Checks `peer` against the allowed networks and bans, then against the connection limits.
+    fn admit(&self, peer: SocketAddr, mut permit: Permit, policy: &AdmissionPolicy) -> Result<Admitted, RejectReason> {
         let address = peer.ip();
-        if !terms.sources.is_empty() && !contains(&terms.sources, address) {
-            return Err(Refusal::Source(address));
+        if !policy.allowed_networks.is_empty() && !contains(&policy.allowed_networks, address) {
+            return Err(RejectReason::AddressNotAllowed(address));
         }
-        if let Some(reason) = (self.banned)(address) {
-            return Err(Refusal::Banned(reason));
+        if let Some(reason) = (self.ban_check)(address) {
+            return Err(RejectReason::Banned(reason));
         }
         permit
-            .claim(address, terms.unauthenticated.per_address)
-            .map_err(Refusal::Over)?;
-        let counted = self
+            .assign_address(address, policy.unauthenticated.per_address)
+            .map_err(RejectReason::Limit)?;
+        let guard = self
             .permits
-            .count_connection(address, terms.connections)
-            .map_err(Refusal::Over)?;
-        Ok(Admitted { peer, permit, counted })
+            .count_connection(address, policy.connections)
+            .map_err(RejectReason::Limit)?;
+        Ok(Admitted { peer, permit, guard })
     }
 
     async fn serve(
         self: Arc<Self>,
-        arrival: Arrival,
+        pending: PendingConnection,
         admitted: Admitted,
-        early: Vec<u8>,
+        buffered: Vec<u8>,
         destination: Option<SocketAddr>,
     ) {
-        let Arrival {
+        let PendingConnection {
             socket,
             from,
-            at,
+            accepted_at,
             drain,
-        } = arrival;
-        let Admitted { peer, permit, counted } = admitted;
+        } = pending;
+        let Admitted { peer, permit, guard } = admitted;
         let Ok(local) = socket.local_addr() else { return };
         if let Err(error) = socket.set_nodelay(true) {
-            tracing::debug!(%peer, %error, "the connection ended before it was served");
+            tracing::debug!(%peer, %error, "connection closed before it was served");
             return;
         }
-        let stream = Stream::new(socket, early, peer, self.register.clone(), counted);
-        let stream = match self.secure(stream, at).await {
+        let stream = Stream::new(socket, buffered, peer, self.recorder.clone(), guard);
+        let stream = match self.secure(stream, accepted_at).await {
             Ok(stream) => stream,
-            Err(unsecured) => {
-                if !is_strangers_header(&unsecured.error) {
-                    self.register.refused(peer, &Refusal::Tls(unsecured.error.to_string()));
+            Err(failure) => {
+                if !is_untrusted_proxy_header(&failure.error) {
+                    self.recorder
+                        .record_rejected(peer, &RejectReason::Tls(failure.error.to_string()));
                 }
-                // The place is the next one's while this one reads why.
+                // Release the permit now, so that it is not held while the client reads the TLS alert.
                 drop(permit);
-                return unsecured.end().await;
+                return failure.close().await;
             }
         };
-        self.register.accepted();
-        let accepted = Accepted {
+        self.recorder.record_accepted();
+        let accepted = AcceptedConnection {
             stream,
             peer,
             local: destination.unwrap_or(local),
             balancer: (peer != from).then_some(from),
-            at,
+            accepted_at,
             permit,
             drain,
         };
         self.serve.clone().serve(accepted).await;
     }
 
-    async fn secure(&self, stream: Stream, at: Instant) -> Result<Stream, Unsecured> {
+    async fn secure(&self, stream: Stream, accepted_at: Instant) -> Result<Stream, HandshakeError> {
         match self.serve.security().map_err(io::Error::other)? {
             Security::Plain => Ok(stream),
             Security::Tls(config) => {
-                let left = (at + HANDSHAKE_DEADLINE).saturating_duration_since(Instant::now());
-                stream.secure(config, left).await
+                let timeout = (accepted_at + HANDSHAKE_TIMEOUT).saturating_duration_since(Instant::now());
+                stream.accept_tls(config, timeout).await
             }
         }
     }
 }
 
-/// Whether `address` lies in one of the networks; a mapped address is its IPv4 address, also in a network.
+/// Returns `true` if `address` is in one of `networks`. IPv4-mapped addresses and networks are treated as IPv4.
 pub fn contains(networks: &[IpNet], address: IpAddr) -> bool {
     let address = address.to_canonical();
     networks.iter().any(|network| match (network, address) {
@@ -204,7 +223,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_mapped_address_lies_in_ipv4_networks_and_in_their_mapped_form() {
+    fn mapped_addresses_and_networks_match_as_ipv4() {
         for (network, address, expected) in [
             ("10.0.0.0/8", "10.1.2.3", true),
             ("10.0.0.0/8", "::ffff:10.1.2.3", true),

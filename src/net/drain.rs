@@ -1,7 +1,7 @@
-//! The end of a listener's connections: each is told, ends by itself, and is dropped some time after the deadline if
-//! it did not.
+//! Graceful shutdown of a listener's connections.
 //!
-//! What a protocol says to its client is left to the protocol.
+//! Each connection is signalled and closes in the way its protocol requires. One that is still open after the deadline
+//! and a grace period is dropped.
 
 use std::future::Future;
 use std::time::Duration;
@@ -9,15 +9,15 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 
-/// How far the end is.
+/// The shutdown state of a listener's connections.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Phase {
     Serving,
-    /// Connections end by this moment.
+    /// Connections must close by this deadline.
     Draining(Instant),
 }
 
-/// All connections of a listener.
+/// Tracks and signals the connections of a listener.
 #[derive(Debug)]
 pub(super) struct Connections {
     phase: watch::Sender<Phase>,
@@ -30,8 +30,8 @@ impl Connections {
         }
     }
 
-    /// For a new connection, which counts for as long as it holds this.
-    pub(super) fn drain(&self) -> Drain {
+    /// Registers a new connection. It counts as open for as long as it holds the returned [`Drain`].
+    pub(super) fn subscribe(&self) -> Drain {
         Drain(self.phase.subscribe())
     }
 
@@ -39,66 +39,66 @@ impl Connections {
         self.phase.receiver_count()
     }
 
-    /// Tells all connections to end by `within` from now; a second call can only make it sooner.
-    pub(super) fn begin(&self, within: Duration) {
-        let until = Instant::now() + within;
+    /// Signals all connections to close within `timeout`. A later call can only bring the deadline forward.
+    pub(super) fn start_drain(&self, timeout: Duration) {
+        let deadline = Instant::now() + timeout;
         self.phase.send_if_modified(|phase| match phase {
-            Phase::Draining(earlier) if *earlier <= until => false,
+            Phase::Draining(earlier) if *earlier <= deadline => false,
             _ => {
-                *phase = Phase::Draining(until);
+                *phase = Phase::Draining(deadline);
                 true
             }
         });
     }
 
-    /// Resolves when none is left.
-    pub(super) async fn ended(&self) {
+    /// Waits until all connections have closed.
+    pub(super) async fn closed(&self) {
         self.phase.closed().await;
     }
 }
 
-/// A connection's view of its listener's end.
+/// The signal by which a listener asks a connection to close.
 #[derive(Debug, Clone)]
 pub struct Drain(watch::Receiver<Phase>);
 
 impl Drain {
-    /// Resolves when the connection has to end: at the moment that it gives at the latest, and before when it has
-    /// nothing under way.
-    pub async fn begun(&mut self) -> Instant {
+    /// Waits until draining starts and returns the deadline. An idle connection should close immediately, and a busy
+    /// one by the deadline.
+    pub async fn started(&mut self) -> Instant {
         loop {
-            if let Phase::Draining(until) = *self.0.borrow_and_update() {
-                return until;
+            if let Phase::Draining(deadline) = *self.0.borrow_and_update() {
+                return deadline;
             }
             if self.0.changed().await.is_err() {
-                // The listener itself is gone: its connections go on without an end.
+                // The listener was dropped without draining, so its connections have no deadline.
                 std::future::pending().await
             }
         }
     }
 
-    /// Whether the end has begun.
-    pub fn has_begun(&self) -> bool {
+    /// Returns `true` if draining has started.
+    pub fn has_started(&self) -> bool {
         *self.0.borrow() != Phase::Serving
     }
 
-    /// Runs `serving`, but not past the deadline and `grace`; whether it ended by itself.
-    pub(super) async fn bound(mut self, serving: impl Future<Output = ()>, grace: Duration) -> bool {
-        let over = async {
+    /// Runs `future` until it completes or until `grace` after the drain deadline. Returns `true` if it completed.
+    pub(super) async fn run_until_deadline(mut self, future: impl Future<Output = ()>, grace: Duration) -> bool {
+        let expired = async {
             loop {
-                let until = self.begun().await + grace;
+                let deadline = self.started().await + grace;
                 tokio::select! {
-                    () = sleep_until(until) => return,
-                    // A second drain may have made it sooner.
+                    () = sleep_until(deadline) => return,
+                    // A second drain may have brought the deadline forward.
                     changed = self.0.changed() => if changed.is_err() {
-                        // Nobody can any more: it stays as it was told.
-                        return sleep_until(until).await;
+                        // The sender was dropped, so the deadline is final.
+                        return sleep_until(deadline).await;
                     },
                 }
             }
         };
         tokio::select! {
-            () = serving => true,
-            () = over => false,
+            () = future => true,
+            () = expired => false,
         }
     }
 }
@@ -110,41 +110,49 @@ mod tests {
     const GRACE: Duration = Duration::from_millis(100);
 
     #[tokio::test]
-    async fn a_connection_that_does_not_end_by_itself_is_dropped_after_the_grace() {
+    async fn drops_unresponsive_connection_after_grace_period() {
         let connections = Connections::new();
-        let deaf = tokio::spawn(connections.drain().bound(std::future::pending(), GRACE));
-        let mut told = connections.drain();
-        let polite = async move {
-            told.begun().await;
+        let unresponsive = tokio::spawn(
+            connections
+                .subscribe()
+                .run_until_deadline(std::future::pending(), GRACE),
+        );
+        let mut drain = connections.subscribe();
+        let cooperative = async move {
+            drain.started().await;
         };
-        let polite = tokio::spawn(connections.drain().bound(polite, GRACE));
+        let cooperative = tokio::spawn(connections.subscribe().run_until_deadline(cooperative, GRACE));
         let start = Instant::now();
-        connections.begin(Duration::from_secs(600));
-        assert!(polite.await.unwrap());
-        assert!(!deaf.is_finished());
-        connections.begin(Duration::from_millis(100));
-        connections.begin(Duration::from_secs(600));
-        connections.ended().await;
-        assert!(!deaf.await.unwrap());
-        let taken = start.elapsed();
-        assert!(taken >= GRACE * 2 && taken < Duration::from_secs(60), "{taken:?}");
+        connections.start_drain(Duration::from_secs(600));
+        assert!(cooperative.await.unwrap());
+        assert!(!unresponsive.is_finished());
+        connections.start_drain(Duration::from_millis(100));
+        connections.start_drain(Duration::from_secs(600));
+        connections.closed().await;
+        assert!(!unresponsive.await.unwrap());
+        let elapsed = start.elapsed();
+        assert!(elapsed >= GRACE * 2 && elapsed < Duration::from_secs(60), "{elapsed:?}");
     }
 
     #[tokio::test]
-    async fn connections_of_a_listener_that_is_gone_go_on() {
+    async fn connections_outlive_dropped_listener() {
         let connections = Connections::new();
-        let drain = connections.drain();
+        let drain = connections.subscribe();
         drop(connections);
-        assert!(drain.bound(tokio::time::sleep(GRACE), Duration::ZERO).await);
+        assert!(
+            drain
+                .run_until_deadline(tokio::time::sleep(GRACE), Duration::ZERO)
+                .await
+        );
     }
 
     #[tokio::test]
-    async fn a_connection_that_was_told_to_end_does_so_though_its_listener_is_gone() {
+    async fn deadline_still_applies_after_listener_is_dropped() {
         let connections = Connections::new();
-        let drain = connections.drain();
-        connections.begin(GRACE);
+        let drain = connections.subscribe();
+        connections.start_drain(GRACE);
         drop(connections);
-        let deaf = tokio::time::sleep(Duration::from_secs(60));
-        assert!(!drain.bound(deaf, GRACE).await);
+        let unresponsive = tokio::time::sleep(Duration::from_secs(60));
+        assert!(!drain.run_until_deadline(unresponsive, GRACE).await);
     }
 }

@@ -31,14 +31,14 @@ use tokio::time::Instant;
 
 use admission::Admission;
 use drain::Connections;
-use rejections::Register;
+use rejections::ConnectionRecorder;
 
 pub use admission::contains;
 pub use drain::Drain;
-pub use permit::{Over, Permit, PermitLimits, Permits, network_of};
+pub use permit::{ConnectionLimitError, Permit, PermitLimits, Permits, network_of};
 pub use proxy::read::read_proxy_header;
-pub use rejections::{Counts, LogLimiter, Refusal};
-pub use stream::{ReadBeyond, Security, Stream, Unsecured, is_strangers_header};
+pub use rejections::{ListenerCounters, LogLimiter, RejectReason};
+pub use stream::{HandshakeError, ReadWithOverflow, Security, Stream, is_untrusted_proxy_header};
 pub use tls::TlsSource;
 
 /// The reason why a service cannot accept connections.
@@ -53,115 +53,116 @@ pub enum ServeError {
     Removed,
 }
 
-/// A connection that was let in to sign in.
+/// An admitted connection that has not logged in yet.
 #[derive(Debug)]
-pub struct Accepted {
-    /// Its bytes, inside TLS where the service begins with it; small packets are sent at once.
+pub struct AcceptedConnection {
+    /// The byte stream, with `TCP_NODELAY` set. The TLS handshake is complete if the service uses implicit TLS.
     pub stream: Stream,
-    /// The client, by the PROXY header if there was one; an IPv4 address never comes as a mapped IPv6 one.
+    /// The client's address, taken from the PROXY header if there was one. Never an IPv4-mapped IPv6 address.
     pub peer: SocketAddr,
-    /// Where the client connected to.
+    /// The address that the client connected to.
     pub local: SocketAddr,
-    /// The balancer that speaks for the client.
+    /// The address of the load balancer, if the client connected through one.
     pub balancer: Option<SocketAddr>,
-    /// When it came; what a client gets to sign in counts from here.
-    pub at: Instant,
-    /// To be dropped when the connection has signed in, or ends; an async block must move it in by name, or it is
-    /// dropped before the first byte.
+    /// The time at which the connection was accepted. The login timeout starts here.
+    pub accepted_at: Instant,
+    /// The permit for an unauthenticated connection. Drop it when the client logs in or disconnects.
+    ///
+    /// An async block must capture it explicitly, or it is dropped before the block runs.
     pub permit: Permit,
-    /// Tells when the connection has to end.
+    /// Signals when the connection must close.
     pub drain: Drain,
 }
 
-/// What a service demands of connections.
+/// The limits and address restrictions that a service applies to new connections.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AdmissionPolicy {
-    /// The most connections that have not signed in.
+    /// Limits on unauthenticated connections.
     pub unauthenticated: PermitLimits,
-    /// The most connections, signed in or not; 0: as many as come.
+    /// Limits on all connections, authenticated or not. 0 means unlimited.
     pub connections: PermitLimits,
-    /// Balancers: from here a PROXY header must come, from elsewhere none may.
+    /// Networks of trusted load balancers. A PROXY header is required from these and rejected from all others.
     pub proxy_networks: Vec<IpNet>,
-    /// Where clients may come from; empty: from everywhere.
-    pub sources: Vec<IpNet>,
+    /// Networks from which clients may connect. Empty allows all.
+    pub allowed_networks: Vec<IpNet>,
 }
 
-/// What a connection does, from its first byte to its last.
-pub type Serving = Pin<Box<dyn Future<Output = ()> + Send>>;
+/// A future that serves one connection until it closes.
+pub type ServeFuture = Pin<Box<dyn Future<Output = ()> + Send>>;
 
-/// A protocol, seen from the accept loop.
+/// The interface between the accept loop and a protocol server.
 pub trait Serve: Send + Sync + 'static {
-    /// The terms for the next connection, read at each accept; `Err` says why none is taken at all.
-    fn terms(&self) -> Result<AdmissionPolicy, ServeError>;
+    /// Returns the admission policy. Called on every accept; an error rejects the connection.
+    fn admission_policy(&self) -> Result<AdmissionPolicy, ServeError>;
 
-    /// How connections are secured before the protocol begins, read for each one; `Err` says why they cannot be.
+    /// Returns how to secure a connection before the protocol starts. Called for every connection; an error rejects it.
     fn security(&self) -> Result<Security, ServeError> {
         Ok(Security::Plain)
     }
 
     /// Serves one connection.
-    fn serve(self: Arc<Self>, accepted: Accepted) -> Serving;
+    fn serve(self: Arc<Self>, accepted: AcceptedConnection) -> ServeFuture;
 }
 
-/// Why connections from an address are refused just now, if they are; asked at each accept.
-pub type Banned = Arc<dyn Fn(IpAddr) -> Option<String> + Send + Sync>;
+/// A callback that returns the reason why an address is currently banned, if it is. Called on every accept.
+pub type BanCheck = Arc<dyn Fn(IpAddr) -> Option<String> + Send + Sync>;
 
-/// What a listener needs of the node.
+/// Node-wide state shared by all listeners.
 #[derive(Clone)]
 pub struct ListenerContext {
-    /// Where refused connections are told.
+    /// The journal in which rejected connections are recorded.
     pub journal: Journal,
-    /// Where connections are counted; one for all listeners of a node.
-    pub counts: Arc<Counts>,
-    /// Who is banned.
-    pub banned: Banned,
+    /// The connection counters.
+    pub counters: Arc<ListenerCounters>,
+    /// Checks whether an address is banned.
+    pub ban_check: BanCheck,
 }
 
 impl ListenerContext {
-    /// Where nobody is banned and nothing is counted by anybody else.
-    pub fn alone(journal: Journal) -> Self {
+    /// Creates a context with no bans and with its own, unexported counters.
+    pub fn standalone(journal: Journal) -> Self {
         Self {
             journal,
-            counts: Arc::default(),
-            banned: Arc::new(|_| None),
+            counters: Arc::default(),
+            ban_check: Arc::new(|_| None),
         }
     }
 }
 
-/// An open port. Dropping it closes the port; connections that run go on.
+/// A listening port. Dropping it closes the port but leaves established connections open.
 #[derive(Debug)]
 pub struct Listener {
     address: SocketAddr,
     permits: Arc<Permits>,
     connections: Arc<Connections>,
-    accepting: JoinHandle<()>,
+    accept_task: JoinHandle<()>,
 }
 
-/// The connections of a port that was closed. Dropping it lets them go on.
+/// The connections that are still open after their listener has stopped. Dropping this leaves them open.
 #[derive(Debug)]
-pub struct Remaining {
+pub struct RemainingConnections {
     connections: Arc<Connections>,
 }
 
-impl Remaining {
-    /// Whether there is none.
+impl RemainingConnections {
+    /// Returns `true` if all connections have closed.
     pub fn is_empty(&self) -> bool {
         self.connections.count() == 0
     }
 
-    /// Tells them to end by `within` from now; what does not is dropped [`limits::DRAIN_GRACE`] later. Telling them
-    /// again can only make it sooner.
-    pub fn drain(&self, within: Duration) {
-        self.connections.begin(within);
+    /// Signals the connections to close within `timeout`. Any that are still open [`limits::DRAIN_GRACE`] after that
+    /// are dropped. Calling this again can only bring the deadline forward.
+    pub fn drain(&self, timeout: Duration) {
+        self.connections.start_drain(timeout);
     }
 
-    /// Resolves when none is left.
-    pub async fn ended(&self) {
-        self.connections.ended().await;
+    /// Waits until all connections have closed.
+    pub async fn closed(&self) {
+        self.connections.closed().await;
     }
 
-    /// Of a port that never had one.
-    pub fn none() -> Self {
+    /// Creates an empty set of connections.
+    pub fn empty() -> Self {
         Self {
             connections: Arc::new(Connections::new()),
         }
@@ -169,15 +170,15 @@ impl Remaining {
 }
 
 impl Listener {
-    /// Opens `address` for `service` and serves what comes in by `serve`. Must be called on a runtime.
+    /// Binds `address` for `service` and passes admitted connections to `serve`. Must be called within a Tokio runtime.
     ///
     /// # Errors
-    /// The address is not this machine's, or taken, or its port needs a privilege.
+    /// Fails if the address is not local or is in use, or if the port requires privileges.
     pub fn open(
         address: SocketAddr,
         service: Name,
         serve: Arc<dyn Serve>,
-        surroundings: ListenerContext,
+        context: ListenerContext,
     ) -> io::Result<Self> {
         let socket = if address.is_ipv4() {
             TcpSocket::new_v4()?
@@ -185,47 +186,47 @@ impl Listener {
             TcpSocket::new_v6()?
         };
         socket.set_reuseaddr(true)?;
-        ask_after_clients(&socket)?;
+        enable_keepalive(&socket)?;
         socket.bind(address)?;
         let listener = socket.listen(limits::BACKLOG)?;
         let address = listener.local_addr()?;
         let (permits, connections) = (Arc::new(Permits::default()), Arc::new(Connections::new()));
         let ListenerContext {
             journal,
-            counts,
-            banned,
-        } = surroundings;
+            counters,
+            ban_check,
+        } = context;
         let admission = Arc::new(Admission {
             serve,
-            register: Arc::new(Register::new(service, journal, counts)),
-            banned,
+            recorder: Arc::new(ConnectionRecorder::new(service, journal, counters)),
+            ban_check,
             permits: permits.clone(),
             connections: connections.clone(),
         });
-        let accepting = tokio::spawn(accept(listener, admission));
+        let accept_task = tokio::spawn(accept(listener, admission));
         Ok(Self {
             address,
             permits,
             connections,
-            accepting,
+            accept_task,
         })
     }
 
-    /// The address that is open; with the port that the system chose, if 0 was asked for.
+    /// Returns the bound address, including the port that the system chose if port 0 was requested.
     pub fn local_addr(&self) -> SocketAddr {
         self.address
     }
 
-    /// Connections that have not signed in.
+    /// Returns the number of unauthenticated connections.
     pub fn unauthenticated(&self) -> u32 {
         self.permits.count()
     }
 
-    /// Closes the port and waits until it is closed; connections that run go on, until they are drained.
-    pub async fn stop(mut self) -> Remaining {
-        self.accepting.abort();
-        let _ = (&mut self.accepting).await;
-        Remaining {
+    /// Closes the port and waits for the accept loop to exit. Established connections stay open until they are drained.
+    pub async fn stop(mut self) -> RemainingConnections {
+        self.accept_task.abort();
+        let _ = (&mut self.accept_task).await;
+        RemainingConnections {
             connections: self.connections.clone(),
         }
     }
@@ -233,17 +234,19 @@ impl Listener {
 
 impl Drop for Listener {
     fn drop(&mut self) {
-        self.accepting.abort();
+        self.accept_task.abort();
     }
 }
 
-/// A client that lost its power or its network says no goodbye: what it left would stay for as long as the service lets
-/// sessions idle, perhaps for ever. Connections take these settings over from their port.
-fn ask_after_clients(port: &TcpSocket) -> io::Result<()> {
-    port.set_keepalive(true)?;
-    sockopt::set_tcp_keepidle(port, limits::KEEPALIVE_AFTER)?;
-    sockopt::set_tcp_keepintvl(port, limits::KEEPALIVE_EVERY)?;
-    sockopt::set_tcp_keepcnt(port, limits::KEEPALIVES_MAX)?;
+/// Enables TCP keepalive on a listening socket. Accepted sockets inherit the settings.
+///
+/// A client that loses power or connectivity sends no FIN. Without keepalive its session would last until the service's
+/// idle timeout, which may be unlimited.
+fn enable_keepalive(socket: &TcpSocket) -> io::Result<()> {
+    socket.set_keepalive(true)?;
+    sockopt::set_tcp_keepidle(socket, limits::KEEPALIVE_IDLE)?;
+    sockopt::set_tcp_keepintvl(socket, limits::KEEPALIVE_INTERVAL)?;
+    sockopt::set_tcp_keepcnt(socket, limits::MAX_KEEPALIVE_PROBES)?;
     Ok(())
 }
 
@@ -253,20 +256,20 @@ async fn accept(listener: TcpListener, admission: Arc<Admission>) {
         match listener.accept().await {
             Ok((socket, from)) => {
                 failing = false;
-                let arriving = catch_unwind(AssertUnwindSafe(|| admission.arrive(socket, from)));
-                if arriving.is_err() {
-                    tracing::error!(%from, "admitting a connection panicked; only it has ended");
+                let result = catch_unwind(AssertUnwindSafe(|| admission.handle_connection(socket, from)));
+                if result.is_err() {
+                    tracing::error!(%from, "panic while admitting a connection; other connections are not affected");
                 }
             }
-            // The peer gave up while it waited to be accepted.
+            // The peer disconnected while it was in the accept queue.
             Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => {}
             Err(error) => {
                 if !failing {
-                    let service = admission.register.service();
-                    tracing::error!(%service, %error, "no connection can be accepted; trying on");
+                    let service = admission.recorder.service();
+                    tracing::error!(%service, %error, "failed to accept a connection; retrying");
                 }
                 failing = true;
-                tokio::time::sleep(limits::ACCEPT_RETRY).await;
+                tokio::time::sleep(limits::ACCEPT_RETRY_DELAY).await;
             }
         }
     }

@@ -1,6 +1,4 @@
-//! Connections that are turned away before a protocol sees them: why, how many, and what the journal is told.
-//!
-//! Deciding is left to `admission`.
+//! Metrics and rate-limited journal events for connections that are rejected before a protocol sees them.
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -12,37 +10,39 @@ use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
-use super::limits::{REFUSALS_RECORDED_AHEAD_MAX, REFUSALS_RECORDED_PER_SECOND, REFUSED_MAX};
-use super::permit::Over;
+use super::limits::{MAX_LINGERING_CONNECTIONS, MAX_RECORD_BURST, MAX_RECORDS_PER_SECOND};
+use super::permit::ConnectionLimitError;
 use super::proxy::ProxyError;
 
-/// Why a connection is turned away.
+/// The reason why a connection was rejected.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Refusal {
-    /// The service takes none just now; the text says why.
-    Unready(String),
-    /// A limit is reached.
-    Over(Over),
-    /// The service is not for this address.
-    Source(IpAddr),
-    /// The address is banned; the text says by which ban and until when.
+pub enum RejectReason {
+    /// The service currently accepts no connections, for the given reason.
+    Unavailable(String),
+    /// A connection limit has been reached.
+    Limit(ConnectionLimitError),
+    /// The address is outside the service's allowed networks.
+    AddressNotAllowed(IpAddr),
+    /// The address is banned. The text names the ban and its expiry.
     Banned(String),
-    /// Its PROXY header is not taken, or missing.
+    /// The PROXY header is missing, invalid or untrusted.
     Proxy(ProxyError),
-    /// TLS was not agreed upon; the text says why.
+    /// TLS could not be established, for the given reason.
     Tls(String),
 }
 
-impl Refusal {
-    /// Its kind in one word, for metrics.
-    pub fn word(&self) -> &'static str {
+impl RejectReason {
+    /// Returns the value of the `reason` label in metrics.
+    pub fn label(&self) -> &'static str {
         match self {
-            Self::Unready(_) => "unready",
-            Self::Over(Over::All(_)) => "unauthenticated",
-            Self::Over(Over::Address(..) | Over::Site(..)) => "unauthenticated-per-address",
-            Self::Over(Over::Connections(..)) => "connections-per-address",
-            Self::Over(Over::Everyone(_)) => "connections",
-            Self::Source(_) => "source",
+            Self::Unavailable(_) => "unready",
+            Self::Limit(ConnectionLimitError::Unauthenticated(_)) => "unauthenticated",
+            Self::Limit(
+                ConnectionLimitError::UnauthenticatedPerAddress(..) | ConnectionLimitError::UnauthenticatedPerSite(..),
+            ) => "unauthenticated-per-address",
+            Self::Limit(ConnectionLimitError::PerAddress(..)) => "connections-per-address",
+            Self::Limit(ConnectionLimitError::Total(_)) => "connections",
+            Self::AddressNotAllowed(_) => "source",
             Self::Banned(_) => "banned",
             Self::Proxy(_) => "proxy",
             Self::Tls(_) => "tls",
@@ -50,27 +50,27 @@ impl Refusal {
     }
 }
 
-impl std::fmt::Display for Refusal {
+impl std::fmt::Display for RejectReason {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            Self::Unready(reason) | Self::Banned(reason) => f.write_str(reason),
-            Self::Over(over) => over.fmt(f),
-            Self::Source(address) => write!(f, "the service may not be used from {address}"),
+            Self::Unavailable(reason) | Self::Banned(reason) => f.write_str(reason),
+            Self::Limit(error) => error.fmt(f),
+            Self::AddressNotAllowed(address) => write!(f, "the service does not allow connections from {address}"),
             Self::Proxy(error) => error.fmt(f),
-            Self::Tls(reason) => write!(f, "no TLS: {reason}"),
+            Self::Tls(reason) => write!(f, "failed to establish TLS: {reason}"),
         }
     }
 }
 
 /// Connection counters shared by all listeners of a node.
 #[derive(Debug)]
-pub struct Counts {
+pub struct ListenerCounters {
     pub(super) accepted: CounterVec<1>,
-    pub(super) refused: CounterVec<2>,
+    pub(super) rejected: CounterVec<2>,
     pub(super) proxy_errors: CounterVec<1>,
 }
 
-impl Counts {
+impl ListenerCounters {
     /// Registers the counters in `metrics`.
     pub fn new(metrics: &Metrics) -> Self {
         Self {
@@ -79,7 +79,7 @@ impl Counts {
                 "Connections passed to a protocol handler.",
                 ["service"],
             ),
-            refused: metrics.counter_vec(
+            rejected: metrics.counter_vec(
                 "argosy_listener_refused_total",
                 "Connections rejected before they reached a protocol handler.",
                 ["reason", "service"],
@@ -93,48 +93,48 @@ impl Counts {
     }
 }
 
-impl Default for Counts {
-    /// Counts without exporting.
+impl Default for ListenerCounters {
+    /// Creates counters that are not exported.
     fn default() -> Self {
         Self::new(&Metrics::default())
     }
 }
 
-/// Where one listener's accepted and refused connections are counted and told.
+/// Counts the accepted and rejected connections of one listener, and records rejections in the journal.
 #[derive(Debug)]
-pub(super) struct Register {
+pub(super) struct ConnectionRecorder {
     service: Name,
     journal: Journal,
-    counts: Arc<Counts>,
-    flood: LogLimiter,
-    /// Places for clients that got no TLS and read why.
-    pub(super) readers: Arc<Semaphore>,
+    counters: Arc<ListenerCounters>,
+    limiter: LogLimiter,
+    /// Limits the connections that linger after a failed TLS handshake so that the client can read the alert.
+    pub(super) linger_permits: Arc<Semaphore>,
 }
 
-/// Keeps a flood of refusals from filling the journal or the log: of those of one second only some are recorded, and the
-/// next one that is tells how many were not. Of a flood that goes on one each second is, or it would push out of the
-/// journal all that came before it.
+/// A rate limiter that keeps a flood of rejections from filling the journal or the log.
+///
+/// Only a limited number of entries are written per second, and the next one written reports how many were suppressed.
+/// A sustained flood is limited to one entry per second, so that it does not displace older events from the journal.
 #[derive(Debug, Default)]
-pub struct LogLimiter(Mutex<Told>);
+pub struct LogLimiter(Mutex<LimiterState>);
 
-/// How much of this second was told.
 #[derive(Debug, Default)]
-struct Told {
-    since: Option<Instant>,
+struct LimiterState {
+    window_start: Option<Instant>,
     recorded: u32,
-    /// How many more were told than one each second.
-    ahead: u32,
-    unsaid: u64,
+    /// The number of entries written in excess of one per second.
+    burst: u32,
+    suppressed: u64,
 }
 
-impl Register {
-    pub(super) fn new(service: Name, journal: Journal, counts: Arc<Counts>) -> Self {
+impl ConnectionRecorder {
+    pub(super) fn new(service: Name, journal: Journal, counters: Arc<ListenerCounters>) -> Self {
         Self {
             service,
             journal,
-            counts,
-            flood: LogLimiter::default(),
-            readers: Arc::new(Semaphore::new(REFUSED_MAX)),
+            counters,
+            limiter: LogLimiter::default(),
+            linger_permits: Arc::new(Semaphore::new(MAX_LINGERING_CONNECTIONS)),
         }
     }
 
@@ -142,56 +142,58 @@ impl Register {
         &self.service
     }
 
-    pub(super) fn accepted(&self) {
-        self.counts.accepted.with([self.service.as_str()]).add(1);
+    pub(super) fn record_accepted(&self) {
+        self.counters.accepted.with([self.service.as_str()]).add(1);
     }
 
-    /// Counts a refusal, and records it unless there are too many of them in this second.
-    pub(super) fn refused(&self, peer: SocketAddr, refusal: &Refusal) {
-        self.counts.refused.with([refusal.word(), self.service.as_str()]).add(1);
-        if let Refusal::Proxy(error) = refusal {
-            self.counts.proxy_errors.with([error.word()]).add(1);
+    /// Counts a rejection and records it in the journal, subject to the rate limit.
+    pub(super) fn record_rejected(&self, peer: SocketAddr, rejection: &RejectReason) {
+        self.counters
+            .rejected
+            .with([rejection.label(), self.service.as_str()])
+            .add(1);
+        if let RejectReason::Proxy(error) = rejection {
+            self.counters.proxy_errors.with([error.label()]).add(1);
         }
         let service = self.service.clone();
-        self.flood
-            .record(&self.journal, refusal.to_string(), |reason| match refusal {
-                Refusal::Banned(_) => Event::ConnectionBanned { peer, service, reason },
+        self.limiter
+            .record(&self.journal, rejection.to_string(), |reason| match rejection {
+                RejectReason::Banned(_) => Event::ConnectionBanned { peer, service, reason },
                 _ => Event::ConnectionRefused { peer, service, reason },
             });
     }
 }
 
 impl LogLimiter {
-    /// Of nothing yet.
+    /// Creates a limiter with its full allowance.
     pub const fn new() -> Self {
-        Self(Mutex::new(Told {
-            since: None,
+        Self(Mutex::new(LimiterState {
+            window_start: None,
             recorded: 0,
-            ahead: 0,
-            unsaid: 0,
+            burst: 0,
+            suppressed: 0,
         }))
     }
 
-    /// Whether a line is to be written now, and how many before it were not.
-    pub fn may_tell(&self) -> Option<u64> {
-        self.turn(Instant::now())
+    /// Requests permission to write one entry. Returns the number of entries suppressed since the last one written, or
+    /// `None` if this one must be suppressed too.
+    pub fn try_acquire(&self) -> Option<u64> {
+        self.try_acquire_at(Instant::now())
     }
 
-    /// Records the refusal that `event` makes of its reason; one of too many is only counted.
+    /// Records the event that `event` builds from `reason`. An event that exceeds the rate limit is only counted.
     pub fn record(&self, journal: &Journal, mut reason: String, event: impl FnOnce(String) -> Event) {
-        let Some(unsaid) = self.may_tell() else {
+        let Some(suppressed) = self.try_acquire() else {
             return journal.count(&event(reason));
         };
-        if unsaid > 0 {
-            reason.push_str(&format!(
-                " ({unsaid} further refusals before this one were not recorded)"
-            ));
+        if suppressed > 0 {
+            reason.push_str(&format!(" ({suppressed} earlier rejections were not recorded)"));
         }
         journal.record(event(reason));
     }
 
-    /// Tells of a connection that ended before anybody had signed in.
-    pub fn tell(&self, journal: &Journal, service: &Name, peer: SocketAddr, reason: &str) {
+    /// Records that a connection closed before login, subject to the rate limit.
+    pub fn record_rejected_connection(&self, journal: &Journal, service: &Name, peer: SocketAddr, reason: &str) {
         self.record(journal, reason.to_owned(), |reason| Event::ConnectionRefused {
             peer,
             service: service.clone(),
@@ -199,22 +201,24 @@ impl LogLimiter {
         });
     }
 
-    /// Whether this refusal is to be recorded, and how many before it were not.
-    fn turn(&self, now: Instant) -> Option<u64> {
-        let mut told = self.0.lock();
-        let seconds = told.since.map_or(1, |since| now.duration_since(since).as_secs());
+    /// Like [`Self::try_acquire`], at the time `now`.
+    fn try_acquire_at(&self, now: Instant) -> Option<u64> {
+        let mut state = self.0.lock();
+        let seconds = state
+            .window_start
+            .map_or(1, |since| now.duration_since(since).as_secs());
         if seconds > 0 {
-            told.since = Some(now);
-            told.recorded = 0;
-            told.ahead = told.ahead.saturating_sub(u32::try_from(seconds).unwrap_or(u32::MAX));
+            state.window_start = Some(now);
+            state.recorded = 0;
+            state.burst = state.burst.saturating_sub(u32::try_from(seconds).unwrap_or(u32::MAX));
         }
-        if told.recorded >= REFUSALS_RECORDED_PER_SECOND || told.ahead >= REFUSALS_RECORDED_AHEAD_MAX {
-            told.unsaid += 1;
+        if state.recorded >= MAX_RECORDS_PER_SECOND || state.burst >= MAX_RECORD_BURST {
+            state.suppressed += 1;
             return None;
         }
-        told.recorded += 1;
-        told.ahead += 1;
-        Some(std::mem::take(&mut told.unsaid))
+        state.recorded += 1;
+        state.burst += 1;
+        Some(std::mem::take(&mut state.suppressed))
     }
 }
 
@@ -225,55 +229,55 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_flood_of_refusals_is_counted_in_full_and_recorded_in_part() {
+    fn flood_is_fully_counted_but_partly_recorded() {
         let service = Name::parse("sftp").unwrap();
-        let (counts, journal) = (Arc::new(Counts::default()), Journal::default());
-        let register = Register::new(service, journal.clone(), counts.clone());
+        let (counters, journal) = (Arc::new(ListenerCounters::default()), Journal::default());
+        let recorder = ConnectionRecorder::new(service, journal.clone(), counters.clone());
         let start = Instant::now();
-        let turns: Vec<_> = (0..25).map(|_| register.flood.turn(start)).collect();
-        assert_eq!(turns.iter().flatten().count(), REFUSALS_RECORDED_PER_SECOND as usize);
-        assert_eq!(register.flood.turn(start + Duration::from_secs(1)), Some(5));
+        let results: Vec<_> = (0..25).map(|_| recorder.limiter.try_acquire_at(start)).collect();
+        assert_eq!(results.iter().flatten().count(), MAX_RECORDS_PER_SECOND as usize);
+        assert_eq!(recorder.limiter.try_acquire_at(start + Duration::from_secs(1)), Some(5));
         for _ in 0..300 {
-            let refusal = Refusal::Proxy(ProxyError::Stranger);
-            register.refused("192.0.2.1:5".parse().unwrap(), &refusal);
+            let rejection = RejectReason::Proxy(ProxyError::Untrusted);
+            recorder.record_rejected("192.0.2.1:5".parse().unwrap(), &rejection);
         }
-        assert_eq!(counts.refused.values(), [(["proxy", "sftp"], 300)].into());
-        assert_eq!(counts.proxy_errors.values(), [(["stranger"], 300)].into());
-        assert_eq!(journal.tally().counts().connections_refused, 300);
+        assert_eq!(counters.rejected.values(), [(["proxy", "sftp"], 300)].into());
+        assert_eq!(counters.proxy_errors.values(), [(["untrusted"], 300)].into());
+        assert_eq!(journal.counters().counts().connections_refused, 300);
     }
 
     #[test]
-    fn a_flood_that_goes_on_leaves_the_journal_room_for_what_came_before_it() {
-        let (flood, start, hours) = (LogLimiter::default(), Instant::now(), 6 * 3600);
-        let of_second = |second: u64| {
+    fn sustained_flood_is_limited_to_one_record_per_second() {
+        let (limiter, start, flood_seconds) = (LogLimiter::default(), Instant::now(), 6 * 3600);
+        let recorded_in_second = |second: u64| {
             let now = start + Duration::from_secs(second);
-            (0..=REFUSALS_RECORDED_PER_SECOND)
-                .filter_map(|_| flood.turn(now))
+            (0..=MAX_RECORDS_PER_SECOND)
+                .filter_map(|_| limiter.try_acquire_at(now))
                 .count() as u64
         };
-        assert_eq!(of_second(0), u64::from(REFUSALS_RECORDED_PER_SECOND));
-        let recorded: u64 = (1..hours).map(of_second).sum();
-        let most = hours + u64::from(REFUSALS_RECORDED_AHEAD_MAX);
-        assert!((hours..=most).contains(&recorded), "{recorded}");
-        assert_eq!(of_second(hours), 1);
-        // After a quiet time all is as at first.
-        assert_eq!(of_second(2 * hours), u64::from(REFUSALS_RECORDED_PER_SECOND));
+        assert_eq!(recorded_in_second(0), u64::from(MAX_RECORDS_PER_SECOND));
+        let recorded: u64 = (1..flood_seconds).map(recorded_in_second).sum();
+        let max = flood_seconds + u64::from(MAX_RECORD_BURST);
+        assert!((flood_seconds..=max).contains(&recorded), "{recorded}");
+        assert_eq!(recorded_in_second(flood_seconds), 1);
+        // A quiet period restores the full allowance.
+        assert_eq!(recorded_in_second(2 * flood_seconds), u64::from(MAX_RECORDS_PER_SECOND));
     }
 
     #[test]
-    fn strangers_who_connect_without_end_do_not_push_out_the_journal() {
+    fn connection_flood_does_not_fill_journal() {
         let folder = tempfile::tempdir().unwrap();
         let journal = Journal::open(folder.path(), "n", argosy_model::clock::Clock::system()).unwrap();
-        let (flood, service) = (LogLimiter::default(), Name::parse("sftp").unwrap());
+        let (limiter, service) = (LogLimiter::default(), Name::parse("sftp").unwrap());
         for _ in 0..1_000 {
-            flood.tell(&journal, &service, "192.0.2.1:5".parse().unwrap(), "no SSH handshake");
+            limiter.record_rejected_connection(&journal, &service, "192.0.2.1:5".parse().unwrap(), "no SSH handshake");
         }
-        assert_eq!(journal.tally().counts().connections_refused, 1_000);
+        assert_eq!(journal.counters().counts().connections_refused, 1_000);
         let files = std::fs::read_dir(folder.path()).unwrap();
         let text: String = files
             .map(|file| std::fs::read_to_string(file.unwrap().path()).unwrap())
             .collect();
-        // More than one second may have passed.
+        // The bound is loose because the loop may have taken more than one second.
         assert!(
             text.contains("no SSH handshake") && text.lines().count() < 500,
             "{text}"

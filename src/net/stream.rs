@@ -1,6 +1,6 @@
-//! What a protocol reads from and writes to: the socket, with TLS round it or not.
+//! The byte stream of a connection, with or without TLS.
 //!
-//! Whose certificate is shown is left to the protocol, which gives the configuration.
+//! The protocol supplies the TLS configuration and so chooses the server certificate.
 
 use std::io;
 use std::net::SocketAddr;
@@ -15,23 +15,23 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
-use super::limits::{REFUSED_BYTES_MAX, REFUSED_WAIT};
-use super::permit::Counted;
+use super::limits::{LINGER_TIMEOUT, MAX_LINGER_BYTES};
+use super::permit::ConnectionGuard;
 use super::proxy::{ProxyError, V1_SIGNATURE, V2_SIGNATURE};
-use super::rejections::{Refusal, Register};
+use super::rejections::{ConnectionRecorder, RejectReason};
 
-/// How a service's connections are secured before its protocol begins.
+/// How a service secures connections before its protocol starts.
 #[derive(Debug, Clone)]
 pub enum Security {
-    /// Not at all, or by the protocol itself.
+    /// No TLS at this stage. The protocol may negotiate its own encryption.
     Plain,
-    /// By TLS, with this configuration.
+    /// Implicit TLS with this configuration.
     Tls(Arc<rustls::ServerConfig>),
 }
 
-/// A connection's bytes; `W` is what lies below TLS.
+/// A plain or TLS stream over the transport `W`.
 #[derive(Debug)]
-pub struct Stream<W = Wire>(Inner<W>);
+pub struct Stream<W = TcpTransport>(Inner<W>);
 
 #[derive(Debug)]
 enum Inner<W> {
@@ -39,7 +39,7 @@ enum Inner<W> {
     Tls(Box<Secured<W>>),
 }
 
-/// Bytes inside TLS, with the configuration that it was agreed upon by.
+/// A TLS stream and the configuration that its handshake used.
 #[derive(Debug)]
 struct Secured<W> {
     stream: TlsStream<W>,
@@ -47,18 +47,18 @@ struct Secured<W> {
 }
 
 impl<W> Stream<W> {
-    /// Without TLS.
-    pub fn plain(wire: W) -> Self {
-        Self(Inner::Plain(wire))
+    /// Wraps a transport without TLS.
+    pub fn plain(transport: W) -> Self {
+        Self(Inner::Plain(transport))
     }
 
-    /// Inside TLS, which was agreed upon by `config`.
+    /// Wraps a TLS stream whose handshake used `config`.
     pub fn secured(stream: TlsStream<W>, config: Arc<rustls::ServerConfig>) -> Self {
         Self(Inner::Tls(Box::new(Secured { stream, config })))
     }
 
-    /// The configuration by which TLS was agreed upon; compare it with what a [`TlsSource`](super::TlsSource) gives now
-    /// (`Arc::ptr_eq`) to know whether something was changed since.
+    /// Returns the configuration that the handshake used. To detect a change since then, compare it with the current
+    /// result of a [`TlsSource`](super::TlsSource) using `Arc::ptr_eq`.
     pub fn tls_config(&self) -> Option<&Arc<rustls::ServerConfig>> {
         match &self.0 {
             Inner::Plain(_) => None,
@@ -66,15 +66,15 @@ impl<W> Stream<W> {
         }
     }
 
-    /// What lies below TLS, or is read and written itself.
-    pub fn wire_mut(&mut self) -> &mut W {
+    /// Returns the underlying transport.
+    pub fn transport_mut(&mut self) -> &mut W {
         match &mut self.0 {
-            Inner::Plain(wire) => wire,
+            Inner::Plain(transport) => transport,
             Inner::Tls(secured) => secured.stream.get_mut().0,
         }
     }
 
-    /// What TLS agreed upon; `None`: there is none.
+    /// Returns the TLS connection state, or `None` without TLS.
     pub fn tls(&self) -> Option<&rustls::ServerConnection> {
         match &self.0 {
             Inner::Plain(_) => None,
@@ -82,13 +82,15 @@ impl<W> Stream<W> {
         }
     }
 
-    /// The certificates that the client has shown, its own first; none: it has shown none, or there is no TLS. `auth`
-    /// says whose they are.
+    /// Returns the certificate chain that the client presented, leaf first. Empty if it presented none or there is no
+    /// TLS.
+    ///
+    /// `argosy-auth` maps the chain to an account.
     pub fn client_chain(&self) -> &[rustls_pki_types::CertificateDer<'static>] {
         self.tls().and_then(|tls| tls.peer_certificates()).unwrap_or_default()
     }
 
-    /// Whether the client resumed a session that it had before.
+    /// Returns `true` if the client resumed an earlier TLS session.
     pub fn is_resumed(&self) -> bool {
         let kind = self.tls().and_then(|tls| tls.handshake_kind());
         matches!(kind, Some(rustls::HandshakeKind::Resumed))
@@ -96,143 +98,154 @@ impl<W> Stream<W> {
 }
 
 impl Stream {
-    /// `early` is what was read of the connection already. What follows is looked at until it is clear that it is no
-    /// PROXY header: one that comes here is a stranger's, and ends the connection.
+    /// Wraps an accepted socket. `buffered` holds the bytes that have already been read from it.
+    ///
+    /// The first bytes are checked for a PROXY signature. A header at this point is untrusted and fails the connection.
     pub(super) fn new(
         socket: TcpStream,
-        early: Vec<u8>,
+        buffered: Vec<u8>,
         peer: SocketAddr,
-        register: Arc<Register>,
-        counted: Counted,
+        recorder: Arc<ConnectionRecorder>,
+        guard: ConnectionGuard,
     ) -> Self {
-        Self::plain(Wire {
+        Self::plain(TcpTransport {
             socket,
-            _counted: Some(counted),
-            early,
-            readers: register.readers.clone(),
-            opening: Some(Opening {
-                seen: [0; SEEN_MAX],
+            _guard: Some(guard),
+            buffered,
+            linger_permits: recorder.linger_permits.clone(),
+            detector: Some(ProxyHeaderDetector {
+                prefix: [0; MAX_SIGNATURE_LEN],
                 length: 0,
                 peer,
-                register,
+                recorder,
             }),
         })
     }
 
-    /// Puts TLS round it, as the server. For services that begin with TLS the listener has done it.
+    /// Performs the server side of a TLS handshake. For services with implicit TLS the listener has already done this.
     ///
     /// # Errors
-    /// The handshake failed or took longer than `deadline`, or TLS is there already.
-    pub async fn secure(self, config: Arc<rustls::ServerConfig>, deadline: Duration) -> Result<Self, Unsecured> {
-        self.secure_marked(config, deadline, &[]).await
-    }
-
-    /// [`secure`](Self::secure) that leaves `mark` (at most 64 bytes) in the session that the client may resume,
-    /// unreadable to it: the configuration's ticketer and session storage find it there.
-    ///
-    /// # Errors
-    /// As [`secure`](Self::secure).
-    pub async fn secure_marked(
+    /// Fails if the handshake fails or takes longer than `timeout`, or if TLS is already active.
+    pub async fn accept_tls(
         self,
         config: Arc<rustls::ServerConfig>,
-        deadline: Duration,
-        mark: &[u8],
-    ) -> Result<Self, Unsecured> {
-        let Inner::Plain(wire) = self.0 else {
-            return Err(io::Error::new(io::ErrorKind::InvalidInput, "TLS has begun already").into());
+        timeout: Duration,
+    ) -> Result<Self, HandshakeError> {
+        self.accept_tls_with_resumption_data(config, timeout, &[]).await
+    }
+
+    /// Like [`accept_tls`](Self::accept_tls), and stores `resumption_data` (at most 64 bytes) in the resumable session.
+    /// The client cannot read the data, but the configuration's ticketer and session storage can.
+    ///
+    /// # Errors
+    /// See [`accept_tls`](Self::accept_tls).
+    pub async fn accept_tls_with_resumption_data(
+        self,
+        config: Arc<rustls::ServerConfig>,
+        timeout: Duration,
+        resumption_data: &[u8],
+    ) -> Result<Self, HandshakeError> {
+        let Inner::Plain(transport) = self.0 else {
+            return Err(io::Error::new(io::ErrorKind::InvalidInput, "TLS is already active").into());
         };
-        let accepting = TlsAcceptor::from(config.clone()).accept_with(wire, |connection| {
-            connection.set_resumption_data(mark);
+        let handshake = TlsAcceptor::from(config.clone()).accept_with(transport, |connection| {
+            connection.set_resumption_data(resumption_data);
         });
-        match tokio::time::timeout(deadline, accepting.into_fallible()).await {
+        match tokio::time::timeout(timeout, handshake.into_fallible()).await {
             Ok(Ok(secured)) => Ok(Self::secured(secured, config)),
-            Ok(Err((error, wire))) => {
-                // What TLS itself refuses was answered with an alert.
-                let is_told = error.get_ref().is_some_and(|cause| cause.is::<rustls::Error>());
-                let place = if is_told {
-                    wire.readers.try_acquire_owned().ok()
+            Ok(Err((error, transport))) => {
+                // rustls sends an alert for the errors that it detects.
+                let alert_sent = error.get_ref().is_some_and(|cause| cause.is::<rustls::Error>());
+                let permit = if alert_sent {
+                    transport.linger_permits.try_acquire_owned().ok()
                 } else {
                     None
                 };
-                let told = place.map(|place| (wire.socket, place));
-                Err(Unsecured { error, told })
+                let lingering = permit.map(|permit| (transport.socket, permit));
+                Err(HandshakeError { error, lingering })
             }
-            Err(_) => Err(io::Error::new(io::ErrorKind::TimedOut, "the handshake took too long").into()),
+            Err(_) => Err(io::Error::new(io::ErrorKind::TimedOut, "handshake timed out").into()),
         }
     }
 
-    /// The socket below, for its options.
+    /// Returns the underlying socket, for access to socket options.
     pub fn socket(&self) -> &TcpStream {
         match &self.0 {
-            Inner::Plain(wire) => &wire.socket,
+            Inner::Plain(transport) => &transport.socket,
             Inner::Tls(secured) => &secured.stream.get_ref().0.socket,
         }
     }
 }
 
-/// A connection that did not get TLS.
+/// A failed TLS handshake.
 #[derive(Debug)]
-pub struct Unsecured {
-    /// Why.
+pub struct HandshakeError {
+    /// The cause of the failure.
     pub error: io::Error,
-    /// To a client that was told why, and may not have read it yet.
-    told: Option<(TcpStream, OwnedSemaphorePermit)>,
+    /// The socket of a client that was sent an alert and may not have read it yet.
+    lingering: Option<(TcpStream, OwnedSemaphorePermit)>,
 }
 
-impl From<io::Error> for Unsecured {
+impl From<io::Error> for HandshakeError {
     fn from(error: io::Error) -> Self {
-        Self { error, told: None }
+        Self { error, lingering: None }
     }
 }
 
-impl Unsecured {
-    /// Ends the connection in order. In TLS 1.3 a client goes on behind its part of the handshake before it learns what
-    /// was said to that; closed at once, the connection would be broken for it before it reads the alert.
-    pub async fn end(self) {
-        let Some((mut socket, _place)) = self.told else { return };
-        let ending = async {
-            socket.shutdown().await?;
-            tokio::io::copy(&mut socket.take(REFUSED_BYTES_MAX), &mut tokio::io::sink()).await
+impl HandshakeError {
+    /// Closes the connection gracefully.
+    ///
+    /// A TLS 1.3 client sends data after its last handshake message without waiting for the server's response. Closing
+    /// immediately would reset the connection before the client reads the alert.
+    pub async fn close(self) {
+        let Some((mut socket, _permit)) = self.lingering else {
+            return;
         };
-        // Whoever stays has had its time.
-        let _ = tokio::time::timeout(REFUSED_WAIT, ending).await;
+        let linger = async {
+            socket.shutdown().await?;
+            tokio::io::copy(&mut socket.take(MAX_LINGER_BYTES), &mut tokio::io::sink()).await
+        };
+        // A client that is still connected after the timeout has had enough time to read the alert.
+        let _ = tokio::time::timeout(LINGER_TIMEOUT, linger).await;
     }
 }
 
-/// Bytes that can be read to two places with one call.
-pub trait ReadBeyond: AsyncRead + Unpin {
-    /// Reads into `buffer`, and into `beyond` what that has no room for; says how many bytes came there.
-    fn poll_read_beyond(
+/// A reader that can fill two buffers with one call.
+pub trait ReadWithOverflow: AsyncRead + Unpin {
+    /// Reads into `buffer`, and into `overflow` once `buffer` is full. Returns the number of bytes placed in
+    /// `overflow`.
+    fn poll_read_with_overflow(
         &mut self,
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
-        beyond: &mut [u8],
+        overflow: &mut [u8],
     ) -> Poll<io::Result<usize>>;
 }
 
-impl ReadBeyond for Stream {
-    /// Inside TLS, and as long as the connection's first bytes are looked at, nothing comes beyond.
-    fn poll_read_beyond(
+impl ReadWithOverflow for Stream {
+    /// Leaves `overflow` unused with TLS, and while the first bytes are still buffered or being checked for a PROXY
+    /// header.
+    fn poll_read_with_overflow(
         &mut self,
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
-        beyond: &mut [u8],
+        overflow: &mut [u8],
     ) -> Poll<io::Result<usize>> {
         let socket = match &self.0 {
-            Inner::Plain(wire) if wire.is_opened() => &wire.socket,
+            Inner::Plain(transport) if transport.is_passthrough() => &transport.socket,
             _ => return Pin::new(self).poll_read(context, buffer).map_ok(|()| 0),
         };
         loop {
             ready!(socket.poll_read_ready(context))?;
-            let places = &mut [
+            let slices = &mut [
                 io::IoSliceMut::new(buffer.initialize_unfilled()),
-                io::IoSliceMut::new(beyond),
+                io::IoSliceMut::new(overflow),
             ];
-            match socket.try_read_vectored(places) {
+            match socket.try_read_vectored(slices) {
                 Ok(read) => {
-                    let inside = read.min(buffer.remaining());
-                    buffer.advance(inside);
-                    return Poll::Ready(Ok(read - inside));
+                    let in_buffer = read.min(buffer.remaining());
+                    buffer.advance(in_buffer);
+                    return Poll::Ready(Ok(read - in_buffer));
                 }
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
                 Err(error) => return Poll::Ready(Err(error)),
@@ -248,7 +261,7 @@ impl<W: AsyncRead + AsyncWrite + Unpin> AsyncRead for Stream<W> {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         match &mut self.0 {
-            Inner::Plain(wire) => Pin::new(wire).poll_read(context, buffer),
+            Inner::Plain(transport) => Pin::new(transport).poll_read(context, buffer),
             Inner::Tls(secured) => Pin::new(&mut secured.stream).poll_read(context, buffer),
         }
     }
@@ -257,7 +270,7 @@ impl<W: AsyncRead + AsyncWrite + Unpin> AsyncRead for Stream<W> {
 impl<W: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Stream<W> {
     fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         match &mut self.0 {
-            Inner::Plain(wire) => Pin::new(wire).poll_write(context, bytes),
+            Inner::Plain(transport) => Pin::new(transport).poll_write(context, bytes),
             Inner::Tls(secured) => Pin::new(&mut secured.stream).poll_write(context, bytes),
         }
     }
@@ -268,117 +281,122 @@ impl<W: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Stream<W> {
         slices: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         match &mut self.0 {
-            Inner::Plain(wire) => Pin::new(wire).poll_write_vectored(context, slices),
+            Inner::Plain(transport) => Pin::new(transport).poll_write_vectored(context, slices),
             Inner::Tls(secured) => Pin::new(&mut secured.stream).poll_write_vectored(context, slices),
         }
     }
 
     fn is_write_vectored(&self) -> bool {
         match &self.0 {
-            Inner::Plain(wire) => wire.is_write_vectored(),
+            Inner::Plain(transport) => transport.is_write_vectored(),
             Inner::Tls(secured) => secured.stream.is_write_vectored(),
         }
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         match &mut self.0 {
-            Inner::Plain(wire) => Pin::new(wire).poll_flush(context),
+            Inner::Plain(transport) => Pin::new(transport).poll_flush(context),
             Inner::Tls(secured) => Pin::new(&mut secured.stream).poll_flush(context),
         }
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         match &mut self.0 {
-            Inner::Plain(wire) => Pin::new(wire).poll_shutdown(context),
+            Inner::Plain(transport) => Pin::new(transport).poll_shutdown(context),
             Inner::Tls(secured) => Pin::new(&mut secured.stream).poll_shutdown(context),
         }
     }
 }
 
-/// Whether a connection failed for a stranger's PROXY header: that was counted and recorded where it was read.
-pub fn is_strangers_header(error: &io::Error) -> bool {
+/// Returns `true` if `error` was caused by an untrusted PROXY header. The stream has already counted and recorded that
+/// rejection.
+pub fn is_untrusted_proxy_header(error: &io::Error) -> bool {
     error.get_ref().is_some_and(|cause| cause.is::<ProxyError>())
 }
 
-/// As many bytes as the longer of the two signatures has.
-const SEEN_MAX: usize = 12;
+/// The length of the longer of the two PROXY signatures.
+const MAX_SIGNATURE_LEN: usize = 12;
 
-/// The socket, with what was read of it before in front.
+/// A socket, preceded by the bytes that have already been read from it.
 #[derive(Debug)]
-pub struct Wire {
+pub struct TcpTransport {
     socket: TcpStream,
-    /// Among all connections, until it ends or is a refused client's that reads why.
-    _counted: Option<Counted>,
-    early: Vec<u8>,
-    opening: Option<Opening>,
-    /// Places for clients that got no TLS and read why.
-    readers: Arc<Semaphore>,
+    /// Counts the connection towards the listener's limits until it closes or starts lingering after a failed
+    /// handshake.
+    _guard: Option<ConnectionGuard>,
+    buffered: Vec<u8>,
+    detector: Option<ProxyHeaderDetector>,
+    /// Limits the connections that linger after a failed TLS handshake so that the client can read the alert.
+    linger_permits: Arc<Semaphore>,
 }
 
-impl Wire {
-    /// What comes now is the socket's alone, and nobody looks at it any more.
-    fn is_opened(&self) -> bool {
-        self.early.is_empty() && self.opening.is_none()
+impl TcpTransport {
+    /// Returns `true` if reads go straight to the socket, with no buffered bytes and no check for a PROXY header left.
+    fn is_passthrough(&self) -> bool {
+        self.buffered.is_empty() && self.detector.is_none()
     }
 }
 
-/// The first bytes of a connection, looked at for a PROXY header that must not be there.
+/// Detects an unexpected PROXY header in the first bytes of a connection.
 #[derive(Debug)]
-struct Opening {
-    seen: [u8; SEEN_MAX],
+struct ProxyHeaderDetector {
+    prefix: [u8; MAX_SIGNATURE_LEN],
     length: usize,
     peer: SocketAddr,
-    register: Arc<Register>,
+    recorder: Arc<ConnectionRecorder>,
 }
 
-impl Opening {
-    /// `Some`: it is decided, whether there is a header.
-    fn look(&mut self, bytes: &[u8]) -> Option<bool> {
-        for byte in bytes.iter().take(SEEN_MAX - self.length) {
-            self.seen[self.length] = *byte;
+impl ProxyHeaderDetector {
+    /// Inspects the next bytes. Returns whether the connection starts with a PROXY signature, or `None` if more bytes
+    /// are needed to decide.
+    fn feed(&mut self, bytes: &[u8]) -> Option<bool> {
+        for byte in bytes.iter().take(MAX_SIGNATURE_LEN - self.length) {
+            self.prefix[self.length] = *byte;
             self.length += 1;
         }
-        let seen = &self.seen[..self.length];
-        if seen.starts_with(V1_SIGNATURE) || seen.starts_with(V2_SIGNATURE) {
+        let prefix = &self.prefix[..self.length];
+        if prefix.starts_with(V1_SIGNATURE) || prefix.starts_with(V2_SIGNATURE) {
             return Some(true);
         }
-        let open = V1_SIGNATURE.starts_with(seen) || V2_SIGNATURE.starts_with(seen);
-        (!open).then_some(false)
+        let undecided = V1_SIGNATURE.starts_with(prefix) || V2_SIGNATURE.starts_with(prefix);
+        (!undecided).then_some(false)
     }
 }
 
-impl AsyncRead for Wire {
+impl AsyncRead for TcpTransport {
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let this = &mut *self;
-        if this.is_opened() {
+        if this.is_passthrough() {
             return Pin::new(&mut this.socket).poll_read(context, buffer);
         }
         let before = buffer.filled().len();
-        if this.early.is_empty() {
+        if this.buffered.is_empty() {
             ready!(Pin::new(&mut this.socket).poll_read(context, buffer))?;
         } else {
-            let length = this.early.len().min(buffer.remaining());
-            buffer.put_slice(&this.early[..length]);
-            this.early.drain(..length);
+            let length = this.buffered.len().min(buffer.remaining());
+            buffer.put_slice(&this.buffered[..length]);
+            this.buffered.drain(..length);
         }
-        let Some(opening) = &mut this.opening else {
+        let Some(detector) = &mut this.detector else {
             return Poll::Ready(Ok(()));
         };
-        match opening.look(&buffer.filled()[before..]) {
+        match detector.feed(&buffer.filled()[before..]) {
             None => Poll::Ready(Ok(())),
             Some(false) => {
-                this.opening = None;
+                this.detector = None;
                 Poll::Ready(Ok(()))
             }
             Some(true) => {
-                let error = ProxyError::Stranger;
-                opening.register.refused(opening.peer, &Refusal::Proxy(error));
-                this.opening = None;
-                this.early.clear();
+                let error = ProxyError::Untrusted;
+                detector
+                    .recorder
+                    .record_rejected(detector.peer, &RejectReason::Proxy(error));
+                this.detector = None;
+                this.buffered.clear();
                 buffer.set_filled(before);
                 Poll::Ready(Err(io::Error::new(io::ErrorKind::InvalidData, error)))
             }
@@ -386,7 +404,7 @@ impl AsyncRead for Wire {
     }
 }
 
-impl AsyncWrite for Wire {
+impl AsyncWrite for TcpTransport {
     fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         Pin::new(&mut self.socket).poll_write(context, bytes)
     }
@@ -420,38 +438,38 @@ mod tests {
 
     use super::*;
 
-    /// Reads four bytes, and what more there is.
+    /// Reads once and returns the contents of a four-byte buffer and of the overflow buffer.
     async fn read(stream: &mut Stream) -> (Vec<u8>, Vec<u8>) {
-        let (mut inside, mut beyond) = ([0; 4], [0; 9]);
-        let mut buffer = ReadBuf::new(&mut inside);
-        let reading = poll_fn(|context| stream.poll_read_beyond(context, &mut buffer, &mut beyond));
-        let more = reading.await.unwrap();
-        (buffer.filled().to_vec(), beyond[..more].to_vec())
+        let (mut in_buffer, mut overflow) = ([0; 4], [0; 9]);
+        let mut buffer = ReadBuf::new(&mut in_buffer);
+        let reading = poll_fn(|context| stream.poll_read_with_overflow(context, &mut buffer, &mut overflow));
+        let overflow_len = reading.await.unwrap();
+        (buffer.filled().to_vec(), overflow[..overflow_len].to_vec())
     }
 
     #[tokio::test]
-    async fn who_got_no_tls_and_stays_is_left_after_its_time() {
+    async fn lingering_connection_closes_after_timeout() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let _stays = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
-        let place = Arc::new(Semaphore::new(1)).try_acquire_owned().unwrap();
-        let refused = Unsecured {
+        let _client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+        let permit = Arc::new(Semaphore::new(1)).try_acquire_owned().unwrap();
+        let failure = HandshakeError {
             error: io::ErrorKind::InvalidData.into(),
-            told: Some((listener.accept().await.unwrap().0, place)),
+            lingering: Some((listener.accept().await.unwrap().0, permit)),
         };
-        let ended = tokio::time::timeout(REFUSED_WAIT * 10, refused.end()).await;
-        assert!(ended.is_ok(), "it is waited for");
+        let closed = tokio::time::timeout(LINGER_TIMEOUT * 10, failure.close()).await;
+        assert!(closed.is_ok(), "close waited for the client beyond the timeout");
     }
 
     #[tokio::test]
-    async fn what_there_is_no_room_for_comes_beyond_with_the_same_call() {
+    async fn single_read_fills_overflow_buffer() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let mut peer = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
-        let mut stream = Stream::plain(Wire {
+        let mut stream = Stream::plain(TcpTransport {
             socket: listener.accept().await.unwrap().0,
-            _counted: None,
-            early: b"ea".to_vec(),
-            opening: None,
-            readers: Arc::new(Semaphore::new(1)),
+            _guard: None,
+            buffered: b"ea".to_vec(),
+            detector: None,
+            linger_permits: Arc::new(Semaphore::new(1)),
         });
         peer.write_all(b"content").await.unwrap();
         assert_eq!(read(&mut stream).await, (b"ea".to_vec(), Vec::new()));

@@ -6,22 +6,22 @@ use std::task::{Context, Poll};
 
 use tokio::io::{AsyncRead, DuplexStream, ReadBuf};
 
-use crate::ReadBeyond;
+use crate::ReadWithOverflow;
 
-impl ReadBeyond for DuplexStream {
-    fn poll_read_beyond(
+impl ReadWithOverflow for DuplexStream {
+    fn poll_read_with_overflow(
         &mut self,
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
-        beyond: &mut [u8],
+        overflow: &mut [u8],
     ) -> Poll<io::Result<usize>> {
-        let mut all = vec![0; buffer.remaining() + beyond.len()];
-        let mut room = ReadBuf::new(&mut all);
-        std::task::ready!(Pin::new(self).poll_read(context, &mut room))?;
-        let read = room.filled();
-        let (inside, more) = read.split_at(read.len().min(buffer.remaining()));
-        buffer.put_slice(inside);
-        beyond[..more.len()].copy_from_slice(more);
-        Poll::Ready(Ok(more.len()))
+        let mut storage = vec![0; buffer.remaining() + overflow.len()];
+        let mut combined = ReadBuf::new(&mut storage);
+        std::task::ready!(Pin::new(self).poll_read(context, &mut combined))?;
+        let read = combined.filled();
+        let (head, tail) = read.split_at(read.len().min(buffer.remaining()));
+        buffer.put_slice(head);
+        overflow[..tail.len()].copy_from_slice(tail);
+        Poll::Ready(Ok(tail.len()))
     }
 }

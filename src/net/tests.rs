@@ -4,24 +4,25 @@ use tokio::net::TcpStream;
 
 use super::*;
 
-/// Tells each client who it is and where it came in, then echoes; panics on `!`, and answers `?` with [`asked_after`].
+/// A server that sends the peer and local addresses and then echoes. It panics on `!` and responds to `?` with
+/// [`keepalive_idle_seconds`].
 struct Echo {
-    terms: Mutex<AdmissionPolicy>,
+    policy: Mutex<AdmissionPolicy>,
     security: Security,
 }
 
 impl Serve for Echo {
-    fn terms(&self) -> Result<AdmissionPolicy, ServeError> {
-        Ok(self.terms.lock().clone())
+    fn admission_policy(&self) -> Result<AdmissionPolicy, ServeError> {
+        Ok(self.policy.lock().clone())
     }
 
     fn security(&self) -> Result<Security, ServeError> {
         Ok(self.security.clone())
     }
 
-    fn serve(self: Arc<Self>, accepted: Accepted) -> Serving {
+    fn serve(self: Arc<Self>, accepted: AcceptedConnection) -> ServeFuture {
         Box::pin(async move {
-            let Accepted {
+            let AcceptedConnection {
                 mut stream,
                 peer,
                 local,
@@ -35,7 +36,7 @@ impl Serve for Echo {
             loop {
                 tokio::select! {
                     read = stream.read_exact(&mut byte) => if read.is_err() { return },
-                    _ = drain.begun() => {
+                    _ = drain.started() => {
                         let _ = stream.write_all(b"bye\n").await;
                         let _ = stream.shutdown().await;
                         return;
@@ -43,7 +44,7 @@ impl Serve for Echo {
                 }
                 assert_ne!(&byte, b"!", "on purpose");
                 if byte == *b"?" {
-                    byte = [asked_after(&stream)];
+                    byte = [keepalive_idle_seconds(&stream)];
                 }
                 stream.write_all(&byte).await.unwrap();
             }
@@ -51,33 +52,32 @@ impl Serve for Echo {
     }
 }
 
-/// The seconds of silence after which the kernel asks whether the client is still there; 0: it never does.
-fn asked_after(stream: &Stream) -> u8 {
+/// Returns the idle time in seconds before TCP keepalive probes start, or 0 if keepalive is disabled.
+fn keepalive_idle_seconds(stream: &Stream) -> u8 {
     let socket = stream.socket();
-    let after = sockopt::tcp_keepidle(socket).unwrap();
-    let is_asked = sockopt::socket_keepalive(socket).unwrap();
-    if is_asked {
-        after.as_secs().try_into().unwrap()
-    } else {
-        0
-    }
+    let idle = sockopt::tcp_keepidle(socket).unwrap();
+    let enabled = sockopt::socket_keepalive(socket).unwrap();
+    if enabled { idle.as_secs().try_into().unwrap() } else { 0 }
 }
 
-fn terms() -> AdmissionPolicy {
+fn default_policy() -> AdmissionPolicy {
     AdmissionPolicy {
         unauthenticated: PermitLimits {
-            all: 100,
+            total: 100,
             per_address: 2,
         },
-        connections: PermitLimits { all: 0, per_address: 0 },
+        connections: PermitLimits {
+            total: 0,
+            per_address: 0,
+        },
         proxy_networks: Vec::new(),
-        sources: Vec::new(),
+        allowed_networks: Vec::new(),
     }
 }
 
-struct World {
+struct Fixture {
     listener: Listener,
-    counts: Arc<Counts>,
+    counters: Arc<ListenerCounters>,
     banned: Arc<Mutex<Option<IpAddr>>>,
 }
 
@@ -85,30 +85,30 @@ fn name() -> Name {
     Name::parse("echo").unwrap()
 }
 
-impl World {
-    fn new(terms: AdmissionPolicy) -> Self {
-        Self::secured(terms, Security::Plain)
+impl Fixture {
+    fn new(policy: AdmissionPolicy) -> Self {
+        Self::secured(policy, Security::Plain)
     }
 
-    fn secured(terms: AdmissionPolicy, security: Security) -> Self {
+    fn secured(policy: AdmissionPolicy, security: Security) -> Self {
         let banned = Arc::new(Mutex::new(None));
-        let counts = Arc::new(Counts::default());
-        let surroundings = ListenerContext {
+        let counters = Arc::new(ListenerCounters::default());
+        let context = ListenerContext {
             journal: Journal::default(),
-            counts: counts.clone(),
-            banned: {
+            counters: counters.clone(),
+            ban_check: {
                 let banned = banned.clone();
                 Arc::new(move |address| (*banned.lock() == Some(address)).then(|| "banned".to_owned()))
             },
         };
         let serve = Arc::new(Echo {
-            terms: Mutex::new(terms),
+            policy: Mutex::new(policy),
             security,
         });
-        let listener = Listener::open("127.0.0.1:0".parse().unwrap(), name(), serve, surroundings).unwrap();
+        let listener = Listener::open("127.0.0.1:0".parse().unwrap(), name(), serve, context).unwrap();
         Self {
             listener,
-            counts,
+            counters,
             banned,
         }
     }
@@ -117,13 +117,13 @@ impl World {
         TcpStream::connect(self.listener.local_addr()).await.unwrap()
     }
 
-    fn refused(&self, word: &'static str) -> u64 {
-        self.counts.refused.with([word, "echo"]).get()
+    fn rejected(&self, label: &'static str) -> u64 {
+        self.counters.rejected.with([label, "echo"]).get()
     }
 }
 
-/// The line that the server says first; `None`: it closed without one.
-async fn line(stream: &mut (impl tokio::io::AsyncRead + Unpin)) -> Option<String> {
+/// Reads one line from the server. Returns `None` if the connection closes first.
+async fn read_line(stream: &mut (impl tokio::io::AsyncRead + Unpin)) -> Option<String> {
     let mut text = Vec::new();
     loop {
         match stream.read_u8().await {
@@ -144,197 +144,203 @@ fn nets(text: &str) -> Vec<IpNet> {
 }
 
 #[tokio::test]
-async fn connections_that_run_outlive_their_port() {
-    let world = World::new(terms());
-    let address = world.listener.local_addr();
-    let mut stream = world.connect().await;
-    line(&mut stream).await.unwrap();
-    let remaining = world.listener.stop().await;
+async fn connections_outlive_stopped_listener() {
+    let fixture = Fixture::new(default_policy());
+    let address = fixture.listener.local_addr();
+    let mut stream = fixture.connect().await;
+    read_line(&mut stream).await.unwrap();
+    let remaining = fixture.listener.stop().await;
     assert!(TcpStream::connect(address).await.is_err());
     assert!(echoes(&mut stream).await && !remaining.is_empty());
-    let address_again = TcpSocket::new_v4().unwrap();
-    address_again.set_reuseaddr(true).unwrap();
-    address_again.bind(address).unwrap();
+    let rebound = TcpSocket::new_v4().unwrap();
+    rebound.set_reuseaddr(true).unwrap();
+    rebound.bind(address).unwrap();
     drop(remaining);
     assert!(echoes(&mut stream).await);
 }
 
 #[tokio::test]
-async fn a_client_that_is_gone_without_a_word_is_asked_after() {
-    let world = World::new(terms());
-    let mut client = world.connect().await;
-    line(&mut client).await.unwrap();
+async fn accepted_sockets_have_keepalive() {
+    let fixture = Fixture::new(default_policy());
+    let mut client = fixture.connect().await;
+    read_line(&mut client).await.unwrap();
     client.write_all(b"?").await.unwrap();
-    let after = Duration::from_secs(client.read_u8().await.unwrap().into());
-    assert_eq!(after, limits::KEEPALIVE_AFTER);
+    let idle = Duration::from_secs(client.read_u8().await.unwrap().into());
+    assert_eq!(idle, limits::KEEPALIVE_IDLE);
 }
 
 #[tokio::test]
-async fn a_drained_connection_is_told_and_ends() {
-    let world = World::new(terms());
-    let mut stream = world.connect().await;
-    line(&mut stream).await.unwrap();
-    let remaining = world.listener.stop().await;
+async fn drain_signals_and_closes_connection() {
+    let fixture = Fixture::new(default_policy());
+    let mut stream = fixture.connect().await;
+    read_line(&mut stream).await.unwrap();
+    let remaining = fixture.listener.stop().await;
     remaining.drain(Duration::from_secs(60));
-    assert_eq!(line(&mut stream).await.as_deref(), Some("bye"));
-    remaining.ended().await;
+    assert_eq!(read_line(&mut stream).await.as_deref(), Some("bye"));
+    remaining.closed().await;
     assert!(remaining.is_empty());
 }
 
 #[tokio::test]
-async fn a_panic_ends_one_connection_only() {
-    let world = World::new(terms());
-    let (mut doomed, mut other) = (world.connect().await, world.connect().await);
-    line(&mut doomed).await.unwrap();
-    line(&mut other).await.unwrap();
-    doomed.write_all(b"!").await.unwrap();
-    assert_eq!(line(&mut doomed).await, None);
+async fn panic_affects_only_its_connection() {
+    let fixture = Fixture::new(default_policy());
+    let (mut panicking, mut other) = (fixture.connect().await, fixture.connect().await);
+    read_line(&mut panicking).await.unwrap();
+    read_line(&mut other).await.unwrap();
+    panicking.write_all(b"!").await.unwrap();
+    assert_eq!(read_line(&mut panicking).await, None);
     assert!(echoes(&mut other).await);
-    let mut third = world.connect().await;
-    line(&mut third).await.unwrap();
+    let mut third = fixture.connect().await;
+    read_line(&mut third).await.unwrap();
 }
 
 #[tokio::test]
-async fn connections_over_a_limit_are_closed_and_counted_by_reason() {
-    let many = |all, per_address| AdmissionPolicy {
-        connections: PermitLimits { all, per_address },
-        ..terms()
+async fn rejects_and_counts_connections_over_limit() {
+    let with_limits = |all, per_address| AdmissionPolicy {
+        connections: PermitLimits {
+            total: all,
+            per_address,
+        },
+        ..default_policy()
     };
-    for (terms, reason) in [
-        (terms(), "unauthenticated-per-address"),
-        (many(0, 1), "connections-per-address"),
-        (many(1, 0), "connections"),
+    for (policy, reason) in [
+        (default_policy(), "unauthenticated-per-address"),
+        (with_limits(0, 1), "connections-per-address"),
+        (with_limits(1, 0), "connections"),
     ] {
-        let world = World::new(terms);
-        let (mut first, mut second) = (world.connect().await, world.connect().await);
-        line(&mut first).await.unwrap();
-        let second_in = line(&mut second).await.is_some();
-        assert_eq!(second_in, reason == "unauthenticated-per-address");
-        let mut third = world.connect().await;
-        assert_eq!(line(&mut third).await, None);
-        assert_eq!(world.refused(reason), if second_in { 1 } else { 2 });
+        let fixture = Fixture::new(policy);
+        let (mut first, mut second) = (fixture.connect().await, fixture.connect().await);
+        read_line(&mut first).await.unwrap();
+        let second_admitted = read_line(&mut second).await.is_some();
+        assert_eq!(second_admitted, reason == "unauthenticated-per-address");
+        let mut third = fixture.connect().await;
+        assert_eq!(read_line(&mut third).await, None);
+        assert_eq!(fixture.rejected(reason), if second_admitted { 1 } else { 2 });
         assert_eq!(
-            world.counts.accepted.with(["echo"]).get(),
-            if second_in { 2 } else { 1 }
+            fixture.counters.accepted.with(["echo"]).get(),
+            if second_admitted { 2 } else { 1 }
         );
         drop((first, second));
     }
 }
 
 #[tokio::test]
-async fn a_banned_or_foreign_address_is_closed_at_once() {
-    let world = World::new(terms());
-    *world.banned.lock() = Some("127.0.0.1".parse().unwrap());
-    assert_eq!(line(&mut world.connect().await).await, None);
-    *world.banned.lock() = None;
-    assert!(line(&mut world.connect().await).await.is_some());
-    let foreign = World::new(AdmissionPolicy {
-        sources: nets("10.0.0.0/8"),
-        ..terms()
+async fn rejects_banned_and_disallowed_addresses() {
+    let fixture = Fixture::new(default_policy());
+    *fixture.banned.lock() = Some("127.0.0.1".parse().unwrap());
+    assert_eq!(read_line(&mut fixture.connect().await).await, None);
+    *fixture.banned.lock() = None;
+    assert!(read_line(&mut fixture.connect().await).await.is_some());
+    let restricted = Fixture::new(AdmissionPolicy {
+        allowed_networks: nets("10.0.0.0/8"),
+        ..default_policy()
     });
-    assert_eq!(line(&mut foreign.connect().await).await, None);
-    assert_eq!((world.refused("banned"), foreign.refused("source")), (1, 1));
+    assert_eq!(read_line(&mut restricted.connect().await).await, None);
+    assert_eq!((fixture.rejected("banned"), restricted.rejected("source")), (1, 1));
 }
 
 fn behind_balancer() -> AdmissionPolicy {
     AdmissionPolicy {
         proxy_networks: nets("127.0.0.0/8"),
-        sources: nets("192.0.2.0/24"),
-        ..terms()
+        allowed_networks: nets("192.0.2.0/24"),
+        ..default_policy()
     }
 }
 
 #[tokio::test]
-async fn the_address_of_the_header_counts_for_everything() {
-    let world = World::new(behind_balancer());
-    let greeted = async |header: &str| {
-        let mut stream = world.connect().await;
+async fn admission_uses_address_from_proxy_header() {
+    let fixture = Fixture::new(behind_balancer());
+    let connect_with = async |header: &str| {
+        let mut stream = fixture.connect().await;
         stream.write_all(header.as_bytes()).await.unwrap();
-        let line = line(&mut stream).await;
+        let line = read_line(&mut stream).await;
         (stream, line)
     };
     let from = |source: &str| format!("PROXY TCP4 {source} 198.51.100.9 5 22\r\n");
-    let (_first, line_1) = greeted(&from("192.0.2.1")).await;
+    let (_first, line_1) = connect_with(&from("192.0.2.1")).await;
     assert_eq!(line_1.as_deref(), Some("192.0.2.1:5 198.51.100.9:22"));
-    let (_second, line_2) = greeted(&from("192.0.2.1")).await;
+    let (_second, line_2) = connect_with(&from("192.0.2.1")).await;
     assert!(line_2.is_some());
-    let (_third, line_3) = greeted(&from("192.0.2.1")).await;
-    assert_eq!((line_3, world.refused("unauthenticated-per-address")), (None, 1));
-    *world.banned.lock() = Some("192.0.2.2".parse().unwrap());
-    for (source, word) in [("192.0.2.2", "banned"), ("10.0.0.1", "source")] {
-        assert_eq!(greeted(&from(source)).await.1, None, "{source}");
-        assert_eq!(world.refused(word), 1, "{source}");
+    let (_third, line_3) = connect_with(&from("192.0.2.1")).await;
+    assert_eq!((line_3, fixture.rejected("unauthenticated-per-address")), (None, 1));
+    *fixture.banned.lock() = Some("192.0.2.2".parse().unwrap());
+    for (source, label) in [("192.0.2.2", "banned"), ("10.0.0.1", "source")] {
+        assert_eq!(connect_with(&from(source)).await.1, None, "{source}");
+        assert_eq!(fixture.rejected(label), 1, "{source}");
     }
-    let (mut fourth, line_4) = greeted(&format!("{}a", from("192.0.2.3"))).await;
+    let (mut fourth, line_4) = connect_with(&format!("{}a", from("192.0.2.3"))).await;
     assert!(line_4.is_some());
     assert_eq!(
         fourth.read_u8().await.unwrap(),
         b'a',
-        "what came with the header is not lost"
+        "data sent together with the header was lost"
     );
-    // The balancer for itself, which `sources` does not let in.
-    assert_eq!(greeted("PROXY UNKNOWN\r\n").await.1, None);
+    // Without a client address the load balancer's own is used, which is outside the allowed networks.
+    assert_eq!(connect_with("PROXY UNKNOWN\r\n").await.1, None);
 }
 
 #[tokio::test]
-async fn a_header_from_a_stranger_and_a_missing_one_from_a_balancer_end_the_connection() {
-    let world = World::new(terms());
+async fn rejects_untrusted_and_missing_proxy_headers() {
+    let fixture = Fixture::new(default_policy());
     let v2 = [proxy::V2_SIGNATURE, &[0x21, 0x11, 0, 12], &[1; 12]].concat();
     for header in [&b"PROXY TCP4 192.0.2.1 192.0.2.2 1 2\r\na"[..], &v2] {
-        let mut stream = world.connect().await;
-        let greeting = line(&mut stream).await.unwrap();
+        let mut stream = fixture.connect().await;
+        let greeting = read_line(&mut stream).await.unwrap();
         assert!(greeting.starts_with("127.0.0.1"), "{greeting}");
         stream.write_all(&header[..4]).await.unwrap();
-        let mut early = [0; 4];
-        stream.read_exact(&mut early).await.unwrap();
+        let mut echoed = [0; 4];
+        stream.read_exact(&mut echoed).await.unwrap();
         stream.write_all(&header[4..]).await.unwrap();
         let mut rest = Vec::new();
         let _ = stream.read_to_end(&mut rest).await;
         assert!(rest.len() < 12, "{}", rest.escape_ascii());
     }
-    assert_eq!(world.counts.proxy_errors.values(), [(["stranger"], 2)].into());
-    let world = World::new(behind_balancer());
-    let mut stream = world.connect().await;
+    assert_eq!(fixture.counters.proxy_errors.values(), [(["untrusted"], 2)].into());
+    let fixture = Fixture::new(behind_balancer());
+    let mut stream = fixture.connect().await;
     stream.write_all(b"SSH-2.0-x\r\n").await.unwrap();
-    assert_eq!(line(&mut stream).await, None);
-    drop(world.connect().await);
-    assert_eq!(world.counts.proxy_errors.values(), [(["missing"], 1)].into());
-    let mut again = world.connect().await;
+    assert_eq!(read_line(&mut stream).await, None);
+    drop(fixture.connect().await);
+    assert_eq!(fixture.counters.proxy_errors.values(), [(["missing"], 1)].into());
+    let mut again = fixture.connect().await;
     let twice = b"PROXY TCP4 192.0.2.1 192.0.2.2 1 2\r\nPROXY TCP4 192.0.2.1 192.0.2.2 1 2\r\n";
     again.write_all(twice).await.unwrap();
-    line(&mut again).await;
+    read_line(&mut again).await;
     let mut rest = Vec::new();
     let _ = again.read_to_end(&mut rest).await;
     assert!(
         rest.len() < 6,
-        "a second header is no client's: {}",
+        "a second PROXY header was treated as client data: {}",
         rest.escape_ascii()
     );
 }
 
 #[tokio::test]
-async fn a_silent_balancer_holds_a_permit_only_while_its_header_is_awaited() {
-    let few = AdmissionPolicy {
-        unauthenticated: PermitLimits { all: 1, per_address: 1 },
+async fn silent_balancer_holds_permit_only_while_header_is_awaited() {
+    let policy = AdmissionPolicy {
+        unauthenticated: PermitLimits {
+            total: 1,
+            per_address: 1,
+        },
         ..behind_balancer()
     };
-    let world = World::new(few);
-    let silent = world.connect().await;
-    while world.listener.unauthenticated() == 0 {
+    let fixture = Fixture::new(policy);
+    let silent = fixture.connect().await;
+    while fixture.listener.unauthenticated() == 0 {
         tokio::task::yield_now().await;
     }
-    assert_eq!(line(&mut world.connect().await).await, None);
-    assert_eq!(world.refused("unauthenticated"), 1);
+    assert_eq!(read_line(&mut fixture.connect().await).await, None);
+    assert_eq!(fixture.rejected("unauthenticated"), 1);
     drop(silent);
-    while world.listener.unauthenticated() > 0 {
+    while fixture.listener.unauthenticated() > 0 {
         tokio::task::yield_now().await;
     }
 }
 
 fn certificate() -> (rustls::pki_types::CertificateDer<'static>, Arc<rustls::ServerConfig>) {
-    let made = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
-    let der = made.cert.der().clone();
-    let key = rustls::pki_types::PrivateKeyDer::try_from(made.signing_key.serialize_der()).unwrap();
+    let generated = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
+    let der = generated.cert.der().clone();
+    let key = rustls::pki_types::PrivateKeyDer::try_from(generated.signing_key.serialize_der()).unwrap();
     let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
     let config = rustls::ServerConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
@@ -346,9 +352,9 @@ fn certificate() -> (rustls::pki_types::CertificateDer<'static>, Arc<rustls::Ser
 }
 
 #[tokio::test]
-async fn tls_begins_after_the_header_and_only_then_the_protocol() {
+async fn tls_handshake_follows_proxy_header() {
     let (certificate, config) = certificate();
-    let world = World::secured(behind_balancer(), Security::Tls(config));
+    let fixture = Fixture::secured(behind_balancer(), Security::Tls(config));
     let mut roots = rustls::RootCertStore::empty();
     roots.add(certificate).unwrap();
     let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
@@ -358,16 +364,19 @@ async fn tls_begins_after_the_header_and_only_then_the_protocol() {
         .with_root_certificates(roots)
         .with_no_client_auth();
     let connector = tokio_rustls::TlsConnector::from(Arc::new(client));
-    let mut socket = world.connect().await;
+    let mut socket = fixture.connect().await;
     socket
         .write_all(b"PROXY TCP4 192.0.2.1 198.51.100.9 5 22\r\n")
         .await
         .unwrap();
     let server_name = rustls::pki_types::ServerName::try_from("localhost").unwrap();
     let mut stream = connector.connect(server_name, socket).await.unwrap();
-    assert_eq!(line(&mut stream).await.as_deref(), Some("192.0.2.1:5 198.51.100.9:22"));
+    assert_eq!(
+        read_line(&mut stream).await.as_deref(),
+        Some("192.0.2.1:5 198.51.100.9:22")
+    );
 
-    let mut plain = world.connect().await;
+    let mut plain = fixture.connect().await;
     plain
         .write_all(b"PROXY TCP4 192.0.2.1 198.51.100.9 5 22\r\nSSH-2.0-x\r\n")
         .await
@@ -375,40 +384,43 @@ async fn tls_begins_after_the_header_and_only_then_the_protocol() {
     let mut rest = Vec::new();
     let _ = plain.read_to_end(&mut rest).await;
     assert!(!rest.starts_with(b"192"), "{}", rest.escape_ascii());
-    assert_eq!(world.refused("tls"), 1);
+    assert_eq!(fixture.rejected("tls"), 1);
 }
 
 #[tokio::test]
-async fn who_got_no_tls_and_stays_keeps_nobody_out() {
+async fn lingering_connections_do_not_count_towards_limits() {
     let (_, config) = certificate();
     let only_one = AdmissionPolicy {
-        connections: PermitLimits { all: 1, per_address: 1 },
-        ..terms()
+        connections: PermitLimits {
+            total: 1,
+            per_address: 1,
+        },
+        ..default_policy()
     };
-    let world = World::secured(only_one, Security::Tls(config));
-    let mut staying = Vec::new();
+    let fixture = Fixture::secured(only_one, Security::Tls(config));
+    let mut lingering = Vec::new();
     for _ in 0..3 {
-        let mut client = world.connect().await;
+        let mut client = fixture.connect().await;
         client
             .write_all(b"this is no handshake, this is text in clear")
             .await
             .unwrap();
         let _ = client.read_to_end(&mut Vec::new()).await;
-        staying.push(client);
+        lingering.push(client);
     }
-    assert_eq!(world.counts.refused.values(), [(["tls", "echo"], 3)].into());
-    drop(staying);
+    assert_eq!(fixture.counters.rejected.values(), [(["tls", "echo"], 3)].into());
+    drop(lingering);
 }
 
 #[tokio::test]
-async fn a_header_from_a_stranger_where_tls_begins_is_counted_once() {
+async fn untrusted_header_on_tls_port_is_counted_once() {
     let (_, config) = certificate();
-    let world = World::secured(terms(), Security::Tls(config));
-    let mut stream = world.connect().await;
+    let fixture = Fixture::secured(default_policy(), Security::Tls(config));
+    let mut stream = fixture.connect().await;
     stream
         .write_all(b"PROXY TCP4 192.0.2.1 192.0.2.2 1 2\r\n")
         .await
         .unwrap();
     let _ = stream.read_to_end(&mut Vec::new()).await;
-    assert_eq!(world.counts.refused.values(), [(["proxy", "echo"], 1)].into());
+    assert_eq!(fixture.counters.rejected.values(), [(["proxy", "echo"], 1)].into());
 }

@@ -1,7 +1,6 @@
-//! Opens the two ways to the admin API: the local socket, and the HTTPS port, where connections are turned away until
-//! this node can show a certificate.
+//! Opens the two endpoints of the admin API: the Unix socket and the HTTPS port.
 //!
-//! What is served there is left to `admin`, accepting on the port to `listener`.
+//! The HTTPS port rejects connections until this node has a certificate.
 
 use std::sync::{Arc, OnceLock};
 
@@ -20,62 +19,66 @@ use super::StartError;
 use super::supervisor::{Supervisor, WorkerKind};
 use crate::server::config::NodeConfig;
 
-/// Binds both; serves until `stop` turns true.
+/// Binds both endpoints and serves them until `stop` is set.
 pub fn open(
     admin: &Arc<AdminApi>,
     cluster: &Cluster<Catalog>,
     config: &NodeConfig,
-    surroundings: ListenerContext,
+    listener_context: ListenerContext,
     supervisor: &Supervisor,
     stop: &watch::Receiver<bool>,
 ) -> Result<Vec<JoinHandle<()>>, StartError> {
     let socket = serve::bind_socket(&config.admin_socket()).map_err(StartError::AdminSocket)?;
-    let surroundings = ListenerContext {
-        // The admin API asks by itself, where a token is needed: a banned balancer still learns how the node is.
-        banned: Arc::new(|_| None),
-        ..surroundings
+    let listener_context = ListenerContext {
+        // The admin API checks bans itself, on routes that require a token, so a banned load balancer can still run
+        // health checks.
+        ban_check: Arc::new(|_| None),
+        ..listener_context
     };
-    let tls = certificate(cluster.clone(), names(config));
+    let tls = lazy_tls_source(cluster.clone(), subject_alt_names(config));
     let service = AdminService::new(admin.router(), tls, config.admin_proxy_networks.clone());
     let name = Name::parse(authn::SERVICE_NAME)?;
-    let listener =
-        Listener::open(config.admin_address, name, service, surroundings).map_err(|error| StartError::AdminPort {
+    let listener = Listener::open(config.admin_address, name, service, listener_context).map_err(|error| {
+        StartError::AdminPort {
             address: config.admin_address,
             error,
-        })?;
+        }
+    })?;
     // The socket stays bound across restarts of the worker.
     let (socket, router) = (Arc::new(socket), admin.router());
     let local = supervisor.spawn("admin-socket", WorkerKind::Housekeeping, stop.clone(), move |stop| {
         serve::serve_socket(socket.clone(), router.clone(), stop)
     });
-    let remote = tokio::spawn(close(listener, stop.clone()));
+    let remote = tokio::spawn(close_on_stop(listener, stop.clone()));
     Ok(vec![local, remote])
 }
 
-/// Closes the port once the node stops; what was asked has some time to be answered.
-async fn close(listener: Listener, mut stop: watch::Receiver<bool>) {
+/// Waits for `stop`, then closes the port and gives in-flight requests time to finish.
+async fn close_on_stop(listener: Listener, mut stop: watch::Receiver<bool>) {
     let _ = stop.wait_for(|stop| *stop).await;
     let remaining = listener.stop().await;
     remaining.drain(limits::DRAIN_DEADLINE);
-    remaining.ended().await;
+    remaining.closed().await;
 }
 
-/// The port's certificate, made when it is first needed: a joiner holds no authority's key before it votes.
-fn certificate(cluster: Cluster<Catalog>, names: Vec<String>) -> TlsSource {
-    let made = OnceLock::new();
+/// Returns the TLS source of the admin port. The certificate is issued on first use, because a joining node does not
+/// have the CA key until it becomes a voter.
+fn lazy_tls_source(cluster: Cluster<Catalog>, names: Vec<String>) -> TlsSource {
+    let cached = OnceLock::new();
     Arc::new(move || {
-        if let Some(tls) = made.get() {
+        if let Some(tls) = cached.get() {
             return Ok(Arc::clone(tls));
         }
         let tls = cluster
             .server_tls(names.clone())
             .map_err(|error| TlsConfigError::Issue(Arc::new(error)))?;
-        Ok(made.get_or_init(|| tls).clone())
+        Ok(cached.get_or_init(|| tls).clone())
     })
 }
 
-/// What the certificate of the admin port names: every name and address that a client might call it by.
-fn names(config: &NodeConfig) -> Vec<String> {
+/// Returns the subject alternative names for the admin certificate: every name and address that a client might connect
+/// to.
+fn subject_alt_names(config: &NodeConfig) -> Vec<String> {
     let mut names = vec!["localhost".to_owned(), config.name.clone()];
     names.extend(rustix::system::uname().nodename().to_str().ok().map(str::to_owned));
     let addresses = [
@@ -90,7 +93,7 @@ fn names(config: &NodeConfig) -> Vec<String> {
             .map(|address| address.to_string()),
     );
     names.push("127.0.0.1".to_owned());
-    // A node's name may hold what a certificate's cannot.
+    // A node name may contain characters that are not valid in a certificate.
     names.retain(|name| {
         name.bytes()
             .all(|byte| byte.is_ascii_alphanumeric() || b".-_:".contains(&byte))

@@ -1,69 +1,72 @@
-//! When what TLS and SSH stand on ends: certificates, authorities, revocation lists; of each object what ends first.
+//! Computes the earliest expiry time of each certificate chain, host certificate, CA and set of CRLs.
 //!
-//! Exported as metrics here; `reconcile` records the advance warnings in the journal.
+//! The times are exported as metrics here. `reconcile` records advance warnings in the journal.
 
 use argosy_events::metrics::Samples;
 use argosy_model::catalog::View;
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
 
-/// Whose end it is, as a label with the name, and the seconds since 1970 at which it comes.
-pub type End = (&'static str, Name, i64);
+/// An expiry: the metric label, the object's name, and the Unix time in seconds.
+pub type Expiry = (&'static str, Name, i64);
 
 /// Reports the expiry times of the certificates and revocation lists in `view`.
 pub fn report_metrics(samples: &mut Samples, view: &View) {
-    for (kind, name, at) in certificates(view) {
+    for (kind, name, expires_at) in certificate_expiries(view) {
         samples.gauge(
             "argosy_certificate_expiry_timestamp_seconds",
             "Earliest expiry of a certificate chain, host certificate or authority, as Unix time.",
             &[(kind, name.as_str())],
-            at as f64,
+            expires_at as f64,
         );
     }
-    for (kind, name, at) in crls(view) {
+    for (kind, name, expires_at) in crl_expiries(view) {
         samples.gauge(
             "argosy_revocation_list_next_update_seconds",
             "Earliest next update of the revocation lists of an authority, as Unix time.",
             &[(kind, name.as_str())],
-            at as f64,
+            expires_at as f64,
         );
     }
 }
 
-/// Of certificates that can be shown, with their chains, those of host keys among them, and of those that are trusted.
-pub fn certificates(view: &View) -> Vec<End> {
-    let shown = view.certificates.iter();
-    let shown = shown.filter_map(|(name, object)| end("certificate", name, object.spec.not_after()));
+/// Returns the earliest expiry of each server certificate chain, SSH host certificate and trusted CA.
+pub fn certificate_expiries(view: &View) -> Vec<Expiry> {
+    let server_chains = view.certificates.iter();
+    let server_chains =
+        server_chains.filter_map(|(name, object)| to_expiry("certificate", name, object.spec.not_after()));
     let host_keys = view.host_keys.iter().filter_map(|(name, object)| {
-        let (_, at) = argosy_auth::host_certificate_end(object.spec.certificate.as_deref()?)?;
-        end("host_key", name, Some(at))
+        let (_, expires_at) = argosy_auth::host_certificate_expiry(object.spec.certificate.as_deref()?)?;
+        to_expiry("host_key", name, Some(expires_at))
     });
     let trusted = view.authorities.iter().filter_map(|(name, object)| {
-        let ends = object.spec.certificates.iter();
-        end(
+        let certificates = object.spec.certificates.iter();
+        to_expiry(
             "authority",
             name,
-            ends.filter_map(|one| Some(one.facts()?.not_after)).min(),
+            certificates
+                .filter_map(|certificate| Some(certificate.metadata()?.not_after))
+                .min(),
         )
     });
-    shown.chain(host_keys).chain(trusted).collect()
+    server_chains.chain(host_keys).chain(trusted).collect()
 }
 
-/// Of revocation lists: when the next one is due.
-pub fn crls(view: &View) -> Vec<End> {
+/// Returns the earliest `nextUpdate` among the CRLs of each CA.
+pub fn crl_expiries(view: &View) -> Vec<Expiry> {
     let authorities = view.authorities.iter().filter_map(|(name, object)| {
-        let lists = object.spec.crls.iter();
-        end(
+        let crls = object.spec.crls.iter();
+        to_expiry(
             "authority",
             name,
-            lists.filter_map(|one| one.facts()?.next_update).min(),
+            crls.filter_map(|crl| crl.metadata()?.next_update).min(),
         )
     });
     authorities.collect()
 }
 
-fn end(label: &'static str, name: &Name, at: Option<UnixMillis>) -> Option<End> {
-    Some((label, name.clone(), at?.0.div_euclid(1000)))
+fn to_expiry(label: &'static str, name: &Name, expires_at: Option<UnixMillis>) -> Option<Expiry> {
+    Some((label, name.clone(), expires_at?.0.div_euclid(1000)))
 }
 
 #[cfg(test)]
@@ -71,35 +74,43 @@ mod tests {
     use std::sync::Arc;
 
     use argosy_model::catalog::{Authority, Object};
-    use argosy_model::x509::testing::{anchor, issued, issuer, revoking_until};
+    use argosy_model::x509::testing::{anchor, crl_revoking_until, issue, issuer};
     use rcgen::date_time_ymd;
 
     use super::*;
 
-    /// The beginnings of these years.
-    const IN_2030: i64 = 1_893_456_000;
-    const IN_2031: i64 = 1_924_992_000;
-    const IN_2090: i64 = 3_786_912_000;
+    /// Unix time at the start of each year.
+    const YEAR_2030: i64 = 1_893_456_000;
+    const YEAR_2031: i64 = 1_924_992_000;
+    const YEAR_2090: i64 = 3_786_912_000;
 
     #[test]
-    fn of_an_authority_the_first_certificate_and_the_first_list_that_end_are_told() {
-        let (one, other) = (issuer("One"), issuer("Other"));
-        let former = issued(&one, "Former", |params| params.not_after = date_time_ymd(2031, 1, 1));
-        let lists = vec![revoking_until(&one, 1, &[], 2090), revoking_until(&other, 1, &[], 2030)];
-        for (what, authority, certificate, list) in [
+    fn reports_earliest_certificate_and_crl_expiry_of_ca() {
+        let (first_ca, second_ca) = (issuer("One"), issuer("Other"));
+        let short_lived = issue(&first_ca, "Former", |params| {
+            params.not_after = date_time_ymd(2031, 1, 1)
+        });
+        let crls = vec![
+            crl_revoking_until(&first_ca, 1, &[], 2090),
+            crl_revoking_until(&second_ca, 1, &[], 2030),
+        ];
+        for (case, authority, certificate, crl) in [
             (
                 "one",
-                Authority::tls_client(vec![anchor(&one)], Vec::new()),
-                Some(IN_2090),
+                Authority::tls_client(vec![anchor(&first_ca)], Vec::new()),
+                Some(YEAR_2090),
                 None,
             ),
             (
                 "several",
-                Authority::tls_client(vec![anchor(&one), former.certificate, anchor(&other)], lists),
-                Some(IN_2031),
-                Some(IN_2030),
+                Authority::tls_client(
+                    vec![anchor(&first_ca), short_lived.certificate, anchor(&second_ca)],
+                    crls,
+                ),
+                Some(YEAR_2031),
+                Some(YEAR_2030),
             ),
-            ("of SSH", Authority::ssh_user(Vec::new()), None, None),
+            ("SSH", Authority::ssh_user(Vec::new()), None, None),
         ] {
             let name = Name::parse("partners").unwrap();
             let object = Object {
@@ -111,22 +122,22 @@ mod tests {
             };
             let mut view = View::default();
             view.authorities.insert(name.clone(), Arc::new(object));
-            let told = |at: Option<i64>| -> Vec<End> {
-                let told = at.map(|at| ("authority", name.clone(), at));
-                told.into_iter().collect()
+            let expected = |expires_at: Option<i64>| -> Vec<Expiry> {
+                let expiry = expires_at.map(|expires_at| ("authority", name.clone(), expires_at));
+                expiry.into_iter().collect()
             };
-            assert_eq!(certificates(&view), told(certificate), "{what}");
-            assert_eq!(crls(&view), told(list), "{what}");
+            assert_eq!(certificate_expiries(&view), expected(certificate), "{case}");
+            assert_eq!(crl_expiries(&view), expected(crl), "{case}");
             let metrics = argosy_events::metrics::Metrics::default();
             metrics.on_scrape("expiry", move |samples| report_metrics(samples, &view));
             let text = metrics.render();
-            for (metric, at) in [
+            for (metric, expires_at) in [
                 ("argosy_certificate_expiry_timestamp_seconds", certificate),
-                ("argosy_revocation_list_next_update_seconds", list),
+                ("argosy_revocation_list_next_update_seconds", crl),
             ] {
                 let series = format!("{metric}{{authority=\"partners\"}} ");
                 let found = text.lines().find_map(|line| line.strip_prefix(&series)?.parse().ok());
-                assert_eq!(found, at, "{what}: {text}");
+                assert_eq!(found, expires_at, "{case}: {text}");
             }
         }
     }

@@ -1,7 +1,7 @@
-//! Node configuration: this machine only. What the cluster shares is in `catalog`.
+//! Configuration that is local to one node. Configuration shared by the cluster is stored in the catalog.
 //!
-//! Three sources, the later one winning: the defaults, `argosy.toml` in the data folder, the environment
-//! (`ARGOSY_` and the key in capitals). Parsed once; a built [`NodeConfig`] is valid.
+//! Later sources override earlier ones: the defaults, `argosy.toml` in the data directory, and environment variables
+//! (`ARGOSY_` followed by the key in upper case). Values are validated on load, so a [`NodeConfig`] is always valid.
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
@@ -11,86 +11,87 @@ use argosy_model::units::TimeSpan;
 use ipnet::IpNet;
 use serde::Deserialize;
 
-/// The file's name in the data folder.
+/// Name of the configuration file in the data directory.
 pub const FILE_NAME: &str = "argosy.toml";
 
-/// Which log lines are written by default: the product's own, and other people's only when something is wrong.
-pub const LOG_FILTER: &str = "info,openraft=warn,russh=warn,sled=warn,raft_log=warn";
+/// Default log filter: `info` for Argosy, and only warnings and errors for noisy dependencies.
+pub const DEFAULT_LOG_FILTER: &str = "info,openraft=warn,russh=warn,sled=warn,raft_log=warn";
 
-/// The longest `shutdown_delay`.
+/// Maximum value of `shutdown_delay`.
 pub const MAX_SHUTDOWN_DELAY: TimeSpan = TimeSpan(Duration::from_secs(600));
 
-/// What to do about a folder that [`is_unfinished`].
-pub const UNFINISHED: &str = "where `argosy init` or `argosy join` was broken off, remove the folder `cluster` \
-                              beside it and begin again; where this was a node, put the file back";
+/// Hint for a data directory that [`is_unfinished`].
+pub const UNFINISHED_INIT_HINT: &str = "if `argosy init` or `argosy join` was interrupted, remove the `cluster` directory \
+                             next to it and try again; if this was a working node, restore the file";
 
-/// Whether `data` holds a node's identity without its configuration, which is written last.
-pub fn is_unfinished(data: &Path) -> bool {
-    data.join("cluster").exists() && !data.join(FILE_NAME).exists()
+/// Returns whether `data_dir` contains a node identity but no configuration file, which is written last.
+pub fn is_unfinished(data_dir: &Path) -> bool {
+    data_dir.join("cluster").exists() && !data_dir.join(FILE_NAME).exists()
 }
 
-/// What this node is and where it listens.
+/// A node's name, addresses and other local settings.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NodeConfig {
-    /// The data folder.
-    pub data: PathBuf,
-    /// The node's name, unique in the cluster, fixed when the node was made.
+    /// The data directory.
+    pub data_dir: PathBuf,
+    /// Node name, unique in the cluster. Cannot change after the node is created.
     pub name: String,
-    /// Where other nodes reach this one; stands in the membership.
+    /// Address at which other nodes reach this one. Recorded in the Raft membership.
     pub peer_address: SocketAddr,
-    /// Where to listen for other nodes; by default the same.
+    /// Address to listen on for other nodes. Defaults to `peer_address`.
     pub peer_listen: SocketAddr,
-    /// Where services listen unless they say otherwise.
+    /// Listen address for services that do not set their own.
     pub service_address: IpAddr,
-    /// Where the admin API listens (HTTPS).
+    /// Listen address of the admin API (HTTPS).
     pub admin_address: SocketAddr,
-    /// Balancers before the admin API: from here a PROXY header must come, from elsewhere none may.
+    /// Networks of the load balancers in front of the admin API. Connections from these networks must start with a
+    /// PROXY header, and all others must not.
     pub admin_proxy_networks: Vec<IpNet>,
-    /// How log lines look.
+    /// Log output format.
     pub log_format: LogFormat,
-    /// Which log lines are written, in the syntax of `RUST_LOG`.
+    /// Log filter in `RUST_LOG` syntax.
     pub log_filter: String,
-    /// A file with the passphrase of the node's key file.
+    /// File that contains the passphrase for the node's key file.
     pub passphrase_file: Option<PathBuf>,
-    /// How long the node serves on once it is told to stop, while it says that it is not ready; `None`: as long as most
-    /// balancers need, if one looks.
+    /// How long the node keeps serving after a shutdown request while it reports not ready. If `None`, a default that
+    /// suits most load balancers is used, but only if one is probing the node.
     pub shutdown_delay: Option<Duration>,
 }
 
-/// How log lines look.
+/// Log output format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum LogFormat {
-    /// For people.
+    /// Human-readable text.
     Text,
-    /// A JSON object a line.
+    /// One JSON object per line.
     Json,
 }
 
-/// Why the node configuration could not be loaded.
+/// A failure to load the node configuration.
 #[derive(Debug, thiserror::Error)]
 pub enum ConfigError {
     /// The file could not be read.
-    #[error("the node configuration {} cannot be read: {error}; {advice}", .path.display())]
+    #[error("failed to read the node configuration {}: {error}; {advice}", .path.display())]
     Read {
-        /// The file.
+        /// Path of the configuration file.
         path: PathBuf,
-        /// The cause.
+        /// The underlying I/O error.
         error: std::io::Error,
-        /// What the administrator can do.
+        /// Hint for the administrator.
         advice: &'static str,
     },
     /// The file or an environment variable has invalid content.
-    #[error("the node configuration {} is refused: {error}", .path.display())]
+    #[error("invalid node configuration {}: {error}", .path.display())]
     Invalid {
-        /// The file.
+        /// Path of the configuration file.
         path: PathBuf,
-        /// The cause.
+        /// The underlying parse error.
         error: ParseError,
     },
 }
 
-/// What is wrong with the content of a node configuration.
+/// An error in the content of a node configuration.
 #[derive(Debug, thiserror::Error)]
 pub enum ParseError {
     /// Invalid TOML, an unknown key, or a value of the wrong type.
@@ -100,14 +101,14 @@ pub enum ParseError {
     #[error("the key `{0}` is missing")]
     MissingKey(&'static str),
     /// `shutdown_delay` exceeds [`MAX_SHUTDOWN_DELAY`].
-    #[error("`shutdown_delay` is over its limit of {MAX_SHUTDOWN_DELAY}")]
+    #[error("`shutdown_delay` must not exceed {MAX_SHUTDOWN_DELAY}")]
     ShutdownDelayTooLong,
 }
 
-/// The file as written by people.
+/// The configuration as deserialized, before validation and defaults.
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Raw {
+struct RawConfig {
     name: Option<String>,
     peer_address: Option<SocketAddr>,
     peer_listen: Option<SocketAddr>,
@@ -121,22 +122,22 @@ struct Raw {
 }
 
 impl NodeConfig {
-    /// Reads the configuration of the node in `data`. `environment` gives a variable's value.
-    pub fn load(data: &Path, environment: &dyn Fn(&str) -> Option<String>) -> Result<Self, ConfigError> {
-        let path = data.join(FILE_NAME);
+    /// Loads the configuration from `data_dir`. `environment` looks up an environment variable by name.
+    pub fn load(data_dir: &Path, environment: &dyn Fn(&str) -> Option<String>) -> Result<Self, ConfigError> {
+        let path = data_dir.join(FILE_NAME);
         let text = std::fs::read_to_string(&path).map_err(|error| {
-            let advice = if is_unfinished(data) {
-                UNFINISHED
+            let advice = if is_unfinished(data_dir) {
+                UNFINISHED_INIT_HINT
             } else {
-                "`argosy init` or `argosy join` makes it"
+                "run `argosy init` or `argosy join` to create it"
             };
             let path = path.clone();
             ConfigError::Read { path, error, advice }
         })?;
-        Self::parse(data, &text, environment).map_err(|error| ConfigError::Invalid { path, error })
+        Self::parse(data_dir, &text, environment).map_err(|error| ConfigError::Invalid { path, error })
     }
 
-    fn parse(data: &Path, text: &str, environment: &dyn Fn(&str) -> Option<String>) -> Result<Self, ParseError> {
+    fn parse(data_dir: &Path, text: &str, environment: &dyn Fn(&str) -> Option<String>) -> Result<Self, ParseError> {
         let invalid = |error| ParseError::Toml(Box::new(error));
         let mut table: toml::Table = toml::from_str(text).map_err(invalid)?;
         for key in [
@@ -161,14 +162,14 @@ impl NodeConfig {
                 .collect();
             table.insert("admin_proxy_networks".to_owned(), toml::Value::Array(networks));
         }
-        let raw: Raw = table.try_into().map_err(invalid)?;
+        let raw: RawConfig = table.try_into().map_err(invalid)?;
         let shutdown_delay = raw.shutdown_delay.map(|delay| delay.0);
         if shutdown_delay > Some(MAX_SHUTDOWN_DELAY.0) {
             return Err(ParseError::ShutdownDelayTooLong);
         }
         let peer_address = raw.peer_address.ok_or(ParseError::MissingKey("peer_address"))?;
         Ok(Self {
-            data: data.to_owned(),
+            data_dir: data_dir.to_owned(),
             name: raw.name.ok_or(ParseError::MissingKey("name"))?,
             peer_address,
             peer_listen: raw.peer_listen.unwrap_or(peer_address),
@@ -176,28 +177,28 @@ impl NodeConfig {
             admin_address: raw.admin_address.ok_or(ParseError::MissingKey("admin_address"))?,
             admin_proxy_networks: raw.admin_proxy_networks.unwrap_or_default(),
             log_format: raw.log_format.unwrap_or(LogFormat::Text),
-            log_filter: raw.log_filter.unwrap_or_else(|| LOG_FILTER.to_owned()),
+            log_filter: raw.log_filter.unwrap_or_else(|| DEFAULT_LOG_FILTER.to_owned()),
             passphrase_file: raw.passphrase_file,
             shutdown_delay,
         })
     }
 
-    /// The cluster's part of the data folder: identity, log, state, snapshots.
-    pub fn cluster_folder(&self) -> PathBuf {
-        self.data.join("cluster")
+    /// Returns the directory that holds the node identity and the Raft log, state and snapshots.
+    pub fn cluster_dir(&self) -> PathBuf {
+        self.data_dir.join("cluster")
     }
 
-    /// The event journal's folder.
-    pub fn events_folder(&self) -> PathBuf {
-        self.data.join("events")
+    /// Returns the directory of the event journal.
+    pub fn events_dir(&self) -> PathBuf {
+        self.data_dir.join("events")
     }
 
-    /// The local socket of the admin API, for root on this machine.
+    /// Returns the path of the admin API's Unix socket, which is for root on this machine.
     pub fn admin_socket(&self) -> PathBuf {
-        self.data.join("admin.sock")
+        self.data_dir.join("admin.sock")
     }
 
-    /// The text of a new configuration file, every key explained.
+    /// Renders a new configuration file with a comment for every key.
     pub fn render(&self) -> String {
         let passphrase_file = match &self.passphrase_file {
             Some(file) => format!("passphrase_file = {}", toml::Value::from(file.display().to_string())),
@@ -208,42 +209,43 @@ impl NodeConfig {
             None => "# shutdown_delay = \"30s\"".to_owned(),
         };
         format!(
-            "# This machine's part of the configuration. Everything else is shared by the cluster: see `argosy --help`.\n\
-             # A key can also be given by the environment: ARGOSY_SERVICE_ADDRESS and so on. Restart to apply.\n\
-             \n\
-             # The node's name, unique in the cluster. It stands in the membership: do not change it here.\n\
-             name = {name}\n\
-             \n\
-             # Where the other nodes reach this one. To change it, remove the node from the cluster and join anew.\n\
-             peer_address = \"{peer}\"\n\
-             \n\
-             # Where to listen for them, if that differs (behind an address translation).\n\
-             # peer_listen = \"0.0.0.0:{peer_port}\"\n\
-             \n\
-             # Where services listen, unless a service says otherwise. \"0.0.0.0\" or \"::\" is every address.\n\
-             service_address = \"{service}\"\n\
-             \n\
-             # Where the admin API, /metrics and /health listen (HTTPS, certificate of the cluster's own authority).\n\
-             admin_address = \"{admin}\"\n\
-             \n\
-             # Load balancers before the admin API that send a PROXY header (version 1 or 2), as networks:\n\
-             # [\"10.0.0.5/32\"]. From there one must come, from elsewhere none may. In the environment: with commas.\n\
-             admin_proxy_networks = {proxies:?}\n\
-             \n\
-             # Log lines on standard error: \"text\" or \"json\".\n\
-             log_format = \"text\"\n\
-             \n\
-             # Which log lines: \"error\", \"warn\", \"info\", \"debug\", or a filter such as \"info,argosy=debug\".\n\
-             log_filter = \"{LOG_FILTER}\"\n\
-             \n\
-             # The file with the passphrase of this node's key, where it is sealed: see `argosy node-key seal --help`.\n\
-             {passphrase_file}\n\
-             \n\
-             # How long a node that is told to stop serves on while /health/ready says no, so that load balancers send\n\
-             # clients elsewhere before its ports close. Unless set: 8s where one keeps asking, which is enough for what\n\
-             # HAProxy does by default, else 0s. Others need the time between two checks, times the failed checks that\n\
-             # they wait for, and a little more. With more than 30s, raise TimeoutStopSec= of the systemd unit by as much.\n\
-             {shutdown_delay}\n",
+            "# Settings for this node only. All other configuration is shared by the cluster; see `argosy --help`.\n\
+            # Environment variables override keys, for example ARGOSY_SERVICE_ADDRESS. Restart the node to apply changes.\n\
+            \n\
+            # Node name, unique in the cluster. It is recorded in the cluster membership; do not change it.\n\
+            name = {name}\n\
+            \n\
+            # Address at which other nodes reach this one. To change it, remove the node from the cluster and rejoin.\n\
+            peer_address = \"{peer}\"\n\
+            \n\
+            # Address to listen on for other nodes, if it differs from peer_address (for example behind NAT).\n\
+            # peer_listen = \"0.0.0.0:{peer_port}\"\n\
+            \n\
+            # Listen address for services that do not set their own. \"0.0.0.0\" or \"::\" means all addresses.\n\
+            service_address = \"{service}\"\n\
+            \n\
+            # Listen address of the admin API, /metrics and /health (HTTPS, with a certificate from the cluster CA).\n\
+            admin_address = \"{admin}\"\n\
+            \n\
+            # Networks of load balancers that send a PROXY header (version 1 or 2) to the admin API, for example\n\
+            # [\"10.0.0.5/32\"]. The header is required from these networks and rejected from all others.\n\
+            # In the environment variable, separate the networks with commas.\n\
+            admin_proxy_networks = {proxies:?}\n\
+            \n\
+            # Format of the log on standard error: \"text\" or \"json\".\n\
+            log_format = \"text\"\n\
+            \n\
+            # Log level (\"error\", \"warn\", \"info\" or \"debug\"), or a filter such as \"info,argosy=debug\".\n\
+            log_filter = \"{DEFAULT_LOG_FILTER}\"\n\
+            \n\
+            # File that contains the passphrase, if this node's key is sealed; see `argosy node-key seal --help`.\n\
+            {passphrase_file}\n\
+            \n\
+            # How long the node keeps serving after a shutdown request while /health/ready fails, so that load balancers\n\
+            # reroute clients before the ports close. The default is 8s if a load balancer is probing the node (enough\n\
+            # for HAProxy's defaults) and 0s otherwise. For other load balancers, use the check interval times the\n\
+            # failure threshold, plus a margin. Above 30s, raise TimeoutStopSec= in the systemd unit by the same amount.\n\
+            {shutdown_delay}\n",
             name = toml::Value::from(self.name.as_str()),
             peer = self.peer_address,
             peer_port = self.peer_address.port(),
@@ -264,7 +266,7 @@ mod tests {
 
     fn config() -> NodeConfig {
         NodeConfig {
-            data: PathBuf::from("/d"),
+            data_dir: PathBuf::from("/d"),
             name: "node-1".to_owned(),
             peer_address: "127.0.0.1:7400".parse().unwrap(),
             peer_listen: "127.0.0.1:7400".parse().unwrap(),
@@ -272,17 +274,17 @@ mod tests {
             admin_address: "127.0.0.1:8443".parse().unwrap(),
             admin_proxy_networks: vec!["10.0.0.5/32".parse().unwrap()],
             log_format: LogFormat::Text,
-            log_filter: LOG_FILTER.to_owned(),
+            log_filter: DEFAULT_LOG_FILTER.to_owned(),
             passphrase_file: None,
             shutdown_delay: None,
         }
     }
 
     #[test]
-    fn the_file_that_init_writes_is_read_back_as_it_was() {
+    fn rendered_config_round_trips() {
         let quoted = Some(PathBuf::from("/etc/a \"quoted\" name"));
-        let notice = Some(Duration::from_secs(90));
-        for (name, passphrase_file, shutdown_delay) in [("node-1", None, None), ("Zu\u{308}rich \"1\"", quoted, notice)]
+        let delay = Some(Duration::from_secs(90));
+        for (name, passphrase_file, shutdown_delay) in [("node-1", None, None), ("Zu\u{308}rich \"1\"", quoted, delay)]
         {
             let written = NodeConfig {
                 name: name.to_owned(),
@@ -296,16 +298,16 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_was_not_made_to_its_end_is_not_to_be_made_over_it() {
-        let data = tempfile::tempdir().unwrap();
-        let refused = || NodeConfig::load(data.path(), &|_| None).unwrap_err().to_string();
-        assert!(refused().ends_with("`argosy join` makes it"), "{}", refused());
-        std::fs::create_dir(data.path().join("cluster")).unwrap();
-        assert!(refused().ends_with(UNFINISHED), "{}", refused());
+    fn missing_config_hint_detects_interrupted_init() {
+        let data_dir = tempfile::tempdir().unwrap();
+        let load_error = || NodeConfig::load(data_dir.path(), &|_| None).unwrap_err().to_string();
+        assert!(load_error().ends_with("`argosy join` to create it"), "{}", load_error());
+        std::fs::create_dir(data_dir.path().join("cluster")).unwrap();
+        assert!(load_error().ends_with(UNFINISHED_INIT_HINT), "{}", load_error());
     }
 
     #[test]
-    fn the_environment_wins_over_the_file() {
+    fn environment_overrides_file() {
         let environment = |key: &str| match key {
             "ARGOSY_SERVICE_ADDRESS" => Some("10.0.0.1".to_owned()),
             "ARGOSY_SHUTDOWN_DELAY" => Some("0".to_owned()),
@@ -320,8 +322,8 @@ mod tests {
     }
 
     #[test]
-    fn a_wrong_key_or_value_is_refused_by_its_name() {
-        for (text, word) in [
+    fn error_names_invalid_key_or_value() {
+        for (text, expected) in [
             ("nmae = \"x\"", "nmae"),
             ("peer_address = \"nowhere\"", "peer_address"),
             ("log_format = \"xml\"", "xml"),
@@ -333,7 +335,7 @@ mod tests {
             ("name = ", "name"),
         ] {
             let error = NodeConfig::parse(Path::new("/d"), text, &|_| None).unwrap_err();
-            assert!(error.to_string().contains(word), "{text}: {error}");
+            assert!(error.to_string().contains(expected), "{text}: {error}");
         }
     }
 }

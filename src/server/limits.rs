@@ -1,90 +1,91 @@
-//! Bounds of starting and stopping a node.
+//! Timeouts, intervals and limits for node startup, shutdown and background workers.
 
 use std::time::Duration;
 
-/// Each step of an orderly stop takes at most this long.
-pub const STOP_STEP_MAX: Duration = Duration::from_secs(5);
-/// How long a node that is told to stop serves on where a balancer looks whether it is ready, unless it is configured:
-/// HAProxy looks every 2 s, and believes the third refusal.
-pub const STOP_NOTICE: Duration = Duration::from_secs(8);
-/// Who was told so often that the node is ready is a balancer,
-pub const BALANCER_LOOKS: usize = 5;
-/// if that was within this time.
-pub const BALANCER_LOOKS_WITHIN: Duration = Duration::from_secs(60);
-/// How often the end of sessions is looked for.
-pub const STOP_LOOK_EVERY: Duration = Duration::from_millis(20);
-/// How often staged uploads of nodes that have left are looked for.
-pub const CLEAN_STAGED_EVERY: Duration = Duration::from_secs(3600);
-/// How often the nodes' clocks are compared.
-pub const CLOCKS_LOOK_EVERY: Duration = Duration::from_secs(5);
-/// How long another node may take to tell what its clock shows.
-pub const CLOCK_ASK_MAX: Duration = Duration::from_millis(500);
-/// Clocks that are no more than this many milliseconds apart show the same time.
-pub const CLOCKS_APART_MAX_MILLIS: u64 = 60_000;
-/// A clock that gains more than this on the time that passes was set ahead.
-pub const CLOCK_GAIN_MAX: Duration = Duration::from_secs(600);
-/// How long nothing is removed for its age after that, unless the clock is set back before: time for a person to see it.
-pub const CLOCK_DOUBTED: Duration = Duration::from_secs(3 * 24 * 3600);
-/// How long the answer to a change of what is held, a lock for instance, is waited for.
-pub const HOLDING_MAX: Duration = Duration::from_secs(5);
-/// Changes of what one account holds that this node has under way at one time; who asks for more waits. Each is an entry
-/// of the cluster's log, and some thousands of them make every node write down all that the cluster has.
-pub const HOLDINGS_UNDER_WAY_MAX: usize = 2;
-/// Web sessions that were ended on this node and that the others could not be told of yet.
-pub const UNTOLD_MAX: usize = 10_000;
-/// The same of one account, so that none keeps the others from signing out.
-pub const UNTOLD_PER_ACCOUNT_MAX: usize = 500;
-/// Between two attempts to tell them.
-pub const TELL_EVERY: Duration = Duration::from_secs(1);
-/// Between two looks of the leader for what was held and has ended.
-pub const ENDED_LOOK_EVERY: Duration = Duration::from_secs(1);
-/// How long a request that locks could be in the way of waits to know of all that were taken before it.
-pub const CATCH_UP_MAX: Duration = Duration::from_secs(2);
-/// A node that has heard no confirmed leader for this long does not wait for one at each such request.
-pub const CUT_OFF_AFTER: Duration = Duration::from_secs(5);
-/// A node that finds no leader for this long after its start serves from what it has.
-pub const ALONE_AFTER: Duration = Duration::from_secs(5);
-/// The pause between two questions for the current state.
-pub const FIRST_STATE_PAUSE: Duration = Duration::from_millis(50);
-/// How long the services wait at start for leftovers on the storages to be put in order.
-pub const CLEAN_AT_START_MAX: Duration = Duration::from_secs(3);
-/// How often the leader looks for secrets under an older data key.
-pub const RESEAL_EVERY: Duration = Duration::from_secs(5);
-/// How long sealing one of them anew may take.
-pub const RESEAL_CHANGE_MAX: Duration = Duration::from_secs(5);
-/// How long the stop waits for ports to close and connections to end by themselves.
-pub const STOP_PORTS_MAX: Duration = Duration::from_secs(16);
-/// The longest that the leader takes to count a failed login and to make a ban for it.
-pub const TALLY_DEADLINE: Duration = Duration::from_millis(900);
-/// Between two looks of the leader for bans that have ended.
-pub const BANS_LOOK_EVERY: Duration = Duration::from_secs(1);
-/// Bans that are removed by one change.
-pub const BANS_REMOVED_AT_ONCE: usize = 500;
-/// Between two looks of the leader for revocation lists that are due to be fetched.
-pub const REVOCATIONS_LOOK_EVERY: Duration = Duration::from_secs(1);
-/// Lists that are fetched at one time.
-pub const REVOCATIONS_AT_ONCE: usize = 4;
-/// How long the fetch of a list may take, from the look-up of the host's name to the last byte.
-pub const REVOCATION_FETCH_MAX: Duration = Duration::from_secs(30);
-/// Bytes of an answer: a list at its limit, in PEM.
-pub const REVOCATION_ANSWER_BYTES_MAX: usize = argosy_model::x509::limits::REVOCATION_BYTES_MAX * 3 / 2;
-/// Redirections of one fetch that are followed.
-pub const REVOCATION_REDIRECTS_MAX: usize = 3;
-/// A fetch that failed is tried again after this long, or sooner where lists are fetched more often.
-pub const REVOCATION_RETRY: Duration = Duration::from_secs(300);
-/// How long the change that brings a list may take.
-pub const REVOCATION_CHANGE_MAX: Duration = Duration::from_secs(5);
-/// How often it is reported which accounts were used here.
-pub const SEEN_EVERY: Duration = Duration::from_secs(180);
-/// How long one such report may take.
-pub const SEEN_REPORT_MAX: Duration = Duration::from_secs(10);
-/// The same of the last one, which the stop waits for.
-pub const SEEN_LAST_REPORT_MAX: Duration = Duration::from_secs(2);
-/// How long another node may take to tell the sessions of an account.
-pub const OWN_SESSIONS_MAX: Duration = Duration::from_secs(1);
-/// How long a change that an account makes of itself may take.
-pub const OWN_CHANGE_MAX: Duration = Duration::from_secs(10);
-/// How often it is looked what has happened to the cluster.
-pub const HAPPENINGS_LOOK_EVERY: Duration = Duration::from_millis(100);
-/// A quorum that was not heard for this long is lost; an election is over sooner.
-pub const QUORUM_LOST_AFTER: Duration = Duration::from_secs(1);
+/// Timeout for each step of a graceful shutdown.
+pub const SHUTDOWN_STEP_TIMEOUT: Duration = Duration::from_secs(5);
+/// Shutdown delay if none is configured and a load balancer is probing readiness. By default HAProxy probes every 2 s
+/// and marks a server down after three failures.
+pub const DEFAULT_SHUTDOWN_DELAY: Duration = Duration::from_secs(8);
+/// Number of successful readiness probes within [`BALANCER_PROBE_WINDOW`] that indicates a load balancer.
+pub const MIN_BALANCER_PROBES: usize = 5;
+/// Time window in which [`MIN_BALANCER_PROBES`] are counted.
+pub const BALANCER_PROBE_WINDOW: Duration = Duration::from_secs(60);
+/// Interval at which shutdown checks whether all sessions have closed.
+pub const SHUTDOWN_POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// Interval between scans for staged uploads of nodes that have left the cluster.
+pub const STAGING_GC_INTERVAL: Duration = Duration::from_secs(3600);
+/// Interval between comparisons of the nodes' clocks.
+pub const CLOCK_CHECK_INTERVAL: Duration = Duration::from_secs(5);
+/// Timeout for querying another node's clock.
+pub const CLOCK_QUERY_TIMEOUT: Duration = Duration::from_millis(500);
+/// Largest difference in milliseconds at which two clocks are considered to agree.
+pub const MAX_CLOCK_SKEW_MILLIS: u64 = 60_000;
+/// A clock that advances by this much more than the monotonic clock is considered to have jumped forward.
+pub const MAX_CLOCK_JUMP: Duration = Duration::from_secs(600);
+/// How long age-based cleanup is suspended after a forward clock jump, unless the clock is set back sooner. Gives an
+/// operator time to notice.
+pub const CLOCK_JUMP_GRACE_PERIOD: Duration = Duration::from_secs(3 * 24 * 3600);
+/// Timeout for a change to ephemeral state, such as acquiring a lock.
+pub const EPHEMERAL_OP_TIMEOUT: Duration = Duration::from_secs(5);
+/// Maximum number of ephemeral operations that one account has in flight on this node; further ones wait. Each is a
+/// Raft log entry, and a few thousand entries make every node write a full snapshot.
+pub const MAX_IN_FLIGHT_OPS_PER_ACCOUNT: usize = 2;
+/// Maximum number of sign-outs on this node that have not been replicated yet.
+pub const MAX_PENDING_SIGN_OUTS: usize = 10_000;
+/// Maximum number of unreplicated sign-outs per account, so that one account cannot prevent others from signing out.
+pub const MAX_PENDING_SIGN_OUTS_PER_ACCOUNT: usize = 500;
+/// Interval between attempts to replicate pending sign-outs.
+pub const SIGN_OUT_RETRY_INTERVAL: Duration = Duration::from_secs(1);
+/// Interval at which the leader checks for expired locks and sign-outs.
+pub const EPHEMERAL_GC_INTERVAL: Duration = Duration::from_secs(1);
+/// How long a request that may conflict with a lock waits for this node to apply all earlier locks.
+pub const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
+/// Time without contact with a confirmed leader after which requests no longer wait for this node to catch up.
+pub const PARTITION_THRESHOLD: Duration = Duration::from_secs(5);
+/// Time after startup at which a node that has found no leader starts serving from its local state.
+pub const INITIAL_SYNC_TIMEOUT: Duration = Duration::from_secs(5);
+/// Delay between attempts to synchronize with the leader at startup.
+pub const INITIAL_SYNC_RETRY_DELAY: Duration = Duration::from_millis(50);
+/// How long the services wait at startup for leftover staged uploads to be cleaned up.
+pub const STARTUP_CLEANUP_TIMEOUT: Duration = Duration::from_secs(3);
+/// Interval at which the leader checks for secrets sealed with an older data key.
+pub const RESEAL_INTERVAL: Duration = Duration::from_secs(5);
+/// Timeout for the proposal that reseals one object.
+pub const RESEAL_PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long shutdown waits for ports to close and connections to drain.
+pub const PORT_DRAIN_TIMEOUT: Duration = Duration::from_secs(16);
+/// Timeout for the leader to count a failed login and create any resulting ban.
+pub const FAILURE_REPORT_TIMEOUT: Duration = Duration::from_millis(900);
+/// Interval at which the leader checks for expired bans.
+pub const BAN_GC_INTERVAL: Duration = Duration::from_secs(1);
+/// Maximum number of bans removed in one transaction.
+pub const BAN_GC_BATCH_SIZE: usize = 500;
+/// Interval at which the leader checks for CRLs that are due to be fetched.
+pub const CRL_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// Maximum number of concurrent CRL fetches.
+pub const MAX_CONCURRENT_CRL_FETCHES: usize = 4;
+/// Timeout for fetching a CRL, from the DNS lookup to the last byte.
+pub const CRL_FETCH_TIMEOUT: Duration = Duration::from_secs(30);
+/// Maximum size of a response body: a CRL of the maximum size, PEM-encoded.
+pub const MAX_CRL_RESPONSE_BYTES: usize = argosy_model::x509::limits::MAX_CRL_BYTES * 3 / 2;
+/// Maximum number of redirects followed in one fetch.
+pub const MAX_CRL_REDIRECTS: usize = 3;
+/// Delay before a failed fetch is retried. The CA's own fetch interval applies if it is shorter.
+pub const CRL_RETRY_DELAY: Duration = Duration::from_secs(300);
+/// Timeout for the proposal that installs a CRL.
+pub const CRL_PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
+/// Interval between reports of the accounts that were used on this node.
+pub const USAGE_REPORT_INTERVAL: Duration = Duration::from_secs(180);
+/// Timeout for one usage report.
+pub const USAGE_REPORT_TIMEOUT: Duration = Duration::from_secs(10);
+/// Timeout for the final usage report, which delays shutdown.
+pub const FINAL_USAGE_REPORT_TIMEOUT: Duration = Duration::from_secs(2);
+/// Timeout for asking another node to list or close an account's sessions.
+pub const ACCOUNT_SESSIONS_TIMEOUT: Duration = Duration::from_secs(1);
+/// Timeout for a self-service credential change.
+pub const SELF_SERVICE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Interval at which the cluster status is polled for events.
+pub const CLUSTER_EVENT_POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// Time without contact with a quorum after which it is reported as lost. An election takes less than this.
+pub const QUORUM_LOSS_THRESHOLD: Duration = Duration::from_secs(1);

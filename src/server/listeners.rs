@@ -1,50 +1,57 @@
-//! Opens ports for the reconciler: an accept loop round the service of each kind.
+//! Opens service ports for the reconciler, connecting a listener to the protocol server of the service's kind.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
 
 use argosy_model::catalog::ServiceKind;
 use argosy_model::ids::Name;
-use argosy_net::{Listener, ListenerContext, Remaining, Serve};
-use argosy_protocols::sftp::flow::NodeFlow;
+use argosy_net::{Listener, ListenerContext, RemainingConnections, Serve};
+use argosy_protocols::sftp::flow::NodeFlowControl;
 use argosy_protocols::{ftp, ssh};
 use argosy_service::ServiceContext;
 use futures_util::future::BoxFuture;
 
-use crate::server::reconcile::ports::{Material, OpenPort, OpenPortError, Opener};
+use crate::server::reconcile::ports::{OpenPort, OpenPortError, Opener, PortKeys};
 
-/// Opens ports with what every connection needs.
+/// The production [`Opener`], which holds the state shared by all services.
 pub struct PortOpener {
-    node: ServiceContext,
-    flow: Arc<NodeFlow>,
-    ftp: ftp::Shared,
+    service_context: ServiceContext,
+    flow: Arc<NodeFlowControl>,
+    ftp: ftp::SharedResources,
     sweeper: Arc<argosy_web::Sweeper>,
-    surroundings: ListenerContext,
+    listener_context: ListenerContext,
 }
 
 impl PortOpener {
-    /// With what every connection and every listener needs.
-    pub fn new(node: ServiceContext, surroundings: ListenerContext, sweeper: Arc<argosy_web::Sweeper>) -> Self {
+    /// Creates an opener from the state shared by all connections and listeners.
+    pub fn new(
+        service_context: ServiceContext,
+        listener_context: ListenerContext,
+        sweeper: Arc<argosy_web::Sweeper>,
+    ) -> Self {
         Self {
-            node,
+            service_context,
             flow: Arc::default(),
-            ftp: ftp::Shared::default(),
+            ftp: ftp::SharedResources::default(),
             sweeper,
-            surroundings,
+            listener_context,
         }
     }
 
-    fn serve(&self, service: &Name, kind: ServiceKind, material: Material) -> Result<Arc<dyn Serve>, OpenPortError> {
+    fn build_server(&self, service: &Name, kind: ServiceKind, keys: PortKeys) -> Result<Arc<dyn Serve>, OpenPortError> {
         Ok(match kind {
             ServiceKind::Sftp => {
-                let keys = Arc::new(move || material.host_keys.load_full());
-                ssh::SshService::new(service.clone(), self.node.clone(), self.flow.clone(), keys)
+                let keys = Arc::new(move || keys.host_keys.load_full());
+                ssh::SshService::new(service.clone(), self.service_context.clone(), self.flow.clone(), keys)
             }
-            ServiceKind::Ftp | ServiceKind::Ftps | ServiceKind::FtpsImplicit => {
-                ftp::FtpService::new(service.clone(), self.node.clone(), self.ftp.clone(), Some(material.tls))
-            }
+            ServiceKind::Ftp | ServiceKind::Ftps | ServiceKind::FtpsImplicit => ftp::FtpService::new(
+                service.clone(),
+                self.service_context.clone(),
+                self.ftp.clone(),
+                Some(keys.tls),
+            ),
             ServiceKind::Http | ServiceKind::Https => {
-                argosy_web::HttpService::new(service.clone(), self.node.clone(), material.tls, &self.sweeper)?
+                argosy_web::HttpService::new(service.clone(), self.service_context.clone(), keys.tls, &self.sweeper)?
             }
         })
     }
@@ -56,21 +63,21 @@ impl Opener for PortOpener {
         service: Name,
         kind: ServiceKind,
         address: SocketAddr,
-        material: Material,
+        keys: PortKeys,
     ) -> BoxFuture<'_, Result<Box<dyn OpenPort>, OpenPortError>> {
         Box::pin(async move {
-            let serve = self.serve(&service, kind, material)?;
-            let listener = Listener::open(address, service, serve, self.surroundings.clone())
+            let server = self.build_server(&service, kind, keys)?;
+            let listener = Listener::open(address, service, server, self.listener_context.clone())
                 .map_err(|error| OpenPortError::Bind { address, error })?;
-            Ok(Box::new(Port(listener)) as Box<dyn OpenPort>)
+            Ok(Box::new(ListenerPort(listener)) as Box<dyn OpenPort>)
         })
     }
 }
 
-struct Port(Listener);
+struct ListenerPort(Listener);
 
-impl OpenPort for Port {
-    fn close(self: Box<Self>) -> BoxFuture<'static, Remaining> {
+impl OpenPort for ListenerPort {
+    fn close(self: Box<Self>) -> BoxFuture<'static, RemainingConnections> {
         Box::pin(self.0.stop())
     }
 }

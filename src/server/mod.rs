@@ -1,6 +1,4 @@
-//! The composition root: builds and connects everything; start and stop order as a readable list.
-//!
-//! What each part does is left to its own room.
+//! Assembles a node from its components and defines their startup and shutdown order.
 
 mod accounts;
 mod admin_ports;
@@ -21,8 +19,8 @@ pub(crate) mod workers;
 use std::sync::Arc;
 use std::time::Instant;
 
-use argosy_admin::peers::{Enforcement, EnforcementReport, Peers};
-use argosy_admin::{AdminApi, AdminParts, NodeHealth, Readiness};
+use argosy_admin::peers::{EnforcementReport, EnforcementSource, PeerHandler};
+use argosy_admin::{AdminApi, AdminApiDeps, NodeHealth, Readiness};
 use argosy_auth::Authenticator;
 use argosy_cluster::{Cluster, Passphrase, StartOptions};
 use argosy_events::metrics::Metrics;
@@ -30,7 +28,7 @@ use argosy_events::{Event, Journal};
 use argosy_model::catalog::{AgeSource, Catalog, ViewSource};
 use argosy_model::clock::Clock;
 use argosy_net::tls::SharedSecret;
-use argosy_net::{Banned, Counts, ListenerContext};
+use argosy_net::{BanCheck, ListenerContext, ListenerCounters};
 use argosy_session::{CloseReason, Registry};
 use argosy_vfs::Vfs;
 use tokio::sync::watch;
@@ -38,19 +36,19 @@ use tokio::task::JoinHandle;
 
 use self::supervisor::{RestartPolicy, StopSignal, Supervisor, WorkerKind, until_stopped};
 use crate::server::config::NodeConfig;
-use crate::server::reconcile::bans::Bans;
-use crate::server::reconcile::expiry::Expiries;
-use crate::server::reconcile::host_keys::HostKeys;
-use crate::server::reconcile::ports::Ports;
-use crate::server::reconcile::sessions::Sessions;
-use crate::server::reconcile::tls::Handshakes;
-use crate::server::reconcile::{Enforced, Reconciler};
+use crate::server::reconcile::bans::BanTracker;
+use crate::server::reconcile::expiry::ExpiryMonitor;
+use crate::server::reconcile::host_keys::HostKeyCache;
+use crate::server::reconcile::ports::PortReconciler;
+use crate::server::reconcile::sessions::SessionReconciler;
+use crate::server::reconcile::tls::TlsConfigCache;
+use crate::server::reconcile::{EnforcementStatus, Reconciler};
 
 /// A failure to start a node.
 #[derive(Debug, thiserror::Error)]
 #[allow(missing_docs, reason = "the messages describe the variants")]
 pub enum StartError {
-    #[error("{}", chain(.0.as_ref()))]
+    #[error("{}", error_chain(.0.as_ref()))]
     Journal(#[source] Box<dyn std::error::Error + Send + Sync>),
     #[error(transparent)]
     Cluster(#[from] argosy_cluster::NodeError),
@@ -60,7 +58,7 @@ pub enum StartError {
     AdminSocket(#[source] std::io::Error),
     #[error(transparent)]
     AdminName(#[from] argosy_model::ids::NameError),
-    #[error("the admin port {address} cannot be opened: {error}; see `admin_address` in argosy.toml")]
+    #[error("failed to bind the admin port {address}: {error}; check `admin_address` in argosy.toml")]
     AdminPort {
         address: std::net::SocketAddr,
         #[source]
@@ -73,7 +71,7 @@ pub struct Node {
     cluster: Cluster<Catalog>,
     registry: Arc<Registry>,
     journal: Journal,
-    notice: Arc<shutdown_delay::Notice>,
+    shutdown_delay: Arc<shutdown_delay::ShutdownDelay>,
     stop: watch::Sender<bool>,
     reconciler: JoinHandle<()>,
     tasks: Vec<JoinHandle<()>>,
@@ -82,33 +80,35 @@ pub struct Node {
 }
 
 impl Node {
-    /// Starts everything, in this order: journal, cluster (state recovered from disk), files, reconciler (which opens
-    /// the ports once there is something to serve), admin API. `passphrase` opens the node's key file, if it is sealed.
+    /// Starts the components in this order: journal, cluster (recovering its state from disk), VFS, reconciler (which
+    /// opens the service ports once there is a configuration to serve), admin API.
+    ///
+    /// `passphrase` decrypts the node's key file if the file is sealed.
     pub async fn start(config: NodeConfig, passphrase: Option<Passphrase>) -> Result<Self, StartError> {
-        let clocks = cluster::clock_skew::Clocks::system();
-        let clock = clocks.of_cluster.clone();
+        let clocks = cluster::clock_skew::Clocks::from_system_clock();
+        let clock = clocks.cluster.clone();
         let metrics = Metrics::default();
-        let journal =
-            Journal::open_with_metrics(&config.events_folder(), &config.name, clocks.machine.clone(), &metrics)
-                .map_err(|error| StartError::Journal(error.into()))?;
+        let journal = Journal::open_with_metrics(&config.events_dir(), &config.name, clocks.system.clone(), &metrics)
+            .map_err(|error| StartError::Journal(error.into()))?;
         let registry = Arc::new(Registry::default());
-        let (enforced, enforced_now) = watch::channel(Enforced::default());
+        let (enforced_tx, enforced_rx) = watch::channel(EnforcementStatus::default());
         let supervisor = Supervisor::new(RestartPolicy::default(), &metrics);
-        let enforcement = enforcement(enforced_now.clone(), clocks.clone(), supervisor.clone());
+        let enforcement = enforcement_source(enforced_rx.clone(), clocks.clone(), supervisor.clone());
 
         let options = StartOptions {
             passphrase,
-            ..StartOptions::new(config.cluster_folder(), config.peer_listen)
+            ..StartOptions::new(config.cluster_dir(), config.peer_listen)
         };
-        let desk = accounts::bans::BanCoordinator::new(clock.clone(), config.name.clone());
-        let peers = Peers::new(registry.clone(), enforcement.clone());
-        let peers = accounts::bans::NodePeers::new(peers, desk.clone(), journal.clone(), clocks.machine.clone());
+        let coordinator = accounts::bans::BanCoordinator::new(clock.clone(), config.name.clone());
+        let peers = PeerHandler::new(registry.clone(), enforcement.clone());
+        let peers =
+            accounts::bans::PeerDispatcher::new(peers, coordinator.clone(), journal.clone(), clocks.system.clone());
         let cluster = Cluster::<Catalog>::start(options, peers).await?;
-        desk.open(cluster.clone());
+        coordinator.set_cluster(cluster.clone());
         registry
-            .places()
-            .led(Arc::new(accounts::session_slots::PlacesLeader(cluster.clone())));
-        if let Some(advice) = cluster::address::unknown(config.peer_address, &cluster.status()) {
+            .slots()
+            .set_leader_client(Arc::new(accounts::session_slots::SlotLeaderClient(cluster.clone())));
+        if let Some(advice) = cluster::address::describe_mismatch(config.peer_address, &cluster.status()) {
             tracing::error!("{advice}");
         }
         let view: ViewSource = {
@@ -117,31 +117,31 @@ impl Node {
         };
 
         let vfs = Vfs::new(view.clone(), clock.clone(), journal.clone(), cluster.id().0);
-        let leader = Arc::new(accounts::bans::DeskLeader(desk));
-        let authenticator = Authenticator::led(view.clone(), clock.clone(), leader)?;
-        authenticator.change_accounts_through(Arc::new(accounts::self_service::OwnChanges {
+        let failure_reporter = Arc::new(accounts::bans::ClusterFailureReporter(coordinator));
+        let authenticator = Authenticator::with_leader(view.clone(), clock.clone(), failure_reporter)?;
+        authenticator.set_account_writer(Arc::new(accounts::self_service::SelfServiceWriter {
             cluster: cluster.clone(),
             clock: clock.clone(),
             journal: journal.clone(),
         }));
-        let confirmed: AgeSource = {
+        let leader_contact_age: AgeSource = {
             let cluster = cluster.clone();
-            Arc::new(move || cluster.confirmed_age())
+            Arc::new(move || cluster.leader_contact_age())
         };
-        vfs.refuse_when_older(confirmed.clone());
-        authenticator.refuse_when_older(confirmed);
-        let banned = banned(&view, &clock);
-        let surroundings = ListenerContext {
+        vfs.enforce_max_staleness(leader_contact_age.clone());
+        authenticator.set_leader_contact_age(leader_contact_age);
+        let ban_check = build_ban_check(&view, &clock);
+        let listener_context = ListenerContext {
             journal: journal.clone(),
-            counts: Arc::new(Counts::new(&metrics)),
-            banned: banned.clone(),
+            counters: Arc::new(ListenerCounters::new(&metrics)),
+            ban_check: ban_check.clone(),
         };
-        let holdings = Arc::new(accounts::lock_service::LockService {
+        let lock_service = Arc::new(accounts::lock_service::LockService {
             cluster: cluster.clone(),
             views: view.clone(),
             clock: clock.clone(),
-            untold: accounts::lock_service::PendingSignOuts::default(),
-            under_way: accounts::lock_service::InFlight::default(),
+            pending: accounts::lock_service::PendingSignOuts::default(),
+            in_flight: accounts::lock_service::InFlightLimiter::default(),
         });
         let node = argosy_service::ServiceContext {
             name: config.name.clone(),
@@ -152,15 +152,15 @@ impl Node {
             clock: clock.clone(),
             authenticator,
             secret: shared_secret(&cluster),
-            locks: holdings.clone(),
-            ended: holdings.clone(),
-            own_sessions: Arc::new(accounts::account_sessions::SessionsEverywhere {
+            locks: lock_service.clone(),
+            sign_outs: lock_service.clone(),
+            account_sessions: Arc::new(accounts::account_sessions::ClusterAccountSessions {
                 cluster: cluster.clone(),
             }),
         };
         let (alive, until_dropped) = watch::channel(false);
         let sweeper = Arc::new(argosy_web::Sweeper::default());
-        let opener = listeners::PortOpener::new(node, surroundings.clone(), sweeper.clone());
+        let opener = listeners::PortOpener::new(node, listener_context.clone(), sweeper.clone());
         supervisor.spawn(
             "http-sessions",
             WorkerKind::Housekeeping,
@@ -172,22 +172,22 @@ impl Node {
         let reconciler = Reconciler {
             view: view.clone(),
             revisions: cluster.revisions(),
-            sessions: Sessions {
+            sessions: SessionReconciler {
                 registry: registry.clone(),
                 clock: clock.clone(),
                 node: config.name.clone(),
             },
-            host_keys: HostKeys::new(unseal(&cluster)),
-            handshakes: Handshakes::new(unseal(&cluster), shared_secret(&cluster), clock.clone()),
-            ports: Ports::new(
+            host_keys: HostKeyCache::new(unseal_fn(&cluster)),
+            tls_configs: TlsConfigCache::new(unseal_fn(&cluster), shared_secret(&cluster), clock.clone()),
+            ports: PortReconciler::new(
                 Arc::new(opener),
                 journal.clone(),
                 config.name.clone(),
                 config.service_address,
             ),
-            bans: Bans::new(journal.clone(), clock.clone()),
-            expiries: Expiries::new(journal.clone(), clock.clone()),
-            enforced,
+            bans: BanTracker::new(journal.clone(), clock.clone()),
+            expiries: ExpiryMonitor::new(journal.clone(), clock.clone()),
+            enforced: enforced_tx,
         };
         let prepare = {
             let (cluster, vfs, clocks) = (cluster.clone(), vfs.clone(), clocks.clone());
@@ -195,22 +195,22 @@ impl Node {
         };
         let reconciler = workers::start_reconcilers(&supervisor, reconciler, prepare, stopped.clone());
 
-        export_state(&metrics, &cluster, &registry, &vfs, &enforced_now, &clocks);
-        let notice = Arc::new(shutdown_delay::Notice::new(config.shutdown_delay));
-        let admin = AdminApi::new(AdminParts {
+        register_state_metrics(&metrics, &cluster, &registry, &vfs, &enforced_rx, &clocks);
+        let shutdown_delay = Arc::new(shutdown_delay::ShutdownDelay::new(config.shutdown_delay));
+        let admin = AdminApi::new(AdminApiDeps {
             cluster: Arc::new(cluster.clone()),
             registry: registry.clone(),
             journal: journal.clone(),
             clock: clock.clone(),
             node: config.name.clone(),
-            health: notice.told_in(health(&cluster, &enforced_now, &config.name, &supervisor, metrics)),
-            banned,
+            health: shutdown_delay.wrap_health(node_health(&cluster, &enforced_rx, &config.name, &supervisor, metrics)),
+            banned: ban_check,
         });
-        let follower = admin.follower.clone();
+        let change_recorder = admin.change_recorder.clone();
         supervisor.spawn("watch-follower", WorkerKind::Housekeeping, until_dropped, move |stop| {
-            until_stopped(stop, follower.clone().run())
+            until_stopped(stop, change_recorder.clone().run())
         });
-        let mut tasks = admin_ports::open(&admin, &cluster, &config, surroundings, &supervisor, &stopped)?;
+        let mut tasks = admin_ports::open(&admin, &cluster, &config, listener_context, &supervisor, &stopped)?;
         let context = workers::WorkerContext {
             cluster: cluster.clone(),
             node: config.name.clone(),
@@ -218,20 +218,20 @@ impl Node {
             journal: journal.clone(),
             registry: registry.clone(),
             vfs,
-            holdings,
-            enforced: enforced_now,
+            locks: lock_service,
+            enforced: enforced_rx,
         };
         tasks.extend(workers::start_housekeeping(&supervisor, context, stopped));
 
         journal.record(Event::NodeStarted {
             version: env!("CARGO_PKG_VERSION"),
         });
-        tracing::info!(node = %config.name, id = %cluster.id(), version = env!("CARGO_PKG_VERSION"), "the node serves");
+        tracing::info!(node = %config.name, id = %cluster.id(), version = env!("CARGO_PKG_VERSION"), "node started");
         Ok(Self {
             cluster,
             registry,
             journal,
-            notice,
+            shutdown_delay,
             stop,
             reconciler,
             tasks,
@@ -239,49 +239,54 @@ impl Node {
         })
     }
 
-    /// Resolves when the node must stop by itself, with the reason.
+    /// Resolves with the reason when the node cannot continue and must stop.
     pub async fn failed(&self) -> String {
         self.cluster.failed().await
     }
 
-    /// Ends a node that [had to stop](Self::failed). One that was removed from the cluster is sound: it stops in order,
-    /// and its clients have their time. Any other is let go at once, for what it goes on with may be wrong.
-    pub async fn give_up(self, reason: &str) {
+    /// Shuts down a node that has [failed](Self::failed).
+    ///
+    /// A node that was removed from the cluster still has valid state, so it stops gracefully and drains its clients.
+    /// After any other failure the node is dropped immediately, because its state may be wrong.
+    pub async fn stop_after_failure(self, reason: &str) {
         if self.cluster.was_removed() {
             self.stop(reason).await;
         }
     }
 
-    /// Comes before a stop that nothing hurries: the node says that it is not ready, hands the leadership over, and serves
-    /// on until balancers send it nobody any more. Dropped, it waits no longer.
-    pub async fn give_notice(&self) {
-        let length = self.notice.give(Instant::now());
-        if length.is_zero() {
+    /// Prepares for a graceful shutdown: reports the node as not ready, transfers leadership, and keeps serving for the
+    /// shutdown delay so that load balancers stop routing clients here.
+    ///
+    /// Dropping the future skips the rest of the delay.
+    pub async fn announce_shutdown(&self) {
+        let delay = self.shutdown_delay.start(Instant::now());
+        if delay.is_zero() {
             return;
         }
         tracing::info!(
-            seconds = length.as_secs(),
-            "the node was told to stop: it is no longer ready, and serves on until balancers know; tell it again to stop now"
+            seconds = delay.as_secs(),
+            "shutdown requested; reporting not ready and serving until load balancers notice; send the signal \
+                 again to stop now"
         );
-        tokio::join!(self.cluster.step_down(), tokio::time::sleep(length));
+        tokio::join!(self.cluster.step_down(), tokio::time::sleep(delay));
     }
 
-    /// Stops in order: ports, sessions, admin API, cluster, journal.
+    /// Stops the components in this order: ports, sessions, admin API, cluster, journal.
     pub async fn stop(self, reason: &str) {
-        tracing::info!(reason, "the node stops");
+        tracing::info!(reason, "node is stopping");
         self.stop.send_replace(true);
-        let _ = tokio::time::timeout(limits::STOP_PORTS_MAX, self.reconciler).await;
+        let _ = tokio::time::timeout(limits::PORT_DRAIN_TIMEOUT, self.reconciler).await;
         for session in self.registry.list() {
             session.close(CloseReason::Stopping);
         }
-        let ended = async {
+        let sessions_closed = async {
             while self.registry.count() > 0 {
-                tokio::time::sleep(limits::STOP_LOOK_EVERY).await;
+                tokio::time::sleep(limits::SHUTDOWN_POLL_INTERVAL).await;
             }
         };
-        let _ = tokio::time::timeout(limits::STOP_STEP_MAX, ended).await;
+        let _ = tokio::time::timeout(limits::SHUTDOWN_STEP_TIMEOUT, sessions_closed).await;
         for task in self.tasks {
-            let _ = tokio::time::timeout(limits::STOP_STEP_MAX, task).await;
+            let _ = tokio::time::timeout(limits::SHUTDOWN_STEP_TIMEOUT, task).await;
         }
         self.cluster.stop().await;
         self.journal.record(Event::NodeStopped {
@@ -291,52 +296,52 @@ impl Node {
     }
 }
 
-/// Does what must happen before the first port opens.
+/// Runs the startup steps that must finish before the first service port opens.
 async fn prepare_services(cluster: Cluster<Catalog>, vfs: Vfs, clocks: cluster::clock_skew::Clocks, stop: StopSignal) {
     let synchronize = async {
         cluster::initial_sync::wait(&cluster).await;
         // Do not authenticate clients or make changes with a clock that the other nodes know to be wrong.
-        clocks.look(&cluster).await;
+        clocks.compare(&cluster).await;
     };
     until_stopped(stop, synchronize).await;
     staging_gc::clean_at_start(&vfs).await;
 }
 
-/// Whom the listeners turn away.
-fn banned(view: &ViewSource, clock: &Clock) -> Banned {
+/// Builds the check that listeners use to reject banned addresses.
+fn build_ban_check(view: &ViewSource, clock: &Clock) -> BanCheck {
     let (view, clock) = (view.clone(), clock.clone());
-    let bans = argosy_auth::LatestBans::default();
+    let bans = argosy_auth::BanIndexCache::default();
     Arc::new(move |address| {
-        let index = bans.of(&view());
+        let index = bans.get(&view());
         index
-            .address(address, clock.now())
-            .map(|kept| format!("{address} is {kept}"))
+            .address_ban(address, clock.now())
+            .map(|ban| format!("{address} is {ban}"))
     })
 }
 
-/// What other members are told of the reconciler's work.
-fn enforcement(
-    enforced: watch::Receiver<Enforced>,
+/// Builds the source of the enforcement report that this node sends to other members.
+fn enforcement_source(
+    enforced: watch::Receiver<EnforcementStatus>,
     clocks: cluster::clock_skew::Clocks,
     supervisor: Supervisor,
-) -> Enforcement {
+) -> EnforcementSource {
     Arc::new(move || {
-        let now = enforced.borrow();
-        let failures = now
+        let current = enforced.borrow();
+        let failures = current
             .failures
             .iter()
-            .map(|(what, why)| format!("{what}: {why}"))
+            .map(|(object, reason)| format!("{object}: {reason}"))
             .collect();
         EnforcementReport {
-            revision: now.revision,
+            revision: current.revision,
             failures,
-            advice: clocks.advice().into_iter().chain(supervisor.failures()).collect(),
+            advice: clocks.skew_warning().into_iter().chain(supervisor.failures()).collect(),
         }
     })
 }
 
-/// An error and its causes in one line.
-fn chain(error: &dyn std::error::Error) -> String {
+/// Formats an error and all its sources on one line.
+fn error_chain(error: &dyn std::error::Error) -> String {
     let mut text = error.to_string();
     let mut source = error.source();
     while let Some(cause) = source {
@@ -347,7 +352,7 @@ fn chain(error: &dyn std::error::Error) -> String {
     text
 }
 
-fn unseal(cluster: &Cluster<Catalog>) -> crate::server::reconcile::host_keys::Unseal {
+fn unseal_fn(cluster: &Cluster<Catalog>) -> crate::server::reconcile::host_keys::UnsealFn {
     let cluster = cluster.clone();
     Arc::new(move |context, sealed| {
         let cluster = cluster.clone();
@@ -355,16 +360,16 @@ fn unseal(cluster: &Cluster<Catalog>) -> crate::server::reconcile::host_keys::Un
     })
 }
 
-/// What tickets' keys are derived from: every member derives the same.
+/// Returns the function that derives TLS session ticket keys. Every member derives the same keys.
 fn shared_secret(cluster: &Cluster<Catalog>) -> SharedSecret {
     let cluster = cluster.clone();
     Arc::new(move |context| cluster.derive(context))
 }
 
-/// What this node tells balancers and scrapers.
-fn health(
+/// Builds the readiness, metrics and worker status callbacks for the admin API.
+fn node_health(
     cluster: &Cluster<Catalog>,
-    enforced: &watch::Receiver<Enforced>,
+    enforced: &watch::Receiver<EnforcementStatus>,
     node: &str,
     supervisor: &Supervisor,
     metrics: Metrics,
@@ -373,9 +378,11 @@ fn health(
         let (enforced, cluster, node) = (enforced.clone(), cluster.clone(), node.to_owned());
         let supervisor = supervisor.clone();
         move || {
-            let mut reasons: Vec<_> = cluster.status().standing.not_ready.into_iter().collect();
+            let mut reasons: Vec<_> = cluster.status().health.not_ready.into_iter().collect();
             let (view, enforced) = (cluster.view(), enforced.borrow());
-            reasons.extend(ready::reasons(&view, &enforced, &node, || cluster.confirmed_age()));
+            reasons.extend(ready::not_ready_reasons(&view, &enforced, &node, || {
+                cluster.leader_contact_age()
+            }));
             reasons.extend(supervisor.not_ready_reasons());
             Readiness { reasons }
         }
@@ -389,12 +396,12 @@ fn health(
 }
 
 /// Registers the metrics that are read from the node's state at each scrape.
-fn export_state(
+fn register_state_metrics(
     metrics: &Metrics,
     cluster: &Cluster<Catalog>,
     registry: &Arc<Registry>,
     vfs: &Vfs,
-    enforced: &watch::Receiver<Enforced>,
+    enforced: &watch::Receiver<EnforcementStatus>,
     clocks: &cluster::clock_skew::Clocks,
 ) {
     let (cluster, registry, vfs) = (cluster.clone(), registry.clone(), vfs.clone());
@@ -406,7 +413,7 @@ fn export_state(
         metrics::enforcement(samples, &enforced.borrow());
         metrics::sessions(samples, registry.list().iter().map(|session| session.protocol()));
         metrics::storages(samples, view.storages.keys(), |name| unhealthy.contains(name));
-        accounts::bans::report_metrics(samples, &view, clocks.of_cluster.now());
+        accounts::bans::report_metrics(samples, &view, clocks.cluster.now());
         cert_expiry::report_metrics(samples, &view);
         clocks.report_metrics(samples);
     });

@@ -1,28 +1,37 @@
-//! Whether a balancer should send clients to this node.
+//! Decides whether a load balancer should send clients to this node.
 //!
-//! It asks only this node: a balancer must not take out the survivors of a lost quorum, as long as they serve anything.
+//! Only local state is considered. After a loss of quorum, the surviving nodes must stay in rotation as long as they
+//! can serve clients.
 
 use std::time::Duration;
 
 use argosy_model::catalog::View;
 
-use crate::server::reconcile::Enforced;
+use crate::server::reconcile::EnforcementStatus;
 
-/// What speaks against the node named `node`, where a leader was confirmed `age` ago; nothing: it is ready.
-pub fn reasons(view: &View, enforced: &Enforced, node: &str, age: impl FnOnce() -> Duration) -> Vec<String> {
+/// Returns the reasons why `node` is not ready, or an empty list if it is ready.
+///
+/// `age` returns the time since the last contact with a confirmed leader.
+pub fn not_ready_reasons(
+    view: &View,
+    enforced: &EnforcementStatus,
+    node: &str,
+    age: impl FnOnce() -> Duration,
+) -> Vec<String> {
     let mut reasons = Vec::new();
     if enforced.revision == 0 {
-        reasons.push("nothing is enforced yet: the node waits for its first state".to_owned());
+        reasons.push("waiting for the initial configuration".to_owned());
     }
-    // It refuses every login: the others may not.
-    reasons.extend(view.stale(age));
-    let here = view.services.iter();
-    let here = here.filter(|(_, service)| service.spec.is_enabled_on(node));
-    let mut failed = here.map(|(name, _)| enforced.failures.contains_key(&format!("service/{name}")));
-    // One whose port is taken on every node must not have a balancer take all of them out.
+    // A node with a stale view rejects every login, while other nodes may still accept them.
+    reasons.extend(view.staleness_error(age));
+    let services = view.services.iter();
+    let services = services.filter(|(_, service)| service.spec.is_enabled_on(node));
+    let mut failed = services.map(|(name, _)| enforced.failures.contains_key(&format!("service/{name}")));
+    // Report failures only if every service has failed. Otherwise one service whose port is in use on every node would
+    // take all nodes out of rotation.
     if failed.next() == Some(true) && failed.all(|failed| failed) {
         let failures = enforced.failures.iter();
-        reasons.extend(failures.map(|(what, why)| format!("{what}: {why}")));
+        reasons.extend(failures.map(|(object, reason)| format!("{object}: {reason}")));
     }
     reasons
 }
@@ -36,35 +45,35 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_node_is_ready_as_long_as_it_lets_anybody_in() {
-        let check = |staleness_max: Option<u64>, revision: u64, failed: &[&str], expected: &[&str]| {
+    fn ready_while_any_login_is_possible() {
+        let check = |max_staleness: Option<u64>, revision: u64, failed: &[&str], expected: &[&str]| {
             let mut view = View::default();
             for name in ["one", "two"] {
                 let service = object(name, Service::sftp(22, Vec::new()));
                 view.services.insert(service.name.clone(), service);
             }
             let settings = Settings {
-                max_staleness: staleness_max.map(TimeSpan::secs),
+                max_staleness: max_staleness.map(TimeSpan::secs),
                 ..Settings::default()
             };
             let settings = object("cluster", settings);
             view.settings.insert(settings.name.clone(), settings);
             let failure = |name: &&str| (format!("service/{name}"), "taken".to_owned());
-            let enforced = Enforced {
+            let enforced = EnforcementStatus {
                 revision,
                 failures: failed.iter().map(failure).collect(),
             };
-            let told = reasons(&view, &enforced, "node-1", || Duration::from_secs(61));
-            assert_eq!(told.len(), expected.len(), "{told:?}");
-            for (told, expected) in told.iter().zip(expected) {
-                assert!(told.contains(expected), "{told}");
+            let found = not_ready_reasons(&view, &enforced, "node-1", || Duration::from_secs(61));
+            assert_eq!(found.len(), expected.len(), "{found:?}");
+            for (reason, expected) in found.iter().zip(expected) {
+                assert!(reason.contains(expected), "{reason}");
             }
         };
         check(None, 1, &[], &[]);
-        check(None, 0, &[], &["waits for its first state"]);
+        check(None, 0, &[], &["waiting for the initial configuration"]);
         check(None, 1, &["one"], &[]);
         check(None, 1, &["one", "two"], &["service/one: taken", "service/two: taken"]);
-        // Cut off for longer than it may serve, it turns everybody away.
+        // A node that has been partitioned for longer than `max_staleness` rejects all logins.
         check(Some(61), 1, &[], &[]);
         check(Some(60), 1, &[], &["no confirmed leader for 61 s"]);
     }

@@ -1,6 +1,6 @@
-//! The notice that a node gives before it stops: it says that it is not ready, and serves on until balancers have seen it.
+//! Delays shutdown: the node reports not ready but keeps serving until load balancers have noticed.
 //!
-//! Without it a balancer would learn of the stop from the clients that it sent to a closed port.
+//! Without the delay, a load balancer would detect the shutdown only after sending clients to a closed port.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -11,56 +11,60 @@ use parking_lot::Mutex;
 
 use super::limits;
 
-/// Whether it was given, and for how long the node then serves on.
+/// Tracks readiness probes to choose the shutdown delay, and records whether the delay has started.
 #[derive(Debug, Default)]
-pub struct Notice {
-    /// As configured; `None`: [`limits::STOP_NOTICE`] where a balancer looks, and no time where none does.
-    set: Option<Duration>,
-    given: AtomicBool,
-    /// When it was last asked and ready, the latest first.
-    looks: Mutex<[Option<Instant>; limits::BALANCER_LOOKS]>,
+pub struct ShutdownDelay {
+    /// The configured delay. If `None`, the delay is [`limits::DEFAULT_SHUTDOWN_DELAY`] when a load balancer is probing
+    /// and zero otherwise.
+    configured: Option<Duration>,
+    started: AtomicBool,
+    /// Times of the most recent successful readiness probes, newest first.
+    probes: Mutex<[Option<Instant>; limits::MIN_BALANCER_PROBES]>,
 }
 
-impl Notice {
-    /// Not given yet.
-    pub fn new(set: Option<Duration>) -> Self {
-        Self { set, ..Self::default() }
+impl ShutdownDelay {
+    /// Creates a delay that has not started.
+    pub fn new(configured: Option<Duration>) -> Self {
+        Self {
+            configured,
+            ..Self::default()
+        }
     }
 
-    /// The same health, in which the notice stands once it is given.
-    pub fn told_in(self: &Arc<Self>, health: NodeHealth) -> NodeHealth {
-        let (notice, ready) = (self.clone(), health.ready);
+    /// Wraps `health` so that it records readiness probes and reports not ready once the delay has started.
+    pub fn wrap_health(self: &Arc<Self>, health: NodeHealth) -> NodeHealth {
+        let (delay, ready) = (self.clone(), health.ready);
         NodeHealth {
-            ready: Arc::new(move || notice.answer(ready(), Instant::now())),
+            ready: Arc::new(move || delay.on_probe(ready(), Instant::now())),
             ..health
         }
     }
 
-    fn answer(&self, mut readiness: Readiness, now: Instant) -> Readiness {
-        if self.given.load(Ordering::Relaxed) {
-            readiness.reasons.push("it was told to stop, and will soon".to_owned());
+    fn on_probe(&self, mut readiness: Readiness, now: Instant) -> Readiness {
+        if self.started.load(Ordering::Relaxed) {
+            readiness.reasons.push("the node is shutting down".to_owned());
         } else if readiness.reasons.is_empty() {
-            let mut looks = self.looks.lock();
-            looks.rotate_right(1);
-            looks[0] = Some(now);
+            let mut probes = self.probes.lock();
+            probes.rotate_right(1);
+            probes[0] = Some(now);
         }
         readiness
     }
 
-    /// From now on the node is not ready; answers how long it serves on.
-    pub fn give(&self, now: Instant) -> Duration {
-        self.given.store(true, Ordering::Relaxed);
-        let looks = *self.looks.lock();
-        // One who waits for a start, or a person, asks a few times; a balancer again and again.
-        let recent = |look: &Option<Instant>| {
-            look.is_some_and(|look| now.saturating_duration_since(look) <= limits::BALANCER_LOOKS_WITHIN)
+    /// Marks the node as not ready and returns how long it should keep serving.
+    pub fn start(&self, now: Instant) -> Duration {
+        self.started.store(true, Ordering::Relaxed);
+        let probes = *self.probes.lock();
+        // A person or a startup script probes only a few times, whereas a load balancer probes continuously.
+        let recent = |probe: &Option<Instant>| {
+            probe.is_some_and(|probe| now.saturating_duration_since(probe) <= limits::BALANCER_PROBE_WINDOW)
         };
-        let unset = if looks.iter().all(recent) {
-            limits::STOP_NOTICE
+        let default_delay = if probes.iter().all(recent) {
+            limits::DEFAULT_SHUTDOWN_DELAY
         } else {
             Duration::ZERO
         };
-        self.set.unwrap_or(unset)
+        self.configured.unwrap_or(default_delay)
     }
 }
 
@@ -69,39 +73,42 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_stop_waits_for_a_balancer_that_looks_and_for_nobody_else() {
-        let check = |set: Option<u64>, every: u64, looks: usize, ready: bool, ago: u64, expected: u64| {
-            let notice = Notice::new(set.map(Duration::from_secs));
+    fn default_delay_applies_only_with_load_balancer() {
+        let check = |configured: Option<u64>, interval: u64, probes: usize, ready: bool, ago: u64, expected: u64| {
+            let delay = ShutdownDelay::new(configured.map(Duration::from_secs));
             let reasons = if ready {
                 Vec::new()
             } else {
-                vec!["a port is taken".to_owned()]
+                vec!["port in use".to_owned()]
             };
             let readiness = Readiness { reasons };
             let mut now = Instant::now();
-            for _ in 0..looks {
-                now += Duration::from_secs(every);
-                assert_eq!(notice.answer(readiness.clone(), now), readiness);
+            for _ in 0..probes {
+                now += Duration::from_secs(interval);
+                assert_eq!(delay.on_probe(readiness.clone(), now), readiness);
             }
             now += Duration::from_secs(ago);
-            let case = format!("{set:?}, {looks} looks, one in {every} s, the last {ago} s ago, ready: {ready}");
-            assert_eq!(notice.give(now), Duration::from_secs(expected), "{case}");
-            let told = notice.answer(readiness, now).reasons;
+            let case = format!(
+                "{configured:?}, {probes} probes at intervals of {interval} s, the last {ago} s ago, ready: {ready}"
+            );
+            assert_eq!(delay.start(now), Duration::from_secs(expected), "{case}");
+            let reported = delay.on_probe(readiness, now).reasons;
             assert!(
-                told.last().is_some_and(|told| told.contains("told to stop")),
-                "{case}: {told:?}"
+                reported.last().is_some_and(|reason| reason.contains("shutting down")),
+                "{case}: {reason:?}"
             );
         };
-        let noticed = limits::STOP_NOTICE.as_secs();
-        check(None, 2, 100, true, 1, noticed);
-        check(None, 10, 100, true, 9, noticed);
-        check(None, 2, limits::BALANCER_LOOKS, true, 1, noticed);
-        // A start that was waited for, a balancer that is gone, and one that sends nobody here anyway.
-        check(None, 2, limits::BALANCER_LOOKS - 1, true, 1, 0);
+        let default_secs = limits::DEFAULT_SHUTDOWN_DELAY.as_secs();
+        check(None, 2, 100, true, 1, default_secs);
+        check(None, 10, 100, true, 9, default_secs);
+        check(None, 2, limits::MIN_BALANCER_PROBES, true, 1, default_secs);
+        // No delay after a startup script, without probes, after the probes have stopped, or if the node was not ready
+        // anyway.
+        check(None, 2, limits::MIN_BALANCER_PROBES - 1, true, 1, 0);
         check(None, 2, 0, true, 1, 0);
         check(None, 2, 100, true, 61, 0);
         check(None, 2, 100, false, 1, 0);
-        // What is configured holds whoever looks.
+        // A configured delay applies regardless of probes.
         check(Some(0), 2, 100, true, 1, 0);
         check(Some(90), 30, 1, true, 1, 90);
     }

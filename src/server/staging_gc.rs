@@ -1,5 +1,7 @@
-//! Looks after staged uploads that nobody will finish: this node's own at start, and later on a storage that was not
-//! mounted then; departed nodes' by age.
+//! Cleans up abandoned staged uploads.
+//!
+//! This node's own leftovers are handled at startup, or later if their storage was not mounted then. Those of nodes
+//! that have left the cluster are removed by age.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -14,33 +16,36 @@ use tokio::sync::watch;
 use super::cluster::clock_skew::Clocks;
 use super::limits;
 
-/// Puts in order what this node left behind when it ended, before its services open, so that nothing of now is taken
-/// for something of then. A storage that hangs does not keep the services closed.
+/// Cleans up the staged uploads from this node's previous run.
+///
+/// Runs before the services open, so that a new upload is not mistaken for a leftover. The wait is limited, so that an
+/// unresponsive storage does not keep the services closed.
 pub async fn clean_at_start(vfs: &Vfs) {
-    if tokio::time::timeout(limits::CLEAN_AT_START_MAX, vfs.clean_at_start())
+    if tokio::time::timeout(limits::STARTUP_CLEANUP_TIMEOUT, vfs.clean_at_start())
         .await
         .is_err()
     {
-        tracing::warn!("a storage takes long to show what was left there; the services open without waiting for it");
+        tracing::warn!("cleanup of staged uploads is slow on a storage; opening the services without waiting for it");
     }
 }
 
-/// Cleans every [`limits::CLEAN_STAGED_EVERY`] until `stop` turns true.
-pub async fn clean(
+/// Runs a cleanup every [`limits::STAGING_GC_INTERVAL`] until `stop` is set.
+pub async fn run(
     vfs: Vfs,
     cluster: Cluster<Catalog>,
     clocks: Clocks,
-    ages: Arc<Mutex<Ages>>,
+    jump_detector: Arc<Mutex<ClockJumpDetector>>,
     mut stop: watch::Receiver<bool>,
 ) {
     loop {
         tokio::select! {
-            () = tokio::time::sleep(limits::CLEAN_STAGED_EVERY) => {}
+            () = tokio::time::sleep(limits::STAGING_GC_INTERVAL) => {}
             _ = stop.wait_for(|stop| *stop) => return,
         }
         vfs.clean_at_start().await;
-        // A storage of this machine's own has its dates: by the others' time all uploads there would have expired.
-        if !ages.lock().can_be_told(clocks.of_cluster.now(), Instant::now()) || clocks.ages_files() {
+        // Files on a local storage are timestamped by the system clock. If that clock is behind cluster time, all
+        // uploads there would appear expired.
+        if !jump_detector.lock().check(clocks.cluster.now(), Instant::now()) || clocks.is_system_clock_behind() {
             continue;
         }
         let members: Vec<u64> = cluster.status().members.keys().map(|node| node.0).collect();
@@ -49,36 +54,39 @@ pub async fn clean(
     }
 }
 
-/// Whether this node's clock tells how old a file is. To one that was set ahead by a day all uploads that wait for their
-/// clients have expired, those that came through other nodes too.
-pub struct Ages {
-    /// The clock when it was trusted last, and the moment of that.
-    trusted: (UnixMillis, Instant),
-    /// Since when it is not.
-    doubted: Option<Instant>,
+/// Detects forward clock jumps, after which file ages cannot be trusted.
+///
+/// If the clock jumped ahead by a day, all partial uploads would appear expired, including those received by other
+/// nodes.
+pub struct ClockJumpDetector {
+    /// The last trusted clock reading and the monotonic time at which it was taken.
+    last_trusted: (UnixMillis, Instant),
+    /// When the current jump was first detected.
+    jumped_at: Option<Instant>,
 }
 
-impl Ages {
+impl ClockJumpDetector {
     pub fn new(clock: UnixMillis, at: Instant) -> Self {
         Self {
-            trusted: (clock, at),
-            doubted: None,
+            last_trusted: (clock, at),
+            jumped_at: None,
         }
     }
 
-    /// Asked now and then, with what the clock shows `at` this moment.
-    fn can_be_told(&mut self, clock: UnixMillis, at: Instant) -> bool {
-        let shown = clock.0.saturating_sub(self.trusted.0.0);
-        let passed = at.duration_since(self.trusted.1) + limits::CLOCK_GAIN_MAX;
-        if i128::from(shown) > i128::try_from(passed.as_millis()).unwrap_or(i128::MAX) {
-            if self.doubted.is_none() {
+    /// Records that the clock read `clock` at the monotonic time `at`, and returns whether the clock can be trusted.
+    /// Called periodically.
+    fn check(&mut self, clock: UnixMillis, at: Instant) -> bool {
+        let advance_millis = clock.0.saturating_sub(self.last_trusted.0.0);
+        let max_advance = at.duration_since(self.last_trusted.1) + limits::MAX_CLOCK_JUMP;
+        if i128::from(advance_millis) > i128::try_from(max_advance.as_millis()).unwrap_or(i128::MAX) {
+            if self.jumped_at.is_none() {
                 tracing::warn!(
-                    "this node's clock was set ahead: if it is wrong, set it right; until then, and for three days at \
-                     most, no interrupted upload is removed for its age"
+                    "the clock jumped forward; correct it if it is wrong; expired partial uploads are not removed until \
+                    it is set back or three days have passed"
                 );
             }
-            let since = *self.doubted.get_or_insert(at);
-            if at.duration_since(since) < limits::CLOCK_DOUBTED {
+            let since = *self.jumped_at.get_or_insert(at);
+            if at.duration_since(since) < limits::CLOCK_JUMP_GRACE_PERIOD {
                 return false;
             }
         }
@@ -94,25 +102,25 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_upload_is_too_old_by_a_clock_that_was_just_set_ahead() {
+    fn distrusts_clock_after_forward_jump() {
         const HOUR: i64 = 3_600_000;
-        let begun = Instant::now();
-        let check = |looks: &[(u64, i64, bool)]| {
-            let mut ages = Ages::new(UnixMillis(0), begun);
-            for (hours, ahead, expected) in looks {
-                let at = begun + Duration::from_secs(hours * 3600);
+        let started = Instant::now();
+        let check = |rounds: &[(u64, i64, bool)]| {
+            let mut jump_detector = ClockJumpDetector::new(UnixMillis(0), started);
+            for (hours, ahead, expected) in rounds {
+                let at = started + Duration::from_secs(hours * 3600);
                 let clock = UnixMillis(i64::try_from(*hours).unwrap_or(0) * HOUR + ahead);
                 assert_eq!(
-                    ages.can_be_told(clock, at),
+                    jump_detector.check(clock, at),
                     *expected,
-                    "after {hours} hours of {looks:?}"
+                    "after {hours} hours of {rounds:?}"
                 );
             }
         };
         check(&[(1, 0, true), (2, 60_000, true), (3, -24 * HOUR, true)]);
-        // Ahead by a day, and back.
+        // The clock jumps ahead by a day and is then set back.
         check(&[(1, 24 * HOUR, false), (2, 24 * HOUR, false), (3, 0, true), (4, 0, true)]);
-        // It was behind before.
+        // The jump corrected a clock that was behind, so it is accepted after the grace period.
         check(&[
             (1, 24 * HOUR, false),
             (72, 24 * HOUR, false),

@@ -405,13 +405,13 @@ mod tests {
     }
 
     #[test]
-    fn the_delay_doubles_up_to_its_limit() {
+    fn delay_doubles_up_to_limit() {
         let delays = [1, 2, 3, 7, 8, u32::MAX].map(|failures| RestartPolicy::default().delay(failures).as_millis());
         assert_eq!(delays, [100, 200, 400, 6_400, 10_000, 10_000]);
     }
 
     #[tokio::test]
-    async fn every_kind_of_failure_is_recorded_and_restarted() {
+    async fn records_and_restarts_every_kind_of_failure() {
         for (exit, error) in [
             (Exit::Panic, "panicked: bug"),
             (Exit::Error, "disk full"),
@@ -428,7 +428,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn only_an_essential_worker_that_is_down_affects_readiness() {
+    async fn only_essential_worker_affects_readiness() {
         for (kind, reasons) in [
             (Essential, &["essential worker test is restarting"][..]),
             (Housekeeping, &[]),
@@ -446,7 +446,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn repeated_failures_back_off_and_stay_unhealthy_after_a_restart() {
+    async fn crash_loop_backs_off_and_stays_unhealthy() {
         let (started, mut fixture) = (Instant::now(), Fixture::new(Essential, SHORT, NEVER));
         for _ in 0..CRASH_LOOP_FAILURES {
             fixture.exit(Exit::Error).await;
@@ -461,7 +461,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_healthy_period_resets_the_failure_count() {
+    async fn healthy_period_resets_failure_count() {
         let mut fixture = Fixture::new(Essential, SHORT, Duration::from_millis(500));
         let mut attempt = fixture.next().await;
         while fixture.status().state != CrashLooping {
@@ -475,7 +475,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_worker_that_returns_after_the_stop_signal_is_not_restarted() {
+    async fn worker_is_not_restarted_after_stop_signal() {
         for drop_sender in [false, true] {
             let mut fixture = Fixture::new(Essential, SHORT, NEVER);
             let attempt = fixture.next().await;
@@ -485,7 +485,10 @@ mod tests {
                 fixture.stop.send_replace(true);
             }
             tokio::time::sleep(SHORT).await;
-            assert!(!fixture.task.is_finished(), "the worker is still cleaning up");
+            assert!(
+                !fixture.task.is_finished(),
+                "the supervisor did not wait for the worker to clean up"
+            );
             attempt.exit.send(Exit::Return).unwrap();
             fixture.assert_stopped().await;
             assert_eq!(fixture.status().last_error, None);
@@ -493,7 +496,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn stopping_skips_the_back_off_and_allows_one_cleanup_run() {
+    async fn stop_skips_backoff_and_allows_one_cleanup_run() {
         let mut fixture = Fixture::new(Essential, NEVER, NEVER);
         fixture.exit(Exit::Error).await;
         fixture.wait_for(Restarting).await;

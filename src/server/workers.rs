@@ -15,11 +15,11 @@ use super::accounts::lock_service::{self, LockService};
 use super::accounts::{bans, last_used, session_slots};
 use super::cluster::clock_skew::Clocks;
 use super::cluster::{cluster_events, reseal};
-use super::crl_refresh::Revocations;
+use super::crl_refresh::CrlRefresher;
 use super::staging_gc;
 use super::supervisor::WorkerKind::{Essential, Housekeeping};
 use super::supervisor::{StopSignal, Supervisor};
-use crate::server::reconcile::{Enforced, Reconciler};
+use crate::server::reconcile::{EnforcementStatus, Reconciler};
 
 /// The handles that housekeeping workers use. Every run of a worker gets a clone.
 #[derive(Clone)]
@@ -30,15 +30,15 @@ pub struct WorkerContext {
     pub journal: Journal,
     pub registry: Arc<Registry>,
     pub vfs: Vfs,
-    pub holdings: Arc<LockService>,
-    pub enforced: watch::Receiver<Enforced>,
+    pub locks: Arc<LockService>,
+    pub enforced: watch::Receiver<EnforcementStatus>,
 }
 
 /// Starts the housekeeping workers and returns them in the order in which shutdown waits for them.
 pub fn start_housekeeping(supervisor: &Supervisor, context: WorkerContext, stop: StopSignal) -> Vec<JoinHandle<()>> {
     // Survives restarts, so that a restart does not make the cleanup trust a clock that has jumped ahead.
-    let ages = staging_gc::Ages::new(context.clocks.of_cluster.now(), Instant::now());
-    let ages = Arc::new(parking_lot::Mutex::new(ages));
+    let jump_detector = staging_gc::ClockJumpDetector::new(context.clocks.cluster.now(), Instant::now());
+    let jump_detector = Arc::new(parking_lot::Mutex::new(jump_detector));
     let mut workers = Spawner {
         supervisor,
         context,
@@ -47,29 +47,31 @@ pub fn start_housekeeping(supervisor: &Supervisor, context: WorkerContext, stop:
     };
     workers.spawn("clock-skew", |cx, stop| cx.clocks.run(cx.cluster, stop));
     workers.spawn("session-slots", |cx, stop| {
-        session_slots::tell(cx.cluster, cx.registry, stop)
+        session_slots::broadcast_updates(cx.cluster, cx.registry, stop)
     });
     workers.spawn("last-used", |cx, stop| {
-        last_used::run(cx.cluster, cx.registry, cx.clocks.of_cluster, cx.node, stop)
+        last_used::run(cx.cluster, cx.registry, cx.clocks.cluster, cx.node, stop)
     });
     workers.spawn("reseal", |cx, stop| {
-        reseal::run(cx.cluster, cx.clocks.of_cluster, cx.node, stop)
+        reseal::run(cx.cluster, cx.clocks.cluster, cx.node, stop)
     });
     workers.spawn("crl-refresh", |cx, stop| {
-        Revocations::new(cx.cluster, cx.clocks.of_cluster, cx.journal, &cx.node).run(stop)
+        CrlRefresher::new(cx.cluster, cx.clocks.cluster, cx.journal, &cx.node).run(stop)
     });
     workers.spawn("cluster-events", |cx, stop| {
         cluster_events::record(cx.cluster, cx.journal, cx.enforced, stop)
     });
     workers.spawn("lock-expiry", |cx, stop| {
-        lock_service::forget_ended(cx.cluster, cx.clocks.of_cluster, cx.node, stop)
+        lock_service::remove_expired(cx.cluster, cx.clocks.cluster, cx.node, stop)
     });
-    workers.spawn("sign-out-retry", |cx, stop| lock_service::tell_ended(cx.holdings, stop));
+    workers.spawn("sign-out-retry", |cx, stop| {
+        lock_service::retry_sign_outs(cx.locks, stop)
+    });
     workers.spawn("ban-expiry", |cx, stop| {
-        bans::remove_ended(cx.cluster, cx.clocks.of_cluster, cx.node, stop)
+        bans::remove_expired(cx.cluster, cx.clocks.cluster, cx.node, stop)
     });
     workers.spawn("staging-gc", move |cx, stop| {
-        staging_gc::clean(cx.vfs, cx.cluster, cx.clocks, ages.clone(), stop)
+        staging_gc::run(cx.vfs, cx.cluster, cx.clocks, jump_detector.clone(), stop)
     });
     workers.tasks
 }

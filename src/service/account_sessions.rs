@@ -1,49 +1,49 @@
-//! The door to the sessions that an account has on all nodes, for the account itself.
+//! Lets an account list and close its own sessions across the cluster.
 //!
-//! The node implements it, and so do tests.
+//! The server implements [`AccountSessions`]; tests use a single-node implementation.
 
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::{Name, SessionId};
 use argosy_session::WebSessionId;
 use futures_util::future::BoxFuture;
 
-/// A session as its account sees it.
+/// A session as it is displayed to its account.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct OwnSession {
-    /// Its id.
+pub struct AccountSession {
+    /// The session ID.
     pub id: SessionId,
-    /// The node's name.
+    /// The name of the node that serves the session.
     pub node: String,
-    /// What is spoken.
+    /// The protocol name.
     pub protocol: String,
-    /// The client's address, without its port.
+    /// The client's IP address.
     pub from: String,
-    /// When it began.
+    /// The start time.
     pub started_at: UnixMillis,
-    /// What it was let in by, for people.
+    /// A human-readable description of the credential used to log in.
     pub credential: String,
-    /// The session of a browser that it belongs to: one goes on through every node.
+    /// The web session that this session belongs to, if any. A web session can span several nodes.
     pub web: Option<WebSessionId>,
 }
 
-/// What the nodes answered.
+/// The combined responses of all nodes to a request for an account's sessions.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Everywhere {
-    /// The sessions, the latest first.
-    pub sessions: Vec<OwnSession>,
-    /// Names of nodes that did not answer.
-    pub silent: Vec<String>,
+pub struct AccountSessionList {
+    /// The sessions, newest first.
+    pub sessions: Vec<AccountSession>,
+    /// The names of the nodes that did not respond.
+    pub unresponsive_nodes: Vec<String>,
 }
 
-/// The sessions of an account on all nodes.
-pub trait OwnSessions: Send + Sync {
-    /// Asks every node.
-    fn list(&self, account: Name) -> BoxFuture<'_, Everywhere>;
-    /// Closes one, if it is the account's; whether any node had it.
+/// Cluster-wide access to the sessions of an account.
+pub trait AccountSessions: Send + Sync {
+    /// Queries every node for the sessions of `account`.
+    fn list(&self, account: Name) -> BoxFuture<'_, AccountSessionList>;
+    /// Closes the session `id` if it belongs to `account`. Returns `true` if a node had such a session.
     fn close(&self, id: SessionId, account: Name) -> BoxFuture<'_, bool>;
 }
 
-/// What one node has by itself: for tests.
+/// A single-node implementation for tests.
 #[cfg(any(test, feature = "testing"))]
 pub mod testing {
     use std::sync::Arc;
@@ -52,36 +52,37 @@ pub mod testing {
 
     use super::*;
 
-    /// The sessions of one registry.
-    pub struct OfOneNode(pub Arc<Registry>);
+    /// Lists and closes the sessions of one registry.
+    pub struct LocalSessions(pub Arc<Registry>);
 
-    impl OwnSessions for OfOneNode {
-        fn list(&self, account: Name) -> BoxFuture<'_, Everywhere> {
-            let own = self
+    impl AccountSessions for LocalSessions {
+        fn list(&self, account: Name) -> BoxFuture<'_, AccountSessionList> {
+            let matching = self
                 .0
                 .list()
                 .into_iter()
                 .filter(|session| *session.account() == account);
-            let sessions = own.map(|session| OwnSession {
+            let sessions = matching.map(|session| AccountSession {
                 id: session.id,
                 node: "node-1".to_owned(),
                 protocol: session.protocol().to_owned(),
                 from: session.peer.ip().to_string(),
                 started_at: session.started_at,
-                credential: session.principal.credential.shown(),
-                web: session.web(),
+                credential: session.principal.credential.describe(),
+                web: session.web_session(),
             });
             let sessions = sessions.collect();
-            Box::pin(std::future::ready(Everywhere {
+            Box::pin(std::future::ready(AccountSessionList {
                 sessions,
-                silent: Vec::new(),
+                unresponsive_nodes: Vec::new(),
             }))
         }
 
         fn close(&self, id: SessionId, account: Name) -> BoxFuture<'_, bool> {
             let mut all = self.0.list().into_iter();
-            let own = all.find(|session| session.id == id && *session.account() == account);
-            let closed = own.map(|session| session.close(CloseReason::Revoked("ended by its account".to_owned())));
+            let matching = all.find(|session| session.id == id && *session.account() == account);
+            let closed =
+                matching.map(|session| session.close(CloseReason::Revoked("closed by the account".to_owned())));
             Box::pin(std::future::ready(closed.is_some()))
         }
     }

@@ -1,7 +1,6 @@
-//! What every service needs from its node, and how a session begins on one: by the same code, with the same events,
-//! whatever is spoken.
+//! The node state that every service needs, and the session startup and login events shared by all protocols.
 //!
-//! Proving who somebody is, is left to `auth`; what only one protocol needs, to that protocol.
+//! `argosy-auth` verifies credentials before a session is started here.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -15,112 +14,117 @@ use argosy_model::ids::{Name, SessionId};
 use argosy_model::x509::ClientCertificate;
 use argosy_net::tls::SharedSecret;
 use argosy_net::{AdmissionPolicy, LogLimiter, PermitLimits};
-use argosy_session::{LimitReached, NewSession, Principal, Registered, Registry};
+use argosy_session::{NewSession, Principal, RegisteredSession, Registry, SessionLimitError};
 use argosy_vfs::Vfs;
 
-use super::account_sessions::OwnSessions;
-use super::locks::{EndedWebSessions, Locks};
+use super::account_sessions::AccountSessions;
+use super::locks::{Locks, SignOuts};
 
-/// The node, as its services see it.
+/// The parts of a node that its services use.
 #[derive(Clone)]
 pub struct ServiceContext {
     /// This node's name.
     pub name: String,
-    /// The latest view.
+    /// The source of the latest view.
     pub views: ViewSource,
-    /// Where sessions are kept.
+    /// The registry of this node's sessions.
     pub registry: Arc<Registry>,
-    /// The files.
+    /// The virtual file system.
     pub vfs: Vfs,
-    /// Where events go.
+    /// The event journal.
     pub journal: Journal,
-    /// Now.
+    /// The wall clock.
     pub clock: Clock,
-    /// Who verifies proofs; one for all services.
+    /// The authenticator, which all services share.
     pub authenticator: Authenticator,
-    /// What all nodes derive alike.
+    /// Derives secrets that are the same on every node.
     pub secret: SharedSecret,
-    /// Locks that hold on every node.
+    /// The cluster-wide locks.
     pub locks: Arc<dyn Locks>,
-    /// Web sessions that their people ended.
-    pub ended: Arc<dyn EndedWebSessions>,
-    /// What accounts are told of their sessions on all nodes.
-    pub own_sessions: Arc<dyn OwnSessions>,
+    /// The web sessions whose users have signed out.
+    pub sign_outs: Arc<dyn SignOuts>,
+    /// Cluster-wide access to an account's own sessions.
+    pub account_sessions: Arc<dyn AccountSessions>,
 }
 
-/// Who comes in, and how.
+/// A request to start a session for an authenticated client.
 pub struct LoginRequest<'a> {
-    /// Who was proven.
+    /// The authenticated account and its credential.
     pub principal: Principal,
-    /// The client.
+    /// The client's address.
     pub peer: SocketAddr,
-    /// By which service.
+    /// The name of the service that the client connected to.
     pub service: &'a Name,
-    /// Its settings, as the connection has them.
+    /// The service's settings as the connection knows them, which may be out of date.
     pub settings: &'a Service,
-    /// For events and lists.
+    /// The protocol name, for events and session lists.
     pub protocol: &'static str,
-    /// By which proof, for events.
+    /// The authentication method, for events.
     pub method: &'static str,
-    /// What the sessions have in common that this client has on several nodes; `None`: it has one connection, on one.
-    pub shared: Option<u128>,
+    /// The slot ID shared by this client's sessions on several nodes, or `None` if the client has a single connection
+    /// to one node.
+    pub shared_slot: Option<u128>,
 }
 
-/// Who was not let in.
+/// The details of a failed login attempt.
 pub struct FailedLogin<'a> {
-    /// The account's name, as the client gave it.
+    /// The account name that the client sent.
     pub user: &'a str,
-    /// The client.
+    /// The client's address.
     pub peer: SocketAddr,
-    /// By which service.
+    /// The name of the service that the client connected to.
     pub service: &'a Name,
-    /// For events.
+    /// The protocol name, for events.
     pub protocol: &'static str,
-    /// By which proof, for events.
+    /// The authentication method, for events.
     pub method: &'static str,
-    /// What the client has shown in the TLS handshake, where that counts as a proof.
+    /// The certificate that the client presented in the TLS handshake, if it counts as a credential.
     pub certificate: Option<&'a Arc<ClientCertificate>>,
 }
 
-/// Why there is no session.
+/// The reason why a session could not be started.
 #[derive(Debug, thiserror::Error)]
 pub enum SessionStartError {
-    /// The one answer for all refusals; why is for the journal.
+    /// The login was rejected. The client gets the same response for every cause, which is recorded only in the
+    /// journal.
     #[error(transparent)]
-    Refused(#[from] AuthError),
-    /// The proof was good and a limit was not: that is told.
+    Rejected(#[from] AuthError),
+    /// The credential was valid, but a session limit has been reached. This reason is reported to the client.
     #[error("{0}")]
-    TooMany(LimitReached),
+    TooManySessions(SessionLimitError),
 }
 
 impl ServiceContext {
-    /// The settings of a service now; `None` once it was removed.
+    /// Returns the current settings of a service, or `None` if it has been removed.
     pub fn settings(&self, service: &Name) -> Option<Arc<Object<Service>>> {
         (self.views)().services.get(service).cloned()
     }
 
-    /// What a service with these settings demands of connections here.
-    pub fn terms(&self, settings: &Service) -> AdmissionPolicy {
+    /// Returns the admission policy on this node for a service with these settings.
+    pub fn admission_policy(&self, settings: &Service) -> AdmissionPolicy {
         AdmissionPolicy {
             unauthenticated: PermitLimits {
-                all: settings.max_unauthenticated,
+                total: settings.max_unauthenticated,
                 per_address: settings.max_unauthenticated_per_address,
             },
             connections: PermitLimits {
-                all: settings.max_connections,
+                total: settings.max_connections,
                 per_address: settings.max_connections_per_address,
             },
             proxy_networks: Network::to_ip_nets(settings.proxy_networks_on(&self.name)),
-            sources: Network::to_ip_nets(&settings.allowed_networks),
+            allowed_networks: Network::to_ip_nets(&settings.allowed_networks),
         }
     }
 
-    /// Registers the session first and judges it again after, so that no revocation falls between. Where the account has a
-    /// limit of its own the leader is asked for a [place](argosy_session::slots) in between.
+    /// Starts a session and records the login.
+    ///
+    /// The session is registered first and revalidated afterwards, so that a concurrent revocation cannot be missed. If
+    /// the account has its own session limit, a [slot](argosy_session::slots) is requested from the leader between the
+    /// two steps.
     ///
     /// # Errors
-    /// A limit is reached, or what was proven holds no more.
-    pub async fn begin(&self, arrival: LoginRequest<'_>) -> Result<Registered, SessionStartError> {
+    /// Fails if a session limit has been reached or the credential is no longer valid.
+    pub async fn start_session(&self, request: LoginRequest<'_>) -> Result<RegisteredSession, SessionStartError> {
         let LoginRequest {
             principal,
             peer,
@@ -128,13 +132,13 @@ impl ServiceContext {
             settings,
             protocol,
             method,
-            shared,
-        } = arrival;
+            shared_slot,
+        } = request;
         let view = (self.views)();
         let account = view.account(principal.account.as_str());
-        let account_max = account.and_then(|account| account.spec.max_sessions);
-        // A connection may be older than the limit, and bring many sessions.
-        let latest = view.services.get(service).map(|latest| latest.spec.max_sessions);
+        let max_account_sessions = account.and_then(|account| account.spec.max_sessions);
+        // Use the current limit, because a connection may predate it and can start many sessions.
+        let current_limit = view.services.get(service).map(|service| service.spec.max_sessions);
         let mut id = [0; 16];
         let random = aws_lc_rs::rand::fill(&mut id);
         random.map_err(|_| AuthError::Random(RandomError))?;
@@ -144,24 +148,26 @@ impl ServiceContext {
             protocol,
             peer,
             started_at: self.clock.now(),
-            account_max,
-            service_max: latest.unwrap_or(settings.max_sessions),
+            max_account_sessions,
+            max_service_sessions: current_limit.unwrap_or(settings.max_sessions),
         };
         let registered = self.registry.register(SessionId(u128::from_le_bytes(id)), new);
-        let registered = registered.map_err(SessionStartError::TooMany)?;
+        let registered = registered.map_err(SessionStartError::TooManySessions)?;
         let session = registered.session();
-        if let Some(place) = shared {
-            session.shares(place);
+        if let Some(slot_id) = shared_slot {
+            session.share_slot(slot_id);
         }
-        if let Some(max) = account_max
-            && !self.registry.take_place(session, max).await
+        if let Some(max) = max_account_sessions
+            && !self.registry.acquire_slot(session, max).await
         {
-            return Err(SessionStartError::TooMany(LimitReached::Account));
+            return Err(SessionStartError::TooManySessions(SessionLimitError::Account));
         }
-        let judged = self.authenticator.judge_new(session, &self.name);
-        judged.map_err(AuthError::SessionClosed)?;
-        let shown = self.authenticator.has_shown_enough(&session.principal, service);
-        shown?;
+        let revalidated = self.authenticator.validate_new_session(session, &self.name);
+        revalidated.map_err(AuthError::SessionClosed)?;
+        let certificate_checked = self
+            .authenticator
+            .check_required_certificate(&session.principal, service);
+        certificate_checked?;
         self.journal.record(Event::LoginAccepted {
             account: session.account().clone(),
             peer,
@@ -173,25 +179,26 @@ impl ServiceContext {
         Ok(registered)
     }
 
-    /// Records that a login was refused, unless `flood` has had too many of them in this second. Any stranger can cause
-    /// it, as often as it likes.
-    pub fn refused(&self, flood: &LogLimiter, claim: &FailedLogin<'_>, mut reason: String) {
-        if let Some(certificate) = claim.certificate {
-            let at = (claim.service, claim.peer.ip());
-            reason = self.authenticator.with_certificate(reason, claim.user, certificate, at);
+    /// Records a failed login, subject to `limiter`, because any unauthenticated client can cause one at will.
+    pub fn record_failed_login(&self, limiter: &LogLimiter, login: &FailedLogin<'_>, mut reason: String) {
+        if let Some(certificate) = login.certificate {
+            let origin = (login.service, login.peer.ip());
+            reason = self
+                .authenticator
+                .append_certificate_error(reason, login.user, certificate, origin);
         }
-        flood.record(&self.journal, reason, |reason| Event::LoginFailed {
-            account: argosy_auth::shown_claim(claim.user),
-            peer: claim.peer,
-            service: claim.service.clone(),
-            protocol: claim.protocol,
-            method: claim.method,
+        limiter.record(&self.journal, reason, |reason| Event::LoginFailed {
+            account: argosy_auth::sanitize_for_log(login.user),
+            peer: login.peer,
+            service: login.service.clone(),
+            protocol: login.protocol,
+            method: login.method,
             reason,
         });
     }
 
     /// Records that a session has ended.
-    pub fn ended(&self, registered: &Registered, reason: String) {
+    pub fn record_session_end(&self, registered: &RegisteredSession, reason: String) {
         let session = registered.session();
         let (bytes_in, bytes_out) = session.bytes();
         self.journal.record(Event::SessionEnded {

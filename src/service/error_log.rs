@@ -1,24 +1,23 @@
-//! What the log says of storages that fail requests: why, which their clients are not told. Of many in one second, as
-//! when a storage is gone, only some are told.
+//! Logs the causes of storage I/O errors, which are not disclosed to clients.
 //!
-//! That a storage fails at all, and that it works again, is left to `vfs`.
+//! The log is rate limited. `argosy-vfs` separately reports when a storage becomes unhealthy and when it recovers.
 
 use argosy_net::LogLimiter;
 use argosy_session::Session;
 use argosy_vfs::VfsError;
 
-/// One for all protocols: where a storage is gone, every request of every client fails.
-static TOLD: LogLimiter = LogLimiter::new();
+/// Shared by all protocols, because every request of every client fails when a storage is unavailable.
+static LIMITER: LogLimiter = LogLimiter::new();
 
-/// Notes why a request failed if its storage is at fault; of any other refusal the client was told all.
-pub fn note(error: &VfsError, session: &Session) {
-    tell(&TOLD, error, session);
+/// Logs `error` if it is a storage I/O error. Other errors are reported to the client in full and are not logged.
+pub fn log_storage_error(error: &VfsError, session: &Session) {
+    log_with_limiter(&LIMITER, error, session);
 }
 
-fn tell(told: &LogLimiter, error: &VfsError, session: &Session) {
-    let VfsError::Io(what) = error else { return };
-    if let Some(unsaid) = told.may_tell() {
-        tracing::warn!(session = %session.id, account = %session.account(), what, unsaid, "a storage failed");
+fn log_with_limiter(limiter: &LogLimiter, error: &VfsError, session: &Session) {
+    let VfsError::Io(cause) = error else { return };
+    if let Some(suppressed) = limiter.try_acquire() {
+        tracing::warn!(session = %session.id, account = %session.account(), cause, suppressed, "storage operation failed");
     }
 }
 
@@ -32,25 +31,30 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_storage_that_is_gone_does_not_fill_the_log_however_often_it_is_asked_for() {
-        let held = Arc::new(Registry::default())
+    fn unavailable_storage_does_not_flood_log() {
+        let registered = Arc::new(Registry::default())
             .register(SessionId(1), testing::new())
             .unwrap();
         let folder = tempfile::tempdir().unwrap();
         let log = folder.path().join("log");
-        let to_log = tracing_subscriber::fmt().with_writer(std::fs::File::create(&log).unwrap());
-        let to_log = tracing::Dispatch::new(to_log.finish());
-        // Beside a single one, a test on another thread that comes to the line first would switch it off here too.
+        let subscriber = tracing_subscriber::fmt().with_writer(std::fs::File::create(&log).unwrap());
+        let dispatch = tracing::Dispatch::new(subscriber.finish());
+        // With only one dispatcher registered, a test on another thread that reaches the callsite first would disable
+        // it for this test too.
         let _second = tracing::Dispatch::new(tracing::subscriber::NoSubscriber::default());
-        tracing::dispatcher::with_default(&to_log, || {
-            let told = LogLimiter::new();
-            tell(&told, &VfsError::NotFound, held.session());
+        tracing::dispatcher::with_default(&dispatch, || {
+            let limiter = LogLimiter::new();
+            log_with_limiter(&limiter, &VfsError::NotFound, registered.session());
             for _ in 0..1_000 {
-                tell(&told, &VfsError::Io("no such device".to_owned()), held.session());
+                log_with_limiter(
+                    &limiter,
+                    &VfsError::Io("no such device".to_owned()),
+                    registered.session(),
+                );
             }
         });
         let text = std::fs::read_to_string(log).unwrap();
-        // More than one second may have passed.
+        // The bound is loose because the loop may have taken more than one second.
         assert!((1..500).contains(&text.lines().count()), "{text}");
         assert!(text.lines().all(|line| line.contains("no such device")), "{text}");
     }

@@ -1,4 +1,4 @@
-//! What the SSH, FTP and HTTP servers share.
+//! Code shared by the SSH, FTP and HTTP servers.
 //!
 //! [`ServiceContext`] gives a server access to its node and starts sessions in the same way for every protocol. The
 //! traits in [`locks`] and [`account_sessions`] reach cluster-wide state without a dependency on the cluster.

@@ -1,6 +1,6 @@
-//! The doors to what is held by all nodes together for a while: locks, and the ends of web sessions.
+//! Interfaces to short-lived cluster-wide state: locks and web sign-outs.
 //!
-//! The node implements them, and so do tests.
+//! The server implements the traits; tests use an in-memory implementation.
 
 use std::sync::Arc;
 
@@ -9,122 +9,125 @@ use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
 use futures_util::future::BoxFuture;
 
-/// Locks that hold on every node.
+/// Locks that apply on every node.
 pub trait Locks: Send + Sync {
-    /// The locks that hold now and concern the place itself, a folder above it with everything under it, or, where
-    /// `below`, something under it; as far as this node knows.
-    fn held(&self, place: &StoragePath, below: bool) -> Vec<Arc<Lock>>;
-    /// Waits until this node knows every lock that was taken anywhere before; `false`: the cluster could not be asked,
-    /// and what this node knows has to do.
+    /// Returns the active locks known to this node that are on `path` or cover it from an ancestor folder. With
+    /// `include_descendants`, also returns locks on paths below it.
+    fn locks_on(&self, path: &StoragePath, include_descendants: bool) -> Vec<Arc<Lock>>;
+    /// Waits until this node knows of every lock acquired earlier on any node. Returns `false` if the cluster is
+    /// unreachable, in which case the caller must rely on the local state.
     fn catch_up(&self) -> BoxFuture<'_, bool>;
-    /// Takes a lock. Once this answers, every request on this node sees it.
-    fn take(&self, lock: Lock) -> BoxFuture<'_, Result<(), NotLocked>>;
-    /// Gives a lock another end.
-    fn renew(&self, token: u128, account: Name, until: UnixMillis) -> BoxFuture<'_, Result<(), NotLocked>>;
-    /// Ends a lock; no error where it has ended.
-    fn release(&self, token: u128, account: Name) -> BoxFuture<'_, Result<(), NotLocked>>;
+    /// Acquires a lock. Once this returns, every request on this node sees the lock.
+    fn acquire(&self, lock: Lock) -> BoxFuture<'_, Result<(), LockError>>;
+    /// Changes the expiry time of a lock.
+    fn renew(&self, token: u128, account: Name, until: UnixMillis) -> BoxFuture<'_, Result<(), LockError>>;
+    /// Releases a lock. Succeeds even if the lock no longer exists.
+    fn release(&self, token: u128, account: Name) -> BoxFuture<'_, Result<(), LockError>>;
 }
 
-/// Why a lock was not changed.
+/// The reason why a lock operation or sign-out failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum NotLocked {
-    /// This one is in the way.
+pub enum LockError {
+    /// The request conflicts with this lock.
     #[error("account `{}` holds a lock", .0.account)]
-    Held(Box<Lock>),
-    /// One was in the way and is gone by now: try again.
-    #[error("another lock was in the way; try again")]
-    Gone,
-    /// It could not be asked, or it is not known whether it was done.
+    Conflict(Box<Lock>),
+    /// The request conflicted with a lock that no longer exists, and can be retried.
+    #[error("the request conflicted with another lock; try again")]
+    TransientConflict,
+    /// The cluster could not be reached, or the outcome is unknown.
     #[error("{0}")]
     Unavailable(String),
-    /// It was refused; why.
+    /// The request was rejected for the given reason.
     #[error("{0}")]
-    Refused(String),
+    Rejected(String),
 }
 
-/// Web sessions that were ended by their people before their cookies expired, on any node.
-pub trait EndedWebSessions: Send + Sync {
-    /// Whether this one was, as far as this node knows.
-    fn has(&self, session: u128) -> bool;
-    /// Ends it everywhere. `until`: when its cookie expires.
-    fn end(&self, session: u128, account: Name, until: UnixMillis) -> BoxFuture<'_, Result<(), NotLocked>>;
+/// The web sessions whose users signed out, on any node, before their cookies expired.
+pub trait SignOuts: Send + Sync {
+    /// Returns `true` if this node knows that the session has been signed out.
+    fn is_signed_out(&self, session: u128) -> bool;
+    /// Signs the session out on all nodes. `until` is the expiry time of its cookie.
+    fn sign_out(&self, session: u128, account: Name, until: UnixMillis) -> BoxFuture<'_, Result<(), LockError>>;
 }
 
-/// What one node holds by itself: for tests, by the same rules.
+/// A single-node implementation for tests that follows the same rules as the cluster.
 #[cfg(any(test, feature = "testing"))]
 pub mod testing {
 
-    use argosy_model::catalog::{EphemeralOp, EphemeralState, Rejection, SignedOut};
+    use argosy_model::catalog::{EphemeralOp, EphemeralState, Rejection, RevokedSession};
     use argosy_model::clock::Clock;
     use parking_lot::{Mutex, MutexGuard};
 
     use super::*;
 
-    /// Locks and ended sessions of no cluster.
+    /// Locks and sign-outs stored in memory, without a cluster.
     pub struct InMemory {
-        held: Mutex<EphemeralState>,
+        state: Mutex<EphemeralState>,
         clock: Clock,
     }
 
     impl InMemory {
-        /// With none.
+        /// Creates an instance with no locks or sign-outs.
         pub fn new(clock: Clock) -> Arc<Self> {
-            let held = Mutex::default();
-            Arc::new(Self { held, clock })
+            let state = Mutex::default();
+            Arc::new(Self { state, clock })
         }
 
         fn lock(&self) -> MutexGuard<'_, EphemeralState> {
-            self.held.lock()
+            self.state.lock()
         }
 
-        fn change(&self, holding: &EphemeralOp) -> BoxFuture<'_, Result<(), NotLocked>> {
-            let mut held = self.lock();
-            let done = match held.change(holding, self.clock.now()) {
+        fn apply(&self, op: &EphemeralOp) -> BoxFuture<'_, Result<(), LockError>> {
+            let mut state = self.lock();
+            let result = match state.apply(op, self.clock.now()) {
                 Ok(_) => Ok(()),
                 Err(Rejection::Locked { token }) => {
-                    let other = held.lock(token).map(|lock| Box::new(Lock::clone(lock)));
-                    Err(other.map_or(NotLocked::Gone, NotLocked::Held))
+                    let other = state.lock(token).map(|lock| Box::new(Lock::clone(lock)));
+                    Err(other.map_or(LockError::TransientConflict, LockError::Conflict))
                 }
-                Err(refusal) => Err(NotLocked::Refused(refusal.to_string())),
+                Err(rejection) => Err(LockError::Rejected(rejection.to_string())),
             };
-            Box::pin(std::future::ready(done))
+            Box::pin(std::future::ready(result))
         }
     }
 
     impl Locks for InMemory {
-        fn held(&self, place: &StoragePath, below: bool) -> Vec<Arc<Lock>> {
-            self.lock().locks_on(place, below, self.clock.now())
+        fn locks_on(&self, path: &StoragePath, include_descendants: bool) -> Vec<Arc<Lock>> {
+            self.lock().locks_on(path, include_descendants, self.clock.now())
         }
 
         fn catch_up(&self) -> BoxFuture<'_, bool> {
             Box::pin(std::future::ready(true))
         }
 
-        fn take(&self, lock: Lock) -> BoxFuture<'_, Result<(), NotLocked>> {
-            self.change(&EphemeralOp::Take(lock))
+        fn acquire(&self, lock: Lock) -> BoxFuture<'_, Result<(), LockError>> {
+            self.apply(&EphemeralOp::Acquire(lock))
         }
 
-        fn renew(&self, token: u128, account: Name, until: UnixMillis) -> BoxFuture<'_, Result<(), NotLocked>> {
-            self.change(&EphemeralOp::Renew { token, account, until })
+        fn renew(&self, token: u128, account: Name, until: UnixMillis) -> BoxFuture<'_, Result<(), LockError>> {
+            self.apply(&EphemeralOp::Renew { token, account, until })
         }
 
-        fn release(&self, token: u128, account: Name) -> BoxFuture<'_, Result<(), NotLocked>> {
-            self.change(&EphemeralOp::Release { token, account })
+        fn release(&self, token: u128, account: Name) -> BoxFuture<'_, Result<(), LockError>> {
+            self.apply(&EphemeralOp::Release { token, account })
         }
     }
 
-    impl EndedWebSessions for InMemory {
-        fn has(&self, session: u128) -> bool {
+    impl SignOuts for InMemory {
+        fn is_signed_out(&self, session: u128) -> bool {
             self.lock().is_signed_out(session)
         }
 
-        fn end(&self, session: u128, account: Name, until: UnixMillis) -> BoxFuture<'_, Result<(), NotLocked>> {
-            if let Err(refusal) = self.lock().may_sign_out(&account) {
-                return Box::pin(std::future::ready(Err(NotLocked::Refused(refusal.to_string()))));
+        fn sign_out(&self, session: u128, account: Name, until: UnixMillis) -> BoxFuture<'_, Result<(), LockError>> {
+            if let Err(rejection) = self.lock().check_sign_out_limit(&account) {
+                return Box::pin(std::future::ready(Err(LockError::Rejected(rejection.to_string()))));
             }
-            let ended = SignedOut { account, until };
-            let done = self.change(&EphemeralOp::SignOut { session, ended });
-            Box::pin(done)
+            let ended = RevokedSession { account, until };
+            let result = self.apply(&EphemeralOp::SignOut {
+                session,
+                revoked: ended,
+            });
+            Box::pin(result)
         }
     }
 }

@@ -21,116 +21,120 @@ use argosy_model::clock::UnixMillis;
 use argosy_model::ids::{Name, SessionId};
 use argosy_model::x509::ClientCertificate;
 
-/// Accounts that are remembered as used between two reports.
-pub const USED_MAX: usize = 100_000;
+/// Maximum number of accounts remembered as used between two calls of [`Registry::take_used`].
+pub const MAX_USED_ACCOUNTS: usize = 100_000;
 
-/// Whether the next of `max` places is kept for others: one account has over half of those that are taken, its `own` of
-/// `all`, and no more than the last tenth is left. Else who may come in at all could keep everybody else out.
-pub fn is_for_others(own: usize, all: usize, max: usize) -> bool {
-    all >= max - max / 10 && own > all / 2
+/// Returns `true` if the remaining capacity is reserved for other accounts, so that one account cannot lock out the
+/// rest.
+///
+/// This is the case when at most a tenth of `max` is free and the account's share, `own`, is more than half of the
+/// `total` in use.
+pub fn is_reserved_for_others(own: usize, total: usize, max: usize) -> bool {
+    total >= max - max / 10 && own > total / 2
 }
 
-/// A proven identity: what `auth` gives and a session starts from.
+/// An authenticated account. `argosy-auth` produces it, and a session starts from it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Principal {
-    /// The account.
+    /// The account's name.
     pub account: Name,
-    /// The proof.
+    /// The credential that the client authenticated with.
     pub credential: Credential,
 }
 
 impl Principal {
-    /// The same principal, come over a connection whose client had shown `certificate`: once that is revoked, its
-    /// session ends, whatever else was proven.
+    /// Binds the principal to the client certificate of its connection. Revoking that certificate then closes the
+    /// session, whichever credential was used to log in.
     #[must_use]
-    pub fn within(self, certificate: &Arc<ClientCertificate>) -> Self {
+    pub fn with_client_certificate(self, certificate: &Arc<ClientCertificate>) -> Self {
         if self.credential.has_client_certificate() {
             return self;
         }
         Self {
-            credential: Credential::Within(Box::new((self.credential, certificate.clone()))),
+            credential: Credential::WithClientCertificate(Box::new((self.credential, certificate.clone()))),
             ..self
         }
     }
 }
 
-/// Why a session was closed.
+/// The reason why a session was closed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum CloseReason {
-    /// What let it in is no longer valid; the text says what.
+    /// The session's authorization is no longer valid, for the given reason.
     Revoked(String),
-    /// An administrator closed it.
+    /// An administrator closed the session.
     Administrator,
-    /// The service was removed or switched off.
-    ServiceOff,
-    /// The node stops.
+    /// The service was removed or disabled.
+    ServiceDisabled,
+    /// The node is shutting down.
     Stopping,
 }
 
 impl std::fmt::Display for CloseReason {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            Self::Revoked(what) => write!(f, "revoked: {what}"),
+            Self::Revoked(reason) => write!(f, "revoked: {reason}"),
             Self::Administrator => f.write_str("closed by an administrator"),
-            Self::ServiceOff => f.write_str("the service was switched off"),
+            Self::ServiceDisabled => f.write_str("the service was disabled"),
             Self::Stopping => f.write_str("the node is stopping"),
         }
     }
 }
 
-/// The session of a person with a browser, which goes on through every node.
+/// Identifies a browser's web session, which is valid on every node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct WebSessionId {
     /// 128 random bits.
     pub id: u128,
-    /// When it ends.
+    /// The expiry time.
     pub until: UnixMillis,
 }
 
-/// One signed-in session. Immutable but for its counters and its end.
+/// An authenticated session. Its identity is immutable; its counters and status are updated through shared references.
 #[derive(Debug)]
 pub struct Session {
-    /// Its id, unique over all nodes.
+    /// The session ID, which is unique across the cluster.
     pub id: SessionId,
-    /// Who.
+    /// The authenticated account and its credential.
     pub principal: Principal,
     /// The service's name.
     pub service: Name,
-    /// What it speaks unless the client says otherwise.
+    /// The default protocol, which applies unless the client requests another.
     protocol: &'static str,
-    /// What the client has asked for first.
-    spoken: OnceLock<&'static str>,
-    /// The session of a browser that it belongs to.
+    /// The first protocol that the client requested.
+    requested_protocol: OnceLock<&'static str>,
+    /// The web session that this session belongs to.
     web: OnceLock<WebSessionId>,
     /// The client's address and port.
     pub peer: SocketAddr,
-    /// When it began.
+    /// The start time.
     pub started_at: UnixMillis,
-    /// Bytes that the client has sent into files.
+    /// Bytes of file content received from the client.
     pub bytes_in: AtomicU64,
-    /// Bytes of files sent to the client.
+    /// Bytes of file content sent to the client.
     pub bytes_out: AtomicU64,
-    /// Bytes that are held of folders with all in them, while these are removed, moved or copied for it.
-    pub trees_bytes: AtomicU64,
+    /// Bytes of memory held by the tree listings of this session's recursive operations.
+    pub tree_bytes: AtomicU64,
     closed: watch::Sender<Option<CloseReason>>,
     reason: OnceLock<CloseReason>,
-    /// It was found good at least once.
-    held: AtomicBool,
-    /// Its account counts its sessions, on all nodes.
-    counts: AtomicBool,
-    /// It has not been given its place yet.
-    waits: AtomicBool,
-    /// The place that it shares.
-    place: OnceLock<u128>,
+    /// Set once the session has passed validation.
+    validated: AtomicBool,
+    /// Set if the session counts towards its account's cluster-wide session limit.
+    uses_slot: AtomicBool,
+    /// Set until the session has been granted its slot.
+    awaiting_slot: AtomicBool,
+    /// The ID of the slot shared with the same client's sessions on other nodes.
+    shared_slot: OnceLock<u128>,
 }
 
 impl Session {
-    /// It was judged and holds: from now on it counts as a use of its account.
-    pub fn held(&self) {
-        self.held.store(true, Ordering::Relaxed);
+    /// Marks the session as validated. From then on it counts as a use of its account.
+    pub fn mark_validated(&self) {
+        self.validated.store(true, Ordering::Relaxed);
     }
 
-    /// Fails once the session was closed; cheap, asked before each operation, read, write and publish.
+    /// Returns the close reason as an error if the session has been closed. This is cheap, and is called before every
+    /// operation, read, write and publish.
     pub fn check(&self) -> Result<(), CloseReason> {
         match self.reason.get() {
             None => Ok(()),
@@ -138,7 +142,7 @@ impl Session {
         }
     }
 
-    /// Resolves when the session is closed.
+    /// Waits until the session is closed and returns the reason.
     pub async fn closed(&self) -> CloseReason {
         let mut closed = self.closed.subscribe();
         loop {
@@ -151,33 +155,34 @@ impl Session {
         }
     }
 
-    /// Closes it; the first reason stays.
+    /// Closes the session. If it is already closed, the first reason is retained.
     pub fn close(&self, reason: CloseReason) {
         let reason = self.reason.get_or_init(|| reason).clone();
         self.closed.send_replace(Some(reason));
     }
 
-    /// What it speaks: `sftp`, `scp`, `exec` (hash commands), `ftp`, `ftps`.
+    /// Returns the protocol name, such as `sftp`, `scp`, `exec` (hash commands), `ftp` or `ftps`.
     pub fn protocol(&self) -> &'static str {
-        self.spoken.get().copied().unwrap_or(self.protocol)
+        self.requested_protocol.get().copied().unwrap_or(self.protocol)
     }
 
-    /// What the client asks for on a connection that carries several protocols; the first word stays.
-    pub fn speaks(&self, protocol: &'static str) {
-        let _ = self.spoken.set(protocol);
+    /// Records the protocol that the client requested on a connection that supports several. Only the first call has an
+    /// effect.
+    pub fn set_protocol(&self, protocol: &'static str) {
+        let _ = self.requested_protocol.set(protocol);
     }
 
-    /// It belongs to the session of a browser; the first word stays.
-    pub fn of_web(&self, web: WebSessionId) {
+    /// Associates the session with a web session. Only the first call has an effect.
+    pub fn set_web_session(&self, web: WebSessionId) {
         let _ = self.web.set(web);
     }
 
-    /// The session of a browser that it belongs to.
-    pub fn web(&self) -> Option<WebSessionId> {
+    /// Returns the web session that this session belongs to, if any.
+    pub fn web_session(&self) -> Option<WebSessionId> {
         self.web.get().copied()
     }
 
-    /// Bytes that came into files, and bytes of files that went out.
+    /// Returns the bytes of file content received from and sent to the client, in that order.
     pub fn bytes(&self) -> (u64, u64) {
         (
             self.bytes_in.load(Ordering::Relaxed),
@@ -185,95 +190,98 @@ impl Session {
         )
     }
 
-    /// The account's name.
+    /// Returns the account's name.
     pub fn account(&self) -> &Name {
         &self.principal.account
     }
 }
 
-/// What a new session is made of.
+/// The parameters of a new session.
 #[derive(Debug)]
 pub struct NewSession {
-    /// Who.
+    /// The authenticated account and its credential.
     pub principal: Principal,
     /// The service's name.
     pub service: Name,
-    /// What it speaks unless the client says otherwise.
+    /// The default protocol, which applies unless the client requests another.
     pub protocol: &'static str,
     /// The client's address and port.
     pub peer: SocketAddr,
-    /// Now.
+    /// The start time.
     pub started_at: UnixMillis,
-    /// The account's own limit; `None`: as many as leave some to [others](is_for_others). The registry knows of this node's
-    /// sessions alone: over all nodes [`slots`] counts.
-    pub account_max: Option<u32>,
-    /// The most sessions of the service on this node.
-    pub service_max: u32,
+    /// The account's session limit. With `None`, the account may use any capacity that is not [reserved for
+    /// others](is_reserved_for_others).
+    ///
+    /// The registry counts only this node's sessions; [`slots`] enforces the limit across the cluster.
+    pub max_account_sessions: Option<u32>,
+    /// The service's session limit on this node.
+    pub max_service_sessions: u32,
 }
 
-/// Why a session was not begun.
+/// The limit that prevented a session from starting.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum LimitReached {
-    /// The account's own limit.
+pub enum SessionLimitError {
+    /// The account's session limit.
     Account,
-    /// The service's limit on this node.
+    /// The service's session limit on this node.
     Service,
-    /// The last of the service's sessions on this node are [kept for others](is_for_others).
-    Others,
+    /// The service's remaining sessions on this node are [reserved for other accounts](is_reserved_for_others).
+    ReservedForOthers,
 }
 
-impl LimitReached {
-    /// What who is refused is told.
-    pub fn text(self) -> &'static str {
+impl SessionLimitError {
+    /// Returns the message for the rejected client.
+    pub fn message(self) -> &'static str {
         match self {
-            Self::Account => "too many sessions of this account; try again later",
-            Self::Service => "too many sessions of this service on this node; try again later",
-            Self::Others => {
-                "too many sessions of this account on this node: the last of this service are kept for others, unless the \
-                 account has a `max_sessions` of its own; try again later"
+            Self::Account => "too many sessions for this account; try again later",
+            Self::Service => "too many sessions for this service on this node; try again later",
+            Self::ReservedForOthers => {
+                "too many sessions for this account on this node: the service's remaining sessions are \
+                     reserved for other accounts unless this account has its own `max_sessions`; try again later"
             }
         }
     }
 }
 
-impl std::fmt::Display for LimitReached {
+impl std::fmt::Display for SessionLimitError {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str(self.text())
+        f.write_str(self.message())
     }
 }
 
-/// All live sessions of this node.
+/// The live sessions of this node.
 #[derive(Debug, Default)]
 pub struct Registry {
     live: Mutex<BTreeMap<SessionId, Arc<Session>>>,
-    begun: AtomicU64,
-    /// Accounts of sessions that ended since [`Registry::take_used`]; at most [`USED_MAX`].
+    started: AtomicU64,
+    /// The accounts of the sessions that have ended since the last [`Registry::take_used`], up to
+    /// [`MAX_USED_ACCOUNTS`].
     used: Mutex<BTreeSet<Name>>,
-    places: slots::Places,
+    slots: slots::SlotTable,
 }
 
-/// Holds a session in its registry; dropping it takes the session out.
+/// A guard that removes its session from the registry when dropped.
 #[derive(Debug)]
-pub struct Registered {
+pub struct RegisteredSession {
     session: Arc<Session>,
     registry: Arc<Registry>,
 }
 
-impl Registered {
-    /// The session.
+impl RegisteredSession {
+    /// Returns the session.
     pub fn session(&self) -> &Arc<Session> {
         &self.session
     }
 }
 
-impl Drop for Registered {
+impl Drop for RegisteredSession {
     fn drop(&mut self) {
         let mut live = self.registry.lock();
         live.remove(&self.session.id);
-        self.registry.give_back(&live, &self.session);
+        self.registry.release_slot(&live, &self.session);
         drop(live);
-        if self.session.held.load(Ordering::Relaxed) {
-            self.registry.note_used([self.session.account().clone()]);
+        if self.session.validated.load(Ordering::Relaxed) {
+            self.registry.mark_used([self.session.account().clone()]);
         }
     }
 }
@@ -283,105 +291,113 @@ impl Registry {
         self.live.lock()
     }
 
-    /// Begins a session with the id `id` (128 random bits), within the limits. The caller judges it again against
-    /// the latest view *after* this call, so that no revocation falls between.
-    pub fn register(self: &Arc<Self>, id: SessionId, new: NewSession) -> Result<Registered, LimitReached> {
+    /// Registers a session with `id` (128 random bits) if the limits allow it.
+    ///
+    /// The caller must revalidate the session against the latest view *after* this call, so that a concurrent
+    /// revocation cannot be missed.
+    pub fn register(self: &Arc<Self>, id: SessionId, new: NewSession) -> Result<RegisteredSession, SessionLimitError> {
         let mut live = self.lock();
-        let of_account = live
+        let account_sessions = live
             .values()
             .filter(|session| session.principal.account == new.principal.account)
             .count();
-        if new.account_max.is_some_and(|max| of_account >= max as usize) {
-            return Err(LimitReached::Account);
+        if new
+            .max_account_sessions
+            .is_some_and(|max| account_sessions >= max as usize)
+        {
+            return Err(SessionLimitError::Account);
         }
-        let (mut of_service, mut own) = (0, 0);
+        let (mut service_sessions, mut own) = (0, 0);
         for session in live.values().filter(|session| session.service == new.service) {
-            of_service += 1;
+            service_sessions += 1;
             own += usize::from(session.principal.account == new.principal.account);
         }
-        let service_max = new.service_max as usize;
-        if of_service >= service_max {
-            return Err(LimitReached::Service);
+        let max_service_sessions = new.max_service_sessions as usize;
+        if service_sessions >= max_service_sessions {
+            return Err(SessionLimitError::Service);
         }
-        if new.account_max.is_none() && is_for_others(own, of_service, service_max) {
-            return Err(LimitReached::Others);
+        if new.max_account_sessions.is_none() && is_reserved_for_others(own, service_sessions, max_service_sessions) {
+            return Err(SessionLimitError::ReservedForOthers);
         }
         let session = Arc::new(Session {
             id,
             principal: new.principal,
             service: new.service,
             protocol: new.protocol,
-            spoken: OnceLock::new(),
+            requested_protocol: OnceLock::new(),
             web: OnceLock::new(),
             peer: new.peer,
             started_at: new.started_at,
             bytes_in: AtomicU64::new(0),
             bytes_out: AtomicU64::new(0),
-            trees_bytes: AtomicU64::new(0),
+            tree_bytes: AtomicU64::new(0),
             closed: watch::Sender::new(None),
             reason: OnceLock::new(),
-            held: AtomicBool::new(false),
-            counts: AtomicBool::new(false),
-            waits: AtomicBool::new(new.account_max.is_some()),
-            place: OnceLock::new(),
+            validated: AtomicBool::new(false),
+            uses_slot: AtomicBool::new(false),
+            awaiting_slot: AtomicBool::new(new.max_account_sessions.is_some()),
+            shared_slot: OnceLock::new(),
         });
         live.insert(id, session.clone());
         #[cfg(feature = "injected-bugs")]
         leak();
-        self.begun.fetch_add(1, Ordering::Relaxed);
-        Ok(Registered {
+        self.started.fetch_add(1, Ordering::Relaxed);
+        Ok(RegisteredSession {
             session,
             registry: self.clone(),
         })
     }
 
-    /// The accounts that were used since the last call, with those whose sessions are live. Who asks and cannot use
-    /// the answer gives it back by [`note_used`](Self::note_used).
+    /// Returns the accounts that were used since the last call, including those with live sessions.
+    ///
+    /// A caller that fails to process the result should return it with [`mark_used`](Self::mark_used).
     pub fn take_used(&self) -> BTreeSet<Name> {
         let mut used = std::mem::take(&mut *self.used.lock());
         let live = self.lock();
-        let good = live.values().filter(|session| session.held.load(Ordering::Relaxed));
-        used.extend(good.map(|session| session.account().clone()));
+        let validated = live
+            .values()
+            .filter(|session| session.validated.load(Ordering::Relaxed));
+        used.extend(validated.map(|session| session.account().clone()));
         used
     }
 
-    /// Remembers accounts as used, at most [`USED_MAX`]; further ones are forgotten until they are used again.
-    pub fn note_used(&self, accounts: impl IntoIterator<Item = Name>) {
+    /// Remembers accounts as used. Accounts beyond [`MAX_USED_ACCOUNTS`] are forgotten until they are used again.
+    pub fn mark_used(&self, accounts: impl IntoIterator<Item = Name>) {
         let mut used = self.used.lock();
         for account in accounts {
-            if used.len() < USED_MAX {
+            if used.len() < MAX_USED_ACCOUNTS {
                 used.insert(account);
             }
         }
     }
 
-    /// All live sessions, by id.
+    /// Returns all live sessions, ordered by ID.
     pub fn list(&self) -> Vec<Arc<Session>> {
         self.lock().values().cloned().collect()
     }
 
-    /// How many are live.
+    /// Returns the number of live sessions.
     pub fn count(&self) -> usize {
         self.lock().len()
     }
 
-    /// Closes one; whether it was here.
+    /// Closes the session `id`. Returns `false` if it is not on this node.
     pub fn close(&self, id: SessionId, reason: CloseReason) -> bool {
         let session = self.lock().get(&id).cloned();
         session.map(|session| session.close(reason)).is_some()
     }
 }
 
-/// Leaves behind what a session took.
+/// Leaks file descriptors or memory for each session if the corresponding injected bug is active.
 #[cfg(feature = "injected-bugs")]
 fn leak() {
-    use argosy_model::injected_bugs::{Bug, is};
-    if is(Bug::LeakHandles) {
+    use argosy_model::injected_bugs::{Bug, is_active};
+    if is_active(Bug::LeakHandles) {
         (0..4).for_each(|_| std::mem::forget(std::fs::File::open("/dev/null")));
     }
-    // So much that few sessions show it, and so often that the machine bears it.
+    // Leak enough for a few sessions to reveal it, but not so often that the machine runs out of memory.
     static TIMES: AtomicU64 = AtomicU64::new(0);
-    if is(Bug::LeakMemory) && TIMES.fetch_add(1, Ordering::Relaxed) < 12 {
+    if is_active(Bug::LeakMemory) && TIMES.fetch_add(1, Ordering::Relaxed) < 12 {
         std::mem::forget(vec![1_u8; 48 * 1024 * 1024]);
     }
 }
@@ -390,30 +406,30 @@ fn leak() {
 mod tests {
     use super::*;
 
-    fn new(account: &str, account_max: Option<u32>, service_max: u32) -> NewSession {
+    fn new(account: &str, max_account_sessions: Option<u32>, max_service_sessions: u32) -> NewSession {
         NewSession {
             principal: Principal {
                 account: Name::parse(account).unwrap(),
                 credential: Credential::Password { hash_digest: [0; 32] },
             },
-            account_max,
-            service_max,
+            max_account_sessions,
+            max_service_sessions,
             ..testing::new()
         }
     }
 
     #[test]
-    fn limits_hold_and_a_dropped_session_frees_its_place() {
+    fn enforces_limits_and_frees_capacity_on_drop() {
         let registry = Arc::new(Registry::default());
         let first = registry.register(SessionId(1), new("alice", Some(1), 2)).unwrap();
         assert_eq!(
             registry.register(SessionId(2), new("alice", Some(1), 2)).err(),
-            Some(LimitReached::Account)
+            Some(SessionLimitError::Account)
         );
         let _other = registry.register(SessionId(3), new("bob", Some(1), 2)).unwrap();
         assert_eq!(
             registry.register(SessionId(4), new("carol", None, 2)).err(),
-            Some(LimitReached::Service)
+            Some(SessionLimitError::Service)
         );
         drop(first);
         assert!(registry.register(SessionId(5), new("alice", Some(1), 2)).is_ok());
@@ -421,46 +437,51 @@ mod tests {
     }
 
     #[test]
-    fn an_account_without_a_limit_leaves_the_last_sessions_of_a_service_to_others() {
+    fn reserves_last_sessions_for_other_accounts() {
         let registry = Arc::new(Registry::default());
-        let begin = |id: u128, account: &str, max| registry.register(SessionId(id), new(account, max, 20));
-        let held: Vec<_> = (0..18).map(|id| begin(id, "alice", None).unwrap()).collect();
-        assert_eq!(begin(18, "alice", None).err(), Some(LimitReached::Others));
-        assert!(
-            LimitReached::Others.to_string().contains("max_sessions"),
-            "it says what helps"
+        let start = |id: u128, account: &str, max| registry.register(SessionId(id), new(account, max, 20));
+        let sessions: Vec<_> = (0..18).map(|id| start(id, "alice", None).unwrap()).collect();
+        assert_eq!(
+            start(18, "alice", None).err(),
+            Some(SessionLimitError::ReservedForOthers)
         );
-        let _others = [begin(18, "bob", None).unwrap(), begin(19, "alice", Some(20)).unwrap()];
-        assert_eq!(begin(20, "bob", None).err(), Some(LimitReached::Service));
-        drop(held);
-        assert!(begin(20, "alice", None).is_ok());
+        assert!(
+            SessionLimitError::ReservedForOthers
+                .to_string()
+                .contains("max_sessions"),
+            "the message must mention the setting to change"
+        );
+        let _others = [start(18, "bob", None).unwrap(), start(19, "alice", Some(20)).unwrap()];
+        assert_eq!(start(20, "bob", None).err(), Some(SessionLimitError::Service));
+        drop(sessions);
+        assert!(start(20, "alice", None).is_ok());
     }
 
     #[test]
-    fn only_a_session_that_held_counts_as_a_use_of_its_account() {
+    fn only_validated_sessions_mark_account_as_used() {
         let registry = Arc::new(Registry::default());
-        let begin = |id: u128, account: &str| registry.register(SessionId(id), new(account, None, 9)).unwrap();
-        let (ended, refused, live) = (begin(1, "alice"), begin(2, "bob"), begin(3, "carol"));
-        ended.session().held();
-        live.session().held();
-        drop((ended, refused));
+        let start = |id: u128, account: &str| registry.register(SessionId(id), new(account, None, 9)).unwrap();
+        let (ended, rejected, live) = (start(1, "alice"), start(2, "bob"), start(3, "carol"));
+        ended.session().mark_validated();
+        live.session().mark_validated();
+        drop((ended, rejected));
         let names = |used: BTreeSet<Name>| used.iter().map(|name| name.as_str().to_owned()).collect::<Vec<_>>();
         let used = registry.take_used();
         assert_eq!(names(used.clone()), ["alice", "carol"]);
         assert_eq!(names(registry.take_used()), ["carol"]);
-        registry.note_used(used);
+        registry.mark_used(used);
         assert_eq!(names(registry.take_used()), ["alice", "carol"]);
     }
 
     #[tokio::test]
-    async fn a_closed_session_says_so_with_its_first_reason() {
+    async fn closed_session_reports_first_reason() {
         let registry = Arc::new(Registry::default());
-        let held = registry.register(SessionId(1), new("alice", None, 2)).unwrap();
-        assert_eq!(held.session().check(), Ok(()));
+        let registered = registry.register(SessionId(1), new("alice", None, 2)).unwrap();
+        assert_eq!(registered.session().check(), Ok(()));
         assert!(registry.close(SessionId(1), CloseReason::Administrator));
         assert!(!registry.close(SessionId(9), CloseReason::Administrator));
-        held.session().close(CloseReason::Stopping);
-        assert_eq!(held.session().closed().await, CloseReason::Administrator);
-        assert_eq!(held.session().check(), Err(CloseReason::Administrator));
+        registered.session().close(CloseReason::Stopping);
+        assert_eq!(registered.session().closed().await, CloseReason::Administrator);
+        assert_eq!(registered.session().check(), Err(CloseReason::Administrator));
     }
 }

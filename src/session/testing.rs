@@ -1,11 +1,11 @@
-//! Sessions for the tests of every room.
+//! Session fixtures for the tests of other crates.
 
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
 
 use super::{Credential, NewSession, Principal};
 
-/// What a session of `alice` begins with, by SFTP and a password. Many may run.
+/// Returns the parameters of an SFTP password session of `alice`, with limits high enough for many sessions.
 pub fn new() -> NewSession {
     NewSession {
         principal: Principal {
@@ -16,7 +16,7 @@ pub fn new() -> NewSession {
         protocol: "sftp",
         peer: "127.0.0.1:4000".parse().unwrap(),
         started_at: UnixMillis(0),
-        account_max: None,
-        service_max: 1000,
+        max_account_sessions: None,
+        max_service_sessions: 1000,
     }
 }

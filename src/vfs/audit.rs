@@ -1,6 +1,7 @@
-//! Events of what is done with files; changes by path are told by the thread that makes them.
+//! Records file operations in the journal.
 //!
-//! Whoever asked may hang up before the answer: the change is made all the same, and nobody else would tell of it.
+//! A path-based change is recorded by the pool thread that performs it. The change completes even if the client
+//! disconnects before the response, and the caller would then no longer be there to record it.
 
 use argosy_events::{Event, EventOutcome, FileOperation, FileVerb};
 use argosy_model::catalog::Operation;
@@ -9,23 +10,23 @@ use argosy_model::path::VirtualPath;
 use super::resolve::{MountedPath, OpContext};
 use super::{Vfs, VfsError};
 
-/// Writes the event of a change from its result, and passes that on.
-pub(super) fn in_event(
+/// Returns a closure that records the result of a change as an event and passes the result through.
+pub(super) fn event_recorder(
     verb: FileVerb,
     path: &VirtualPath,
     target: Option<&VirtualPath>,
 ) -> impl Fn(&OpContext, Result<(), VfsError>) -> Result<(), VfsError> + Clone + Send + use<> {
     let (path, target) = (path.clone(), target.cloned());
-    move |asker: &OpContext, result: Result<(), VfsError>| asker.recorded(verb, &path, target.as_ref(), result)
+    move |context: &OpContext, result: Result<(), VfsError>| context.record_result(verb, &path, target.as_ref(), result)
 }
 
 impl From<&VfsError> for EventOutcome {
     fn from(error: &VfsError) -> Self {
         match error {
             VfsError::Denied(_)
-            | VfsError::BeyondToken(_)
+            | VfsError::OutOfTokenScope(_)
             | VfsError::OutOfMount
-            | VfsError::NotTaken(_)
+            | VfsError::Filtered(_)
             | VfsError::Limit(_)
             | VfsError::Revoked(_) => Self::Denied(error.to_string()),
             _ => Self::Error(error.to_string()),
@@ -34,8 +35,8 @@ impl From<&VfsError> for EventOutcome {
 }
 
 impl OpContext {
-    /// Writes the event of an operation that moves no bytes, and passes its result on.
-    pub(super) fn recorded<T>(
+    /// Records an operation that transfers no data and passes its result through.
+    pub(super) fn record_result<T>(
         &self,
         verb: FileVerb,
         path: &VirtualPath,
@@ -46,7 +47,8 @@ impl OpContext {
         result
     }
 
-    /// Writes the event of an operation, which ends now; what was done in a folder that nobody sees yet is told with it.
+    /// Records an operation that has just finished. Events for successful operations inside a staged folder are
+    /// deferred until the folder is published.
     pub(super) fn record(
         &self,
         verb: FileVerb,
@@ -55,7 +57,7 @@ impl OpContext {
         bytes: u64,
         error: Option<&VfsError>,
     ) {
-        let done = error.is_none() && !matches!(verb, FileVerb::UploadAborted | FileVerb::DownloadAborted);
+        let succeeded = error.is_none() && !matches!(verb, FileVerb::UploadAborted | FileVerb::DownloadAborted);
         let event = Event::FileOperation(FileOperation {
             verb,
             account: self.session.account().clone(),
@@ -68,78 +70,79 @@ impl OpContext {
             duration_us: u64::try_from(self.age().as_micros()).unwrap_or(u64::MAX),
             outcome: error.map_or(EventOutcome::Success, EventOutcome::from),
         });
-        match self.unseen_at(path).filter(|_| done) {
-            Some(unseen) => unseen.record(event),
+        match self.staged_dir_at(path).filter(|_| succeeded) {
+            Some(staged_dir) => staged_dir.record(event),
             None => self.inner.journal.record(event),
         }
     }
 }
 
 impl Vfs {
-    /// Makes a change of one path, if any of `either` may be done there, and has `tell` write its event.
-    pub(super) async fn change_one<T: 'static, const N: usize>(
-        asker: &OpContext,
-        either: [Operation; N],
+    /// Applies a change to one path if any operation in `any_of` is permitted there, and calls `record` with the
+    /// result.
+    pub(super) async fn change_path<T: 'static, const N: usize>(
+        context: &OpContext,
+        any_of: [Operation; N],
         path: &VirtualPath,
         job: impl FnOnce(&OpContext, MountedPath) -> Result<T, VfsError> + Send + 'static,
-        tell: impl Fn(&OpContext, Result<T, VfsError>) -> Result<(), VfsError> + Clone + Send + 'static,
+        record: impl Fn(&OpContext, Result<T, VfsError>) -> Result<(), VfsError> + Clone + Send + 'static,
     ) -> Result<(), VfsError> {
-        let tell_there = tell.clone();
-        let job = move |asker: &OpContext, place: MountedPath| Ok(tell_there(asker, job(asker, place)));
-        let told = Self::on_one(asker, either, path, job).await;
-        // It was not begun, or its thread was lost.
-        told.unwrap_or_else(|error| tell(asker, Err(error)))
+        let job_record = record.clone();
+        let job = move |context: &OpContext, mounted: MountedPath| Ok(job_record(context, job(context, mounted)));
+        let result = Self::run_on_path(context, any_of, path, job).await;
+        // An outer error means that the job never started or its thread panicked, so nothing was recorded yet.
+        result.unwrap_or_else(|error| record(context, Err(error)))
     }
 
-    /// The same for two paths of one storage, if the rights are there at both.
-    pub(super) async fn change_two(
-        asker: &OpContext,
-        rights: (Operation, Operation),
+    /// Like `change_path`, for two paths on the same storage. Both must be authorized.
+    pub(super) async fn change_path_pair(
+        context: &OpContext,
+        operations: (Operation, Operation),
         paths: (&VirtualPath, &VirtualPath),
         job: impl FnOnce(&OpContext, MountedPath, MountedPath) -> Result<(), VfsError> + Send + 'static,
-        tell: impl Fn(&OpContext, Result<(), VfsError>) -> Result<(), VfsError> + Clone + Send + 'static,
+        record: impl Fn(&OpContext, Result<(), VfsError>) -> Result<(), VfsError> + Clone + Send + 'static,
     ) -> Result<(), VfsError> {
-        let tell_there = tell.clone();
-        let job = move |asker: &OpContext, first: MountedPath, second: MountedPath| {
-            Ok(tell_there(asker, job(asker, first, second)))
+        let job_record = record.clone();
+        let job = move |context: &OpContext, first: MountedPath, second: MountedPath| {
+            Ok(job_record(context, job(context, first, second)))
         };
-        let told = Self::on_two(asker, rights, paths, job).await;
-        told.unwrap_or_else(|error| tell(asker, Err(error)))
+        let result = Self::run_on_path_pair(context, operations, paths, job).await;
+        result.unwrap_or_else(|error| record(context, Err(error)))
     }
 
-    /// Runs an operation on one path, if any of `either` may be done there.
-    pub(super) async fn on_one<T: Send + 'static, const N: usize>(
-        asker: &OpContext,
-        either: [Operation; N],
+    /// Runs `job` on the storage's pool if any operation in `any_of` is permitted at `path`.
+    pub(super) async fn run_on_path<T: Send + 'static, const N: usize>(
+        context: &OpContext,
+        any_of: [Operation; N],
         path: &VirtualPath,
         job: impl FnOnce(&OpContext, MountedPath) -> Result<T, VfsError> + Send + 'static,
     ) -> Result<T, VfsError> {
-        let mut refused = None;
-        for operation in either {
-            match asker.permitted(operation, path) {
-                Ok(place) => {
-                    let job_place = place.clone();
-                    return asker.run(&place, move |asker| job(asker, job_place)).await;
+        let mut first_error = None;
+        for operation in any_of {
+            match context.locate_authorized(operation, path) {
+                Ok(mounted) => {
+                    let job_path = mounted.clone();
+                    return context.run(&mounted, move |context| job(context, job_path)).await;
                 }
-                Err(error) => refused = refused.or(Some(error)),
+                Err(error) => first_error = first_error.or(Some(error)),
             }
         }
-        Err(refused.unwrap_or(VfsError::NotFound))
+        Err(first_error.unwrap_or(VfsError::NotFound))
     }
 
-    /// Runs an operation on two paths of one storage, if the rights are there at both.
-    async fn on_two<T: Send + 'static>(
-        asker: &OpContext,
-        rights: (Operation, Operation),
+    /// Authorizes both paths, checks that they are on the same storage, and runs `job` on its pool.
+    async fn run_on_path_pair<T: Send + 'static>(
+        context: &OpContext,
+        operations: (Operation, Operation),
         paths: (&VirtualPath, &VirtualPath),
         job: impl FnOnce(&OpContext, MountedPath, MountedPath) -> Result<T, VfsError> + Send + 'static,
     ) -> Result<T, VfsError> {
-        let first = asker.permitted(rights.0, paths.0)?;
-        let second = asker.permitted(rights.1, paths.1)?;
+        let first = context.locate_authorized(operations.0, paths.0)?;
+        let second = context.locate_authorized(operations.1, paths.1)?;
         if first.storage.spec.root != second.storage.spec.root {
             return Err(VfsError::CrossesStorages);
         }
-        let place = first.clone();
-        asker.run(&place, move |asker| job(asker, first, second)).await
+        let mounted = first.clone();
+        context.run(&mounted, move |context| job(context, first, second)).await
     }
 }

@@ -1,91 +1,91 @@
-//! Buffers for bytes of files on their way between the storage and the wire: given back and used again, so that a
-//! read or a long packet costs no fresh pages and no clearing.
+//! Pool of buffers for file data in transit between storage and network.
 //!
-//! How many bytes may be on their way is left to the protocols.
+//! Reusing buffers avoids allocating and zeroing pages for every read or large packet. The protocols limit how much
+//! data is in flight.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-use super::limits::{BUFFER_BYTES, BUFFERS_KEPT_BYTES_MAX, HEAD_BYTES_MAX};
+use super::limits::{BUFFER_SIZES, MAX_HEADER_BYTES, MAX_POOLED_BYTES};
 
-/// The buffers that nobody uses now, the last used on top: it is the one that is still in the processor's cache.
+/// Pool of idle buffers. The most recently used buffer is reused first, because it is likely still in the CPU cache.
 #[derive(Debug, Default)]
-pub struct Buffers {
-    /// One for each of [`BUFFER_BYTES`].
-    shelves: [Mutex<Vec<Vec<u8>>>; BUFFER_BYTES.len()],
+pub struct BufferPool {
+    /// One free list for each size in [`BUFFER_SIZES`].
+    free_lists: [Mutex<Vec<Vec<u8>>>; BUFFER_SIZES.len()],
 }
 
-impl Buffers {
-    /// A chunk of `length` bytes to be written over. What an earlier user left there is still in it: whoever takes
-    /// one fills it or cuts it.
+impl BufferPool {
+    /// Returns a chunk of `length` bytes. The chunk still contains data from its previous use, so the caller must
+    /// overwrite or truncate it.
     pub fn take(self: &Arc<Self>, length: usize) -> Chunk {
-        let shelf = BUFFER_BYTES.iter().position(|size| length <= *size);
-        let kept = shelf.and_then(|shelf| self.shelf(shelf).pop());
-        let size = shelf.map_or(length, |shelf| BUFFER_BYTES[shelf]);
+        let size_class = BUFFER_SIZES.iter().position(|size| length <= *size);
+        let reused = size_class.and_then(|size_class| self.free_list(size_class).pop());
+        let size = size_class.map_or(length, |size_class| BUFFER_SIZES[size_class]);
         Chunk {
-            bytes: kept.unwrap_or_else(|| vec![0; HEAD_BYTES_MAX + size]),
-            start: HEAD_BYTES_MAX,
-            end: HEAD_BYTES_MAX + length,
-            home: self.clone(),
+            bytes: reused.unwrap_or_else(|| vec![0; MAX_HEADER_BYTES + size]),
+            start: MAX_HEADER_BYTES,
+            end: MAX_HEADER_BYTES + length,
+            pool: self.clone(),
         }
     }
 
-    fn shelf(&self, shelf: usize) -> parking_lot::MutexGuard<'_, Vec<Vec<u8>>> {
-        self.shelves[shelf].lock()
+    fn free_list(&self, size_class: usize) -> parking_lot::MutexGuard<'_, Vec<Vec<u8>>> {
+        self.free_lists[size_class].lock()
     }
 
-    fn give_back(&self, bytes: Vec<u8>) {
-        let size = bytes.len() - HEAD_BYTES_MAX;
-        if let Some(shelf) = BUFFER_BYTES.iter().position(|known| *known == size) {
-            let mut kept = self.shelf(shelf);
-            if (kept.len() + 1) * size <= BUFFERS_KEPT_BYTES_MAX {
-                kept.push(bytes);
+    fn recycle(&self, bytes: Vec<u8>) {
+        let size = bytes.len() - MAX_HEADER_BYTES;
+        if let Some(size_class) = BUFFER_SIZES.iter().position(|class_size| *class_size == size) {
+            let mut free_list = self.free_list(size_class);
+            if (free_list.len() + 1) * size <= MAX_POOLED_BYTES {
+                free_list.push(bytes);
             }
         }
     }
 }
 
-/// Bytes of a file, with room before them for a protocol's header.
+/// A buffer of file data with space reserved in front for a protocol header.
 #[derive(Debug)]
 pub struct Chunk {
     bytes: Vec<u8>,
     start: usize,
     end: usize,
-    home: Arc<Buffers>,
+    pool: Arc<BufferPool>,
 }
 
 impl Chunk {
-    /// Bytes in it.
+    /// Returns the length in bytes.
     pub fn len(&self) -> usize {
         self.end - self.start
     }
 
-    /// Nothing is in it: a read at the end of the file.
+    /// Returns whether the chunk is empty, as after a read at the end of the file.
     pub fn is_empty(&self) -> bool {
         self.end == self.start
     }
 
-    /// Puts `head` right before the bytes, without moving them. Of a head longer than
-    /// [`HEAD_BYTES_MAX`](super::limits::HEAD_BYTES_MAX) all is copied.
-    pub fn headed(mut self, head: &[u8]) -> Bytes {
-        match self.start.checked_sub(head.len()) {
+    /// Prepends `header` without moving the data. If the header is longer than
+    /// [`MAX_HEADER_BYTES`](super::limits::MAX_HEADER_BYTES), both are copied instead.
+    pub fn with_header(mut self, header: &[u8]) -> Bytes {
+        match self.start.checked_sub(header.len()) {
             Some(start) => {
-                self.bytes[start..self.start].copy_from_slice(head);
+                self.bytes[start..self.start].copy_from_slice(header);
                 self.start = start;
                 Bytes::from_owner(self)
             }
-            None => [head, self.as_ref()].concat().into(),
+            None => [header, self.as_ref()].concat().into(),
         }
     }
 
-    /// Where the bytes are put.
-    pub fn room(&mut self) -> &mut [u8] {
+    /// Returns the data as a mutable slice.
+    pub fn as_mut_slice(&mut self) -> &mut [u8] {
         &mut self.bytes[self.start..self.end]
     }
 
-    /// Fewer bytes than asked for were there.
+    /// Shortens the chunk to at most `length` bytes.
     pub fn truncate(&mut self, length: usize) {
         self.end = self.end.min(self.start + length);
     }
@@ -99,13 +99,13 @@ impl AsRef<[u8]> for Chunk {
 
 impl From<Chunk> for Bytes {
     fn from(chunk: Chunk) -> Self {
-        chunk.headed(&[])
+        chunk.with_header(&[])
     }
 }
 
 impl Drop for Chunk {
     fn drop(&mut self) {
-        self.home.give_back(std::mem::take(&mut self.bytes));
+        self.pool.recycle(std::mem::take(&mut self.bytes));
     }
 }
 
@@ -113,52 +113,59 @@ impl Drop for Chunk {
 mod tests {
     use super::*;
 
-    fn filled(buffers: &Arc<Buffers>, content: &[u8]) -> Chunk {
+    fn filled(buffers: &Arc<BufferPool>, content: &[u8]) -> Chunk {
         let mut chunk = buffers.take(content.len() + 10);
-        chunk.room()[..content.len()].copy_from_slice(content);
+        chunk.as_mut_slice()[..content.len()].copy_from_slice(content);
         chunk.truncate(content.len());
         chunk
     }
 
     #[test]
-    fn a_header_stands_right_before_the_bytes_whatever_its_length() {
-        let buffers = Arc::new(Buffers::default());
-        for head in [0, 1, 13, HEAD_BYTES_MAX, HEAD_BYTES_MAX + 1] {
-            let head = vec![7; head];
-            let sent = filled(&buffers, b"content").headed(&head);
-            assert_eq!(sent, [&head[..], b"content"].concat());
+    fn header_of_any_length_precedes_data() {
+        let buffers = Arc::new(BufferPool::default());
+        for header in [0, 1, 13, MAX_HEADER_BYTES, MAX_HEADER_BYTES + 1] {
+            let header = vec![7; header];
+            let sent = filled(&buffers, b"content").with_header(&header);
+            assert_eq!(sent, [&header[..], b"content"].concat());
         }
     }
 
     #[test]
-    fn a_buffer_is_used_again_and_shows_nothing_of_its_earlier_user() {
-        let buffers = Arc::new(Buffers::default());
-        let first = Bytes::from(filled(&buffers, b"a secret of somebody else"));
+    fn reused_buffer_does_not_leak_old_data() {
+        let buffers = Arc::new(BufferPool::default());
+        let first = Bytes::from(filled(&buffers, b"another user's secret data"));
         let part = first.slice(2..8);
         drop(first);
-        assert_eq!(buffers.shelf(0).len(), 0, "a part is still in use");
+        assert_eq!(
+            buffers.free_list(0).len(),
+            0,
+            "buffer was recycled while a slice was in use"
+        );
         drop(part);
-        assert_eq!(buffers.shelf(0).len(), 1);
+        assert_eq!(buffers.free_list(0).len(), 1);
         let second = Bytes::from(filled(&buffers, b"mine"));
-        assert_eq!(buffers.shelf(0).len(), 0);
+        assert_eq!(buffers.free_list(0).len(), 0);
         assert_eq!(second, &b"mine"[..]);
     }
 
     #[test]
-    fn no_more_buffers_are_kept_than_the_limit_and_none_of_an_odd_size() {
-        let buffers = Arc::new(Buffers::default());
-        let kept =
-            |buffers: &Buffers| -> usize { (0..BUFFER_BYTES.len()).map(|shelf| buffers.shelf(shelf).len()).sum() };
-        for (shelf, size) in BUFFER_BYTES.into_iter().enumerate() {
-            let before = kept(&buffers);
-            let most = BUFFERS_KEPT_BYTES_MAX / size;
-            let many: Vec<Chunk> = (0..most + 5).map(|_| buffers.take(size)).collect();
-            drop(many);
-            assert_eq!(buffers.shelf(shelf).len(), most, "{size}");
-            assert_eq!(kept(&buffers), before + most, "{size}");
+    fn pool_respects_limit_and_drops_oversized_buffers() {
+        let buffers = Arc::new(BufferPool::default());
+        let pooled_count = |buffers: &BufferPool| -> usize {
+            (0..BUFFER_SIZES.len())
+                .map(|size_class| buffers.free_list(size_class).len())
+                .sum()
+        };
+        for (size_class, size) in BUFFER_SIZES.into_iter().enumerate() {
+            let before = pooled_count(&buffers);
+            let limit = MAX_POOLED_BYTES / size;
+            let chunks: Vec<Chunk> = (0..limit + 5).map(|_| buffers.take(size)).collect();
+            drop(chunks);
+            assert_eq!(buffers.free_list(size_class).len(), limit, "{size}");
+            assert_eq!(pooled_count(&buffers), before + limit, "{size}");
         }
-        let before = kept(&buffers);
-        drop(buffers.take(BUFFER_BYTES[3] + 1));
-        assert_eq!(kept(&buffers), before);
+        let before = pooled_count(&buffers);
+        drop(buffers.take(BUFFER_SIZES[3] + 1));
+        assert_eq!(pooled_count(&buffers), before);
     }
 }

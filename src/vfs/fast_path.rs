@@ -1,84 +1,90 @@
-//! What the kernel can tell from memory is asked on the caller's own thread: a look at a file that was looked at before
-//! costs no change of threads, nor does a small upload to a file system that is nothing but memory. Whatever may wait,
-//! and whatever is not plain, is left to the pool.
+//! Fast paths that run on the caller's thread when the kernel can serve a request from memory.
 //!
-//! Nothing is decided here: a spot that is found is the one that the pool would have found.
+//! A cached lookup or a small upload to tmpfs needs no thread switch. Anything that may block or is not straightforward
+//! goes to the pool. No authorization happens here, and a path resolves exactly as it would on the pool.
 
 use rustix::fs::OFlags;
 use rustix::io::Errno;
 
 use super::FileType;
 use super::file::OpenFileInner;
-use super::limits::{AS_FOUND_MAX, END_INLINE_BYTES_MAX};
+use super::limits::{MAX_INLINE_CLOSE_BYTES, OPEN_SIZE_TTL};
 use super::local::{Root, join};
 use super::resolve::{MountedPath, OpContext, ResolvedPath};
 
-/// How a file is opened to be read. NONBLOCK: a pipe must not hold up the thread.
-pub(super) const READING: OFlags = OFlags::RDONLY
+/// Flags for opening a file for reading. `NONBLOCK` prevents a FIFO from blocking the thread.
+pub(super) const READ_FLAGS: OFlags = OFlags::RDONLY
     .union(OFlags::NOFOLLOW)
     .union(OFlags::NONBLOCK)
     .union(OFlags::NOCTTY);
 
-/// A place that goes through no link, if memory knows all of it; what is there is opened at once where it is to be
-/// read. Of a spot that [is in memory](Root::is_in_memory) this holds for all that is done there, so a name that
-/// nothing has and an upload of the session's own are found only on such a one.
-pub(super) fn spot(asker: &OpContext, place: &MountedPath, reads: bool) -> Option<ResolvedPath> {
-    if asker.unseen_at(&place.path).is_some() {
+/// Resolves a path without blocking, if it contains no symbolic link and is fully cached. With `for_reading`, also
+/// opens the file.
+///
+/// A name that does not exist, or that belongs to one of the session's staged uploads, is resolved only if the storage
+/// [is in memory](Root::is_in_memory), where no later operation can block either.
+pub(super) fn try_resolve(context: &OpContext, mounted: &MountedPath, for_reading: bool) -> Option<ResolvedPath> {
+    if context.staged_dir_at(&mounted.path).is_some() {
         return None;
     }
-    let rel = join(place.folder_rel(), place.below());
-    if asker.inner.has_doubtful_names(&place.storage, &rel) {
+    let rel = join(mounted.folder_rel(), mounted.path_in_mount());
+    if context.inner.has_possible_aliases(&mounted.storage, &rel) {
         return None;
     }
-    let root = Root::open_cached(&place.storage.spec.root)?;
-    let held = &asker.inner.held;
-    if !root.is_in_memory() && held.get(asker.holder(), &place.storage.name, &rel).is_some() {
+    let root = Root::open_cached(&mounted.storage.spec.root)?;
+    let uploads = &context.inner.uploads;
+    if !root.is_in_memory() && uploads.get(context.holder(), &mounted.storage.name, &rel).is_some() {
         return None;
     }
-    let flags = if reads {
-        READING
+    let flags = if for_reading {
+        READ_FLAGS
     } else {
         OFlags::PATH | OFlags::NOFOLLOW
     };
-    let seen = match root.look_cached(&rel, flags) {
-        Ok(seen) if seen.state.attributes.file_type == FileType::Link => return None,
-        Ok(seen) => Some(seen),
-        Err(Errno::NOENT) if root.is_in_memory() && !place.below().is_empty() => None,
+    let stat = match root.stat_cached(&rel, flags) {
+        Ok(stat) if stat.metadata.attributes.file_type == FileType::Link => return None,
+        Ok(stat) => Some(stat),
+        Err(Errno::NOENT) if root.is_in_memory() && !mounted.path_in_mount().is_empty() => None,
         Err(_) => return None,
     };
-    let mut spot = ResolvedPath::new(root, place.clone(), rel, place.path.clone(), seen);
-    spot.opened = reads && spot.seen.is_some();
-    if spot.seen.is_none() {
-        // A home that is used for the first time is made on the pool.
-        spot.folder().ok()?;
+    let mut resolved = ResolvedPath::new(root, mounted.clone(), rel, mounted.path.clone(), stat);
+    resolved.is_open = for_reading && resolved.stat.is_some();
+    if resolved.stat.is_none() {
+        // A home folder is created on first use, which must happen on the pool.
+        resolved.parent_fd().ok()?;
     }
-    Some(spot)
+    Some(resolved)
 }
 
-/// Whether dropping a file needs no waiting: nothing was written, and closing it frees nothing, or a little memory.
-pub(super) fn drops_at_once(core: &OpenFileInner) -> bool {
-    let found = core.found.as_ref();
-    let little = core.in_memory() && is_as_found(core) && found.is_some_and(|found| found.size <= END_INLINE_BYTES_MAX);
-    core.writes.is_none()
-        && core.staged.is_none()
-        && core.answers_from_memory()
-        && (little || core.attributes().is_ok_and(|attributes| attributes.links > 0))
+/// Returns whether the file can be dropped without blocking. It must not be open for writing, and closing it must free
+/// nothing or only a little memory.
+pub(super) fn can_drop_inline(file: &OpenFileInner) -> bool {
+    let attributes = file.attributes_at_open.as_ref();
+    let is_small = file.is_in_memory()
+        && is_recently_opened(file)
+        && attributes.is_some_and(|attributes| attributes.size <= MAX_INLINE_CLOSE_BYTES);
+    file.write_permission.is_none()
+        && file.staged.is_none()
+        && file.is_local()
+        && (is_small || file.attributes().is_ok_and(|attributes| attributes.links > 0))
 }
 
-/// Whether the end of a file in order needs no waiting: as above, or it is a small upload to memory that waits for no
-/// other upload. The syncs that a strict storage asks for have nothing to do there.
-pub(super) fn ends_at_once(core: &OpenFileInner) -> bool {
-    let Some(staged) = &core.staged else {
-        return drops_at_once(core);
+/// Returns whether the file can be committed without blocking.
+///
+/// That is the case if it can be dropped inline, or if it is a small upload to tmpfs that does not wait for another
+/// upload. The fsync calls of a strict storage are no-ops on tmpfs.
+pub(super) fn can_commit_inline(file: &OpenFileInner) -> bool {
+    let Some(staged) = &file.staged else {
+        return can_drop_inline(file);
     };
-    // A planted fault may take as long as a disk.
-    let syncs = core.is_strict() && core.asker.inner.faults.are_planned();
-    let waits = syncs || staged.steps().is_some() || staged.condition.get().is_some();
-    core.in_memory() && !waits && is_as_found(core) && core.frees_at_most(END_INLINE_BYTES_MAX)
+    // An injected fault may block as long as a real disk.
+    let sync_may_block = file.is_strict() && file.context.inner.faults.is_enabled();
+    let may_block = sync_may_block || staged.resumable().is_some() || staged.precondition.get().is_some();
+    file.is_in_memory() && !may_block && is_recently_opened(file) && file.frees_at_most(MAX_INLINE_CLOSE_BYTES)
 }
 
-/// Whether the sizes seen at the opening still tell how much the end gives back: others may write, or replace what was
-/// there, and only so much in a moment.
-fn is_as_found(core: &OpenFileInner) -> bool {
-    core.asker.age() < AS_FOUND_MAX
+/// Returns whether the sizes recorded at open still bound how much memory closing will free. Other writers may grow or
+/// replace the file, but only by so much in a short time.
+fn is_recently_opened(file: &OpenFileInner) -> bool {
+    file.context.age() < OPEN_SIZE_TTL
 }

@@ -1,6 +1,6 @@
-//! The handle of an open file that protocols hold: judges on the caller's thread, works on the storage's pool.
+//! The file handle used by the protocols.
 //!
-//! What is done on the disk is left to `file`.
+//! It authorizes on the caller's thread and runs I/O on the storage's pool. The I/O itself is implemented in `file`.
 
 use std::future::{Future, ready};
 use std::sync::Arc;
@@ -9,235 +9,250 @@ use argosy_events::FileVerb;
 use bytes::Bytes;
 use futures_util::future::Either;
 
-use super::audit::in_event;
+use super::audit::event_recorder;
 use super::file::OpenFileInner;
 use super::handle_authz::CachedPermission;
 use super::rate_limit::Direction;
-use super::write_queue::Writes;
-use super::{AttributeChange, Attributes, Chunk, Condition, VfsError, fast_path};
+use super::write_queue::WriteQueue;
+use super::{AttributeChange, Attributes, Chunk, Precondition, VfsError, fast_path};
 
-/// An open file. Dropping it without [`commit`](Self::commit) interrupts an upload: nothing is published; a download
-/// of which something is missing is recorded as aborted.
+/// An open file.
+///
+/// Dropping it without [`commit`](Self::commit) interrupts an upload, so nothing is published. An incomplete download
+/// is recorded as aborted.
 pub struct OpenFile {
     /// `None` only while it is being dropped.
-    core: Option<Arc<OpenFileInner>>,
+    inner: Option<Arc<OpenFileInner>>,
 }
 
 impl OpenFile {
-    pub(super) fn new(core: OpenFileInner) -> Self {
+    pub(super) fn new(inner: OpenFileInner) -> Self {
         Self {
-            core: Some(Arc::new(core)),
+            inner: Some(Arc::new(inner)),
         }
     }
 
-    pub(super) fn core(&self) -> Result<&Arc<OpenFileInner>, VfsError> {
-        self.core.as_ref().ok_or(VfsError::NotFound)
+    pub(super) fn inner(&self) -> Result<&Arc<OpenFileInner>, VfsError> {
+        self.inner.as_ref().ok_or(VfsError::NotFound)
     }
 
-    /// What stands behind it, for one who ends it otherwise; the core's last hold must end on the pool.
-    pub(super) fn into_core(mut self) -> Option<Arc<OpenFileInner>> {
-        self.core.take()
+    /// Unwraps the handle so that the caller can close the file differently. The last reference must be dropped on the
+    /// pool.
+    pub(super) fn into_inner(mut self) -> Option<Arc<OpenFileInner>> {
+        self.inner.take()
     }
 
     pub(super) async fn run<T: Send + 'static>(
-        core: &Arc<OpenFileInner>,
+        file: &Arc<OpenFileInner>,
         job: impl FnOnce(&OpenFileInner) -> Result<T, VfsError> + Send + 'static,
     ) -> Result<T, VfsError> {
-        let pool = core.asker.inner.pool(&core.place.storage);
-        let core = core.clone();
-        pool.run(move || job(&core)).await
+        let pool = file.context.inner.pool(&file.mounted.storage);
+        let file = file.clone();
+        pool.run(move || job(&file)).await
     }
 
-    /// The same for a step through the content, which takes long.
-    pub(super) async fn run_content<T: Send + 'static>(
-        core: &Arc<OpenFileInner>,
+    /// Like `run`, for a long-running hash or copy step.
+    pub(super) async fn run_bulk<T: Send + 'static>(
+        file: &Arc<OpenFileInner>,
         step: impl FnOnce(&OpenFileInner) -> Result<T, VfsError> + Send + 'static,
     ) -> Result<T, VfsError> {
-        let pool = core.asker.inner.pool(&core.place.storage);
-        let core = core.clone();
-        pool.run_content(move || step(&core)).await
+        let pool = file.context.inner.pool(&file.mounted.storage);
+        let file = file.clone();
+        pool.run_bulk(move || step(&file)).await
     }
 
-    /// Reads at most `length` bytes at `offset`; fewer only at the end; empty: the end. Many may run at a time.
-    /// `length` is at most [`limits::READ_BYTES_MAX`](super::limits::READ_BYTES_MAX).
+    /// Reads up to `length` bytes at `offset`. A short or empty result means end of file.
+    ///
+    /// Reads may run concurrently. `length` must not exceed [`limits::MAX_READ_BYTES`](super::limits::MAX_READ_BYTES).
     pub async fn read_at(&self, offset: u64, length: usize) -> Result<Bytes, VfsError> {
         self.read_chunk(offset, length).await.map(Bytes::from)
     }
 
-    /// As [`read_at`](Self::read_at), with room before the bytes for a protocol's own header.
+    /// Like [`read_at`](Self::read_at), but leaves space in front of the data for a protocol header.
     pub async fn read_chunk(&self, offset: u64, length: usize) -> Result<Chunk, VfsError> {
-        let core = self.core()?;
-        core.check_read(offset, length)?;
-        let paid = core.pace(Direction::Down, length as u64).await?;
-        let mut chunk = core.asker.inner.buffers.take(length);
-        let (done, complete) = core.read_cached(offset, chunk.room());
+        let file = self.inner()?;
+        file.check_read(offset, length)?;
+        let charge = file.throttle(Direction::Download, length as u64).await?;
+        let mut chunk = file.context.inner.buffers.take(length);
+        let (filled, complete) = file.read_cached(offset, chunk.as_mut_slice());
         if complete {
-            chunk.truncate(done);
+            chunk.truncate(filled);
         } else {
-            chunk = Self::run(core, move |core| core.read_rest(offset, chunk, done)).await?;
+            chunk = Self::run(file, move |file| file.read_rest(offset, chunk, filled)).await?;
         }
-        paid.refund((length - chunk.len()) as u64);
-        core.count_read(chunk.len());
+        charge.refund((length - chunk.len()) as u64);
+        file.count_read(chunk.len());
         Ok(chunk)
     }
 
-    /// All of `length` bytes at `offset`, if memory holds them and no rate keeps them back. `None`: nothing was done, and
-    /// [`read_at`](Self::read_at) gives them or says why not.
-    pub fn read_now(&self, offset: u64, length: usize) -> Option<Bytes> {
-        let core = self.core.as_ref()?;
-        core.check_read(offset, length).ok()?;
-        if !core.reads.as_ref().is_some_and(CachedPermission::is_free) {
+    /// Reads exactly `length` bytes at `offset` if they are cached and no rate limit applies.
+    ///
+    /// Otherwise returns `None` without side effects. [`read_at`](Self::read_at) then returns the data or the error.
+    pub fn try_read_at(&self, offset: u64, length: usize) -> Option<Bytes> {
+        let file = self.inner.as_ref()?;
+        file.check_read(offset, length).ok()?;
+        if !file
+            .read_permission
+            .as_ref()
+            .is_some_and(CachedPermission::is_unthrottled)
+        {
             return None;
         }
-        let mut chunk = core.asker.inner.buffers.take(length);
-        if core.read_cached(offset, chunk.room()) != (length, true) {
+        let mut chunk = file.context.inner.buffers.take(length);
+        if file.read_cached(offset, chunk.as_mut_slice()) != (length, true) {
             return None;
         }
-        core.count_read(length);
+        file.count_read(length);
         Some(chunk.into())
     }
 
-    /// Writes all of `chunk` at `offset` (at the end, if opened to append). Many may wait at a time, at most
-    /// [`limits::WRITES_WAITING_MAX`](super::limits::WRITES_WAITING_MAX); they are done in the order of their first
-    /// poll. `chunk` is at most [`limits::WRITE_BYTES_MAX`](super::limits::WRITE_BYTES_MAX). A write whose caller goes
-    /// away is done all the same.
+    /// Writes all of `chunk` at `offset`, or at the end if the file was opened for appending.
+    ///
+    /// Up to [`limits::MAX_QUEUED_WRITES`](super::limits::MAX_QUEUED_WRITES) writes may be pending. They are applied in
+    /// the order in which they were first polled. `chunk` must not exceed
+    /// [`limits::MAX_WRITE_BYTES`](super::limits::MAX_WRITE_BYTES). A queued write completes even if the future is
+    /// dropped.
     pub async fn write_at(&self, offset: u64, chunk: Bytes) -> Result<(), VfsError> {
-        let core = self.core()?;
-        let checked = core.check_write(offset, chunk.len());
-        checked.inspect_err(|error| core.lacks(error))?;
-        let paid = core.pace(Direction::Up, chunk.len() as u64).await;
-        paid.inspect_err(|error| core.lacks(error))?;
-        let written = Writes::write(core, offset, chunk).await;
-        written.inspect_err(|error| core.lacks(error))
+        let file = self.inner()?;
+        let checked = file.check_write(offset, chunk.len());
+        checked.inspect_err(|error| file.mark_incomplete(error))?;
+        let charge = file.throttle(Direction::Upload, chunk.len() as u64).await;
+        charge.inspect_err(|error| file.mark_incomplete(error))?;
+        let written = WriteQueue::write(file, offset, chunk).await;
+        written.inspect_err(|error| file.mark_incomplete(error))
     }
 
-    /// The client says how many bytes it will send: refuses at once what the limits or the room left would refuse
-    /// later. Nothing is reserved.
-    pub async fn announce(&self, bytes: u64) -> Result<(), VfsError> {
-        let core = self.core()?;
-        core.check_write(0, 0)?;
-        Self::run(core, move |core| core.check_announced(bytes)).await
+    /// Checks an upload size announced by the client against the size limit and the free space, so that the upload
+    /// fails early. Does not reserve space.
+    pub async fn check_announced_size(&self, bytes: u64) -> Result<(), VfsError> {
+        let file = self.inner()?;
+        file.check_write(0, 0)?;
+        Self::run(file, move |file| file.check_announced_size(bytes)).await
     }
 
-    /// Has the upload published only where `holds` says so of what has its name at that moment; else its end is refused
-    /// as [`VfsError::Exists`]. The first that is given stays.
-    pub fn set_precondition(&self, holds: Condition) -> Result<(), VfsError> {
-        let staged = self.core()?.staged.as_ref();
-        let staged = staged.ok_or_else(|| VfsError::Unsupported("only a new file can have a condition".to_owned()))?;
-        let _ = staged.condition.set(holds);
+    /// Publishes the upload only if `precondition` accepts the file that is at the target at that time. Otherwise the
+    /// commit fails with [`VfsError::Exists`]. Only the first call has an effect.
+    pub fn set_precondition(&self, precondition: Precondition) -> Result<(), VfsError> {
+        let staged = self.inner()?.staged.as_ref();
+        let staged =
+            staged.ok_or_else(|| VfsError::Unsupported("a precondition can only be set on a new file".to_owned()))?;
+        let _ = staged.precondition.set(precondition);
         Ok(())
     }
 
-    /// An upload goes on at `size` bytes, which it has: what lies beyond came before it was interrupted, and is no part
-    /// of it. An existing file that is written in place keeps that.
+    /// Resumes an upload at `size` bytes, which must not exceed its current size, and discards any later data from
+    /// before the interruption. A file that is written in place is not truncated.
     pub async fn resume_at(&self, size: u64) -> Result<(), VfsError> {
-        Self::run(self.core()?, move |core| match &core.staged {
-            Some(staged) => staged.cut(size),
+        Self::run(self.inner()?, move |file| match &file.staged {
+            Some(staged) => staged.truncate(size),
             None => Ok(()),
         })
         .await
     }
 
-    /// Attributes of the open file.
+    /// Returns the current attributes of the file.
     pub async fn attributes(&self) -> Result<Attributes, VfsError> {
-        let core = self.core()?;
-        core.asker.session.check().map_err(VfsError::Revoked)?;
-        if core.answers_from_memory() {
-            return core.attributes();
+        let file = self.inner()?;
+        file.context.session.check().map_err(VfsError::Revoked)?;
+        if file.is_local() {
+            return file.attributes();
         }
-        Self::run(core, OpenFileInner::attributes).await
+        Self::run(file, OpenFileInner::attributes).await
     }
 
-    /// Attributes as they were when an existing file was opened; of any other, now.
-    pub async fn found(&self) -> Result<Attributes, VfsError> {
-        match &self.core()?.found {
-            Some(found) => Ok(found.clone()),
+    /// Returns the attributes that an existing file had when it was opened, or the current attributes of a staged
+    /// upload.
+    pub async fn attributes_at_open(&self) -> Result<Attributes, VfsError> {
+        match &self.inner()?.attributes_at_open {
+            Some(attributes) => Ok(attributes.clone()),
             None => self.attributes().await,
         }
     }
 
-    /// The client asked for so many bytes of the file: once they are read, the download is whole though the file is
-    /// dropped. The first that is given stays.
-    pub fn is_asked_for(&self, bytes: u64) {
-        if let Some(core) = &self.core {
-            let _ = core.counts.wanted.set(bytes);
+    /// Sets the number of bytes that the client requested. Once that many have been read, the download counts as
+    /// complete even if the file is dropped. Only the first call has an effect.
+    pub fn set_expected_bytes(&self, bytes: u64) {
+        if let Some(file) = &self.inner {
+            let _ = file.io_state.expected_bytes.set(bytes);
         }
     }
 
-    /// The file was only looked at, and no event will tell of its end: it is no download.
-    pub fn end_unread(&self) {
-        if let Some(core) = &self.core {
-            core.end_unrecorded();
+    /// Suppresses the download event, for a file that was opened only to be inspected.
+    pub fn suppress_event(&self) {
+        if let Some(file) = &self.inner {
+            file.close_unrecorded();
         }
     }
 
     /// Changes attributes of the open file.
     pub async fn set_attributes(&self, change: &AttributeChange) -> Result<(), VfsError> {
-        let core = self.core()?;
-        let asker = core.asker.anew();
-        let tell = in_event(FileVerb::AttributesSet, &core.place.path, None);
-        // A cut may give back much memory.
-        if core.in_memory() && change.size.is_none() {
-            return tell(&asker, core.set_attributes(change));
+        let file = self.inner()?;
+        let context = file.context.for_new_operation();
+        let record = event_recorder(FileVerb::AttributesSet, &file.mounted.path, None);
+        // Truncating may free a lot of memory, which is too slow to do inline.
+        if file.is_in_memory() && change.size.is_none() {
+            return record(&context, file.set_attributes(change));
         }
-        let (change, there, tell_there) = (change.clone(), asker.clone(), tell.clone());
-        let job = move |core: &OpenFileInner| Ok(tell_there(&there, core.set_attributes(&change)));
-        let told = Self::run(core, job).await;
-        told.unwrap_or_else(|error| tell(&asker, Err(error)))
+        let (change, job_context, job_record) = (change.clone(), context.clone(), record.clone());
+        let job = move |file: &OpenFileInner| Ok(job_record(&job_context, file.set_attributes(&change)));
+        let result = Self::run(file, job).await;
+        result.unwrap_or_else(|error| record(&context, Err(error)))
     }
 
-    /// Puts what was written so far on stable storage, as fsync(2).
+    /// Flushes the data written so far to stable storage, like fsync(2).
     pub async fn sync(&self) -> Result<(), VfsError> {
-        let core = self.core()?;
-        core.asker.session.check().map_err(VfsError::Revoked)?;
-        Self::run(core, OpenFileInner::sync).await
+        let file = self.inner()?;
+        file.context.session.check().map_err(VfsError::Revoked)?;
+        Self::run(file, OpenFileInner::sync).await
     }
 
-    /// Ends the use of the file. For an upload: fsync, rename, fsync the folder; once this answers, the file is
-    /// whole, under its name, on stable storage. The call begins it: dropping the future does not stop it.
+    /// Closes the file and publishes an upload (fsync, rename, fsync of the folder).
+    ///
+    /// On success, the complete file is on stable storage under its final name. The commit starts when this function is
+    /// called; dropping the future does not cancel it.
     pub fn commit(self) -> impl Future<Output = Result<(), VfsError>> + Send + 'static {
-        let ending = self.publish();
-        async move { ending.await.map(|_| ()) }
+        let commit = self.publish();
+        async move { commit.await.map(|_| ()) }
     }
 
-    /// As [`commit`](Self::commit), and tells the attributes of the very file that an upload has published: by now its
-    /// name may be another's. `None`: it was no upload.
+    /// Like [`commit`](Self::commit), but returns the attributes of the published file, or `None` if there was no
+    /// upload. A later lookup by name could already see a different file.
     pub fn publish(mut self) -> impl Future<Output = Result<Option<Attributes>, VfsError>> + Send + 'static {
-        let ending = match self.core.take() {
+        let commit = match self.inner.take() {
             None => Either::Left(ready(Err(VfsError::NotFound))),
-            Some(core) if fast_path::ends_at_once(&core) => Either::Left(ready(core.commit())),
-            Some(core) => {
-                let pool = core.asker.inner.pool(&core.place.storage);
-                let takes_turns = core
+            Some(file) if fast_path::can_commit_inline(&file) => Either::Left(ready(file.commit())),
+            Some(file) => {
+                let pool = file.context.inner.pool(&file.mounted.storage);
+                let needs_lock = file
                     .staged
                     .as_ref()
-                    .is_some_and(|staged| staged.condition.get().is_some());
-                // The core's last hold must end on the pool even when nobody waits for the answer.
-                let job = move || core.commit();
-                Either::Right(match takes_turns {
-                    true => Either::Left(pool.start_turn(job)),
+                    .is_some_and(|staged| staged.precondition.get().is_some());
+                // The last reference must be dropped on the pool, even if the caller stops waiting.
+                let job = move || file.commit();
+                Either::Right(match needs_lock {
+                    true => Either::Left(pool.start_locking(job)),
                     false => Either::Right(pool.start(job)),
                 })
             }
         };
         drop(self);
-        ending
+        commit
     }
 
-    /// Bytes read and written through this handle.
-    pub fn moved(&self) -> (u64, u64) {
-        self.core.as_ref().map_or((0, 0), |core| core.moved())
+    /// Returns the number of bytes read and written through this handle.
+    pub fn bytes_transferred(&self) -> (u64, u64) {
+        self.inner.as_ref().map_or((0, 0), |file| file.bytes_transferred())
     }
 }
 
 impl Drop for OpenFile {
     fn drop(&mut self) {
-        if let Some(core) = self.core.take() {
-            if fast_path::drops_at_once(&core) {
+        if let Some(file) = self.inner.take() {
+            if fast_path::can_drop_inline(&file) {
                 return;
             }
-            let pool = core.asker.inner.pool(&core.place.storage);
-            pool.submit(move || drop(core));
+            let pool = file.context.inner.pool(&file.mounted.storage);
+            pool.submit(move || drop(file));
         }
     }
 }

@@ -1,6 +1,6 @@
-//! The rights of an open file: asked for at each read, write and end, judged anew where the view has changed.
+//! Authorizes an open file on each read, write and commit, caching the result until the view changes.
 //!
-//! What is decided is left to `access`; what a rate costs in time, to `rate_limit`.
+//! Decisions come from `access`, and throttling from `rate_limit`.
 
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, AtomicUsize, Ordering};
 
@@ -10,145 +10,153 @@ use parking_lot::Mutex;
 
 use super::VfsError;
 use super::file::OpenFileInner;
-use super::rate_limit::{Direction, Paid, rates};
+use super::rate_limit::{Charge, Direction, rates};
 
-/// A right that an open file needs, with the view's revision on which it was judged last, and what that view said
-/// besides.
+/// A permission that an open file needs, with the revision at which it was last checked and the limits in that view.
 pub(super) struct CachedPermission {
     operation: Operation,
-    /// Revision plus one; 0: not judged yet.
-    judged: AtomicU64,
-    /// Held while what follows is noted with its revision: of two calls that judge on two views, one's stands whole.
-    noting: Mutex<()>,
+    /// Revision of the last successful check plus one, or 0 if there was none.
+    checked_revision: AtomicU64,
+    /// Held while the fields below are stored with their revision, so that concurrent checks against different views do
+    /// not mix their results.
+    update_lock: Mutex<()>,
     /// When the account expires, in Unix milliseconds.
-    expires: AtomicI64,
-    /// The most bytes of an uploaded file; `u64::MAX`: no limit.
+    expires_at: AtomicI64,
+    /// Maximum size of an uploaded file in bytes. `u64::MAX` means unlimited.
     max_upload_size: AtomicU64,
-    /// A rate is set for this direction.
-    paced: AtomicBool,
-    /// Calls that wait for their turn. As long as there are any, later ones go behind them, so that the order stays.
+    /// Whether a rate limit applies to this direction.
+    rate_limited: AtomicBool,
+    /// Number of calls waiting for the rate limiter. While it is non-zero, later calls also queue, which preserves
+    /// their order.
     waiting: AtomicUsize,
-    /// The line of these: one at a time goes on to the lines that are shared with other files.
-    line: tokio::sync::Mutex<()>,
+    /// Queue of the waiting calls. Only one at a time proceeds to the queues that are shared with other files.
+    queue: tokio::sync::Mutex<()>,
 }
 
 impl CachedPermission {
     pub(super) fn new(operation: Operation) -> Self {
         Self {
             operation,
-            judged: AtomicU64::new(0),
-            noting: Mutex::new(()),
-            expires: AtomicI64::new(i64::MAX),
+            checked_revision: AtomicU64::new(0),
+            update_lock: Mutex::new(()),
+            expires_at: AtomicI64::new(i64::MAX),
             max_upload_size: AtomicU64::new(u64::MAX),
-            paced: AtomicBool::new(false),
+            rate_limited: AtomicBool::new(false),
             waiting: AtomicUsize::new(0),
-            line: tokio::sync::Mutex::new(()),
+            queue: tokio::sync::Mutex::new(()),
         }
     }
 
-    /// The most bytes that the file may have as an upload, by the view on which the right was judged last.
+    /// Returns the upload size limit in bytes, as of the last check.
     pub(super) fn max_upload_size(&self) -> Option<u64> {
         let max = self.max_upload_size.load(Ordering::Relaxed);
         (max != u64::MAX).then_some(max)
     }
 
-    /// Whether bytes pass without waiting: no rate is set, and nobody is in line.
-    pub(super) fn is_free(&self) -> bool {
-        !self.paced.load(Ordering::Relaxed) && self.waiting.load(Ordering::Relaxed) == 0
+    /// Returns whether data can pass without waiting, because no rate limit applies and no call is queued.
+    pub(super) fn is_unthrottled(&self) -> bool {
+        !self.rate_limited.load(Ordering::Relaxed) && self.waiting.load(Ordering::Relaxed) == 0
     }
 }
 
-/// One that waits; counted as long as it lives.
-struct Waiting<'a>(&'a AtomicUsize);
+/// Guard that counts one waiting call until it is dropped.
+struct WaitGuard<'a>(&'a AtomicUsize);
 
-impl<'a> Waiting<'a> {
+impl<'a> WaitGuard<'a> {
     fn new(count: &'a AtomicUsize) -> Self {
         count.fetch_add(1, Ordering::Relaxed);
         Self(count)
     }
 }
 
-impl Drop for Waiting<'_> {
+impl Drop for WaitGuard<'_> {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
 impl OpenFileInner {
-    /// The session, the account and the right are still good. Judged anew only on a new view.
-    pub(super) fn judge(&self, right: Option<&CachedPermission>) -> Result<(), VfsError> {
-        let asker = &self.asker;
-        asker.session.check().map_err(VfsError::Revoked)?;
-        let Some(right) = right else {
-            return Err(VfsError::Unsupported("the file was not opened for this".to_owned()));
+    /// Checks that the session, the account and the permission are still valid. The permission is re-evaluated only if
+    /// the view has changed.
+    pub(super) fn check_permission(&self, permission: Option<&CachedPermission>) -> Result<(), VfsError> {
+        let context = &self.context;
+        context.session.check().map_err(VfsError::Revoked)?;
+        let Some(permission) = permission else {
+            return Err(VfsError::Unsupported(
+                "the file was not opened for this operation".to_owned(),
+            ));
         };
-        let view = (asker.inner.view)();
-        let known = right.judged.load(Ordering::Acquire) == view.revision.wrapping_add(1);
-        if known && asker.inner.clock.now().0 < right.expires.load(Ordering::Relaxed) {
-            return asker.inner.fresh(&view);
+        let view = (context.inner.view)();
+        let is_cached = permission.checked_revision.load(Ordering::Acquire) == view.revision.wrapping_add(1);
+        if is_cached && context.inner.clock.now().0 < permission.expires_at.load(Ordering::Relaxed) {
+            return context.inner.check_fresh(&view);
         }
-        let access = asker.access()?;
-        self.judge_on(&access, right)
+        let access = context.access()?;
+        self.check_permission_in(&access, permission)
     }
 
-    /// Judges a right on what the account has in one view, and notes what that view says besides.
-    pub(super) fn judge_on(&self, access: &Access, right: &CachedPermission) -> Result<(), VfsError> {
-        let asker = &self.asker;
-        // While the upload is being published by another handle, where it began is judged: nobody waits here.
-        let target = self.staged.as_ref().and_then(|staged| staged.target_now());
-        let (place, path) = match &target {
-            Some((place, path)) => (place, path),
-            None => (&self.place, &self.path),
+    /// Checks `permission` against `access` and caches the result with the limits of that view.
+    pub(super) fn check_permission_in(&self, access: &Access, permission: &CachedPermission) -> Result<(), VfsError> {
+        let context = &self.context;
+        // If another handle is publishing the upload, check the original path rather than block on the lock.
+        let target = self.staged.as_ref().and_then(|staged| staged.try_target());
+        let (mounted, path) = match &target {
+            Some((mounted, path)) => (mounted, path),
+            None => (&self.mounted, &self.path),
         };
-        place.check_mounted(access, right.operation)?;
-        let behind_link = Some(path).filter(|path| **path != place.path);
-        for path in [Some(&place.path), behind_link].into_iter().flatten() {
-            super::resolve::authorize(access, right.operation, path)?;
-            asker.check_file_filters(access, path)?;
+        mounted.check_mounted(access, permission.operation)?;
+        let link_target = Some(path).filter(|path| **path != mounted.path);
+        for path in [Some(&mounted.path), link_target].into_iter().flatten() {
+            super::resolve::authorize(access, permission.operation, path)?;
+            context.check_file_filters(access, path)?;
         }
-        let service = &asker.session.service;
+        let service = &context.session.service;
         let max = access.max_upload_size(service).unwrap_or(u64::MAX);
-        let direction = match right.operation {
-            Operation::Read => Direction::Down,
-            _ => Direction::Up,
+        let direction = match permission.operation {
+            Operation::Read => Direction::Download,
+            _ => Direction::Upload,
         };
-        let paced = rates(access.view(), &asker.session, direction)
+        let rate_limited = rates(access.view(), &context.session, direction)
             .iter()
             .any(Option::is_some);
-        let expires = access.expires_at().map_or(i64::MAX, |at| at.0);
-        let judged = access.view().revision.wrapping_add(1);
-        let _noting = right.noting.lock();
-        right.max_upload_size.store(max, Ordering::Relaxed);
-        right.paced.store(paced, Ordering::Relaxed);
-        right.expires.store(expires, Ordering::Relaxed);
-        right.judged.store(judged, Ordering::Release);
+        let expires_at = access.expires_at().map_or(i64::MAX, |at| at.0);
+        let checked_revision = access.view().revision.wrapping_add(1);
+        let _guard = permission.update_lock.lock();
+        permission.max_upload_size.store(max, Ordering::Relaxed);
+        permission.rate_limited.store(rate_limited, Ordering::Relaxed);
+        permission.expires_at.store(expires_at, Ordering::Relaxed);
+        permission.checked_revision.store(checked_revision, Ordering::Release);
         Ok(())
     }
 
-    /// Waits until `bytes` may pass, where a rate is set; then judges again. Costs nothing where none is.
-    pub(super) async fn pace(&self, direction: Direction, bytes: u64) -> Result<Paid, VfsError> {
-        let right = match direction {
-            Direction::Up => self.writes.as_ref(),
-            Direction::Down => self.reads.as_ref(),
+    /// Waits until the rate limits admit `bytes`, then checks the permission again. Returns immediately if no limit
+    /// applies.
+    pub(super) async fn throttle(&self, direction: Direction, bytes: u64) -> Result<Charge, VfsError> {
+        let permission = match direction {
+            Direction::Upload => self.write_permission.as_ref(),
+            Direction::Download => self.read_permission.as_ref(),
         };
-        let Some(right) = right else {
-            return Ok(Paid::default());
+        let Some(permission) = permission else {
+            return Ok(Charge::default());
         };
-        if right.is_free() {
-            return Ok(Paid::default());
+        if permission.is_unthrottled() {
+            return Ok(Charge::default());
         }
-        let _waiting = Waiting::new(&right.waiting);
-        let inner = &self.asker.inner;
-        let session = &self.asker.session;
-        let pass = async {
-            let turn = right.line.lock().await;
-            (turn, inner.pace.pass(&inner.view, session, direction, bytes).await)
+        let _waiting = WaitGuard::new(&permission.waiting);
+        let inner = &self.context.inner;
+        let session = &self.context.session;
+        let acquire = async {
+            let queue_guard = permission.queue.lock().await;
+            (
+                queue_guard,
+                inner.rate_limiter.acquire(&inner.view, session, direction, bytes).await,
+            )
         };
-        let (_turn, paid) = tokio::select! {
-            passed = pass => passed,
+        let (_queue_guard, charge) = tokio::select! {
+            acquired = acquire => acquired,
             reason = session.closed() => return Err(VfsError::Revoked(reason)),
         };
-        self.judge(Some(right))?;
-        Ok(paid)
+        self.check_permission(Some(permission))?;
+        Ok(charge)
     }
 }

@@ -1,61 +1,62 @@
-//! How many files and folders each session has open, each account, and all of them together; over a limit an open is
-//! refused.
+//! Limits the number of open files and folders per session, per account and per node.
 //!
-//! The handles of one protocol session are left to the protocols.
+//! The protocols enforce their own per-session handle limits.
 
 use std::collections::HashMap;
 use std::sync::Arc;
 
 use argosy_model::ids::{Name, SessionId};
-use argosy_session::{Session, is_for_others};
+use argosy_session::{Session, is_reserved_for_others};
 use parking_lot::{Mutex, MutexGuard};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use super::VfsError;
-use super::limits::{OPEN_FILES_MAX, OPEN_FILES_NODE_MAX, OPEN_FILES_PERCENT};
+use super::limits::{MAX_OPEN_FILES_PER_NODE, MAX_OPEN_FILES_PER_SESSION, OPEN_FILES_PERCENT};
 
-/// The counts of all sessions: of open files by session, of descriptors by account and in all.
-pub(super) struct Slots {
+/// Counts open files per session, and file descriptors per account and in total.
+pub(super) struct HandleLimiter {
     counts: Mutex<Counts>,
-    all_max: usize,
+    max_total: usize,
 }
 
 #[derive(Default)]
 struct Counts {
     by_session: HashMap<SessionId, usize>,
     by_account: HashMap<Name, usize>,
-    all: usize,
+    total: usize,
 }
 
-/// One open file's place; dropping it frees the place.
+/// Permit for one open file or folder, released on drop.
 pub(super) struct OpenSlot {
-    slots: Arc<Slots>,
+    limiter: Arc<HandleLimiter>,
     session: SessionId,
     account: Name,
     descriptors: usize,
 }
 
-impl Slots {
-    /// As many as the process may have descriptors for. Asks the system for all that an unprivileged process may
-    /// have: the usual first limit of 1,024 is for programs that cannot count further.
-    pub(super) fn of_process() -> Arc<Self> {
+impl HandleLimiter {
+    /// Creates a limiter sized from the process's file descriptor limit.
+    ///
+    /// Raises the soft limit to the hard limit first. The usual soft limit of 1,024 exists only for programs that
+    /// cannot handle higher descriptor numbers.
+    pub(super) fn from_rlimit() -> Arc<Self> {
         let limit = getrlimit(Resource::Nofile);
         let raised = Rlimit {
             current: limit.maximum,
             maximum: limit.maximum,
         };
-        let known = match setrlimit(Resource::Nofile, raised) {
+        let effective = match setrlimit(Resource::Nofile, raised) {
             Ok(()) => limit.maximum,
             Err(_) => limit.current,
         };
-        let share = known.map_or(u64::MAX, |known| known.saturating_mul(OPEN_FILES_PERCENT) / 100);
-        Self::new(usize::try_from(share).map_or(OPEN_FILES_NODE_MAX, |share| share.min(OPEN_FILES_NODE_MAX)))
+        let share = effective.map_or(u64::MAX, |effective| effective.saturating_mul(OPEN_FILES_PERCENT) / 100);
+        Self::new(usize::try_from(share).map_or(MAX_OPEN_FILES_PER_NODE, |share| share.min(MAX_OPEN_FILES_PER_NODE)))
     }
 
-    fn new(all_max: usize) -> Arc<Self> {
+    fn new(max_total: usize) -> Arc<Self> {
         Arc::new(Self {
             counts: Mutex::default(),
-            all_max,
+            max_total,
         })
     }
 
@@ -63,67 +64,67 @@ impl Slots {
         self.counts.lock()
     }
 
-    /// Takes a place.
-    pub(super) fn take(self: &Arc<Self>, session: &Session) -> Result<OpenSlot, VfsError> {
-        self.take_for(session.id, session.account())
+    /// Acquires a permit, or fails with [`VfsError::Busy`] if a limit is reached.
+    pub(super) fn acquire(self: &Arc<Self>, session: &Session) -> Result<OpenSlot, VfsError> {
+        self.acquire_for(session.id, session.account())
     }
 
-    fn take_for(self: &Arc<Self>, session: SessionId, account: &Name) -> Result<OpenSlot, VfsError> {
+    fn acquire_for(self: &Arc<Self>, session: SessionId, account: &Name) -> Result<OpenSlot, VfsError> {
         let mut counts = self.lock();
-        if counts.all >= self.all_max {
+        if counts.total >= self.max_total {
             return Err(VfsError::Busy(format!(
-                "the sessions of this node have {} files open; try again later",
-                self.all_max
+                "this node has reached its limit of {} open files; try again later",
+                self.max_total
             )));
         }
-        let own = counts.by_account.get(account).copied().unwrap_or_default();
-        if is_for_others(own, counts.all, self.all_max) {
+        let account_count = counts.by_account.get(account).copied().unwrap_or_default();
+        if is_reserved_for_others(account_count, counts.total, self.max_total) {
             return Err(VfsError::Busy(
-                "the account has most of the files open for which this node has room; close some first".to_owned(),
+                "the account has too many files open on this node; close some first".to_owned(),
             ));
         }
         let count = counts.by_session.entry(session).or_default();
-        if *count >= OPEN_FILES_MAX {
+        if *count >= MAX_OPEN_FILES_PER_SESSION {
             return Err(VfsError::Busy(format!(
-                "the session has {OPEN_FILES_MAX} files open; close one first"
+                "the session has reached its limit of {MAX_OPEN_FILES_PER_SESSION} open files; close one first"
             )));
         }
         *count += 1;
         *counts.by_account.entry(account.clone()).or_default() += 1;
-        counts.all += 1;
+        counts.total += 1;
         drop(counts);
         Ok(OpenSlot {
-            slots: self.clone(),
+            limiter: self.clone(),
             session,
             account: account.clone(),
             descriptors: 1,
         })
     }
 
-    /// Whether the session has a place.
-    pub(super) fn has(&self, session: SessionId) -> bool {
+    /// Returns whether the session holds any permit.
+    pub(super) fn has_open_handles(&self, session: SessionId) -> bool {
         self.lock().by_session.contains_key(&session)
     }
 }
 
 impl OpenSlot {
-    /// The file turned out to hold `more` descriptors. They are there already, so this never fails: the next who asks
-    /// for a place is refused.
-    pub(super) fn holds(&mut self, more: usize) {
-        self.descriptors += more;
-        let mut counts = self.slots.lock();
-        counts.all += more;
-        *counts.by_account.entry(self.account.clone()).or_default() += more;
+    /// Accounts for `count` additional descriptors. They are already open, so this never fails; the next request for a
+    /// permit is rejected instead.
+    pub(super) fn add_descriptors(&mut self, count: usize) {
+        self.descriptors += count;
+        let mut counts = self.limiter.lock();
+        counts.total += count;
+        *counts.by_account.entry(self.account.clone()).or_default() += count;
     }
 }
 
 impl Drop for OpenSlot {
     fn drop(&mut self) {
-        let mut counts = self.slots.lock();
-        counts.all -= self.descriptors;
-        if let Some(own) = counts.by_account.get_mut(&self.account) {
-            *own -= self.descriptors;
-            if *own == 0 {
+        let mut counts = self.limiter.lock();
+        counts.total -= self.descriptors;
+        if let Some(account_count) = counts.by_account.get_mut(&self.account) {
+            *account_count -= self.descriptors;
+            if *account_count == 0 {
                 counts.by_account.remove(&self.account);
             }
         }
@@ -140,63 +141,65 @@ impl Drop for OpenSlot {
 mod tests {
     use super::*;
 
-    fn take(slots: &Arc<Slots>, session: u128) -> Result<OpenSlot, VfsError> {
-        take_as(slots, session, "alice")
+    fn acquire(limiter: &Arc<HandleLimiter>, session: u128) -> Result<OpenSlot, VfsError> {
+        acquire_as(limiter, session, "alice")
     }
 
-    fn take_as(slots: &Arc<Slots>, session: u128, account: &str) -> Result<OpenSlot, VfsError> {
-        slots.take_for(SessionId(session), &Name::parse(account).unwrap())
-    }
-
-    #[test]
-    fn a_session_has_so_many_files_open_and_no_more() {
-        let slots = Slots::new(usize::MAX);
-        let mut taken: Vec<_> = (0..OPEN_FILES_MAX).map(|_| take(&slots, 1).unwrap()).collect();
-        assert!(matches!(take(&slots, 1), Err(VfsError::Busy(_))));
-        assert!(take(&slots, 2).is_ok());
-        taken.pop();
-        assert!(take(&slots, 1).is_ok());
-        assert!(slots.has(SessionId(1)) && !slots.has(SessionId(2)));
-        drop(taken);
-        assert!(!slots.has(SessionId(1)));
+    fn acquire_as(limiter: &Arc<HandleLimiter>, session: u128, account: &str) -> Result<OpenSlot, VfsError> {
+        limiter.acquire_for(SessionId(session), &Name::parse(account).unwrap())
     }
 
     #[test]
-    fn all_sessions_together_have_so_many_files_open_and_no_more() {
-        let slots = Slots::new(5);
-        let mut taken: Vec<_> = (0..5).map(|session| take(&slots, session).unwrap()).collect();
-        assert!(matches!(take(&slots, 9), Err(VfsError::Busy(_))));
-        taken.pop();
-        assert!(take(&slots, 9).is_ok());
-        taken.pop();
-        if let Some(upload) = taken.last_mut() {
-            upload.holds(2);
+    fn enforces_per_session_limit() {
+        let limiter = HandleLimiter::new(usize::MAX);
+        let mut permits: Vec<_> = (0..MAX_OPEN_FILES_PER_SESSION)
+            .map(|_| acquire(&limiter, 1).unwrap())
+            .collect();
+        assert!(matches!(acquire(&limiter, 1), Err(VfsError::Busy(_))));
+        assert!(acquire(&limiter, 2).is_ok());
+        permits.pop();
+        assert!(acquire(&limiter, 1).is_ok());
+        assert!(limiter.has_open_handles(SessionId(1)) && !limiter.has_open_handles(SessionId(2)));
+        drop(permits);
+        assert!(!limiter.has_open_handles(SessionId(1)));
+    }
+
+    #[test]
+    fn enforces_per_node_limit() {
+        let limiter = HandleLimiter::new(5);
+        let mut permits: Vec<_> = (0..5).map(|session| acquire(&limiter, session).unwrap()).collect();
+        assert!(matches!(acquire(&limiter, 9), Err(VfsError::Busy(_))));
+        permits.pop();
+        assert!(acquire(&limiter, 9).is_ok());
+        permits.pop();
+        if let Some(upload) = permits.last_mut() {
+            upload.add_descriptors(2);
         }
-        assert!(take(&slots, 9).is_err());
-        drop(taken);
-        assert_eq!(slots.lock().all, 0);
+        assert!(acquire(&limiter, 9).is_err());
+        drop(permits);
+        assert_eq!(limiter.lock().total, 0);
     }
 
     #[test]
-    fn an_account_leaves_the_last_places_to_others_through_however_many_sessions_it_comes() {
-        let slots = Slots::new(20);
-        let mut taken: Vec<_> = (0..16).map(|session| take(&slots, session).unwrap()).collect();
-        if let Some(upload) = taken.last_mut() {
-            upload.holds(2);
+    fn reserves_last_slots_for_other_accounts() {
+        let limiter = HandleLimiter::new(20);
+        let mut permits: Vec<_> = (0..16).map(|session| acquire(&limiter, session).unwrap()).collect();
+        if let Some(upload) = permits.last_mut() {
+            upload.add_descriptors(2);
         }
-        assert!(matches!(take(&slots, 99), Err(VfsError::Busy(_))));
-        let other = take_as(&slots, 100, "bob");
+        assert!(matches!(acquire(&limiter, 99), Err(VfsError::Busy(_))));
+        let other = acquire_as(&limiter, 100, "bob");
         assert!(other.is_ok());
-        drop(taken);
-        assert!(take(&slots, 99).is_ok());
+        drop(permits);
+        assert!(acquire(&limiter, 99).is_ok());
         drop(other);
-        assert!(slots.lock().by_account.is_empty());
+        assert!(limiter.lock().by_account.is_empty());
     }
 
     #[test]
-    fn open_files_leave_descriptors_for_the_rest_of_the_process() {
-        let slots = Slots::of_process();
+    fn leaves_descriptors_for_rest_of_process() {
+        let limiter = HandleLimiter::from_rlimit();
         let limit = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
-        assert!((slots.all_max as u64) < limit);
+        assert!((limiter.max_total as u64) < limit);
     }
 }

@@ -1,7 +1,7 @@
-//! Work on what files contain without moving it over the wire: hashes, and copies from one open file to another.
+//! Server-side hashing and copying of file contents.
 //!
-//! Runs in bounded steps on the storage's pool; between two the session, the account and the right are asked for
-//! anew, and others get their turn. How much one request may ask for is left to the protocols.
+//! The work runs in bounded steps on the storage's pool. Between steps, the session, account and permission are checked
+//! again and other jobs can run. The protocols limit the size of a request.
 
 use std::sync::Arc;
 
@@ -13,17 +13,18 @@ use rustix::io::Errno;
 
 use super::file::OpenFileInner;
 use super::handle::OpenFile;
-use super::limits::{CONTENT_READ_BYTES, CONTENT_STEP_BYTES};
-use super::local::{FaultPoint, map_errno, state_of};
+use super::limits::{BULK_READ_BYTES, BULK_STEP_BYTES};
+use super::local::{FaultPoint, fstat, map_errno};
 use super::{Chunk, OpenOptions, Vfs, VfsError};
 
-/// No file reaches further. The system refuses a read whose range would, even where the file ends long before.
-const FILE_END_MAX: u64 = i64::MAX as u64;
+/// Largest possible file offset. The kernel rejects a read whose range extends beyond it, even if the file is much
+/// shorter.
+const MAX_FILE_OFFSET: u64 = i64::MAX as u64;
 
-/// A hash function. MD5 and SHA-1 are for clients that compare files; neither proves anything against an attacker.
+/// A hash algorithm. MD5 and SHA-1 are offered for clients that compare files; they are not secure against an attacker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[expect(missing_docs, reason = "the words say it")]
-pub enum Hash {
+#[expect(missing_docs, reason = "self-explanatory")]
+pub enum HashAlgorithm {
     Md5,
     Sha1,
     Sha256,
@@ -31,272 +32,297 @@ pub enum Hash {
     Sha512,
 }
 
-/// Which bytes of a file are hashed, and how.
+/// A byte range to hash and the algorithm to use.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Hashing {
-    /// The function.
-    pub hash: Hash,
-    /// The first byte.
+pub struct HashRequest {
+    /// The hash algorithm.
+    pub hash: HashAlgorithm,
+    /// Offset of the first byte.
     pub start: u64,
-    /// Bytes; what lies beyond the end is left out. `None`: up to the end.
+    /// Number of bytes, clamped to the end of the file. `None` hashes up to the end.
     pub length: Option<u64>,
-    /// One hash for each piece of so many bytes (at least 1), the last one shorter. `None`: one hash for all.
-    pub piece: Option<u64>,
-    /// The most bytes that the hashes may take together; with more the answer is [`VfsError::Limit`].
-    pub answer_bytes_max: usize,
+    /// Produces one hash per block of this many bytes (at least 1; the last block may be shorter). `None` produces a
+    /// single hash.
+    pub block_size: Option<u64>,
+    /// Maximum total size of the hashes in bytes. Exceeding it fails with [`VfsError::Limit`].
+    pub max_output_bytes: usize,
 }
 
 impl Vfs {
-    /// The hashes of a file by its path, as [`OpenFile::hashes`]. Whoever may read it may ask.
+    /// Hashes the file at `path`, like [`OpenFile::hashes`]. Requires the read permission.
     pub async fn hashes(
         &self,
         session: &Arc<Session>,
         path: &VirtualPath,
-        hashing: Hashing,
+        request: HashRequest,
     ) -> Result<Vec<u8>, VfsError> {
-        let asker = self.asker(session);
+        let context = self.context(session);
         let options = OpenOptions {
             read: true,
             ..OpenOptions::default()
         };
-        let opened = Self::open_file(&asker, path, &options).await;
+        let opened = Self::open_file(&context, path, &options).await;
         let result = match opened {
             Ok(file) => {
-                let found = file.hashes(hashing).await;
-                file.core()?.end_unrecorded();
-                found
+                let hashes = file.hashes(request).await;
+                file.inner()?.close_unrecorded();
+                hashes
             }
             Err(error) => Err(error),
         };
-        asker.recorded(FileVerb::Hashed, path, None, result)
+        context.record_result(FileVerb::Hashed, path, None, result)
     }
 
-    /// The numbers of the user and the group to whom new files belong.
+    /// Returns the user ID and group ID that own new files.
     pub fn owner(&self) -> (u32, u32) {
         (rustix::process::geteuid().as_raw(), rustix::process::getegid().as_raw())
     }
 }
 
 impl OpenFile {
-    /// The hashes, one after the other. The file must be open for reading. Of no bytes there is one hash without
-    /// pieces, and none with them.
-    pub async fn hashes(&self, hashing: Hashing) -> Result<Vec<u8>, VfsError> {
-        let core = self.core()?;
-        core.check_read(hashing.start, 0)?;
-        let end = hashing.length.map_or(FILE_END_MAX, |length| {
-            hashing.start.saturating_add(length).min(FILE_END_MAX)
+    /// Returns the concatenated hashes. The file must be open for reading.
+    ///
+    /// An empty range yields one hash without a block size, and no hash with one.
+    pub async fn hashes(&self, request: HashRequest) -> Result<Vec<u8>, VfsError> {
+        let file = self.inner()?;
+        file.check_read(request.start, 0)?;
+        let end = request.length.map_or(MAX_FILE_OFFSET, |length| {
+            request.start.saturating_add(length).min(MAX_FILE_OFFSET)
         });
-        let mut work = Work {
-            hashing,
-            at: hashing.start,
+        let mut job = HashJob {
+            request,
+            offset: request.start,
             end,
-            running: Context::new(hashing.hash),
-            piece_end: hashing.piece.map(|piece| hashing.start.saturating_add(piece.max(1))),
-            begun: hashing.piece.is_none(),
-            done: Vec::new(),
-            ended: false,
+            digest_context: DigestContext::new(request.hash),
+            block_end: request
+                .block_size
+                .map(|block_size| request.start.saturating_add(block_size.max(1))),
+            has_pending: request.block_size.is_none(),
+            output: Vec::new(),
+            finished: false,
         };
-        while !work.ended {
-            work = Self::run_content(core, move |core| work.step(core)).await?;
+        while !job.finished {
+            job = Self::run_bulk(file, move |file| job.step(file)).await?;
         }
-        Ok(work.done)
+        Ok(job.output)
     }
 
-    /// Copies `length` bytes (`None`: all up to the end) from `from` on to `to` at `at`; how many there were. Both
-    /// are open, this one for reading and `to` for writing; ranges of one file must not overlap
-    /// ([`VfsError::Unsupported`]). A file opened to append gets the bytes at its end. The kernel copies where it
-    /// can. What was copied before a failure stays; an upload that lacks the rest is not published. Nothing of it passes
-    /// the network, so no rate slows it.
-    pub async fn copy_to(&self, from: u64, length: Option<u64>, to: &Self, at: u64) -> Result<u64, VfsError> {
-        let (source, target) = (self.core()?.clone(), to.core()?.clone());
-        source.check_read(from, 0)?;
-        target.check_write(at, 0)?;
-        // What appends may be asked to write beyond any file: nothing is to be counted from there.
-        let at = if target.append { 0 } else { at };
-        let length = refuse_overlap(&source, &target, from, length, at).await?;
-        let length = length.min(FILE_END_MAX - from);
-        let copied = Self::copy_steps(&source, &target, from, length, at).await;
-        copied.inspect_err(|error| target.lacks(error))
+    /// Copies `length` bytes (`None`: up to the end) from offset `source_offset` of this file to `target_offset` of
+    /// `to`, and returns the number of bytes copied.
+    ///
+    /// This file must be open for reading and `to` for writing. Overlapping ranges in the same file fail with
+    /// [`VfsError::Unsupported`]. If `to` was opened for appending, the data goes to its end. The kernel performs the
+    /// copy where possible. Rate limits do not apply, because no data crosses the network.
+    ///
+    /// After a failure, the data already copied remains, but an incomplete upload is not published.
+    pub async fn copy_to(
+        &self,
+        source_offset: u64,
+        length: Option<u64>,
+        to: &Self,
+        target_offset: u64,
+    ) -> Result<u64, VfsError> {
+        let (source, target) = (self.inner()?.clone(), to.inner()?.clone());
+        source.check_read(source_offset, 0)?;
+        target.check_write(target_offset, 0)?;
+        // In append mode the offset is ignored and may be out of range, so do not compute with it.
+        let target_offset = if target.append { 0 } else { target_offset };
+        let length = checked_copy_length(&source, &target, source_offset, length, target_offset).await?;
+        let length = length.min(MAX_FILE_OFFSET - source_offset);
+        let copied = Self::copy_steps(&source, &target, source_offset, length, target_offset).await;
+        copied.inspect_err(|error| target.mark_incomplete(error))
     }
 
-    /// Copies `length` bytes, or all up to the end, step by step.
+    /// Copies one bounded step at a time until `length` bytes are copied or the source ends.
     async fn copy_steps(
         source: &Arc<OpenFileInner>,
         target: &Arc<OpenFileInner>,
-        from: u64,
+        source_offset: u64,
         length: u64,
-        at: u64,
+        target_offset: u64,
     ) -> Result<u64, VfsError> {
         let mut copied = 0;
-        let mut by_kernel = source.place.storage.name == target.place.storage.name && !target.append;
+        let mut use_kernel_copy = source.mounted.storage.name == target.mounted.storage.name && !target.append;
         while copied < length {
-            source.check_read(from + copied, 0)?;
-            target.check_write(at.saturating_add(copied), 0)?;
-            let step = (length - copied).min(CONTENT_STEP_BYTES);
-            let (start, place) = (from + copied, at + copied);
-            let moved = if by_kernel {
+            source.check_read(source_offset + copied, 0)?;
+            target.check_write(target_offset.saturating_add(copied), 0)?;
+            let step = (length - copied).min(BULK_STEP_BYTES);
+            let (read_offset, write_offset) = (source_offset + copied, target_offset + copied);
+            let step_copied = if use_kernel_copy {
                 let source = source.clone();
-                let copy = move |target: &OpenFileInner| target.copy_from(&source, start, place, step);
-                let result = Self::run_content(target, copy).await?;
-                let Some(moved) = result else {
-                    by_kernel = false;
+                let copy = move |target: &OpenFileInner| target.copy_from(&source, read_offset, write_offset, step);
+                let result = Self::run_bulk(target, copy).await?;
+                let Some(step_copied) = result else {
+                    use_kernel_copy = false;
                     continue;
                 };
-                moved
+                step_copied
             } else {
-                Self::copy_through(source, target, start, place, step).await?
+                Self::copy_buffered(source, target, read_offset, write_offset, step).await?
             };
-            if moved == 0 {
+            if step_copied == 0 {
                 break;
             }
-            copied += moved;
+            copied += step_copied;
         }
         Ok(copied)
     }
 
-    /// A step of a copy that the kernel cannot make: each half on its own storage's pool.
-    async fn copy_through(
+    /// Copies one step through a buffer when the kernel cannot copy. The read and the write each run on their own
+    /// storage's pool.
+    async fn copy_buffered(
         source: &Arc<OpenFileInner>,
         target: &Arc<OpenFileInner>,
-        from: u64,
-        at: u64,
+        source_offset: u64,
+        target_offset: u64,
         step: u64,
     ) -> Result<u64, VfsError> {
-        let length = usize::try_from(step).map_or(CONTENT_READ_BYTES, |step| step.min(CONTENT_READ_BYTES));
-        let chunk = source.asker.inner.buffers.take(length);
-        let chunk = Self::run(source, move |source| source.read_rest(from, chunk, 0)).await?;
-        let moved = chunk.len() as u64;
-        if moved > 0 {
-            target.check_write(at, chunk.len())?;
-            Self::run(target, move |target| target.write(at, chunk.as_ref())).await?;
+        let length = usize::try_from(step).map_or(BULK_READ_BYTES, |step| step.min(BULK_READ_BYTES));
+        let chunk = source.context.inner.buffers.take(length);
+        let chunk = Self::run(source, move |source| source.read_rest(source_offset, chunk, 0)).await?;
+        let copied = chunk.len() as u64;
+        if copied > 0 {
+            target.check_write(target_offset, chunk.len())?;
+            Self::run(target, move |target| target.write(target_offset, chunk.as_ref())).await?;
         }
-        Ok(moved)
+        Ok(copied)
     }
 }
 
-/// How many bytes there are to copy, unless the two ranges are of one file and overlap.
-async fn refuse_overlap(
+/// Returns the number of bytes to copy, or fails if the ranges overlap in the same file.
+async fn checked_copy_length(
     source: &Arc<OpenFileInner>,
     target: &Arc<OpenFileInner>,
-    from: u64,
+    source_offset: u64,
     length: Option<u64>,
-    at: u64,
+    target_offset: u64,
 ) -> Result<u64, VfsError> {
-    let look = |core: &OpenFileInner| state_of(&*core.fd).map_err(|errno| map_errno("looking at the file", errno));
-    let (found, other) = tokio::try_join!(OpenFile::run(source, look), OpenFile::run(target, look))?;
-    let there = found.attributes.size.saturating_sub(from);
-    let same = found.identity == other.identity;
-    // What another file gets meanwhile is copied too, as it comes; of one file only what is there now.
+    let stat = |file: &OpenFileInner| fstat(&*file.fd).map_err(|errno| map_errno("reading the file's metadata", errno));
+    let (source_metadata, target_metadata) =
+        tokio::try_join!(OpenFile::run(source, stat), OpenFile::run(target, stat))?;
+    let available = source_metadata.attributes.size.saturating_sub(source_offset);
+    let same_file = source_metadata.identity == target_metadata.identity;
+    // Data appended to the source during the copy is included, unless source and target are the same file.
     let length = match length {
-        Some(length) if !same => length,
-        None if !same => u64::MAX - from.max(at),
-        wanted => wanted.map_or(there, |wanted| wanted.min(there)),
+        Some(length) if !same_file => length,
+        None if !same_file => u64::MAX - source_offset.max(target_offset),
+        requested => requested.map_or(available, |requested| requested.min(available)),
     };
-    let at = if target.append { other.attributes.size } else { at };
-    if same && from < at.saturating_add(length) && at < from.saturating_add(length) {
+    let target_offset = if target.append {
+        target_metadata.attributes.size
+    } else {
+        target_offset
+    };
+    if same_file
+        && source_offset < target_offset.saturating_add(length)
+        && target_offset < source_offset.saturating_add(length)
+    {
         return Err(VfsError::Unsupported(
-            "a file cannot be copied onto itself where the two ranges overlap".to_owned(),
+            "cannot copy between overlapping ranges of the same file".to_owned(),
         ));
     }
     Ok(length)
 }
 
-/// Hashes under way.
-struct Work {
-    hashing: Hashing,
-    at: u64,
+/// State of a hash request in progress.
+struct HashJob {
+    request: HashRequest,
+    offset: u64,
     end: u64,
-    running: Context,
-    piece_end: Option<u64>,
-    /// There is something to be hashed, or there are no pieces.
-    begun: bool,
-    done: Vec<u8>,
-    ended: bool,
+    digest_context: DigestContext,
+    block_end: Option<u64>,
+    /// Whether a hash remains to be emitted, because the current block has data or there is no block size.
+    has_pending: bool,
+    output: Vec<u8>,
+    finished: bool,
 }
 
-impl Work {
-    /// Hashes at most [`CONTENT_STEP_BYTES`]; runs on the pool.
-    fn step(mut self, core: &OpenFileInner) -> Result<Self, VfsError> {
-        core.check_read(self.at, 0)?;
+impl HashJob {
+    /// Hashes at most [`BULK_STEP_BYTES`]. Runs on the pool.
+    fn step(mut self, file: &OpenFileInner) -> Result<Self, VfsError> {
+        file.check_read(self.offset, 0)?;
         let mut chunk: Option<Chunk> = None;
-        let stop = self.at.saturating_add(CONTENT_STEP_BYTES).min(self.end);
-        while self.at < stop {
-            let next = self.piece_end.map_or(stop, |piece_end| piece_end.min(stop)) - self.at;
-            let next = usize::try_from(next).map_or(CONTENT_READ_BYTES, |next| next.min(CONTENT_READ_BYTES));
-            let room = match chunk.take() {
-                Some(used) if used.len() == next => used,
-                _ => core.asker.inner.buffers.take(next),
+        let stop = self.offset.saturating_add(BULK_STEP_BYTES).min(self.end);
+        while self.offset < stop {
+            let length = self.block_end.map_or(stop, |block_end| block_end.min(stop)) - self.offset;
+            let length = usize::try_from(length).map_or(BULK_READ_BYTES, |length| length.min(BULK_READ_BYTES));
+            let buffer = match chunk.take() {
+                Some(used) if used.len() == length => used,
+                _ => file.context.inner.buffers.take(length),
             };
-            let read = core.read_rest(self.at, room, 0)?;
+            let read = file.read_rest(self.offset, buffer, 0)?;
             if read.is_empty() {
-                self.end = self.at;
+                self.end = self.offset;
                 break;
             }
-            self.running.update(read.as_ref());
-            self.begun = true;
-            self.at += read.len() as u64;
-            if Some(self.at) == self.piece_end {
-                self.finish_piece()?;
+            self.digest_context.update(read.as_ref());
+            self.has_pending = true;
+            self.offset += read.len() as u64;
+            if Some(self.offset) == self.block_end {
+                self.finish_block()?;
             }
             chunk = Some(read);
         }
-        if self.at >= self.end {
-            if self.begun {
-                self.finish_piece()?;
+        if self.offset >= self.end {
+            if self.has_pending {
+                self.finish_block()?;
             }
-            self.ended = true;
+            self.finished = true;
         }
         Ok(self)
     }
 
-    fn finish_piece(&mut self) -> Result<(), VfsError> {
-        let running = std::mem::replace(&mut self.running, Context::new(self.hashing.hash));
-        running.finish(&mut self.done);
-        self.begun = false;
-        self.piece_end = self.hashing.piece.map(|piece| self.at.saturating_add(piece.max(1)));
-        if self.done.len() > self.hashing.answer_bytes_max {
+    fn finish_block(&mut self) -> Result<(), VfsError> {
+        let digest_context = std::mem::replace(&mut self.digest_context, DigestContext::new(self.request.hash));
+        digest_context.finish(&mut self.output);
+        self.has_pending = false;
+        self.block_end = self
+            .request
+            .block_size
+            .map(|block_size| self.offset.saturating_add(block_size.max(1)));
+        if self.output.len() > self.request.max_output_bytes {
             return Err(VfsError::Limit(format!(
-                "so many hashes take more than {} bytes: ask for larger pieces or for a part of the file",
-                self.hashing.answer_bytes_max
+                "the hashes exceed {} bytes; request a larger block size or a smaller range",
+                self.request.max_output_bytes
             )));
         }
         Ok(())
     }
 }
 
-/// One hash under way.
-pub struct RunningHash(Context);
+/// An incremental hash computation.
+pub struct IncrementalHash(DigestContext);
 
-enum Context {
+enum DigestContext {
     Md5(Box<md5::Context>),
     Sha(digest::Context),
 }
 
-impl RunningHash {
-    /// Of no bytes yet.
-    pub fn new(hash: Hash) -> Self {
-        Self(Context::new(hash))
+impl IncrementalHash {
+    /// Starts a new hash.
+    pub fn new(hash: HashAlgorithm) -> Self {
+        Self(DigestContext::new(hash))
     }
 
-    /// Adds bytes.
+    /// Adds `bytes` to the hash.
     pub fn update(&mut self, bytes: &[u8]) {
         self.0.update(bytes);
     }
 
-    /// Puts the hash at the end of `out`.
+    /// Appends the digest to `out`.
     pub fn finish(self, out: &mut Vec<u8>) {
         self.0.finish(out);
     }
 }
 
-impl Context {
-    fn new(hash: Hash) -> Self {
+impl DigestContext {
+    fn new(hash: HashAlgorithm) -> Self {
         let algorithm = match hash {
-            Hash::Md5 => return Self::Md5(Box::new(md5::Context::new())),
-            Hash::Sha1 => &digest::SHA1_FOR_LEGACY_USE_ONLY,
-            Hash::Sha256 => &digest::SHA256,
-            Hash::Sha384 => &digest::SHA384,
-            Hash::Sha512 => &digest::SHA512,
+            HashAlgorithm::Md5 => return Self::Md5(Box::new(md5::Context::new())),
+            HashAlgorithm::Sha1 => &digest::SHA1_FOR_LEGACY_USE_ONLY,
+            HashAlgorithm::Sha256 => &digest::SHA256,
+            HashAlgorithm::Sha384 => &digest::SHA384,
+            HashAlgorithm::Sha512 => &digest::SHA512,
         };
         Self::Sha(digest::Context::new(algorithm))
     }
@@ -317,28 +343,40 @@ impl Context {
 }
 
 impl OpenFileInner {
-    /// Lets the kernel copy at most `step` bytes from `source` to here; runs on the pool. `None`: it cannot.
-    fn copy_from(&self, source: &Self, from: u64, at: u64, step: u64) -> Result<Option<u64>, VfsError> {
-        let step = self.within_size(at, step);
-        if step == 0 && source.attributes()?.size > from {
-            self.check_size(at.saturating_add(1))?;
+    /// Copies at most `step` bytes from `source` with `copy_file_range`. Returns `None` if the kernel cannot do that.
+    /// Runs on the pool.
+    fn copy_from(
+        &self,
+        source: &Self,
+        source_offset: u64,
+        target_offset: u64,
+        step: u64,
+    ) -> Result<Option<u64>, VfsError> {
+        let step = self.clamp_to_size_limit(target_offset, step);
+        if step == 0 && source.attributes()?.size > source_offset {
+            self.check_size(target_offset.saturating_add(1))?;
         }
-        self.change_content(step, || {
-            let faults = &self.asker.inner.faults;
+        self.write_with(step, || {
+            let faults = &self.context.inner.faults;
             faults.check(FaultPoint::Write)?;
             if faults.errno(FaultPoint::CopyRange).is_some() {
-                return Ok((at..at, None));
+                return Ok((target_offset..target_offset, None));
             }
-            let (mut start, mut place) = (from, at);
+            let (mut read_offset, mut write_offset) = (source_offset, target_offset);
             let step = usize::try_from(step).unwrap_or(usize::MAX);
             loop {
-                let copied =
-                    rustix::fs::copy_file_range(&*source.fd, Some(&mut start), &*self.fd, Some(&mut place), step);
+                let copied = rustix::fs::copy_file_range(
+                    &*source.fd,
+                    Some(&mut read_offset),
+                    &*self.fd,
+                    Some(&mut write_offset),
+                    step,
+                );
                 match copied {
-                    Ok(copied) => return Ok((at..at + copied as u64, Some(copied as u64))),
+                    Ok(copied) => return Ok((target_offset..target_offset + copied as u64, Some(copied as u64))),
                     Err(Errno::INTR) => {}
                     Err(Errno::XDEV | Errno::INVAL | Errno::NOSYS | Errno::OPNOTSUPP | Errno::PERM | Errno::BADF) => {
-                        return Ok((at..at, None));
+                        return Ok((target_offset..target_offset, None));
                     }
                     Err(errno) => return Err(map_errno("copying within the storage", errno)),
                 }

@@ -1,5 +1,7 @@
-//! Which storages work; a failure is an event once, until an upload works again, what was missing is there again, what
-//! could not be cleaned was, or nothing more was found unreadable for a while.
+//! Tracks which storages are unhealthy.
+//!
+//! Only the first failure produces an event. A storage recovers when an upload succeeds or, depending on the fault,
+//! when its root reappears, a cleanup succeeds, or no read has failed for a while.
 
 use std::collections::BTreeMap;
 use std::time::Instant;
@@ -9,24 +11,24 @@ use argosy_model::catalog::{Object, Storage};
 use argosy_model::ids::Name;
 use parking_lot::{Mutex, MutexGuard};
 
-use super::limits::UNREAD_KEPT;
+use super::limits::READ_FAULT_TTL;
 use super::local::Root;
 use super::{Inner, VfsError};
 
-/// The storages that failed last.
+/// The current fault of each unhealthy storage.
 #[derive(Default)]
 pub(super) struct Health(Mutex<BTreeMap<Name, Fault>>);
 
-/// What is wrong with a storage.
+/// The reason why a storage is unhealthy.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Fault {
-    /// Its root was not found, as while nothing is mounted there.
+    /// The root was not found, for example because the file system is not mounted.
     Missing,
-    /// A file on it could not be read, last at this moment.
-    Unread(Instant),
-    /// Its staging folders could not be cleaned, or not in time.
-    Uncleaned,
-    /// It failed in use: only an upload shows that it works.
+    /// A read failed, most recently at this time.
+    ReadFailed(Instant),
+    /// Cleanup of the staging folders failed or timed out.
+    CleanupFailed,
+    /// A write or sync failed. Only a successful upload clears this.
     Failing,
 }
 
@@ -35,54 +37,57 @@ impl Health {
         self.0.lock()
     }
 
-    /// Marks a storage; the first failure is written to the journal and the log.
-    pub(super) fn failed(&self, storage: &Name, error: &VfsError, journal: &Journal) {
+    /// Marks a storage as failing. The first failure is written to the journal and the log.
+    pub(super) fn record_failure(&self, storage: &Name, error: &VfsError, journal: &Journal) {
         self.mark(storage, Fault::Failing, error, journal);
     }
 
-    /// The same for a file that could not be read.
-    pub(super) fn unread(&self, storage: &Name, error: &VfsError, journal: &Journal) {
-        self.mark(storage, Fault::Unread(Instant::now()), error, journal);
+    /// Marks a storage as unhealthy after a failed read.
+    pub(super) fn record_read_failure(&self, storage: &Name, error: &VfsError, journal: &Journal) {
+        self.mark(storage, Fault::ReadFailed(Instant::now()), error, journal);
     }
 
-    /// The same for one that could not be cleaned.
-    pub(super) fn uncleaned(&self, storage: &Name, error: &VfsError, journal: &Journal) {
-        self.mark(storage, Fault::Uncleaned, error, journal);
+    /// Marks a storage as unhealthy after a failed cleanup.
+    pub(super) fn record_cleanup_failure(&self, storage: &Name, error: &VfsError, journal: &Journal) {
+        self.mark(storage, Fault::CleanupFailed, error, journal);
     }
 
-    /// A cleaning came to its end, be it late: to some storages nobody ever uploads.
-    pub(super) fn cleaned(&self, storage: &Name, journal: &Journal) {
-        self.unmark(storage, |fault| fault == Fault::Uncleaned, journal);
+    /// Clears a cleanup fault after a cleanup completes, even if late. Some storages never receive an upload that would
+    /// clear it.
+    pub(super) fn record_cleanup_success(&self, storage: &Name, journal: &Journal) {
+        self.clear_if(storage, |fault| fault == Fault::CleanupFailed, journal);
     }
 
-    /// The root of a storage was looked for. One that was only missing works again once it is found, and one of which
-    /// something could not be read after [`UNREAD_KEPT`]: to some storages nobody ever uploads.
-    fn looked(&self, storage: &Name, missing: Option<&VfsError>, journal: &Journal) {
-        if let Some(error) = missing {
+    /// Records the result of opening a storage's root.
+    ///
+    /// Success clears a missing-root fault, and a read fault older than [`READ_FAULT_TTL`]. Some storages never receive
+    /// an upload that would clear them.
+    fn record_root_check(&self, storage: &Name, root_error: Option<&VfsError>, journal: &Journal) {
+        if let Some(error) = root_error {
             return self.mark(storage, Fault::Missing, error, journal);
         }
-        let is_over = |fault: Fault| match fault {
+        let is_resolved = |fault: Fault| match fault {
             Fault::Missing => true,
-            Fault::Unread(last) => last.elapsed() >= UNREAD_KEPT,
-            Fault::Uncleaned | Fault::Failing => false,
+            Fault::ReadFailed(last) => last.elapsed() >= READ_FAULT_TTL,
+            Fault::CleanupFailed | Fault::Failing => false,
         };
-        self.unmark(storage, is_over, journal);
+        self.clear_if(storage, is_resolved, journal);
     }
 
     fn mark(&self, storage: &Name, fault: Fault, error: &VfsError, journal: &Journal) {
-        let mut marked = self.lock();
-        let before = marked.get(storage).copied();
-        let is_first = before.is_none();
-        let takes_over = match fault {
-            Fault::Missing | Fault::Uncleaned => false,
-            Fault::Unread(_) | Fault::Failing => before != Some(Fault::Failing),
+        let mut faults = self.lock();
+        let previous = faults.get(storage).copied();
+        let is_first = previous.is_none();
+        let supersedes = match fault {
+            Fault::Missing | Fault::CleanupFailed => false,
+            Fault::ReadFailed(_) | Fault::Failing => previous != Some(Fault::Failing),
         };
-        if is_first || takes_over {
-            marked.insert(storage.clone(), fault);
+        if is_first || supersedes {
+            faults.insert(storage.clone(), fault);
         }
-        drop(marked);
+        drop(faults);
         if is_first {
-            tracing::error!(%storage, %error, "the storage failed; uploads to it may fail until it is mended");
+            tracing::error!(%storage, %error, "storage is unhealthy; uploads to it may fail until it is repaired");
             journal.record(Event::StorageUnhealthy {
                 storage: storage.clone(),
                 reason: error.to_string(),
@@ -90,41 +95,42 @@ impl Health {
         }
     }
 
-    /// An upload to the storage was published.
-    pub(super) fn worked(&self, storage: &Name, journal: &Journal) {
-        self.unmark(storage, |_| true, journal);
+    /// Clears any fault after an upload has been published.
+    pub(super) fn record_upload_success(&self, storage: &Name, journal: &Journal) {
+        self.clear_if(storage, |_| true, journal);
     }
 
-    /// Takes the mark of a storage away if what is wrong with it `is_over`.
-    fn unmark(&self, storage: &Name, is_over: impl FnOnce(Fault) -> bool, journal: &Journal) {
-        let mut marked = self.lock();
-        let ended = marked.get(storage).copied().is_some_and(is_over);
-        if ended {
-            marked.remove(storage);
+    /// Clears the storage's fault if `is_resolved` returns true for it.
+    fn clear_if(&self, storage: &Name, is_resolved: impl FnOnce(Fault) -> bool, journal: &Journal) {
+        let mut faults = self.lock();
+        let resolved = faults.get(storage).copied().is_some_and(is_resolved);
+        if resolved {
+            faults.remove(storage);
         }
-        drop(marked);
-        if ended {
-            recovered(storage, journal);
+        drop(faults);
+        if resolved {
+            report_recovery(storage, journal);
         }
     }
 
-    /// Those marked.
+    /// Returns the names of the unhealthy storages.
     pub(super) fn unhealthy(&self) -> Vec<Name> {
         self.lock().keys().cloned().collect()
     }
 }
 
 impl Inner {
-    /// Opens the root of a storage; a missing one marks the storage.
-    pub(super) fn root(&self, storage: &Object<Storage>) -> Result<Root, VfsError> {
+    /// Opens the root of a storage, and marks the storage as unhealthy if that fails.
+    pub(super) fn open_root(&self, storage: &Object<Storage>) -> Result<Root, VfsError> {
         let opened = Root::open(&storage.spec.root);
-        self.health.looked(&storage.name, opened.as_ref().err(), &self.journal);
+        self.health
+            .record_root_check(&storage.name, opened.as_ref().err(), &self.journal);
         opened
     }
 }
 
-pub(super) fn recovered(storage: &Name, journal: &Journal) {
-    tracing::info!(%storage, "the storage works again");
+pub(super) fn report_recovery(storage: &Name, journal: &Journal) {
+    tracing::info!(%storage, "storage recovered");
     journal.record(Event::StorageRecovered {
         storage: storage.clone(),
     });
@@ -137,38 +143,38 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_storage_that_was_missing_works_again_once_it_is_found_and_one_that_failed_in_use_does_not() {
+    fn root_check_clears_only_missing_root_fault() {
         let (health, disk, journal) = (Health::default(), Name::parse("disk").unwrap(), Journal::default());
-        let missing = VfsError::Io("nothing is mounted".to_owned());
+        let root_error = VfsError::Io("nothing is mounted".to_owned());
         for fails_in_use in [false, true] {
-            health.looked(&disk, Some(&missing), &journal);
+            health.record_root_check(&disk, Some(&root_error), &journal);
             if fails_in_use {
-                health.failed(&disk, &VfsError::Full, &journal);
-                health.looked(&disk, Some(&missing), &journal);
+                health.record_failure(&disk, &VfsError::Full, &journal);
+                health.record_root_check(&disk, Some(&root_error), &journal);
             }
             assert_eq!(health.unhealthy(), std::slice::from_ref(&disk));
-            health.looked(&disk, None, &journal);
+            health.record_root_check(&disk, None, &journal);
             assert_eq!(health.unhealthy().len(), usize::from(fails_in_use));
         }
-        health.worked(&disk, &journal);
+        health.record_upload_success(&disk, &journal);
         assert!(health.unhealthy().is_empty());
     }
 
     #[test]
-    fn a_storage_of_which_something_could_not_be_read_works_again_after_a_while_though_nobody_uploads() {
+    fn read_fault_expires_without_upload() {
         let (health, disk, journal) = (Health::default(), Name::parse("disk").unwrap(), Journal::default());
-        let error = VfsError::Io("the file server did not answer".to_owned());
+        let error = VfsError::Io("the file server did not respond".to_owned());
         let mark = |fault| health.mark(&disk, fault, &error, &journal);
-        let check = |works: bool| {
-            health.looked(&disk, None, &journal);
-            assert_eq!(health.unhealthy().is_empty(), works);
+        let check = |healthy: bool| {
+            health.record_root_check(&disk, None, &journal);
+            assert_eq!(health.unhealthy().is_empty(), healthy);
         };
-        health.unread(&disk, &error, &journal);
+        health.record_read_failure(&disk, &error, &journal);
         check(false);
-        let long_ago = Fault::Unread(Instant::now().checked_sub(UNREAD_KEPT).unwrap());
+        let long_ago = Fault::ReadFailed(Instant::now().checked_sub(READ_FAULT_TTL).unwrap());
         mark(long_ago);
         check(true);
-        // Only an upload shows that uploads work.
+        // A read fault must not replace a write fault, which only an upload clears.
         for fault in [Fault::Failing, long_ago] {
             mark(fault);
             check(false);
@@ -176,37 +182,37 @@ mod tests {
     }
 
     #[test]
-    fn a_cleaning_that_works_ends_what_a_cleaning_has_told_and_nothing_else() {
+    fn successful_cleanup_clears_only_cleanup_fault() {
         let (disk, journal) = (Name::parse("disk").unwrap(), Journal::default());
-        let check = |faults: &[Fault], works: bool| {
+        let check = |faults: &[Fault], healthy: bool| {
             let health = Health::default();
             for fault in faults {
                 health.mark(&disk, *fault, &VfsError::Full, &journal);
             }
-            health.looked(&disk, None, &journal);
+            health.record_root_check(&disk, None, &journal);
             assert_eq!(health.unhealthy(), std::slice::from_ref(&disk));
-            health.cleaned(&disk, &journal);
-            assert_eq!(health.unhealthy().is_empty(), works);
+            health.record_cleanup_success(&disk, &journal);
+            assert_eq!(health.unhealthy().is_empty(), healthy);
         };
-        check(&[Fault::Uncleaned], true);
-        for graver in [Fault::Failing, Fault::Unread(Instant::now())] {
-            check(&[graver], false);
-            check(&[graver, Fault::Uncleaned], false);
-            check(&[Fault::Uncleaned, graver], false);
+        check(&[Fault::CleanupFailed], true);
+        for more_severe in [Fault::Failing, Fault::ReadFailed(Instant::now())] {
+            check(&[more_severe], false);
+            check(&[more_severe, Fault::CleanupFailed], false);
+            check(&[Fault::CleanupFailed, more_severe], false);
         }
     }
 
     #[test]
-    fn a_failure_and_a_recovery_are_each_told_once() {
+    fn failure_and_recovery_are_each_reported_once() {
         let folder = tempfile::tempdir().unwrap();
         let journal = Journal::open(folder.path(), "n", Clock::system()).unwrap();
         let (health, disk) = (Health::default(), Name::parse("disk").unwrap());
-        health.worked(&disk, &journal);
+        health.record_upload_success(&disk, &journal);
         for _ in 0..2 {
-            health.failed(&disk, &VfsError::Full, &journal);
-            health.failed(&disk, &VfsError::Full, &journal);
-            health.worked(&disk, &journal);
-            health.worked(&disk, &journal);
+            health.record_failure(&disk, &VfsError::Full, &journal);
+            health.record_failure(&disk, &VfsError::Full, &journal);
+            health.record_upload_success(&disk, &journal);
+            health.record_upload_success(&disk, &journal);
         }
         let file = std::fs::read_dir(folder.path()).unwrap().next().unwrap().unwrap();
         let text = std::fs::read_to_string(file.path()).unwrap();

@@ -1,22 +1,25 @@
 //! An account's view of storage: mounts, permissions, staged uploads and file events.
 //!
-//! Every protocol reaches files through [`Vfs`], which authorizes each operation against the latest view of the catalog.
-//! A staged upload becomes visible only when it is committed.
+//! Every protocol reaches files through [`Vfs`], which authorizes each operation against the latest view of the
+//! catalog. A staged upload becomes visible only when it is committed.
 //!
-//! - Each call asks the latest view: session, account, right; an open file asks again at each read, write and end,
-//!   and judges anew where the view has changed. A path behind a symbolic link is decided on as well.
-//! - A new or emptied file is staged in the hidden folder `.argosy-staging` at its storage's root and published at its
-//!   end. A storage is one file system.
-//! - A staged upload that its session has let go of, or that nobody has written to for
-//!   [`limits::QUIET_MILLIS`], is a *partial*: its account sees it, opens it for writing without truncate to go on,
-//!   or removes it. Going on takes it from whoever still holds it, on any node: the staged file gets a new name with a
-//!   higher generation, and the old holder, who looks for the name before each write and can publish or delete
-//!   only by it, is told [`VfsError::TakenOver`]. What another node may still write to goes on as a copy, so that a
-//!   write that was under way there never reaches what is published here; what was kept goes on as it is.
-//! - A handle that only reads never publishes; of several that write, each end publishes what is there.
-//! - Blocking work runs on threads of the storage's own; on the caller's runs only what memory answers: reads from the
-//!   page cache; on this machine's own file systems looks at and opens of what was looked up before; and small uploads
-//!   to a file system that is nothing but memory.
+//! - Every call checks the session, the account and the permission against the latest view. An open file repeats the
+//!   check on each read, write and commit, using a cached result until the view changes. If a path goes through a
+//!   symbolic link, the resolved path is authorized too.
+//! - A new or truncated file is staged in the hidden folder `.argosy-staging` at the storage root and published on
+//!   commit. A storage must therefore be a single file system.
+//! - A staged upload becomes a *partial upload* when its session releases it or after [`limits::UPLOAD_IDLE_MILLIS`]
+//!   without a write. The account can see a partial upload, remove it, or resume it by opening it for writing without
+//!   truncation.
+//! - Resuming takes an upload over from its current writer, on any node, by renaming the staged file with a higher
+//!   generation. The old writer checks the name before each write and can publish or delete only through that name, so
+//!   it gets [`VfsError::TakenOver`]. If another node may still be writing, the upload resumes in a copy, so that an
+//!   in-flight write on that node cannot reach the published file. An upload that was released and retained resumes in
+//!   the same file.
+//! - A read-only handle never publishes. If several handles write to one upload, each commit publishes the current
+//!   content.
+//! - Blocking work runs on a per-storage thread pool. Only work that is served from memory runs on the caller's thread:
+//!   reads from the page cache, cached lookups and opens on local file systems, and small uploads to tmpfs.
 
 mod audit;
 mod buffers;
@@ -65,40 +68,41 @@ use argosy_session::Session;
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-use audit::in_event;
-use case::Case;
-use handle_limits::Slots;
+use audit::event_recorder;
+use case::CaseSensitivity;
+use handle_limits::HandleLimiter;
 use health::Health;
+use listing::FolderReader;
 pub use listing::Listing;
-use listing::Reader;
 use local::Faults;
 use pool::{Pool, Pools};
 use rate_limit::RateLimiter;
 use resolve::{MountRelation, OpContext};
 use staged::registry::UploadRegistry;
 
-pub use buffers::{Buffers, Chunk};
+pub use buffers::{BufferPool, Chunk};
 pub use handle::OpenFile;
-pub use hash_copy::{Hash, Hashing, RunningHash};
-pub use ls_format::{dated_line, long_line, put_name};
+pub use hash_copy::{HashAlgorithm, HashRequest, IncrementalHash};
+pub use ls_format::{full_time_line, long_line, push_name};
 pub use permissions::Permissions;
 pub use resumable::{NewUpload, ResumableUpload, UploadState};
-pub use staged::clean::Cleaned;
-pub use staged::staged_dir::UnseenFolder;
-pub use types::{AttributeChange, Attributes, Condition, Entry, FileType, OpenOptions, Space, VfsError};
+pub use staged::clean::CleanupStats;
+pub use staged::staged_dir::StagedFolder;
+pub use types::{AttributeChange, Attributes, Entry, FileType, FsStats, OpenOptions, Precondition, VfsError};
 
-/// The door. One per node; cheap to clone.
+/// Entry point for all file operations. There is one per node; clones are cheap.
 #[derive(Clone)]
 pub struct Vfs {
     inner: Arc<Inner>,
-    /// What events say was spoken; `None`: the session's protocol.
+    /// Protocol name recorded in events. Defaults to the session's protocol.
     protocol: Option<&'static str>,
-    /// Which of a session's clients asks: it sees its own uploads by their names. `None`: one that sees none.
+    /// ID of the calling client within its session. A client sees its own staged uploads under their target names. With
+    /// `None`, no staged uploads are visible.
     client: Option<u64>,
-    /// Whom events name; `None`: the session's peer.
+    /// Peer address recorded in events. Defaults to the session's peer.
     peer: Option<SocketAddr>,
-    /// The folder that is filled through it before anybody sees it.
-    unseen: Option<Arc<staged::staged_dir::StagedDir>>,
+    /// The staged folder that is being filled through this handle, if any.
+    staged_dir: Option<Arc<staged::staged_dir::StagedDir>>,
 }
 
 struct Inner {
@@ -106,26 +110,29 @@ struct Inner {
     clock: Clock,
     journal: Journal,
     node: u64,
-    /// Random at each start: tells what this process has staged from what an earlier one left.
-    life: u32,
+    /// Random per process start. Distinguishes this process's staged files from those left by an earlier run.
+    instance_id: u32,
     pools: Pools,
-    held: UploadRegistry,
-    slots: Arc<Slots>,
+    uploads: UploadRegistry,
+    handle_limiter: Arc<HandleLimiter>,
     health: Health,
-    case: Case,
+    case_sensitivity: CaseSensitivity,
     faults: Faults,
-    buffers: Arc<Buffers>,
-    pace: Arc<RateLimiter>,
-    /// The next client of a session that several share.
+    buffers: Arc<BufferPool>,
+    rate_limiter: Arc<RateLimiter>,
+    /// Next ID for [`Vfs::for_client`].
     next_client: AtomicU64,
-    /// How long ago a leader was confirmed; unset: not known, and nothing is refused for it.
-    confirmed: OnceLock<AgeSource>,
+    /// Returns the time since the last confirmed leader contact. While unset, the view is never considered stale.
+    leader_contact_age: OnceLock<AgeSource>,
 }
 
 impl Inner {
-    /// Refuses what would be done by a view that is older than the settings allow.
-    fn fresh(&self, view: &View) -> Result<(), VfsError> {
-        let stale = self.confirmed.get().and_then(|confirmed| view.stale(|| confirmed()));
+    /// Fails if `view` is older than the configured maximum staleness.
+    fn check_fresh(&self, view: &View) -> Result<(), VfsError> {
+        let stale = self
+            .leader_contact_age
+            .get()
+            .and_then(|leader_contact_age| view.staleness_error(|| leader_contact_age()));
         stale.map_or(Ok(()), |reason| Err(VfsError::Stale(reason)))
     }
 
@@ -135,7 +142,7 @@ impl Inner {
 }
 
 impl Vfs {
-    /// `node` is this node's id; it stands in the names of staged uploads.
+    /// Creates the VFS. `node` is this node's ID, which becomes part of the names of staged files.
     pub fn new(view: ViewSource, clock: Clock, journal: Journal, node: u64) -> Self {
         Self::with_faults(view, clock, journal, node, Faults::default())
     }
@@ -147,36 +154,35 @@ impl Vfs {
                 clock,
                 journal,
                 node,
-                life: staged::random_bits().unwrap_or_default(),
+                instance_id: staged::random_bits().unwrap_or_default(),
                 pools: Pools::default(),
-                held: UploadRegistry::default(),
-                slots: Slots::of_process(),
+                uploads: UploadRegistry::default(),
+                handle_limiter: HandleLimiter::from_rlimit(),
                 health: Health::default(),
-                case: Case::default(),
+                case_sensitivity: CaseSensitivity::default(),
                 faults,
                 buffers: Arc::default(),
-                pace: Arc::default(),
+                rate_limiter: Arc::default(),
                 next_client: AtomicU64::new(1),
-                confirmed: OnceLock::new(),
+                leader_contact_age: OnceLock::new(),
             }),
             protocol: None,
             client: Some(0),
             peer: None,
-            unseen: None,
+            staged_dir: None,
         }
     }
 
-    /// The same door for a session that speaks more than one protocol: what is done through it is recorded under this
-    /// one's name.
-    pub fn speaking(&self, protocol: &'static str) -> Self {
+    /// Returns a handle that records events under `protocol`, for sessions that use more than one protocol.
+    pub fn with_protocol(&self, protocol: &'static str) -> Self {
         Self {
             protocol: Some(protocol),
             ..self.clone()
         }
     }
 
-    /// The same door for one of several clients that go on with the same session: what it uploads, it alone sees by its
-    /// name before the end.
+    /// Returns a handle for one of several clients that share a session. Until they are published, that client's
+    /// uploads are visible only through this handle.
     pub fn for_client(&self) -> Self {
         Self {
             client: Some(self.inner.next_client.fetch_add(1, Ordering::Relaxed)),
@@ -184,8 +190,8 @@ impl Vfs {
         }
     }
 
-    /// The same where nobody knows which client a request is from: none of them sees an upload by its name before its
-    /// end.
+    /// Returns a handle for requests that cannot be attributed to a client. Uploads are not visible through it until
+    /// they are published.
     pub fn for_requests(&self) -> Self {
         Self {
             client: None,
@@ -193,7 +199,7 @@ impl Vfs {
         }
     }
 
-    /// The same for one of several connections over which a session goes on: events name its `peer`.
+    /// Returns a handle that records `peer` in events, for sessions that span several connections.
     pub fn for_peer(&self, peer: SocketAddr) -> Self {
         Self {
             peer: Some(peer),
@@ -201,116 +207,121 @@ impl Vfs {
         }
     }
 
-    /// From now on nothing is done while `confirmed` is above the settings' `max_staleness`; the first that is
-    /// given stays.
-    pub fn refuse_when_older(&self, confirmed: AgeSource) {
-        let _ = self.inner.confirmed.set(confirmed);
+    /// Rejects all operations while `leader_contact_age` exceeds the `max_staleness` setting. Only the first call has
+    /// an effect.
+    pub fn enforce_max_staleness(&self, leader_contact_age: AgeSource) {
+        let _ = self.inner.leader_contact_age.set(leader_contact_age);
     }
 
-    fn asker(&self, session: &Arc<Session>) -> OpContext {
-        let speaks = (
+    fn context(&self, session: &Arc<Session>) -> OpContext {
+        let origin = (
             self.protocol.unwrap_or(session.protocol()),
             self.peer.unwrap_or(session.peer),
         );
-        let mut asker = OpContext::new(self.inner.clone(), session.clone(), speaks, self.client);
-        asker.unseen.clone_from(&self.unseen);
-        asker
+        let mut context = OpContext::new(self.inner.clone(), session.clone(), origin, self.client);
+        context.staged_dir.clone_from(&self.staged_dir);
+        context
     }
 
-    /// Attributes; `follow` looks behind a symbolic link at the end. Allowed to whoever may list the folder that
-    /// holds the path, or may do anything to the path itself.
+    /// Returns the attributes of `path`, following a final symbolic link if `follow` is set.
+    ///
+    /// Requires the list permission on the parent folder, or any permission on the path itself.
     pub async fn attributes(
         &self,
         session: &Arc<Session>,
         path: &VirtualPath,
         follow: bool,
     ) -> Result<Attributes, VfsError> {
-        let asker = self.asker(session);
-        let Some(place) = asker.place(path)? else {
-            return match asker.standing(path)? {
+        let context = self.context(session);
+        let Some(mounted) = context.locate(path)? else {
+            return match context.mount_relation(path)? {
                 MountRelation::Ordinary => Err(VfsError::NotFound),
                 _ => Ok(listing::virtual_folder(self.inner.clock.now())),
             };
         };
-        asker.may_look(path)?;
-        if let Some(spot) = fast_path::spot(&asker, &place, false) {
-            return path_ops::attributes_at(&asker, &spot);
+        context.authorize_stat(path)?;
+        if let Some(resolved) = fast_path::try_resolve(&context, &mounted, false) {
+            return path_ops::attributes_at(&context, &resolved);
         }
-        let job_place = place.clone();
-        asker
-            .run(&place, move |asker| path_ops::attributes(asker, job_place, follow))
+        let job_path = mounted.clone();
+        context
+            .run(&mounted, move |context| path_ops::attributes(context, job_path, follow))
             .await
     }
 
-    /// What the session may do by the latest view, for who offers nothing that would be refused. Nothing is looked up
-    /// on a storage: each step is decided again when it is done.
+    /// Returns the session's permissions in the latest view, so that a caller can avoid offering operations that would
+    /// be denied. Does not access any storage. Each operation is authorized again when it is performed.
     pub fn permissions(&self, session: &Arc<Session>) -> Result<Permissions, VfsError> {
-        let access = self.asker(session).access()?;
+        let access = self.context(session).access()?;
         let service = session.service.clone();
         Ok(Permissions { access, service })
     }
 
     /// Opens a folder for reading.
     pub async fn list(&self, session: &Arc<Session>, path: &VirtualPath) -> Result<Listing, VfsError> {
-        let asker = self.asker(session);
-        let result = self.open_listing(&asker, path).await;
-        asker.recorded(FileVerb::Listed, path, None, result)
+        let context = self.context(session);
+        let result = self.open_listing(&context, path).await;
+        context.record_result(FileVerb::Listed, path, None, result)
     }
 
-    async fn open_listing(&self, asker: &OpContext, path: &VirtualPath) -> Result<Listing, VfsError> {
+    async fn open_listing(&self, context: &OpContext, path: &VirtualPath) -> Result<Listing, VfsError> {
         let listing = |storage, reader| Listing {
-            asker: asker.to_keep(),
+            context: context.without_cache(),
             storage,
             reader: Arc::new(Mutex::new(reader)),
         };
-        let Some(place) = asker.place(path)? else {
-            return match asker.standing(path)? {
+        let Some(mounted) = context.locate(path)? else {
+            return match context.mount_relation(path)? {
                 MountRelation::Ordinary => Err(VfsError::NotFound),
-                _ => Ok(listing(None, Reader::of_mounts(asker, path)?)),
+                _ => Ok(listing(None, FolderReader::for_virtual_folder(context, path)?)),
             };
         };
-        asker.authorize(Operation::List, path)?;
-        let slot = asker.inner.slots.take(&asker.session)?;
-        let job_place = place.clone();
-        let reader = asker.run(&place, move |asker| Reader::open(asker, job_place)).await?;
-        Ok(listing(Some((place.storage, slot)), reader))
+        context.authorize(Operation::List, path)?;
+        let slot = context.inner.handle_limiter.acquire(&context.session)?;
+        let job_path = mounted.clone();
+        let reader = context
+            .run(&mounted, move |context| FolderReader::open(context, job_path))
+            .await?;
+        Ok(listing(Some((mounted.storage, slot)), reader))
     }
 
-    /// Opens or makes a file. A new or emptied file is staged and published by [`OpenFile::commit`]; an existing one
-    /// is opened in place; a partial of the account is gone on with, which takes it from whoever held it.
+    /// Opens or creates a file.
+    ///
+    /// A new or truncated file is staged and published by [`OpenFile::commit`]. An existing file is opened in place. A
+    /// partial upload of the account is resumed, which takes it over from its current writer.
     pub async fn open(
         &self,
         session: &Arc<Session>,
         path: &VirtualPath,
         options: &OpenOptions,
     ) -> Result<OpenFile, VfsError> {
-        let asker = self.asker(session);
-        let result = Self::open_file(&asker, path, options).await;
+        let context = self.context(session);
+        let result = Self::open_file(&context, path, options).await;
         if let Err(error) = &result {
-            asker.record(FileVerb::OpenFailed, path, None, 0, Some(error));
+            context.record(FileVerb::OpenFailed, path, None, 0, Some(error));
         }
         result
     }
 
-    async fn open_file(asker: &OpContext, path: &VirtualPath, options: &OpenOptions) -> Result<OpenFile, VfsError> {
-        let wanted = options.wanted();
-        let Some(place) = asker.place(path)? else {
-            // Says why: a folder that leads to mounts, or nothing at all.
-            return asker.permitted(wanted, path).and(Err(VfsError::NotFound));
+    async fn open_file(context: &OpContext, path: &VirtualPath, options: &OpenOptions) -> Result<OpenFile, VfsError> {
+        let operation = options.operation();
+        let Some(mounted) = context.locate(path)? else {
+            // Let the permission check choose the error: denied next to a mount, otherwise not found.
+            return context.locate_authorized(operation, path).and(Err(VfsError::NotFound));
         };
-        asker.may_open(wanted, path)?;
-        let slot = asker.inner.slots.take(&asker.session)?;
-        let reads = options.only_reads();
-        if (reads || options.begins_anew())
-            && let Some(spot) = fast_path::spot(asker, &place, reads)
-            && (reads || spot.root.is_in_memory())
+        context.authorize_open(operation, path)?;
+        let slot = context.inner.handle_limiter.acquire(&context.session)?;
+        let read_only = options.is_read_only();
+        if (read_only || options.starts_new_file())
+            && let Some(resolved) = fast_path::try_resolve(context, &mounted, read_only)
+            && (read_only || resolved.root.is_in_memory())
         {
-            return open::open_at(asker, spot, options, slot).map(OpenFile::new);
+            return open::open_at(context, resolved, options, slot).map(OpenFile::new);
         }
-        open::on_pool(asker, &place, options, slot).await
+        open::open_on_pool(context, &mounted, options, slot).await
     }
 
-    /// Changes attributes by path, behind a symbolic link at its end.
+    /// Changes the attributes of `path`, following a final symbolic link.
     pub async fn set_attributes(
         &self,
         session: &Arc<Session>,
@@ -320,7 +331,8 @@ impl Vfs {
         self.change_attributes(session, path, change, true).await
     }
 
-    /// Changes attributes by path; of a symbolic link at its end its own, of which only the times can be changed.
+    /// Changes the attributes of `path` without following a final symbolic link. Only the times of a link can be
+    /// changed.
     pub async fn set_link_attributes(
         &self,
         session: &Arc<Session>,
@@ -337,44 +349,53 @@ impl Vfs {
         change: &AttributeChange,
         follow: bool,
     ) -> Result<(), VfsError> {
-        let asker = self.asker(session);
+        let context = self.context(session);
         let change = change.clone();
-        let job = move |asker: &OpContext, place| path_ops::set_attributes(asker, place, &change, follow);
-        // Write alone allows it on the session's own upload; which one is needed shows on the disk.
-        let either = [Operation::SetAttributes, Operation::Write];
-        let tell = in_event(FileVerb::AttributesSet, path, None);
-        Self::change_one(&asker, either, path, job, tell).await
+        let job = move |context: &OpContext, mounted| path_ops::set_attributes(context, mounted, &change, follow);
+        // `Write` is enough for the session's own upload. Which permission applies is known only after the lookup.
+        let any_of = [Operation::SetAttributes, Operation::Write];
+        let record = event_recorder(FileVerb::AttributesSet, path, None);
+        Self::change_path(&context, any_of, path, job, record).await
     }
 
-    /// Makes one folder.
-    pub async fn make_folder(
+    /// Creates a folder. Its parent must exist.
+    pub async fn create_folder(
         &self,
         session: &Arc<Session>,
         path: &VirtualPath,
         mode: Option<u32>,
     ) -> Result<(), VfsError> {
-        let asker = self.asker(session);
-        let job = move |asker: &OpContext, place| path_ops::make_folder(asker, place, mode);
-        let tell = in_event(FileVerb::FolderCreated, path, None);
-        Self::change_one(&asker, [Operation::MakeFolder], path, job, tell).await
+        let context = self.context(session);
+        let job = move |context: &OpContext, mounted| path_ops::create_folder(context, mounted, mode);
+        let record = event_recorder(FileVerb::FolderCreated, path, None);
+        Self::change_path(&context, [Operation::MakeFolder], path, job, record).await
     }
 
     /// Removes an empty folder.
     pub async fn remove_folder(&self, session: &Arc<Session>, path: &VirtualPath) -> Result<(), VfsError> {
-        let asker = self.asker(session);
-        let tell = in_event(FileVerb::FolderRemoved, path, None);
-        Self::change_one(&asker, [Operation::RemoveFolder], path, path_ops::remove_folder, tell).await
+        let context = self.context(session);
+        let record = event_recorder(FileVerb::FolderRemoved, path, None);
+        Self::change_path(
+            &context,
+            [Operation::RemoveFolder],
+            path,
+            path_ops::remove_folder,
+            record,
+        )
+        .await
     }
 
     /// Removes a file or a link.
     pub async fn remove(&self, session: &Arc<Session>, path: &VirtualPath) -> Result<(), VfsError> {
-        let asker = self.asker(session);
-        let tell = in_event(FileVerb::Deleted, path, None);
-        Self::change_one(&asker, [Operation::Delete], path, path_ops::remove, tell).await
+        let context = self.context(session);
+        let record = event_recorder(FileVerb::Deleted, path, None);
+        Self::change_path(&context, [Operation::Delete], path, path_ops::remove, record).await
     }
 
-    /// Moves; without `overwrite` an existing target is left alone and the answer is [`VfsError::Exists`]. With it,
-    /// an existing target needs the right to overwrite; the right to delete is not asked for.
+    /// Renames `from` to `to`.
+    ///
+    /// If the target exists and `overwrite` is not set, fails with [`VfsError::Exists`]. Replacing a target requires
+    /// the overwrite permission but not the delete permission.
     pub async fn rename(
         &self,
         session: &Arc<Session>,
@@ -382,78 +403,92 @@ impl Vfs {
         to: &VirtualPath,
         overwrite: bool,
     ) -> Result<(), VfsError> {
-        let asker = self.asker(session);
-        let rights = (Operation::Rename, Operation::Rename);
-        let job = move |asker: &OpContext, from, to| rename_link::rename(asker, from, to, overwrite);
-        let tell = in_event(FileVerb::Renamed, from, Some(to));
-        Self::change_two(&asker, rights, (from, to), job, tell).await
+        let context = self.context(session);
+        let operations = (Operation::Rename, Operation::Rename);
+        let job = move |context: &OpContext, from, to| rename_link::rename(context, from, to, overwrite);
+        let record = event_recorder(FileVerb::Renamed, from, Some(to));
+        Self::change_path_pair(&context, operations, (from, to), job, record).await
     }
 
-    /// Makes a symbolic link at `link`; `target` is what the client sent. An absolute target is stored relative
-    /// within its mount; one that leaves the mount is refused.
-    pub async fn make_link(&self, session: &Arc<Session>, target: &[u8], link: &VirtualPath) -> Result<(), VfsError> {
-        let asker = self.asker(session);
-        let (text, at) = (Bytes::copy_from_slice(target), link.clone());
-        let sent = text.clone();
-        let job = move |asker: &OpContext, place| rename_link::make_link(asker, &text, place);
-        let tell = move |asker: &OpContext, result: Result<VirtualPath, VfsError>| {
-            let folder = result.as_ref().unwrap_or(&at).parent();
-            let target = VirtualPath::resolve(&folder.unwrap_or_else(VirtualPath::root), &sent).ok();
-            asker.recorded(FileVerb::Linked, &at, target.as_ref(), result.map(|_| ()))
+    /// Creates a symbolic link at `link`. `target` is the text sent by the client. An absolute target is stored as a
+    /// relative path within the mount. A target outside the mount is rejected.
+    pub async fn create_symlink(
+        &self,
+        session: &Arc<Session>,
+        target: &[u8],
+        link: &VirtualPath,
+    ) -> Result<(), VfsError> {
+        let context = self.context(session);
+        let (text, link_path) = (Bytes::copy_from_slice(target), link.clone());
+        let raw_target = text.clone();
+        let job = move |context: &OpContext, mounted| rename_link::create_symlink(context, &text, mounted);
+        let record = move |context: &OpContext, result: Result<VirtualPath, VfsError>| {
+            let folder = result.as_ref().unwrap_or(&link_path).parent();
+            let target = VirtualPath::resolve(&folder.unwrap_or_else(VirtualPath::root), &raw_target).ok();
+            context.record_result(FileVerb::Linked, &link_path, target.as_ref(), result.map(|_| ()))
         };
-        Self::change_one(&asker, [Operation::Links], link, job, tell).await
+        Self::change_path(&context, [Operation::Links], link, job, record).await
     }
 
-    /// Gives a file a second name. Whoever does it must be allowed to change the file under the name that it has.
-    pub async fn make_hard_link(
+    /// Creates a hard link. The account must be allowed to modify the file under its existing name.
+    pub async fn create_hard_link(
         &self,
         session: &Arc<Session>,
         existing: &VirtualPath,
         link: &VirtualPath,
     ) -> Result<(), VfsError> {
-        let asker = self.asker(session);
-        let rights = (Operation::Links, Operation::Links);
-        let tell = in_event(FileVerb::Linked, existing, Some(link));
-        Self::change_two(&asker, rights, (existing, link), rename_link::make_hard_link, tell).await
+        let context = self.context(session);
+        let operations = (Operation::Links, Operation::Links);
+        let record = event_recorder(FileVerb::Linked, existing, Some(link));
+        Self::change_path_pair(
+            &context,
+            operations,
+            (existing, link),
+            rename_link::create_hard_link,
+            record,
+        )
+        .await
     }
 
-    /// Where a symbolic link points, as relative text. Allowed as [`attributes`](Self::attributes) is.
+    /// Returns the relative target of a symbolic link. Requires the same permission as
+    /// [`attributes`](Self::attributes).
     pub async fn read_link(&self, session: &Arc<Session>, path: &VirtualPath) -> Result<Bytes, VfsError> {
-        let asker = self.asker(session);
-        let place = asker.place(path)?.ok_or(VfsError::NotFound)?;
-        asker.may_look(path)?;
-        let job_place = place.clone();
-        asker
-            .run(&place, move |asker| rename_link::read_link(asker, job_place))
+        let context = self.context(session);
+        let mounted = context.locate(path)?.ok_or(VfsError::NotFound)?;
+        context.authorize_stat(path)?;
+        let job_path = mounted.clone();
+        context
+            .run(&mounted, move |context| rename_link::read_link(context, job_path))
             .await
     }
 
-    /// Space of the file system behind a path. Allowed as [`attributes`](Self::attributes) is.
-    pub async fn space(&self, session: &Arc<Session>, path: &VirtualPath) -> Result<Space, VfsError> {
-        let asker = self.asker(session);
-        let place = asker.place(path)?.ok_or(VfsError::NotFound)?;
-        asker.may_look(path)?;
-        let job_place = place.clone();
-        let job = move |asker: &OpContext| {
-            let spot = asker.spot(job_place, true)?;
-            asker.may_look(&spot.path)?;
-            // A name that only a staged upload has lies on the same file system as its folder.
-            let there = if spot.seen.is_some() {
-                spot.rel.as_slice()
+    /// Returns statistics of the file system that contains `path`. Requires the same permission as
+    /// [`attributes`](Self::attributes).
+    pub async fn space(&self, session: &Arc<Session>, path: &VirtualPath) -> Result<FsStats, VfsError> {
+        let context = self.context(session);
+        let mounted = context.locate(path)?.ok_or(VfsError::NotFound)?;
+        context.authorize_stat(path)?;
+        let job_path = mounted.clone();
+        let job = move |context: &OpContext| {
+            let resolved = context.resolve(job_path, true)?;
+            context.authorize_stat(&resolved.path)?;
+            // The path may exist only as a staged upload, which is on the same file system as its parent.
+            let existing_path = if resolved.stat.is_some() {
+                resolved.rel.as_slice()
             } else {
-                spot.parent()
+                resolved.parent()
             };
-            spot.root.space(there)
+            resolved.root.space(existing_path)
         };
-        asker.run(&place, job).await
+        context.run(&mounted, job).await
     }
 
-    /// Whether the session has a file or a folder open.
-    pub fn has_open(&self, session: &Session) -> bool {
-        self.inner.slots.has(session.id)
+    /// Returns whether the session has any file or folder open.
+    pub fn has_open_handles(&self, session: &Session) -> bool {
+        self.inner.handle_limiter.has_open_handles(session.id)
     }
 
-    /// The storages that failed last and have not worked since, and those that need another setting.
+    /// Returns the storages that have failed and not yet recovered, that hang, or that are misconfigured.
     pub fn unhealthy_storages(&self) -> Vec<Name> {
         self.inner.unhealthy()
     }

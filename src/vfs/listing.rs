@@ -1,6 +1,7 @@
-//! A folder's entries in batches: those on the disk, the mounts, the session's own uploads and the partials.
+//! Lists a folder in batches, merging entries on disk, mounts, the session's staged uploads and partial uploads.
 //!
-//! Memory does not grow with the folder, nor with the partials; only mounts and the session's own uploads are held.
+//! Memory use is independent of the number of entries and partial uploads. Only mounts and the session's staged uploads
+//! are held in memory.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -8,86 +9,87 @@ use std::sync::Arc;
 use argosy_model::access::Access;
 use argosy_model::catalog::{Mount, Object, Operation, Storage};
 use argosy_model::clock::UnixMillis;
-use argosy_model::path::{VirtualPath, folded};
+use argosy_model::path::{VirtualPath, fold_case};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use rustix::fs::{Dir, OFlags};
 use rustix::io::Errno;
 
 use super::handle_limits::OpenSlot;
-use super::limits::ENTRIES_MAX;
-use super::local::{is_staging, map_errno, state_at};
-use super::resolve::{MountRelation, MountedPath, OpContext, ResolvedPath, standing};
-use super::staged::{Folder, partial};
+use super::limits::MAX_BATCH_ENTRIES;
+use super::local::{is_staging, map_errno, stat_at};
+use super::resolve::{MountRelation, MountedPath, OpContext, ResolvedPath, mount_relation};
+use super::staged::{FolderId, partial};
 use super::{Attributes, Entry, FileType, VfsError};
 
-/// A folder being read; memory does not grow with the folder.
+/// An open folder listing. Its memory use is independent of the size of the folder.
 pub struct Listing {
-    pub(super) asker: OpContext,
+    pub(super) context: OpContext,
     pub(super) storage: Option<(Arc<Object<Storage>>, OpenSlot)>,
-    pub(super) reader: Arc<Mutex<Reader>>,
+    pub(super) reader: Arc<Mutex<FolderReader>>,
 }
 
 impl Listing {
-    /// At most `max` further entries; none: the end. Entries `.` and `..` are not given.
+    /// Returns up to `max` more entries, excluding `.` and `..`. An empty result marks the end of the listing.
     pub async fn next(&mut self, max: usize) -> Result<Vec<Entry>, VfsError> {
-        let (asker, reader) = (self.asker.clone(), self.reader.clone());
+        let (context, reader) = (self.context.clone(), self.reader.clone());
         let job = move || {
             let mut reader = reader.lock();
-            reader.next(&asker, max)
+            reader.next(&context, max)
         };
         match &self.storage {
-            Some((storage, _)) => self.asker.inner.pool(storage).run(job).await,
+            Some((storage, _)) => self.context.inner.pool(storage).run(job).await,
             None => job(),
         }
     }
 }
 
-/// The state of one listing; lives on the pool while a batch is read.
-pub(super) struct Reader {
+/// State of one listing. Batches are read on the pool.
+pub(super) struct FolderReader {
     path: VirtualPath,
-    /// Where it lies, and its path behind links; `None`: in the tree of mounts only.
-    place: Option<(MountedPath, VirtualPath)>,
-    /// The folder on the disk; `None`: none, or all of it was given.
-    folder: Option<OnDisk>,
-    /// Given first, in place of what the disk has under the name: mounts and the session's own uploads.
-    first: BTreeMap<Bytes, Attributes>,
-    given: Given,
+    /// The folder's mounted path and its path with symbolic links resolved. `None` for a virtual folder.
+    location: Option<(MountedPath, VirtualPath)>,
+    /// The folder on disk. `None` if there is none or it has been read to the end.
+    folder: Option<DiskCursor>,
+    /// Mounts and the session's staged uploads. They are returned first and hide entries of the same name on disk.
+    overlay: BTreeMap<Bytes, Attributes>,
+    returned: ReturnedNames,
 }
 
-/// Names already given from `first`.
+/// Names already returned from `overlay`.
 #[derive(Default)]
-struct Given {
+struct ReturnedNames {
     names: BTreeSet<Bytes>,
-    /// They are folded: the disk may have one in another spelling.
+    /// Whether names are case-folded, because the disk may hold the same name in a different case.
     case_insensitive: bool,
 }
 
-impl Given {
+impl ReturnedNames {
     fn insert(&mut self, name: &Bytes) {
         self.names.insert(match self.case_insensitive {
-            true => folded(name).into(),
+            true => fold_case(name).into(),
             false => name.clone(),
         });
     }
 
     fn contains(&self, name: &[u8]) -> bool {
         match self.case_insensitive {
-            true => self.names.contains(folded(name).as_slice()),
+            true => self.names.contains(fold_case(name).as_slice()),
             false => self.names.contains(name),
         }
     }
 }
 
-/// A folder on the disk: its entries, and then the partials in it.
-struct OnDisk {
+/// Cursor over a folder on disk, which yields its entries and then its partial uploads.
+struct DiskCursor {
     entries: Dir,
-    itself: Folder,
-    /// Once the entries are read to their end: the name of the last partial that was given; empty: none was.
+    id: FolderId,
+    /// Name of the last partial upload returned, or empty if there was none yet. `None` until all entries have been
+    /// read.
     partials_after: Option<Vec<u8>>,
 }
 
-/// Attributes of a folder that exists in the tree of mounts only.
+/// Returns the attributes of a virtual folder, which exists only in the mount tree.
 pub(super) fn virtual_folder(now: UnixMillis) -> Attributes {
     Attributes {
         file_type: FileType::Folder,
@@ -98,103 +100,107 @@ pub(super) fn virtual_folder(now: UnixMillis) -> Attributes {
         accessed: now,
         modified: now,
         links: 2,
-        mark: 0,
+        version_tag: 0,
         partial: false,
     }
 }
 
-/// The names in `path` that lead to mounts, as folders.
+/// Returns the children of `path` that are mount points or lead to one, as virtual folders.
 fn mount_names(access: &Access, path: &VirtualPath, now: UnixMillis) -> BTreeMap<Bytes, Attributes> {
     access
         .mounts()
-        .filter(|mount| access.reaches(&mount.path))
-        .filter_map(|mount| mount.path.below(path))
+        .filter(|mount| access.is_visible_in_scope(&mount.path))
+        .filter_map(|mount| mount.path.relative_to(path))
         .filter_map(|below| below.split(|byte| *byte == b'/').next())
         .filter(|name| !name.is_empty())
         .map(|name| (Bytes::copy_from_slice(name), virtual_folder(now)))
         .collect()
 }
 
-impl Reader {
-    /// A folder that exists in the tree of mounts only.
-    pub(super) fn of_mounts(asker: &OpContext, path: &VirtualPath) -> Result<Self, VfsError> {
-        let access = asker.access()?;
+impl FolderReader {
+    /// Creates a reader for a virtual folder.
+    pub(super) fn for_virtual_folder(context: &OpContext, path: &VirtualPath) -> Result<Self, VfsError> {
+        let access = context.access()?;
         Ok(Self {
             path: path.clone(),
-            place: None,
+            location: None,
             folder: None,
-            first: mount_names(&access, path, asker.inner.clock.now()),
-            given: Given::default(),
+            overlay: mount_names(&access, path, context.inner.clock.now()),
+            returned: ReturnedNames::default(),
         })
     }
 
-    /// Opens a folder; runs on the pool.
-    pub(super) fn open(asker: &OpContext, place: MountedPath) -> Result<Self, VfsError> {
-        let access = asker.access()?;
-        let path = place.path.clone();
-        let spot = match asker.spot(place, true) {
-            Ok(spot) => spot,
-            Err(VfsError::NotFound) if standing(&access, &path) == MountRelation::LeadsToMount => {
-                return Self::of_mounts(asker, &path);
+    /// Opens a folder. Runs on the pool.
+    pub(super) fn open(context: &OpContext, mounted: MountedPath) -> Result<Self, VfsError> {
+        let access = context.access()?;
+        let path = mounted.path.clone();
+        let resolved = match context.resolve(mounted, true) {
+            Ok(resolved) => resolved,
+            Err(VfsError::NotFound) if mount_relation(&access, &path) == MountRelation::LeadsToMount => {
+                return Self::for_virtual_folder(context, &path);
             }
             Err(error) => return Err(error),
         };
-        if spot.seen.is_none() && standing(&access, &path) == MountRelation::LeadsToMount {
-            return Self::of_mounts(asker, &path);
+        if resolved.stat.is_none() && mount_relation(&access, &path) == MountRelation::LeadsToMount {
+            return Self::for_virtual_folder(context, &path);
         }
-        asker.may_at(Operation::List, &spot)?;
-        if spot.seen()?.state.attributes.file_type != FileType::Folder {
+        context.authorize_resolved(Operation::List, &resolved)?;
+        if resolved.stat()?.metadata.attributes.file_type != FileType::Folder {
             return Err(VfsError::NotFolder);
         }
-        let fd = spot
+        let fd = resolved
             .root
-            .open_at(&spot.rel, OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW, 0)
+            .open_at(&resolved.rel, OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW, 0)
             .map_err(|errno| map_errno("opening the folder", errno))?;
-        let folder = OnDisk {
+        let folder = DiskCursor {
             entries: Dir::new(fd).map_err(|errno| map_errno("reading the folder", errno))?,
-            itself: Folder::new(&spot.rel, Some(&spot.seen()?.state)),
+            id: FolderId::new(&resolved.rel, Some(&resolved.stat()?.metadata)),
             partials_after: None,
         };
-        let mut first = BTreeMap::new();
-        let storage = &spot.place.storage.name;
-        for staged in asker.inner.held.in_folder(asker.holder(), storage, &spot.rel) {
+        let mut overlay = BTreeMap::new();
+        let storage = &resolved.mounted.storage.name;
+        for staged in context
+            .inner
+            .uploads
+            .in_folder(context.holder(), storage, &resolved.rel)
+        {
             let name = super::local::split(&staged.read().rel).1.to_vec();
-            first.insert(Bytes::from(name), staged.attributes()?);
+            overlay.insert(Bytes::from(name), staged.attributes()?);
         }
-        first.extend(mount_attributes(asker, &access, &spot, &path));
-        let given = Given {
-            case_insensitive: asker.inner.case_insensitive(&spot.place.storage),
-            ..Given::default()
+        overlay.extend(mount_attributes(context, &access, &resolved, &path));
+        let returned = ReturnedNames {
+            case_insensitive: context.inner.case_insensitive(&resolved.mounted.storage),
+            ..ReturnedNames::default()
         };
         Ok(Self {
             path,
-            place: Some((spot.place, spot.path)),
+            location: Some((resolved.mounted, resolved.path)),
             folder: Some(folder),
-            first,
-            given,
+            overlay,
+            returned,
         })
     }
 
-    /// At most `max` further entries; none: the end. Runs on the pool.
-    pub(super) fn next(&mut self, asker: &OpContext, max: usize) -> Result<Vec<Entry>, VfsError> {
-        asker.session.check().map_err(VfsError::Revoked)?;
-        let access = asker.access()?;
-        if standing(&access, &self.path) == MountRelation::Ordinary || self.folder.is_some() {
+    /// Returns up to `max` more entries, or none at the end. Runs on the pool.
+    pub(super) fn next(&mut self, context: &OpContext, max: usize) -> Result<Vec<Entry>, VfsError> {
+        context.session.check().map_err(VfsError::Revoked)?;
+        let access = context.access()?;
+        if mount_relation(&access, &self.path) == MountRelation::Ordinary || self.folder.is_some() {
             super::resolve::authorize(&access, Operation::List, &self.path)?;
         }
-        if let Some((place, path)) = &self.place {
+        if let Some((mounted, path)) = &self.location {
             super::resolve::authorize(&access, Operation::List, path)?;
-            if !place.is_mounted(&access) {
+            if !mounted.is_mounted(&access) {
                 return Err(VfsError::NotFound);
             }
         }
-        let max = max.clamp(1, ENTRIES_MAX);
+        let max = max.clamp(1, MAX_BATCH_ENTRIES);
         let mut entries = Vec::new();
         while entries.len() < max {
-            let Some((name, attributes)) = self.first.pop_first() else {
+            let Some((name, attributes)) = self.overlay.pop_first() else {
                 break;
             };
-            self.given.insert(&name);
+            self.returned.insert(&name);
             entries.push(Entry { name, attributes });
         }
         while entries.len() < max {
@@ -204,15 +210,17 @@ impl Reader {
             }
         }
         if entries.len() < max {
-            entries.extend(self.partials(asker, max - entries.len())?);
+            entries.extend(self.partials(context, max - entries.len())?);
         }
         Ok(entries)
     }
 
-    /// The next partials, by name, where nothing else has theirs. They are looked for at each batch: an account may have
-    /// many of them, and many listings open.
-    fn partials(&mut self, asker: &OpContext, max: usize) -> Result<Vec<Entry>, VfsError> {
-        let (Some(folder), Some((place, _))) = (&mut self.folder, &self.place) else {
+    /// Returns the next partial uploads in name order, skipping names that are already in use.
+    ///
+    /// They are looked up again for every batch, because an account may have many partial uploads and many open
+    /// listings.
+    fn partials(&mut self, context: &OpContext, max: usize) -> Result<Vec<Entry>, VfsError> {
+        let (Some(folder), Some((mounted, _))) = (&mut self.folder, &self.location) else {
             return Ok(Vec::new());
         };
         let after = folder.partials_after.get_or_insert_default();
@@ -220,17 +228,17 @@ impl Reader {
             .entries
             .fd()
             .map_err(|errno| map_errno("reading the folder", errno))?;
-        let free = |name: &[u8]| !self.given.contains(name) && state_at(fd, name).is_err();
-        let found = partial::shown_in(asker, (place, folder.itself), (after.as_slice(), max), free)?;
-        if let Some(last) = found.last() {
-            after.clone_from(&last.name.shown);
+        let is_unused = |name: &[u8]| !self.returned.contains(name) && stat_at(fd, name).is_err();
+        let partials = partial::visible_in(context, (mounted, folder.id), (after.as_slice(), max), is_unused)?;
+        if let Some(last) = partials.last() {
+            after.clone_from(&last.name.target_name);
         }
-        if found.len() < max {
+        if partials.len() < max {
             self.folder = None;
         }
-        let entries = found.into_iter().map(|found| Entry {
-            name: Bytes::from(found.name.shown),
-            attributes: found.state.attributes,
+        let entries = partials.into_iter().map(|upload| Entry {
+            name: Bytes::from(upload.name.target_name),
+            attributes: upload.metadata.attributes,
         });
         Ok(entries.collect())
     }
@@ -245,7 +253,7 @@ impl Reader {
             };
             let entry = match entry {
                 Ok(entry) => entry,
-                // The folder was removed meanwhile.
+                // The folder was removed during the listing.
                 Err(Errno::NOENT) => {
                     self.folder = None;
                     break;
@@ -253,47 +261,48 @@ impl Reader {
                 Err(errno) => return Err(map_errno("reading the folder", errno)),
             };
             let name = entry.file_name().to_bytes();
-            if matches!(name, b"." | b"..") || is_staging(name) || self.given.contains(name) {
+            if matches!(name, b"." | b"..") || is_staging(name) || self.returned.contains(name) {
                 continue;
             }
             let fd = folder
                 .entries
                 .fd()
                 .map_err(|errno| map_errno("reading the folder", errno))?;
-            let state = match state_at(fd, name) {
-                Ok(state) => state,
+            let metadata = match stat_at(fd, name) {
+                Ok(metadata) => metadata,
                 // Removed since the folder was read.
                 Err(Errno::NOENT) => continue,
-                Err(errno) => return Err(map_errno("looking at an entry", errno)),
+                Err(errno) => return Err(map_errno("reading an entry's metadata", errno)),
             };
             return Ok(Some(Entry {
                 name: Bytes::copy_from_slice(name),
-                attributes: state.attributes,
+                attributes: metadata.attributes,
             }));
         }
         Ok(None)
     }
 }
 
-/// The mounts seen in `path`, with the attributes of their own folders where those lie on the storage `root`. Others
-/// are not asked: a storage that hangs must not hold up the listing of another.
+/// Returns the mounts visible in `path`, with their real attributes if they are on the same storage as `resolved`.
+///
+/// Other storages are not accessed, so that a hung storage cannot block the listing of another.
 fn mount_attributes(
-    asker: &OpContext,
+    context: &OpContext,
     access: &Access,
-    spot: &ResolvedPath,
+    resolved: &ResolvedPath,
     path: &VirtualPath,
 ) -> BTreeMap<Bytes, Attributes> {
-    let mut names = mount_names(access, path, asker.inner.clock.now());
+    let mut names = mount_names(access, path, context.inner.clock.now());
     for (name, attributes) in &mut names {
         let Ok(child) = path.join(name) else { continue };
-        // The first at a place hides the others.
-        let there = access.mounts().find(|mount| mount.path == child);
-        let here = |mount: &&Mount| mount.storage == spot.place.storage.name;
-        let Some(mount) = there.filter(here) else {
+        // The first mount at a path hides the others.
+        let mount_at_child = access.mounts().find(|mount| mount.path == child);
+        let on_same_storage = |mount: &&Mount| mount.storage == resolved.mounted.storage.name;
+        let Some(mount) = mount_at_child.filter(on_same_storage) else {
             continue;
         };
-        if let Ok(Some(seen)) = spot.root.lstat(&mount.folder.as_bytes()[1..]) {
-            *attributes = seen.state.attributes;
+        if let Ok(Some(stat)) = resolved.root.lstat(&mount.folder.as_bytes()[1..]) {
+            *attributes = stat.metadata.attributes;
         }
     }
     names

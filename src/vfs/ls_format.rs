@@ -1,31 +1,32 @@
-//! Entries as `ls -l` shows them to people: one line each, whatever a name holds. Times are in UTC.
+//! Formats folder entries like `ls -l`. Each entry is exactly one line, whatever its name contains. Times are in UTC.
 //!
-//! What goes before and behind a line on the wire is left to `protocols`.
+//! The protocols add any framing and line terminators.
 
 use argosy_model::clock::UnixMillis;
 
 use super::{Attributes, Entry, FileType};
 
-/// `-rw-r--r--    1 1000     1000          123 Nov 23 10:00 name`, and ` -> target` where one is given.
+/// Formats an entry as `-rw-r--r--    1 1000     1000          123 Nov 23 10:00 name`, followed by ` -> target` if a
+/// target is given.
 pub fn long_line(entry: &Entry, target: Option<&[u8]>, now: UnixMillis) -> Vec<u8> {
-    line(entry, target, &date_text(entry.attributes.modified, now))
+    format_line(entry, target, &format_date(entry.attributes.modified, now))
 }
 
-/// The same with a whole date, as `ls -l --full-time` has it: `2026-11-23 10:05:00.000000000 +0000`.
-pub fn dated_line(entry: &Entry, target: Option<&[u8]>) -> Vec<u8> {
-    let modified = in_utc(entry.attributes.modified);
-    line(
+/// Formats an entry with a full timestamp, like `ls -l --full-time`: `2026-11-23 10:05:00.000000000 +0000`.
+pub fn full_time_line(entry: &Entry, target: Option<&[u8]>) -> Vec<u8> {
+    let modified = to_utc(entry.attributes.modified);
+    format_line(
         entry,
         target,
         &modified.strftime("%Y-%m-%d %H:%M:%S.%9f %z").to_string(),
     )
 }
 
-fn line(entry: &Entry, target: Option<&[u8]>, date: &str) -> Vec<u8> {
+fn format_line(entry: &Entry, target: Option<&[u8]>, date: &str) -> Vec<u8> {
     let attributes = &entry.attributes;
     let line = format!(
         "{} {:>4} {:<8} {:<8} {:>10} {} ",
-        mode_text(attributes),
+        format_mode(attributes),
         attributes.links,
         attributes.uid,
         attributes.gid,
@@ -33,21 +34,21 @@ fn line(entry: &Entry, target: Option<&[u8]>, date: &str) -> Vec<u8> {
         date
     );
     let mut line = line.into_bytes();
-    put_name(&mut line, &entry.name);
+    push_name(&mut line, &entry.name);
     if let Some(target) = target {
         line.extend_from_slice(b" -> ");
-        put_name(&mut line, target);
+        push_name(&mut line, target);
     }
     line
 }
 
-/// Adds a name to a line. Control characters show as `?`, so that no name can forge a second line.
-pub fn put_name(line: &mut Vec<u8>, name: &[u8]) {
-    let shown = |byte: &u8| if byte.is_ascii_control() { b'?' } else { *byte };
-    line.extend(name.iter().map(shown));
+/// Appends a name to a line. Control characters are replaced with `?`, so that a name cannot forge a second line.
+pub fn push_name(line: &mut Vec<u8>, name: &[u8]) {
+    let sanitize = |byte: &u8| if byte.is_ascii_control() { b'?' } else { *byte };
+    line.extend(name.iter().map(sanitize));
 }
 
-fn mode_text(attributes: &Attributes) -> String {
+fn format_mode(attributes: &Attributes) -> String {
     let mut text = String::with_capacity(10);
     text.push(match attributes.file_type {
         FileType::File => '-',
@@ -69,15 +70,15 @@ fn mode_text(attributes: &Attributes) -> String {
     text
 }
 
-fn in_utc(at: UnixMillis) -> jiff::ZonedDateTime {
-    at.to_timestamp().to_zoned_datetime(jiff::tz::TimeZone::UTC)
+fn to_utc(time: UnixMillis) -> jiff::ZonedDateTime {
+    time.to_timestamp().to_zoned_datetime(jiff::tz::TimeZone::UTC)
 }
 
-/// As ls does: the time of day for what is younger than half a year, else the year.
-fn date_text(at: UnixMillis, now: UnixMillis) -> String {
+/// Formats a date like `ls`, with the time of day if it is less than six months old and the year otherwise.
+fn format_date(time: UnixMillis, now: UnixMillis) -> String {
     const HALF_A_YEAR_MILLIS: i64 = 182 * 24 * 3600 * 1000;
-    let recent = at <= now && now.0.saturating_sub(at.0) < HALF_A_YEAR_MILLIS;
-    in_utc(at)
+    let recent = time <= now && now.0.saturating_sub(time.0) < HALF_A_YEAR_MILLIS;
+    to_utc(time)
         .strftime(if recent { "%b %e %H:%M" } else { "%b %e  %Y" })
         .to_string()
 }
@@ -100,7 +101,7 @@ mod tests {
                 accessed: UnixMillis(0),
                 modified: UnixMillis::from_rfc3339("2026-11-23T10:05:00.25Z").unwrap(),
                 links: 1,
-                mark: 0,
+                version_tag: 0,
                 partial: false,
             },
         }
@@ -114,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn an_entry_shows_as_ls_shows_it() {
+    fn formats_entries_like_ls() {
         let (soon, later) = ("2026-11-24T00:00:00Z", "2027-11-24T00:00:00Z");
         let rest = "   1 1000     100             123 Nov 23";
         check(
@@ -144,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn a_time_beyond_the_year_9999_shows_as_the_latest_and_not_as_1970() {
+    fn clamps_times_beyond_year_9999() {
         let mut late = entry(b"a", (FileType::File, 0o644));
         late.attributes.modified = UnixMillis(i64::MAX);
         let line = String::from_utf8(long_line(&late, None, UnixMillis(0))).unwrap();
@@ -152,8 +153,8 @@ mod tests {
     }
 
     #[test]
-    fn a_whole_date_can_be_shown() {
-        let line = dated_line(&entry(b"a b", (FileType::Link, 0o777)), Some(b"c"));
+    fn formats_full_timestamp() {
+        let line = full_time_line(&entry(b"a b", (FileType::Link, 0o777)), Some(b"c"));
         let expected = "lrwxrwxrwx    1 1000     100             123 2026-11-23 10:05:00.250000000 +0000 a b -> c";
         assert_eq!(String::from_utf8(line).unwrap(), expected);
     }

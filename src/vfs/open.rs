@@ -1,6 +1,6 @@
-//! Opening and making files: which way a file is opened, and which rights that takes.
+//! Opens and creates files, and determines which permissions that requires.
 //!
-//! A new or emptied file is staged; an existing one is opened in place; a partial is gone on with.
+//! A new or truncated file is staged, an existing file is opened in place, and a partial upload is resumed.
 
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
@@ -11,371 +11,379 @@ use argosy_model::path::VirtualPath;
 use argosy_session::Session;
 use rustix::fs::OFlags;
 
-use super::fast_path::READING;
-use super::file::{Counts, OpenFileInner};
+use super::fast_path::READ_FLAGS;
+use super::file::{IoState, OpenFileInner};
 use super::handle_authz::CachedPermission;
 use super::handle_limits::OpenSlot;
-use super::limits::{ATTEMPTS_MAX, UPLOAD_DESCRIPTORS};
-use super::local::{self, FileState, FsKind, check_reserve, map_errno, state_of};
-use super::path_ops::refuse_mounts_at;
+use super::limits::{MAX_ATTEMPTS, UPLOAD_DESCRIPTORS};
+use super::local::{self, FsKind, Metadata, check_reserve, fstat, map_errno};
+use super::path_ops::check_not_mount_resolved;
 use super::resolve::{MountedPath, OpContext, ResolvedPath};
-use super::staged::{Stage, Staged, Steps, partial, takeover};
-use super::write_queue::Writes;
+use super::staged::{ResumableState, Stage, StagedUpload, partial, takeover};
+use super::write_queue::WriteQueue;
 use super::{Attributes, FileType, OpenFile, OpenOptions, Vfs, VfsError};
 
-/// Mode of a new file unless the client says otherwise.
+/// Default mode of a new file.
 pub(super) const FILE_MODE: u32 = 0o644;
 
 impl Vfs {
-    /// Opens what is there for reading. `None`: it is a folder, and who reads both was refused nothing.
+    /// Opens `path` for reading. Returns `None` for a folder without recording a failed open, for callers that accept
+    /// both files and folders.
     pub async fn open_unless_folder(
         &self,
         session: &Arc<Session>,
         path: &VirtualPath,
     ) -> Result<Option<OpenFile>, VfsError> {
-        let asker = self.asker(session);
+        let context = self.context(session);
         let options = OpenOptions {
             read: true,
             ..OpenOptions::default()
         };
-        let error = match Self::open_file(&asker, path, &options).await {
+        let error = match Self::open_file(&context, path, &options).await {
             Ok(file) => return Ok(Some(file)),
             Err(error) => error,
         };
-        let found = self.attributes(session, path, true).await;
-        if found.is_ok_and(|found| found.file_type == FileType::Folder) {
+        let attributes = self.attributes(session, path, true).await;
+        if attributes.is_ok_and(|attributes| attributes.file_type == FileType::Folder) {
             return Ok(None);
         }
-        asker.record(FileVerb::OpenFailed, path, None, 0, Some(&error));
+        context.record(FileVerb::OpenFailed, path, None, 0, Some(&error));
         Err(error)
     }
 }
 
-/// Opens a place on the pool of its storage. Where much must be copied before, that is done first, by few of its threads.
-pub(super) async fn on_pool(
-    asker: &OpContext,
-    place: &MountedPath,
+/// Opens a file on its storage's pool. If a large partial upload must be copied first, copies it in bulk jobs and
+/// retries.
+pub(super) async fn open_on_pool(
+    context: &OpContext,
+    mounted: &MountedPath,
     options: &OpenOptions,
     mut slot: OpenSlot,
 ) -> Result<OpenFile, VfsError> {
     let mut attempts = 1;
     loop {
-        let (job_place, options) = (place.clone(), options.clone());
-        // A handle from the start: one that nobody takes any more ends on the pool, not on the thread that drops it.
-        let job = move |asker: &OpContext| open(asker, job_place, &options, slot).map(OpenFile::new);
-        let opened = asker.run(place, job).await;
-        if attempts == ATTEMPTS_MAX || !matches!(opened, Err(VfsError::Busy(_))) {
+        let (job_path, options) = (mounted.clone(), options.clone());
+        // Create the handle inside the job, so that the file is closed on the pool even if the caller has gone away.
+        let job = move |context: &OpContext| open(context, job_path, &options, slot).map(OpenFile::new);
+        let opened = context.run(mounted, job).await;
+        if attempts == MAX_ATTEMPTS || !matches!(opened, Err(VfsError::Busy(_))) {
             return opened;
         }
         attempts += 1;
-        takeover::bring(asker, place, None).await?;
-        slot = asker.inner.slots.take(&asker.session)?;
+        takeover::copy_in_slices(context, mounted, None).await?;
+        slot = context.inner.handle_limiter.acquire(&context.session)?;
     }
 }
 
-/// Opens a place as `options` say; runs on the pool.
+/// Resolves a path and opens it according to `options`. Runs on the pool.
 fn open(
-    asker: &OpContext,
-    place: MountedPath,
+    context: &OpContext,
+    mounted: MountedPath,
     options: &OpenOptions,
     slot: OpenSlot,
 ) -> Result<OpenFileInner, VfsError> {
-    let spot = asker.spot(place, !(options.create && options.exclusive))?;
-    open_at(asker, spot, options, slot)
+    let resolved = context.resolve(mounted, !(options.create && options.exclusive))?;
+    open_at(context, resolved, options, slot)
 }
 
-/// Opens what was found, or makes it; runs on the pool, or where nothing waits.
+/// Opens or creates the file at a resolved path. Runs on the pool, or inline if it cannot block.
 pub(super) fn open_at(
-    asker: &OpContext,
-    spot: ResolvedPath,
+    context: &OpContext,
+    resolved: ResolvedPath,
     options: &OpenOptions,
     slot: OpenSlot,
 ) -> Result<OpenFileInner, VfsError> {
-    let storage = spot.place.storage.clone();
-    let opened = open_found(asker, spot, options, slot);
+    let storage = resolved.mounted.storage.clone();
+    let opened = open_resolved(context, resolved, options, slot);
     opened.inspect_err(|error| {
-        // Once no upload begins any more, none is there to find the disk full.
+        // Report a full disk here too. Once uploads can no longer start, no write would detect it.
         if *error == VfsError::Full {
-            asker.inner.health.failed(&storage.name, error, &asker.inner.journal);
+            context
+                .inner
+                .health
+                .record_failure(&storage.name, error, &context.inner.journal);
         }
     })
 }
 
-fn open_found(
-    asker: &OpContext,
-    spot: ResolvedPath,
+fn open_resolved(
+    context: &OpContext,
+    resolved: ResolvedPath,
     options: &OpenOptions,
     slot: OpenSlot,
 ) -> Result<OpenFileInner, VfsError> {
     if !options.write && (options.create || options.truncate || options.append || options.exclusive) {
         return Err(VfsError::Unsupported(
-            "making or emptying a file needs it opened for writing".to_owned(),
+            "creating or truncating a file requires write access".to_owned(),
         ));
     }
     if !options.write && !options.read {
         return Err(VfsError::Unsupported(
-            "a file is opened for reading, for writing or for both".to_owned(),
+            "a file must be opened for reading, writing or both".to_owned(),
         ));
     }
-    if spot.path != spot.place.path {
-        asker.may_open(options.wanted(), &spot.path)?;
+    if resolved.path != resolved.mounted.path {
+        context.authorize_open(options.operation(), &resolved.path)?;
     }
     if options.write {
-        // No listing would show a file in the place of a folder that leads to a mount.
-        refuse_mounts_at(asker, &spot, VfsError::IsFolder)?;
+        // A file would be hidden in listings by the virtual folder that leads to a mount.
+        check_not_mount_resolved(context, &resolved, VfsError::IsFolder)?;
     }
     let exclusive = options.create && options.exclusive;
-    let opening = Opening {
-        asker,
+    let opener = Opener {
+        context,
         options,
         slot,
-        lies: spot.root.lies,
+        fs_kind: resolved.root.fs_kind,
     };
-    let held = asker
+    let own_upload = context
         .inner
-        .held
-        .get(asker.holder(), &spot.place.storage.name, &spot.rel);
-    if let Some(staged) = held.filter(|staged| staged.read().stage == Stage::Active) {
+        .uploads
+        .get(context.holder(), &resolved.mounted.storage.name, &resolved.rel);
+    if let Some(staged) = own_upload.filter(|staged| staged.read().stage == Stage::Active) {
         if exclusive {
             return Err(VfsError::Exists);
         }
         if !options.truncate {
-            return opening.shared(spot, staged);
+            return opener.open_shared(resolved, staged);
         }
     }
-    let kind = spot.seen.as_ref().map(|seen| seen.state.attributes.file_type);
+    let kind = resolved.stat.as_ref().map(|stat| stat.metadata.attributes.file_type);
     match kind {
         Some(FileType::Folder) => Err(VfsError::IsFolder),
         Some(_) if exclusive => Err(VfsError::Exists),
         Some(FileType::Link) => Err(VfsError::NotFound),
-        Some(FileType::Other) => Err(VfsError::Unsupported("it is neither file nor folder".to_owned())),
-        Some(FileType::File) if options.truncate => opening.emptied(spot),
-        Some(FileType::File) => opening.in_place(spot),
-        None => opening.missing(spot, exclusive),
+        Some(FileType::Other) => Err(VfsError::Unsupported("not a regular file or folder".to_owned())),
+        Some(FileType::File) if options.truncate => opener.open_truncated(resolved),
+        Some(FileType::File) => opener.open_in_place(resolved),
+        None => opener.open_missing(resolved, exclusive),
     }
 }
 
-/// Goes on with an upload in steps; `None`: its bytes are gone. Runs on the pool.
-pub(super) fn steps(
-    asker: &OpContext,
-    spot: ResolvedPath,
-    steps: Steps,
+/// Reopens a resumable upload. Returns `None` if its staged file no longer exists. Runs on the pool.
+pub(super) fn open_resumable(
+    context: &OpContext,
+    resolved: ResolvedPath,
+    resumable: ResumableState,
     slot: OpenSlot,
 ) -> Result<Option<OpenFileInner>, VfsError> {
     let options = &OpenOptions {
         write: true,
         ..OpenOptions::default()
     };
-    let opening = Opening {
-        asker,
+    let opener = Opener {
+        context,
         options,
         slot,
-        lies: None,
+        fs_kind: None,
     };
-    let rights = opening.either_right(&spot)?;
-    check_reserve_at(&spot)?;
-    let staged = partial::take_steps(asker, spot, steps)?;
-    Ok(staged.map(|staged| opening.core_of(staged, rights)))
+    let permissions = opener.authorize_upload(&resolved)?;
+    check_reserve_at(&resolved)?;
+    let staged = partial::take_over_resumable(context, resolved, resumable)?;
+    Ok(staged.map(|staged| opener.finish_staged(staged, permissions)))
 }
 
-struct Opening<'a> {
-    asker: &'a OpContext,
+struct Opener<'a> {
+    context: &'a OpContext,
     options: &'a OpenOptions,
     slot: OpenSlot,
-    /// On what sort of file system; `None`: nobody has looked.
-    lies: Option<FsKind>,
+    /// Kind of file system, if already known.
+    fs_kind: Option<FsKind>,
 }
 
-impl Opening<'_> {
-    /// The rights that are needed, if the account has them: for reading and for writing.
-    fn rights(
+impl Opener<'_> {
+    /// Authorizes the requested access and returns the read and write permissions.
+    fn authorize(
         &self,
-        spot: &ResolvedPath,
-        writes: Operation,
+        resolved: &ResolvedPath,
+        write_operation: Operation,
     ) -> Result<(Option<CachedPermission>, Option<CachedPermission>), VfsError> {
-        self.asker.may_carry_at(spot)?;
-        let right = |wanted: bool, operation: Operation| {
-            wanted
+        self.context.check_file_filters_resolved(resolved)?;
+        let check_if = |needed: bool, operation: Operation| {
+            needed
                 .then(|| {
-                    self.asker
-                        .may_at(operation, spot)
+                    self.context
+                        .authorize_resolved(operation, resolved)
                         .map(|()| CachedPermission::new(operation))
                 })
                 .transpose()
         };
         Ok((
-            right(self.options.read, Operation::Read)?,
-            right(self.options.write, writes)?,
+            check_if(self.options.read, Operation::Read)?,
+            check_if(self.options.write, write_operation)?,
         ))
     }
 
-    /// The rights by whichever of the two let the upload begin.
-    fn either_right(
+    /// Authorizes access to an existing upload, which may have been started with either `Write` or `Overwrite`.
+    fn authorize_upload(
         &self,
-        spot: &ResolvedPath,
+        resolved: &ResolvedPath,
     ) -> Result<(Option<CachedPermission>, Option<CachedPermission>), VfsError> {
-        self.rights(spot, Operation::Write)
-            .or_else(|error| self.rights(spot, Operation::Overwrite).map_err(|_| error))
+        self.authorize(resolved, Operation::Write)
+            .or_else(|error| self.authorize(resolved, Operation::Overwrite).map_err(|_| error))
     }
 
-    /// An existing file, in place: readers see what is written at once. Not the old file of an interrupted upload.
-    fn in_place(self, mut spot: ResolvedPath) -> Result<OpenFileInner, VfsError> {
-        let writes = if self.options.append {
+    /// Opens an existing file in place, so that readers see writes immediately. Write access is rejected if an
+    /// interrupted upload was about to replace the file.
+    fn open_in_place(self, mut resolved: ResolvedPath) -> Result<OpenFileInner, VfsError> {
+        let write_operation = if self.options.append {
             Operation::Append
         } else {
             Operation::Overwrite
         };
-        let (reads, writes) = self.rights(&spot, writes)?;
-        let (fd, state) = match spot.seen.take() {
-            Some(seen) if spot.opened => (seen.fd, seen.state),
-            _ => self.open_again(&spot)?,
+        let (reads, writes) = self.authorize(&resolved, write_operation)?;
+        let (fd, metadata) = match resolved.stat.take() {
+            Some(stat) if resolved.is_open => (stat.fd, stat.metadata),
+            _ => self.reopen(&resolved)?,
         };
         if self.options.write {
-            check_reserve(&fd, spot.place.storage.spec.reserve.0)?;
-            partial::refuse_mix(self.asker, &spot, &state)?;
+            check_reserve(&fd, resolved.mounted.storage.spec.reserve.0)?;
+            partial::check_no_hidden_partial(self.context, &resolved, &metadata)?;
         }
-        let asker = self.asker;
-        let mut core = self.core(spot.place, spot.path, Arc::new(fd), (reads, writes), None);
-        core.found = Some(state.attributes);
-        // What the account has is at hand here; the first use of the file would gather it anew. A refusal is told there.
-        if let Ok(access) = asker.access() {
-            for right in [&core.reads, &core.writes].into_iter().flatten() {
-                let _ = core.judge_on(&access, right);
+        let context = self.context;
+        let mut file = self.finish(resolved.mounted, resolved.path, Arc::new(fd), (reads, writes), None);
+        file.attributes_at_open = Some(metadata.attributes);
+        // Prime the permission cache while `Access` is at hand, so that the first read or write need not rebuild it. A
+        // denial is reported by that first call.
+        if let Ok(access) = context.access() {
+            for permission in [&file.read_permission, &file.write_permission].into_iter().flatten() {
+                let _ = file.check_permission_in(&access, permission);
             }
         }
-        Ok(core)
+        Ok(file)
     }
 
-    /// Opens a file that was looked at as it is needed.
-    fn open_again(&self, spot: &ResolvedPath) -> Result<(OwnedFd, FileState), VfsError> {
+    /// Opens a file with the requested access mode after it has been looked up.
+    fn reopen(&self, resolved: &ResolvedPath) -> Result<(OwnedFd, Metadata), VfsError> {
         let mut flags = match (self.options.read, self.options.write) {
-            (true, true) => READING | OFlags::RDWR,
-            (false, true) => READING | OFlags::WRONLY,
-            _ => READING,
+            (true, true) => READ_FLAGS | OFlags::RDWR,
+            (false, true) => READ_FLAGS | OFlags::WRONLY,
+            _ => READ_FLAGS,
         };
         if self.options.append {
             flags |= OFlags::APPEND;
         }
-        let fd = spot
+        let fd = resolved
             .root
-            .open_at(&spot.rel, flags, 0)
+            .open_at(&resolved.rel, flags, 0)
             .map_err(|errno| map_errno("opening the file", errno))?;
-        let state = state_of(&fd).map_err(|errno| map_errno("looking at the file", errno))?;
-        if state.attributes.file_type != FileType::File {
-            return Err(VfsError::Unsupported("it is no ordinary file any more".to_owned()));
+        let metadata = fstat(&fd).map_err(|errno| map_errno("reading the file's metadata", errno))?;
+        if metadata.attributes.file_type != FileType::File {
+            return Err(VfsError::Unsupported("no longer a regular file".to_owned()));
         }
-        Ok((fd, state))
+        Ok((fd, metadata))
     }
 
-    /// An existing file that is emptied: staged; the old one stays for the others until the end.
-    fn emptied(self, spot: ResolvedPath) -> Result<OpenFileInner, VfsError> {
-        let rights = self.rights(&spot, Operation::Overwrite)?;
-        let Attributes { mode, size, .. } = spot.seen()?.state.attributes;
-        let mut core = self.staged(spot, mode, false, rights)?;
-        core.replaces = size;
-        Ok(core)
+    /// Truncates an existing file by staging a replacement. Other sessions see the old file until the commit.
+    fn open_truncated(self, resolved: ResolvedPath) -> Result<OpenFileInner, VfsError> {
+        let permissions = self.authorize(&resolved, Operation::Overwrite)?;
+        let Attributes { mode, size, .. } = resolved.stat()?.metadata.attributes;
+        let mut file = self.create_staged(resolved, mode, false, permissions)?;
+        file.replaced_size = size;
+        Ok(file)
     }
 
-    /// A name that no finished file has.
-    fn missing(self, spot: ResolvedPath, exclusive: bool) -> Result<OpenFileInner, VfsError> {
+    /// Opens a name that has no published file, by resuming a partial upload or staging a new one.
+    fn open_missing(self, resolved: ResolvedPath, exclusive: bool) -> Result<OpenFileInner, VfsError> {
         let options = self.options;
         if !options.write {
-            // Where the account is shown a partial, it is told why it cannot read it.
-            return Err(match partial::shown(self.asker, &spot)? {
+            // A partial upload appears in listings, so report it as unreadable rather than missing.
+            return Err(match partial::visible_at(self.context, &resolved)? {
                 Some(_) => VfsError::Denied(Operation::Read),
                 None => VfsError::NotFound,
             });
         }
-        let rights = self.rights(&spot, Operation::Write)?;
-        let spot = if options.truncate || exclusive {
-            spot
+        let permissions = self.authorize(&resolved, Operation::Write)?;
+        let resolved = if options.truncate || exclusive {
+            resolved
         } else {
-            check_reserve_at(&spot)?;
-            match partial::take_over(self.asker, spot)? {
-                Ok(staged) => return Ok(self.core_of(staged, rights)),
-                Err(spot) => spot,
+            check_reserve_at(&resolved)?;
+            match partial::take_over(self.context, resolved)? {
+                Ok(staged) => return Ok(self.finish_staged(staged, permissions)),
+                Err(resolved) => resolved,
             }
         };
         if !options.create {
             return Err(VfsError::NotFound);
         }
-        if spot.name().is_empty() {
+        if resolved.name().is_empty() {
             return Err(VfsError::IsFolder);
         }
-        self.staged(spot, options.mode.unwrap_or(FILE_MODE), exclusive, rights)
+        self.create_staged(resolved, options.mode.unwrap_or(FILE_MODE), exclusive, permissions)
     }
 
-    /// A new staged upload.
-    fn staged(
+    /// Starts a new staged upload.
+    fn create_staged(
         self,
-        spot: ResolvedPath,
+        resolved: ResolvedPath,
         mode: u32,
         exclusive: bool,
-        rights: (Option<CachedPermission>, Option<CachedPermission>),
+        permissions: (Option<CachedPermission>, Option<CachedPermission>),
     ) -> Result<OpenFileInner, VfsError> {
-        check_reserve_at(&spot)?;
-        let staged = Staged::create(self.asker, spot, mode, exclusive)?;
-        Ok(self.core_of(staged, rights))
+        check_reserve_at(&resolved)?;
+        let staged = StagedUpload::create(self.context, resolved, mode, exclusive)?;
+        Ok(self.finish_staged(staged, permissions))
     }
 
-    /// The session's own staged upload once more.
-    fn shared(self, spot: ResolvedPath, staged: Arc<Staged>) -> Result<OpenFileInner, VfsError> {
-        let rights = self.either_right(&spot)?;
+    /// Opens another handle to one of the session's staged uploads.
+    fn open_shared(self, resolved: ResolvedPath, staged: Arc<StagedUpload>) -> Result<OpenFileInner, VfsError> {
+        let permissions = self.authorize_upload(&resolved)?;
         if self.options.write {
             staged.add_writer();
         }
-        Ok(self.core_of(staged, rights))
+        Ok(self.finish_staged(staged, permissions))
     }
 
-    fn core_of(
+    fn finish_staged(
         self,
-        staged: Arc<Staged>,
-        rights: (Option<CachedPermission>, Option<CachedPermission>),
+        staged: Arc<StagedUpload>,
+        permissions: (Option<CachedPermission>, Option<CachedPermission>),
     ) -> OpenFileInner {
-        let (place, path) = {
+        let (mounted, path) = {
             let state = staged.read();
-            (state.place.clone(), state.path.clone())
+            (state.mounted.clone(), state.path.clone())
         };
         let fd = staged.file.clone();
-        self.core(place, path, fd, rights, Some(staged))
+        self.finish(mounted, path, fd, permissions, Some(staged))
     }
 
-    fn core(
+    fn finish(
         mut self,
-        place: MountedPath,
+        mounted: MountedPath,
         path: argosy_model::path::VirtualPath,
         fd: Arc<OwnedFd>,
         (reads, writes): (Option<CachedPermission>, Option<CachedPermission>),
-        staged: Option<Arc<Staged>>,
+        staged: Option<Arc<StagedUpload>>,
     ) -> OpenFileInner {
-        // Asked here, where it may wait: later it is needed where nothing may.
-        let lies = self.lies.or_else(|| local::lies(&*fd));
+        // Query the file system now, while blocking is allowed. The result is needed later on threads that must not
+        // block.
+        let fs_kind = self.fs_kind.or_else(|| local::detect_fs_kind(&*fd));
         if staged.is_some() {
-            self.slot.holds(UPLOAD_DESCRIPTORS);
+            self.slot.add_descriptors(UPLOAD_DESCRIPTORS);
         }
         OpenFileInner {
-            asker: self.asker.to_keep(),
-            place,
+            context: self.context.without_cache(),
+            mounted,
             path,
             fd,
-            found: None,
-            reads,
-            writes,
+            attributes_at_open: None,
+            read_permission: reads,
+            write_permission: writes,
             append: self.options.append,
             staged,
-            replaces: 0,
-            lies,
-            counts: Counts::default(),
-            queued: Writes::default(),
+            replaced_size: 0,
+            fs_kind,
+            io_state: IoState::default(),
+            write_queue: WriteQueue::default(),
             _slot: self.slot,
         }
     }
 }
 
-fn check_reserve_at(spot: &ResolvedPath) -> Result<(), VfsError> {
-    let reserve = spot.place.storage.spec.reserve.0;
+fn check_reserve_at(resolved: &ResolvedPath) -> Result<(), VfsError> {
+    let reserve = resolved.mounted.storage.spec.reserve.0;
     if reserve == 0 {
         return Ok(());
     }
-    check_reserve(&spot.root.folder(b"")?, reserve)
+    check_reserve(&resolved.root.open_folder(b"")?, reserve)
 }

@@ -1,6 +1,6 @@
-//! Operations on names: look, set attributes, make and remove folders, remove files.
+//! Single-path operations: get and set attributes, create and remove folders, and remove files.
 //!
-//! Moving and linking are left to `rename_link`. Everything here runs on the pool.
+//! Renaming and linking are in `rename_link`. Everything here runs on the pool.
 
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
@@ -12,98 +12,102 @@ use rustix::io::Errno;
 
 use super::local::{self, MODE_MASK, map_errno};
 use super::resolve::{MountRelation, MountedPath, OpContext, ResolvedPath};
-use super::staged::{Stage, Staged, partial};
+use super::staged::{Stage, StagedUpload, partial};
 use super::{AttributeChange, Attributes, FileType, VfsError};
 
-/// Mode of a new folder unless the client says otherwise.
+/// Default mode of a new folder.
 pub(super) const FOLDER_MODE: u32 = 0o755;
 
-/// The upload that the session holds under this name.
-pub(super) fn own_upload(asker: &OpContext, spot: &ResolvedPath) -> Option<Arc<Staged>> {
-    let held = asker
+/// Returns the session's active staged upload at this path, if any.
+pub(super) fn own_upload(context: &OpContext, resolved: &ResolvedPath) -> Option<Arc<StagedUpload>> {
+    let upload = context
         .inner
-        .held
-        .get(asker.holder(), &spot.place.storage.name, &spot.rel);
-    held.filter(|staged| staged.read().stage == Stage::Active)
+        .uploads
+        .get(context.holder(), &resolved.mounted.storage.name, &resolved.rel);
+    upload.filter(|staged| staged.read().stage == Stage::Active)
 }
 
-/// Attributes of a place.
-pub(super) fn attributes(asker: &OpContext, place: MountedPath, follow: bool) -> Result<Attributes, VfsError> {
-    let asked = place.path.clone();
-    match asker.spot(place, follow) {
-        Ok(spot) => attributes_at(asker, &spot),
-        Err(VfsError::NotFound) => virtual_folder(asker, &asked),
+/// Resolves a path and returns its attributes.
+pub(super) fn attributes(context: &OpContext, mounted: MountedPath, follow: bool) -> Result<Attributes, VfsError> {
+    let requested = mounted.path.clone();
+    match context.resolve(mounted, follow) {
+        Ok(resolved) => attributes_at(context, &resolved),
+        Err(VfsError::NotFound) => virtual_folder(context, &requested),
         Err(error) => Err(error),
     }
 }
 
-/// Attributes of what was found.
-pub(super) fn attributes_at(asker: &OpContext, spot: &ResolvedPath) -> Result<Attributes, VfsError> {
-    if spot.path != spot.place.path {
-        asker.may_look(&spot.path)?;
+/// Returns the attributes of a resolved path.
+pub(super) fn attributes_at(context: &OpContext, resolved: &ResolvedPath) -> Result<Attributes, VfsError> {
+    if resolved.path != resolved.mounted.path {
+        context.authorize_stat(&resolved.path)?;
     }
-    if let Some(staged) = own_upload(asker, spot) {
+    if let Some(staged) = own_upload(context, resolved) {
         return staged.attributes();
     }
-    if let Some(seen) = &spot.seen {
-        return Ok(seen.state.attributes.clone());
+    if let Some(stat) = &resolved.stat {
+        return Ok(stat.metadata.attributes.clone());
     }
-    match partial::shown(asker, spot)? {
-        Some(found) => Ok(found.state.attributes),
-        None => virtual_folder(asker, &spot.place.path),
+    match partial::visible_at(context, resolved)? {
+        Some(upload) => Ok(upload.metadata.attributes),
+        None => virtual_folder(context, &resolved.mounted.path),
     }
 }
 
-/// A folder that is there only because it leads to a mount.
-fn virtual_folder(asker: &OpContext, path: &VirtualPath) -> Result<Attributes, VfsError> {
-    match asker.standing(path)? {
-        MountRelation::LeadsToMount => Ok(super::listing::virtual_folder(asker.inner.clock.now())),
+/// Returns the attributes of a virtual folder if `path` leads to a mount, and `NotFound` otherwise.
+fn virtual_folder(context: &OpContext, path: &VirtualPath) -> Result<Attributes, VfsError> {
+    match context.mount_relation(path)? {
+        MountRelation::LeadsToMount => Ok(super::listing::virtual_folder(context.inner.clock.now())),
         _ => Err(VfsError::NotFound),
     }
 }
 
-/// Changes attributes by path; `follow`: behind a symbolic link at its end. The session's own upload needs the right
-/// to write only.
+/// Changes attributes by path, following a final symbolic link if `follow` is set. For the session's own upload, the
+/// write permission is enough.
 pub(super) fn set_attributes(
-    asker: &OpContext,
-    place: MountedPath,
+    context: &OpContext,
+    mounted: MountedPath,
     change: &AttributeChange,
     follow: bool,
 ) -> Result<(), VfsError> {
-    let spot = asker.spot(place, follow)?;
-    let staged = own_upload(asker, &spot);
-    let change = &match &spot.seen {
-        Some(seen) if staged.is_none() => without_known_size(change, seen.state.attributes.size),
+    let resolved = context.resolve(mounted, follow)?;
+    let staged = own_upload(context, &resolved);
+    let change = &match &resolved.stat {
+        Some(stat) if staged.is_none() => without_unchanged_size(change, stat.metadata.attributes.size),
         _ => change.clone(),
     };
     if let Some(size) = change.size {
-        asker.may_hold(size)?;
-        asker.may_carry_at(&spot)?;
+        context.check_upload_size(size)?;
+        context.check_file_filters_resolved(&resolved)?;
     }
     if let Some(staged) = staged {
-        asker
-            .may_at(Operation::Write, &spot)
-            .or_else(|error| asker.may_at(Operation::Overwrite, &spot).map_err(|_| error))?;
+        context
+            .authorize_resolved(Operation::Write, &resolved)
+            .or_else(|error| {
+                context
+                    .authorize_resolved(Operation::Overwrite, &resolved)
+                    .map_err(|_| error)
+            })?;
         return staged.set_attributes(change);
     }
-    for right in rights_for(change) {
-        asker.may_at(right, &spot)?;
+    for permission in required_permissions(change) {
+        context.authorize_resolved(permission, &resolved)?;
     }
-    let access = match (spot.seen()?.state.attributes.file_type, change.size) {
+    let access = match (resolved.stat()?.metadata.attributes.file_type, change.size) {
         (FileType::File, Some(_)) => OFlags::WRONLY,
         (FileType::Folder, Some(_)) => return Err(VfsError::IsFolder),
         (FileType::File | FileType::Folder, None) => OFlags::RDONLY,
-        (FileType::Link, _) if !follow => return set_link_attributes(&spot, change),
+        (FileType::Link, _) if !follow => return set_link_attributes(&resolved, change),
         _ => {
             return Err(VfsError::Unsupported(
-                "only files and folders have attributes to set".to_owned(),
+                "attributes can only be set on files and folders".to_owned(),
             ));
         }
     };
-    let fd = spot
+    let fd = resolved
         .root
         .open_at(
-            &spot.rel,
+            &resolved.rel,
             access | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::NOCTTY,
             0,
         )
@@ -113,115 +117,127 @@ pub(super) fn set_attributes(
     }
     local::set_attributes(&fd, change)?;
     match change.size {
-        Some(_) => asker.keep_size(&spot.place.storage, &fd),
+        Some(_) => context.sync_resized_file(&resolved.mounted.storage, &fd),
         None => Ok(()),
     }
 }
 
-/// The change without a size that is there already. Clients that set a time or a mode send all other attributes back as
-/// they were told them: that cuts no file, and is nothing to refuse of a folder.
-fn without_known_size(change: &AttributeChange, known: u64) -> AttributeChange {
+/// Drops the size from `change` if it equals the current size.
+///
+/// Clients that set a time or mode send all other attributes back unchanged. That must not count as truncating a file
+/// or be rejected for a folder.
+fn without_unchanged_size(change: &AttributeChange, current_size: u64) -> AttributeChange {
     AttributeChange {
-        size: change.size.filter(|size| *size != known),
+        size: change.size.filter(|size| *size != current_size),
         ..change.clone()
     }
 }
 
-/// What a change takes on a finished file: another size is another content too.
-pub(super) fn rights_for(change: &AttributeChange) -> impl Iterator<Item = Operation> {
-    let of_content = change.size.map(|_| Operation::Overwrite);
-    std::iter::once(Operation::SetAttributes).chain(of_content)
+/// Returns the permissions needed to apply `change` to a published file. Changing the size also changes the content.
+pub(super) fn required_permissions(change: &AttributeChange) -> impl Iterator<Item = Operation> {
+    let content_permission = change.size.map(|_| Operation::Overwrite);
+    std::iter::once(Operation::SetAttributes).chain(content_permission)
 }
 
-/// Changes attributes of a symbolic link itself: of those a client may set, Linux has only the times.
-fn set_link_attributes(spot: &ResolvedPath, change: &AttributeChange) -> Result<(), VfsError> {
+/// Changes the attributes of a symbolic link itself. Linux supports only changing its times.
+fn set_link_attributes(resolved: &ResolvedPath, change: &AttributeChange) -> Result<(), VfsError> {
     if change.size.is_some() || change.mode.is_some() {
         return Err(VfsError::Unsupported(
-            "a symbolic link has neither size nor mode to set".to_owned(),
+            "cannot set the size or mode of a symbolic link".to_owned(),
         ));
     }
-    local::set_link_attributes(spot.folder()?, spot.name(), change)
+    local::set_link_attributes(resolved.parent_fd()?, resolved.name(), change)
 }
 
-/// Where a folder may be made: nothing has the name.
-pub(super) fn free_for_folder(asker: &OpContext, place: MountedPath) -> Result<ResolvedPath, VfsError> {
-    refuse_mounts(asker, &place.path, VfsError::Exists)?;
-    let spot = asker.spot(place, false)?;
-    asker.may_at(Operation::MakeFolder, &spot)?;
-    if spot.seen.is_some() || own_upload(asker, &spot).is_some() {
+/// Resolves the path of a new folder and checks that it may be created and that the name is unused.
+pub(super) fn resolve_new_folder(context: &OpContext, mounted: MountedPath) -> Result<ResolvedPath, VfsError> {
+    check_not_mount(context, &mounted.path, VfsError::Exists)?;
+    let resolved = context.resolve(mounted, false)?;
+    context.authorize_resolved(Operation::MakeFolder, &resolved)?;
+    if resolved.stat.is_some() || own_upload(context, &resolved).is_some() {
         return Err(VfsError::Exists);
     }
-    Ok(spot)
+    Ok(resolved)
 }
 
-/// Makes one folder.
-pub(super) fn make_folder(asker: &OpContext, place: MountedPath, mode: Option<u32>) -> Result<(), VfsError> {
-    let spot = free_for_folder(asker, place)?;
+pub(super) fn create_folder(context: &OpContext, mounted: MountedPath, mode: Option<u32>) -> Result<(), VfsError> {
+    let resolved = resolve_new_folder(context, mounted)?;
     let mode = Mode::from_raw_mode(mode.unwrap_or(FOLDER_MODE) & MODE_MASK);
-    rustix::fs::mkdirat(spot.folder()?, spot.name(), mode).map_err(|errno| map_errno("making the folder", errno))?;
-    asker.keep_entry(&spot)
+    rustix::fs::mkdirat(resolved.parent_fd()?, resolved.name(), mode)
+        .map_err(|errno| map_errno("creating the folder", errno))?;
+    context.sync_parent(&resolved)
 }
 
-/// Removes an empty folder; never one that is a mount or leads to one. One into which an upload of this node goes is not
-/// empty, though nobody else sees that yet: the upload would have nowhere to go.
-pub(super) fn remove_folder(asker: &OpContext, place: MountedPath) -> Result<(), VfsError> {
-    refuse_mounts(asker, &place.path, VfsError::Denied(Operation::RemoveFolder))?;
-    let spot = asker.spot(place, false)?;
-    asker.may_at(Operation::RemoveFolder, &spot)?;
-    if spot.seen()?.state.attributes.file_type != FileType::Folder {
+/// Removes an empty folder, unless it is a mount point or leads to one.
+///
+/// A folder that is the target of an upload on this node counts as not empty even though the upload is not yet visible,
+/// because the upload could not be published otherwise.
+pub(super) fn remove_folder(context: &OpContext, mounted: MountedPath) -> Result<(), VfsError> {
+    check_not_mount(context, &mounted.path, VfsError::Denied(Operation::RemoveFolder))?;
+    let resolved = context.resolve(mounted, false)?;
+    context.authorize_resolved(Operation::RemoveFolder, &resolved)?;
+    if resolved.stat()?.metadata.attributes.file_type != FileType::Folder {
         return Err(VfsError::NotFolder);
     }
-    // Those in steps outlive their folder.
-    let mut under_way = asker.inner.held.below(&spot.place.storage.spec, &spot.rel).into_iter();
-    if under_way.any(|staged| staged.steps().is_none()) {
+    // Resumable uploads outlive their folder.
+    let mut uploads = context
+        .inner
+        .uploads
+        .below(&resolved.mounted.storage.spec, &resolved.rel)
+        .into_iter();
+    if uploads.any(|staged| staged.resumable().is_none()) {
         return Err(VfsError::NotEmpty);
     }
-    match rustix::fs::unlinkat(spot.folder()?, spot.name(), AtFlags::REMOVEDIR) {
+    match rustix::fs::unlinkat(resolved.parent_fd()?, resolved.name(), AtFlags::REMOVEDIR) {
         Err(Errno::EXIST) => Err(VfsError::NotEmpty),
         Err(errno) => Err(map_errno("removing the folder", errno)),
-        Ok(()) => asker.keep_entry(&spot),
+        Ok(()) => context.sync_parent(&resolved),
     }
 }
 
-/// Removes a file or a link; of the session's own upload and of a partial, what is staged.
-pub(super) fn remove(asker: &OpContext, place: MountedPath) -> Result<(), VfsError> {
-    refuse_mounts(asker, &place.path, VfsError::IsFolder)?;
-    let spot = asker.spot(place, false)?;
-    asker.may_at(Operation::Delete, &spot)?;
-    let own = own_upload(asker, &spot);
+/// Removes a file or link. For the session's own upload or a partial upload, removes the staged file.
+pub(super) fn remove(context: &OpContext, mounted: MountedPath) -> Result<(), VfsError> {
+    check_not_mount(context, &mounted.path, VfsError::IsFolder)?;
+    let resolved = context.resolve(mounted, false)?;
+    context.authorize_resolved(Operation::Delete, &resolved)?;
+    let own = own_upload(context, &resolved);
     if let Some(staged) = &own {
-        staged.discard(asker)?;
+        staged.discard(context)?;
     }
-    if spot.seen.is_none() {
-        let removed = own.is_some() || partial::remove(asker, &spot)?;
+    if resolved.stat.is_none() {
+        let removed = own.is_some() || partial::remove(context, &resolved)?;
         return if removed { Ok(()) } else { Err(VfsError::NotFound) };
     }
-    match rustix::fs::unlinkat(spot.folder()?, spot.name(), AtFlags::empty()) {
-        // The file that only reserved the name went with the upload.
+    match rustix::fs::unlinkat(resolved.parent_fd()?, resolved.name(), AtFlags::empty()) {
+        // The file was only the name reservation, which was removed with the upload.
         Err(Errno::NOENT) if own.is_some() => Ok(()),
         Err(errno) => Err(map_errno("removing the file", errno)),
-        Ok(()) => asker.keep_entry(&spot),
+        Ok(()) => context.sync_parent(&resolved),
     }
 }
 
-/// Refuses a path that is a mount, or leads to one.
-pub(super) fn refuse_mounts(asker: &OpContext, path: &VirtualPath, error: VfsError) -> Result<(), VfsError> {
-    match asker.standing(path)? {
+/// Fails with `error` if `path` is a mount point or leads to one.
+pub(super) fn check_not_mount(context: &OpContext, path: &VirtualPath, error: VfsError) -> Result<(), VfsError> {
+    match context.mount_relation(path)? {
         MountRelation::Ordinary => Ok(()),
         MountRelation::MountPoint | MountRelation::LeadsToMount => Err(error),
     }
 }
 
-/// The same for a spot: for the path asked for, and for the one behind a link too.
-pub(super) fn refuse_mounts_at(asker: &OpContext, spot: &ResolvedPath, error: VfsError) -> Result<(), VfsError> {
-    if spot.path != spot.place.path {
-        refuse_mounts(asker, &spot.path, error.clone())?;
+/// Applies `check_not_mount` to both the requested path and the path with symbolic links resolved.
+pub(super) fn check_not_mount_resolved(
+    context: &OpContext,
+    resolved: &ResolvedPath,
+    error: VfsError,
+) -> Result<(), VfsError> {
+    if resolved.path != resolved.mounted.path {
+        check_not_mount(context, &resolved.path, error.clone())?;
     }
-    refuse_mounts(asker, &spot.place.path, error)
+    check_not_mount(context, &resolved.mounted.path, error)
 }
 
 /// Changes attributes of a published file through a handle.
-pub(super) fn set_in_place(fd: &OwnedFd, change: &AttributeChange, writable: bool) -> Result<(), VfsError> {
+pub(super) fn set_attributes_in_place(fd: &OwnedFd, change: &AttributeChange, writable: bool) -> Result<(), VfsError> {
     if let Some(size) = change.size {
         if !writable {
             return Err(VfsError::Unsupported("the file was not opened for writing".to_owned()));

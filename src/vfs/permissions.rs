@@ -1,6 +1,6 @@
-//! What a session may do, told before it tries: so that a page offers nothing that would be refused.
+//! Advisory permission queries, so that a UI can avoid offering operations that would be denied.
 //!
-//! The decision is `access`'s; what is tried all the same is decided again.
+//! Decisions come from `access`. Every operation is authorized again when it is attempted.
 
 use std::sync::Arc;
 
@@ -10,60 +10,61 @@ use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
 
 use super::FileType;
-use super::resolve::{MountRelation, authorize, standing};
+use super::resolve::{MountRelation, authorize, mount_relation};
 
-/// What a session may do, by one view.
+/// A session's permissions in one view.
 pub struct Permissions {
     pub(super) access: Arc<Access>,
     pub(super) service: Name,
 }
 
 impl Permissions {
-    /// Whether `operation` may be done at `path`. Mounts, and folders that lead to them, cannot be moved or removed.
-    pub fn allow(&self, operation: Operation, path: &VirtualPath) -> bool {
-        let fixed = [Operation::Rename, Operation::Delete, Operation::RemoveFolder].contains(&operation);
-        if fixed && standing(&self.access, path) != MountRelation::Ordinary {
+    /// Returns whether `operation` is allowed at `path`. Mount points and their ancestors cannot be renamed or removed.
+    pub fn allows(&self, operation: Operation, path: &VirtualPath) -> bool {
+        let moves_or_removes = [Operation::Rename, Operation::Delete, Operation::RemoveFolder].contains(&operation);
+        if moves_or_removes && mount_relation(&self.access, path) != MountRelation::Ordinary {
             return false;
         }
         authorize(&self.access, operation, path).is_ok()
     }
 
-    /// Whether `operation` may be done to something in `folder` or deeper, as far as grants tell it without names.
-    pub fn allow_within(&self, operation: Operation, folder: &VirtualPath) -> bool {
+    /// Returns whether `operation` may be allowed on anything below `folder`, as far as the grants show without knowing
+    /// the names.
+    pub fn allows_within(&self, operation: Operation, folder: &VirtualPath) -> bool {
         self.access.may_within(operation, folder)
     }
 
-    /// Whether something is mounted for the account in `folder` or deeper.
+    /// Returns whether the account has a mount anywhere below `folder`.
     pub fn has_mounts_in(&self, folder: &VirtualPath) -> bool {
         let mut mounts = self.access.mounts();
         mounts.any(|mount| mount.path != *folder && mount.path.is_within(folder))
     }
 
-    /// Whether something at `from` may get the name `to`: by the right at both ends, by the limits on files, and by what
-    /// is denied below a folder.
-    pub fn rename(&self, file_type: FileType, from: &VirtualPath, to: &VirtualPath) -> bool {
-        let ends = [from, to];
-        let taken = match file_type {
+    /// Returns whether `from` may be renamed to `to`, considering the permission at both paths, the file filters, and
+    /// denials below a folder.
+    pub fn can_rename(&self, file_type: FileType, from: &VirtualPath, to: &VirtualPath) -> bool {
+        let paths = [from, to];
+        let passes_checks = match file_type {
             FileType::Folder => may_move_folder(&self.access, from, to),
-            _ => ends
+            _ => paths
                 .iter()
                 .all(|path| self.access.check_file_filters(&self.service, path).is_ok()),
         };
-        taken && ends.iter().all(|path| self.allow(Operation::Rename, path))
+        passes_checks && paths.iter().all(|path| self.allows(Operation::Rename, path))
     }
 
-    /// Whether a file at `path` may be read: by its right, and by the limits on files.
-    pub fn reads(&self, path: &VirtualPath) -> bool {
-        self.carries(Operation::Read, path)
+    /// Returns whether both the grants and the file filters allow reading the file at `path`.
+    pub fn can_read(&self, path: &VirtualPath) -> bool {
+        self.allows_file(Operation::Read, path)
     }
 
-    /// Whether `operation` may be done to a file at `path`: by its right, and by the limits on files.
-    pub fn carries(&self, operation: Operation, path: &VirtualPath) -> bool {
-        self.allow(operation, path) && self.access.check_file_filters(&self.service, path).is_ok()
+    /// Returns whether both the grants and the file filters allow `operation` on the file at `path`.
+    pub fn allows_file(&self, operation: Operation, path: &VirtualPath) -> bool {
+        self.allows(operation, path) && self.access.check_file_filters(&self.service, path).is_ok()
     }
 
-    /// Whether patterns have a say: to ask for each name of a large folder then takes its time.
-    pub fn go_by_patterns(&self) -> bool {
-        self.access.goes_by_patterns(&self.service)
+    /// Returns whether permissions depend on patterns, which makes checking every entry of a large folder slow.
+    pub fn uses_patterns(&self) -> bool {
+        self.access.uses_patterns(&self.service)
     }
 }

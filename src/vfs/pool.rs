@@ -1,6 +1,6 @@
-//! A bounded pool of threads for the blocking calls of one storage.
+//! Bounded thread pool for the blocking calls of one storage.
 //!
-//! Each storage has its own, so that one that hangs holds up nobody else. What the jobs do is left to the others.
+//! Each storage has its own pool, so a hung storage does not block the others.
 
 use std::collections::{HashMap, VecDeque};
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -13,19 +13,22 @@ use tokio::sync::{Semaphore, oneshot};
 
 use super::VfsError;
 use super::limits::{
-    CONTENT_THREADS_MAX, HANGS_AFTER, POOL_IDLE, POOL_JOBS_MAX, POOL_THREADS_MAX, POOL_WAIT, TURN_THREADS_MAX,
+    HANG_THRESHOLD, MAX_BULK_THREADS, MAX_LOCKING_THREADS, MAX_POOL_JOBS, MAX_POOL_THREADS, POOL_IDLE_TIMEOUT,
+    POOL_QUEUE_TIMEOUT,
 };
 
 type Job = Box<dyn FnOnce() + Send>;
 
-/// The pools of all storages, by their roots: one that hangs works again once it is given another. Each with the revision
-/// of the storage for which it was asked last.
+/// The pools of all storages, each with the latest storage revision seen. They are keyed by root, so a hung storage
+/// recovers when it is given a different root.
 #[derive(Default)]
 pub(super) struct Pools(Mutex<HashMap<String, (u64, Pool)>>);
 
 impl Pools {
-    /// The pool of `storage`. Calls to a file server that was given up may never end: where they hold the pool, each change of
-    /// the storage gives it new threads once, so that it works when it has its old root back.
+    /// Returns the pool of `storage`.
+    ///
+    /// Calls to an abandoned file server may never return. A hung pool is therefore replaced once per revision of the
+    /// storage, so that the storage works again when its old root is restored.
     pub(super) fn get(&self, storage: &Object<Storage>, now: impl FnOnce() -> Instant) -> Pool {
         let mut pools = self.0.lock();
         let (revision, pool) = pools
@@ -33,7 +36,7 @@ impl Pools {
             .or_insert_with(|| (storage.revision, Pool::new()));
         if *revision < storage.revision {
             *revision = storage.revision;
-            if pool.hangs(now()) {
+            if pool.is_hung(now()) {
                 *pool = Pool::new();
             }
         }
@@ -41,18 +44,18 @@ impl Pools {
     }
 }
 
-/// The threads and the queue of one storage; cheap to clone.
+/// The threads and job queue of one storage. Clones are cheap.
 #[derive(Clone)]
 pub(super) struct Pool {
     shared: Arc<Shared>,
-    places: Arc<Semaphore>,
-    /// For steps through the content of files.
-    contents: Arc<Semaphore>,
+    job_permits: Arc<Semaphore>,
+    /// Limits concurrent hash and copy steps.
+    bulk_permits: Arc<Semaphore>,
 }
 
 struct Shared {
-    /// Held from the look at what is replaced until it is.
-    turn: Mutex<()>,
+    /// Held from checking a file's precondition until the file is replaced.
+    replace_lock: Mutex<()>,
     state: Mutex<State>,
     wake: Condvar,
 }
@@ -60,17 +63,17 @@ struct Shared {
 #[derive(Default)]
 struct State {
     jobs: VecDeque<Job>,
-    /// Jobs that take turns and have no thread yet, since [`TURN_THREADS_MAX`] others are among `jobs` or run.
-    turns: VecDeque<Job>,
-    turns_begun: usize,
+    /// Locking jobs that are held back because [`MAX_LOCKING_THREADS`] others are already queued or running.
+    deferred_locking_jobs: VecDeque<Job>,
+    active_locking_jobs: usize,
     threads: usize,
     idle: usize,
-    /// Threads that do a job.
+    /// Number of threads that are running a job.
     busy: usize,
-    /// When a job ended last, or the first of those that run began after a rest.
-    moved: Option<Instant>,
-    /// A thread was woken or started and has not taken a job yet. While there is one no other is woken: under load
-    /// few threads do the short jobs, and blocked ones are joined by one more at a time.
+    /// When a job last finished, or when the pool last went from idle to busy.
+    last_progress: Option<Instant>,
+    /// Whether a thread has been woken or spawned and has not yet taken a job. No other thread is woken during that
+    /// time, so a few threads handle short jobs under load, and threads are added one at a time when others block.
     searching: bool,
 }
 
@@ -79,7 +82,7 @@ impl Shared {
         self.state.lock()
     }
 
-    /// Sees to it that a thread looks for work, if there is any and none looks already.
+    /// Wakes or spawns a thread if there are jobs and no thread is already searching for one.
     fn wake_one(shared: &Arc<Self>, mut state: MutexGuard<'_, State>) {
         if state.searching || state.jobs.is_empty() {
             return;
@@ -88,14 +91,14 @@ impl Shared {
             state.searching = true;
             drop(state);
             shared.wake.notify_one();
-        } else if state.threads < POOL_THREADS_MAX {
+        } else if state.threads < MAX_POOL_THREADS {
             state.threads += 1;
             state.searching = true;
             drop(state);
             let worker = shared.clone();
             let thread = std::thread::Builder::new().name("storage".to_owned());
-            if let Err(error) = thread.spawn(move || work(&worker)) {
-                tracing::error!(%error, "no thread could be started for a storage; its calls wait for the others");
+            if let Err(error) = thread.spawn(move || run_worker(&worker)) {
+                tracing::error!(%error, "failed to spawn a storage thread; calls will wait for the existing threads");
                 let mut state = shared.lock();
                 state.threads -= 1;
                 state.searching = false;
@@ -104,26 +107,26 @@ impl Shared {
     }
 }
 
-/// Held by a job that takes turns; its end begins the next.
-struct TurnBegun(Arc<Shared>);
+/// Permit held by a locking job. Dropping it queues the next such job.
+struct LockingPermit(Arc<Shared>);
 
-impl TurnBegun {
-    fn job(self, job: Job) -> Job {
+impl LockingPermit {
+    fn wrap(self, job: Job) -> Job {
         Box::new(move || {
-            let _begun = self;
+            let _permit = self;
             job();
         })
     }
 }
 
-impl Drop for TurnBegun {
+impl Drop for LockingPermit {
     fn drop(&mut self) {
         let mut state = self.0.lock();
-        let Some(next) = state.turns.pop_front() else {
-            state.turns_begun -= 1;
+        let Some(next) = state.deferred_locking_jobs.pop_front() else {
+            state.active_locking_jobs -= 1;
             return;
         };
-        state.jobs.push_back(Self(self.0.clone()).job(next));
+        state.jobs.push_back(Self(self.0.clone()).wrap(next));
         Shared::wake_one(&self.0, state);
     }
 }
@@ -132,98 +135,104 @@ impl Pool {
     pub(super) fn new() -> Self {
         Self {
             shared: Arc::new(Shared {
-                turn: Mutex::default(),
+                replace_lock: Mutex::default(),
                 state: Mutex::default(),
                 wake: Condvar::new(),
             }),
-            places: Arc::new(Semaphore::new(POOL_JOBS_MAX)),
-            contents: Arc::new(Semaphore::new(CONTENT_THREADS_MAX)),
+            job_permits: Arc::new(Semaphore::new(MAX_POOL_JOBS)),
+            bulk_permits: Arc::new(Semaphore::new(MAX_BULK_THREADS)),
         }
     }
 
-    /// One at a time on this node: of several uploads that may each replace the same file only, one does. Blocks; for
-    /// jobs of the pool.
-    pub(super) fn turn(&self) -> MutexGuard<'_, ()> {
-        self.shared.turn.lock()
+    /// Acquires the node-local replace lock, so that only one of several conditional uploads replaces a given file.
+    /// Blocks, and must be called from a pool job.
+    pub(super) fn lock_replace(&self) -> MutexGuard<'_, ()> {
+        self.shared.replace_lock.lock()
     }
 
-    /// Whether none of the jobs that run has ended for [`HANGS_AFTER`], as where a file server does not answer.
-    pub(super) fn hangs(&self, now: Instant) -> bool {
+    /// Returns whether jobs are running and none has finished for [`HANG_THRESHOLD`], as when a file server stops
+    /// responding.
+    pub(super) fn is_hung(&self, now: Instant) -> bool {
         let state = self.shared.lock();
-        let moved = state.moved.filter(|_| state.busy > 0);
-        moved.is_some_and(|moved| now.saturating_duration_since(moved) >= HANGS_AFTER)
+        let last_progress = state.last_progress.filter(|_| state.busy > 0);
+        last_progress.is_some_and(|last_progress| now.saturating_duration_since(last_progress) >= HANG_THRESHOLD)
     }
 
-    /// Runs `job` on a thread of the pool. A caller that is dropped does not stop the job: its result is dropped on
-    /// the pool's thread.
+    /// Runs `job` on the pool. Dropping the future does not cancel a queued job; its result is then dropped on the pool
+    /// thread.
     pub(super) async fn run<T: Send + 'static>(
         &self,
         job: impl FnOnce() -> Result<T, VfsError> + Send + 'static,
     ) -> Result<T, VfsError> {
-        let place = match tokio::time::timeout(POOL_WAIT, self.places.clone().acquire_owned()).await {
-            Ok(Ok(place)) => place,
-            Ok(Err(_)) => return Err(gone()),
+        let permit = match tokio::time::timeout(POOL_QUEUE_TIMEOUT, self.job_permits.clone().acquire_owned()).await {
+            Ok(Ok(permit)) => permit,
+            Ok(Err(_)) => return Err(lost_job_error()),
             Err(_) => {
                 return Err(VfsError::Io(format!(
-                    "the storage has {POOL_JOBS_MAX} calls waiting and took none for {} s",
-                    POOL_WAIT.as_secs()
+                    "the storage has {MAX_POOL_JOBS} pending calls and accepted no new one for {} s",
+                    POOL_QUEUE_TIMEOUT.as_secs()
                 )));
             }
         };
         self.start(move || {
             let result = job();
-            drop(place);
+            drop(permit);
             result
         })
         .await
     }
 
-    /// The same for a step through the content of a file, which holds its thread for long. At most
-    /// [`CONTENT_THREADS_MAX`] are begun: further ones wait for these, and not in the queue before the others' short jobs.
-    pub(super) async fn run_content<T: Send + 'static>(
+    /// Runs a long hash or copy step. At most [`MAX_BULK_THREADS`] are admitted at once. The others wait outside the
+    /// queue, so that they do not delay short jobs.
+    pub(super) async fn run_bulk<T: Send + 'static>(
         &self,
         job: impl FnOnce() -> Result<T, VfsError> + Send + 'static,
     ) -> Result<T, VfsError> {
-        let begun = self.contents.clone().acquire_owned().await.map_err(|_| gone())?;
+        let permit = self
+            .bulk_permits
+            .clone()
+            .acquire_owned()
+            .await
+            .map_err(|_| lost_job_error())?;
         self.run(move || {
             let result = job();
-            drop(begun);
+            drop(permit);
             result
         })
         .await
     }
 
-    /// Queues `job` now, whether or not the answer is then waited for: for the end of files, whose number is bounded
-    /// elsewhere.
+    /// Queues `job` immediately, whether or not the returned future is polled. This bypasses the queue limit and is
+    /// meant for closing files, whose number is limited elsewhere.
     pub(super) fn start<T: Send + 'static, J: FnOnce() -> Result<T, VfsError> + Send + 'static>(
         &self,
         job: J,
     ) -> impl Future<Output = Result<T, VfsError>> + Send + 'static + use<T, J> {
-        let (job, answered) = answering(job);
+        let (job, result) = with_result_channel(job);
         self.submit(job);
-        answered
+        result
     }
 
-    /// The same for a job that may call [`turn`](Self::turn), at the end of a file or of another request: however long
-    /// such wait, they leave threads to the others.
-    pub(super) fn start_turn<T: Send + 'static, J: FnOnce() -> Result<T, VfsError> + Send + 'static>(
+    /// Like `start`, for a job that may call [`lock_replace`](Self::lock_replace). However long such jobs block, they
+    /// leave threads free for other work.
+    pub(super) fn start_locking<T: Send + 'static, J: FnOnce() -> Result<T, VfsError> + Send + 'static>(
         &self,
         job: J,
     ) -> impl Future<Output = Result<T, VfsError>> + Send + 'static + use<T, J> {
-        let (job, answered) = answering(job);
+        let (job, result) = with_result_channel(job);
         let job: Job = Box::new(job);
         let mut state = self.shared.lock();
-        if state.turns_begun < TURN_THREADS_MAX {
-            state.turns_begun += 1;
-            state.jobs.push_back(TurnBegun(self.shared.clone()).job(job));
+        if state.active_locking_jobs < MAX_LOCKING_THREADS {
+            state.active_locking_jobs += 1;
+            state.jobs.push_back(LockingPermit(self.shared.clone()).wrap(job));
             Shared::wake_one(&self.shared, state);
         } else {
-            state.turns.push_back(job);
+            state.deferred_locking_jobs.push_back(job);
         }
-        answered
+        result
     }
 
-    /// Queues `job` and does not wait: for what is bounded elsewhere.
+    /// Queues `job` without waiting for it. The caller must limit the number of such jobs.
     pub(super) fn submit(&self, job: impl FnOnce() + Send + 'static) {
         let mut state = self.shared.lock();
         state.jobs.push_back(Box::new(job));
@@ -231,27 +240,30 @@ impl Pool {
     }
 }
 
-/// `job` without its result, and what gives that once it is done.
-fn answering<T: Send + 'static, J: FnOnce() -> Result<T, VfsError> + Send + 'static>(
+/// Splits `job` into a closure that returns nothing and a future that yields the job's result.
+fn with_result_channel<T: Send + 'static, J: FnOnce() -> Result<T, VfsError> + Send + 'static>(
     job: J,
 ) -> (
     impl FnOnce() + Send + 'static + use<T, J>,
     impl Future<Output = Result<T, VfsError>> + Send + 'static + use<T, J>,
 ) {
-    let (answer, answered) = oneshot::channel();
+    let (sender, receiver) = oneshot::channel();
     let job = move || {
-        // Where nobody waits any more, what was made is dropped here, off the async threads.
-        let _ = answer.send(job());
+        // If the receiver is gone, the result is dropped here, off the async runtime threads.
+        let _ = sender.send(job());
     };
-    (job, async move { answered.await.unwrap_or_else(|_| Err(gone())) })
+    (
+        job,
+        async move { receiver.await.unwrap_or_else(|_| Err(lost_job_error())) },
+    )
 }
 
-fn gone() -> VfsError {
-    VfsError::Io("the work on the storage ended without an answer; see the log".to_owned())
+fn lost_job_error() -> VfsError {
+    VfsError::Io("a storage job ended without a result; see the log".to_owned())
 }
 
-/// The life of one thread: jobs until there was none for [`POOL_IDLE`].
-fn work(shared: &Arc<Shared>) {
+/// Runs jobs on one thread until it has been idle for [`POOL_IDLE_TIMEOUT`].
+fn run_worker(shared: &Arc<Shared>) {
     let mut state = shared.lock();
     let mut searching = true;
     loop {
@@ -260,26 +272,27 @@ fn work(shared: &Arc<Shared>) {
                 state.searching = false;
             }
             if state.busy == 0 {
-                state.moved = Some(Instant::now());
+                state.last_progress = Some(Instant::now());
             }
             state.busy += 1;
             Shared::wake_one(shared, state);
             if catch_unwind(AssertUnwindSafe(job)).is_err() {
-                tracing::error!("a call to a storage panicked; it was answered as failed");
+                tracing::error!("a storage job panicked; the call failed");
             }
             state = shared.lock();
             state.busy -= 1;
-            state.moved = Some(Instant::now());
+            state.last_progress = Some(Instant::now());
             continue;
         }
         if std::mem::take(&mut searching) {
             state.searching = false;
         }
         state.idle += 1;
-        let waited = shared.wake.wait_for(&mut state, POOL_IDLE);
+        let waited = shared.wake.wait_for(&mut state, POOL_IDLE_TIMEOUT);
         state.idle -= 1;
         if waited.timed_out() && state.jobs.is_empty() {
-            // A wake-up that was meant for this thread must not be waited for.
+            // A wake-up may have been meant for this exiting thread. Clear the flag so that later wake-ups are not
+            // suppressed.
             state.searching = false;
             state.threads -= 1;
             return;
@@ -296,7 +309,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn more_jobs_than_threads_are_all_done() {
+    async fn runs_more_jobs_than_threads() {
         let pool = Pool::new();
         let jobs: Vec<_> = (0..200)
             .map(|number| {
@@ -307,26 +320,26 @@ mod tests {
         for (number, job) in jobs.into_iter().enumerate() {
             assert_eq!(job.await.unwrap(), Ok(number));
         }
-        assert!(pool.shared.lock().threads <= POOL_THREADS_MAX);
+        assert!(pool.shared.lock().threads <= MAX_POOL_THREADS);
     }
 
     #[tokio::test]
-    async fn jobs_that_wait_for_their_turn_leave_threads_to_the_others() {
+    async fn blocked_locking_jobs_leave_threads_free() {
         let pool = Pool::new();
         let jobs: Vec<_> = {
-            let _held = pool.turn();
-            let begin = |number: usize| {
+            let _guard = pool.lock_replace();
+            let start_job = |number: usize| {
                 let waiting = pool.clone();
-                pool.start_turn(move || {
-                    drop(waiting.turn());
-                    assert_ne!(number, 0, "planted");
+                pool.start_locking(move || {
+                    drop(waiting.lock_replace());
+                    assert_ne!(number, 0, "injected panic");
                     Ok(number)
                 })
             };
-            let jobs = (0..POOL_THREADS_MAX * 2).map(begin).collect();
-            let (done, told) = std::sync::mpsc::channel();
+            let jobs = (0..MAX_POOL_THREADS * 2).map(start_job).collect();
+            let (done, receiver) = std::sync::mpsc::channel();
             pool.submit(move || done.send(()).unwrap());
-            told.recv_timeout(std::time::Duration::from_secs(60)).unwrap();
+            receiver.recv_timeout(std::time::Duration::from_secs(60)).unwrap();
             jobs
         };
         for (number, job) in jobs.into_iter().enumerate() {
@@ -335,56 +348,56 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn steps_through_contents_leave_threads_to_the_others() {
+    async fn bulk_jobs_leave_threads_free() {
         let pool = Pool::new();
-        let (hold, held) = std::sync::mpsc::channel::<()>();
-        let held = Arc::new(Mutex::new(held));
-        let steps: Vec<_> = (0..POOL_THREADS_MAX * 2)
+        let (release, gate) = std::sync::mpsc::channel::<()>();
+        let gate = Arc::new(Mutex::new(gate));
+        let jobs: Vec<_> = (0..MAX_POOL_THREADS * 2)
             .map(|number| {
-                let (pool, held) = (pool.clone(), held.clone());
+                let (pool, gate) = (pool.clone(), gate.clone());
                 let step = move || {
-                    let _ = held.lock().recv();
+                    let _ = gate.lock().recv();
                     Ok(number)
                 };
-                tokio::spawn(async move { pool.run_content(step).await })
+                tokio::spawn(async move { pool.run_bulk(step).await })
             })
             .collect();
-        while pool.contents.available_permits() > 0 {
+        while pool.bulk_permits.available_permits() > 0 {
             tokio::task::yield_now().await;
         }
         let short = tokio::time::timeout(std::time::Duration::from_secs(60), pool.run(|| Ok(7)));
         assert_eq!(short.await.unwrap(), Ok(7));
-        drop(hold);
-        for (number, step) in steps.into_iter().enumerate() {
+        drop(release);
+        for (number, step) in jobs.into_iter().enumerate() {
             assert_eq!(step.await.unwrap(), Ok(number));
         }
     }
 
     #[tokio::test]
-    async fn a_storage_hangs_while_nothing_that_it_was_asked_comes_to_an_end() {
+    async fn reports_hang_while_no_job_finishes() {
         let pool = Pool::new();
-        let later = || Instant::now() + HANGS_AFTER;
-        let (begun, told) = std::sync::mpsc::channel();
-        let (hold, held) = std::sync::mpsc::channel::<()>();
+        let later = || Instant::now() + HANG_THRESHOLD;
+        let (started, receiver) = std::sync::mpsc::channel();
+        let (release, gate) = std::sync::mpsc::channel::<()>();
         let call = pool.start(move || {
-            begun.send(()).unwrap();
-            let _ = held.recv();
+            started.send(()).unwrap();
+            let _ = gate.recv();
             Ok(())
         });
-        told.recv().unwrap();
-        assert!(!pool.hangs(Instant::now()));
-        assert!(pool.hangs(later()));
-        drop(hold);
+        receiver.recv().unwrap();
+        assert!(!pool.is_hung(Instant::now()));
+        assert!(pool.is_hung(later()));
+        drop(release);
         call.await.unwrap();
-        // It is told before the thread has counted it as ended.
+        // The result arrives before the thread marks the job as finished.
         while pool.shared.lock().busy > 0 {
             std::thread::yield_now();
         }
-        assert!(!pool.hangs(later()));
+        assert!(!pool.is_hung(later()));
     }
 
     #[test]
-    fn a_storage_whose_calls_never_end_gets_new_threads_once_for_each_change_of_it() {
+    fn replaces_hung_pool_once_per_revision() {
         let pools = Pools::default();
         let storage = Storage {
             root: "/srv".to_owned(),
@@ -393,35 +406,41 @@ mod tests {
             reserve: ByteSize(0),
             case_insensitive: false,
         };
-        let at = |revision| Object {
+        let at_revision = |revision| Object {
             revision,
             ..Arc::unwrap_or_clone(testing::object("disk", storage.clone()))
         };
-        let later = || Instant::now() + HANGS_AFTER;
-        let hung = pools.get(&at(1), Instant::now);
-        let (begun, told) = std::sync::mpsc::channel();
-        let (hold, held) = std::sync::mpsc::channel::<()>();
+        let later = || Instant::now() + HANG_THRESHOLD;
+        let hung = pools.get(&at_revision(1), Instant::now);
+        let (started, receiver) = std::sync::mpsc::channel();
+        let (release, gate) = std::sync::mpsc::channel::<()>();
         hung.submit(move || {
-            begun.send(()).unwrap();
-            let _ = held.recv();
+            started.send(()).unwrap();
+            let _ = gate.recv();
         });
-        told.recv().unwrap();
-        let is_hung = |pool: &Pool| Arc::ptr_eq(&pool.shared, &hung.shared);
-        assert!(is_hung(&pools.get(&at(1), later)), "nobody has changed the storage");
-        assert!(is_hung(&pools.get(&at(2), Instant::now)), "it does not hang yet");
-        let new = pools.get(&at(3), later);
-        assert!(!is_hung(&new));
+        receiver.recv().unwrap();
+        let is_old_pool = |pool: &Pool| Arc::ptr_eq(&pool.shared, &hung.shared);
+        assert!(
+            is_old_pool(&pools.get(&at_revision(1), later)),
+            "pool was replaced although the storage is unchanged"
+        );
+        assert!(
+            is_old_pool(&pools.get(&at_revision(2), Instant::now)),
+            "pool was replaced although it is not hung"
+        );
+        let new = pools.get(&at_revision(3), later);
+        assert!(!is_old_pool(&new));
         for revision in [1, 3, 4] {
-            let next = pools.get(&at(revision), later);
+            let next = pools.get(&at_revision(revision), later);
             assert!(Arc::ptr_eq(&next.shared, &new.shared), "at revision {revision}");
         }
-        drop(hold);
+        drop(release);
     }
 
     #[tokio::test]
-    async fn a_panic_in_a_job_fails_that_call_alone() {
+    async fn panic_fails_only_its_own_call() {
         let pool = Pool::new();
-        let failed = pool.run::<()>(|| std::panic::panic_any("planted")).await;
+        let failed = pool.run::<()>(|| std::panic::panic_any("injected panic")).await;
         assert!(matches!(failed, Err(VfsError::Io(_))));
         assert_eq!(pool.run(|| Ok(7)).await, Ok(7));
     }

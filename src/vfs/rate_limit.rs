@@ -1,11 +1,11 @@
-//! Rates: how fast bytes go in and out, for a session, for an account and for a service on this node.
+//! Bandwidth limits per session, account and service on this node.
 //!
-//! Each rate is a bucket of bytes that fills with time. Whoever wants to pass waits in line: one call of a session at
-//! a time, then one session of an account, then one account of a service, so that sessions of an account share its
-//! rate alike whatever each has under way, and accounts a service's. A call waits for as long as the bytes before it
-//! take at the rate: at most the calls in the lines, each bounded in bytes, at the lowest rate that can be set.
+//! Each limit is a token bucket with a FIFO queue. A call passes through its session's queue, then its account's, then
+//! its service's, and each queue admits one call at a time to the next. The sessions of an account therefore share its
+//! rate equally, however many calls each has in flight, and so do the accounts of a service.
 //!
-//! Which rates are set is the catalog's; at each step the latest view is asked.
+//! A call waits as long as the bytes ahead of it take at the configured rate. The wait is bounded, because the queued
+//! calls are limited in size and rates have a minimum. Rates are read from the latest view at every step.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -19,18 +19,18 @@ use tokio::sync::OwnedMutexGuard;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use super::limits::{BURST_PERCENT, PACE_STEP, PACES_MIN};
+use super::limits::{BURST_PERCENT, MIN_BUCKETS_BEFORE_PRUNE, RATE_RECHECK_INTERVAL};
 
-/// Which way bytes go.
+/// Direction of a transfer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) enum Direction {
     /// From the client.
-    Up,
+    Upload,
     /// To the client.
-    Down,
+    Download,
 }
 
-/// The rates of a session now, in bytes a second: its own, its account's, its service's.
+/// Returns the current session, account and service rate limits, in bytes per second.
 pub(super) fn rates(view: &View, session: &Session, direction: Direction) -> [Option<u64>; 3] {
     let account = view.accounts.get(session.account());
     let account = account.as_ref().map(|object| &*object.spec.restrictions);
@@ -38,60 +38,61 @@ pub(super) fn rates(view: &View, session: &Session, direction: Direction) -> [Op
         .services
         .get(&session.service)
         .map(|object| &object.spec.restrictions);
-    let of_session = |limits: &Restrictions| match direction {
-        Direction::Up => limits.session_upload_rate,
-        Direction::Down => limits.session_download_rate,
+    let session_rate = |limits: &Restrictions| match direction {
+        Direction::Upload => limits.session_upload_rate,
+        Direction::Download => limits.session_download_rate,
     };
-    let of_all = |limits: &Restrictions| match direction {
-        Direction::Up => limits.upload_rate,
-        Direction::Down => limits.download_rate,
+    let total_rate = |limits: &Restrictions| match direction {
+        Direction::Upload => limits.upload_rate,
+        Direction::Download => limits.download_rate,
     };
-    let each = account.into_iter().chain(service);
+    let restrictions = account.into_iter().chain(service);
     [
-        each.filter_map(of_session).min(),
-        account.and_then(of_all),
-        service.and_then(of_all),
+        restrictions.filter_map(session_rate).min(),
+        account.and_then(total_rate),
+        service.and_then(total_rate),
     ]
     .map(|rate| rate.map(|rate| rate.0))
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-enum Whose {
+enum BucketOwner {
     Session(SessionId),
     Account(Name),
     Service(Name),
 }
 
-/// All buckets of this node.
+/// The token buckets of this node.
 #[derive(Default)]
 pub(super) struct RateLimiter(Mutex<Buckets>);
 
 #[derive(Default)]
 struct Buckets {
-    known: HashMap<(Whose, Direction), Arc<Bucket>>,
-    /// At so many, those that nobody uses are dropped.
+    by_owner: HashMap<(BucketOwner, Direction), Arc<Bucket>>,
+    /// Number of buckets at which unused ones are pruned.
     prune_at: usize,
 }
 
 struct Bucket {
-    /// The line: first come, first served.
-    line: Arc<tokio::sync::Mutex<()>>,
-    level: Mutex<Level>,
+    /// FIFO queue of waiting calls.
+    queue: Arc<tokio::sync::Mutex<()>>,
+    balance: Mutex<Balance>,
 }
 
-/// What is in a bucket. Below nothing: who passed last took more than there was, and the next waits for it.
-struct Level {
+/// Token balance of a bucket. It is negative if the last call took more than was available, and the next call then
+/// waits for the deficit.
+struct Balance {
     bytes: f64,
-    at: Instant,
+    updated_at: Instant,
     rate: u64,
 }
 
-impl Level {
-    /// Fills it at `rate`, then takes `bytes` if there is anything; else says how long that takes.
+impl Balance {
+    /// Refills at `rate` and takes `bytes` if the balance is positive. Otherwise returns how long to wait.
     fn take(&mut self, bytes: u64, rate: u64, now: Instant) -> Result<(), Duration> {
         self.fill(rate, now);
         if self.bytes <= 0.0 {
-            // One byte more than nothing.
+            // Wait until the balance reaches one byte.
             return Err(Duration::from_secs_f64((1.0 - self.bytes) / rate as f64));
         }
         self.bytes -= bytes as f64;
@@ -99,143 +100,145 @@ impl Level {
     }
 
     fn fill(&mut self, rate: u64, now: Instant) {
-        let more = now.saturating_duration_since(self.at).as_secs_f64() * rate as f64;
-        self.bytes = (self.bytes + more).min(burst(rate));
-        self.at = now;
+        let refill = now.saturating_duration_since(self.updated_at).as_secs_f64() * rate as f64;
+        self.bytes = (self.bytes + refill).min(burst(rate));
+        self.updated_at = now;
         self.rate = rate;
     }
 
-    /// Whether it would be no different if it were made now.
+    /// Returns whether the bucket is full, and thus equivalent to a new one.
     fn is_full(&mut self, now: Instant) -> bool {
         self.fill(self.rate, now);
         self.bytes >= burst(self.rate)
     }
 }
 
-/// What is in a full bucket. Rates have no upper bound.
+/// Returns the capacity of a bucket. Saturates, because rates have no upper bound.
 fn burst(rate: u64) -> f64 {
     (rate.saturating_mul(BURST_PERCENT) / 100).max(1) as f64
 }
 
-/// What a call has taken from its buckets.
+/// The buckets from which a call has taken tokens.
 #[derive(Default)]
-pub(super) struct Paid(Vec<Arc<Bucket>>);
+pub(super) struct Charge(Vec<Arc<Bucket>>);
 
-impl Paid {
-    /// Gives back what did not pass after all.
+impl Charge {
+    /// Returns the tokens for bytes that were not transferred.
     pub(super) fn refund(&self, bytes: u64) {
         for bucket in &self.0 {
-            bucket.level.lock().bytes += bytes as f64;
+            bucket.balance.lock().bytes += bytes as f64;
         }
     }
 }
 
-/// A call that wants to pass.
-struct Call {
-    pace: Arc<RateLimiter>,
+/// A request to transfer `bytes`.
+struct Request {
+    limiter: Arc<RateLimiter>,
     view: ViewSource,
     session: Arc<Session>,
     direction: Direction,
     bytes: u64,
 }
 
-impl Call {
-    /// The rates that stand behind the line `at` and those that follow.
-    fn rates_from(&self, at: usize) -> impl Iterator<Item = Option<u64>> {
+impl Request {
+    /// Returns the rates of the queue at `index` and of the queues after it.
+    fn rates_from(&self, index: usize) -> impl Iterator<Item = Option<u64>> {
         rates(&(self.view)(), &self.session, self.direction)
             .into_iter()
-            .skip(at)
+            .skip(index)
     }
 
-    /// Stands in the line `at` until it has passed there; the place is kept.
-    async fn stand(&self, at: usize, whose: Whose, paid: &mut Paid) -> OwnedMutexGuard<()> {
-        let rate = || self.rates_from(at).next().flatten();
-        let bucket = self.pace.bucket(whose, self.direction, rate().unwrap_or(1));
-        let turn = bucket.line.clone().lock_owned().await;
+    /// Waits in the queue at `index` until its bucket admits the request. Returns the guard that keeps the request at
+    /// the head of the queue.
+    async fn wait_in_queue(&self, index: usize, owner: BucketOwner, charge: &mut Charge) -> OwnedMutexGuard<()> {
+        let rate = || self.rates_from(index).next().flatten();
+        let bucket = self.limiter.bucket(owner, self.direction, rate().unwrap_or(1));
+        let guard = bucket.queue.clone().lock_owned().await;
         while let Some(rate) = rate() {
             let now = Instant::now();
-            let taken = bucket.level.lock().take(self.bytes, rate, now);
+            let taken = bucket.balance.lock().take(self.bytes, rate, now);
             match taken {
                 Ok(()) => {
-                    paid.0.push(bucket);
+                    charge.0.push(bucket);
                     break;
                 }
-                Err(wait) => tokio::time::sleep(wait.min(PACE_STEP)).await,
+                Err(wait) => tokio::time::sleep(wait.min(RATE_RECHECK_INTERVAL)).await,
             }
         }
-        turn
+        guard
     }
 
-    /// Passes in all lines behind which a rate stands, and leaves them: each gives one place in those that follow.
-    async fn pass(self) -> Paid {
-        let (mut turns, mut paid) = (Vec::new(), Paid::default());
-        let session = Whose::Session(self.session.id);
-        let account = Whose::Account(self.session.account().clone());
-        let service = Whose::Service(self.session.service.clone());
-        for (at, whose) in [session, account, service].into_iter().enumerate() {
-            if self.rates_from(at).any(|rate| rate.is_some()) {
-                turns.push(self.stand(at, whose, &mut paid).await);
+    /// Passes through every queue up to the last one that has a rate limit, then releases them all. Each queue thus has
+    /// at most one request in the later queues.
+    async fn acquire(self) -> Charge {
+        let (mut guards, mut charge) = (Vec::new(), Charge::default());
+        let session = BucketOwner::Session(self.session.id);
+        let account = BucketOwner::Account(self.session.account().clone());
+        let service = BucketOwner::Service(self.session.service.clone());
+        for (index, owner) in [session, account, service].into_iter().enumerate() {
+            if self.rates_from(index).any(|rate| rate.is_some()) {
+                guards.push(self.wait_in_queue(index, owner, &mut charge).await);
             }
         }
-        paid
+        charge
     }
 }
 
 impl RateLimiter {
-    /// Waits until `bytes` may pass. Calls that are to stay in order come one after the other.
-    pub(super) async fn pass(
+    /// Waits until the rate limits admit `bytes`. Calls that must stay in order must be made sequentially.
+    pub(super) async fn acquire(
         self: &Arc<Self>,
         view: &ViewSource,
         session: &Arc<Session>,
         direction: Direction,
         bytes: u64,
-    ) -> Paid {
-        let call = Call {
-            pace: self.clone(),
+    ) -> Charge {
+        let request = Request {
+            limiter: self.clone(),
             view: view.clone(),
             session: session.clone(),
             direction,
             bytes,
         };
-        if call.rates_from(0).all(|rate| rate.is_none()) {
-            return Paid::default();
+        if request.rates_from(0).all(|rate| rate.is_none()) {
+            return Charge::default();
         }
-        // Nobody goes on with the calls of a client that takes no answers, and others stand in these lines: other
-        // connections of its session too. In a task of its own this one leaves them all the same; it ends with its
-        // caller.
-        let mut passing = JoinSet::new();
-        passing.spawn(call.pass());
-        match passing.join_next().await {
-            Some(Ok(paid)) => paid,
-            _ => Paid::default(),
+        // This future is not polled while its client is not reading responses, which would block everything queued
+        // behind it, including other connections of the same session. A separate task leaves the queues regardless. The
+        // task is aborted if the caller is dropped.
+        let mut task = JoinSet::new();
+        task.spawn(request.acquire());
+        match task.join_next().await {
+            Some(Ok(charge)) => charge,
+            _ => Charge::default(),
         }
     }
 
-    fn bucket(&self, whose: Whose, direction: Direction, rate: u64) -> Arc<Bucket> {
+    fn bucket(&self, owner: BucketOwner, direction: Direction, rate: u64) -> Arc<Bucket> {
         let mut buckets = self.0.lock();
-        let key = (whose, direction);
-        if let Some(bucket) = buckets.known.get(&key) {
+        let key = (owner, direction);
+        if let Some(bucket) = buckets.by_owner.get(&key) {
             return bucket.clone();
         }
         let now = Instant::now();
-        if buckets.known.len() >= buckets.prune_at.max(PACES_MIN) {
-            buckets.known.retain(|_, bucket| {
-                let mut level = bucket.level.lock();
-                // Who has its turn and nothing to pay holds the line, and not the bucket.
-                Arc::strong_count(bucket) > 1 || Arc::strong_count(&bucket.line) > 1 || !level.is_full(now)
+        if buckets.by_owner.len() >= buckets.prune_at.max(MIN_BUCKETS_BEFORE_PRUNE) {
+            buckets.by_owner.retain(|_, bucket| {
+                let mut balance = bucket.balance.lock();
+                // A request with no limit at this level holds only the queue, not the bucket.
+                Arc::strong_count(bucket) > 1 || Arc::strong_count(&bucket.queue) > 1 || !balance.is_full(now)
             });
-            buckets.prune_at = 2 * buckets.known.len();
+            buckets.prune_at = 2 * buckets.by_owner.len();
         }
-        let level = Level {
+        let balance = Balance {
             bytes: burst(rate),
-            at: now,
+            updated_at: now,
             rate,
         };
         let bucket = Arc::new(Bucket {
-            line: Arc::default(),
-            level: Mutex::new(level),
+            queue: Arc::default(),
+            balance: Mutex::new(balance),
         });
-        buckets.known.insert(key, bucket.clone());
+        buckets.by_owner.insert(key, bucket.clone());
         bucket
     }
 }
@@ -245,17 +248,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_level_lets_through_what_the_rate_gives_and_a_small_burst() {
+    fn admits_rate_plus_small_burst() {
         let start = Instant::now();
         let mut now = start;
-        let mut level = Level {
+        let mut balance = Balance {
             bytes: 250.0,
-            at: start,
+            updated_at: start,
             rate: 1_000,
         };
         let mut passed = 0;
         while now.duration_since(start) < Duration::from_secs(10) {
-            match level.take(100, 1_000, now) {
+            match balance.take(100, 1_000, now) {
                 Ok(()) => passed += 100,
                 Err(wait) => now += wait,
             }
@@ -264,55 +267,55 @@ mod tests {
     }
 
     #[test]
-    fn a_burst_does_not_grow_with_idle_time_and_a_refund_is_worth_what_was_paid() {
+    fn burst_is_capped_and_refund_restores_tokens() {
         let start = Instant::now();
-        let mut level = Level {
+        let mut balance = Balance {
             bytes: 250.0,
-            at: start,
+            updated_at: start,
             rate: 1_000,
         };
-        assert_eq!(level.take(250, 1_000, start + Duration::from_secs(3600)), Ok(()));
-        let wait = level.take(1, 1_000, start + Duration::from_secs(3600)).unwrap_err();
+        assert_eq!(balance.take(250, 1_000, start + Duration::from_secs(3600)), Ok(()));
+        let wait = balance.take(1, 1_000, start + Duration::from_secs(3600)).unwrap_err();
         assert!(wait <= Duration::from_millis(1), "{wait:?}");
-        level.bytes += 250.0;
-        assert_eq!(level.take(1, 1_000, start + Duration::from_secs(3600)), Ok(()));
+        balance.bytes += 250.0;
+        assert_eq!(balance.take(1, 1_000, start + Duration::from_secs(3600)), Ok(()));
     }
 
     #[test]
-    fn a_rate_beyond_any_line_holds_nothing_up() {
+    fn huge_rate_never_throttles() {
         let start = Instant::now();
         for rate in [u64::MAX, u64::MAX / BURST_PERCENT + 1] {
-            let mut level = Level {
+            let mut balance = Balance {
                 bytes: burst(rate),
-                at: start,
+                updated_at: start,
                 rate,
             };
             for _ in 0..1_000 {
-                assert_eq!(level.take(1 << 20, rate, start), Ok(()), "{rate}");
+                assert_eq!(balance.take(1 << 20, rate, start), Ok(()), "{rate}");
             }
         }
     }
 
     #[test]
-    fn buckets_that_nobody_uses_are_dropped() {
-        let pace = RateLimiter::default();
+    fn prunes_unused_buckets() {
+        let limiter = RateLimiter::default();
         for number in 0..1_000 {
-            pace.bucket(Whose::Session(SessionId(number)), Direction::Up, 1_000);
+            limiter.bucket(BucketOwner::Session(SessionId(number)), Direction::Upload, 1_000);
         }
-        assert!(pace.0.lock().known.len() <= PACES_MIN + 1);
+        assert!(limiter.0.lock().by_owner.len() <= MIN_BUCKETS_BEFORE_PRUNE + 1);
     }
 
     #[test]
-    fn a_line_in_which_somebody_has_the_turn_stays_the_only_one() {
-        let pace = RateLimiter::default();
-        let whose = || Whose::Session(SessionId(0));
-        let line = || pace.bucket(whose(), Direction::Up, 1_000).line.clone();
-        let turn = line().try_lock_owned().unwrap();
+    fn keeps_bucket_whose_queue_is_held() {
+        let limiter = RateLimiter::default();
+        let owner = || BucketOwner::Session(SessionId(0));
+        let queue = || limiter.bucket(owner(), Direction::Upload, 1_000).queue.clone();
+        let guard = queue().try_lock_owned().unwrap();
         for number in 1..1_000 {
-            pace.bucket(Whose::Session(SessionId(number)), Direction::Up, 1_000);
+            limiter.bucket(BucketOwner::Session(SessionId(number)), Direction::Upload, 1_000);
         }
-        assert!(line().try_lock_owned().is_err());
-        drop(turn);
-        assert!(line().try_lock_owned().is_ok());
+        assert!(queue().try_lock_owned().is_err());
+        drop(guard);
+        assert!(queue().try_lock_owned().is_ok());
     }
 }

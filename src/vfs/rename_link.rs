@@ -1,43 +1,44 @@
-//! Moving and linking: operations with two names.
+//! Renames, hard links and symbolic links.
 //!
-//! A rename takes the right to rename at both ends, and to overwrite where the target exists; the right to delete is
-//! not asked for, since what is replaced is what Overwrite is about. Everything here runs on the pool.
+//! A rename requires the rename permission at both paths, and the overwrite permission if the target exists. It does
+//! not require the delete permission, because `Overwrite` already covers the loss of the replaced file. Everything here
+//! runs on the pool.
 
 use std::os::fd::OwnedFd;
 
 use argosy_model::access::may_move_folder;
 use argosy_model::catalog::Operation;
-use argosy_model::path::{PATH_BYTES_MAX, VirtualPath};
+use argosy_model::path::{MAX_PATH_BYTES, VirtualPath};
 use bytes::Bytes;
 use rustix::fs::AtFlags;
 use rustix::io::Errno;
 
-use super::local::{FaultPoint, is_staging, link_text, map_errno, rename_no_replace};
-use super::path_ops::{own_upload, refuse_mounts};
+use super::local::{FaultPoint, is_staging, link_target, map_errno, rename_no_replace};
+use super::path_ops::{check_not_mount, own_upload};
 use super::resolve::{MountedPath, OpContext, ResolvedPath};
 use super::staged::safe_unlink::remove_if;
 use super::staged::{parent_rename, partial};
 use super::{FileType, VfsError};
 
-/// Moves a file, a link or a folder.
-pub(super) fn rename(asker: &OpContext, from: MountedPath, to: MountedPath, overwrite: bool) -> Result<(), VfsError> {
-    let refuse_mount = |path: &VirtualPath| refuse_mounts(asker, path, VfsError::Denied(Operation::Rename));
-    refuse_mount(&from.path)?;
-    refuse_mount(&to.path)?;
-    let from = asker.spot(from, false)?;
-    let to = asker.spot(to, false)?;
-    // By way of a link neither.
-    refuse_mount(&from.path)?;
-    refuse_mount(&to.path)?;
-    asker.may_at(Operation::Rename, &from)?;
-    asker.may_at(Operation::Rename, &to)?;
-    refuse_guarded(asker, &from, &to)?;
-    refuse_untaken(asker, &from, &to)?;
-    if from.place.storage.spec.root != to.place.storage.spec.root {
+/// Renames a file, link or folder.
+pub(super) fn rename(context: &OpContext, from: MountedPath, to: MountedPath, overwrite: bool) -> Result<(), VfsError> {
+    let reject_mount = |path: &VirtualPath| check_not_mount(context, path, VfsError::Denied(Operation::Rename));
+    reject_mount(&from.path)?;
+    reject_mount(&to.path)?;
+    let from = context.resolve(from, false)?;
+    let to = context.resolve(to, false)?;
+    // Check again with symbolic links resolved.
+    reject_mount(&from.path)?;
+    reject_mount(&to.path)?;
+    context.authorize_resolved(Operation::Rename, &from)?;
+    context.authorize_resolved(Operation::Rename, &to)?;
+    check_folder_move(context, &from, &to)?;
+    check_filters_on_both(context, &from, &to)?;
+    if from.mounted.storage.spec.root != to.mounted.storage.spec.root {
         return Err(VfsError::CrossesStorages);
     }
-    let own = own_upload(asker, &from);
-    if own.is_none() && from.seen.is_none() {
+    let own = own_upload(context, &from);
+    if own.is_none() && from.stat.is_none() {
         return Err(VfsError::NotFound);
     }
     if from.rel == to.rel {
@@ -48,113 +49,118 @@ pub(super) fn rename(asker: &OpContext, from: MountedPath, to: MountedPath, over
         .strip_prefix(from.rel.as_slice())
         .is_some_and(|rest| rest.starts_with(b"/"));
     if below_itself {
-        return Err(VfsError::Unsupported("a folder cannot be moved into itself".to_owned()));
+        return Err(VfsError::Unsupported("cannot move a folder into itself".to_owned()));
     }
-    let target_exists = to.seen.is_some() || own_upload(asker, &to).is_some();
+    let target_exists = to.stat.is_some() || own_upload(context, &to).is_some();
     if target_exists {
         if !overwrite {
             return Err(VfsError::Exists);
         }
-        asker.may_at(Operation::Overwrite, &to)?;
+        context.authorize_resolved(Operation::Overwrite, &to)?;
     }
     if let Some(staged) = own {
-        // It could not be published there, and by then the old file would be gone.
+        // Fail now. The upload could not be published there, and the old file would be gone by then.
         if is_folder(&to) {
             return Err(VfsError::IsFolder);
         }
-        to.folder()?;
-        let old = from.seen.as_ref().filter(|_| !is_folder(&from));
-        let old = old.map(|seen| seen.state.identity);
-        let old = old.filter(|old| staged.read().old == Some(*old));
+        to.parent_fd()?;
+        let old = from.stat.as_ref().filter(|_| !is_folder(&from));
+        let old = old.map(|stat| stat.metadata.identity);
+        let old = old.filter(|old| staged.read().replaced == Some(*old));
         if old.is_some() {
-            asker.may_at(Operation::Overwrite, &from)?;
+            context.authorize_resolved(Operation::Overwrite, &from)?;
         }
-        staged.move_to(asker, to)?;
-        return old.map_or(Ok(()), |old| remove_old(asker, &from, staged.folder(), old));
+        staged.move_to(context, to)?;
+        return old.map_or(Ok(()), |old| remove_old(context, &from, staged.folder(), old));
     }
-    move_on_disk(asker, &from, &to, overwrite)?;
-    if let Some(staged) = own_upload(asker, &to) {
-        // The session moved a file over its own unfinished upload, which is gone as any replaced file.
-        let _ = staged.discard(asker);
-    }
-    Ok(())
-}
-
-/// The session has emptied a file and then given it another name: the old content, which is there until the upload ends,
-/// has none any more. What came in its place meanwhile stays.
-fn remove_old(asker: &OpContext, from: &ResolvedPath, staging: &OwnedFd, old: (u64, u64)) -> Result<(), VfsError> {
-    let there = (from.folder()?, from.rel.as_slice());
-    if remove_if(&asker.inner, there, staging, |there| there.identity == old)? {
-        asker.keep_entry(from)?;
+    move_on_disk(context, &from, &to, overwrite)?;
+    if let Some(staged) = own_upload(context, &to) {
+        // The session renamed a file over its own unfinished upload, which is discarded like any replaced file.
+        let _ = staged.discard(context);
     }
     Ok(())
 }
 
-fn move_on_disk(asker: &OpContext, from: &ResolvedPath, to: &ResolvedPath, overwrite: bool) -> Result<(), VfsError> {
-    let (source, target) = (from.folder()?, to.folder()?);
-    asker.inner.faults.check(FaultPoint::Rename)?;
-    let may_replace = overwrite && asker.may_at(Operation::Overwrite, to).is_ok();
+/// Removes the old file after the session has truncated and then renamed it. The old content would otherwise stay under
+/// the source name. A different file that has taken that name in the meantime is not removed.
+fn remove_old(context: &OpContext, from: &ResolvedPath, staging: &OwnedFd, old: (u64, u64)) -> Result<(), VfsError> {
+    let location = (from.parent_fd()?, from.rel.as_slice());
+    if remove_if(&context.inner, location, staging, |current| current.identity == old)? {
+        context.sync_parent(from)?;
+    }
+    Ok(())
+}
+
+fn move_on_disk(context: &OpContext, from: &ResolvedPath, to: &ResolvedPath, overwrite: bool) -> Result<(), VfsError> {
+    let (source, target) = (from.parent_fd()?, to.parent_fd()?);
+    context.inner.faults.check(FaultPoint::Rename)?;
+    let may_replace = overwrite && context.authorize_resolved(Operation::Overwrite, to).is_ok();
     let renamed = if may_replace {
         rustix::fs::renameat(source, from.name(), target, to.name())
     } else {
-        rename_no_replace((source, from.name()), (target, to.name()), &asker.inner.faults)
+        rename_no_replace((source, from.name()), (target, to.name()), &context.inner.faults)
     };
     match renamed {
         Ok(()) => {}
-        // It appeared after it was looked for.
+        // The target appeared after the lookup.
         Err(Errno::EXIST) if overwrite && !may_replace => return Err(VfsError::Denied(Operation::Overwrite)),
         Err(Errno::EXIST) if may_replace => return Err(VfsError::NotEmpty),
         Err(Errno::INVAL) => {
-            return Err(VfsError::Unsupported("a folder cannot be moved into itself".to_owned()));
+            return Err(VfsError::Unsupported("cannot move a folder into itself".to_owned()));
         }
         Err(errno) => return Err(map_errno("renaming", errno)),
     }
     if is_folder(from) {
-        parent_rename::follow(asker, from, to);
+        parent_rename::retarget_uploads(context, from, to);
     } else {
-        partial::drop_replaced(asker, to);
+        partial::remove_retained_at(context, to);
     }
-    asker.keep_entry(to)?;
+    context.sync_parent(to)?;
     if from.parent() == to.parent() {
         return Ok(());
     }
-    asker.keep_entry(from)
+    context.sync_parent(from)
 }
 
-fn is_folder(spot: &ResolvedPath) -> bool {
-    matches!(&spot.seen, Some(seen) if seen.state.attributes.file_type == FileType::Folder)
+fn is_folder(resolved: &ResolvedPath) -> bool {
+    matches!(&resolved.stat, Some(stat) if stat.metadata.attributes.file_type == FileType::Folder)
 }
 
-/// A folder with a denial below it that would not hold at the target alike stays where it is.
-fn refuse_guarded(asker: &OpContext, from: &ResolvedPath, to: &ResolvedPath) -> Result<(), VfsError> {
+/// Rejects moving a folder if a denial below it would not apply equally at the target.
+fn check_folder_move(context: &OpContext, from: &ResolvedPath, to: &ResolvedPath) -> Result<(), VfsError> {
     if !is_folder(from) {
         return Ok(());
     }
-    let access = asker.access()?;
-    let free = may_move_folder(&access, &from.place.path, &to.place.path)
-        && (from.path == from.place.path && to.path == to.place.path || may_move_folder(&access, &from.path, &to.path));
-    if free {
+    let access = context.access()?;
+    let allowed = may_move_folder(&access, &from.mounted.path, &to.mounted.path)
+        && (from.path == from.mounted.path && to.path == to.mounted.path
+            || may_move_folder(&access, &from.path, &to.path));
+    if allowed {
         Ok(())
     } else {
         Err(VfsError::Denied(Operation::Rename))
     }
 }
 
-/// A file keeps a name that may be carried, before and after: else a new name would be a way round the limits.
-fn refuse_untaken(asker: &OpContext, from: &ResolvedPath, to: &ResolvedPath) -> Result<(), VfsError> {
-    match &from.seen {
-        Some(seen) if seen.state.attributes.file_type == FileType::Folder => Ok(()),
-        _ => asker.may_carry_at(from).and_then(|()| asker.may_carry_at(to)),
+/// Requires both names of a file to pass the file filters, so that renaming cannot bypass them.
+fn check_filters_on_both(context: &OpContext, from: &ResolvedPath, to: &ResolvedPath) -> Result<(), VfsError> {
+    match &from.stat {
+        Some(stat) if stat.metadata.attributes.file_type == FileType::Folder => Ok(()),
+        _ => context
+            .check_file_filters_resolved(from)
+            .and_then(|()| context.check_file_filters_resolved(to)),
     }
 }
 
-/// Gives a file a second name. Under it another grant decides, so every right to change the content that the new
-/// folder may give must be held at the existing name already; else links and read would become a way to write.
-pub(super) fn make_hard_link(asker: &OpContext, existing: MountedPath, link: MountedPath) -> Result<(), VfsError> {
-    refuse_mounts(asker, &link.path, VfsError::Exists)?;
-    let existing = asker.spot(existing, false)?;
-    let link = asker.spot(link, false)?;
-    for (operation, spot) in [
+/// Creates a hard link.
+///
+/// Different grants apply under the new name, so the account must already hold every permission to modify the file at
+/// the existing name. Otherwise the link and read permissions would add up to write access.
+pub(super) fn create_hard_link(context: &OpContext, existing: MountedPath, link: MountedPath) -> Result<(), VfsError> {
+    check_not_mount(context, &link.path, VfsError::Exists)?;
+    let existing = context.resolve(existing, false)?;
+    let link = context.resolve(link, false)?;
+    for (operation, resolved) in [
         (Operation::Links, &existing),
         (Operation::Read, &existing),
         (Operation::Overwrite, &existing),
@@ -164,83 +170,86 @@ pub(super) fn make_hard_link(asker: &OpContext, existing: MountedPath, link: Mou
         (Operation::Links, &link),
         (Operation::Write, &link),
     ] {
-        asker.may_at(operation, spot)?;
+        context.authorize_resolved(operation, resolved)?;
     }
-    refuse_untaken(asker, &existing, &link)?;
-    if existing.place.storage.spec.root != link.place.storage.spec.root {
+    check_filters_on_both(context, &existing, &link)?;
+    if existing.mounted.storage.spec.root != link.mounted.storage.spec.root {
         return Err(VfsError::CrossesStorages);
     }
-    if own_upload(asker, &existing).is_some() {
-        return Err(VfsError::Unsupported(
-            "an unfinished upload cannot be linked".to_owned(),
-        ));
+    if own_upload(context, &existing).is_some() {
+        return Err(VfsError::Unsupported("cannot link to an unfinished upload".to_owned()));
     }
-    match existing.seen()?.state.attributes.file_type {
+    match existing.stat()?.metadata.attributes.file_type {
         FileType::File => {}
         FileType::Folder => return Err(VfsError::IsFolder),
-        _ => return Err(VfsError::Unsupported("only files can have a second name".to_owned())),
+        _ => {
+            return Err(VfsError::Unsupported(
+                "only regular files can be hard-linked".to_owned(),
+            ));
+        }
     }
-    if link.seen.is_some() || own_upload(asker, &link).is_some() {
+    if link.stat.is_some() || own_upload(context, &link).is_some() {
         return Err(VfsError::Exists);
     }
-    let (source, target) = (existing.folder()?, link.folder()?);
+    let (source, target) = (existing.parent_fd()?, link.parent_fd()?);
     rustix::fs::linkat(source, existing.name(), target, link.name(), AtFlags::empty())
         .map_err(|errno| map_errno("linking", errno))?;
-    asker.keep_entry(&link)
+    context.sync_parent(&link)
 }
 
-/// Makes a symbolic link; gives where it really lies, behind the links that led there.
-pub(super) fn make_link(asker: &OpContext, target: &[u8], link: MountedPath) -> Result<VirtualPath, VfsError> {
-    refuse_mounts(asker, &link.path, VfsError::Exists)?;
-    let spot = asker.spot(link, false)?;
-    asker.may_at(Operation::Links, &spot)?;
-    // Whatever it leads to: that may be another thing tomorrow.
-    asker.may_carry_at(&spot)?;
-    if spot.seen.is_some() || own_upload(asker, &spot).is_some() {
+/// Creates a symbolic link and returns its path, with any links in its ancestors resolved.
+pub(super) fn create_symlink(context: &OpContext, target: &[u8], link: MountedPath) -> Result<VirtualPath, VfsError> {
+    check_not_mount(context, &link.path, VfsError::Exists)?;
+    let resolved = context.resolve(link, false)?;
+    context.authorize_resolved(Operation::Links, &resolved)?;
+    // Apply the file filters whatever the link points to, since the target may change later.
+    context.check_file_filters_resolved(&resolved)?;
+    if resolved.stat.is_some() || own_upload(context, &resolved).is_some() {
         return Err(VfsError::Exists);
     }
-    // Relative to where it will really lie.
-    let text = relative_text(
-        asker,
+    // The target must be relative to the link's real location.
+    let text = relative_target(
+        context,
         target,
         &MountedPath {
-            path: spot.path.clone(),
-            ..spot.place.clone()
+            path: resolved.path.clone(),
+            ..resolved.mounted.clone()
         },
     )?;
-    rustix::fs::symlinkat(text.as_slice(), spot.folder()?, spot.name()).map_err(|errno| map_errno("linking", errno))?;
-    asker.keep_entry(&spot)?;
-    Ok(spot.path)
+    rustix::fs::symlinkat(text.as_slice(), resolved.parent_fd()?, resolved.name())
+        .map_err(|errno| map_errno("linking", errno))?;
+    context.sync_parent(&resolved)?;
+    Ok(resolved.path)
 }
 
-/// Where a symbolic link points, as relative text; a link that leaves its mount tells nothing.
-pub(super) fn read_link(asker: &OpContext, place: MountedPath) -> Result<Bytes, VfsError> {
-    let spot = asker.spot(place, false)?;
-    asker.may_look(&spot.path)?;
-    let seen = spot.seen()?;
-    if seen.state.attributes.file_type != FileType::Link {
-        return Err(VfsError::Unsupported("it is no symbolic link".to_owned()));
+/// Returns the relative target of a symbolic link. The target is not revealed if it is outside the mount.
+pub(super) fn read_link(context: &OpContext, mounted: MountedPath) -> Result<Bytes, VfsError> {
+    let resolved = context.resolve(mounted, false)?;
+    context.authorize_stat(&resolved.path)?;
+    let stat = resolved.stat()?;
+    if stat.metadata.attributes.file_type != FileType::Link {
+        return Err(VfsError::Unsupported("not a symbolic link".to_owned()));
     }
-    let text = link_text(&seen.fd).map_err(|errno| map_errno("reading the link", errno))?;
-    let mut place = spot.place;
-    place.path = spot.path;
+    let text = link_target(&stat.fd).map_err(|errno| map_errno("reading the link", errno))?;
+    let mut mounted = resolved.mounted;
+    mounted.path = resolved.path;
     if text.first() == Some(&b'/') {
         return Err(VfsError::OutOfMount);
     }
-    relative_text(asker, &text, &place)?;
+    relative_target(context, &text, &mounted)?;
     Ok(text)
 }
 
-/// The text that is stored for a link to `target`: relative, and not out of the mount.
-fn relative_text(asker: &OpContext, target: &[u8], link: &MountedPath) -> Result<Vec<u8>, VfsError> {
-    if target.is_empty() || target.len() > PATH_BYTES_MAX || target.contains(&0) {
-        return Err(VfsError::InvalidName("the target of the link is no path".to_owned()));
+/// Returns the relative text to store for a link to `target`. Fails if the target is outside the mount.
+fn relative_target(context: &OpContext, target: &[u8], link: &MountedPath) -> Result<Vec<u8>, VfsError> {
+    if target.is_empty() || target.len() > MAX_PATH_BYTES || target.contains(&0) {
+        return Err(VfsError::InvalidName("the link target is not a valid path".to_owned()));
     }
     let parent = link.path.parent().unwrap_or_else(VirtualPath::root);
-    let parent_parts: Vec<&[u8]> = parts(parent.below(&link.at).unwrap_or_default());
+    let parent_parts: Vec<&[u8]> = components(parent.relative_to(&link.mount_point).unwrap_or_default());
     let mut depth = parent_parts.len();
     if target.first() != Some(&b'/') {
-        for part in parts(target) {
+        for part in components(target) {
             match part {
                 b"." => {}
                 b".." => depth = depth.checked_sub(1).ok_or(VfsError::OutOfMount)?,
@@ -249,26 +258,26 @@ fn relative_text(asker: &OpContext, target: &[u8], link: &MountedPath) -> Result
         }
     }
     let path = VirtualPath::resolve(&parent, target).map_err(|error| VfsError::InvalidName(error.to_string()))?;
-    if path.components().any(is_staging) || parts(target).into_iter().any(is_staging) {
+    if path.components().any(is_staging) || components(target).into_iter().any(is_staging) {
         return Err(VfsError::InvalidName(
-            "the target of the link is a name that the server keeps".to_owned(),
+            "the link target contains a reserved name".to_owned(),
         ));
     }
-    if asker
+    if context
         .access()?
         .mount_of(&path)
-        .is_none_or(|mount| mount.path != link.at)
+        .is_none_or(|mount| mount.path != link.mount_point)
     {
         return Err(VfsError::OutOfMount);
     }
     if target.first() != Some(&b'/') {
         return Ok(target.to_vec());
     }
-    let target_parts = parts(path.below(&link.at).unwrap_or_default());
+    let target_parts = components(path.relative_to(&link.mount_point).unwrap_or_default());
     let shared = parent_parts
         .iter()
         .zip(&target_parts)
-        .take_while(|(one, other)| one == other)
+        .take_while(|(left, right)| left == right)
         .count();
     let up = std::iter::repeat_n(&b".."[..], parent_parts.len() - shared);
     let text: Vec<&[u8]> = up.chain(target_parts[shared..].iter().copied()).collect();
@@ -278,7 +287,7 @@ fn relative_text(asker: &OpContext, target: &[u8], link: &MountedPath) -> Result
     Ok(text.join(&b'/'))
 }
 
-fn parts(path: &[u8]) -> Vec<&[u8]> {
+fn components(path: &[u8]) -> Vec<&[u8]> {
     path.split(|byte| *byte == b'/')
         .filter(|part| !part.is_empty())
         .collect()

@@ -1,6 +1,6 @@
-//! From a session and a virtual path to a place on a storage, and to what may be done there.
+//! Resolves virtual paths to locations on a storage and authorizes operations on them.
 //!
-//! The decision itself is `access`'s, always on the latest view; walking the disk is left to `local`.
+//! Decisions come from `access` and always use the latest view. Path lookup on disk is in `local`.
 
 use std::cell::OnceCell;
 use std::net::SocketAddr;
@@ -14,146 +14,147 @@ use argosy_model::path::VirtualPath;
 use argosy_session::{CloseReason, Session};
 use parking_lot::Mutex;
 
-use super::local::{Real, Root, STAGING, StatHandle, is_staging, join, real_path, split};
+use super::local::{RealPath, Root, STAGING_FOLDER, StatHandle, is_staging, join, real_path, split};
 use super::staged::registry::Holder;
 use super::staged::staged_dir::StagedDir;
 use super::{Inner, VfsError};
 
-/// One session at the door, with one thing that it wants.
+/// Context of one VFS operation.
 #[derive(Clone)]
 pub(super) struct OpContext {
     pub(super) inner: Arc<Inner>,
     pub(super) session: Arc<Session>,
-    /// The folder that it fills before anybody sees it.
-    pub(super) unseen: Option<Arc<StagedDir>>,
-    /// What is spoken, and by whom, for events.
+    /// The staged folder that the operation is filling, if any.
+    pub(super) staged_dir: Option<Arc<StagedDir>>,
+    /// Protocol name recorded in events, together with `peer`.
     pub(super) protocol: &'static str,
     pub(super) peer: SocketAddr,
-    /// Which of the session's clients it is; `None`: nobody knows.
+    /// ID of the calling client within its session, if known.
     client: Option<u64>,
-    begun: Instant,
-    /// What the account has in the view that was asked last; `None`: it is asked for each time.
-    known: Option<Arc<Mutex<Option<Arc<Access>>>>>,
+    started_at: Instant,
+    /// The account's `Access` for the most recently used view. The outer `None` disables caching.
+    access_cache: Option<Arc<Mutex<Option<Arc<Access>>>>>,
 }
 
-/// Where a virtual path lies; the disk was not asked yet.
+/// A virtual path mapped to its mount, before any disk access.
 #[derive(Clone)]
 pub(super) struct MountedPath {
     pub(super) path: VirtualPath,
     pub(super) storage: Arc<Object<Storage>>,
-    /// Where the mount is seen.
-    pub(super) at: VirtualPath,
+    /// Virtual path of the mount.
+    pub(super) mount_point: VirtualPath,
     /// The mount's folder on the storage.
     pub(super) folder: VirtualPath,
 }
 
 impl MountedPath {
-    /// The mount's folder, relative to the storage's root.
+    /// Returns the mount's folder relative to the storage root.
     pub(super) fn folder_rel(&self) -> &[u8] {
         &self.folder.as_bytes()[1..]
     }
 
-    /// The path below the mount's folder.
-    pub(super) fn below(&self) -> &[u8] {
-        self.path.below(&self.at).unwrap_or_default()
+    /// Returns the path relative to the mount point.
+    pub(super) fn path_in_mount(&self) -> &[u8] {
+        self.path.relative_to(&self.mount_point).unwrap_or_default()
     }
 
-    /// Whether the account still has the mount in which it lies.
+    /// Returns whether the account still has the same mount at this path.
     pub(super) fn is_mounted(&self, access: &Access) -> bool {
         access.mount_of(&self.path).is_some_and(|mount| {
-            mount.path == self.at && mount.folder == self.folder && mount.storage == self.storage.name
+            mount.path == self.mount_point && mount.folder == self.folder && mount.storage == self.storage.name
         })
     }
 
-    /// The same, and its storage still has the same root: what is changed here is not left where nobody looks.
-    pub(super) fn takes_changes(&self, access: &Access) -> bool {
+    /// Returns whether the mount and the storage's root are both unchanged. Otherwise changes would go to a location
+    /// that is no longer reachable.
+    pub(super) fn accepts_changes(&self, access: &Access) -> bool {
         let storage = access.view().storages.get(&self.storage.name);
         self.is_mounted(access) && storage.is_some_and(|storage| storage.spec.root == self.storage.spec.root)
     }
 
-    /// Refuses `operation` on what was opened here once the account has another mount at this path, or none.
+    /// Rejects `operation` on an open file if its mount has changed or been removed.
     pub(super) fn check_mounted(&self, access: &Access, operation: Operation) -> Result<(), VfsError> {
-        if self.takes_changes(access) || operation == Operation::Read && self.is_mounted(access) {
+        if self.accepts_changes(access) || operation == Operation::Read && self.is_mounted(access) {
             return Ok(());
         }
-        let what = "the folder of this file was moved or taken away".to_owned();
-        Err(VfsError::Revoked(CloseReason::Revoked(what)))
+        let reason = "the folder of this file was moved or unmounted".to_owned();
+        Err(VfsError::Revoked(CloseReason::Revoked(reason)))
     }
 }
 
-/// A place that was looked at on the disk, with the path that goes through no link.
+/// A path that has been looked up on disk, with symbolic links resolved.
 pub(super) struct ResolvedPath {
     pub(super) root: Root,
-    pub(super) place: MountedPath,
-    /// Relative to the storage's root.
+    pub(super) mounted: MountedPath,
+    /// Resolved path relative to the storage root.
     pub(super) rel: Vec<u8>,
-    /// The same as the account sees it; differs from the path asked for where a link was followed.
+    /// Resolved virtual path. Differs from the requested path if a link was followed.
     pub(super) path: VirtualPath,
-    pub(super) seen: Option<StatHandle>,
-    /// What was seen is open for reading.
-    pub(super) opened: bool,
-    /// The folder that holds it, once it was opened.
-    folder: OnceCell<OwnedFd>,
+    pub(super) stat: Option<StatHandle>,
+    /// Whether the descriptor in `stat` is open for reading rather than `O_PATH`.
+    pub(super) is_open: bool,
+    /// The parent folder, opened on first use.
+    parent_fd: OnceCell<OwnedFd>,
 }
 
 impl ResolvedPath {
     pub(super) fn new(
         root: Root,
-        place: MountedPath,
+        mounted: MountedPath,
         rel: Vec<u8>,
         path: VirtualPath,
-        seen: Option<StatHandle>,
+        stat: Option<StatHandle>,
     ) -> Self {
         Self {
             root,
-            place,
+            mounted,
             rel,
             path,
-            seen,
-            opened: false,
-            folder: OnceCell::new(),
+            stat,
+            is_open: false,
+            parent_fd: OnceCell::new(),
         }
     }
 
-    /// The folder that holds it.
-    pub(super) fn folder(&self) -> Result<&OwnedFd, VfsError> {
-        if let Some(folder) = self.folder.get() {
+    /// Returns a descriptor of the parent folder.
+    pub(super) fn parent_fd(&self) -> Result<&OwnedFd, VfsError> {
+        if let Some(folder) = self.parent_fd.get() {
             return Ok(folder);
         }
-        let folder = self.root.folder(self.parent())?;
-        Ok(self.folder.get_or_init(|| folder))
+        let folder = self.root.open_folder(self.parent())?;
+        Ok(self.parent_fd.get_or_init(|| folder))
     }
 
-    /// The folder that holds it, relative to the storage's root.
+    /// Returns the parent folder's path relative to the storage root.
     pub(super) fn parent(&self) -> &[u8] {
         split(&self.rel).0
     }
 
-    /// Its last component.
+    /// Returns the last path component.
     pub(super) fn name(&self) -> &[u8] {
         split(&self.rel).1
     }
 
-    /// What is there, or [`VfsError::NotFound`].
-    pub(super) fn seen(&self) -> Result<&StatHandle, VfsError> {
-        self.seen.as_ref().ok_or(VfsError::NotFound)
+    /// Returns the lookup result, or [`VfsError::NotFound`] if nothing exists at the path.
+    pub(super) fn stat(&self) -> Result<&StatHandle, VfsError> {
+        self.stat.as_ref().ok_or(VfsError::NotFound)
     }
 }
 
-/// What a path is to the tree of mounts.
+/// Position of a path in the mount tree.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum MountRelation {
-    /// A mount's own folder.
+    /// A mount point, or the root.
     MountPoint,
-    /// A folder above a mount.
+    /// An ancestor of a mount point.
     LeadsToMount,
-    /// Anything else.
+    /// Any other path.
     Ordinary,
 }
 
-/// What `path` is to the tree of mounts.
-pub(super) fn standing(access: &Access, path: &VirtualPath) -> MountRelation {
-    let mut standing = MountRelation::Ordinary;
+/// Returns the position of `path` in the mount tree.
+pub(super) fn mount_relation(access: &Access, path: &VirtualPath) -> MountRelation {
+    let mut relation = MountRelation::Ordinary;
     if path.is_root() {
         return MountRelation::MountPoint;
     }
@@ -162,10 +163,10 @@ pub(super) fn standing(access: &Access, path: &VirtualPath) -> MountRelation {
             return MountRelation::MountPoint;
         }
         if mount.path.is_within(path) {
-            standing = MountRelation::LeadsToMount;
+            relation = MountRelation::LeadsToMount;
         }
     }
-    standing
+    relation
 }
 
 impl OpContext {
@@ -178,257 +179,276 @@ impl OpContext {
         Self {
             inner,
             session,
-            unseen: None,
+            staged_dir: None,
             protocol,
             peer,
             client,
-            begun: Instant::now(),
-            known: Some(Arc::default()),
+            started_at: Instant::now(),
+            access_cache: Some(Arc::default()),
         }
     }
 
-    /// The same with something else, which begins now.
-    pub(super) fn anew(&self) -> Self {
+    /// Returns a context for a new operation of the same client, starting now.
+    pub(super) fn for_new_operation(&self) -> Self {
         Self {
-            begun: Instant::now(),
-            known: Some(Arc::default()),
+            started_at: Instant::now(),
+            access_cache: Some(Arc::default()),
             ..self.clone()
         }
     }
 
-    /// The folder that nobody sees yet, where `path` is its own or lies in it.
-    pub(super) fn unseen_at(&self, path: &VirtualPath) -> Option<&Arc<StagedDir>> {
-        self.unseen.as_ref().filter(|unseen| unseen.holds(path))
+    /// Returns the staged folder if `path` is that folder or is inside it.
+    pub(super) fn staged_dir_at(&self, path: &VirtualPath) -> Option<&Arc<StagedDir>> {
+        self.staged_dir.as_ref().filter(|staged_dir| staged_dir.contains(path))
     }
 
-    /// Who sees by its name what is uploaded here; `None`: nobody does before its end.
+    /// Returns the client that can see this context's uploads before they are published, if any.
     pub(super) fn holder(&self) -> Option<Holder> {
         self.client.map(|client| (self.session.id, client))
     }
 
-    /// The same for what stays open: it keeps no old view in memory.
-    pub(super) fn to_keep(&self) -> Self {
+    /// Returns a context for a long-lived handle. It does not cache `Access`, which would keep an old view in memory.
+    pub(super) fn without_cache(&self) -> Self {
         Self {
-            known: None,
+            access_cache: None,
             ..self.clone()
         }
     }
 
-    /// How long ago it came.
+    /// Returns the time since the operation started.
     pub(super) fn age(&self) -> Duration {
-        self.begun.elapsed()
+        self.started_at.elapsed()
     }
 
-    /// What the account has in the latest view; both are still good.
+    /// Returns the account's `Access` in the latest view, after checking that the session, view and account are still
+    /// valid.
     pub(super) fn access(&self) -> Result<Arc<Access>, VfsError> {
         self.session.check().map_err(VfsError::Revoked)?;
         let view = (self.inner.view)();
-        self.inner.fresh(&view)?;
-        let revoked = |what: &str| VfsError::Revoked(CloseReason::Revoked(what.to_owned()));
-        let mut known = self.known.as_ref().map(|known| known.lock());
-        let access = match known.as_deref() {
+        self.inner.check_fresh(&view)?;
+        let revoked = |reason: &str| VfsError::Revoked(CloseReason::Revoked(reason.to_owned()));
+        let mut access_cache = self.access_cache.as_ref().map(|access_cache| access_cache.lock());
+        let access = match access_cache.as_deref() {
             Some(Some(access)) if std::ptr::eq(access.view(), &raw const *view) => access.clone(),
             _ => {
                 let Some(account) = view.accounts.get(self.session.account()) else {
                     return Err(revoked("the account was removed"));
                 };
-                let access = Access::of(view, account).by(&self.session.principal.credential);
-                let access = Arc::new(access.knowing(self.inner.case.found()));
-                if let Some(known) = &mut known {
-                    **known = Some(access.clone());
+                let access = Access::new(view, account).with_credential(&self.session.principal.credential);
+                let access = Arc::new(access.with_case_insensitive(self.inner.case_sensitivity.detected()));
+                if let Some(access_cache) = &mut access_cache {
+                    **access_cache = Some(access.clone());
                 }
                 access
             }
         };
-        drop(known);
+        drop(access_cache);
         let account = access.account();
         if !account.enabled {
             return Err(revoked("the account is disabled"));
         }
-        if access.expires_at().is_some_and(|at| self.inner.clock.now() >= at) {
-            return Err(revoked("the account or its token has ended"));
+        if access
+            .expires_at()
+            .is_some_and(|expiry| self.inner.clock.now() >= expiry)
+        {
+            return Err(revoked("the account or its token has expired"));
         }
         Ok(access)
     }
 
-    /// What `path` is to the tree of mounts now.
-    pub(super) fn standing(&self, path: &VirtualPath) -> Result<MountRelation, VfsError> {
+    /// Returns the position of `path` in the current mount tree.
+    pub(super) fn mount_relation(&self, path: &VirtualPath) -> Result<MountRelation, VfsError> {
         let access = self.access()?;
-        Ok(standing(&access, path))
+        Ok(mount_relation(&access, path))
     }
 
-    /// Whether the limits on files let one of this path in and out.
+    /// Checks that the file filters allow transferring a file at `path`.
     pub(super) fn check_file_filters(&self, access: &Access, path: &VirtualPath) -> Result<(), VfsError> {
         access
             .check_file_filters(&self.session.service, path)
-            .map_err(|error| VfsError::NotTaken(error.to_string()))
+            .map_err(|error| VfsError::Filtered(error.to_string()))
     }
 
-    /// The same for a spot: for the path asked for, and for the one behind a link too.
-    pub(super) fn may_carry_at(&self, spot: &ResolvedPath) -> Result<(), VfsError> {
+    /// Checks the file filters on both the requested and the resolved path.
+    pub(super) fn check_file_filters_resolved(&self, resolved: &ResolvedPath) -> Result<(), VfsError> {
         let access = self.access()?;
-        self.check_file_filters(&access, &spot.place.path)?;
-        self.check_file_filters(&access, &spot.path)
+        self.check_file_filters(&access, &resolved.mounted.path)?;
+        self.check_file_filters(&access, &resolved.path)
     }
 
-    /// Refuses a file of `size` bytes where the limits on uploads do not let it become as large.
-    pub(super) fn may_hold(&self, size: u64) -> Result<(), VfsError> {
+    /// Rejects a file of `size` bytes if it exceeds the upload size limit.
+    pub(super) fn check_upload_size(&self, size: u64) -> Result<(), VfsError> {
         match self.access()?.max_upload_size(&self.session.service) {
             Some(max) if size > max => Err(too_large(max)),
             _ => Ok(()),
         }
     }
 
-    /// Decides one operation on one path on the latest view.
+    /// Authorizes `operation` on `path` against the latest view.
     pub(super) fn authorize(&self, operation: Operation, path: &VirtualPath) -> Result<(), VfsError> {
         let access = self.access()?;
         authorize(&access, operation, path)
     }
 
-    /// Where `path` lies; `None`: in no mount.
-    pub(super) fn place(&self, path: &VirtualPath) -> Result<Option<MountedPath>, VfsError> {
+    /// Maps `path` to its mount. Returns `None` if it is not in any mount.
+    pub(super) fn locate(&self, path: &VirtualPath) -> Result<Option<MountedPath>, VfsError> {
         let access = self.access()?;
         if path.components().any(is_staging) {
             return Err(VfsError::InvalidName(format!(
-                "`{}` is a name that the server keeps for itself",
-                String::from_utf8_lossy(STAGING)
+                "the name `{}` is reserved by the server",
+                String::from_utf8_lossy(STAGING_FOLDER)
             )));
         }
         access
             .mount_of(path)
-            .map(|mount| place_in(access.view(), mount, path))
+            .map(|mount| locate_in_mount(access.view(), mount, path))
             .transpose()
     }
 
-    /// Where `path` lies, if `operation` may be done there. A path in no mount is denied where folders lead to
-    /// mounts, and not found elsewhere.
-    pub(super) fn permitted(&self, operation: Operation, path: &VirtualPath) -> Result<MountedPath, VfsError> {
+    /// Maps `path` to its mount and authorizes `operation` there.
+    ///
+    /// A path outside all mounts is denied if it or its parent leads to a mount, and not found otherwise.
+    pub(super) fn locate_authorized(&self, operation: Operation, path: &VirtualPath) -> Result<MountedPath, VfsError> {
         let access = self.access()?;
-        match self.place(path)? {
-            Some(place) => authorize(&access, operation, path).map(|()| place),
-            None if standing(&access, path) == MountRelation::Ordinary => Err(self.outside(&access, path)),
+        match self.locate(path)? {
+            Some(mounted) => authorize(&access, operation, path).map(|()| mounted),
+            None if mount_relation(&access, path) == MountRelation::Ordinary => {
+                Err(self.unmounted_path_error(&access, path))
+            }
             None => Err(VfsError::Denied(operation)),
         }
     }
 
-    /// The answer for a path in no mount that leads to none: making something next to mounts is not possible.
-    fn outside(&self, access: &Access, path: &VirtualPath) -> VfsError {
+    /// Returns the error for a path that neither is in a mount nor leads to one. Creating entries next to mounts is
+    /// denied.
+    fn unmounted_path_error(&self, access: &Access, path: &VirtualPath) -> VfsError {
         let parent = path.parent().unwrap_or_else(VirtualPath::root);
-        match standing(access, &parent) {
+        match mount_relation(access, &parent) {
             MountRelation::Ordinary => VfsError::NotFound,
             _ => VfsError::Denied(Operation::Write),
         }
     }
 
-    /// Whether the attributes of `path` may be seen: by whoever may list its folder, or may do anything to it.
-    pub(super) fn may_look(&self, path: &VirtualPath) -> Result<(), VfsError> {
+    /// Authorizes reading the attributes of `path`. Requires the list permission on its parent, or any permission on
+    /// the path itself.
+    pub(super) fn authorize_stat(&self, path: &VirtualPath) -> Result<(), VfsError> {
         let access = self.access()?;
-        if !access.reaches(path) {
-            return Err(VfsError::BeyondToken(Operation::List));
+        if !access.is_visible_in_scope(path) {
+            return Err(VfsError::OutOfTokenScope(Operation::List));
         }
         let parent = path.parent().unwrap_or_else(VirtualPath::root);
-        let lists = authorize(&access, Operation::List, &parent).is_ok();
-        let any = || {
+        let can_list_parent = authorize(&access, Operation::List, &parent).is_ok();
+        let has_any_permission = || {
             Operation::ALL
                 .into_iter()
                 .any(|operation| authorize(&access, operation, path).is_ok())
         };
-        if lists || standing(&access, path) != MountRelation::Ordinary || any() {
+        if can_list_parent || mount_relation(&access, path) != MountRelation::Ordinary || has_any_permission() {
             Ok(())
         } else {
             Err(VfsError::Denied(Operation::List))
         }
     }
 
-    /// Whether `path` may be opened, `wanted` being Read or Write, as far as that is known before anybody looks at what
-    /// is there. Who may not look at it learns nothing from a refusal: it is the same whatever has the name.
-    pub(super) fn may_open(&self, wanted: Operation, path: &VirtualPath) -> Result<(), VfsError> {
-        match self.authorize(wanted, path) {
-            // Which right a write takes shows on the disk.
-            Err(_) if wanted == Operation::Write && self.may_look(path).is_ok() => Ok(()),
-            judged => judged,
+    /// Authorizes opening `path` for `operation` (`Read` or `Write`), as far as possible before the lookup.
+    ///
+    /// If the account may not stat the path, the error is the same whatever exists there, so it reveals nothing.
+    pub(super) fn authorize_open(&self, operation: Operation, path: &VirtualPath) -> Result<(), VfsError> {
+        match self.authorize(operation, path) {
+            // The permission that a write needs depends on what exists on disk.
+            Err(_) if operation == Operation::Write && self.authorize_stat(path).is_ok() => Ok(()),
+            result => result,
         }
     }
 
-    /// Looks at a place on the disk; runs on the pool. The mount's folder is made where it is missing.
-    pub(super) fn spot(&self, place: MountedPath, follow: bool) -> Result<ResolvedPath, VfsError> {
-        let spot = self.find(place, follow)?;
-        self.inner.check_names(&spot.root, &spot.place.storage, &spot.rel)?;
-        Ok(spot)
+    /// Looks a path up on disk, creating the mount's folder if it is missing. Runs on the pool.
+    pub(super) fn resolve(&self, mounted: MountedPath, follow: bool) -> Result<ResolvedPath, VfsError> {
+        let resolved = self.lookup(mounted, follow)?;
+        self.inner
+            .check_aliases(&resolved.root, &resolved.mounted.storage, &resolved.rel)?;
+        Ok(resolved)
     }
 
-    fn find(&self, place: MountedPath, follow: bool) -> Result<ResolvedPath, VfsError> {
-        let root = self.root(&place)?;
-        if let Some(unseen) = self.unseen_at(&place.path) {
-            return unseen.spot(self, root, place);
+    fn lookup(&self, mounted: MountedPath, follow: bool) -> Result<ResolvedPath, VfsError> {
+        let root = self.open_root(&mounted)?;
+        if let Some(staged_dir) = self.staged_dir_at(&mounted.path) {
+            return staged_dir.resolve(self, root, mounted);
         }
         let is_hidden = |below: &[u8]| {
-            let path = self.behind_link(&place, below);
-            path.and_then(|path| self.may_look(&path)).is_err()
+            let path = self.resolved_virtual_path(&mounted, below);
+            path.and_then(|path| self.authorize_stat(&path)).is_err()
         };
-        let look = || real_path(&root, (place.folder_rel(), place.below()), follow, &is_hidden);
-        let mut real = look();
+        let walk = || {
+            real_path(
+                &root,
+                (mounted.folder_rel(), mounted.path_in_mount()),
+                follow,
+                &is_hidden,
+            )
+        };
+        let mut real = walk();
         let missing = match &real {
-            Ok(real) => real.seen.is_none(),
+            Ok(real) => real.stat.is_none(),
             Err(error) => *error == VfsError::NotFound,
         };
-        let is_mounted = |root: &Root| matches!(root.lstat(place.folder_rel()), Ok(Some(_)));
-        if missing && !place.folder.is_root() && !is_mounted(&root) {
-            root.make_all(place.folder_rel(), MOUNT_FOLDER_MODE, |folder| {
-                self.keep_entries(&place.storage, folder)
+        let mount_folder_exists = |root: &Root| matches!(root.lstat(mounted.folder_rel()), Ok(Some(_)));
+        if missing && !mounted.folder.is_root() && !mount_folder_exists(&root) {
+            root.create_folder_all(mounted.folder_rel(), MOUNT_FOLDER_MODE, |folder| {
+                self.sync_folder(&mounted.storage, folder)
             })?;
-            real = look();
+            real = walk();
         }
-        let Real { below, seen } = real?;
-        let path = if below == place.below() {
-            place.path.clone()
+        let RealPath { below, stat } = real?;
+        let path = if below == mounted.path_in_mount() {
+            mounted.path.clone()
         } else {
-            self.behind_link(&place, &below)?
+            self.resolved_virtual_path(&mounted, &below)?
         };
-        let rel = join(place.folder_rel(), &below);
-        Ok(ResolvedPath::new(root, place, rel, path, seen))
+        let rel = join(mounted.folder_rel(), &below);
+        Ok(ResolvedPath::new(root, mounted, rel, path, stat))
     }
 
-    /// Opens the root of a place's storage; a missing one marks the storage.
-    pub(super) fn root(&self, place: &MountedPath) -> Result<Root, VfsError> {
-        self.inner.root(&place.storage)
+    /// Opens the root of the path's storage, and marks the storage as unhealthy if that fails.
+    pub(super) fn open_root(&self, mounted: &MountedPath) -> Result<Root, VfsError> {
+        self.inner.open_root(&mounted.storage)
     }
 
-    /// The virtual path behind a link; it must lie in the same mount.
-    fn behind_link(&self, place: &MountedPath, below: &[u8]) -> Result<VirtualPath, VfsError> {
-        let path = VirtualPath::resolve(&place.at, below).map_err(|error| VfsError::InvalidName(error.to_string()))?;
+    /// Converts a resolved path below the mount point to a virtual path, which must be in the same mount.
+    fn resolved_virtual_path(&self, mounted: &MountedPath, below: &[u8]) -> Result<VirtualPath, VfsError> {
+        let path = VirtualPath::resolve(&mounted.mount_point, below)
+            .map_err(|error| VfsError::InvalidName(error.to_string()))?;
         match self.access()?.mount_of(&path) {
-            Some(mount) if mount.path == place.at => Ok(path),
+            Some(mount) if mount.path == mounted.mount_point => Ok(path),
             _ => Err(VfsError::OutOfMount),
         }
     }
 
-    /// Decides on the path asked for, and on the one behind a link too.
-    pub(super) fn may_at(&self, operation: Operation, spot: &ResolvedPath) -> Result<(), VfsError> {
+    /// Authorizes `operation` on both the requested and the resolved path.
+    pub(super) fn authorize_resolved(&self, operation: Operation, resolved: &ResolvedPath) -> Result<(), VfsError> {
         let access = self.access()?;
-        authorize(&access, operation, &spot.place.path)?;
-        if spot.path != spot.place.path {
-            authorize(&access, operation, &spot.path)?;
+        authorize(&access, operation, &resolved.mounted.path)?;
+        if resolved.path != resolved.mounted.path {
+            authorize(&access, operation, &resolved.path)?;
         }
         Ok(())
     }
 
-    /// Runs `job` on the pool of a place's storage.
+    /// Runs `job` on the pool of the path's storage.
     pub(super) async fn run<T: Send + 'static>(
         &self,
-        place: &MountedPath,
+        mounted: &MountedPath,
         job: impl FnOnce(&Self) -> Result<T, VfsError> + Send + 'static,
     ) -> Result<T, VfsError> {
-        let asker = self.clone();
-        self.inner.pool(&place.storage).run(move || job(&asker)).await
+        let context = self.clone();
+        self.inner.pool(&mounted.storage).run(move || job(&context)).await
     }
 }
 
-/// Mode of a mount's folder that the Vfs makes.
+/// Mode of a mount's folder when the VFS creates it.
 const MOUNT_FOLDER_MODE: u32 = 0o750;
 
-/// The place of `path` in `mount`.
-pub(super) fn place_in(view: &View, mount: &Mount, path: &VirtualPath) -> Result<MountedPath, VfsError> {
+/// Maps `path` to its location in `mount`.
+pub(super) fn locate_in_mount(view: &View, mount: &Mount, path: &VirtualPath) -> Result<MountedPath, VfsError> {
     let Some(storage) = view.storages.get(mount.storage.name()) else {
         return Err(VfsError::Io(format!(
             "the storage `{}` of this folder does not exist",
@@ -437,28 +457,28 @@ pub(super) fn place_in(view: &View, mount: &Mount, path: &VirtualPath) -> Result
     };
     if mount.folder.components().any(is_staging) {
         return Err(VfsError::Io(format!(
-            "the mount at {} names the staging folder",
+            "the mount at {} refers to the staging folder",
             mount.path
         )));
     }
     Ok(MountedPath {
         path: path.clone(),
         storage: storage.clone(),
-        at: mount.path.clone(),
+        mount_point: mount.path.clone(),
         folder: mount.folder.clone(),
     })
 }
 
-/// The decision as a result.
+/// Converts the access decision for `operation` on `path` to a `Result`.
 pub(super) fn authorize(access: &Access, operation: Operation, path: &VirtualPath) -> Result<(), VfsError> {
     match access.decide(operation, path) {
         Decision::Allow => Ok(()),
-        Decision::BeyondToken => Err(VfsError::BeyondToken(operation)),
+        Decision::OutsideTokenScope => Err(VfsError::OutOfTokenScope(operation)),
         Decision::Deny | Decision::NoMount => Err(VfsError::Denied(operation)),
     }
 }
 
-/// The answer to an upload that is larger than `max` bytes.
+/// Returns the error for an upload that exceeds `max` bytes.
 pub(super) fn too_large(max: u64) -> VfsError {
-    VfsError::Limit(format!("an uploaded file may have at most {max} bytes here"))
+    VfsError::Limit(format!("an uploaded file must not exceed {max} bytes"))
 }

@@ -1,7 +1,8 @@
-//! Uploads in steps: begun by one request, gone on with by others, on any node, by their id; published by the last.
+//! Resumable uploads, which span several requests.
 //!
-//! Their bytes are staged as those of every upload; a record beside them says the rest and is the lock that lets one
-//! at a time go on. What a request looks like is left to the protocols.
+//! One request creates the upload, later requests on any node continue it by ID, and the last one publishes it. The
+//! data is staged like any other upload. A record file next to it holds the metadata and serves as the lock that admits
+//! one writer at a time. The protocols define the request format.
 
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
@@ -17,209 +18,218 @@ use rustix::fs::{Mode, OFlags};
 
 use super::file::OpenFileInner;
 use super::handle_limits::OpenSlot;
-use super::limits::{ATTEMPTS_MAX, STEP_UPLOADS_MAX, STEPS_KEPT_MAX};
-use super::local::{check_reserve, map_errno, state_of};
+use super::limits::{MAX_ATTEMPTS, MAX_RESUMABLE_TTL, MAX_RESUMABLE_UPLOADS};
+use super::local::{check_reserve, fstat, map_errno};
 use super::open::{self, FILE_MODE};
-use super::path_ops::refuse_mounts_at;
-use super::resolve::{MountedPath, OpContext, ResolvedPath, place_in};
-use super::staged::resume_record::{self, Locked, Looked, Record};
-use super::staged::{StagedName, Steps, Target, own_staging_folder, partial, random, staging_folder, takeover};
+use super::path_ops::check_not_mount_resolved;
+use super::resolve::{MountedPath, OpContext, ResolvedPath, locate_in_mount};
+use super::staged::resume_record::{self, LockOutcome, LockedRecord, ResumeRecord};
+use super::staged::{
+    ResumableState, StagedName, Target, ensure_staging_folder, partial, staged_name_nonce, staging_folder, takeover,
+};
 use super::{FileType, OpenFile, Vfs, VfsError};
 
-/// An upload in steps that begins.
+/// Parameters of a new resumable upload.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NewUpload {
-    /// Where it goes.
+    /// Target path.
     pub path: VirtualPath,
-    /// All bytes that it will have; `None`: that is said later.
+    /// Total size in bytes. `None` if the client will declare it later.
     pub length: Option<u64>,
-    /// A file that has the name at the end is replaced.
+    /// Whether to replace a file that exists at the target when the upload is published.
     pub overwrite: bool,
-    /// The client's own words about it, given back as they came.
-    pub note: String,
-    /// How long it is kept after its last change, at most [`STEPS_KEPT_MAX`].
-    pub keep: Duration,
+    /// Opaque client metadata, returned unchanged.
+    pub metadata: String,
+    /// How long the upload is retained after its last change. Capped at [`MAX_RESUMABLE_TTL`].
+    pub ttl: Duration,
 }
 
-/// Where an upload in steps stands.
+/// Progress of a resumable upload.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UploadState {
-    /// Where it goes.
+    /// Target path.
     pub path: VirtualPath,
-    /// All bytes that it will have; `None`: not said yet.
+    /// Total size in bytes. `None` if not yet declared.
     pub length: Option<u64>,
-    /// The bytes that are there, on stable storage.
+    /// Number of bytes received and on stable storage.
     pub offset: u64,
-    /// The client's own words about it.
-    pub note: String,
-    /// When it goes unless it is gone on with.
+    /// Opaque client metadata.
+    pub metadata: String,
+    /// When the upload expires unless it is continued.
     pub expires_at: UnixMillis,
 }
 
-/// An upload in steps in the hands of one request; nobody else goes on with it meanwhile, on any node. Dropped, what
-/// came is kept.
+/// A resumable upload locked by one request. No other request, on any node, can continue it in the meantime. Dropping
+/// it retains the data received so far.
 pub struct ResumableUpload {
     file: OpenFile,
     state: UploadState,
-    record: Record,
+    record: ResumeRecord,
 }
 
-/// Where an upload was found: its storage by one of the account's own places on it.
-struct Shelf {
-    place: MountedPath,
+/// Location of a resumable upload. The storage is identified by one of the account's mounts on it.
+struct UploadLocation {
+    mounted: MountedPath,
     id: u128,
 }
 
 impl Vfs {
-    /// Begins an upload in steps; its id. Judged as any upload is: access, limits, patterns, room.
+    /// Creates a resumable upload and returns its ID. Permissions, limits, file filters and free space are checked as
+    /// for any upload.
     ///
     /// # Errors
-    /// As [`open`](Self::open); [`VfsError::Busy`] where the account has [`STEP_UPLOADS_MAX`] open.
-    pub async fn begin_steps(&self, session: &Arc<Session>, new: &NewUpload) -> Result<u128, VfsError> {
-        let asker = self.asker(session);
-        let result = begin(&asker, new).await;
+    /// Fails like [`open`](Self::open), and with [`VfsError::Busy`] if the account already has
+    /// [`MAX_RESUMABLE_UPLOADS`] unfinished uploads.
+    pub async fn create_resumable(&self, session: &Arc<Session>, new: &NewUpload) -> Result<u128, VfsError> {
+        let context = self.context(session);
+        let result = create(&context, new).await;
         if let Err(error) = &result {
-            asker.record(FileVerb::OpenFailed, &new.path, None, 0, Some(error));
+            context.record(FileVerb::OpenFailed, &new.path, None, 0, Some(error));
         }
         result
     }
 
-    /// Where an upload of the account stands; `None`: somebody goes on with it at this moment.
+    /// Returns the progress of one of the account's uploads, or `None` if another request has it locked.
     ///
     /// # Errors
-    /// [`VfsError::NotFound`]: there is none of this id, it has expired, or it is another account's.
-    pub async fn steps(&self, session: &Arc<Session>, id: u128) -> Result<Option<UploadState>, VfsError> {
-        let asker = self.asker(session);
-        let found = on_shelf(&asker, id, look).await?;
-        match found {
+    /// Returns [`VfsError::NotFound`] if the ID is unknown, has expired, or belongs to another account.
+    pub async fn resumable_state(&self, session: &Arc<Session>, id: u128) -> Result<Option<UploadState>, VfsError> {
+        let context = self.context(session);
+        let inspection = with_upload(&context, id, inspect).await?;
+        match inspection {
             None => Ok(None),
-            Some(Seen::Kept(state)) => Ok(Some(state)),
-            // Its node died, or was too slow to tell: the bytes are put in order, and then they count.
-            Some(Seen::LeftOpen) => {
-                let Some(upload) = self.go_on_with_steps(session, id).await? else {
+            Some(Inspection::Released(state)) => Ok(Some(state)),
+            // The writer's node crashed or was too slow to release the upload. Take it over and sync it before
+            // reporting an offset.
+            Some(Inspection::LeftOpen) => {
+                let Some(upload) = self.lock_resumable(session, id).await? else {
                     return Ok(None);
                 };
-                upload.rest().await.map(Some)
+                upload.release().await.map(Some)
             }
         }
     }
 
-    /// Goes on with an upload of the account; `None`: somebody else does at this moment.
+    /// Locks one of the account's uploads to continue it. Returns `None` if another request has it locked.
     ///
     /// # Errors
-    /// As [`steps`](Self::steps), and as [`open`](Self::open).
-    pub async fn go_on_with_steps(
-        &self,
-        session: &Arc<Session>,
-        id: u128,
-    ) -> Result<Option<ResumableUpload>, VfsError> {
-        let asker = self.asker(session);
+    /// Fails like [`resumable_state`](Self::resumable_state) and [`open`](Self::open).
+    pub async fn lock_resumable(&self, session: &Arc<Session>, id: u128) -> Result<Option<ResumableUpload>, VfsError> {
+        let context = self.context(session);
         let mut attempts = 1;
         loop {
-            let slot = asker.inner.slots.take(&asker.session)?;
-            let taken = on_shelf(&asker, id, move |asker, shelf| go_on(asker, shelf, slot)).await;
-            if attempts == ATTEMPTS_MAX || !matches!(taken, Err(VfsError::Busy(_))) {
-                return taken;
+            let slot = context.inner.handle_limiter.acquire(&context.session)?;
+            let result = with_upload(&context, id, move |context, location| {
+                lock_and_open(context, location, slot)
+            })
+            .await;
+            if attempts == MAX_ATTEMPTS || !matches!(result, Err(VfsError::Busy(_))) {
+                return result;
             }
             attempts += 1;
-            // Much must be copied before, without the lock: who does it may be gone before the end.
-            let place = on_shelf(&asker, id, |_, shelf| Ok(Some(shelf.place.clone()))).await?;
-            if let Some(place) = place {
-                takeover::bring(&asker, &place, Some(id)).await?;
+            // A large staged file must be copied first. Do that without the lock, since this request may go away before
+            // the copy finishes.
+            let mounted = with_upload(&context, id, |_, location| Ok(Some(location.mounted.clone()))).await?;
+            if let Some(mounted) = mounted {
+                takeover::copy_in_slices(&context, &mounted, Some(id)).await?;
             }
         }
     }
 
-    /// Ends an upload of the account and removes what came; `false`: somebody goes on with it at this moment.
+    /// Aborts one of the account's uploads and removes its data. Returns `false` if another request has it locked.
     ///
     /// # Errors
-    /// As [`steps`](Self::steps).
-    pub async fn end_steps(&self, session: &Arc<Session>, id: u128) -> Result<bool, VfsError> {
-        let asker = self.asker(session);
-        let ended = on_shelf(&asker, id, |asker, shelf| {
-            let Some((folder, locked)) = locked(asker, shelf)? else {
+    /// Fails like [`resumable_state`](Self::resumable_state).
+    pub async fn abort_resumable(&self, session: &Arc<Session>, id: u128) -> Result<bool, VfsError> {
+        let context = self.context(session);
+        let aborted = with_upload(&context, id, |context, location| {
+            let Some((folder, locked)) = lock_record(context, location)? else {
                 return Ok(None);
             };
-            resume_record::remove(&folder, shelf.id)?;
-            // Here: whoever asked may have hung up.
-            asker.record(FileVerb::UploadAborted, &locked.record.path()?, None, 0, None);
+            resume_record::remove(&folder, location.id)?;
+            // Record the event inside the job, because the client may have disconnected.
+            context.record(FileVerb::UploadAborted, &locked.record.path()?, None, 0, None);
             Ok(Some(()))
         });
-        Ok(ended.await?.is_some())
+        Ok(aborted.await?.is_some())
     }
 }
 
 impl ResumableUpload {
-    /// Where it stood when it was taken.
+    /// Returns the upload's state at the time it was locked.
     pub fn state(&self) -> &UploadState {
         &self.state
     }
 
-    /// To write to; never to be committed by itself.
+    /// Returns the file to write to. It must not be committed directly; use [`publish`](Self::publish).
     pub fn file(&self) -> &OpenFile {
         &self.file
     }
 
-    /// Says how many bytes it will have, once; and from where on bytes do not count until they were compared with
-    /// their checksum.
+    /// Updates the upload's record. `length` sets the total size unless it is already known. Data from offset
+    /// `unchecked_from` onwards does not count until its checksum has been verified.
     ///
     /// # Errors
-    /// The limits or the room left do not allow it, or the storage failed.
-    pub async fn note(&mut self, length: Option<u64>, unchecked_from: Option<u64>) -> Result<(), VfsError> {
+    /// Fails if the size exceeds the limit or the free space, or if the storage fails.
+    pub async fn update_record(&mut self, length: Option<u64>, unchecked_from: Option<u64>) -> Result<(), VfsError> {
         let mut record = self.record.clone();
         record.length = record.length.or(length);
         record.unchecked_from = unchecked_from;
         if let Some(length) = record.length.filter(|_| self.record.length.is_none()) {
-            self.file.announce(length).await?;
+            self.file.check_announced_size(length).await?;
         }
         if record == self.record {
             return Ok(());
         }
         let next = record.clone();
-        OpenFile::run(self.file.core()?, move |core| rewrite(core, &next)).await?;
+        OpenFile::run(self.file.inner()?, move |file| replace_record(file, &next)).await?;
         self.state.length = record.length;
         self.record = record;
         Ok(())
     }
 
-    /// Throws away what came after the first `size` bytes.
+    /// Discards all data after the first `size` bytes.
     ///
     /// # Errors
-    /// The upload was taken over, or the storage failed.
-    pub async fn cut(&self, size: u64) -> Result<(), VfsError> {
+    /// Fails if the upload was taken over or the storage fails.
+    pub async fn truncate(&self, size: u64) -> Result<(), VfsError> {
         self.file.resume_at(size).await
     }
 
-    /// Lets go of it: what came is on stable storage when this answers, and anyone of the account may go on.
+    /// Syncs the received data to stable storage and unlocks the upload, so that any session of the account can
+    /// continue it.
     ///
     /// # Errors
-    /// The storage failed; what is kept then is told by a later look.
-    pub async fn rest(self) -> Result<UploadState, VfsError> {
-        self.let_go(FileVerb::UploadContinued).await
+    /// Fails if the storage fails. A later state query shows how much data was retained.
+    pub async fn release(self) -> Result<UploadState, VfsError> {
+        self.release_with_event(FileVerb::UploadContinued).await
     }
 
-    /// The same where the client broke off.
+    /// Like [`release`](Self::release), but records the request as aborted by the client.
     ///
     /// # Errors
-    /// As [`rest`](Self::rest).
-    pub async fn rest_broken(self) -> Result<UploadState, VfsError> {
-        self.let_go(FileVerb::UploadAborted).await
+    /// Fails like [`release`](Self::release).
+    pub async fn release_aborted(self) -> Result<UploadState, VfsError> {
+        self.release_with_event(FileVerb::UploadAborted).await
     }
 
-    async fn let_go(self, told: FileVerb) -> Result<UploadState, VfsError> {
-        let (clock, record) = (self.file.core()?.asker.inner.clock.clone(), self.record);
+    async fn release_with_event(self, verb: FileVerb) -> Result<UploadState, VfsError> {
+        let (clock, record) = (self.file.inner()?.context.inner.clock.clone(), self.record);
         let mut state = self.state;
-        let Some(core) = self.file.into_core() else {
+        let Some(file) = self.file.into_inner() else {
             return Err(VfsError::NotFound);
         };
-        let pool = core.asker.inner.pool(&core.place.storage);
+        let pool = file.context.inner.pool(&file.mounted.storage);
         state.offset = pool
             .start(move || {
-                core.sync()?;
-                let whole = core.staged.as_ref().map_or(0, |staged| staged.pieces().whole());
-                core.end(told, None);
-                drop(core);
-                Ok(whole)
+                file.sync()?;
+                let contiguous_len = file
+                    .staged
+                    .as_ref()
+                    .map_or(0, |staged| staged.written_ranges().contiguous_len());
+                file.close(verb, None);
+                drop(file);
+                Ok(contiguous_len)
             })
             .await?;
         state.offset = record
@@ -229,21 +239,21 @@ impl ResumableUpload {
         Ok(state)
     }
 
-    /// Publishes it as any upload is, and forgets it. Dropping the future does not stop it.
+    /// Publishes the upload and removes its record. Dropping the future does not cancel the operation.
     ///
     /// # Errors
-    /// As [`OpenFile::commit`]; where the name was taken meanwhile, or the right, it is kept.
+    /// Fails like [`OpenFile::commit`]. The upload is retained if the target now exists or the permission was revoked.
     pub async fn publish(self) -> Result<(), VfsError> {
-        let Some(core) = self.file.into_core() else {
+        let Some(file) = self.file.into_inner() else {
             return Err(VfsError::NotFound);
         };
-        let pool = core.asker.inner.pool(&core.place.storage);
+        let pool = file.context.inner.pool(&file.mounted.storage);
         pool.start(move || {
-            core.commit()?;
-            if let Some(staged) = &core.staged
-                && let Some(steps) = staged.steps()
+            file.commit()?;
+            if let Some(staged) = &file.staged
+                && let Some(resumable) = staged.resumable()
             {
-                resume_record::forget(staged.folder(), steps.id);
+                resume_record::remove_record(staged.folder(), resumable.id);
             }
             Ok(())
         })
@@ -251,82 +261,92 @@ impl ResumableUpload {
     }
 }
 
-/// Puts a new record in the place of the old one; the lock goes over to it.
-fn rewrite(core: &OpenFileInner, next: &Record) -> Result<(), VfsError> {
-    let Some(staged) = &core.staged else {
+/// Replaces the upload's record and transfers the lock to the new one.
+fn replace_record(file: &OpenFileInner, next: &ResumeRecord) -> Result<(), VfsError> {
+    let Some(staged) = &file.staged else {
         return Err(VfsError::NotFound);
     };
-    let Some(steps) = staged.steps() else {
+    let Some(resumable) = staged.resumable() else {
         return Err(VfsError::NotFound);
     };
-    staged.check_ours(&staged.read())?;
-    let locked = resume_record::write(staged.folder(), steps.id, next)?;
-    *steps.lock.lock() = locked;
+    staged.check_not_taken_over(&staged.read())?;
+    let locked = resume_record::write(staged.folder(), resumable.id, next)?;
+    *resumable.lock.lock() = locked;
     Ok(())
 }
 
-async fn begin(asker: &OpContext, new: &NewUpload) -> Result<u128, VfsError> {
-    let Some(place) = asker.place(&new.path)? else {
-        return asker
-            .permitted(Operation::Write, &new.path)
+async fn create(context: &OpContext, new: &NewUpload) -> Result<u128, VfsError> {
+    let Some(mounted) = context.locate(&new.path)? else {
+        return context
+            .locate_authorized(Operation::Write, &new.path)
             .and(Err(VfsError::NotFound));
     };
-    asker.may_open(Operation::Write, &new.path)?;
+    context.authorize_open(Operation::Write, &new.path)?;
     let mut id = [0; 16];
-    aws_lc_rs::rand::fill(&mut id).map_err(|_| VfsError::Io("no random numbers for an upload".to_owned()))?;
-    let (id, new, job_place) = (u128::from_be_bytes(id), new.clone(), place.clone());
-    let job = move |asker: &OpContext| make(asker, job_place, &new, id);
-    asker.run(&place, job).await.map(|()| id)
+    aws_lc_rs::rand::fill(&mut id).map_err(|_| VfsError::Io("failed to generate a random upload ID".to_owned()))?;
+    let (id, new, job_path) = (u128::from_be_bytes(id), new.clone(), mounted.clone());
+    let job = move |context: &OpContext| create_on_disk(context, job_path, &new, id);
+    context.run(&mounted, job).await.map(|()| id)
 }
 
-/// Judges a new upload and makes its empty staged file, kept, and its record; runs on the pool.
-fn make(asker: &OpContext, place: MountedPath, new: &NewUpload, id: u128) -> Result<(), VfsError> {
-    let spot = asker.spot(place, true)?;
-    asker.may_open(Operation::Write, &spot.path)?;
-    refuse_mounts_at(asker, &spot, VfsError::IsFolder)?;
-    if spot.name().is_empty() {
+/// Authorizes a new upload, then creates its record and an empty staged file in the retained state. Runs on the pool.
+fn create_on_disk(context: &OpContext, mounted: MountedPath, new: &NewUpload, id: u128) -> Result<(), VfsError> {
+    let resolved = context.resolve(mounted, true)?;
+    context.authorize_open(Operation::Write, &resolved.path)?;
+    check_not_mount_resolved(context, &resolved, VfsError::IsFolder)?;
+    if resolved.name().is_empty() {
         return Err(VfsError::IsFolder);
     }
-    let wanted = match spot.seen.as_ref().map(|seen| seen.state.attributes.file_type) {
+    let operation = match resolved.stat.as_ref().map(|stat| stat.metadata.attributes.file_type) {
         None => Operation::Write,
         Some(FileType::File) if new.overwrite => Operation::Overwrite,
-        Some(FileType::File) => return asker.may_at(Operation::Write, &spot).and(Err(VfsError::Exists)),
+        Some(FileType::File) => {
+            return context
+                .authorize_resolved(Operation::Write, &resolved)
+                .and(Err(VfsError::Exists));
+        }
         Some(FileType::Folder) => return Err(VfsError::IsFolder),
         Some(FileType::Link | FileType::Other) => {
-            return Err(VfsError::Unsupported("it is neither file nor folder".to_owned()));
+            return Err(VfsError::Unsupported("not a regular file or folder".to_owned()));
         }
     };
-    asker.may_carry_at(&spot)?;
-    asker.may_at(wanted, &spot)?;
+    context.check_file_filters_resolved(&resolved)?;
+    context.authorize_resolved(operation, &resolved)?;
     let length = new.length.unwrap_or(0);
-    asker.may_hold(length)?;
-    let reserve = spot.place.storage.spec.reserve.0;
-    check_reserve(&spot.root.folder(b"")?, reserve.saturating_add(length))?;
-    let folder = own_staging_folder(asker, &spot)?;
-    let identity = |fd: &OwnedFd| state_of(fd).map_err(|errno| map_errno("looking at the folder", errno));
-    if identity(&folder)?.identity.0 != identity(spot.folder()?)?.identity.0 {
+    context.check_upload_size(length)?;
+    let reserve = resolved.mounted.storage.spec.reserve.0;
+    check_reserve(&resolved.root.open_folder(b"")?, reserve.saturating_add(length))?;
+    let folder = ensure_staging_folder(context, &resolved)?;
+    let stat_folder = |fd: &OwnedFd| fstat(fd).map_err(|errno| map_errno("reading the folder's metadata", errno));
+    if stat_folder(&folder)?.identity.0 != stat_folder(resolved.parent_fd()?)?.identity.0 {
         return Err(VfsError::Unsupported(
-            "this folder is another file system than its storage's root: make it a storage of its own".to_owned(),
+            "this folder is on a different file system than its storage root; configure it as a separate storage"
+                .to_owned(),
         ));
     }
-    if resume_record::ids_in(&folder)?.len() >= STEP_UPLOADS_MAX {
+    if resume_record::ids_in(&folder)?.len() >= MAX_RESUMABLE_UPLOADS {
         return Err(VfsError::Busy(format!(
-            "the account has {STEP_UPLOADS_MAX} uploads open; finish or end some"
+            "the account has {MAX_RESUMABLE_UPLOADS} unfinished uploads; finish or cancel some first"
         )));
     }
-    let record = Record {
+    let record = ResumeRecord {
         overwrite: new.overwrite,
-        note: new.note.clone(),
-        ..Record::new(&new.path, new.length, new.keep.min(STEPS_KEPT_MAX))
+        metadata: new.metadata.clone(),
+        ..ResumeRecord::new(&new.path, new.length, new.ttl.min(MAX_RESUMABLE_TTL))
     };
     let name = StagedName {
-        kept: true,
-        ..StagedName::new(Target::of_upload(id), b"", asker.inner.node, random(asker.inner.life)?)
+        retained: true,
+        ..StagedName::new(
+            Target::resumable(id),
+            b"",
+            context.inner.node,
+            staged_name_nonce(context.inner.instance_id)?,
+        )
     };
     let flags = OFlags::RDWR | OFlags::CREATE | OFlags::EXCL | OFlags::NOFOLLOW | OFlags::CLOEXEC;
     rustix::fs::openat(&folder, name.to_bytes(), flags, Mode::from_raw_mode(FILE_MODE))
         .and_then(rustix::fs::fsync)
-        .map_err(|errno| map_errno("making the staged file", errno))?;
+        .map_err(|errno| map_errno("creating the staged file", errno))?;
     match resume_record::write(&folder, id, &record) {
         Ok(_) => Ok(()),
         Err(error) => {
@@ -336,139 +356,156 @@ fn make(asker: &OpContext, place: MountedPath, new: &NewUpload, id: u128) -> Res
     }
 }
 
-/// Runs `job` where the upload is; `None`: somebody has it.
-async fn on_shelf<T: Send + 'static>(
-    asker: &OpContext,
+/// Finds the storage that holds the upload and runs `job` on its pool. `None` means that the upload is locked.
+async fn with_upload<T: Send + 'static>(
+    context: &OpContext,
     id: u128,
-    job: impl FnOnce(&OpContext, &Shelf) -> Result<Option<T>, VfsError> + Send + 'static,
+    job: impl FnOnce(&OpContext, &UploadLocation) -> Result<Option<T>, VfsError> + Send + 'static,
 ) -> Result<Option<T>, VfsError> {
-    let mut failed = None;
-    for place in shelves(asker)? {
-        let job_place = place.clone();
-        let there = asker.run(&place, move |asker| {
-            let root = asker.root(&job_place)?;
-            let folder = staging_folder(&root, asker.session.account())?;
-            Ok(folder.is_some_and(|folder| resume_record::is_there(&folder, id)))
+    let mut last_error = None;
+    for mounted in one_mount_per_storage(context)? {
+        let job_path = mounted.clone();
+        let exists = context.run(&mounted, move |context| {
+            let root = context.open_root(&job_path)?;
+            let folder = staging_folder(&root, context.session.account())?;
+            Ok(folder.is_some_and(|folder| resume_record::exists(&folder, id)))
         });
-        // A storage that fails does not hide what is on another.
-        let there = there.await.unwrap_or_else(|error| {
-            failed = Some(error);
+        // A failing storage must not hide an upload on another one.
+        let exists = exists.await.unwrap_or_else(|error| {
+            last_error = Some(error);
             false
         });
-        if there {
-            let shelf = Shelf {
-                place: place.clone(),
+        if exists {
+            let location = UploadLocation {
+                mounted: mounted.clone(),
                 id,
             };
-            return asker.run(&place, move |asker| job(asker, &shelf)).await;
+            return context.run(&mounted, move |context| job(context, &location)).await;
         }
     }
-    Err(failed.unwrap_or(VfsError::NotFound))
+    Err(last_error.unwrap_or(VfsError::NotFound))
 }
 
-/// One place of the account on each of its storages.
-fn shelves(asker: &OpContext) -> Result<Vec<MountedPath>, VfsError> {
-    let access = asker.access()?;
-    let mut places: Vec<MountedPath> = Vec::new();
+/// Returns one mount of the account for each of its storages.
+fn one_mount_per_storage(context: &OpContext) -> Result<Vec<MountedPath>, VfsError> {
+    let access = context.access()?;
+    let mut mounts: Vec<MountedPath> = Vec::new();
     for mount in access.mounts() {
-        if places.iter().all(|place| mount.storage != place.storage.name) {
-            places.extend(place_in(access.view(), mount, &mount.path));
+        if mounts.iter().all(|mounted| mount.storage != mounted.storage.name) {
+            mounts.extend(locate_in_mount(access.view(), mount, &mount.path));
         }
     }
-    Ok(places)
+    Ok(mounts)
 }
 
-/// The record, locked, of an upload that has not expired; `None`: somebody has it.
-fn locked(asker: &OpContext, shelf: &Shelf) -> Result<Option<(OwnedFd, Locked)>, VfsError> {
-    let root = asker.root(&shelf.place)?;
-    let folder = staging_folder(&root, asker.session.account())?.ok_or(VfsError::NotFound)?;
-    match resume_record::lock(&folder, shelf.id)? {
-        Looked::Missing => Err(VfsError::NotFound),
-        Looked::Busy => Ok(None),
-        Looked::Unreadable(_, why) => Err(why),
-        Looked::Ours(locked) => {
-            let end = expires_at(&folder, shelf.id, &locked)?;
-            // By the storage's clock too: this node's may be ahead, and what is removed is gone on all.
-            if end <= asker.inner.clock.now() && end <= resume_record::now_on(&folder)? {
-                resume_record::remove(&folder, shelf.id)?;
+/// Locks the record of an unexpired upload. Returns `None` if it is already locked.
+fn lock_record(context: &OpContext, location: &UploadLocation) -> Result<Option<(OwnedFd, LockedRecord)>, VfsError> {
+    let root = context.open_root(&location.mounted)?;
+    let folder = staging_folder(&root, context.session.account())?.ok_or(VfsError::NotFound)?;
+    match resume_record::lock(&folder, location.id)? {
+        LockOutcome::Missing => Err(VfsError::NotFound),
+        LockOutcome::Busy => Ok(None),
+        LockOutcome::Unreadable(_, error) => Err(error),
+        LockOutcome::Acquired(locked) => {
+            let expiry = expires_at(&folder, location.id, &locked)?;
+            // Check the storage's clock too. This node's clock may be ahead, and a removal affects all nodes.
+            if expiry <= context.inner.clock.now() && expiry <= resume_record::storage_time(&folder)? {
+                resume_record::remove(&folder, location.id)?;
                 return Err(VfsError::NotFound);
             }
-            // The account may always look at what it has begun and end it; a token only where it could have begun it.
-            if let Err(beyond @ VfsError::BeyondToken(_)) = asker.authorize(Operation::Write, &locked.record.path()?) {
-                return Err(beyond);
+            // An account can always query and abort its own uploads. A token can do so only if its scope covers the
+            // target.
+            if let Err(error @ VfsError::OutOfTokenScope(_)) =
+                context.authorize(Operation::Write, &locked.record.path()?)
+            {
+                return Err(error);
             }
             Ok(Some((folder, locked)))
         }
     }
 }
 
-fn expires_at(folder: &OwnedFd, id: u128, locked: &Locked) -> Result<UnixMillis, VfsError> {
-    let changed = resume_record::changed(folder, id, &locked.file)?;
+fn expires_at(folder: &OwnedFd, id: u128, locked: &LockedRecord) -> Result<UnixMillis, VfsError> {
+    let changed = resume_record::last_change(folder, id, &locked.file)?;
     Ok(locked.record.expires_at(changed))
 }
 
-/// What a look at an upload shows.
-enum Seen {
-    /// Its bytes are in order.
-    Kept(UploadState),
-    /// Whoever wrote to it has not put them in order.
+/// Result of inspecting a resumable upload.
+enum Inspection {
+    /// The last writer released the upload, so its data is synced and contiguous.
+    Released(UploadState),
+    /// The last writer did not release the upload.
     LeftOpen,
 }
 
-fn look(asker: &OpContext, shelf: &Shelf) -> Result<Option<Seen>, VfsError> {
-    let Some((folder, locked)) = locked(asker, shelf)? else {
+fn inspect(context: &OpContext, location: &UploadLocation) -> Result<Option<Inspection>, VfsError> {
+    let Some((folder, locked)) = lock_record(context, location)? else {
         return Ok(None);
     };
-    let Some(found) = partial::of_upload(&folder, shelf.id)? else {
-        // It was published, and whoever did it died before the record went.
-        resume_record::forget(&folder, shelf.id);
+    let Some(staged) = partial::find_resumable(&folder, location.id)? else {
+        // The upload was published, but the process died before it removed the record.
+        resume_record::remove_record(&folder, location.id);
         return Err(VfsError::NotFound);
     };
-    if !found.name.kept {
-        return Ok(Some(Seen::LeftOpen));
+    if !staged.name.retained {
+        return Ok(Some(Inspection::LeftOpen));
     }
-    let size = found.state.attributes.size;
-    let expires_at = expires_at(&folder, shelf.id, &locked)?;
-    Ok(Some(Seen::Kept(stand(&locked.record, size, expires_at)?)))
+    let size = staged.metadata.attributes.size;
+    let expires_at = expires_at(&folder, location.id, &locked)?;
+    Ok(Some(Inspection::Released(upload_state(
+        &locked.record,
+        size,
+        expires_at,
+    )?)))
 }
 
-fn stand(record: &Record, size: u64, expires_at: UnixMillis) -> Result<UploadState, VfsError> {
+fn upload_state(record: &ResumeRecord, size: u64, expires_at: UnixMillis) -> Result<UploadState, VfsError> {
     Ok(UploadState {
         path: record.path()?,
         length: record.length,
         offset: record.unchecked_from.map_or(size, |from| from.min(size)),
-        note: record.note.clone(),
+        metadata: record.metadata.clone(),
         expires_at,
     })
 }
 
-fn go_on(asker: &OpContext, shelf: &Shelf, slot: OpenSlot) -> Result<Option<ResumableUpload>, VfsError> {
-    let Some((folder, locked)) = locked(asker, shelf)? else {
+fn lock_and_open(
+    context: &OpContext,
+    location: &UploadLocation,
+    slot: OpenSlot,
+) -> Result<Option<ResumableUpload>, VfsError> {
+    let Some((folder, locked)) = lock_record(context, location)? else {
         return Ok(None);
     };
-    let Locked { file, record } = locked;
-    let moved = || VfsError::Unsupported("the folder of this upload was moved or taken away".to_owned());
-    let place = asker.place(&record.path()?)?.ok_or_else(moved)?;
-    if place.storage.name != shelf.place.storage.name {
-        return Err(moved());
+    let LockedRecord {
+        file: lock_file,
+        record,
+    } = locked;
+    let unmounted = || VfsError::Unsupported("the folder of this upload was moved or unmounted".to_owned());
+    let mounted = context.locate(&record.path()?)?.ok_or_else(unmounted)?;
+    if mounted.storage.name != location.mounted.storage.name {
+        return Err(unmounted());
     }
-    let spot: ResolvedPath = asker.spot(place, true)?;
-    let steps = Steps {
-        id: shelf.id,
-        only_new: !record.overwrite,
-        lock: Mutex::new(file),
+    let resolved: ResolvedPath = context.resolve(mounted, true)?;
+    let resumable = ResumableState {
+        id: location.id,
+        no_replace: !record.overwrite,
+        lock: Mutex::new(lock_file),
     };
-    let Some(core) = open::steps(asker, spot, steps, slot)? else {
-        resume_record::forget(&folder, shelf.id);
+    let Some(file) = open::open_resumable(context, resolved, resumable, slot)? else {
+        resume_record::remove_record(&folder, location.id);
         return Err(VfsError::NotFound);
     };
-    let whole = core.staged.as_ref().map_or(0, |staged| staged.pieces().whole());
-    let state = stand(&record, whole, record.expires_at(asker.inner.clock.now()))?;
-    if let Some(staged) = core.staged.as_ref().filter(|_| state.offset < whole) {
-        staged.cut(state.offset)?;
+    let contiguous_len = file
+        .staged
+        .as_ref()
+        .map_or(0, |staged| staged.written_ranges().contiguous_len());
+    let state = upload_state(&record, contiguous_len, record.expires_at(context.inner.clock.now()))?;
+    if let Some(staged) = file.staged.as_ref().filter(|_| state.offset < contiguous_len) {
+        staged.truncate(state.offset)?;
     }
     Ok(Some(ResumableUpload {
-        file: OpenFile::new(core),
+        file: OpenFile::new(file),
         state,
         record,
     }))

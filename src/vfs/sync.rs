@@ -1,6 +1,7 @@
-//! fsync of users' files and folders: what a strict storage does before it answers. Each is timed.
+//! fsync of user files and folders, which a strict storage requires before an operation is acknowledged. Every call is
+//! timed.
 //!
-//! When a file is due is left to who writes it; what a failure does to an upload, to `staged`.
+//! The writer decides when to sync, and `staged` decides how a failure affects an upload.
 
 use std::os::fd::{AsFd, OwnedFd};
 use std::time::Instant;
@@ -14,7 +15,7 @@ use super::resolve::{OpContext, ResolvedPath};
 use super::{Inner, VfsError};
 
 impl Inner {
-    /// Puts a file on stable storage.
+    /// Flushes a file to stable storage.
     pub(super) fn sync_file(&self, storage: &Name, file: impl AsFd) -> Result<(), VfsError> {
         self.faults.check(FaultPoint::SyncFile)?;
         self.fsync(storage, file)
@@ -22,21 +23,22 @@ impl Inner {
     }
 
     fn fsync(&self, storage: &Name, file: impl AsFd) -> rustix::io::Result<()> {
-        let begun = Instant::now();
+        let started = Instant::now();
         let result = rustix::fs::fsync(file);
-        self.journal.tally().fsynced(storage, begun.elapsed());
+        self.journal.counters().fsynced(storage, started.elapsed());
         result
     }
 }
 
 impl OpContext {
-    /// An entry of the folder that holds `spot` was made, changed or removed: see [`keep_entries`](Self::keep_entries).
-    pub(super) fn keep_entry(&self, spot: &ResolvedPath) -> Result<(), VfsError> {
-        self.keep_entries(&spot.place.storage, spot.folder()?)
+    /// Syncs the parent folder after its entry for `resolved` was created, changed or removed. See
+    /// [`sync_folder`](Self::sync_folder).
+    pub(super) fn sync_parent(&self, resolved: &ResolvedPath) -> Result<(), VfsError> {
+        self.sync_folder(&resolved.mounted.storage, resolved.parent_fd()?)
     }
 
-    /// Puts the entries of a folder on stable storage, if it is strict: what was answered survives a power cut.
-    pub(super) fn keep_entries(&self, storage: &Object<Storage>, folder: &OwnedFd) -> Result<(), VfsError> {
+    /// Flushes a folder's entries if the storage is strict, so that acknowledged changes survive a power loss.
+    pub(super) fn sync_folder(&self, storage: &Object<Storage>, folder: &OwnedFd) -> Result<(), VfsError> {
         if storage.spec.durability != Durability::Strict {
             return Ok(());
         }
@@ -47,22 +49,24 @@ impl OpContext {
                 .and_then(|folder| inner.fsync(&storage.name, folder))
                 .map_err(|errno| map_errno("syncing the folder", errno))
         });
-        self.noted(storage, synced)
+        self.track_health(storage, synced)
     }
 
-    /// The same for a file whose size was set by its name.
-    pub(super) fn keep_size(&self, storage: &Object<Storage>, file: &OwnedFd) -> Result<(), VfsError> {
+    /// Flushes a file that was resized by path, if the storage is strict.
+    pub(super) fn sync_resized_file(&self, storage: &Object<Storage>, file: &OwnedFd) -> Result<(), VfsError> {
         if storage.spec.durability != Durability::Strict {
             return Ok(());
         }
-        self.noted(storage, self.inner.sync_file(&storage.name, file))
+        self.track_health(storage, self.inner.sync_file(&storage.name, file))
     }
 
-    /// Marks a storage that has failed.
-    fn noted(&self, storage: &Object<Storage>, synced: Result<(), VfsError>) -> Result<(), VfsError> {
+    /// Marks the storage as unhealthy if `synced` is a storage failure, and passes the result through.
+    fn track_health(&self, storage: &Object<Storage>, synced: Result<(), VfsError>) -> Result<(), VfsError> {
         synced.inspect_err(|error| {
             if is_storage_failure(error) {
-                self.inner.health.failed(&storage.name, error, &self.inner.journal);
+                self.inner
+                    .health
+                    .record_failure(&storage.name, error, &self.inner.journal);
             }
         })
     }

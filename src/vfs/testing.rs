@@ -9,30 +9,30 @@ use crate::Vfs;
 use crate::local::{FaultPoint, Faults};
 
 impl Vfs {
-    /// One whose disk is full while `is_full` says so, for tests of protocols.
-    pub fn on_a_disk(
+    /// Creates a VFS whose writes fail with `ENOSPC` while `is_full` returns true.
+    pub fn with_full_disk(
         view: ViewSource,
         clock: Clock,
         journal: Journal,
         is_full: impl Fn() -> bool + Send + Sync + 'static,
     ) -> Self {
-        Self::on_a_slow_disk(view, clock, journal, is_full, || {})
+        Self::with_slow_disk(view, clock, journal, is_full, || {})
     }
 
-    /// The same, whose fsync of a file begins once `sync` has returned.
-    pub fn on_a_slow_disk(
+    /// Like [`with_full_disk`](Self::with_full_disk), but also calls `before_sync` before each fsync of a file.
+    pub fn with_slow_disk(
         view: ViewSource,
         clock: Clock,
         journal: Journal,
         is_full: impl Fn() -> bool + Send + Sync + 'static,
-        sync: impl Fn() + Send + Sync + 'static,
+        before_sync: impl Fn() + Send + Sync + 'static,
     ) -> Self {
-        let plan = move |at| {
-            if at == FaultPoint::SyncFile {
-                sync();
+        let inject = move |point| {
+            if point == FaultPoint::SyncFile {
+                before_sync();
             }
-            (at == FaultPoint::Write && is_full()).then_some(Errno::NOSPC)
+            (point == FaultPoint::Write && is_full()).then_some(Errno::NOSPC)
         };
-        Self::with_faults(view, clock, journal, 1, Faults::planned(plan))
+        Self::with_faults(view, clock, journal, 1, Faults::from_hook(inject))
     }
 }

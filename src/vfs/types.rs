@@ -1,15 +1,15 @@
-//! What the Vfs is asked and what it answers: options, attributes, entries, errors.
+//! Parameter and result types of the VFS: options, attributes, entries and errors.
 //!
-//! Wire forms and status codes are left to `protocols`.
+//! The protocols map them to wire formats and status codes.
 
 use argosy_model::catalog::Operation;
 use argosy_model::clock::UnixMillis;
 use argosy_session::CloseReason;
 use bytes::Bytes;
 
-/// What a file is.
+/// Type of a file system entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[expect(missing_docs, reason = "the words say it")]
+#[expect(missing_docs, reason = "self-explanatory")]
 pub enum FileType {
     File,
     Folder,
@@ -17,98 +17,99 @@ pub enum FileType {
     Other,
 }
 
-/// What is known of a file or folder.
+/// Metadata of a file or folder.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Attributes {
-    /// What it is.
+    /// Type of the entry.
     pub file_type: FileType,
     /// Size in bytes.
     pub size: u64,
     /// Permission bits, 0 to 0o7777.
     pub mode: u32,
-    /// Owner's number on the storage.
+    /// Owner's user ID on the storage.
     pub uid: u32,
-    /// Group's number on the storage.
+    /// Group ID on the storage.
     pub gid: u32,
-    /// Last access.
+    /// Time of the last access.
     pub accessed: UnixMillis,
-    /// Last change of the content.
+    /// Time of the last content change.
     pub modified: UnixMillis,
-    /// Number of names.
+    /// Number of hard links.
     pub links: u64,
-    /// Differs, together with the size, between two contents of a name, even of the same millisecond; the same on all
-    /// nodes. 0: not known.
-    pub mark: u64,
-    /// It is what came of an upload that was interrupted: no file yet, and nobody can read it.
+    /// Opaque tag that, together with the size, distinguishes versions of a file, even within one millisecond. It is
+    /// the same on all nodes. 0 if unknown.
+    pub version_tag: u64,
+    /// Whether this is the partial data of an interrupted upload, which cannot be read.
     pub partial: bool,
 }
 
-/// What to change; `None` stays.
+/// Attributes to change. Fields that are `None` are left unchanged.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct AttributeChange {
-    /// New size: cuts, or grows with zeros (a hole).
+    /// New size. The file is truncated, or extended with a hole.
     pub size: Option<u64>,
     /// New permission bits; set-id bits are never set.
     pub mode: Option<u32>,
-    /// Owner and group; refused as unsupported unless equal to what is there.
+    /// Owner and group IDs. Rejected as unsupported unless they equal the current ones.
     pub owner: Option<(u32, u32)>,
     /// Access and modification time.
     pub times: Option<(UnixMillis, UnixMillis)>,
 }
 
-/// How to open a file; the protocol's own flags are mapped to this.
+/// Options for opening a file. Each protocol maps its own flags to these.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct OpenOptions {
-    /// Reads are wanted.
+    /// Open for reading.
     pub read: bool,
-    /// Writes are wanted.
+    /// Open for writing.
     pub write: bool,
-    /// Every write goes to the end, whatever its offset.
+    /// Write to the end of the file, ignoring offsets.
     pub append: bool,
-    /// Make it if it is missing.
+    /// Create the file if it does not exist.
     pub create: bool,
-    /// Empty it (the old file stays for others until the new one is published).
+    /// Truncate the file. Other sessions see the old file until the new one is published.
     pub truncate: bool,
-    /// Fail if the name exists; reserves the name.
+    /// Fail if the name exists, and reserve it otherwise.
     pub exclusive: bool,
-    /// Mode of a new file; default 0o644.
+    /// Mode of a new file. Defaults to 0o644.
     pub mode: Option<u32>,
 }
 
 impl OpenOptions {
-    /// An existing file is read and nothing else.
-    pub(super) fn only_reads(&self) -> bool {
+    /// Returns whether the options only read an existing file.
+    pub(super) fn is_read_only(&self) -> bool {
         let others = [self.write, self.append, self.create, self.truncate, self.exclusive];
         self.read && !others.contains(&true)
     }
 
-    /// The right that it takes, as far as that is known before anybody looks at what is there.
-    pub(super) fn wanted(&self) -> Operation {
+    /// Returns the required permission, as far as it is known before the lookup.
+    pub(super) fn operation(&self) -> Operation {
         if self.write { Operation::Write } else { Operation::Read }
     }
 
-    /// What it writes is new: nothing of what was there before is gone on with.
-    pub(super) fn begins_anew(&self) -> bool {
+    /// Returns whether the options always start a new file rather than continue existing data.
+    pub(super) fn starts_new_file(&self) -> bool {
         self.write && (self.truncate || self.create && self.exclusive)
     }
 }
 
-/// Whether an upload may take the place of what is there; `None`: nothing is.
-pub type Condition = Box<dyn Fn(Option<&Attributes>) -> bool + Send + Sync>;
+/// Decides whether an upload may be published, given the attributes of the file at its target (`None` if there is
+/// none).
+pub type Precondition = Box<dyn Fn(Option<&Attributes>) -> bool + Send + Sync>;
 
 /// One entry of a folder.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Entry {
-    /// One name, bytes.
+    /// File name as raw bytes.
     pub name: Bytes,
-    /// Of the entry itself: links are not followed.
+    /// Attributes of the entry itself. Symbolic links are not followed.
     pub attributes: Attributes,
 }
 
-/// Space of a file system (statvfs).
+/// File system statistics, as returned by statvfs(3).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[expect(missing_docs, reason = "names of statvfs(3)")]
-pub struct Space {
+#[expect(missing_docs, reason = "fields are named as in statvfs(3)")]
+pub struct FsStats {
     pub bsize: u64,
     pub frsize: u64,
     pub blocks: u64,
@@ -122,70 +123,71 @@ pub struct Space {
     pub namemax: u64,
 }
 
-/// Why something was not done.
+/// Error returned by a VFS operation.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum VfsError {
-    /// Nothing has this name.
+    /// The path does not exist.
     #[error("no such file or folder")]
     NotFound,
-    /// Something has this name already.
-    #[error("a file or folder of this name exists")]
+    /// The path already exists.
+    #[error("a file or folder with this name exists")]
     Exists,
-    /// The account may not do this here.
+    /// The account lacks the permission at this path.
     #[error("the account may not `{}` here", .0.as_str())]
     Denied(Operation),
-    /// The token that is used was not made for this, whatever the account may do.
-    #[error("the token was not made to `{}` here; use one with a wider scope", .0.as_str())]
-    BeyondToken(Operation),
-    /// It is a folder.
-    #[error("it is a folder")]
+    /// The operation is outside the token's scope, regardless of the account's permissions.
+    #[error("the token's scope does not allow `{}` here; use a token with a wider scope", .0.as_str())]
+    OutOfTokenScope(Operation),
+    /// The path is a folder, but a file is required.
+    #[error("the path is a folder")]
     IsFolder,
-    /// It is no folder.
-    #[error("it is no folder")]
+    /// A folder is required, but the path is something else.
+    #[error("the path is not a folder")]
     NotFolder,
     /// The folder is not empty.
     #[error("the folder is not empty")]
     NotEmpty,
-    /// Over a named limit; the text says which.
+    /// A limit was exceeded. The message names it.
     #[error("{0}")]
     Limit(String),
-    /// Over a limit on what is under way at one time, which the text names: later the same may go well.
+    /// A concurrency limit, named in the message, was reached. A retry may succeed.
     #[error("{0}")]
     Busy(String),
-    /// The storage has no room, or a quota is used up.
-    #[error("the storage has no room left")]
+    /// The storage is out of space, or a quota is exhausted.
+    #[error("no space left on the storage")]
     Full,
-    /// The storage cannot do this, or the request makes no sense there; the text says what.
+    /// The storage does not support the operation, or the request is invalid for this file. The message gives details.
     #[error("{0}")]
     Unsupported(String),
-    /// The path or link leads out of its mount, or loops.
-    #[error("the path leads out of the folders of this account")]
+    /// The path or a symbolic link escapes its mount, or links form a loop.
+    #[error("the path leads outside the account's folders")]
     OutOfMount,
-    /// Source and target lie on different storages.
-    #[error("source and target lie on different storages")]
+    /// The source and the target are on different storages.
+    #[error("source and target are on different storages")]
     CrossesStorages,
-    /// A part of the path is no valid name here.
+    /// A path component is not a valid name on this storage.
     #[error("{0}")]
     InvalidName(String),
-    /// The session is closed or the credential revoked.
+    /// The session was closed or its credential was revoked.
     #[error("the session has ended: {0}")]
     Revoked(CloseReason),
-    /// Files of this name are not carried here; the text says why.
+    /// A file filter rejected the name. The message says why.
     #[error("{0}")]
-    NotTaken(String),
-    /// This node has had no confirmed leader for too long; the text says how long.
+    Filtered(String),
+    /// This node has had no confirmed leader contact for too long. The message says how long.
     #[error("{0}")]
     Stale(String),
     /// The upload was taken over by another session.
     #[error("another session has taken over this upload")]
     TakenOver,
-    /// The account's last upload to this name was interrupted after so many bytes: the file is still the one before it.
+    /// The account's last upload to this path was interrupted after this many bytes, so the file is still the previous
+    /// version.
     #[error(
-        "the last upload to this name was interrupted after {0} bytes, and this is still the file from before \
-         it; send the new one again as a whole"
+        "the last upload to this name was interrupted after {0} bytes and the file is still the previous \
+             version; upload the complete file again"
     )]
     Interrupted(u64),
-    /// The storage failed; the text is for the log and holds no secret.
+    /// The storage failed. The message is intended for the log and contains no secrets.
     #[error("{0}")]
     Io(String),
 }

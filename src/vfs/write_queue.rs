@@ -1,7 +1,7 @@
-//! The queue of writes of one open file: many wait, one turn on the pool does those that are there.
+//! Per-file write queue, drained in batches on the pool.
 //!
-//! A client that sends ahead in small packets costs one change of threads for many packets, none where the file system
-//! is memory, and its packets reach the disk in the order in which they came. What a write does is left to `file`.
+//! A client that pipelines small packets costs one thread switch per batch, or none on tmpfs, and its packets reach the
+//! disk in arrival order. The write itself is implemented in `file`.
 
 use std::collections::VecDeque;
 use std::num::NonZeroU64;
@@ -15,154 +15,166 @@ use tokio::sync::oneshot;
 
 use super::VfsError;
 use super::file::OpenFileInner;
-use super::limits::{RELAXED_AHEAD_BYTES, STORE_AHEAD_BYTES, WRITES_PER_TURN_MAX, WRITES_WAITING_MAX};
+use super::limits::{MAX_QUEUED_WRITES, MAX_WRITES_PER_BATCH, RELAXED_WRITEBACK_BYTES, STRICT_WRITEBACK_BYTES};
 
-/// The writes that wait.
+/// Pending writes of one open file.
 #[derive(Default)]
-pub(super) struct Writes {
-    waiting: Mutex<Waiting>,
-    /// The storage has begun to take what stands before this offset.
-    begun_before: AtomicU64,
+pub(super) struct WriteQueue {
+    state: Mutex<QueueState>,
+    /// Offset up to which writeback has been started.
+    writeback_offset: AtomicU64,
 }
 
 #[derive(Default)]
-struct Waiting {
-    queue: VecDeque<Write>,
-    /// A turn is queued or runs.
-    turn: bool,
+struct QueueState {
+    queue: VecDeque<PendingWrite>,
+    /// Whether a batch is scheduled or running.
+    draining: bool,
 }
 
-struct Write {
+struct PendingWrite {
     offset: u64,
     chunk: Bytes,
-    answer: oneshot::Sender<Result<(), VfsError>>,
+    result_sender: oneshot::Sender<Result<(), VfsError>>,
 }
 
-impl Writes {
-    fn lock(&self) -> MutexGuard<'_, Waiting> {
-        self.waiting.lock()
+impl WriteQueue {
+    fn lock(&self) -> MutexGuard<'_, QueueState> {
+        self.state.lock()
     }
 
-    /// Does one write of `core`, after those that wait.
-    pub(super) async fn write(core: &Arc<OpenFileInner>, offset: u64, chunk: Bytes) -> Result<(), VfsError> {
-        if core.in_memory() && core.queued.begin() {
-            return Self::at_once(core, offset, &chunk);
+    /// Performs one write to `file`, after all writes that are already queued.
+    pub(super) async fn write(file: &Arc<OpenFileInner>, offset: u64, chunk: Bytes) -> Result<(), VfsError> {
+        if file.is_in_memory() && file.write_queue.try_start_batch() {
+            return Self::write_inline(file, offset, &chunk);
         }
-        let (answer, answered) = oneshot::channel();
-        let begins = {
-            let mut waiting = core.queued.lock();
-            if waiting.queue.len() >= WRITES_WAITING_MAX {
+        let (result_sender, receiver) = oneshot::channel();
+        let needs_batch = {
+            let mut state = file.write_queue.lock();
+            if state.queue.len() >= MAX_QUEUED_WRITES {
                 return Err(VfsError::Busy(format!(
-                    "the file has {WRITES_WAITING_MAX} writes waiting"
+                    "the file already has {MAX_QUEUED_WRITES} pending writes"
                 )));
             }
-            waiting.queue.push_back(Write { offset, chunk, answer });
-            !std::mem::replace(&mut waiting.turn, true)
+            state.queue.push_back(PendingWrite {
+                offset,
+                chunk,
+                result_sender,
+            });
+            !std::mem::replace(&mut state.draining, true)
         };
-        if begins {
-            Self::submit(core.clone());
+        if needs_batch {
+            Self::submit(file.clone());
         }
-        let gone = |_| VfsError::Io("a write ended without an answer; see the log".to_owned());
-        answered.await.map_err(gone)?
+        let lost_write_error = |_| VfsError::Io("a write ended without a result; see the log".to_owned());
+        receiver.await.map_err(lost_write_error)?
     }
 
-    /// Begins a turn if nothing waits and none runs.
-    fn begin(&self) -> bool {
-        !std::mem::replace(&mut self.lock().turn, true)
+    /// Claims the right to drain the queue. Returns `false` if a batch is already scheduled or running.
+    fn try_start_batch(&self) -> bool {
+        !std::mem::replace(&mut self.lock().draining, true)
     }
 
-    /// A turn of one write on the caller's own thread. Those that came meanwhile have theirs on the pool.
-    fn at_once(core: &Arc<OpenFileInner>, offset: u64, chunk: &[u8]) -> Result<(), VfsError> {
-        let mut guard = TurnEnds {
-            core: Some(core.clone()),
+    /// Performs one write on the caller's thread. Writes queued in the meantime are handed to the pool.
+    fn write_inline(file: &Arc<OpenFileInner>, offset: u64, chunk: &[u8]) -> Result<(), VfsError> {
+        let mut guard = BatchGuard {
+            file: Some(file.clone()),
         };
-        let result = core.write(offset, chunk);
-        if core.queued.more()
-            && let Some(core) = guard.core.take()
+        let result = file.write(offset, chunk);
+        if file.write_queue.continue_batch()
+            && let Some(file) = guard.file.take()
         {
-            Self::submit(core);
+            Self::submit(file);
         }
-        guard.core = None;
+        guard.file = None;
         result
     }
 
-    fn submit(core: Arc<OpenFileInner>) {
-        let pool = core.asker.inner.pool(&core.place.storage);
-        pool.submit(move || Self::turn(core));
+    fn submit(file: Arc<OpenFileInner>) {
+        let pool = file.context.inner.pool(&file.mounted.storage);
+        pool.submit(move || Self::drain_batch(file));
     }
 
-    /// Does what waits, at most [`WRITES_PER_TURN_MAX`]. The last answer comes after the turn has let go of the file:
-    /// who has all answers and closes it has closed it, and its room is free.
-    fn turn(core: Arc<OpenFileInner>) {
-        let mut guard = TurnEnds { core: Some(core) };
-        for _ in 0..WRITES_PER_TURN_MAX {
-            let Some(core) = &guard.core else { return };
+    /// Performs up to [`MAX_WRITES_PER_BATCH`] queued writes.
+    ///
+    /// The last result is sent after the batch has dropped its reference to the file. A caller that has all results and
+    /// closes the file thus really closes it and frees its space.
+    fn drain_batch(file: Arc<OpenFileInner>) {
+        let mut guard = BatchGuard { file: Some(file) };
+        for _ in 0..MAX_WRITES_PER_BATCH {
+            let Some(file) = &guard.file else { return };
             let next = {
-                let mut waiting = core.queued.lock();
-                let next = waiting.queue.pop_front();
-                waiting.turn = next.is_some();
+                let mut state = file.write_queue.lock();
+                let next = state.queue.pop_front();
+                state.draining = next.is_some();
                 next
             };
-            let Some(Write { offset, chunk, answer }) = next else {
-                guard.core = None;
+            let Some(PendingWrite {
+                offset,
+                chunk,
+                result_sender,
+            }) = next
+            else {
+                guard.file = None;
                 return;
             };
-            let result = core.write(offset, &chunk);
-            if !core.queued.more() {
-                guard.core = None;
+            let result = file.write(offset, &chunk);
+            if !file.write_queue.continue_batch() {
+                guard.file = None;
             }
-            // Nobody waits any more: the bytes are written all the same.
-            let _ = answer.send(result);
+            // The write has been applied even if the caller is no longer waiting.
+            let _ = result_sender.send(result);
         }
-        if let Some(core) = guard.core.take() {
-            Self::submit(core);
+        if let Some(file) = guard.file.take() {
+            Self::submit(file);
         }
     }
 
-    /// Has the kernel begin to write what is in its memory, so that the fsync at the end has little left to wait for; and
-    /// any other fsync on that disk, the Raft log's above all, which would stand behind gigabytes that came at once.
-    /// `DontNeed` does that and waits for nothing; it forgets only what is on the disk already.
-    pub(super) fn begin_to_store(&self, core: &OpenFileInner, end: u64) {
-        let begun_before = self.begun_before.load(Ordering::Relaxed);
-        let length = NonZeroU64::new(end.saturating_sub(begun_before));
-        let ahead = if core.is_strict() {
-            STORE_AHEAD_BYTES
+    /// Asks the kernel to start writeback, so that the final fsync has little left to flush.
+    ///
+    /// This also protects other fsync calls on the same disk, above all the Raft log's, from waiting behind gigabytes
+    /// of dirty pages. `DontNeed` starts writeback without blocking and evicts only pages that are already on disk.
+    pub(super) fn start_writeback(&self, file: &OpenFileInner, end: u64) {
+        let writeback_offset = self.writeback_offset.load(Ordering::Relaxed);
+        let length = NonZeroU64::new(end.saturating_sub(writeback_offset));
+        let threshold = if file.is_strict() {
+            STRICT_WRITEBACK_BYTES
         } else {
-            RELAXED_AHEAD_BYTES
+            RELAXED_WRITEBACK_BYTES
         };
-        if length.is_none_or(|length| length.get() < ahead) {
+        if length.is_none_or(|length| length.get() < threshold) {
             return;
         }
-        self.begun_before.store(end, Ordering::Relaxed);
-        // Advice: where the file system does not take it, the fsync does all.
-        let _ = rustix::fs::fadvise(&*core.fd, begun_before, length, Advice::DontNeed);
+        self.writeback_offset.store(end, Ordering::Relaxed);
+        // This is only advice. If the file system ignores it, the fsync does all the work.
+        let _ = rustix::fs::fadvise(&*file.fd, writeback_offset, length, Advice::DontNeed);
     }
 
-    /// The storage has begun to take what stands before this offset.
+    /// Returns the offset up to which writeback has been started.
     #[cfg(test)]
-    pub(super) fn begun_before(&self) -> u64 {
-        self.begun_before.load(Ordering::Relaxed)
+    pub(super) fn writeback_offset(&self) -> u64 {
+        self.writeback_offset.load(Ordering::Relaxed)
     }
 
-    /// Whether another write waits for this turn; if not, the turn has ended.
-    fn more(&self) -> bool {
-        let mut waiting = self.lock();
-        waiting.turn = !waiting.queue.is_empty();
-        waiting.turn
+    /// Returns whether more writes are queued, and ends the batch if not.
+    fn continue_batch(&self) -> bool {
+        let mut state = self.lock();
+        state.draining = !state.queue.is_empty();
+        state.draining
     }
 }
 
-/// Sees to it that a panic in a write does not leave the others waiting for ever.
-struct TurnEnds {
-    core: Option<Arc<OpenFileInner>>,
+/// Clears the queue if a write panics, so that the other writers do not wait forever.
+struct BatchGuard {
+    file: Option<Arc<OpenFileInner>>,
 }
 
-impl Drop for TurnEnds {
+impl Drop for BatchGuard {
     fn drop(&mut self) {
-        if let Some(core) = &self.core {
-            let mut waiting = core.queued.lock();
-            waiting.queue.clear();
-            waiting.turn = false;
+        if let Some(file) = &self.file {
+            let mut state = file.write_queue.lock();
+            state.queue.clear();
+            state.draining = false;
         }
     }
 }

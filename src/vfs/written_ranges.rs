@@ -1,56 +1,57 @@
-//! Which bytes of an upload were written: an interrupted one is cut to what is whole from its beginning.
+//! Tracks the written ranges of an upload, so that an interrupted upload can be truncated to its contiguous prefix.
 //!
-//! Clients send pieces ahead; a client that resumes trusts the size, so no gap may lie below it.
+//! Clients pipeline writes, which may arrive out of order. A resuming client trusts the file size, so there must be no
+//! gap below it.
 
 use std::collections::BTreeMap;
 
-use super::limits::PIECES_MAX;
+use super::limits::MAX_WRITTEN_RANGES;
 
-/// What was written so far.
+/// The byte ranges written so far.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
-pub(super) struct Pieces {
-    /// Everything below this was written.
-    whole: u64,
-    /// Pieces beyond: start to end.
-    beyond: BTreeMap<u64, u64>,
+pub(super) struct WrittenRanges {
+    /// Length of the prefix that has no gaps.
+    contiguous_len: u64,
+    /// Ranges after the first gap, as a map from start to end.
+    out_of_order: BTreeMap<u64, u64>,
 }
 
-impl Pieces {
-    /// An upload that goes on at `whole` bytes.
-    pub(super) fn from_whole(whole: u64) -> Self {
+impl WrittenRanges {
+    /// Creates the state for an upload that resumes at `contiguous_len` bytes.
+    pub(super) fn with_prefix(contiguous_len: u64) -> Self {
         Self {
-            whole,
-            beyond: BTreeMap::new(),
+            contiguous_len,
+            out_of_order: BTreeMap::new(),
         }
     }
 
-    /// The bytes that are whole from the beginning.
-    pub(super) fn whole(&self) -> u64 {
-        self.whole
+    /// Returns the length of the prefix that has no gaps.
+    pub(super) fn contiguous_len(&self) -> u64 {
+        self.contiguous_len
     }
 
-    /// Bytes from `start` to `end` were written.
-    pub(super) fn wrote(&mut self, start: u64, end: u64) {
-        if start > self.whole {
-            if self.beyond.len() < PIECES_MAX {
-                let longest = self.beyond.entry(start).or_insert(end);
+    /// Records that `start..end` was written.
+    pub(super) fn insert(&mut self, start: u64, end: u64) {
+        if start > self.contiguous_len {
+            if self.out_of_order.len() < MAX_WRITTEN_RANGES {
+                let longest = self.out_of_order.entry(start).or_insert(end);
                 *longest = end.max(*longest);
             }
             return;
         }
-        self.whole = self.whole.max(end);
-        while let Some(piece) = self.beyond.first_entry() {
-            if *piece.key() > self.whole {
+        self.contiguous_len = self.contiguous_len.max(end);
+        while let Some(range) = self.out_of_order.first_entry() {
+            if *range.key() > self.contiguous_len {
                 break;
             }
-            self.whole = self.whole.max(piece.remove());
+            self.contiguous_len = self.contiguous_len.max(range.remove());
         }
     }
 
-    /// The file was cut or grown to `size`.
-    pub(super) fn resized(&mut self, size: u64) {
-        self.whole = self.whole.min(size);
-        self.beyond = std::mem::take(&mut self.beyond)
+    /// Records that the file was truncated or extended to `size`.
+    pub(super) fn resize(&mut self, size: u64) {
+        self.contiguous_len = self.contiguous_len.min(size);
+        self.out_of_order = std::mem::take(&mut self.out_of_order)
             .into_iter()
             .filter(|(start, _)| *start < size)
             .map(|(start, end)| (start, end.min(size)))
@@ -63,16 +64,16 @@ mod tests {
     use super::*;
 
     #[track_caller]
-    fn check(written: &[(u64, u64)], whole: u64) {
-        let mut pieces = Pieces::default();
+    fn check(written: &[(u64, u64)], contiguous_len: u64) {
+        let mut ranges = WrittenRanges::default();
         for (start, end) in written {
-            pieces.wrote(*start, *end);
+            ranges.insert(*start, *end);
         }
-        assert_eq!(pieces.whole(), whole, "{written:?}");
+        assert_eq!(ranges.contiguous_len(), contiguous_len, "{written:?}");
     }
 
     #[test]
-    fn only_what_is_whole_from_the_beginning_counts() {
+    fn counts_only_contiguous_prefix() {
         check(&[], 0);
         check(&[(0, 10)], 10);
         check(&[(10, 20)], 0);
@@ -84,25 +85,25 @@ mod tests {
     }
 
     #[test]
-    fn more_pieces_than_are_remembered_cut_shorter_and_never_longer() {
-        let mut pieces = Pieces::default();
-        for piece in (1..=2 * PIECES_MAX as u64).rev() {
-            pieces.wrote(piece * 10, piece * 10 + 10);
+    fn too_many_ranges_never_overstate_prefix() {
+        let mut ranges = WrittenRanges::default();
+        for index in (1..=2 * MAX_WRITTEN_RANGES as u64).rev() {
+            ranges.insert(index * 10, index * 10 + 10);
         }
-        assert!(pieces.beyond.len() <= PIECES_MAX);
-        pieces.wrote(0, 10);
-        assert_eq!(pieces.whole(), 10);
+        assert!(ranges.out_of_order.len() <= MAX_WRITTEN_RANGES);
+        ranges.insert(0, 10);
+        assert_eq!(ranges.contiguous_len(), 10);
     }
 
     #[test]
-    fn a_cut_forgets_what_lay_beyond() {
-        let mut pieces = Pieces::default();
-        pieces.wrote(0, 10);
-        pieces.wrote(20, 30);
-        pieces.resized(25);
-        pieces.wrote(10, 20);
-        assert_eq!(pieces.whole(), 25);
-        pieces.resized(3);
-        assert_eq!(pieces, Pieces::from_whole(3));
+    fn truncation_drops_later_ranges() {
+        let mut ranges = WrittenRanges::default();
+        ranges.insert(0, 10);
+        ranges.insert(20, 30);
+        ranges.resize(25);
+        ranges.insert(10, 20);
+        assert_eq!(ranges.contiguous_len(), 25);
+        ranges.resize(3);
+        assert_eq!(ranges, WrittenRanges::with_prefix(3));
     }
 }

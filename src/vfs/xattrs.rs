@@ -1,8 +1,8 @@
-//! Notes: a few bytes that a protocol keeps with a file or folder, beside its content; and where a path lies for all
-//! accounts alike.
+//! Stores protocol-defined properties of a file or folder in an extended attribute, and maps virtual paths to
+//! account-independent storage paths.
 //!
-//! A note is an extended attribute of the file: it goes with it when it is moved, and an upload that replaces the file
-//! takes it over. What stands in one is left to the protocol.
+//! The xattr follows the file when it is renamed, and an upload that replaces the file inherits it. Its content is
+//! opaque to the VFS.
 
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::sync::Arc;
@@ -16,149 +16,158 @@ use bytes::Bytes;
 use rustix::fs::{OFlags, XattrFlags};
 use rustix::io::Errno;
 
-use super::audit::in_event;
+use super::audit::event_recorder;
 use super::handle::OpenFile;
-use super::limits::NOTE_BYTES_MAX;
+use super::limits::MAX_XATTR_BYTES;
 use super::local::{self, FaultPoint, map_errno};
-use super::resolve::{MountRelation, MountedPath, OpContext, ResolvedPath, standing};
+use super::resolve::{MountRelation, MountedPath, OpContext, ResolvedPath, mount_relation};
 use super::staged::replace_lock;
 use super::{AttributeChange, FileType, Vfs, VfsError};
 
-const NOTE_ATTRIBUTE: &str = "user.argosy.dav";
+const XATTR_NAME: &str = "user.argosy.dav";
 
 impl Vfs {
-    /// Where `path` lies on its storage, behind links, in one spelling for all; nothing need be there, but its folder
-    /// must. `None`: in no storage, as a folder that only leads to mounts. With `changing` it is told to whoever may
-    /// change something there, else as [`attributes`](Self::attributes).
-    pub async fn location(
+    /// Returns the canonical storage path of `path`, which is the same for all accounts. Symbolic links are resolved.
+    /// The path need not exist, but its parent must.
+    ///
+    /// Returns `None` for a virtual folder or another path outside all storages. With `for_write`, requires any
+    /// modifying permission at the path, and otherwise the same permission as [`attributes`](Self::attributes).
+    pub async fn storage_path(
         &self,
         session: &Arc<Session>,
         path: &VirtualPath,
-        changing: bool,
+        for_write: bool,
     ) -> Result<Option<catalog::StoragePath>, VfsError> {
-        let asker = self.asker(session);
-        let Some(place) = asker.place(path)? else {
+        let context = self.context(session);
+        let Some(mounted) = context.locate(path)? else {
             return Ok(None);
         };
-        may_locate(&asker, path, changing)?;
-        let job_place = place.clone();
-        let found = asker
-            .run(&place, move |asker| rel_of(asker, job_place, changing))
+        authorize_locate(&context, path, for_write)?;
+        let job_path = mounted.clone();
+        let found = context
+            .run(&mounted, move |context| resolve_relative(context, job_path, for_write))
             .await?;
         let Some(rel) = found else { return Ok(None) };
-        let storage = &place.storage;
-        // By its setting alone: what one node finds out by itself, another may not know yet.
-        let path = VirtualPath::parse(&rel).and_then(|path| storage.spec.spelled(path));
+        let storage = &mounted.storage;
+        // Fold case based on the setting alone. Another node may not yet have detected what this node has.
+        let path = VirtualPath::parse(&rel).and_then(|path| storage.spec.normalize_case(path));
         let path = path.map_err(|error| VfsError::InvalidName(error.to_string()))?;
         let storage = storage.name.clone();
         Ok(Some(catalog::StoragePath { storage, path }))
     }
 
-    /// The note of a file or folder, behind a link; empty: none. Allowed as [`attributes`](Self::attributes) is.
-    pub async fn note(&self, session: &Arc<Session>, path: &VirtualPath) -> Result<Bytes, VfsError> {
-        let asker = self.asker(session);
-        let Some(place) = asker.place(path)? else {
+    /// Returns the xattr of a file or folder (empty if it has none), following symbolic links. Requires the same
+    /// permission as [`attributes`](Self::attributes).
+    pub async fn xattr(&self, session: &Arc<Session>, path: &VirtualPath) -> Result<Bytes, VfsError> {
+        let context = self.context(session);
+        let Some(mounted) = context.locate(path)? else {
             return Ok(Bytes::new());
         };
-        asker.may_look(path)?;
-        let job_place = place.clone();
-        let job = move |asker: &OpContext| {
-            let spot = asker.spot(job_place, true)?;
-            if spot.path != spot.place.path {
-                asker.may_look(&spot.path)?;
+        context.authorize_stat(path)?;
+        let job_path = mounted.clone();
+        let job = move |context: &OpContext| {
+            let resolved = context.resolve(job_path, true)?;
+            if resolved.path != resolved.mounted.path {
+                context.authorize_stat(&resolved.path)?;
             }
-            match &spot.seen {
-                Some(seen) => read(format!("/proc/self/fd/{}", seen.fd.as_raw_fd()), true),
+            match &resolved.stat {
+                Some(stat) => read(format!("/proc/self/fd/{}", stat.fd.as_raw_fd()), true),
                 None => Ok(Bytes::new()),
             }
         };
-        asker.run(&place, job).await
+        context.run(&mounted, job).await
     }
 
-    /// The notes of these entries of a folder, in their order; empty: none. Allowed to whoever may list it.
-    pub async fn notes_in(
+    /// Returns the xattrs of the given entries of a folder, in order (empty for those that have none). Requires the
+    /// list permission.
+    pub async fn xattrs_in(
         &self,
         session: &Arc<Session>,
         folder: &VirtualPath,
         names: Vec<Bytes>,
     ) -> Result<Vec<Bytes>, VfsError> {
-        let asker = self.asker(session);
-        let Some(place) = asker.place(folder)? else {
+        let context = self.context(session);
+        let Some(mounted) = context.locate(folder)? else {
             return Ok(vec![Bytes::new(); names.len()]);
         };
-        asker.authorize(Operation::List, folder)?;
-        let job_place = place.clone();
-        asker.run(&place, move |asker| read_all(asker, job_place, &names)).await
+        context.authorize(Operation::List, folder)?;
+        let job_path = mounted.clone();
+        context
+            .run(&mounted, move |context| read_all(context, job_path, &names))
+            .await
     }
 
-    /// Gives a file or folder a note of at most [`NOTE_BYTES_MAX`] in place of the one it has; empty: none.
+    /// Replaces the xattr of a file or folder with at most [`MAX_XATTR_BYTES`]. An empty value removes it.
     ///
     /// # Errors
-    /// [`VfsError::Unsupported`] where the storage's file system keeps none, [`VfsError::Full`] where this one is too
-    /// long for it.
-    pub async fn set_note(&self, session: &Arc<Session>, path: &VirtualPath, note: Bytes) -> Result<(), VfsError> {
-        let asker = self.asker(session);
-        let job = move |asker: &OpContext, place| write(asker, place, &note);
-        let tell = in_event(FileVerb::AttributesSet, path, None);
-        Self::change_one(&asker, [Operation::SetAttributes], path, job, tell).await
+    /// Returns [`VfsError::Unsupported`] if the file system has no extended attributes, and [`VfsError::Full`] if the
+    /// value is too large for it.
+    pub async fn set_xattr(&self, session: &Arc<Session>, path: &VirtualPath, value: Bytes) -> Result<(), VfsError> {
+        let context = self.context(session);
+        let job = move |context: &OpContext, mounted| write(context, mounted, &value);
+        let record = event_recorder(FileVerb::AttributesSet, path, None);
+        Self::change_path(&context, [Operation::SetAttributes], path, job, record).await
     }
 
-    /// Changes the note of a file or folder: `change` makes the next one of what it has, as for
-    /// [`set_note`](Self::set_note). Who changes it at the same moment, through any node, waits, so that neither change is
-    /// lost. The file gets its access and modification `times` with it, if there are any: both or neither.
+    /// Replaces the xattr of a file or folder with the result of `change`, which receives the current value.
+    ///
+    /// Concurrent updates, from any node, are serialized so that none is lost. If `times` is given, the access and
+    /// modification times are set too, and either both changes apply or neither does.
     ///
     /// # Errors
-    /// As [`set_note`](Self::set_note); [`VfsError::Busy`] where another node does not end its own change.
-    pub async fn change_note(
+    /// Fails like [`set_xattr`](Self::set_xattr), and with [`VfsError::Busy`] if another node does not finish its
+    /// update in time.
+    pub async fn update_xattr(
         &self,
         session: &Arc<Session>,
         path: &VirtualPath,
         change: impl FnOnce(&[u8]) -> Bytes + Send + 'static,
         times: Option<(UnixMillis, UnixMillis)>,
     ) -> Result<(), VfsError> {
-        let asker = self.asker(session);
-        let tell = in_event(FileVerb::AttributesSet, path, None);
-        let told = match asker.permitted(Operation::SetAttributes, path) {
-            Ok(place) => {
-                let pool = self.inner.pool(&place.storage);
-                let (there, tell_there) = (asker.clone(), tell.clone());
-                let job = move || Ok(tell_there(&there, rewrite(&there, place, change, times)));
-                pool.start_turn(job).await
+        let context = self.context(session);
+        let record = event_recorder(FileVerb::AttributesSet, path, None);
+        let result = match context.locate_authorized(Operation::SetAttributes, path) {
+            Ok(mounted) => {
+                let pool = self.inner.pool(&mounted.storage);
+                let (job_context, job_record) = (context.clone(), record.clone());
+                let job = move || Ok(job_record(&job_context, update(&job_context, mounted, change, times)));
+                pool.start_locking(job).await
             }
             Err(error) => Err(error),
         };
-        told.unwrap_or_else(|error| tell(&asker, Err(error)))
+        result.unwrap_or_else(|error| record(&context, Err(error)))
     }
 
-    /// Gives a folder the note of another; both rights as for [`note`](Self::note) and [`set_note`](Self::set_note).
-    pub async fn copy_note(
+    /// Copies the xattr of one folder to another. Requires the permissions of [`xattr`](Self::xattr) and
+    /// [`set_xattr`](Self::set_xattr).
+    pub async fn copy_xattr(
         &self,
         session: &Arc<Session>,
         from: &VirtualPath,
         to: &VirtualPath,
     ) -> Result<(), VfsError> {
-        let note = self.note(session, from).await?;
-        if note.is_empty() {
+        let value = self.xattr(session, from).await?;
+        if value.is_empty() {
             return Ok(());
         }
-        self.set_note(session, to, note).await
+        self.set_xattr(session, to, value).await
     }
 }
 
 impl OpenFile {
-    /// An upload gets the note of `from`, an open file, even none; it takes over no other at its end. Where notes
-    /// cannot be kept, it has none.
-    pub async fn take_note(&self, from: &Self) -> Result<(), VfsError> {
-        let (source, target) = (from.core()?.clone(), self.core()?);
+    /// Gives this upload the xattr of the open file `from`, even if that is empty, so that it does not inherit one on
+    /// commit. If the xattr cannot be stored, the upload has none.
+    pub async fn copy_xattr_from(&self, from: &Self) -> Result<(), VfsError> {
+        let (source, target) = (from.inner()?.clone(), self.inner()?);
         target.check_write(0, 0)?;
-        let note = Self::run(&source, |source| {
+        let value = Self::run(&source, |source| {
             read(format!("/proc/self/fd/{}", source.fd.as_raw_fd()), true)
         })
         .await?;
         Self::run(target, move |target| {
-            let set = rustix::fs::fsetxattr(&*target.fd, NOTE_ATTRIBUTE, &note, XattrFlags::empty());
+            let set = rustix::fs::fsetxattr(&*target.fd, XATTR_NAME, &value, XattrFlags::empty());
             if let Err(errno) = set {
-                tracing::debug!(%errno, "the note of a copied file could not be kept");
+                tracing::debug!(%errno, "failed to preserve the xattr of a copied file");
             }
             Ok(())
         })
@@ -166,21 +175,23 @@ impl OpenFile {
     }
 }
 
-/// An upload takes over the note of the file that it replaces, unless it was given one.
-pub(super) fn take_over(upload: &OwnedFd, folder: &OwnedFd, replaced: &[u8]) {
-    let Some(path) = path_in(folder, replaced) else { return };
-    let note = match read(&path, false) {
-        Ok(note) if !note.is_empty() => note,
+/// Copies the xattr of the replaced file to an upload, unless the upload already has one.
+pub(super) fn inherit(upload: &OwnedFd, folder: &OwnedFd, replaced: &[u8]) {
+    let Some(path) = proc_path(folder, replaced) else {
+        return;
+    };
+    let value = match read(&path, false) {
+        Ok(value) if !value.is_empty() => value,
         _ => return,
     };
-    let set = rustix::fs::fsetxattr(upload, NOTE_ATTRIBUTE, &note, XattrFlags::CREATE);
+    let set = rustix::fs::fsetxattr(upload, XATTR_NAME, &value, XattrFlags::CREATE);
     if let Err(errno) = set {
-        tracing::debug!(%errno, "the note of a replaced file could not be kept");
+        tracing::debug!(%errno, "failed to preserve the xattr of a replaced file");
     }
 }
 
-/// Any right to change something at `path` is there.
-fn may_change(asker: &OpContext, path: &VirtualPath) -> Result<(), VfsError> {
+/// Checks that the account has at least one modifying permission at `path`.
+fn authorize_any_change(context: &OpContext, path: &VirtualPath) -> Result<(), VfsError> {
     let changes = [
         Operation::Write,
         Operation::Overwrite,
@@ -193,33 +204,33 @@ fn may_change(asker: &OpContext, path: &VirtualPath) -> Result<(), VfsError> {
     ];
     if changes
         .iter()
-        .any(|operation| asker.authorize(*operation, path).is_ok())
+        .any(|operation| context.authorize(*operation, path).is_ok())
     {
         return Ok(());
     }
-    asker.authorize(Operation::Write, path)
+    context.authorize(Operation::Write, path)
 }
 
-fn may_locate(asker: &OpContext, path: &VirtualPath, changing: bool) -> Result<(), VfsError> {
-    if changing {
-        may_change(asker, path)
+fn authorize_locate(context: &OpContext, path: &VirtualPath, for_write: bool) -> Result<(), VfsError> {
+    if for_write {
+        authorize_any_change(context, path)
     } else {
-        asker.may_look(path)
+        context.authorize_stat(path)
     }
 }
 
-fn rel_of(asker: &OpContext, place: MountedPath, changing: bool) -> Result<Option<Vec<u8>>, VfsError> {
-    let path = place.path.clone();
-    match asker.spot(place, true) {
-        // Behind a link less may be allowed than at it.
-        Ok(spot) => may_locate(asker, &spot.path, changing).map(|()| Some(spot.rel)),
-        Err(VfsError::NotFound) if asker.standing(&path)? != MountRelation::Ordinary => Ok(None),
+fn resolve_relative(context: &OpContext, mounted: MountedPath, for_write: bool) -> Result<Option<Vec<u8>>, VfsError> {
+    let path = mounted.path.clone();
+    match context.resolve(mounted, true) {
+        // The target of a link may have fewer permissions than the link.
+        Ok(resolved) => authorize_locate(context, &resolved.path, for_write).map(|()| Some(resolved.rel)),
+        Err(VfsError::NotFound) if context.mount_relation(&path)? != MountRelation::Ordinary => Ok(None),
         Err(error) => Err(error),
     }
 }
 
-/// A name in a folder that is open, for calls that take paths alone.
-fn path_in(folder: &OwnedFd, name: &[u8]) -> Option<Vec<u8>> {
+/// Returns a `/proc` path for an entry of an open folder, for system calls that only accept paths.
+fn proc_path(folder: &OwnedFd, name: &[u8]) -> Option<Vec<u8>> {
     if name.is_empty() || name.contains(&b'/') {
         return None;
     }
@@ -229,68 +240,68 @@ fn path_in(folder: &OwnedFd, name: &[u8]) -> Option<Vec<u8>> {
 }
 
 fn read<P: rustix::path::Arg>(path: P, follow: bool) -> Result<Bytes, VfsError> {
-    let mut room = vec![0_u8; NOTE_BYTES_MAX];
+    let mut buffer = vec![0_u8; MAX_XATTR_BYTES];
     let length = if follow {
-        rustix::fs::getxattr(path, NOTE_ATTRIBUTE, &mut room[..])
+        rustix::fs::getxattr(path, XATTR_NAME, &mut buffer[..])
     } else {
-        rustix::fs::lgetxattr(path, NOTE_ATTRIBUTE, &mut room[..])
+        rustix::fs::lgetxattr(path, XATTR_NAME, &mut buffer[..])
     };
     match length {
         Ok(length) => {
-            room.truncate(length);
-            // Those of a whole folder may be held for as long as a client takes them.
-            room.shrink_to_fit();
-            Ok(room.into())
+            buffer.truncate(length);
+            // The values of a whole folder may be held in memory for as long as a client takes to read them.
+            buffer.shrink_to_fit();
+            Ok(buffer.into())
         }
-        // None, none possible, or somebody else's that is longer than ours.
+        // The xattr is absent or unavailable, or another program wrote one that exceeds our limit.
         Err(Errno::NODATA | Errno::OPNOTSUPP | Errno::PERM | Errno::ACCESS | Errno::RANGE | Errno::NOENT) => {
             Ok(Bytes::new())
         }
-        Err(errno) => Err(map_errno("reading the note of a file", errno)),
+        Err(errno) => Err(map_errno("reading the file's properties", errno)),
     }
 }
 
-fn read_all(asker: &OpContext, place: MountedPath, names: &[Bytes]) -> Result<Vec<Bytes>, VfsError> {
+fn read_all(context: &OpContext, mounted: MountedPath, names: &[Bytes]) -> Result<Vec<Bytes>, VfsError> {
     let none = || vec![Bytes::new(); names.len()];
-    let asked = place.path.clone();
-    let access = asker.access()?;
-    let spot = match asker.spot(place, true) {
-        Ok(spot) if spot.seen.is_some() => spot,
+    let requested = mounted.path.clone();
+    let access = context.access()?;
+    let resolved = match context.resolve(mounted, true) {
+        Ok(resolved) if resolved.stat.is_some() => resolved,
         _ => return Ok(none()),
     };
-    asker.may_at(Operation::List, &spot)?;
-    let folder = spot.root.folder(&spot.rel)?;
-    let one = |name: &Bytes| {
-        let ordinary = asked
+    context.authorize_resolved(Operation::List, &resolved)?;
+    let folder = resolved.root.open_folder(&resolved.rel)?;
+    let read_one = |name: &Bytes| {
+        let ordinary = requested
             .join(name)
-            .is_ok_and(|path| standing(&access, &path) == MountRelation::Ordinary);
-        match path_in(&folder, name).filter(|_| ordinary) {
+            .is_ok_and(|path| mount_relation(&access, &path) == MountRelation::Ordinary);
+        match proc_path(&folder, name).filter(|_| ordinary) {
             Some(path) => read(path, false),
             None => Ok(Bytes::new()),
         }
     };
-    names.iter().map(one).collect()
+    names.iter().map(read_one).collect()
 }
 
-fn write(asker: &OpContext, place: MountedPath, note: &[u8]) -> Result<(), VfsError> {
-    let spot = asker.spot(place, true)?;
-    put(&open_to_set(asker, &spot)?, note)
+fn write(context: &OpContext, mounted: MountedPath, value: &[u8]) -> Result<(), VfsError> {
+    let resolved = context.resolve(mounted, true)?;
+    store(&open_for_update(context, &resolved)?, value)
 }
 
-fn rewrite(
-    asker: &OpContext,
-    place: MountedPath,
+fn update(
+    context: &OpContext,
+    mounted: MountedPath,
     change: impl FnOnce(&[u8]) -> Bytes,
     times: Option<(UnixMillis, UnixMillis)>,
 ) -> Result<(), VfsError> {
-    let spot = asker.spot(place, true)?;
-    let (storage, faults) = (&spot.place.storage, &asker.inner.faults);
-    let pool = asker.inner.pool(storage);
-    let _turn = replace_lock::take(&pool, &spot.root, &storage.spec, &spot.rel, faults)?;
-    // Only now: the turns of others may have taken long.
-    let file = open_to_set(asker, &spot)?;
+    let resolved = context.resolve(mounted, true)?;
+    let (storage, faults) = (&resolved.mounted.storage, &context.inner.faults);
+    let pool = context.inner.pool(storage);
+    let _replace_guard = replace_lock::acquire(&pool, &resolved.root, &storage.spec, &resolved.rel, faults)?;
+    // Authorize only now, because waiting for the lock may have taken a long time.
+    let file = open_for_update(context, &resolved)?;
     let old = read(format!("/proc/self/fd/{}", file.as_raw_fd()), true)?;
-    put(&file, &change(&old))?;
+    store(&file, &change(&old))?;
     if times.is_none() {
         return Ok(());
     }
@@ -298,50 +309,51 @@ fn rewrite(
         times,
         ..AttributeChange::default()
     };
-    let dated = faults.check(FaultPoint::Times);
-    let dated = dated.and_then(|()| local::set_attributes(&file, &times));
-    // So it is with a file that this process may write to and does not own.
-    dated.inspect_err(|_| {
-        if let Err(error) = put(&file, &old) {
-            tracing::warn!(storage = %storage.name, %error, "a file has kept properties whose change was refused");
+    let times_result = faults.check(FaultPoint::SetTimes);
+    let times_result = times_result.and_then(|()| local::set_attributes(&file, &times));
+    // Roll back. Setting times fails if this process may write to the file but does not own it.
+    times_result.inspect_err(|_| {
+        if let Err(error) = store(&file, &old) {
+            tracing::warn!(storage = %storage.name, %error, "failed to roll back a rejected property change");
         }
     })
 }
 
-/// Opens what is at a spot, for who may set its note.
-fn open_to_set(asker: &OpContext, spot: &ResolvedPath) -> Result<OwnedFd, VfsError> {
-    asker.may_at(Operation::SetAttributes, spot)?;
-    let kind = spot.seen()?.state.attributes.file_type;
+/// Authorizes setting the xattr at a resolved path and opens the file.
+fn open_for_update(context: &OpContext, resolved: &ResolvedPath) -> Result<OwnedFd, VfsError> {
+    context.authorize_resolved(Operation::SetAttributes, resolved)?;
+    let kind = resolved.stat()?.metadata.attributes.file_type;
     if !matches!(kind, FileType::File | FileType::Folder) {
         return Err(VfsError::Unsupported(
-            "only files and folders have properties to set".to_owned(),
+            "properties can only be set on files and folders".to_owned(),
         ));
     }
     let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::NOCTTY;
-    spot.root
-        .open_at(&spot.rel, flags, 0)
+    resolved
+        .root
+        .open_at(&resolved.rel, flags, 0)
         .map_err(|errno| map_errno("opening the file to set its properties", errno))
 }
 
-fn put(file: &OwnedFd, note: &[u8]) -> Result<(), VfsError> {
-    if note.len() > NOTE_BYTES_MAX {
+fn store(file: &OwnedFd, value: &[u8]) -> Result<(), VfsError> {
+    if value.len() > MAX_XATTR_BYTES {
         return Err(VfsError::Limit(format!(
-            "a file can have at most {NOTE_BYTES_MAX} bytes of properties"
+            "the properties of a file must not exceed {MAX_XATTR_BYTES} bytes"
         )));
     }
-    let done = if note.is_empty() {
-        rustix::fs::fremovexattr(file, NOTE_ATTRIBUTE)
+    let result = if value.is_empty() {
+        rustix::fs::fremovexattr(file, XATTR_NAME)
     } else {
-        rustix::fs::fsetxattr(file, NOTE_ATTRIBUTE, note, XattrFlags::empty())
+        rustix::fs::fsetxattr(file, XATTR_NAME, value, XattrFlags::empty())
     };
-    match done {
+    match result {
         Ok(()) => Ok(()),
         Err(Errno::NODATA) => Ok(()),
         Err(Errno::OPNOTSUPP) => Err(VfsError::Unsupported(
-            "the storage's file system keeps no properties with files".to_owned(),
+            "the storage's file system does not support properties (extended attributes)".to_owned(),
         )),
-        // More than this file system keeps with one file.
+        // The value exceeds this file system's per-file limit.
         Err(Errno::TOOBIG | Errno::RANGE | Errno::NOSPC) => Err(VfsError::Full),
-        Err(errno) => Err(map_errno("setting the properties of a file", errno)),
+        Err(errno) => Err(map_errno("setting the file's properties", errno)),
     }
 }

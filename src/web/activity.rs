@@ -1,6 +1,6 @@
-//! What is seen of a connection from outside: bytes that move, and whose turn it is; by it one that stands still ends.
+//! Tracks the activity of a connection to detect idle and stalled peers and to limit buffering before authentication.
 //!
-//! What follows from it is done by `connection`.
+//! The `connection` module closes connections based on the result.
 
 use std::io;
 use std::pin::Pin;
@@ -16,133 +16,137 @@ use hyper::body::{Frame, SizeHint};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Instant, Sleep};
 
-use super::limits::{LINGER_BYTES_MAX, LINGER_MAX, STRANGER_BYTES_MAX};
+use super::limits::{LINGER_TIMEOUT, MAX_LINGER_BYTES, MAX_PREAUTH_BYTES};
 use super::response::Body;
 
-/// Counts of one connection.
+/// Activity counters of one connection.
 #[derive(Debug, Default)]
 pub struct Activity {
     bytes: AtomicU64,
-    /// Requests whose answer is not sent to its end.
-    open: AtomicU64,
-    /// Of these, those in which we have the next move.
-    working: AtomicU64,
-    begun: AtomicU64,
-    signed_in: AtomicBool,
-    /// Requests for which what a stranger sends stays in memory.
-    holding: AtomicU64,
-    /// Bytes that a stranger has sent meanwhile.
-    ahead: AtomicU64,
-    /// Waits to read more of them.
+    /// Number of requests whose response has not been fully sent.
+    in_flight: AtomicU64,
+    /// Number of those requests that are waiting for the server rather than for the peer.
+    busy: AtomicU64,
+    started: AtomicU64,
+    authenticated: AtomicBool,
+    /// Number of live [`BufferLimitGuard`]s.
+    buffer_limits: AtomicU64,
+    /// Bytes read from the unauthenticated peer since this counter was last reset.
+    preauth_bytes: AtomicU64,
+    /// Wakes the reader when it may read again.
     reader: AtomicWaker,
 }
 
-/// A request that is counted until it is dropped.
+/// Counts a request as in flight until dropped.
 #[derive(Debug)]
-pub struct Open(Arc<Activity>);
+pub struct RequestGuard(Arc<Activity>);
 
-/// While it lives, the next move is ours.
+/// Marks the server as busy with a request until dropped, so that the peer is not considered stalled.
 #[derive(Debug)]
-pub struct Working(Arc<Activity>);
+pub struct BusyGuard(Arc<Activity>);
 
-/// While it lives, a stranger's bytes stay in memory, and of them come no more than [`STRANGER_BYTES_MAX`].
+/// Limits the bytes read from an unauthenticated peer to [`MAX_PREAUTH_BYTES`] until dropped.
 #[derive(Debug)]
-pub struct Holding(Arc<Activity>);
+pub struct BufferLimitGuard(Arc<Activity>);
 
 impl Activity {
-    /// A request begins.
-    pub fn begin(self: &Arc<Self>) -> Open {
-        self.open.fetch_add(1, Ordering::Relaxed);
-        self.begun.fetch_add(1, Ordering::Relaxed);
-        Open(self.clone())
+    /// Records the start of a request.
+    pub fn start_request(self: &Arc<Self>) -> RequestGuard {
+        self.in_flight.fetch_add(1, Ordering::Relaxed);
+        self.started.fetch_add(1, Ordering::Relaxed);
+        RequestGuard(self.clone())
     }
 
-    /// The next move is ours.
-    pub fn work(self: &Arc<Self>) -> Working {
-        self.working.fetch_add(1, Ordering::Relaxed);
-        Working(self.clone())
+    /// Marks the server as busy until the guard is dropped.
+    pub fn mark_busy(self: &Arc<Self>) -> BusyGuard {
+        self.busy.fetch_add(1, Ordering::Relaxed);
+        BusyGuard(self.clone())
     }
 
-    /// What comes stays in memory: a proof is awaited or judged, or an answer not taken.
-    pub fn hold(self: &Arc<Self>) -> Holding {
-        self.holding.fetch_add(1, Ordering::SeqCst);
-        Holding(self.clone())
+    /// Limits reads from an unauthenticated peer until the guard is dropped.
+    ///
+    /// Used whenever incoming data would accumulate in memory: while credentials are being received or verified, and
+    /// while a response waits for the peer to read it.
+    pub fn limit_buffering(self: &Arc<Self>) -> BufferLimitGuard {
+        self.buffer_limits.fetch_add(1, Ordering::SeqCst);
+        BufferLimitGuard(self.clone())
     }
 
-    /// Somebody has signed in: from now on everything is read as it comes.
-    pub fn signed_in(&self) {
-        if !self.signed_in.load(Ordering::SeqCst) {
-            self.signed_in.store(true, Ordering::SeqCst);
+    /// Marks the connection as authenticated, which lifts the read limit.
+    pub fn set_authenticated(&self) {
+        if !self.authenticated.load(Ordering::SeqCst) {
+            self.authenticated.store(true, Ordering::SeqCst);
             self.reader.wake();
         }
     }
 
-    /// Ready once more may be read.
-    fn poll_room(&self, context: &mut Context<'_>) -> Poll<()> {
-        if self.signed_in.load(Ordering::SeqCst) || self.ahead.load(Ordering::SeqCst) < STRANGER_BYTES_MAX {
+    /// Returns `Ready` when more data may be read.
+    fn poll_capacity(&self, context: &mut Context<'_>) -> Poll<()> {
+        if self.authenticated.load(Ordering::SeqCst) || self.preauth_bytes.load(Ordering::SeqCst) < MAX_PREAUTH_BYTES {
             return Poll::Ready(());
         }
         self.reader.register(context.waker());
-        if self.holding.load(Ordering::SeqCst) == 0 || self.signed_in.load(Ordering::SeqCst) {
-            // Requests that have just come get their turn before more is read: they may be about to hold it.
-            self.ahead.store(0, Ordering::SeqCst);
+        if self.buffer_limits.load(Ordering::SeqCst) == 0 || self.authenticated.load(Ordering::SeqCst) {
+            // Yield before reading more: requests that have just arrived may be about to take a guard.
+            self.preauth_bytes.store(0, Ordering::SeqCst);
             context.waker().wake_by_ref();
         }
         Poll::Pending
     }
 }
 
-impl Drop for Open {
+impl Drop for RequestGuard {
     fn drop(&mut self) {
-        self.0.open.fetch_sub(1, Ordering::Relaxed);
+        self.0.in_flight.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
-impl Drop for Working {
+impl Drop for BusyGuard {
     fn drop(&mut self) {
-        self.0.working.fetch_sub(1, Ordering::Relaxed);
+        self.0.busy.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
-impl Drop for Holding {
+impl Drop for BufferLimitGuard {
     fn drop(&mut self) {
-        if self.0.holding.fetch_sub(1, Ordering::SeqCst) == 1 {
-            self.0.ahead.store(0, Ordering::SeqCst);
+        if self.0.buffer_limits.fetch_sub(1, Ordering::SeqCst) == 1 {
+            self.0.preauth_bytes.store(0, Ordering::SeqCst);
             self.0.reader.wake();
         }
     }
 }
 
-/// The body of an answer, counted until its last byte is handed over. While it has nothing to give, the next move is
-/// ours: a storage may be slow, or a rate keep bytes back.
-struct Sent {
+/// A response body that keeps its request in flight until the last byte is handed to hyper.
+///
+/// While the inner body is pending, the server counts as busy: the storage may be slow, or a rate limit may apply.
+struct TrackedBody {
     body: Body,
-    open: Open,
-    working: Option<Working>,
-    _held: Option<Holding>,
+    request: RequestGuard,
+    busy: Option<BusyGuard>,
+    _buffer_limit: Option<BufferLimitGuard>,
 }
 
-impl Open {
-    /// Goes with the body of its answer, and so does what is held for it.
-    pub fn until_sent(self, body: Body, held: Option<Holding>) -> Body {
-        Sent {
+impl RequestGuard {
+    /// Attaches this guard and `buffer_limit` to a response body, so that both live until the body has been sent.
+    pub fn attach_to_body(self, body: Body, buffer_limit: Option<BufferLimitGuard>) -> Body {
+        TrackedBody {
             body,
-            open: self,
-            working: None,
-            _held: held,
+            request: self,
+            busy: None,
+            _buffer_limit: buffer_limit,
         }
         .boxed_unsync()
     }
 }
 
-impl hyper::body::Body for Sent {
+impl hyper::body::Body for TrackedBody {
     type Data = Bytes;
     type Error = io::Error;
 
     fn poll_frame(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<io::Result<Frame<Bytes>>>> {
         let this = &mut *self;
         let frame = Pin::new(&mut this.body).poll_frame(context);
-        this.working = frame.is_pending().then(|| this.open.0.work());
+        this.busy = frame.is_pending().then(|| this.request.0.mark_busy());
         frame
     }
 
@@ -155,104 +159,107 @@ impl hyper::body::Body for Sent {
     }
 }
 
-/// What becomes of a connection.
+/// Result of a liveness check of a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Verdict {
-    /// It goes on.
-    Stays,
-    /// Nothing was asked for long: it is closed after the answers under way.
+pub enum Liveness {
+    /// The connection stays open.
+    Active,
+    /// No request arrived within the idle timeout. The connection is shut down gracefully.
     Idle,
-    /// The peer takes or sends nothing of what is under way.
+    /// A request is in flight, but the peer neither reads nor sends.
     Stalled,
 }
 
-/// What was seen when it was looked at before.
+/// Detects idle and stalled connections by comparing the counters with those of the previous check.
 #[derive(Debug)]
-pub struct Watch {
-    seen: (u64, u64),
+pub struct Watchdog {
+    counters: (u64, u64),
     since: Instant,
 }
 
-impl Watch {
-    /// Looked at for the first time.
+impl Watchdog {
+    /// Creates a watchdog whose timers start at `now`.
     pub fn new(now: Instant) -> Self {
         Self {
-            seen: (0, 0),
+            counters: (0, 0),
             since: now,
         }
     }
 
-    /// Looks again. `idle`: how long nothing may be asked; `None`: for ever. `stall`: how long the peer may let wait.
-    pub fn look(&mut self, gauge: &Activity, now: Instant, idle: Option<Duration>, stall: Duration) -> Verdict {
-        let bytes = gauge.bytes.load(Ordering::Relaxed);
-        let seen = (bytes, gauge.begun.load(Ordering::Relaxed));
-        if seen != self.seen || gauge.working.load(Ordering::Relaxed) > 0 {
-            *self = Self { seen, since: now };
-            return Verdict::Stays;
+    /// Checks the connection. `idle` is the longest allowed time without a request (`None` for no limit). `stall` is
+    /// the longest allowed time without progress on a request.
+    pub fn check(&mut self, activity: &Activity, now: Instant, idle: Option<Duration>, stall: Duration) -> Liveness {
+        let bytes = activity.bytes.load(Ordering::Relaxed);
+        let counters = (bytes, activity.started.load(Ordering::Relaxed));
+        if counters != self.counters || activity.busy.load(Ordering::Relaxed) > 0 {
+            *self = Self { counters, since: now };
+            return Liveness::Active;
         }
         let quiet = now - self.since;
-        match gauge.open.load(Ordering::Relaxed) {
-            0 if idle.is_some_and(|idle| quiet >= idle) => Verdict::Idle,
-            0 => Verdict::Stays,
-            _ if quiet >= stall => Verdict::Stalled,
-            _ => Verdict::Stays,
+        match activity.in_flight.load(Ordering::Relaxed) {
+            0 if idle.is_some_and(|idle| quiet >= idle) => Liveness::Idle,
+            0 => Liveness::Active,
+            _ if quiet >= stall => Liveness::Stalled,
+            _ => Liveness::Active,
         }
     }
 }
 
-/// A connection's bytes, counted. Its end lingers: what the peer still sends is read for a while, or the system would
-/// tell it of a broken connection before it has read the last answer.
-pub struct Counted<S> {
+/// A stream that counts transferred bytes and performs a lingering close.
+///
+/// After shutdown it briefly keeps reading. Otherwise the kernel would reset the connection before the peer has read
+/// the last response.
+pub struct CountingStream<S> {
     stream: S,
-    gauge: Arc<Activity>,
-    end: End,
+    activity: Arc<Activity>,
+    close_state: CloseState,
 }
 
-enum End {
-    /// Not yet.
-    No,
-    /// Our side is closed; what comes is thrown away, at most so much, until then.
-    Lingers(usize, Pin<Box<Sleep>>),
-    /// Both sides are closed, or we waited for long enough.
-    Yes,
+enum CloseState {
+    /// Shutdown has not started.
+    Open,
+    /// The write side is closed. Input is discarded, up to this many bytes and until the timer fires.
+    Lingering(usize, Pin<Box<Sleep>>),
+    /// Both sides are closed, or the linger limit was reached.
+    Closed,
 }
 
-impl<S> Counted<S> {
-    pub(super) fn new(stream: S, gauge: Arc<Activity>) -> Self {
+impl<S> CountingStream<S> {
+    pub(super) fn new(stream: S, activity: Arc<Activity>) -> Self {
         Self {
             stream,
-            gauge,
-            end: End::No,
+            activity,
+            close_state: CloseState::Open,
         }
     }
 
     fn count(&self, bytes: usize) {
-        self.gauge.bytes.fetch_add(bytes as u64, Ordering::Relaxed);
+        self.activity.bytes.fetch_add(bytes as u64, Ordering::Relaxed);
     }
 }
 
-impl<S: AsyncRead + Unpin> AsyncRead for Counted<S> {
+impl<S: AsyncRead + Unpin> AsyncRead for CountingStream<S> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        ready!(self.gauge.poll_room(context));
+        ready!(self.activity.poll_capacity(context));
         let before = buffer.filled().len();
         ready!(Pin::new(&mut self.stream).poll_read(context, buffer))?;
         let read = buffer.filled().len() - before;
         if read == 0 {
-            self.end = End::Yes;
+            self.close_state = CloseState::Closed;
         }
         self.count(read);
-        if !self.gauge.signed_in.load(Ordering::Relaxed) {
-            self.gauge.ahead.fetch_add(read as u64, Ordering::SeqCst);
+        if !self.activity.authenticated.load(Ordering::Relaxed) {
+            self.activity.preauth_bytes.fetch_add(read as u64, Ordering::SeqCst);
         }
         Poll::Ready(Ok(()))
     }
 }
 
-impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Counted<S> {
+impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for CountingStream<S> {
     fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         let written = ready!(Pin::new(&mut self.stream).poll_write(context, bytes))?;
         self.count(written);
@@ -279,23 +286,23 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Counted<S> {
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         let this = &mut *self;
-        if let End::No = this.end {
+        if let CloseState::Open = this.close_state {
             ready!(Pin::new(&mut this.stream).poll_shutdown(context))?;
-            this.end = End::Lingers(LINGER_BYTES_MAX, Box::pin(tokio::time::sleep(LINGER_MAX)));
+            this.close_state = CloseState::Lingering(MAX_LINGER_BYTES, Box::pin(tokio::time::sleep(LINGER_TIMEOUT)));
         }
-        let End::Lingers(left, until) = &mut this.end else {
+        let CloseState::Lingering(remaining, deadline) = &mut this.close_state else {
             return Pin::new(&mut this.stream).poll_shutdown(context);
         };
-        let mut room = [0; 4096];
-        while *left > 0 && until.as_mut().poll(context).is_pending() {
-            let mut buffer = ReadBuf::new(&mut room);
+        let mut scratch = [0; 4096];
+        while *remaining > 0 && deadline.as_mut().poll(context).is_pending() {
+            let mut buffer = ReadBuf::new(&mut scratch);
             match ready!(Pin::new(&mut this.stream).poll_read(context, &mut buffer)) {
-                Ok(()) if !buffer.filled().is_empty() => *left = left.saturating_sub(buffer.filled().len()),
-                // It has closed too, or broken off: nothing of ours can be lost any more.
+                Ok(()) if !buffer.filled().is_empty() => *remaining = remaining.saturating_sub(buffer.filled().len()),
+                // The peer closed or reset the connection, so no response can be lost any more.
                 _ => break,
             }
         }
-        this.end = End::Yes;
+        this.close_state = CloseState::Closed;
         Poll::Ready(Ok(()))
     }
 }
@@ -310,50 +317,50 @@ mod tests {
     const STALL: Duration = Duration::from_secs(5);
 
     #[test]
-    fn a_connection_ends_when_its_peer_lets_it_wait_and_not_while_we_do() {
-        let gauge = Arc::new(Activity::default());
+    fn times_out_only_while_waiting_for_peer() {
+        let activity = Arc::new(Activity::default());
         let start = Instant::now();
-        let mut watch = Watch::new(start);
-        let mut look = |second: u64| watch.look(&gauge, start + Duration::from_secs(second), Some(IDLE), STALL);
-        assert_eq!(look(9), Verdict::Stays);
-        assert_eq!(look(10), Verdict::Idle);
-        let open = gauge.begin();
-        assert_eq!(look(11), Verdict::Stays);
-        let working = gauge.work();
-        assert_eq!(look(60), Verdict::Stays);
-        drop(working);
-        assert_eq!(look(64), Verdict::Stays);
-        gauge.bytes.fetch_add(1, Ordering::Relaxed);
-        assert_eq!(look(65), Verdict::Stays);
-        assert_eq!(look(70), Verdict::Stalled);
-        drop(open);
-        assert_eq!(look(74), Verdict::Stays);
-        assert_eq!(look(75), Verdict::Idle);
+        let mut watch = Watchdog::new(start);
+        let mut check = |second: u64| watch.check(&activity, start + Duration::from_secs(second), Some(IDLE), STALL);
+        assert_eq!(check(9), Liveness::Active);
+        assert_eq!(check(10), Liveness::Idle);
+        let request = activity.start_request();
+        assert_eq!(check(11), Liveness::Active);
+        let busy = activity.mark_busy();
+        assert_eq!(check(60), Liveness::Active);
+        drop(busy);
+        assert_eq!(check(64), Liveness::Active);
+        activity.bytes.fetch_add(1, Ordering::Relaxed);
+        assert_eq!(check(65), Liveness::Active);
+        assert_eq!(check(70), Liveness::Stalled);
+        drop(request);
+        assert_eq!(check(74), Liveness::Active);
+        assert_eq!(check(75), Liveness::Idle);
     }
 
     #[tokio::test]
-    async fn of_a_stranger_no_more_is_read_than_may_be_held_until_its_proof_is_judged() {
-        let (mut peer, here) = tokio::io::duplex(16 * 1024);
+    async fn limits_reads_until_authenticated() {
+        let (mut peer, local) = tokio::io::duplex(16 * 1024);
         tokio::spawn(async move { while peer.write_all(&[0; 16 * 1024]).await.is_ok() {} });
-        let gauge = Arc::new(Activity::default());
-        let mut stream = Counted::new(here, gauge.clone());
-        let most = usize::try_from(STRANGER_BYTES_MAX).unwrap();
-        let (first, second) = (gauge.hold(), gauge.hold());
-        stream.read_exact(&mut vec![0; most]).await.unwrap();
-        waits(&mut stream, "as much is held as may be").await;
+        let activity = Arc::new(Activity::default());
+        let mut stream = CountingStream::new(local, activity.clone());
+        let limit = usize::try_from(MAX_PREAUTH_BYTES).unwrap();
+        let (first, second) = (activity.limit_buffering(), activity.limit_buffering());
+        stream.read_exact(&mut vec![0; limit]).await.unwrap();
+        assert_read_blocks(&mut stream, "read exceeded the limit").await;
         drop(first);
-        waits(&mut stream, "one is judged still").await;
+        assert_read_blocks(&mut stream, "read resumed while a guard was still held").await;
         drop(second);
-        stream.read_exact(&mut vec![0; 4 * most]).await.unwrap();
-        let _held = gauge.hold();
-        waits(&mut stream, "the next one is judged").await;
-        gauge.signed_in();
-        stream.read_exact(&mut vec![0; 4 * most]).await.unwrap();
+        stream.read_exact(&mut vec![0; 4 * limit]).await.unwrap();
+        let _buffer_limit = activity.limit_buffering();
+        assert_read_blocks(&mut stream, "read ignored a new guard").await;
+        activity.set_authenticated();
+        stream.read_exact(&mut vec![0; 4 * limit]).await.unwrap();
     }
 
-    async fn waits(stream: &mut Counted<tokio::io::DuplexStream>, why: &str) {
-        let mut room = [0];
-        let reading = tokio::time::timeout(Duration::from_millis(50), stream.read(&mut room));
-        assert!(reading.await.is_err(), "{why}");
+    async fn assert_read_blocks(stream: &mut CountingStream<tokio::io::DuplexStream>, message: &str) {
+        let mut scratch = [0];
+        let reading = tokio::time::timeout(Duration::from_millis(50), stream.read(&mut scratch));
+        assert!(reading.await.is_err(), "{message}");
     }
 }

@@ -1,10 +1,12 @@
-//! Who asks: the proof of a request becomes a session, by the same code and with the same events as everywhere.
+//! Authenticates HTTP requests and starts their sessions, using the same code and events as the other protocols.
 //!
-//! Proofs are judged by `auth`; sessions between requests are kept by `session_cache`.
+//! `argosy_auth` verifies the credentials, and `session_cache` retains sessions between requests.
 
 use std::sync::Arc;
 
-use argosy_auth::{AuthError, Beside, Joined, NotChanged, PasswordOutcome, password_policy, self_service};
+use argosy_auth::{
+    AuthError, AuthProgress, PasswordChangeContext, PasswordChangeError, PasswordOutcome, password_policy, self_service,
+};
 use argosy_model::ids::Name;
 use argosy_service::context::{FailedLogin, LoginRequest, SessionStartError};
 use argosy_session::{Credential, Principal};
@@ -15,402 +17,427 @@ use zeroize::Zeroizing;
 
 use super::connection::Connection;
 use super::response::{self, Response};
-use super::session_cache::{Mark, SessionGuard};
+use super::session_cache::{CacheKey, SessionGuard};
 
-/// Why nobody was let in who did not wait for the answer.
-const LEFT: &str = "the client hung up before its password was answered";
+/// Reason recorded for a login that the client abandoned.
+const CLIENT_DISCONNECTED: &str = "the client disconnected during password verification";
 
-/// What a program shows with each request.
-enum Shown {
-    /// A name and a password (RFC 7617).
+/// Credentials from an `Authorization` header.
+enum Authorization {
+    /// A user name and password (RFC 7617).
     Basic { user: String, password: Zeroizing<String> },
-    /// A token of an account (RFC 6750), or one in the place of a password, for clients that know nothing else.
+    /// An account token, sent as a bearer token (RFC 6750) or as the password by clients that support only Basic.
     Token {
         user: Option<String>,
         secret: Zeroizing<String>,
     },
 }
 
-/// Why there is no session.
-pub enum NoSession {
-    /// Nothing was shown.
-    Nothing,
-    /// What was shown is no proof, or is refused; why is for the journal.
-    Refused,
-    /// The proof was good and a limit was not: that is told.
-    TooMany(&'static str),
-    /// A cookie whose web session is over, or that never was one of ours.
-    Over,
-    /// A change that a page of somebody else has made the browser ask for.
-    Forged,
-    /// A page of one account asks, and this one has signed in with the same browser since.
-    Other(Name),
+/// The reason why a request has no session.
+pub enum RequestAuthError {
+    /// The request has no credentials.
+    NoCredentials,
+    /// The credentials are malformed or were rejected. The reason is recorded in the journal only.
+    InvalidCredentials,
+    /// The credentials are valid, but a session limit was reached. The message is sent to the client.
+    TooManySessions(&'static str),
+    /// The cookie is invalid, or its web session has ended.
+    SessionExpired,
+    /// Another site made the browser send a modifying request (CSRF).
+    CrossSite,
+    /// The page was rendered for one account, but the given account has since signed in with the same browser.
+    OtherAccount(Name),
 }
 
-impl NoSession {
-    /// As an answer to a program or to a script of ours: a browser is not told to ask for a password by itself.
-    pub fn to(&self, head: &http::request::Parts) -> Response {
-        let mut answer = self.answer();
-        if matches!(self, Self::Over) || head.headers.contains_key("sec-fetch-dest") {
-            answer.headers_mut().remove(header::WWW_AUTHENTICATE);
+impl RequestAuthError {
+    /// Builds the error response for a program or for a script of the web client. Omits the challenge for browsers, so
+    /// that they do not open their own password dialog.
+    pub fn to_response_for(&self, head: &http::request::Parts) -> Response {
+        let mut response = self.to_response();
+        if matches!(self, Self::SessionExpired) || head.headers.contains_key("sec-fetch-dest") {
+            response.headers_mut().remove(header::WWW_AUTHENTICATE);
         }
-        answer
+        response
     }
 
-    /// As an answer of the file API and of WebDAV.
-    pub fn answer(&self) -> Response {
+    /// Builds the error response for the file API and WebDAV.
+    pub fn to_response(&self) -> Response {
         let detail = match self {
-            Self::TooMany(text) => {
-                let mut answer = response::problem(StatusCode::TOO_MANY_REQUESTS, "too-many-sessions", text);
-                response::set(&mut answer, header::RETRY_AFTER, "5");
-                return answer;
+            Self::TooManySessions(text) => {
+                let mut response = response::problem(StatusCode::TOO_MANY_REQUESTS, "too-many-sessions", text);
+                response::set_header(&mut response, header::RETRY_AFTER, "5");
+                return response;
             }
-            Self::Forged => {
-                let detail = "a change must be asked for by a page of this server; this one was not";
+            Self::CrossSite => {
+                let detail = "cross-site request rejected; changes must be made from a page of this server";
                 return response::problem(StatusCode::FORBIDDEN, "cross-site", detail);
             }
-            Self::Other(now) => {
-                // No challenge: only pages say whose they are.
-                return response::problem(StatusCode::UNAUTHORIZED, "other-account", &other_account(now));
+            Self::OtherAccount(current) => {
+                // No challenge is needed, because only browser pages identify their account.
+                return response::problem(
+                    StatusCode::UNAUTHORIZED,
+                    "other-account",
+                    &other_account_message(current),
+                );
             }
-            Self::Over => "the web session is over; sign in again",
-            Self::Nothing => "sign in with a name and a password (Basic) or with a token (Bearer)",
-            Self::Refused => "the name or the proof is wrong or has ended, or the account may not sign in here",
+            Self::SessionExpired => "the web session has expired; sign in again",
+            Self::NoCredentials => "authentication required; use a user name and password (Basic) or a token (Bearer)",
+            Self::InvalidCredentials => {
+                "the credentials are invalid or expired, or the account is not allowed to use this service"
+            }
         };
-        let mut answer = response::problem(StatusCode::UNAUTHORIZED, "unauthorized", detail);
+        let mut response = response::problem(StatusCode::UNAUTHORIZED, "unauthorized", detail);
         let challenge = HeaderValue::from_static("Basic realm=\"argosy\", charset=\"UTF-8\"");
-        answer.headers_mut().insert(header::WWW_AUTHENTICATE, challenge);
-        answer
+        response.headers_mut().insert(header::WWW_AUTHENTICATE, challenge);
+        response
     }
 }
 
-/// What a page is told that was made for another account than `now`, which has signed in with its browser since.
-pub fn other_account(now: &Name) -> String {
+/// Returns the message for a page that was rendered for one account when `current` has since signed in with the same
+/// browser.
+pub fn other_account_message(current: &Name) -> String {
     format!(
-        "`{now}` has signed in with this browser since this page was opened, so nothing was changed. Open the page anew \
-         to go on as `{now}`, or sign in again as before."
+        "`{current}` has signed in with this browser since this page was opened, so nothing was changed. \
+             Reload the page to continue as `{current}`, or sign in again with your previous account."
     )
 }
 
-/// What a request shows. Of two proofs none counts: a server before this one may have judged the other.
-fn only_proof(headers: &HeaderMap) -> Option<&HeaderValue> {
-    let mut shown = headers.get_all(header::AUTHORIZATION).iter();
-    shown.next().filter(|_| shown.next().is_none())
+/// Returns the `Authorization` header if there is exactly one. Duplicates are rejected, because a proxy may have
+/// validated a different one.
+fn single_authorization(headers: &HeaderMap) -> Option<&HeaderValue> {
+    let mut values = headers.get_all(header::AUTHORIZATION).iter();
+    values.next().filter(|_| values.next().is_none())
 }
 
-/// The session of a request.
-pub async fn session(connection: &Connection, headers: &HeaderMap) -> Result<Arc<SessionGuard>, NoSession> {
+/// Authenticates a request by its `Authorization` header and returns its cached or new session.
+pub async fn authenticate(connection: &Connection, headers: &HeaderMap) -> Result<Arc<SessionGuard>, RequestAuthError> {
     if !headers.contains_key(header::AUTHORIZATION) {
-        return Err(NoSession::Nothing);
+        return Err(RequestAuthError::NoCredentials);
     }
-    let Some(shown) = only_proof(headers) else {
-        return Err(NoSession::Refused);
+    let Some(value) = single_authorization(headers) else {
+        return Err(RequestAuthError::InvalidCredentials);
     };
     let certificate = connection.certificate.as_ref();
-    let fingerprint = certificate.map(|one| one.fingerprint_hex()).unwrap_or_default();
-    let kept = &connection.service.kept;
-    let mark = kept.mark(connection.peer, &[b"shown", shown.as_bytes(), fingerprint.as_bytes()]);
-    if let Some(live) = going_on(connection, &mark) {
-        connection.signed_in();
-        return Ok(live);
+    let fingerprint = certificate
+        .map(|certificate| certificate.fingerprint_hex())
+        .unwrap_or_default();
+    let sessions = &connection.service.sessions;
+    let cache_key = sessions.key_for(connection.peer, &[b"shown", value.as_bytes(), fingerprint.as_bytes()]);
+    if let Some(guard) = cached_session(connection, &cache_key) {
+        connection.set_authenticated();
+        return Ok(guard);
     }
-    let Some(shown) = read(shown) else {
-        return Err(NoSession::Refused);
+    let Some(authorization) = parse_authorization(value) else {
+        return Err(RequestAuthError::InvalidCredentials);
     };
-    let _held = connection.hold();
-    let _turn = kept.turn(&mark).await;
-    if let Some(live) = going_on(connection, &mark) {
-        connection.signed_in();
-        return Ok(live);
+    let _buffer_limit = connection.limit_buffering();
+    let _login_lock = sessions.lock_login(&cache_key).await;
+    if let Some(guard) = cached_session(connection, &cache_key) {
+        connection.set_authenticated();
+        return Ok(guard);
     }
-    let proven = match &shown {
-        Shown::Basic { user, password } => Box::pin(prove(connection, user, password)).await,
-        Shown::Token { user, secret } => by_token(connection, user.as_deref(), secret),
+    let result = match &authorization {
+        Authorization::Basic { user, password } => Box::pin(verify_credentials(connection, user, password)).await,
+        Authorization::Token { user, secret } => verify_token(connection, user.as_deref(), secret),
     };
-    let proven = match proven {
-        Ok(Proved::Enough(principal, method)) => {
-            let shared = shared(connection, &principal);
-            begin(connection, principal, method, shared).await
+    let result = match result {
+        Ok(AuthOutcome::Authenticated(principal, method)) => {
+            let slot = shared_slot_id(connection, &principal);
+            start_session(connection, principal, method, slot).await
         }
-        Ok(Proved::MustChange(reason)) => Err(Failed::Because(reason)),
-        Err(error) => Err(Failed::Because(error.to_string())),
+        Ok(AuthOutcome::MustChange(reason)) => Err(LoginError::Rejected(reason)),
+        Err(error) => Err(LoginError::Rejected(error.to_string())),
     };
-    match proven {
-        Ok(live) => {
-            connection.signed_in();
-            Ok(kept.keep(mark, live))
+    match result {
+        Ok(guard) => {
+            connection.set_authenticated();
+            Ok(sessions.insert(cache_key, guard))
         }
-        Err(Failed::TooMany(text)) => Err(NoSession::TooMany(text)),
-        Err(Failed::Because(reason)) => {
-            let (claimed, method) = match &shown {
-                Shown::Basic { user, .. } => (&**user, "password"),
-                Shown::Token { user, .. } => (user.as_deref().unwrap_or_default(), "token"),
+        Err(LoginError::TooManySessions(text)) => Err(RequestAuthError::TooManySessions(text)),
+        Err(LoginError::Rejected(reason)) => {
+            let (claimed_user, method) = match &authorization {
+                Authorization::Basic { user, .. } => (&**user, "password"),
+                Authorization::Token { user, .. } => (user.as_deref().unwrap_or_default(), "token"),
             };
-            refused_by(connection, claimed, method, reason);
-            Err(NoSession::Refused)
+            record_failed_login(connection, claimed_user, method, reason);
+            Err(RequestAuthError::InvalidCredentials)
         }
     }
 }
 
-/// The session with which who shows the same proof goes on.
-fn going_on(connection: &Connection, mark: &Mark) -> Option<Arc<SessionGuard>> {
-    let live = connection.service.kept.find(mark)?;
-    let by_password = live.session().principal.credential.has_password();
-    let over = by_password && must_change(connection, live.session().account());
-    (!over).then_some(live)
+/// Returns the cached session for `cache_key`, unless it was authenticated with a password that must now be changed.
+fn cached_session(connection: &Connection, cache_key: &CacheKey) -> Option<Arc<SessionGuard>> {
+    let guard = connection.service.sessions.get(cache_key)?;
+    let by_password = guard.session().principal.credential.has_password();
+    let expired = by_password && must_change_password(connection, guard.session().account());
+    (!expired).then_some(guard)
 }
 
-/// Whether the password of an account lets in no more until it is changed, though it did a moment ago.
-pub fn must_change(connection: &Connection, account: &Name) -> bool {
+/// Returns `true` if the account must change its password before it can sign in, or no longer exists.
+pub fn must_change_password(connection: &Connection, account: &Name) -> bool {
     let node = &connection.service.node;
     let view = (node.views)();
     let account = view.accounts.get(account);
-    account.is_none_or(|account| password_policy::must_change(&view, &account, node.clock.now()).is_some())
+    account.is_none_or(|account| password_policy::required_change_reason(&view, &account, node.clock.now()).is_some())
 }
 
-/// Writes down that nobody was let in by a password.
-pub fn refused(connection: &Connection, claimed: &str, reason: String) {
-    refused_by(connection, claimed, "password", reason);
+/// Records a failed password login.
+pub fn record_failed_password(connection: &Connection, claimed_user: &str, reason: String) {
+    record_failed_login(connection, claimed_user, "password", reason);
 }
 
-fn refused_by(connection: &Connection, claimed: &str, method: &'static str, reason: String) {
-    connection.failed();
+fn record_failed_login(connection: &Connection, claimed_user: &str, method: &'static str, reason: String) {
+    connection.count_failed_login();
     let service = &connection.service;
-    let claim = FailedLogin {
-        user: claimed,
+    let login = FailedLogin {
+        user: claimed_user,
         peer: connection.peer,
         service: &service.name,
         protocol: connection.protocol(),
         method,
-        // A token stands alone.
+        // A token is never combined with a certificate.
         certificate: connection.certificate.as_ref().filter(|_| method == "password"),
     };
-    service.node.refused(&service.refused_logins, &claim, reason);
+    service
+        .node
+        .record_failed_login(&service.failed_login_log, &login, reason);
 }
 
-/// A password that is being judged for this name. Its request is dropped where the client hangs up before the answer: then
-/// nobody was let in either.
-struct Judging<'a> {
+/// Records a failed login when dropped before the password verification completes.
+///
+/// The request future is dropped if the client disconnects before it gets the response.
+struct PendingLogin<'a> {
     connection: &'a Connection,
-    claimed: &'a str,
-    answered: bool,
+    claimed_user: &'a str,
+    completed: bool,
 }
 
-impl<'a> Judging<'a> {
-    fn new(connection: &'a Connection, claimed: &'a str) -> Self {
+impl<'a> PendingLogin<'a> {
+    fn new(connection: &'a Connection, claimed_user: &'a str) -> Self {
         Self {
             connection,
-            claimed,
-            answered: false,
+            claimed_user,
+            completed: false,
         }
     }
 
-    /// From here on it is told what came of it.
-    fn answer(&mut self) {
-        self.answered = true;
+    /// Disarms the guard. From here on, the caller records the outcome.
+    fn complete(&mut self) {
+        self.completed = true;
     }
 }
 
-impl Drop for Judging<'_> {
+impl Drop for PendingLogin<'_> {
     fn drop(&mut self) {
-        if !self.answered {
-            refused(self.connection, self.claimed, LEFT.to_owned());
+        if !self.completed {
+            record_failed_password(self.connection, self.claimed_user, CLIENT_DISCONNECTED.to_owned());
         }
     }
 }
 
-/// What a name and a password came to.
-pub enum Proved {
-    /// All that the account must prove, and by what.
-    Enough(Principal, &'static str),
-    /// It would be, but the password must be changed first; why may be shown.
+/// Result of a successful credential check.
+pub enum AuthOutcome {
+    /// Authentication is complete. Contains the principal and the name of the method.
+    Authenticated(Principal, &'static str),
+    /// The credentials are valid, but the password must be changed first. The reason may be shown to the user.
     MustChange(String),
 }
 
-/// Why a session was not begun.
-pub enum Failed {
-    /// For the journal.
-    Because(String),
-    /// For the peer.
-    TooMany(&'static str),
+/// The reason why a session could not be started.
+pub enum LoginError {
+    /// The login was rejected. The reason is for the journal only.
+    Rejected(String),
+    /// A session limit was reached. The message is sent to the client.
+    TooManySessions(&'static str),
 }
 
-fn read(shown: &HeaderValue) -> Option<Shown> {
-    let (scheme, encoded) = shown.to_str().ok()?.trim().split_once(' ')?;
+fn parse_authorization(value: &HeaderValue) -> Option<Authorization> {
+    let (scheme, encoded) = value.to_str().ok()?.trim().split_once(' ')?;
     if scheme.eq_ignore_ascii_case("bearer") {
         let secret = Zeroizing::new(encoded.trim().to_owned());
-        let user = self_service::account_of(&secret).map(|name| name.to_string());
-        return Some(Shown::Token { user, secret });
+        let user = self_service::token_account(&secret).map(|name| name.to_string());
+        return Some(Authorization::Token { user, secret });
     }
     if !scheme.eq_ignore_ascii_case("basic") {
         return None;
     }
     let decoded = Zeroizing::new(STANDARD.decode(encoded.trim()).ok()?);
-    // GNOME and other old clients send ISO 8859-1, whatever the challenge says.
+    // GNOME and other old clients send ISO 8859-1 regardless of the charset in the challenge.
     let text = Zeroizing::new(match std::str::from_utf8(&decoded) {
         Ok(text) => text.to_owned(),
         Err(_) => decoded.iter().copied().map(char::from).collect(),
     });
     let (user, password) = text.split_once(':')?;
     let (user, password) = (user.to_owned(), Zeroizing::new(password.to_owned()));
-    Some(match self_service::account_of(&password) {
-        Some(_) => Shown::Token {
+    Some(match self_service::token_account(&password) {
+        Some(_) => Authorization::Token {
             user: Some(user),
             secret: password,
         },
-        None => Shown::Basic { user, password },
+        None => Authorization::Basic { user, password },
     })
 }
 
-/// The name and the password of a request by a program; `None`: it shows something else.
-pub fn name_and_password(headers: &HeaderMap) -> Option<(String, Zeroizing<String>)> {
-    match read(only_proof(headers)?)? {
-        Shown::Basic { user, password } => Some((user, password)),
-        Shown::Token { .. } => None,
+/// Returns the user name and password of Basic authentication, or `None` if the request has no such credentials.
+pub fn basic_credentials(headers: &HeaderMap) -> Option<(String, Zeroizing<String>)> {
+    match parse_authorization(single_authorization(headers)?)? {
+        Authorization::Basic { user, password } => Some((user, password)),
+        Authorization::Token { .. } => None,
     }
 }
 
-/// Judges a token; the certificate that the connection has shown must stay trusted beside it.
-fn by_token(connection: &Connection, user: Option<&str>, secret: &str) -> Result<Proved, AuthError> {
+/// Verifies a token. If the connection has a client certificate, the session also requires that it remains trusted.
+fn verify_token(connection: &Connection, user: Option<&str>, secret: &str) -> Result<AuthOutcome, AuthError> {
     let service = &connection.service;
     let authenticator = &service.node.authenticator;
-    let proven = authenticator.token(secret, user, &service.name, connection.peer.ip());
-    let principal = proven?;
-    Ok(Proved::Enough(
+    let result = authenticator.authenticate_token(secret, user, &service.name, connection.peer.ip());
+    let principal = result?;
+    Ok(AuthOutcome::Authenticated(
         match &connection.certificate {
-            Some(certificate) => principal.within(certificate),
+            Some(certificate) => principal.with_client_certificate(certificate),
             None => principal,
         },
         "token",
     ))
 }
 
-/// Judges the certificate that the connection has shown, and the password; an empty one beside a certificate is none.
-pub async fn prove(connection: &Connection, user: &str, password: &Zeroizing<String>) -> Result<Proved, AuthError> {
+/// Verifies the client certificate of the connection, if any, and the password.
+///
+/// With a certificate, an empty password counts as no password.
+pub async fn verify_credentials(
+    connection: &Connection,
+    user: &str,
+    password: &Zeroizing<String>,
+) -> Result<AuthOutcome, AuthError> {
     let service = &connection.service;
-    let (authenticator, from) = (&service.node.authenticator, connection.peer.ip());
-    let mut before = None;
+    let (authenticator, peer_ip) = (&service.node.authenticator, connection.peer.ip());
+    let mut partial = None;
     if let Some(certificate) = &connection.certificate {
-        let proven = authenticator.client_certificate(user, certificate, &service.name, from);
-        let joined = proven.and_then(|principal| authenticator.join(None, principal, &service.name, from));
-        match joined {
-            Ok(Joined::Enough(principal)) => return Ok(Proved::Enough(principal, "certificate")),
-            Ok(Joined::Partly(principal, _)) => before = Some(principal),
-            Err(refused) if password.is_empty() => return Err(refused),
-            // A certificate that lets nobody in by itself may stand beside a password.
+        let result = authenticator.authenticate_client_certificate(user, certificate, &service.name, peer_ip);
+        let progress =
+            result.and_then(|principal| authenticator.combine_credentials(None, principal, &service.name, peer_ip));
+        match progress {
+            Ok(AuthProgress::Complete(principal)) => return Ok(AuthOutcome::Authenticated(principal, "certificate")),
+            Ok(AuthProgress::Partial(principal, _)) => partial = Some(principal),
+            Err(error) if password.is_empty() => return Err(error),
+            // A certificate that does not authenticate the account may still accompany a password.
             Err(_) => {}
         }
     }
-    let method = if before.is_some() {
+    let method = if partial.is_some() {
         "certificate+password"
     } else {
         "password"
     };
-    let mut judging = Judging::new(connection, user);
-    let proven = authenticator
-        .prove_password(user, password.clone(), &service.name, from)
+    let mut pending = PendingLogin::new(connection, user);
+    let result = authenticator
+        .verify_password(user, password.clone(), &service.name, peer_ip)
         .await;
-    judging.answer();
-    let proven = match proven? {
-        PasswordOutcome::SignedIn(principal) => principal,
+    pending.complete();
+    let principal = match result? {
+        PasswordOutcome::Authenticated(principal) => principal,
         PasswordOutcome::MustChange { principal, reason } => {
-            let beside = beside(connection, before.as_ref());
-            let may = authenticator.may_change(&principal, &beside);
-            return may.map(|()| Proved::MustChange(reason));
+            let context = password_change_context(connection, partial.as_ref());
+            let authorized = authenticator.authorize_password_change(&principal, &context);
+            return authorized.map(|()| AuthOutcome::MustChange(reason));
         }
     };
-    match authenticator.join(before.as_ref(), proven, &service.name, from) {
-        Ok(Joined::Enough(principal)) => Ok(Proved::Enough(
+    match authenticator.combine_credentials(partial.as_ref(), principal, &service.name, peer_ip) {
+        Ok(AuthProgress::Complete(principal)) => Ok(AuthOutcome::Authenticated(
             match &connection.certificate {
-                Some(certificate) => principal.within(certificate),
+                Some(certificate) => principal.with_client_certificate(certificate),
                 None => principal,
             },
             method,
         )),
-        Ok(Joined::Partly(..)) => Err(AuthError::Incomplete),
-        Err(refused) => Err(refused),
+        Ok(AuthProgress::Partial(..)) => Err(AuthError::Incomplete),
+        Err(error) => Err(error),
     }
 }
 
-/// What the certificate of the connection proves of the account besides a password.
-fn before(connection: &Connection, user: &str) -> Option<Principal> {
+/// Returns the partial authentication that the client certificate provides if the account also requires a password.
+fn partial_certificate_auth(connection: &Connection, user: &str) -> Option<Principal> {
     let certificate = connection.certificate.as_ref()?;
-    let (service, from) = (&connection.service, connection.peer.ip());
+    let (service, peer_ip) = (&connection.service, connection.peer.ip());
     let authenticator = &service.node.authenticator;
-    let proven = authenticator.client_certificate(user, certificate, &service.name, from);
-    match authenticator.join(None, proven.ok()?, &service.name, from) {
-        Ok(Joined::Partly(principal, _)) => Some(principal),
-        Ok(Joined::Enough(_)) | Err(_) => None,
+    let result = authenticator.authenticate_client_certificate(user, certificate, &service.name, peer_ip);
+    match authenticator.combine_credentials(None, result.ok()?, &service.name, peer_ip) {
+        Ok(AuthProgress::Partial(principal, _)) => Some(principal),
+        Ok(AuthProgress::Complete(_)) | Err(_) => None,
     }
 }
 
-/// Gives an account a new password.
+/// Changes the password of an account.
 pub async fn change_password(
     connection: &Connection,
     name: &str,
     old: Zeroizing<String>,
     new: Zeroizing<String>,
-) -> Result<Principal, NotChanged> {
-    let before = before(connection, name);
+) -> Result<Principal, PasswordChangeError> {
+    let partial = partial_certificate_auth(connection, name);
     let authenticator = &connection.service.node.authenticator;
-    let mut judging = Judging::new(connection, name);
+    let mut pending = PendingLogin::new(connection, name);
     let changed = authenticator
-        .change_password(name, old, new, beside(connection, before.as_ref()))
+        .change_password(name, old, new, password_change_context(connection, partial.as_ref()))
         .await;
-    judging.answer();
+    pending.complete();
     let changed = changed?;
-    Ok(match (before, &connection.certificate) {
-        (Some(before), _) => Principal {
+    Ok(match (partial, &connection.certificate) {
+        (Some(partial), _) => Principal {
             account: changed.account,
-            credential: Credential::Both(Box::new((before.credential, changed.credential))),
+            credential: Credential::Both(Box::new((partial.credential, changed.credential))),
         },
-        (None, Some(shown)) => changed.within(shown),
+        (None, Some(certificate)) => changed.with_client_certificate(certificate),
         (None, None) => changed,
     })
 }
 
-/// What comes with a password that is to be changed.
-fn beside<'a>(connection: &'a Connection, before: Option<&'a Principal>) -> Beside<'a> {
-    Beside {
-        before,
+/// Builds the context for a password change on this connection.
+fn password_change_context<'a>(
+    connection: &'a Connection,
+    partial: Option<&'a Principal>,
+) -> PasswordChangeContext<'a> {
+    PasswordChangeContext {
+        previous: partial,
         service: &connection.service.name,
         peer: connection.peer,
         protocol: connection.protocol(),
     }
 }
 
-/// What the sessions have in common that a program has on several nodes, where a balancer spreads its requests: the
-/// account, what was proven, by which service, from which address.
-fn shared(connection: &Connection, principal: &Principal) -> u128 {
-    let (account, proof) = (&principal.account, principal.credential.shown());
-    let (service, from) = (&connection.service.name, connection.peer.ip().to_canonical());
-    let all = format!("{account}\0{service}\0{from}\0{proof}");
-    let digest = aws_lc_rs::digest::digest(&aws_lc_rs::digest::SHA256, all.as_bytes());
-    let mut first = [0; 16];
-    first.copy_from_slice(&digest.as_ref()[..16]);
-    u128::from_le_bytes(first)
+/// Derives the session slot ID from the account, service, peer address and credential.
+///
+/// When a load balancer spreads the requests of one client over several nodes, its sessions share this ID.
+fn shared_slot_id(connection: &Connection, principal: &Principal) -> u128 {
+    let (account, credential) = (&principal.account, principal.credential.describe());
+    let (service, peer_ip) = (&connection.service.name, connection.peer.ip().to_canonical());
+    let input = format!("{account}\0{service}\0{peer_ip}\0{credential}");
+    let digest = aws_lc_rs::digest::digest(&aws_lc_rs::digest::SHA256, input.as_bytes());
+    let mut prefix = [0; 16];
+    prefix.copy_from_slice(&digest.as_ref()[..16]);
+    u128::from_le_bytes(prefix)
 }
 
-/// Begins the session of who was proven; its client's sessions on other nodes have `shared` in common with it.
-pub async fn begin(
+/// Starts a session for an authenticated principal. The client's sessions on other nodes use the same `shared_slot`.
+pub async fn start_session(
     connection: &Connection,
     principal: Principal,
     method: &'static str,
-    shared: u128,
-) -> Result<SessionGuard, Failed> {
+    shared_slot: u128,
+) -> Result<SessionGuard, LoginError> {
     let service = &connection.service;
-    let arrival = LoginRequest {
+    let request = LoginRequest {
         principal,
         peer: connection.peer,
         service: &service.name,
         settings: &connection.settings.spec,
         protocol: connection.protocol(),
         method,
-        shared: Some(shared),
+        shared_slot: Some(shared_slot),
     };
-    match service.node.begin(arrival).await {
+    match service.node.start_session(request).await {
         Ok(registered) => Ok(SessionGuard::new(registered, service.node.clone())),
-        Err(SessionStartError::Refused(reason)) => Err(Failed::Because(reason.to_string())),
-        Err(SessionStartError::TooMany(limit)) => Err(Failed::TooMany(limit.text())),
+        Err(SessionStartError::Rejected(reason)) => Err(LoginError::Rejected(reason.to_string())),
+        Err(SessionStartError::TooManySessions(limit)) => Err(LoginError::TooManySessions(limit.message())),
     }
 }

@@ -1,41 +1,39 @@
-//! Conditions and ranges of a request (RFC 9110, 13 and 14). Pure.
-//!
-//! Reading the file is left to `files`.
+//! Conditional and range requests (RFC 9110, sections 13 and 14). Performs no I/O.
 
 use argosy_model::clock::UnixMillis;
 use argosy_vfs::Attributes;
 use http::{HeaderMap, Method, header};
 use jiff::fmt::rfc2822::DateTimePrinter;
 
-use super::limits::RANGES_MAX;
+use super::limits::MAX_RANGES;
 
-/// The strong validator of a file's content: `"..."`.
+/// Returns the strong entity tag of a file, including the quotes.
 pub fn etag(attributes: &Attributes) -> String {
-    format!("\"{:x}-{:x}\"", attributes.mark, attributes.size)
+    format!("\"{:x}-{:x}\"", attributes.version_tag, attributes.size)
 }
 
-/// What the conditions of a request come to.
+/// Result of evaluating the preconditions of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Verdict {
-    /// They hold, or there are none.
-    Go,
-    /// The client has it already: 304.
+pub enum PreconditionOutcome {
+    /// All preconditions are met, or there are none.
+    Proceed,
+    /// The client's copy is current (304).
     NotModified,
-    /// One does not hold: 412.
+    /// A precondition is not met (412).
     Failed,
 }
 
-/// What is there now.
+/// Current validators of a resource.
 #[derive(Debug, Clone, Copy)]
-pub struct Current<'a> {
-    /// Its validator.
+pub struct Validators<'a> {
+    /// The entity tag.
     pub etag: &'a str,
-    /// When it was changed.
+    /// The modification time.
     pub modified: UnixMillis,
 }
 
-/// Whether the request has conditions at all.
-pub fn any(headers: &HeaderMap) -> bool {
+/// Returns `true` if the request has a precondition header.
+pub fn is_conditional(headers: &HeaderMap) -> bool {
     let names = [
         header::IF_MATCH,
         header::IF_NONE_MATCH,
@@ -45,48 +43,54 @@ pub fn any(headers: &HeaderMap) -> bool {
     names.iter().any(|name| headers.contains_key(name))
 }
 
-/// Whether the conditions of a change hold, with `there` in its place; `None`: nothing is there.
-pub fn hold(method: &Method, headers: &HeaderMap, there: Option<&Attributes>) -> bool {
-    let etag = there.map(etag);
-    let current = there.zip(etag.as_ref()).map(|(attributes, etag)| Current {
+/// Returns `true` if the preconditions allow modifying the resource. `existing` is `None` if the resource does not
+/// exist.
+pub fn are_met(method: &Method, headers: &HeaderMap, existing: Option<&Attributes>) -> bool {
+    let etag = existing.map(etag);
+    let current = existing.zip(etag.as_ref()).map(|(attributes, etag)| Validators {
         etag,
         modified: attributes.modified,
     });
-    judge(method, headers, current) == Verdict::Go
+    evaluate(method, headers, current) == PreconditionOutcome::Proceed
 }
 
-/// Judges If-Match, If-Unmodified-Since, If-None-Match and If-Modified-Since in the order of RFC 9110, 13.2.2; `None`:
-/// nothing is there.
-pub fn judge(method: &Method, headers: &HeaderMap, current: Option<Current<'_>>) -> Verdict {
-    let reads = matches!(*method, Method::GET | Method::HEAD);
-    let listed = |name: header::HeaderName| {
+/// Evaluates `If-Match`, `If-Unmodified-Since`, `If-None-Match` and `If-Modified-Since` in the order of RFC 9110,
+/// section 13.2.2. `current` is `None` if the resource does not exist.
+pub fn evaluate(method: &Method, headers: &HeaderMap, current: Option<Validators<'_>>) -> PreconditionOutcome {
+    let is_read = matches!(*method, Method::GET | Method::HEAD);
+    let match_if_present = |name: header::HeaderName| {
         headers
             .contains_key(&name)
-            .then(|| matches(headers, name, current, false))
+            .then(|| etag_matches(headers, name, current, false))
     };
-    if let Some(holds) = listed(header::IF_MATCH) {
-        if !holds {
-            return Verdict::Failed;
+    if let Some(matched) = match_if_present(header::IF_MATCH) {
+        if !matched {
+            return PreconditionOutcome::Failed;
         }
-    } else if let (Some(since), Some(current)) = (date(headers, header::IF_UNMODIFIED_SINCE), current)
-        && seconds(current.modified) > since
+    } else if let (Some(since), Some(current)) = (header_date(headers, header::IF_UNMODIFIED_SINCE), current)
+        && unix_seconds(current.modified) > since
     {
-        return Verdict::Failed;
+        return PreconditionOutcome::Failed;
     }
     if headers.contains_key(header::IF_NONE_MATCH) {
-        if matches(headers, header::IF_NONE_MATCH, current, true) {
-            return if reads { Verdict::NotModified } else { Verdict::Failed };
+        if etag_matches(headers, header::IF_NONE_MATCH, current, true) {
+            return if is_read {
+                PreconditionOutcome::NotModified
+            } else {
+                PreconditionOutcome::Failed
+            };
         }
-    } else if let (true, Some(since), Some(current)) = (reads, date(headers, header::IF_MODIFIED_SINCE), current)
-        && seconds(current.modified) <= since
+    } else if let (true, Some(since), Some(current)) =
+        (is_read, header_date(headers, header::IF_MODIFIED_SINCE), current)
+        && unix_seconds(current.modified) <= since
     {
-        return Verdict::NotModified;
+        return PreconditionOutcome::NotModified;
     }
-    Verdict::Go
+    PreconditionOutcome::Proceed
 }
 
-/// Whether a list of validators names what is there.
-fn matches(headers: &HeaderMap, name: header::HeaderName, current: Option<Current<'_>>, weak: bool) -> bool {
+/// Returns `true` if an entity tag in the header `name` matches the resource.
+fn etag_matches(headers: &HeaderMap, name: header::HeaderName, current: Option<Validators<'_>>, weak: bool) -> bool {
     let Some(current) = current else { return false };
     let lists = headers.get_all(name);
     let mut tags = lists
@@ -103,60 +107,67 @@ fn matches(headers: &HeaderMap, name: header::HeaderName, current: Option<Curren
     })
 }
 
-fn seconds(time: UnixMillis) -> i64 {
+fn unix_seconds(time: UnixMillis) -> i64 {
     time.0.div_euclid(1000)
 }
 
-fn date(headers: &HeaderMap, name: header::HeaderName) -> Option<i64> {
+fn header_date(headers: &HeaderMap, name: header::HeaderName) -> Option<i64> {
     parse_date(headers.get(name)?.to_str().ok()?)
 }
 
-/// An HTTP date (RFC 9110, 5.6.7) in Unix seconds; the form that is sent today.
+/// Parses an HTTP date (RFC 9110, section 5.6.7) into Unix seconds. The obsolete date formats are not supported.
 pub fn parse_date(text: &str) -> Option<i64> {
     let time = jiff::fmt::rfc2822::parse(text).ok()?;
     Some(time.timestamp().as_second())
 }
 
-/// `Tue, 24 Nov 2026 08:49:37 GMT`; the beginning of 1970 for a time that has no such form.
-pub fn show_date(time: UnixMillis) -> String {
+/// Formats an HTTP date, such as `Tue, 24 Nov 2026 08:49:37 GMT`. Falls back to the Unix epoch if the time is out of
+/// range.
+pub fn format_date(time: UnixMillis) -> String {
     const PRINTER: DateTimePrinter = DateTimePrinter::new();
-    let shown = jiff::Timestamp::from_second(seconds(time)).and_then(|at| PRINTER.timestamp_to_rfc9110_string(&at));
-    shown.unwrap_or_else(|_| "Thu, 01 Jan 1970 00:00:00 GMT".to_owned())
+    let formatted = jiff::Timestamp::from_second(unix_seconds(time))
+        .and_then(|timestamp| PRINTER.timestamp_to_rfc9110_string(&timestamp));
+    formatted.unwrap_or_else(|_| "Thu, 01 Jan 1970 00:00:00 GMT".to_owned())
 }
 
-/// Which bytes are sent.
+/// The byte ranges to send.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Ranges {
-    /// All: no range was asked for, or none that we obey.
-    Whole,
-    /// These, first and last byte, in the order that was asked for; at least one.
-    Some(Vec<(u64, u64)>),
-    /// None of them exists: 416.
+    /// The entire file: no range was requested, or the header is ignored.
+    Full,
+    /// One or more inclusive `(first, last)` ranges, in request order.
+    Partial(Vec<(u64, u64)>),
+    /// No requested range overlaps the file (416).
     Unsatisfiable,
 }
 
-/// The ranges of a request for a file of `size` bytes. What is malformed counts as not said; If-Range that no longer
-/// holds makes it the whole.
-pub fn ranges(headers: &HeaderMap, size: u64, current: Current<'_>) -> Ranges {
+/// Resolves the `Range` header for a file of `size` bytes. Selects the entire file if the header is malformed or
+/// `If-Range` does not match.
+pub fn ranges(headers: &HeaderMap, size: u64, current: Validators<'_>) -> Ranges {
     let Some(text) = headers.get(header::RANGE).and_then(|range| range.to_str().ok()) else {
-        return Ranges::Whole;
+        return Ranges::Full;
     };
     if let Some(condition) = headers.get(header::IF_RANGE) {
         let same_date = || {
             let date = condition.to_str().ok().and_then(parse_date);
-            date == Some(seconds(current.modified))
+            date == Some(unix_seconds(current.modified))
         };
         if condition.as_bytes() != current.etag.as_bytes() && !same_date() {
-            return Ranges::Whole;
+            return Ranges::Full;
         }
     }
     let Some(list) = text.trim().strip_prefix("bytes=") else {
-        return Ranges::Whole;
+        return Ranges::Full;
     };
-    let mut found = Vec::new();
-    for (count, one) in list.split(',').map(str::trim).filter(|one| !one.is_empty()).enumerate() {
-        let Some((first, last)) = one.split_once('-') else {
-            return Ranges::Whole;
+    let mut satisfiable = Vec::new();
+    for (count, spec) in list
+        .split(',')
+        .map(str::trim)
+        .filter(|spec| !spec.is_empty())
+        .enumerate()
+    {
+        let Some((first, last)) = spec.split_once('-') else {
+            return Ranges::Full;
         };
         let number = |text: &str| {
             text.parse::<u64>()
@@ -168,26 +179,26 @@ pub fn ranges(headers: &HeaderMap, size: u64, current: Current<'_>) -> Ranges {
             (false, Some(first), false, Some(last)) if first <= last => (first, last),
             (true, _, false, Some(0)) => continue,
             (true, _, false, Some(length)) if size > 0 => (size.saturating_sub(length), u64::MAX),
-            // The last bytes of an empty file are all of it, which no range can say.
-            (true, _, false, Some(_)) => return Ranges::Whole,
-            _ => return Ranges::Whole,
+            // A suffix of an empty file is the entire file, which no range can express.
+            (true, _, false, Some(_)) => return Ranges::Full,
+            _ => return Ranges::Full,
         };
-        if count >= RANGES_MAX {
-            return Ranges::Whole;
+        if count >= MAX_RANGES {
+            return Ranges::Full;
         }
         if range.0 < size {
-            found.push((range.0, range.1.min(size - 1)));
+            satisfiable.push((range.0, range.1.min(size - 1)));
         }
     }
-    // Ranges that together are more than the file ask for work and not for bytes.
-    let wanted = found
+    // Ranges that add up to more than the file size only cause extra work, so they are ignored.
+    let total = satisfiable
         .iter()
         .map(|(first, last)| last - first + 1)
         .fold(0, u64::saturating_add);
-    match found.is_empty() {
+    match satisfiable.is_empty() {
         true => Ranges::Unsatisfiable,
-        false if found.len() > 1 && wanted > size => Ranges::Whole,
-        false => Ranges::Some(found),
+        false if satisfiable.len() > 1 && total > size => Ranges::Full,
+        false => Ranges::Partial(satisfiable),
     }
 }
 
@@ -196,7 +207,7 @@ mod tests {
     use super::*;
 
     const TAG: &str = "\"1-2\"";
-    const NOW: Current<'_> = Current {
+    const NOW: Validators<'_> = Validators {
         etag: TAG,
         modified: UnixMillis(1_000_500),
     };
@@ -210,76 +221,116 @@ mod tests {
     }
 
     #[test]
-    fn conditions_are_judged_in_the_order_of_the_rfc() {
-        let (at, before, after) = (
+    fn evaluates_preconditions_in_rfc_order() {
+        let (same, before, after) = (
             "Thu, 01 Jan 1970 00:16:40 GMT",
             "Thu, 01 Jan 1970 00:16:39 GMT",
             "Thu, 01 Jan 1970 00:16:41 GMT",
         );
-        assert_eq!(show_date(NOW.modified), at);
-        assert_eq!(show_date(UnixMillis(i64::MIN)), "Thu, 01 Jan 1970 00:00:00 GMT");
-        for (method, pairs, there, expected) in [
-            ("GET", &[][..], true, Verdict::Go),
+        assert_eq!(format_date(NOW.modified), same);
+        assert_eq!(format_date(UnixMillis(i64::MIN)), "Thu, 01 Jan 1970 00:00:00 GMT");
+        for (method, pairs, exists, expected) in [
+            ("GET", &[][..], true, PreconditionOutcome::Proceed),
             (
                 "GET",
                 &[("if-none-match", "\"x\", \"1-2\"")],
                 true,
-                Verdict::NotModified,
+                PreconditionOutcome::NotModified,
             ),
-            ("GET", &[("if-none-match", "W/\"1-2\"")], true, Verdict::NotModified),
-            ("HEAD", &[("if-none-match", "*")], true, Verdict::NotModified),
-            ("PUT", &[("if-none-match", "*")], true, Verdict::Failed),
-            ("PUT", &[("if-none-match", "*")], false, Verdict::Go),
-            ("PUT", &[("if-match", TAG)], true, Verdict::Go),
-            ("PUT", &[("if-match", "W/\"1-2\"")], true, Verdict::Failed),
-            ("PUT", &[("if-match", "*")], false, Verdict::Failed),
-            ("PUT", &[("if-match", "\"x\"")], true, Verdict::Failed),
-            ("GET", &[("if-modified-since", at)], true, Verdict::NotModified),
-            ("GET", &[("if-modified-since", before)], true, Verdict::Go),
+            (
+                "GET",
+                &[("if-none-match", "W/\"1-2\"")],
+                true,
+                PreconditionOutcome::NotModified,
+            ),
+            (
+                "HEAD",
+                &[("if-none-match", "*")],
+                true,
+                PreconditionOutcome::NotModified,
+            ),
+            ("PUT", &[("if-none-match", "*")], true, PreconditionOutcome::Failed),
+            ("PUT", &[("if-none-match", "*")], false, PreconditionOutcome::Proceed),
+            ("PUT", &[("if-match", TAG)], true, PreconditionOutcome::Proceed),
+            ("PUT", &[("if-match", "W/\"1-2\"")], true, PreconditionOutcome::Failed),
+            ("PUT", &[("if-match", "*")], false, PreconditionOutcome::Failed),
+            ("PUT", &[("if-match", "\"x\"")], true, PreconditionOutcome::Failed),
+            (
+                "GET",
+                &[("if-modified-since", same)],
+                true,
+                PreconditionOutcome::NotModified,
+            ),
+            (
+                "GET",
+                &[("if-modified-since", before)],
+                true,
+                PreconditionOutcome::Proceed,
+            ),
             (
                 "GET",
                 &[("if-modified-since", after), ("if-none-match", "\"x\"")],
                 true,
-                Verdict::Go,
+                PreconditionOutcome::Proceed,
             ),
-            ("PUT", &[("if-modified-since", after)], true, Verdict::Go),
-            ("PUT", &[("if-unmodified-since", before)], true, Verdict::Failed),
-            ("PUT", &[("if-unmodified-since", at)], true, Verdict::Go),
+            (
+                "PUT",
+                &[("if-modified-since", after)],
+                true,
+                PreconditionOutcome::Proceed,
+            ),
+            (
+                "PUT",
+                &[("if-unmodified-since", before)],
+                true,
+                PreconditionOutcome::Failed,
+            ),
+            (
+                "PUT",
+                &[("if-unmodified-since", same)],
+                true,
+                PreconditionOutcome::Proceed,
+            ),
             (
                 "PUT",
                 &[("if-unmodified-since", before), ("if-match", TAG)],
                 true,
-                Verdict::Go,
+                PreconditionOutcome::Proceed,
             ),
-            ("GET", &[("if-modified-since", "yesterday")], true, Verdict::Go),
+            (
+                "GET",
+                &[("if-modified-since", "yesterday")],
+                true,
+                PreconditionOutcome::Proceed,
+            ),
         ] {
             let method = Method::from_bytes(method.as_bytes()).unwrap();
-            let verdict = judge(&method, &headers(pairs), there.then_some(NOW));
-            assert_eq!(verdict, expected, "{method} {pairs:?}");
+            let outcome = evaluate(&method, &headers(pairs), exists.then_some(NOW));
+            assert_eq!(outcome, expected, "{method} {pairs:?}");
         }
     }
 
     #[test]
-    fn ranges_are_cut_to_the_file() {
+    fn clamps_ranges_to_file_size() {
         for (range, size, expected) in [
-            ("bytes=0-4", 10, Ranges::Some(vec![(0, 4)])),
-            ("bytes=5-", 10, Ranges::Some(vec![(5, 9)])),
-            ("bytes=-3", 10, Ranges::Some(vec![(7, 9)])),
-            ("bytes=-30", 10, Ranges::Some(vec![(0, 9)])),
-            ("bytes=8-100", 10, Ranges::Some(vec![(8, 9)])),
-            ("bytes=0-0,9-9", 10, Ranges::Some(vec![(0, 0), (9, 9)])),
-            ("bytes=20-30,1-2", 10, Ranges::Some(vec![(1, 2)])),
+            ("bytes=0-4", 10, Ranges::Partial(vec![(0, 4)])),
+            ("bytes=5-", 10, Ranges::Partial(vec![(5, 9)])),
+            ("bytes=-3", 10, Ranges::Partial(vec![(7, 9)])),
+            ("bytes=-30", 10, Ranges::Partial(vec![(0, 9)])),
+            ("bytes=8-100", 10, Ranges::Partial(vec![(8, 9)])),
+            ("bytes=0-0,9-9", 10, Ranges::Partial(vec![(0, 0), (9, 9)])),
+            ("bytes=20-30,1-2", 10, Ranges::Partial(vec![(1, 2)])),
             ("bytes=10-", 10, Ranges::Unsatisfiable),
             ("bytes=-0", 10, Ranges::Unsatisfiable),
             ("bytes=0-", 0, Ranges::Unsatisfiable),
             ("bytes=-0", 0, Ranges::Unsatisfiable),
-            ("bytes=-3", 0, Ranges::Whole),
-            ("bytes=4-2", 10, Ranges::Whole),
-            ("bytes=a-b", 10, Ranges::Whole),
-            ("bytes=+1-2", 10, Ranges::Whole),
-            ("lines=1-2", 10, Ranges::Whole),
-            ("bytes=0-9,0-9", 10, Ranges::Whole),
-            ("bytes=18446744073709551616-", 10, Ranges::Whole),
+            ("bytes=-3", 0, Ranges::Full),
+            ("bytes=4-2", 10, Ranges::Full),
+            ("bytes=a-b", 10, Ranges::Full),
+            ("bytes=+1-2", 10, Ranges::Full),
+            ("lines=1-2", 10, Ranges::Full),
+            ("bytes=0-9,0-9", 10, Ranges::Full),
+            ("bytes=18446744073709551616-", 10, Ranges::Full),
         ] {
             assert_eq!(
                 ranges(&headers(&[("range", range)]), size, NOW),
@@ -287,18 +338,18 @@ mod tests {
                 "{range} of {size}"
             );
         }
-        let many = format!("bytes={}", vec!["0-0"; RANGES_MAX + 1].join(","));
-        assert_eq!(ranges(&headers(&[("range", &many)]), 1000, NOW), Ranges::Whole);
+        let many = format!("bytes={}", vec!["0-0"; MAX_RANGES + 1].join(","));
+        assert_eq!(ranges(&headers(&[("range", &many)]), 1000, NOW), Ranges::Full);
     }
 
     #[test]
-    fn a_range_of_another_content_is_the_whole() {
+    fn if_range_mismatch_selects_full_file() {
         for (condition, expected) in [
-            (TAG, Ranges::Some(vec![(1, 2)])),
-            ("\"x\"", Ranges::Whole),
-            ("W/\"1-2\"", Ranges::Whole),
-            ("Thu, 01 Jan 1970 00:16:40 GMT", Ranges::Some(vec![(1, 2)])),
-            ("Thu, 01 Jan 1970 00:16:41 GMT", Ranges::Whole),
+            (TAG, Ranges::Partial(vec![(1, 2)])),
+            ("\"x\"", Ranges::Full),
+            ("W/\"1-2\"", Ranges::Full),
+            ("Thu, 01 Jan 1970 00:16:40 GMT", Ranges::Partial(vec![(1, 2)])),
+            ("Thu, 01 Jan 1970 00:16:41 GMT", Ranges::Full),
         ] {
             let headers = headers(&[("range", "bytes=1-2"), ("if-range", condition)]);
             assert_eq!(ranges(&headers, 10, NOW), expected, "{condition}");

@@ -1,7 +1,6 @@
-//! One connection from its first byte to its last: HTTP/1.1 or HTTP/2, requests to faces, and the end, which comes
-//! from the peer, from a limit, or from a node that drains.
+//! Serves one HTTP/1.1 or HTTP/2 connection and routes its requests to the file API, account API, WebDAV or web client.
 //!
-//! What a request does is left to the faces.
+//! A connection ends when the peer closes it, a limit is reached, or the node drains.
 
 use std::convert::Infallible;
 use std::net::SocketAddr;
@@ -10,7 +9,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 
 use argosy_model::catalog::{ClientCertificates, HttpSettings, Object, Service};
 use argosy_model::x509::ClientCertificate;
-use argosy_net::{Accepted, Permit};
+use argosy_net::{AcceptedConnection, Permit};
 use argosy_vfs::Vfs;
 use http::{Method, Request, StatusCode, Version, header};
 use hyper::body::Incoming;
@@ -21,111 +20,114 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use super::activity::{Activity, Counted, Holding, Verdict, Watch, Working};
+use super::activity::{Activity, BufferLimitGuard, BusyGuard, CountingStream, Liveness, Watchdog};
 use super::limits::{
-    CONNECTION_BUFFER_BYTES, CONNECTION_WINDOW_BYTES, HEAD_BYTES_MAX, STREAM_WINDOW_BYTES, STREAMS_MAX, WATCH_EVERY,
+    CONNECTION_BUFFER_BYTES, CONNECTION_WINDOW_BYTES, MAX_HEAD_BYTES, MAX_STREAMS, STREAM_WINDOW_BYTES,
+    WATCHDOG_INTERVAL,
 };
 use super::response::{self, Response};
 use super::{HttpService, account_api, dav, files, pages, web_session};
 
-/// A connection.
+/// State shared by all requests on one connection.
 pub struct Connection {
     pub(super) service: Arc<HttpService>,
     pub(super) settings: Arc<Object<Service>>,
     pub(super) peer: SocketAddr,
-    /// The files, for what comes over this connection.
+    /// VFS handle for this peer.
     pub(super) vfs: Vfs,
-    /// What the client has shown in the handshake.
+    /// Client certificate from the TLS handshake.
     pub(super) certificate: Option<Arc<ClientCertificate>>,
-    /// Inside TLS.
+    /// Whether the connection uses TLS.
     secure: bool,
-    gauge: Arc<Activity>,
-    /// Held until somebody has signed in.
+    activity: Arc<Activity>,
+    /// Permit for an unauthenticated connection. Released on the first successful authentication.
     permit: Mutex<Option<Permit>>,
     failures: AtomicU32,
-    /// Too many proofs were refused.
-    enough: Notify,
+    /// Notified when the maximum number of failed logins is reached.
+    too_many_failures: Notify,
 }
 
 impl Connection {
-    /// `http` or `https`.
+    /// Returns `http` or `https`.
     pub(super) fn protocol(&self) -> &'static str {
         if self.secure { "https" } else { "http" }
     }
 
-    /// Inside TLS.
+    /// Returns `true` if the connection uses TLS.
     pub(super) fn is_secure(&self) -> bool {
         self.secure
     }
 
-    /// Somebody has signed in: the connection counts among those that have not no more.
-    pub(super) fn signed_in(&self) {
+    /// Marks the connection as authenticated, so that it no longer counts against the limit on unauthenticated
+    /// connections.
+    pub(super) fn set_authenticated(&self) {
         let permit = self.permit.lock().take();
         drop(permit);
-        self.gauge.signed_in();
+        self.activity.set_authenticated();
     }
 
-    /// A proof was refused.
-    pub(super) fn failed(&self) {
+    /// Counts a failed login and triggers a shutdown once the limit is reached.
+    pub(super) fn count_failed_login(&self) {
         let failures = self.failures.fetch_add(1, Ordering::Relaxed) + 1;
         if failures >= self.settings.spec.max_login_attempts {
-            self.enough.notify_one();
+            self.too_many_failures.notify_one();
         }
     }
 
-    /// Certificates are required since this connection was opened: the client is asked for one on the next.
+    /// Returns `true` if client certificates became required after this connection was opened without one. The client
+    /// must reconnect to present one.
     fn lacks_certificate(&self) -> bool {
         let required =
             |settings: Arc<Object<Service>>| settings.spec.tls.client_certificates == ClientCertificates::Required;
         self.secure && self.certificate.is_none() && self.service.settings().is_some_and(required)
     }
 
-    fn has_signed_in(&self) -> bool {
+    fn is_authenticated(&self) -> bool {
         self.permit.lock().is_none()
     }
 
-    /// While it is held the peer waits for us, and is not taken for stalled.
-    pub(super) fn work(&self) -> Working {
-        self.gauge.work()
+    /// Marks the server as busy until the guard is dropped, so that the waiting peer is not considered stalled.
+    pub(super) fn mark_busy(&self) -> BusyGuard {
+        self.activity.mark_busy()
     }
 
-    /// While it is held, a peer that has not signed in has no more than a little of what it sends in memory.
-    pub(super) fn hold(&self) -> Holding {
-        self.gauge.hold()
+    /// Limits how much data from an unauthenticated peer is buffered until the guard is dropped.
+    pub(super) fn limit_buffering(&self) -> BufferLimitGuard {
+        self.activity.limit_buffering()
     }
 
-    /// How HTTP is spoken, by the latest view.
-    pub(super) fn spoken(&self) -> HttpSettings {
+    /// Returns the HTTP settings from the latest view.
+    pub(super) fn http_settings(&self) -> HttpSettings {
         let settings = self.service.settings();
         settings.unwrap_or_else(|| self.settings.clone()).spec.http.clone()
     }
 }
 
 /// Serves one connection.
-pub async fn serve(service: Arc<HttpService>, settings: Arc<Object<Service>>, accepted: Accepted) {
-    let Accepted {
+pub async fn serve(service: Arc<HttpService>, settings: Arc<Object<Service>>, accepted: AcceptedConnection) {
+    let AcceptedConnection {
         stream,
         peer,
-        at,
+        accepted_at,
         permit,
         mut drain,
         ..
     } = accepted;
-    let shown = service
+    let verified = service
         .node
         .authenticator
-        .shown_certificate(stream.client_chain(), &service.name);
-    let certificate = match shown {
+        .verify_client_chain(stream.client_chain(), &service.name);
+    let certificate = match verified {
         Ok(certificate) => certificate,
-        Err(refused) => {
+        Err(error) => {
             let journal = &service.node.journal;
             return service
-                .refusals
-                .tell(journal, &service.name, peer, &refused.to_string());
+                .rejection_log
+                .record_rejected_connection(journal, &service.name, peer, &error.to_string());
         }
     };
-    let gauge = Arc::new(Activity::default());
-    let grace_at = at + settings.spec.login_grace.0;
+    let activity = Arc::new(Activity::default());
+    let login_deadline = accepted_at + settings.spec.login_grace.0;
     let connection = Arc::new(Connection {
         secure: stream.tls().is_some(),
         vfs: service.node.vfs.for_peer(peer),
@@ -133,52 +135,55 @@ pub async fn serve(service: Arc<HttpService>, settings: Arc<Object<Service>>, ac
         settings,
         peer,
         certificate,
-        gauge: gauge.clone(),
+        activity: activity.clone(),
         permit: Mutex::new(Some(permit)),
         failures: AtomicU32::new(0),
-        enough: Notify::new(),
+        too_many_failures: Notify::new(),
     });
     let spec = &connection.settings.spec;
     let builder = builder(spec);
     let handler = connection.clone();
-    let answering = service_fn(move |request| handle(handler.clone(), request));
-    let serving = builder.serve_connection(TokioIo::new(Counted::new(stream, gauge.clone())), answering);
+    let http_service = service_fn(move |request| handle(handler.clone(), request));
+    let serving = builder.serve_connection(
+        TokioIo::new(CountingStream::new(stream, activity.clone())),
+        http_service,
+    );
     let mut serving = std::pin::pin!(serving);
     let idle = spec.idle.non_zero();
     let stall = spec.http.body_idle.0;
-    let mut watch = Watch::new(Instant::now());
-    let mut ending = false;
+    let mut watchdog = Watchdog::new(Instant::now());
+    let mut shutting_down = false;
     loop {
-        let end = tokio::select! {
-            ended = serving.as_mut() => {
-                if let Err(error) = ended {
-                    // What breaks a connection is the peer's affair; refusals were answered.
-                    tracing::debug!(%peer, %error, "an HTTP connection broke");
+        let should_close = tokio::select! {
+            result = serving.as_mut() => {
+                if let Err(error) = result {
+                    // Connection errors are caused by the peer. Rejected requests have already received a response.
+                    tracing::debug!(%peer, %error, "HTTP connection failed");
                 }
                 return;
             }
-            () = connection.enough.notified() => true,
-            _ = drain.begun(), if !ending => true,
-            () = tokio::time::sleep(WATCH_EVERY) => {
+            () = connection.too_many_failures.notified() => true,
+            _ = drain.started(), if !shutting_down => true,
+            () = tokio::time::sleep(WATCHDOG_INTERVAL) => {
                 let now = Instant::now();
-                match watch.look(&gauge, now, idle, stall) {
-                    Verdict::Stalled => {
-                        tracing::debug!(%peer, "an HTTP peer moved nothing for too long");
+                match watchdog.check(&activity, now, idle, stall) {
+                    Liveness::Stalled => {
+                        tracing::debug!(%peer, "closing stalled HTTP connection");
                         return;
                     }
-                    // The second time nothing helps any more: its last answer is not even taken.
-                    Verdict::Idle if ending => return,
-                    Verdict::Idle => true,
-                    Verdict::Stays => now >= grace_at && !connection.has_signed_in() || connection.lacks_certificate(),
+                    // Idle again after the graceful shutdown started: the peer does not even read the final response.
+                    Liveness::Idle if shutting_down => return,
+                    Liveness::Idle => true,
+                    Liveness::Active => now >= login_deadline && !connection.is_authenticated() || connection.lacks_certificate(),
                 }
             }
         };
-        if end && !ending {
+        if should_close && !shutting_down {
             serving.as_mut().graceful_shutdown();
-            ending = true;
+            shutting_down = true;
         }
-        if end && !connection.has_signed_in() && Instant::now() >= grace_at + WATCH_EVERY {
-            // It never said a whole request: there is nothing to end gracefully.
+        if should_close && !connection.is_authenticated() && Instant::now() >= login_deadline + WATCHDOG_INTERVAL {
+            // The peer never sent a complete request, so there is nothing to shut down gracefully.
             return;
         }
     }
@@ -186,114 +191,116 @@ pub async fn serve(service: Arc<HttpService>, settings: Arc<Object<Service>>, ac
 
 fn builder(spec: &Service) -> auto::Builder<TokioExecutor> {
     let mut builder = auto::Builder::new(TokioExecutor::new());
-    let header = spec.http.header_timeout.0;
-    // The answer to a ping is bytes that move: asked earlier, no peer would ever be idle or stalled. It comes once a
-    // slow peer has read all that was sent before.
-    let silent = spec.idle.max(spec.http.body_idle).0 * 2;
-    // Not `pipeline_flush`: with it hyper takes in a whole body, whatever the peer reads.
+    let header_timeout = spec.http.header_timeout.0;
+    // Ping replies count as traffic, so with a shorter interval no peer would ever appear idle or stalled. The timeout
+    // is equally long because a slow peer replies only after reading everything sent before the ping.
+    let keep_alive = spec.idle.max(spec.http.body_idle).0 * 2;
+    // Do not enable `pipeline_flush`: it makes hyper buffer an entire response body, however slowly the peer reads.
     builder
         .http1()
         .timer(TokioTimer::new())
-        .header_read_timeout(header)
+        .header_read_timeout(header_timeout)
         .max_buf_size(CONNECTION_BUFFER_BYTES);
     builder
         .http2()
         .timer(TokioTimer::new())
-        .max_concurrent_streams(STREAMS_MAX)
+        .max_concurrent_streams(MAX_STREAMS)
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
-        .max_header_list_size(u32::try_from(HEAD_BYTES_MAX).unwrap_or(u32::MAX))
-        .keep_alive_interval(silent)
-        .keep_alive_timeout(silent);
+        .max_header_list_size(u32::try_from(MAX_HEAD_BYTES).unwrap_or(u32::MAX))
+        .keep_alive_interval(keep_alive)
+        .keep_alive_timeout(keep_alive);
     builder
 }
 
 async fn handle(connection: Arc<Connection>, request: Request<Incoming>) -> Result<Response, Infallible> {
-    let open = connection.gauge.begin();
-    let http = connection.spoken();
-    let mut answer = match refused_at_once(&request) {
-        Some(answer) => answer,
+    let request_guard = connection.activity.start_request();
+    let http = connection.http_settings();
+    let mut response = match reject_invalid_head(&request) {
+        Some(response) => response,
         None => route(&connection, &http, request).await,
     };
-    let headers = answer.headers_mut();
+    let headers = response.headers_mut();
     let fixed = |text| http::HeaderValue::from_static(text);
     headers.insert(header::X_CONTENT_TYPE_OPTIONS, fixed("nosniff"));
-    // Pages say less strictly that their own forms tell where they come from.
+    // Pages set a less strict policy, so that their forms send the origin.
     headers
         .entry(header::REFERRER_POLICY)
         .or_insert_with(|| fixed("no-referrer"));
     headers.insert(header::SERVER, fixed("Argosy"));
     if connection.secure && !http.hsts.0.is_zero() {
         let value = format!("max-age={}", http.hsts.0.as_secs());
-        response::set(&mut answer, header::STRICT_TRANSPORT_SECURITY, &value);
+        response::set_header(&mut response, header::STRICT_TRANSPORT_SECURITY, &value);
     }
-    // A stranger may ask for many pages and take none.
-    let held = (!connection.has_signed_in()).then(|| connection.hold());
-    Ok(answer.map(|body| open.until_sent(body, held)))
+    // An unauthenticated client could request many pages and never read them.
+    let buffer_limit = (!connection.is_authenticated()).then(|| connection.limit_buffering());
+    Ok(response.map(|body| request_guard.attach_to_body(body, buffer_limit)))
 }
 
-/// Requests that two readers could read in two ways, and heads that are too long.
-fn refused_at_once(request: &Request<Incoming>) -> Option<Response> {
+/// Returns an error response if the body length is ambiguous (request smuggling) or the request head is too large.
+fn reject_invalid_head(request: &Request<Incoming>) -> Option<Response> {
     let headers = request.headers();
-    let old = request.version() <= Version::HTTP_11;
+    let is_http1 = request.version() <= Version::HTTP_11;
     let both = headers.contains_key(header::TRANSFER_ENCODING) && headers.contains_key(header::CONTENT_LENGTH);
-    if old && (both || headers.get_all(header::CONTENT_LENGTH).iter().count() > 1) {
-        let detail = "the request says the length of its body twice; say it once";
-        let mut answer = response::problem(StatusCode::BAD_REQUEST, "ambiguous-length", detail);
-        response::set(&mut answer, header::CONNECTION, "close");
-        return Some(answer);
+    if is_http1 && (both || headers.get_all(header::CONTENT_LENGTH).iter().count() > 1) {
+        let detail = "the request specifies its body length more than once";
+        let mut response = response::problem(StatusCode::BAD_REQUEST, "ambiguous-length", detail);
+        response::set_header(&mut response, header::CONNECTION, "close");
+        return Some(response);
     }
     let lines = headers
         .iter()
         .map(|(name, value)| name.as_str().len() + value.len() + 4);
-    if lines.sum::<usize>() > HEAD_BYTES_MAX {
-        let detail = format!("the head of the request has more than {HEAD_BYTES_MAX} bytes");
+    if lines.sum::<usize>() > MAX_HEAD_BYTES {
+        let detail = format!("the request headers exceed {MAX_HEAD_BYTES} bytes");
         let status = StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE;
         return Some(response::problem(status, "too-long", &detail));
     }
     let uri = request.uri();
     let target = uri.path_and_query().map_or(0, |target| target.as_str().len());
-    if target > HEAD_BYTES_MAX / 2 {
-        let detail = "the target of the request is too long";
+    if target > MAX_HEAD_BYTES / 2 {
+        let detail = "the request URI is too long";
         return Some(response::problem(StatusCode::URI_TOO_LONG, "too-long", detail));
     }
     None
 }
 
-/// To the face that answers. A request's future has room for the largest of them, and is copied whole while the request
-/// is handed down: what is asked for less often than files by programs lies in a box of its own.
+/// Dispatches a request to its handler.
+///
+/// The future is as large as the largest handler future and is copied whenever it is moved, so every handler except the
+/// frequently used file API is boxed.
 async fn route(connection: &Arc<Connection>, http: &HttpSettings, request: Request<Incoming>) -> Response {
     if let Some(port) = http.redirect_port.filter(|_| !connection.secure) {
         return redirect(&request, port);
     }
     let path = request.uri().path();
-    if path.strip_prefix(files::PREFIX).is_some_and(is_below) {
-        // Without the API for programs its requests are still those of the file manager.
-        if http.file_api || (http.file_manager && web_session::is_shown(connection, request.headers())) {
-            return files::answer(connection, request).await;
+    if path.strip_prefix(files::PREFIX).is_some_and(is_segment_boundary) {
+        // The file manager uses the file API even when the API is disabled for other clients.
+        if http.file_api || (http.file_manager && web_session::uses_cookie(connection, request.headers())) {
+            return files::handle(connection, request).await;
         }
-    } else if path.strip_prefix(account_api::PREFIX).is_some_and(is_below) {
+    } else if path.strip_prefix(account_api::PREFIX).is_some_and(is_segment_boundary) {
         if http.file_api || http.webdav || http.file_manager {
-            return Box::pin(account_api::api::answer(connection, request)).await;
+            return Box::pin(account_api::api::handle(connection, request)).await;
         }
-    } else if http.webdav && path.strip_prefix(dav::PREFIX).is_some_and(is_below) {
-        return Box::pin(dav::answer(connection, request)).await;
+    } else if http.webdav && path.strip_prefix(dav::PREFIX).is_some_and(is_segment_boundary) {
+        return Box::pin(dav::handle(connection, request)).await;
     } else if http.webdav && request.method() == Method::OPTIONS && matches!(path, "/" | "*") {
         return dav::options();
     } else if http.webdav && request.method().as_str() == "PROPFIND" && path == "/" {
-        return Box::pin(dav::top(connection, request)).await;
+        return Box::pin(dav::handle_server_root(connection, request)).await;
     } else if http.file_manager {
-        return Box::pin(pages::answer(connection, request)).await;
+        return Box::pin(pages::handle(connection, request)).await;
     }
-    response::problem(StatusCode::NOT_FOUND, "not-found", "nothing is served under this path")
+    response::problem(StatusCode::NOT_FOUND, "not-found", "no resource exists at this path")
 }
 
-/// Whether what follows a face's prefix is its own.
-fn is_below(rest: &str) -> bool {
+/// Returns `true` if `rest`, the remainder of a path after a prefix, starts at a segment boundary.
+fn is_segment_boundary(rest: &str) -> bool {
     rest.is_empty() || rest.starts_with('/')
 }
 
-/// To the same place by HTTPS; the method and the body are sent again (308).
+/// Redirects to the same URL over HTTPS. Status 308 makes the client resend the method and body.
 fn redirect(request: &Request<Incoming>, port: u16) -> Response {
     let host = request
         .headers()
@@ -302,16 +309,16 @@ fn redirect(request: &Request<Incoming>, port: u16) -> Response {
         .or_else(|| request.uri().authority().map(http::uri::Authority::as_str))
         .and_then(|host| host.parse::<http::uri::Authority>().ok());
     let Some(host) = host.filter(|host| !host.as_str().contains('@')) else {
-        let detail = "the request names no host to go on to by HTTPS";
+        let detail = "cannot redirect to HTTPS: the request has no valid host";
         return response::problem(StatusCode::BAD_REQUEST, "no-host", detail);
     };
     let target = request.uri().path_and_query().map_or("/", |target| target.as_str());
     let port = if port == 443 { String::new() } else { format!(":{port}") };
-    let mut answer = response::empty(StatusCode::PERMANENT_REDIRECT);
-    response::set(
-        &mut answer,
+    let mut response = response::empty(StatusCode::PERMANENT_REDIRECT);
+    response::set_header(
+        &mut response,
         header::LOCATION,
         &format!("https://{}{port}{target}", host.host()),
     );
-    answer
+    response
 }

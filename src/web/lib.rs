@@ -23,34 +23,37 @@ use std::sync::{Arc, Weak};
 use argosy_auth::password::RandomError;
 use argosy_model::catalog::{Object, Service, ServiceKind};
 use argosy_model::ids::Name;
-use argosy_net::{Accepted, AdmissionPolicy, LogLimiter, Security, Serve, ServeError, Serving, TlsSource};
+use argosy_net::{
+    AcceptedConnection, AdmissionPolicy, LogLimiter, Security, Serve, ServeError, ServeFuture, TlsSource,
+};
 use argosy_service::ServiceContext;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use files::Ahead;
+use files::PageCache;
 use session_cache::SessionCache;
 
-/// One service of the kinds `http` and `https`.
+/// An `http` or `https` service.
 pub struct HttpService {
     name: Name,
     node: ServiceContext,
     tls: TlsSource,
-    kept: SessionCache,
-    ahead: Ahead,
-    refusals: LogLimiter,
-    refused_logins: LogLimiter,
+    sessions: SessionCache,
+    page_cache: PageCache,
+    rejection_log: LogLimiter,
+    failed_login_log: LogLimiter,
 }
 
 impl HttpService {
-    /// The service `name` of the catalog; its settings are read from the view at each accept.
+    /// Creates the service for the catalog entry `name`. Its settings are read from the current view on each accept.
     /// `sweeper` expires its sessions.
     ///
     /// # Errors
-    /// The random generator failed.
+    /// Fails if the random number generator fails.
     pub fn new(name: Name, node: ServiceContext, tls: TlsSource, sweeper: &Sweeper) -> Result<Arc<Self>, RandomError> {
-        let kept = SessionCache::new().ok_or(RandomError)?;
-        // Who shows the same proof from the same address goes on with the same session, and may be another program.
+        let sessions = SessionCache::new().ok_or(RandomError)?;
+        // Requests with the same credentials and address share a session but may come from different programs, so the
+        // VFS must not treat them as one client.
         let node = ServiceContext {
             vfs: node.vfs.for_requests(),
             ..node
@@ -59,16 +62,16 @@ impl HttpService {
             name,
             node,
             tls,
-            kept,
-            ahead: Ahead::default(),
-            refusals: LogLimiter::default(),
-            refused_logins: LogLimiter::default(),
+            sessions,
+            page_cache: PageCache::default(),
+            rejection_log: LogLimiter::default(),
+            failed_login_log: LogLimiter::default(),
         });
         sweeper.services.lock().push(Arc::downgrade(&service));
         Ok(service)
     }
 
-    /// The settings now; `None` once the service was removed.
+    /// Returns the current settings, or `None` if the service was removed.
     fn settings(&self) -> Option<Arc<Object<Service>>> {
         self.node.settings(&self.name)
     }
@@ -81,26 +84,31 @@ pub struct Sweeper {
 }
 
 impl Sweeper {
-    /// Sweeps every [`limits::KEPT_LOOK_EVERY`]. Never returns.
+    /// Sweeps every [`limits::SESSION_SWEEP_INTERVAL`]. Never returns.
     pub async fn run(self: Arc<Self>) {
         loop {
-            tokio::time::sleep(limits::KEPT_LOOK_EVERY).await;
+            tokio::time::sleep(limits::SESSION_SWEEP_INTERVAL).await;
             self.services.lock().retain(|service| service.strong_count() > 0);
             let services = self.services.lock().clone();
             for service in services.iter().filter_map(Weak::upgrade) {
-                let HttpService { node, kept, ahead, .. } = &*service;
-                kept.close_ended(node.clock.now(), |id| node.ended.has(id));
-                kept.sweep(Instant::now());
-                ahead.sweep(Instant::now());
+                let HttpService {
+                    node,
+                    sessions,
+                    page_cache,
+                    ..
+                } = &*service;
+                sessions.close_signed_out(node.clock.now(), |id| node.sign_outs.is_signed_out(id));
+                sessions.sweep(Instant::now());
+                page_cache.remove_expired(Instant::now());
             }
         }
     }
 }
 
 impl Serve for HttpService {
-    fn terms(&self) -> Result<AdmissionPolicy, ServeError> {
+    fn admission_policy(&self) -> Result<AdmissionPolicy, ServeError> {
         let settings = self.settings().ok_or(ServeError::Removed)?;
-        Ok(self.node.terms(&settings.spec))
+        Ok(self.node.admission_policy(&settings.spec))
     }
 
     fn security(&self) -> Result<Security, ServeError> {
@@ -111,7 +119,7 @@ impl Serve for HttpService {
         Ok(Security::Plain)
     }
 
-    fn serve(self: Arc<Self>, accepted: Accepted) -> Serving {
+    fn serve(self: Arc<Self>, accepted: AcceptedConnection) -> ServeFuture {
         Box::pin(async move {
             if let Some(settings) = self.settings() {
                 connection::serve(self, settings, accepted).await;

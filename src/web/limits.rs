@@ -1,126 +1,136 @@
-//! Bounds of HTTP; each stands here with its unit and its reason.
+//! Fixed limits of the HTTP server.
 //!
-//! What an administrator can set is in the service's settings.
+//! Configurable limits are in the service settings.
 
 use std::time::Duration;
 
-/// Bytes of a request's head, its target included.
-pub const HEAD_BYTES_MAX: usize = 32 * 1024;
-/// Requests at one time on one connection of HTTP/2.
-pub const STREAMS_MAX: u32 = 100;
-/// Bytes that one stream of HTTP/2 may have on its way to us before they are read.
+/// Maximum size of a request head, including the request target.
+pub const MAX_HEAD_BYTES: usize = 32 * 1024;
+/// Maximum number of concurrent streams on one HTTP/2 connection.
+pub const MAX_STREAMS: u32 = 100;
+/// HTTP/2 receive window of one stream.
 pub const STREAM_WINDOW_BYTES: u32 = 1024 * 1024;
-/// The same for a whole connection.
+/// HTTP/2 receive window of a connection.
 pub const CONNECTION_WINDOW_BYTES: u32 = 4 * 1024 * 1024;
-/// Bytes that a peer may have sent ahead while its proof comes or is judged, or an answer waits for it, as long as nobody
-/// has signed in on its connection: with whole windows, those that may not have signed in would take most of a small
-/// node's memory. More than the longest body in which a proof comes.
-pub const STRANGER_BYTES_MAX: u64 = 4 * JSON_BYTES_MAX as u64;
-/// Bytes that one connection of HTTP/1.1 gathers of what comes, heads included. While less than this waits to be sent, the
-/// next piece of an answer is asked for: for a slow reader one piece and this are held.
+/// Maximum number of bytes read from an unauthenticated peer while its credentials are being received or verified, or
+/// while a response waits to be read.
+///
+/// With full HTTP/2 windows, the permitted number of unauthenticated connections could use most of a small node's
+/// memory. The limit exceeds the largest body that carries credentials.
+pub const MAX_PREAUTH_BYTES: u64 = 4 * MAX_JSON_BYTES as u64;
+/// Buffer size of an HTTP/1.1 connection. The read buffer also holds request heads.
+///
+/// The next response chunk is polled while less than this is waiting to be sent, so a slow reader costs this buffer
+/// plus one chunk.
 pub const CONNECTION_BUFFER_BYTES: usize = 64 * 1024;
-/// Bytes of a body that is JSON.
-pub const JSON_BYTES_MAX: usize = 64 * 1024;
-/// Bytes of one read of a file for an answer, and of one write of an upload.
-pub const TRANSFER_BYTES: usize = 256 * 1024;
-/// Bytes of a file that is read before the head of its answer is sent, so that both go out at once. For a peer that asks on without
-/// taking its answers so many more are held.
-pub const AT_ONCE_BYTES: usize = 64 * 1024;
-/// Reads of a file that run at one time once the storage is seen to wait.
-pub const READS_AHEAD: usize = 4;
-/// Such reads of all answers together, the first of each left out: 32 MiB.
-pub const READS_AHEAD_OF_ALL: usize = 128;
-/// Writes of an upload that wait for the storage, each of at most twice [`TRANSFER_BYTES`].
-pub const WRITES_BEHIND_MAX: usize = 16;
-/// Such writes of all uploads together, at most 512 MiB. Once there are so many, each further upload has one at a time.
-pub const WRITES_BEHIND_OF_ALL: usize = 1024;
-/// Bytes of an upload's body that are read after it was refused, so that the client hears the answer instead of a
-/// broken connection.
-pub const DISCARD_BYTES_MAX: usize = 1024 * 1024;
-/// How long a refused body is read for that.
-pub const DISCARD_WAIT: Duration = Duration::from_secs(5);
-/// Ranges of one request; with more the whole file is sent, as RFC 9110, 14.2 allows.
-pub const RANGES_MAX: usize = 16;
-/// A session that nothing was asked in for so long ends; the next request begins another.
-pub const KEPT_IDLE: Duration = Duration::from_secs(60);
-/// How often sessions without requests, and those that were closed, are looked for: until then they count in the limits.
-pub const KEPT_LOOK_EVERY: Duration = Duration::from_secs(1);
-/// How often a connection is looked at.
-pub const WATCH_EVERY: Duration = Duration::from_secs(1);
-/// Entries of one page of a folder, unless asked for fewer or more.
-pub const PAGE_ENTRIES: usize = 1_000;
-/// The most entries of one page.
-pub const PAGE_ENTRIES_MAX: usize = 10_000;
-/// Entries that are read at one time of a folder that has more than fit the largest page: for the pages that follow.
-pub const AHEAD_ENTRIES: usize = 20_000;
-/// How long those wait for the next page.
-pub const AHEAD_KEPT: Duration = Duration::from_secs(30);
-/// Folders of which a service keeps some at one time.
-pub const AHEAD_MAX: usize = 4;
-/// Folders whose entries one session has held at one time, to sort them; who asks for more waits.
-pub const SORTED_MAX: usize = 4;
-/// Entries of a folder that are asked for at one time.
-pub const ENTRIES_PER_STEP: usize = 512;
-/// Of them, those whose notes are read at one time: 1 MiB at most. A client may ask for many folders and take nothing.
-pub const NOTES_PER_STEP: usize = 64;
-/// Bytes of a checksum's answer.
-pub const CHECKSUM_BYTES_MAX: usize = 64;
-/// Files and folders that one request for an archive names.
-pub const ARCHIVE_PATHS_MAX: usize = 1_000;
-/// Bytes of the form that names them: as many rows as a page has, with long names that are not ASCII.
-pub const ARCHIVE_FORM_BYTES_MAX: usize = 2 * 1024 * 1024;
-/// Bytes of the paths and names of all that is in one archive: they are held until it is sent.
-pub const ARCHIVE_NAMES_BYTES_MAX: usize = 32 * 1024 * 1024;
-/// Archives that one session has on their way at one time.
-pub const ARCHIVES_MAX: usize = 4;
-/// Bytes of what a client says of an upload in steps.
-pub const NOTE_BYTES_MAX: usize = 8 * 1024;
-/// How long an upload in steps is kept after its last change.
-pub const UPLOAD_KEPT: Duration = argosy_vfs::limits::STEPS_KEPT_MAX;
-/// How long the end of a connection waits for the peer's own.
-pub const LINGER_MAX: Duration = Duration::from_secs(1);
-/// Bytes that are thrown away meanwhile.
-pub const LINGER_BYTES_MAX: usize = 1024 * 1024;
-/// Bytes of a cookie that is looked at.
-pub const COOKIE_BYTES_MAX: usize = 1024;
-/// Bytes of a form that a page sends.
-pub const FORM_BYTES_MAX: usize = 16 * 1024;
-/// Entries of a folder that a page shows sorted; of larger ones it shows pages by name.
-pub const SORTED_ENTRIES_MAX: usize = 50_000;
-/// Rows of one page.
+/// Maximum size of a JSON request body.
+pub const MAX_JSON_BYTES: usize = 64 * 1024;
+/// Size of one storage read for a download and of one storage write for an upload.
+pub const TRANSFER_CHUNK_BYTES: usize = 256 * 1024;
+/// Files up to this size are read before the response head is sent, so that head and body go out together.
+///
+/// A peer that pipelines requests without reading the responses keeps this many additional bytes in memory.
+pub const SMALL_FILE_BYTES: usize = 64 * 1024;
+/// Number of concurrent reads for one download once the storage has shown latency.
+pub const READ_AHEAD_DEPTH: usize = 4;
+/// Maximum number of read-ahead chunks across all downloads (32 MiB), not counting the first read of each.
+pub const MAX_TOTAL_READS_AHEAD: usize = 128;
+/// Maximum number of queued writes for one upload. Each is at most twice [`TRANSFER_CHUNK_BYTES`].
+pub const MAX_QUEUED_WRITES: usize = 16;
+/// Maximum number of queued writes across all uploads (at most 512 MiB). Beyond it, each further upload performs one
+/// write at a time.
+pub const MAX_TOTAL_QUEUED_WRITES: usize = 1024;
+/// Maximum number of bytes drained from the body of a rejected upload, so that the client receives the response instead
+/// of a connection reset.
+pub const MAX_DISCARD_BYTES: usize = 1024 * 1024;
+/// Maximum time spent draining the body of a rejected request.
+pub const DISCARD_TIMEOUT: Duration = Duration::from_secs(5);
+/// Maximum number of ranges in one request. With more, the entire file is sent, as RFC 9110, section 14.2 allows.
+pub const MAX_RANGES: usize = 16;
+/// Time without a request after which a cached session ends. The next request starts a new one.
+pub const SESSION_IDLE_TIMEOUT: Duration = Duration::from_secs(60);
+/// Interval at which idle and closed sessions are removed. Until then, they count against the session limits.
+pub const SESSION_SWEEP_INTERVAL: Duration = Duration::from_secs(1);
+/// Interval at which a connection is checked for timeouts.
+pub const WATCHDOG_INTERVAL: Duration = Duration::from_secs(1);
+/// Default number of entries in one page of a folder listing.
+pub const DEFAULT_PAGE_ENTRIES: usize = 1_000;
+/// Maximum number of entries in one page of a folder listing.
+pub const MAX_PAGE_ENTRIES: usize = 10_000;
+/// Number of entries read at once from a folder that exceeds the largest page. They are cached for the following pages.
+pub const PAGE_CACHE_ENTRIES: usize = 20_000;
+/// How long cached entries are retained for the next page request.
+pub const PAGE_CACHE_TTL: Duration = Duration::from_secs(30);
+/// Maximum number of folders in the page cache of one service.
+pub const MAX_CACHED_FOLDERS: usize = 4;
+/// Maximum number of folder listings that one session holds in memory for sorting. Further requests wait.
+pub const MAX_CONCURRENT_SORTS: usize = 4;
+/// Number of folder entries read from the VFS in one batch.
+pub const LISTING_BATCH_ENTRIES: usize = 512;
+/// Number of entries whose extended attributes are read in one batch (at most 1 MiB). The batch is small because a
+/// client may request many folders and never read the responses.
+pub const XATTR_BATCH_ENTRIES: usize = 64;
+/// Maximum size of the digest returned by a checksum request.
+pub const MAX_CHECKSUM_BYTES: usize = 64;
+/// Maximum number of files and folders named in one archive request.
+pub const MAX_ARCHIVE_PATHS: usize = 1_000;
+/// Maximum size of the form in an archive request. It fits a full page of rows with long non-ASCII names.
+pub const MAX_ARCHIVE_FORM_BYTES: usize = 2 * 1024 * 1024;
+/// Maximum total size of the paths and names in one archive. They stay in memory until the archive has been sent.
+pub const MAX_ARCHIVE_NAMES_BYTES: usize = 32 * 1024 * 1024;
+/// Maximum number of concurrent archive downloads in one session.
+pub const MAX_CONCURRENT_ARCHIVES: usize = 4;
+/// Maximum size of the client metadata of a resumable upload.
+pub const MAX_UPLOAD_METADATA_BYTES: usize = 8 * 1024;
+/// How long a resumable upload is retained after its last change.
+pub const RESUMABLE_UPLOAD_TTL: Duration = argosy_vfs::limits::MAX_RESUMABLE_TTL;
+/// How long a closing connection waits for the peer to close its side.
+pub const LINGER_TIMEOUT: Duration = Duration::from_secs(1);
+/// Maximum number of bytes discarded during a lingering close.
+pub const MAX_LINGER_BYTES: usize = 1024 * 1024;
+/// Maximum size of a session cookie.
+pub const MAX_COOKIE_BYTES: usize = 1024;
+/// Maximum size of a form submitted by the web client.
+pub const MAX_FORM_BYTES: usize = 16 * 1024;
+/// Maximum number of folder entries that the web client sorts. Larger folders are paginated by name.
+pub const MAX_SORTED_ENTRIES: usize = 50_000;
+/// Number of rows on one page of the web client.
 pub const PAGE_ROWS: usize = 500;
-/// Bytes of a filter that is looked at.
-pub const FILTER_BYTES_MAX: usize = 255;
-/// Entries that a search looks at, those of the folder itself included, before it leaves out folders below.
-pub const SEARCHED_ENTRIES_MAX: usize = 100_000;
-/// Bytes of the names that fit, with their paths from the folder, after which it leaves out folders below: they are held.
-pub const FOUND_NAMES_BYTES_MAX: usize = 16 * 1024 * 1024;
-/// Folders below that a search looks through: each is an event of its own.
-pub const SEARCHED_FOLDERS_MAX: usize = 1_000;
-/// How long a search begins to look through folders below: a person waits for the page.
-pub const SEARCH_MAX: Duration = Duration::from_secs(5);
-/// Sessions that an account's own page lists.
-pub const SESSIONS_SHOWN_MAX: usize = 100;
-/// Bytes of the XML that asks for properties or a lock.
-pub const XML_BYTES_MAX: usize = 64 * 1024;
-/// Bytes of the XML that sets properties.
-pub const XML_CHANGE_BYTES_MAX: usize = 256 * 1024;
-/// How deep its elements may be.
-pub const XML_DEPTH_MAX: usize = 64;
-/// Its elements and attributes together: each takes many times the bytes that it was sent with. What is kept of a file has
-/// fewer, as a note has no room for more.
-pub const XML_PARTS_MAX: usize = 4096;
-/// Bytes of a namespace and of a language in it: said once, each element that it is for holds it anew.
-pub const XML_SHARED_BYTES_MAX: usize = 255;
-/// Properties that one request names.
-pub const PROPERTIES_MAX: usize = 256;
-/// Conditions of one `If` header.
-pub const IF_CONDITIONS_MAX: usize = 128;
-/// Locks that are told of one file or folder: each takes up to 14 KB, and an account may have thousands on one place.
-pub const LOCKS_TOLD_MAX: usize = 64;
-/// An upload of WebDAV that took longer than this asks for locks once more before its end.
-pub const UPLOAD_LONG: Duration = Duration::from_secs(1);
-/// Seconds that a lock holds unless the client asks for fewer or more.
-pub const LOCK_SECONDS: u32 = 600;
-/// The most seconds that a lock holds before it must be renewed.
-pub const LOCK_SECONDS_MAX: u32 = 3600;
+/// Maximum length of a name filter. Longer filters are truncated.
+pub const MAX_FILTER_BYTES: usize = 255;
+/// Number of entries, including those of the starting folder, after which a search skips further subfolders.
+pub const MAX_SEARCH_ENTRIES: usize = 100_000;
+/// Total size of the matching relative paths after which a search skips further subfolders. The paths stay in memory.
+pub const MAX_SEARCH_RESULT_BYTES: usize = 16 * 1024 * 1024;
+/// Maximum number of subfolders that a search lists. Each listing records an event.
+pub const MAX_SEARCH_FOLDERS: usize = 1_000;
+/// Time after which a search skips further subfolders, because a user is waiting for the page.
+pub const SEARCH_TIMEOUT: Duration = Duration::from_secs(5);
+/// Maximum number of sessions listed on the account page.
+pub const MAX_LISTED_SESSIONS: usize = 100;
+/// Maximum size of a PROPFIND or LOCK body.
+pub const MAX_XML_BYTES: usize = 64 * 1024;
+/// Maximum size of a PROPPATCH body.
+pub const MAX_PROPPATCH_BYTES: usize = 256 * 1024;
+/// Maximum nesting depth of XML elements.
+pub const MAX_XML_DEPTH: usize = 64;
+/// Maximum total number of XML elements and attributes. Once parsed, each takes many times its serialized size.
+///
+/// The stored properties of a file always stay below this limit, because the extended attribute cannot hold more.
+pub const MAX_XML_NODES: usize = 4096;
+/// Maximum length of an XML namespace or `xml:lang` value. It is declared once but copied into every element that
+/// inherits it.
+pub const MAX_XML_INHERITED_BYTES: usize = 255;
+/// Maximum number of properties named in one request.
+pub const MAX_PROPERTIES: usize = 256;
+/// Maximum number of conditions in one `IfHeader` header.
+pub const MAX_IF_CONDITIONS: usize = 128;
+/// Maximum number of locks reported for one file or folder. Each takes up to 14 KB, and an account may hold thousands
+/// on one resource.
+pub const MAX_REPORTED_LOCKS: usize = 64;
+/// A WebDAV upload that takes longer than this checks the locks again before it is published.
+pub const LOCK_RECHECK_THRESHOLD: Duration = Duration::from_secs(1);
+/// Default lock timeout in seconds.
+pub const DEFAULT_LOCK_SECONDS: u32 = 600;
+/// Maximum lock timeout in seconds.
+pub const MAX_LOCK_SECONDS: u32 = 3600;

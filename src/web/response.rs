@@ -1,6 +1,6 @@
-//! Answers: bodies, JSON, and refusals as RFC 9457 problem details.
+//! Constructors for responses: bodies, JSON and RFC 9457 problem details.
 //!
-//! Which status a refusal of the storage has is left to `status`.
+//! The `status` module maps VFS errors to status codes.
 
 use std::io;
 
@@ -10,76 +10,78 @@ use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt, Empty, Full};
 use serde_json::{Value, json};
 
-/// The bytes of an answer.
+/// A response body.
 pub type Body = UnsyncBoxBody<Bytes, io::Error>;
-/// What a request gets.
+/// An HTTP response.
 pub type Response = http::Response<Body>;
-/// Headers of the answer that is given most, a file: room for them is made once.
-const HEADERS: usize = 12;
+/// Initial header capacity. It fits the most frequent response, a file download, without reallocation.
+const HEADER_CAPACITY: usize = 12;
 
-/// Nothing.
-pub fn nothing() -> Body {
+/// Returns an empty body.
+pub fn empty_body() -> Body {
     Empty::new().map_err(|never| match never {}).boxed_unsync()
 }
 
-/// These bytes.
-pub fn whole(bytes: impl Into<Bytes>) -> Body {
+/// Returns a body that consists of `bytes`.
+pub fn full_body(bytes: impl Into<Bytes>) -> Body {
     Full::new(bytes.into()).map_err(|never| match never {}).boxed_unsync()
 }
 
-/// An answer without a body.
+/// Builds a response without a body.
 pub fn empty(status: StatusCode) -> Response {
-    with(status, nothing())
+    with_body(status, empty_body())
 }
 
-/// An answer with a body.
-pub fn with(status: StatusCode, body: Body) -> Response {
-    let mut answer = http::Response::new(body);
-    answer.headers_mut().reserve(HEADERS);
-    *answer.status_mut() = status;
-    answer
+/// Builds a response with a body.
+pub fn with_body(status: StatusCode, body: Body) -> Response {
+    let mut response = http::Response::new(body);
+    response.headers_mut().reserve(HEADER_CAPACITY);
+    *response.status_mut() = status;
+    response
 }
 
-/// JSON.
+/// Builds a JSON response that must not be cached.
 pub fn json(status: StatusCode, value: &Value) -> Response {
-    let mut answer = with(status, whole(value.to_string()));
-    set(&mut answer, header::CONTENT_TYPE, "application/json");
-    set(&mut answer, header::CACHE_CONTROL, "no-store");
-    answer
+    let mut response = with_body(status, full_body(value.to_string()));
+    set_header(&mut response, header::CONTENT_TYPE, "application/json");
+    set_header(&mut response, header::CACHE_CONTROL, "no-store");
+    response
 }
 
-/// A refusal: `word` stands in its type and never changes, `detail` says what was tried, why not and what to do.
-pub fn problem(status: StatusCode, word: &str, detail: &str) -> Response {
-    let title = status.canonical_reason().unwrap_or("Refused");
+/// Builds a problem details response.
+///
+/// `code` is the stable last part of the problem type. `detail` says what failed, why, and what the client can do.
+pub fn problem(status: StatusCode, code: &str, detail: &str) -> Response {
+    let title = status.canonical_reason().unwrap_or("Error");
     let value = json!({
-        "type": format!("urn:argosy:problem:{word}"),
+        "type": format!("urn:argosy:problem:{code}"),
         "title": title,
         "status": status.as_u16(),
         "detail": detail,
     });
-    let mut answer = json(status, &value);
-    set(&mut answer, header::CONTENT_TYPE, "application/problem+json");
-    answer
+    let mut response = json(status, &value);
+    set_header(&mut response, header::CONTENT_TYPE, "application/problem+json");
+    response
 }
 
-/// 405 with the methods that apply.
-pub fn not_allowed(allowed: &'static str) -> Response {
-    let detail = format!("the method does not apply here; these do: {allowed}");
-    let mut answer = problem(StatusCode::METHOD_NOT_ALLOWED, "method-not-allowed", &detail);
-    answer
+/// Builds a 405 response that lists the allowed methods.
+pub fn method_not_allowed(allowed: &'static str) -> Response {
+    let detail = format!("method not allowed; allowed methods: {allowed}");
+    let mut response = problem(StatusCode::METHOD_NOT_ALLOWED, "method-not-allowed", &detail);
+    response
         .headers_mut()
         .insert(header::ALLOW, HeaderValue::from_static(allowed));
-    answer
+    response
 }
 
-/// Sets a header that says the same in every answer: its text is not copied.
-pub fn set_fixed(answer: &mut Response, name: HeaderName, value: &'static str) {
-    answer.headers_mut().insert(name, HeaderValue::from_static(value));
+/// Sets a header to a static value without copying it.
+pub fn set_static_header(response: &mut Response, name: HeaderName, value: &'static str) {
+    response.headers_mut().insert(name, HeaderValue::from_static(value));
 }
 
-/// Sets a header whose value is text of ours; what cannot stand in a header is left out.
-pub fn set(answer: &mut Response, name: HeaderName, value: &str) {
+/// Sets a header. Does nothing if `value` is not a valid header value.
+pub fn set_header(response: &mut Response, name: HeaderName, value: &str) {
     if let Ok(value) = HeaderValue::from_str(value) {
-        answer.headers_mut().insert(name, value);
+        response.headers_mut().insert(name, value);
     }
 }

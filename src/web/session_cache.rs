@@ -1,7 +1,7 @@
-//! Sessions between requests: who shows the same proof from the same address goes on with the session that the first
-//! request began, until nothing was asked in it for a while or it was closed.
+//! Caches sessions between requests.
 //!
-//! Proofs are judged by `auth`; revocation closes the session itself, and is seen here at the next request.
+//! Requests with the same credentials from the same address reuse the session of the first request until it is idle for
+//! too long or closed. Revocation closes the session itself, which the cache notices on the next lookup.
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
@@ -9,45 +9,45 @@ use std::sync::Arc;
 
 use argosy_model::clock::UnixMillis;
 use argosy_service::ServiceContext;
-use argosy_session::{Registered, Session};
+use argosy_session::{RegisteredSession, Session};
 use aws_lc_rs::hmac;
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
 use tokio::time::Instant;
 
-use super::limits::{ARCHIVES_MAX, KEPT_IDLE, SORTED_MAX};
+use super::limits::{MAX_CONCURRENT_ARCHIVES, MAX_CONCURRENT_SORTS, SESSION_IDLE_TIMEOUT};
 
-/// A session that is recorded as ended when its last request is done and nobody keeps it.
+/// A shared session. Records the end of the session when the cache and all requests have dropped it.
 pub struct SessionGuard {
-    registered: Registered,
+    registered: RegisteredSession,
     node: ServiceContext,
     archives: Arc<Semaphore>,
-    sorted: Semaphore,
+    sorts: Semaphore,
 }
 
 impl SessionGuard {
-    pub(super) fn new(registered: Registered, node: ServiceContext) -> Self {
+    pub(super) fn new(registered: RegisteredSession, node: ServiceContext) -> Self {
         Self {
             registered,
             node,
-            archives: Arc::new(Semaphore::new(ARCHIVES_MAX)),
-            sorted: Semaphore::new(SORTED_MAX),
+            archives: Arc::new(Semaphore::new(MAX_CONCURRENT_ARCHIVES)),
+            sorts: Semaphore::new(MAX_CONCURRENT_SORTS),
         }
     }
 
-    /// The session.
+    /// Returns the session.
     pub fn session(&self) -> &Arc<Session> {
         self.registered.session()
     }
 
-    /// Leave to send one more archive, for as long as it is held; `None`: there are [`ARCHIVES_MAX`].
-    pub fn archive(&self) -> Option<OwnedSemaphorePermit> {
+    /// Acquires a permit to send an archive. Returns `None` if [`MAX_CONCURRENT_ARCHIVES`] are already in progress.
+    pub fn try_acquire_archive_permit(&self) -> Option<OwnedSemaphorePermit> {
         self.archives.clone().try_acquire_owned().ok()
     }
 
-    /// Leave to hold the entries of one more folder, for as long as it is held; waits while there are [`SORTED_MAX`].
-    pub async fn sorted(&self) -> Option<SemaphorePermit<'_>> {
-        self.sorted.acquire().await.ok()
+    /// Acquires a permit to hold a folder listing in memory. Waits while [`MAX_CONCURRENT_SORTS`] are in use.
+    pub async fn acquire_sort_permit(&self) -> Option<SemaphorePermit<'_>> {
+        self.sorts.acquire().await.ok()
     }
 }
 
@@ -55,154 +55,162 @@ impl Drop for SessionGuard {
     fn drop(&mut self) {
         let reason = match self.session().check() {
             Err(reason) => reason.to_string(),
-            Ok(()) => "nothing was asked any more".to_owned(),
+            Ok(()) => "no further requests".to_owned(),
         };
-        self.node.ended(&self.registered, reason);
+        self.node.record_session_end(&self.registered, reason);
     }
 }
 
-/// What a proof and an address come to; nobody learns the proof from it.
-pub type Mark = [u8; 32];
+/// An HMAC of the credentials and the peer address. The credentials cannot be recovered from it.
+pub type CacheKey = [u8; 32];
 
 struct Entry {
-    live: Arc<SessionGuard>,
+    guard: Arc<SessionGuard>,
     used_at: Instant,
 }
 
-/// The sessions of one service that requests go on with. As many as the service may have: each is registered.
+/// The cached sessions of one service. Every entry is a registered session, so the session limits bound its size.
 pub struct SessionCache {
-    key: hmac::Key,
-    all: Mutex<HashMap<Mark, Entry>>,
-    /// Proofs that are being judged.
-    judged: Mutex<HashMap<Mark, Arc<tokio::sync::Mutex<()>>>>,
+    hmac_key: hmac::Key,
+    entries: Mutex<HashMap<CacheKey, Entry>>,
+    /// One lock for each set of credentials that is being verified.
+    login_locks: Mutex<HashMap<CacheKey, Arc<tokio::sync::Mutex<()>>>>,
 }
 
-/// Whoever holds it is the one who has this proof judged; others who show the same wait for it.
-pub struct Turn<'a> {
-    kept: &'a SessionCache,
-    mark: Mark,
-    /// `None` only at the very end.
-    held: Option<tokio::sync::OwnedMutexGuard<()>>,
+/// The exclusive right to verify one set of credentials. Other requests with the same credentials wait for it.
+pub struct LoginLock<'a> {
+    cache: &'a SessionCache,
+    cache_key: CacheKey,
+    /// `None` only during drop.
+    guard: Option<tokio::sync::OwnedMutexGuard<()>>,
 }
 
-impl Drop for Turn<'_> {
+impl Drop for LoginLock<'_> {
     fn drop(&mut self) {
-        let mut judged = self.kept.judged.lock();
-        self.held = None;
-        // One is the table's own.
-        if judged.get(&self.mark).is_some_and(|turn| Arc::strong_count(turn) == 1) {
-            judged.remove(&self.mark);
+        let mut login_locks = self.cache.login_locks.lock();
+        self.guard = None;
+        // The map itself holds one reference.
+        if login_locks
+            .get(&self.cache_key)
+            .is_some_and(|lock| Arc::strong_count(lock) == 1)
+        {
+            login_locks.remove(&self.cache_key);
         }
     }
 }
 
 impl SessionCache {
-    /// With none; `None`: the random generator failed.
+    /// Creates an empty cache. Returns `None` if the random number generator fails.
     pub fn new() -> Option<Self> {
         let mut key = [0; 32];
         aws_lc_rs::rand::fill(&mut key).ok()?;
         Some(Self {
-            key: hmac::Key::new(hmac::HMAC_SHA256, &key),
-            all: Mutex::default(),
-            judged: Mutex::default(),
+            hmac_key: hmac::Key::new(hmac::HMAC_SHA256, &key),
+            entries: Mutex::default(),
+            login_locks: Mutex::default(),
         })
     }
 
-    /// The mark of what was shown, from where.
-    pub fn mark(&self, peer: SocketAddr, shown: &[&[u8]]) -> Mark {
-        let mut context = hmac::Context::with_key(&self.key);
+    /// Computes the cache key for `credentials` presented by `peer`.
+    pub fn key_for(&self, peer: SocketAddr, credentials: &[&[u8]]) -> CacheKey {
+        let mut context = hmac::Context::with_key(&self.hmac_key);
         context.update(peer.ip().to_string().as_bytes());
-        for part in shown {
+        for part in credentials {
             context.update(&(part.len() as u64).to_le_bytes());
             context.update(part);
         }
-        let mut mark = Mark::default();
-        mark.copy_from_slice(context.sign().as_ref());
-        mark
+        let mut cache_key = CacheKey::default();
+        cache_key.copy_from_slice(context.sign().as_ref());
+        cache_key
     }
 
-    fn lock(&self) -> parking_lot::MutexGuard<'_, HashMap<Mark, Entry>> {
-        self.all.lock()
+    fn lock(&self) -> parking_lot::MutexGuard<'_, HashMap<CacheKey, Entry>> {
+        self.entries.lock()
     }
 
-    /// The session to go on with; `None`: there is none, or it was closed.
-    pub fn find(&self, mark: &Mark) -> Option<Arc<SessionGuard>> {
-        let mut all = self.lock();
-        let entry = all.get_mut(mark)?;
-        if entry.live.session().check().is_err() {
-            let closed = all.remove(mark);
-            drop(all);
+    /// Returns the cached session, or `None` if there is none or it was closed.
+    pub fn get(&self, cache_key: &CacheKey) -> Option<Arc<SessionGuard>> {
+        let mut entries = self.lock();
+        let entry = entries.get_mut(cache_key)?;
+        if entry.guard.session().check().is_err() {
+            let closed = entries.remove(cache_key);
+            drop(entries);
             drop(closed);
             return None;
         }
         entry.used_at = Instant::now();
-        Some(entry.live.clone())
+        Some(entry.guard.clone())
     }
 
-    /// Waits until nobody else has the same proof judged: a client that opens many connections at once makes one proof
-    /// do for all.
-    pub async fn turn(&self, mark: &Mark) -> Turn<'_> {
-        let turn = {
-            let mut judged = self.judged.lock();
-            judged.entry(*mark).or_default().clone()
+    /// Waits until no other request is verifying the same credentials, so that a client that opens many connections at
+    /// once needs only one verification.
+    pub async fn lock_login(&self, cache_key: &CacheKey) -> LoginLock<'_> {
+        let lock = {
+            let mut login_locks = self.login_locks.lock();
+            login_locks.entry(*cache_key).or_default().clone()
         };
-        Turn {
-            kept: self,
-            mark: *mark,
-            held: Some(turn.lock_owned().await),
+        LoginLock {
+            cache: self,
+            cache_key: *cache_key,
+            guard: Some(lock.lock_owned().await),
         }
     }
 
-    /// Keeps a session; where another request of the same proof was faster, that one's is given instead.
-    pub fn keep(&self, mark: Mark, live: SessionGuard) -> Arc<SessionGuard> {
-        let live = Arc::new(live);
+    /// Caches a session. If a concurrent request has already cached an open session for this key, returns that one
+    /// instead.
+    pub fn insert(&self, cache_key: CacheKey, guard: SessionGuard) -> Arc<SessionGuard> {
+        let guard = Arc::new(guard);
         let entry = Entry {
-            live: live.clone(),
+            guard: guard.clone(),
             used_at: Instant::now(),
         };
-        // In one step: a good session that another took the place of would run on when its web session ends. What is not
-        // kept goes after the lock, as its end is written down.
-        let mut all = self.lock();
-        if let Some(faster) = all.get(&mark).filter(|kept| kept.live.session().check().is_ok()) {
-            return faster.live.clone();
+        // Check and insert under one lock: a valid session displaced from the cache would keep running after its web
+        // session ends. The discarded session is dropped after the lock is released, because dropping it records an
+        // event.
+        let mut entries = self.lock();
+        if let Some(existing) = entries
+            .get(&cache_key)
+            .filter(|cached| cached.guard.session().check().is_ok())
+        {
+            return existing.guard.clone();
         }
-        let former = all.insert(mark, entry);
-        drop(all);
-        drop(former);
-        live
+        let replaced = entries.insert(cache_key, entry);
+        drop(entries);
+        drop(replaced);
+        guard
     }
 
-    /// Closes those of web sessions that have ended: `ended` says of which.
-    pub fn close_ended(&self, now: UnixMillis, ended: impl Fn(u128) -> bool) {
+    /// Closes the sessions whose web session has expired or is signed out.
+    pub fn close_signed_out(&self, now: UnixMillis, is_signed_out: impl Fn(u128) -> bool) {
         for entry in self.lock().values() {
-            let web = entry.live.session().web();
-            let over = web.is_some_and(|web| now >= web.until || ended(web.id));
-            if over {
-                entry.live.session().close(super::web_session::signed_out());
+            let web = entry.guard.session().web_session();
+            let ended = web.is_some_and(|web| now >= web.until || is_signed_out(web.id));
+            if ended {
+                entry.guard.session().close(super::web_session::signed_out_reason());
             }
         }
     }
 
-    /// Forgets those in which nothing was asked for [`KEPT_IDLE`], and those that were closed. Requests that run keep
-    /// theirs until they are done.
+    /// Evicts sessions that are closed or have been idle for [`SESSION_IDLE_TIMEOUT`]. Requests in flight keep their
+    /// session until they finish.
     pub fn sweep(&self, now: Instant) {
-        let mut judged = self.judged.lock();
-        // What is left of those who went away while they waited.
-        judged.retain(|_, turn| Arc::strong_count(turn) > 1);
-        drop(judged);
-        let mut ended = Vec::new();
+        let mut login_locks = self.login_locks.lock();
+        // Remove the locks left behind by requests that were cancelled while waiting.
+        login_locks.retain(|_, lock| Arc::strong_count(lock) > 1);
+        drop(login_locks);
+        let mut evicted = Vec::new();
         self.lock().retain(|_, entry| {
-            let busy = Arc::strong_count(&entry.live) > 1;
+            let busy = Arc::strong_count(&entry.guard) > 1;
             if busy {
                 entry.used_at = now;
             }
-            let stays = entry.live.session().check().is_ok() && entry.used_at + KEPT_IDLE > now;
-            if !stays {
-                ended.push(entry.live.clone());
+            let keep = entry.guard.session().check().is_ok() && entry.used_at + SESSION_IDLE_TIMEOUT > now;
+            if !keep {
+                evicted.push(entry.guard.clone());
             }
-            stays
+            keep
         });
-        // Their ends are written down outside of the lock.
-        drop(ended);
+        // Dropping a session records an event, so do it outside the lock.
+        drop(evicted);
     }
 }

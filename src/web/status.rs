@@ -1,6 +1,6 @@
-//! What the storage answers, in HTTP's words: a status and a problem's word.
+//! Maps VFS errors to HTTP status codes and problem types.
 //!
-//! WebDAV's own statuses are left to it.
+//! The `dav` module overrides some status codes for WebDAV.
 
 use argosy_model::path::VirtualPath;
 use argosy_service::error_log;
@@ -10,8 +10,8 @@ use http::StatusCode;
 
 use super::response::{self, Response};
 
-/// The status and the word of a refusal.
-pub fn of(error: &VfsError) -> (StatusCode, &'static str) {
+/// Returns the status code and problem code for a VFS error.
+pub fn for_error(error: &VfsError) -> (StatusCode, &'static str) {
     match error {
         VfsError::NotFound => (StatusCode::NOT_FOUND, "not-found"),
         VfsError::NotFolder => (StatusCode::NOT_FOUND, "not-a-folder"),
@@ -19,9 +19,9 @@ pub fn of(error: &VfsError) -> (StatusCode, &'static str) {
         VfsError::Exists => (StatusCode::CONFLICT, "exists"),
         VfsError::NotEmpty => (StatusCode::CONFLICT, "not-empty"),
         VfsError::Denied(_) => (StatusCode::FORBIDDEN, "denied"),
-        VfsError::BeyondToken(_) => (StatusCode::FORBIDDEN, "beyond-token"),
+        VfsError::OutOfTokenScope(_) => (StatusCode::FORBIDDEN, "out-of-token-scope"),
         VfsError::OutOfMount => (StatusCode::FORBIDDEN, "out-of-mount"),
-        VfsError::NotTaken(_) => (StatusCode::FORBIDDEN, "not-taken"),
+        VfsError::Filtered(_) => (StatusCode::FORBIDDEN, "filtered"),
         VfsError::CrossesStorages => (StatusCode::CONFLICT, "crosses-storages"),
         VfsError::Limit(_) => (StatusCode::PAYLOAD_TOO_LARGE, "limit"),
         VfsError::Full => (StatusCode::INSUFFICIENT_STORAGE, "full"),
@@ -36,24 +36,24 @@ pub fn of(error: &VfsError) -> (StatusCode, &'static str) {
     }
 }
 
-/// The refusal as an answer; a failure of a storage is logged, and its inner text stays in the log.
-pub fn refusal(error: &VfsError, session: &Session) -> Response {
-    let (status, word) = of(error);
-    response::problem(status, word, &detail(error, session))
+/// Builds the response for a VFS error. The details of an I/O error are logged and not sent to the client.
+pub fn error_response(error: &VfsError, session: &Session) -> Response {
+    let (status, code) = for_error(error);
+    response::problem(status, code, &detail(error, session))
 }
 
-/// The same where a request names several paths: says which one it was.
-pub fn refusal_of(path: &VirtualPath, error: &VfsError, session: &Session) -> Response {
-    let (status, word) = of(error);
+/// Like [`error_response`], but names the failed path. Used for requests that involve several paths.
+pub fn error_response_for_path(path: &VirtualPath, error: &VfsError, session: &Session) -> Response {
+    let (status, code) = for_error(error);
     let path = String::from_utf8_lossy(path.as_bytes());
-    response::problem(status, word, &format!("`{path}`: {}", detail(error, session)))
+    response::problem(status, code, &format!("`{path}`: {}", detail(error, session)))
 }
 
 fn detail(error: &VfsError, session: &Session) -> String {
     match error {
         VfsError::Io(_) => {
-            error_log::note(error, session);
-            "the storage failed; the server's log says why".to_owned()
+            error_log::log_storage_error(error, session);
+            "storage error; the details are in the server log".to_owned()
         }
         VfsError::Revoked(_) => "the session has ended; sign in again".to_owned(),
         other => other.to_string(),
@@ -68,11 +68,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_refusal_has_a_status_that_says_whose_turn_it_is() {
+    fn maps_vfs_errors_to_status_codes() {
         for (error, status) in [
             (VfsError::NotFound, 404),
             (VfsError::Denied(Operation::Write), 403),
-            (VfsError::BeyondToken(Operation::Write), 403),
+            (VfsError::OutOfTokenScope(Operation::Write), 403),
             (VfsError::OutOfMount, 403),
             (VfsError::Exists, 409),
             (VfsError::IsFolder, 409),
@@ -85,7 +85,7 @@ mod tests {
             (VfsError::Revoked(CloseReason::Administrator), 401),
             (VfsError::Io("disk".to_owned()), 500),
         ] {
-            assert_eq!(of(&error).0.as_u16(), status, "{error:?}");
+            assert_eq!(for_error(&error).0.as_u16(), status, "{error:?}");
         }
     }
 }

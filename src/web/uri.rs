@@ -1,68 +1,67 @@
-//! What a request asks for: percent-encoded bytes to a path, and its query. Pure.
-//!
-//! Which face serves it is left to the router.
+//! Parses and percent-encodes request paths and query strings. Performs no I/O.
 
 use std::borrow::Cow;
 
 use argosy_model::path::{PathError, VirtualPath};
 
-/// Why a target names nothing.
+/// The reason why a request target is invalid.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum BadTarget {
-    /// `%` without two hexadecimal digits after it.
-    Encoding,
-    /// An encoded `/`: it would be a part of a name to us and a separator to somebody on the way.
-    Slash,
-    /// A part that is `.` or `..`, encoded or not: whoever sends one means another place than he names.
-    Dots,
-    /// Not a path of ours.
+pub enum UriError {
+    /// A `%` is not followed by two hexadecimal digits.
+    InvalidEncoding,
+    /// The path contains an encoded `/`, which a proxy could treat as a separator while this server treats it as part
+    /// of a name.
+    EncodedSlash,
+    /// The path contains a `.` or `..` segment, encoded or not, which could be used for path traversal.
+    DotSegment,
+    /// The decoded path is not a valid virtual path.
     Path(PathError),
 }
 
-impl std::fmt::Display for BadTarget {
+impl std::fmt::Display for UriError {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            Self::Encoding => f.write_str("a `%` in the path is not followed by two hexadecimal digits"),
-            Self::Slash => f.write_str("the path holds an encoded slash, which no name can have"),
-            Self::Dots => f.write_str("the path has a part that is `.` or `..`; name the place itself"),
-            Self::Path(error) => write!(f, "the path cannot be: {error}"),
+            Self::InvalidEncoding => f.write_str("a `%` in the path is not followed by two hexadecimal digits"),
+            Self::EncodedSlash => f.write_str("the path must not contain an encoded slash"),
+            Self::DotSegment => f.write_str("the path must not contain `.` or `..` segments"),
+            Self::Path(error) => write!(f, "invalid path: {error}"),
         }
     }
 }
 
-/// A path as it was asked for.
+/// The decoded path of a request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Target {
-    /// The path.
+    /// The virtual path.
     pub path: VirtualPath,
-    /// It ended with `/`.
-    pub as_folder: bool,
+    /// Whether the path is empty or ends with `/`, and therefore must refer to a folder.
+    pub trailing_slash: bool,
 }
 
 impl Target {
-    /// Reads what stands in a request after a face's own prefix: empty, or `/` and parts.
-    pub fn parse(encoded: &str) -> Result<Self, BadTarget> {
+    /// Parses the part of a request path after the route prefix, which is empty or starts with `/`.
+    pub fn parse(encoded: &str) -> Result<Self, UriError> {
         let mut bytes = Vec::with_capacity(encoded.len() + 1);
-        for part in encoded.split('/').filter(|part| !part.is_empty()) {
-            let part = decode(part)?;
-            if part.contains(&b'/') {
-                return Err(BadTarget::Slash);
+        for segment in encoded.split('/').filter(|segment| !segment.is_empty()) {
+            let segment = decode(segment)?;
+            if segment.contains(&b'/') {
+                return Err(UriError::EncodedSlash);
             }
-            if matches!(&*part, b"." | b"..") {
-                return Err(BadTarget::Dots);
+            if matches!(&*segment, b"." | b"..") {
+                return Err(UriError::DotSegment);
             }
             bytes.push(b'/');
-            bytes.extend_from_slice(&part);
+            bytes.extend_from_slice(&segment);
         }
         Ok(Self {
-            path: VirtualPath::parse(&bytes).map_err(BadTarget::Path)?,
-            as_folder: encoded.is_empty() || encoded.ends_with('/'),
+            path: VirtualPath::parse(&bytes).map_err(UriError::Path)?,
+            trailing_slash: encoded.is_empty() || encoded.ends_with('/'),
         })
     }
 }
 
-/// RFC 3986, 2.1; `+` is itself.
-pub fn decode(encoded: &str) -> Result<Cow<'_, [u8]>, BadTarget> {
+/// Percent-decodes a string (RFC 3986, section 2.1). `+` is left unchanged.
+pub fn decode(encoded: &str) -> Result<Cow<'_, [u8]>, UriError> {
     if !encoded.contains('%') {
         return Ok(Cow::Borrowed(encoded.as_bytes()));
     }
@@ -75,14 +74,14 @@ pub fn decode(encoded: &str) -> Result<Cow<'_, [u8]>, BadTarget> {
         }
         let mut digit = || rest.next().and_then(|digit| char::from(digit).to_digit(16));
         let (Some(high), Some(low)) = (digit(), digit()) else {
-            return Err(BadTarget::Encoding);
+            return Err(UriError::InvalidEncoding);
         };
         bytes.push(u8::try_from(high << 4 | low).unwrap_or_default());
     }
     Ok(Cow::Owned(bytes))
 }
 
-/// The bytes of a path as they stand in a link: everything but unreserved characters and `/` is encoded.
+/// Percent-encodes a path for use in a URL. Only unreserved characters and `/` are left unchanged.
 pub fn encode(path: &[u8]) -> String {
     const HEX: &[u8; 16] = b"0123456789ABCDEF";
     let mut text = String::with_capacity(path.len());
@@ -98,39 +97,42 @@ pub fn encode(path: &[u8]) -> String {
     text
 }
 
-/// The parameters of a query, in their order; `+` stands for a space there.
+/// The parameters of a query string, in order. `+` is decoded as a space.
 #[derive(Debug, Default)]
 pub struct Query(Vec<(String, Vec<u8>)>);
 
 impl Query {
-    /// Reads `a=b&c`.
-    pub fn parse(query: Option<&str>) -> Result<Self, BadTarget> {
-        let mut all = Vec::new();
+    /// Parses a query string such as `a=b&c`.
+    pub fn parse(query: Option<&str>) -> Result<Self, UriError> {
+        let mut pairs = Vec::new();
         for pair in query.unwrap_or_default().split('&').filter(|pair| !pair.is_empty()) {
             let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
-            let plain = |text: &str| decode(&text.replace('+', " ")).map(Cow::into_owned);
-            all.push((String::from_utf8_lossy(&plain(name)?).into_owned(), plain(value)?));
+            let decode_component = |text: &str| decode(&text.replace('+', " ")).map(Cow::into_owned);
+            pairs.push((
+                String::from_utf8_lossy(&decode_component(name)?).into_owned(),
+                decode_component(value)?,
+            ));
         }
-        Ok(Self(all))
+        Ok(Self(pairs))
     }
 
-    /// The first value of `name`.
+    /// Returns the first value of `name`.
     pub fn get(&self, name: &str) -> Option<&[u8]> {
-        self.0.iter().find(|(of, _)| of == name).map(|(_, value)| &**value)
+        self.0.iter().find(|(key, _)| key == name).map(|(_, value)| &**value)
     }
 
-    /// All names and values.
+    /// Returns all names and values.
     pub fn pairs(&self) -> impl Iterator<Item = (&str, &[u8])> {
         self.0.iter().map(|(name, value)| (&**name, &**value))
     }
 
-    /// The first name that is none of `known`.
-    pub fn unknown(&self, known: &[&str]) -> Option<&str> {
+    /// Returns the first parameter name that is not in `known`.
+    pub fn first_unknown(&self, known: &[&str]) -> Option<&str> {
         let unknown = self.0.iter().find(|(name, _)| !known.contains(&&**name));
         unknown.map(|(name, _)| &**name)
     }
 
-    /// Whether `name` stands there and is not `false` or `0`.
+    /// Returns `true` if `name` is present and its value is not `false` or `0`.
     pub fn is_set(&self, name: &str) -> bool {
         self.get(name).is_some_and(|value| !matches!(value, b"false" | b"0"))
     }
@@ -141,8 +143,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_target_is_one_path_however_it_is_written() {
-        for (encoded, path, as_folder) in [
+    fn normalizes_target_paths() {
+        for (encoded, path, trailing_slash) in [
             ("", &b"/"[..], true),
             ("/", b"/", true),
             ("/a", b"/a", false),
@@ -155,25 +157,25 @@ mod tests {
         ] {
             let target = Target::parse(encoded).unwrap();
             assert_eq!(
-                (target.path.as_bytes(), target.as_folder),
-                (path, as_folder),
+                (target.path.as_bytes(), target.trailing_slash),
+                (path, trailing_slash),
                 "{encoded}"
             );
         }
     }
 
     #[test]
-    fn what_leads_elsewhere_is_refused() {
+    fn rejects_traversal_and_invalid_encoding() {
         for (encoded, expected) in [
-            ("/../etc", BadTarget::Dots),
-            ("/a/%2e%2E/b", BadTarget::Dots),
-            ("/a/.%2e", BadTarget::Dots),
-            ("/./a", BadTarget::Dots),
-            ("/a%2fb", BadTarget::Slash),
-            ("/..%2f..%2fetc", BadTarget::Slash),
-            ("/a%2", BadTarget::Encoding),
-            ("/a%zz", BadTarget::Encoding),
-            ("/a%00b", BadTarget::Path(PathError::Nul)),
+            ("/../etc", UriError::DotSegment),
+            ("/a/%2e%2E/b", UriError::DotSegment),
+            ("/a/.%2e", UriError::DotSegment),
+            ("/./a", UriError::DotSegment),
+            ("/a%2fb", UriError::EncodedSlash),
+            ("/..%2f..%2fetc", UriError::EncodedSlash),
+            ("/a%2", UriError::InvalidEncoding),
+            ("/a%zz", UriError::InvalidEncoding),
+            ("/a%00b", UriError::Path(PathError::Nul)),
         ] {
             assert_eq!(Target::parse(encoded), Err(expected), "{encoded}");
         }
@@ -181,19 +183,19 @@ mod tests {
     }
 
     #[test]
-    fn encoding_and_decoding_are_inverse() {
+    fn encoding_round_trips() {
         let all: Vec<u8> = (0..=255).filter(|byte| *byte != 0 && *byte != b'/').collect();
         assert_eq!(decode(&encode(&all)).unwrap(), all);
         assert_eq!(encode(b"/a b/\xff"), "/a%20b/%FF");
     }
 
     #[test]
-    fn a_query_is_read_as_forms_send_it() {
+    fn parses_form_encoded_query() {
         let query = Query::parse(Some("a=1&b=x+y%2B&a=2&c")).unwrap();
         assert_eq!(query.get("b"), Some(&b"x y+"[..]));
         assert_eq!(query.get("a"), Some(&b"1"[..]));
         assert!(query.is_set("c") && !query.is_set("d"));
-        assert_eq!(query.unknown(&["a", "b"]), Some("c"));
+        assert_eq!(query.first_unknown(&["a", "b"]), Some("c"));
         assert!(Query::parse(Some("a=%")).is_err());
     }
 }

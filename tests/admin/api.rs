@@ -1,10 +1,10 @@
-//! What the admin API refuses: each bad request has its clear answer and changes nothing.
+//! Tests that the admin API rejects invalid requests with a clear error and changes nothing.
 
 use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use crate::support::{Account, Api, Cluster, among_others, collection};
+use crate::support::{Account, AdminClient, Cluster, collection_path, concurrent_guard};
 
 const KINDS: [&str; 7] = [
     "account",
@@ -16,37 +16,37 @@ const KINDS: [&str; 7] = [
     "settings",
 ];
 
-/// The whole catalog, as an owner sees it, without the revision of the log.
-fn catalog(api: &Api) -> Value {
+/// Returns the objects of every kind in [`KINDS`], without the log revision.
+fn catalog(api: &AdminClient) -> Value {
     KINDS
         .iter()
         .map(|kind| {
             (
                 (*kind).to_owned(),
-                api.get(&collection(kind)).ok().json()["objects"].clone(),
+                api.get(&collection_path(kind)).assert_ok().json()["objects"].clone(),
             )
         })
         .collect()
 }
 
-/// An administrator with a role, and a token of its own.
-fn with_role(cluster: &Cluster, role: &str) -> Api {
+/// Creates an administrator with `role` and returns a client that uses its token.
+fn client_with_role(cluster: &Cluster, role: &str) -> AdminClient {
     let api = cluster.api(0);
     api.put(&format!("/api/v1/administrators/{role}-1"), &json!({"role": role}))
-        .ok();
+        .assert_ok();
     let token = format!("/api/v1/api-tokens/{role}-1");
-    let made = api
+    let created = api
         .put(&token, &json!({"administrator": format!("{role}-1")}))
-        .ok()
+        .assert_ok()
         .json();
-    let secret = made["secrets"][0]["secret"]
+    let secret = created["secrets"][0]["secret"]
         .as_str()
-        .unwrap_or_else(|| panic!("no secret in {made}"));
+        .unwrap_or_else(|| panic!("no secret in {created}"));
     api.with_token(Some(secret))
 }
 
-struct Row {
-    what: &'static str,
+struct Case {
+    description: &'static str,
     method: &'static str,
     path: String,
     headers: Vec<(&'static str, String)>,
@@ -54,15 +54,15 @@ struct Row {
     statuses: &'static [u16],
 }
 
-fn row(
-    what: &'static str,
+fn case(
+    description: &'static str,
     method: &'static str,
     path: &str,
     body: impl Into<Vec<u8>>,
     statuses: &'static [u16],
-) -> Row {
-    Row {
-        what,
+) -> Case {
+    Case {
+        description,
         method,
         path: path.to_owned(),
         headers: Vec::new(),
@@ -71,43 +71,44 @@ fn row(
     }
 }
 
-impl Row {
-    fn with(mut self, name: &'static str, value: &str) -> Self {
+impl Case {
+    fn with_header(mut self, name: &'static str, value: &str) -> Self {
         self.headers.push((name, value.to_owned()));
         self
     }
 }
 
-/// Each row is refused with one of its statuses, as a problem, and the catalog stays as it was.
+/// Asserts that each case is rejected with a problem document and one of its statuses, and leaves the catalog
+/// unchanged.
 #[track_caller]
-fn check(owner: &Api, asking: &Api, rows: Vec<Row>) {
+fn assert_rejected(owner: &AdminClient, caller: &AdminClient, cases: Vec<Case>) {
     let before = catalog(owner);
-    for row in rows {
-        let headers: Vec<_> = row
+    for case in cases {
+        let headers: Vec<_> = case
             .headers
             .iter()
             .map(|(name, value)| (*name, value.as_str()))
             .collect();
-        let answer = asking.ask(row.method, &row.path, &headers, &row.body);
-        let answer = answer.unwrap_or_else(|error| panic!("{}: no answer: {error}", row.what));
+        let response = caller.request(case.method, &case.path, &headers, &case.body);
+        let response = response.unwrap_or_else(|error| panic!("{}: no response: {error}", case.description));
         assert!(
-            row.statuses.contains(&answer.status),
-            "{}: answered with {}: {}",
-            row.what,
-            answer.status,
-            answer.text()
+            case.statuses.contains(&response.status),
+            "{}: unexpected status {}: {}",
+            case.description,
+            response.status,
+            response.text()
         );
-        let problem = answer.problem(row.statuses).json();
+        let problem = response.assert_problem(case.statuses).json();
         assert!(
             problem["detail"].as_str().unwrap_or_default().len() > 10,
             "{}: no detail: {problem}",
-            row.what
+            case.description
         );
-        assert_eq!(catalog(owner), before, "{}: something was changed", row.what);
+        assert_eq!(catalog(owner), before, "{}: the catalog changed", case.description);
     }
 }
 
-fn path_of(name: &str) -> String {
+fn encoded_account_path(name: &str) -> String {
     let mut path = "/api/v1/accounts/".to_owned();
     for byte in name.bytes() {
         path += &format!("%{byte:02X}");
@@ -116,81 +117,74 @@ fn path_of(name: &str) -> String {
 }
 
 #[test]
-fn what_cannot_be_read_is_refused_and_changes_nothing() {
-    let _among = among_others();
+fn rejects_malformed_requests() {
+    let _guard = concurrent_guard();
     let cluster = Cluster::start(1);
     Account::create(&cluster);
     let api = cluster.api(0);
     let account = "/api/v1/accounts/new";
     let large = format!("{{\"spec\":{{\"pad\":\"{}\"}}}}", "x".repeat(12 << 20));
     let deep = "[".repeat(100_000);
-    check(
+    assert_rejected(
         &api,
         &api,
         vec![
-            row("a body that is not JSON", "PUT", account, "enabled = true", &[400]),
-            row("half a body", "PUT", account, "{\"enabled\":", &[400]),
-            row("no body", "PUT", account, "", &[400, 422]),
-            row("bytes", "PUT", account, vec![0xff, 0xfe, 0x00], &[400]),
-            row("a list", "PUT", account, "[]", &[400, 422]),
-            row("brackets without end", "PUT", account, deep, &[400, 422]),
-            row(
-                "an unknown field",
+            case("body is not JSON", "PUT", account, "enabled = true", &[400]),
+            case("truncated body", "PUT", account, "{\"enabled\":", &[400]),
+            case("no body", "PUT", account, "", &[400, 422]),
+            case("binary body", "PUT", account, vec![0xff, 0xfe, 0x00], &[400]),
+            case("array body", "PUT", account, "[]", &[400, 422]),
+            case("deeply nested body", "PUT", account, deep, &[400, 422]),
+            case(
+                "unknown field",
                 "PUT",
                 account,
                 r#"{"spec":{"enabled":true,"homme":"/x"}}"#,
                 &[400, 422],
             ),
-            row(
-                "a wrong type",
+            case(
+                "wrong type",
                 "PUT",
                 account,
                 r#"{"spec":{"enabled":"yes"}}"#,
                 &[400, 422],
             ),
-            row("a body over the limit", "PUT", account, large, &[413]),
-            row("an unknown kind", "PUT", "/api/v1/nothing/x", r#"{"spec":{}}"#, &[404]),
-            row("no such object", "GET", "/api/v1/accounts/nobody", "", &[404]),
-            row(
+            case("oversized body", "PUT", account, large, &[413]),
+            case("unknown kind", "PUT", "/api/v1/nothing/x", r#"{"spec":{}}"#, &[404]),
+            case("no such object", "GET", "/api/v1/accounts/nobody", "", &[404]),
+            case(
                 "no such object to delete",
                 "DELETE",
                 "/api/v1/accounts/nobody",
                 "",
                 &[404],
             ),
-            row("a method that is not there", "POST", account, r#"{"spec":{}}"#, &[405]),
-            row(
-                "an unknown option",
+            case("unsupported method", "POST", account, r#"{"spec":{}}"#, &[405]),
+            case(
+                "unknown query parameter",
                 "PUT",
                 "/api/v1/accounts/new?wiat=enforced",
                 r#"{"spec":{}}"#,
                 &[400],
             ),
-            row(
-                "an option with a wrong value",
+            case(
+                "invalid query parameter value",
                 "PUT",
                 "/api/v1/accounts/new?wait=yes",
                 r#"{"spec":{}}"#,
                 &[400, 422],
             ),
-            row("a request id that is none", "PUT", account, r#"{"spec":{}}"#, &[400]).with("x-request-id", "42"),
-            row(
-                "an If-Match that is none",
-                "PUT",
-                account,
-                r#"{"spec":{}}"#,
-                &[400, 412],
-            )
-            .with("if-match", "seven"),
-            row(
-                "a close of what is no session",
+            case("invalid request ID", "PUT", account, r#"{"spec":{}}"#, &[400]).with_header("x-request-id", "42"),
+            case("invalid If-Match", "PUT", account, r#"{"spec":{}}"#, &[400, 412]).with_header("if-match", "seven"),
+            case(
+                "invalid session ID",
                 "POST",
                 "/api/v1/sessions/..%2f/close",
                 "",
                 &[400, 404],
             ),
-            row(
-                "an apply of nothing known",
+            case(
+                "apply with an unknown field",
                 "POST",
                 "/api/v1/apply",
                 r#"{"objekts":[]}"#,
@@ -198,12 +192,12 @@ fn what_cannot_be_read_is_refused_and_changes_nothing() {
             ),
         ],
     );
-    cluster.no_panics();
+    cluster.assert_no_panics();
 }
 
 #[test]
-fn a_bad_name_is_refused_with_the_reason() {
-    let _among = among_others();
+fn rejects_invalid_names() {
+    let _guard = concurrent_guard();
     let cluster = Cluster::start(1);
     let api = cluster.api(0);
     let long = "x".repeat(129);
@@ -222,33 +216,41 @@ fn a_bad_name_is_refused_with_the_reason() {
         "zero\u{200b}",
         &long,
     ];
-    let rows = names.map(|name| row("a bad name", "PUT", &path_of(name), r#"{"spec":{}}"#, &[400, 404, 422]));
-    check(&api, &api, rows.into());
-    // Names that only look dangerous are data.
+    let cases = names.map(|name| {
+        case(
+            "invalid name",
+            "PUT",
+            &encoded_account_path(name),
+            r#"{"spec":{}}"#,
+            &[400, 404, 422],
+        )
+    });
+    assert_rejected(&api, &api, cases.into());
+    // Names that merely look dangerous are accepted as data.
     for name in ["' OR 1=1 --", "%2e%2e", "<script>", "ü", "a b"] {
-        api.put(&path_of(name), &json!({})).ok();
-        assert_eq!(api.get(&path_of(name)).ok().json()["name"], name);
+        api.put(&encoded_account_path(name), &json!({})).assert_ok();
+        assert_eq!(api.get(&encoded_account_path(name)).assert_ok().json()["name"], name);
     }
 }
 
 #[test]
-fn a_value_that_cannot_be_right_is_refused() {
-    let _among = among_others();
+fn rejects_invalid_values() {
+    let _guard = concurrent_guard();
     let cluster = Cluster::start(1);
     let api = cluster.api(0);
     let account = Account::create(&cluster);
-    let put = |what, spec: Value| {
-        row(
-            what,
+    let put = |description, spec: Value| {
+        case(
+            description,
             "PUT",
             "/api/v1/accounts/new",
             json!({"spec": spec}).to_string(),
             &[400, 422],
         )
     };
-    let service = |what, spec: Value| {
-        row(
-            what,
+    let service = |description, spec: Value| {
+        case(
+            description,
             "PUT",
             "/api/v1/services/new",
             json!({"spec": spec}).to_string(),
@@ -256,182 +258,186 @@ fn a_value_that_cannot_be_right_is_refused() {
         )
     };
     let files = |folder: &str| json!({"home": {"storage": "files", "folder": folder}});
-    check(
+    assert_rejected(
         &api,
         &api,
         vec![
             put(
-                "a key that is a path",
+                "path as a key",
                 json!({"keys": [{"key": "ssh-ed25519 ../../etc/passwd"}]}),
             ),
-            put("a key of noise", json!({"keys": [{"key": "AAAA"}]})),
+            put("garbage as a key", json!({"keys": [{"key": "AAAA"}]})),
             put(
-                "two lines as a key",
+                "key with two lines",
                 json!({"keys": [{"key": "ssh-ed25519 AAAA\nssh-ed25519 BBBB"}]}),
             ),
             put(
-                "a comment with a new line",
+                "key comment with a newline",
                 json!({"keys": [{"key": "ssh-ed25519 AAAA", "comment": "a\nb"}]}),
             ),
-            put("a network that is none", json!({"allowed_networks": ["10.0.0.0/33"]})),
+            put("invalid prefix length", json!({"allowed_networks": ["10.0.0.0/33"]})),
             put(
-                "a network with bits behind",
+                "network with host bits set",
                 json!({"allowed_networks": ["10.0.0.1/8"]}),
             ),
-            put("an empty password", json!({"password": ""})),
+            put("empty password", json!({"password": ""})),
             put(
-                "a home on no storage",
+                "home on an unknown storage",
                 json!({"home": {"storage": "nowhere", "folder": "/"}}),
             ),
-            put("a home with a NUL", files("/a\u{0}b")),
+            put("home with a NUL byte", files("/a\u{0}b")),
             put(
-                "a mount at the root",
+                "mount at the root",
                 json!({"mounts": [{"path": "/", "storage": "files", "folder": "/"}]}),
             ),
             put(
-                "an unknown operation",
+                "unknown operation",
                 json!({"home": {"storage": "files", "folder": "/", "grants": [{"path": "/", "allow": ["fly"]}]}}),
             ),
             put(
-                "a grant outside its mount",
+                "grant outside its mount",
                 json!({"mounts": [{"path": "/m", "storage": "files", "folder": "/", "grants": [{"path": "/n", "allow": ["read"]}]}]}),
             ),
-            put("a pattern that is none", json!({"grants": [{"regex": "("}]})),
+            put("invalid regex", json!({"grants": [{"regex": "("}]})),
             put(
-                "one that explodes",
+                "regex that compiles too large",
                 json!({"grants": [{"regex": "((a{999}){999}){999}"}]}),
             ),
-            put("no session at all", json!({"max_sessions": 0})),
-            put("minus one session", json!({"max_sessions": -1})),
+            put("session limit of zero", json!({"max_sessions": 0})),
+            put("negative session limit", json!({"max_sessions": -1})),
             service("port 0", json!({"kind": "sftp", "port": 0})),
             service("port 65536", json!({"kind": "sftp", "port": 65_536})),
-            service("an unknown protocol", json!({"kind": "telnet", "port": 2323})),
+            service("unknown protocol", json!({"kind": "telnet", "port": 2323})),
             service(
-                "a host key that is not there",
+                "unknown host key",
                 json!({"kind": "sftp", "port": 2323, "host_keys": ["no"]}),
             ),
-            row(
-                "a relative root",
+            case(
+                "relative root",
                 "PUT",
                 "/api/v1/storages/new",
                 r#"{"spec":{"root":"srv"}}"#,
                 &[400, 422],
             ),
-            row(
-                "a root with ..",
+            case(
+                "root with ..",
                 "PUT",
                 "/api/v1/storages/new",
                 r#"{"spec":{"root":"/srv/../etc"}}"#,
                 &[400, 422],
             ),
-            row(
-                "a private key that is none",
+            case(
+                "invalid private key",
                 "PUT",
                 "/api/v1/host-keys/new",
                 r#"{"spec":{"private":"x"}}"#,
                 &[400, 422],
             ),
-            row(
-                "a role that is none",
+            case(
+                "unknown role",
                 "PUT",
                 "/api/v1/administrators/new",
                 r#"{"spec":{"role":"god"}}"#,
                 &[400, 422],
             ),
-            row(
-                "a token for nobody",
+            case(
+                "token for an unknown administrator",
                 "PUT",
                 "/api/v1/api-tokens/new",
                 r#"{"spec":{"administrator":"no"}}"#,
                 &[400, 422],
             ),
-            row("a storage in use", "DELETE", "/api/v1/storages/files", "", &[409]),
+            case("storage in use", "DELETE", "/api/v1/storages/files", "", &[409]),
         ],
     );
     drop(account);
 }
 
 #[test]
-fn a_change_of_what_was_changed_meanwhile_is_refused() {
-    let _among = among_others();
+fn enforces_preconditions() {
+    let _guard = concurrent_guard();
     let cluster = Cluster::start(1);
     let api = cluster.api(0);
     let account = Account::create(&cluster);
-    let first = api.get(&account.path()).ok();
+    let first = api.get(&account.api_path()).assert_ok();
     let tag = first.header("etag").expect("no ETag").to_owned();
     let changed = json!({"enabled": false});
-    let path = account.path();
-    check(
+    let path = account.api_path();
+    assert_rejected(
         &api,
         &api,
         vec![
-            row(
-                "a wrong If-Match",
+            case(
+                "stale If-Match",
                 "PUT",
                 &path,
                 json!({"spec": changed}).to_string(),
                 &[412],
             )
-            .with("if-match", "\"1\""),
-            row("a wrong If-Match on delete", "DELETE", &path, "", &[412]).with("if-match", "\"1\""),
-            row(
-                "a create of what exists",
+            .with_header("if-match", "\"1\""),
+            case("stale If-Match on delete", "DELETE", &path, "", &[412]).with_header("if-match", "\"1\""),
+            case(
+                "create of an existing object",
                 "PUT",
                 &path,
                 json!({"spec": changed}).to_string(),
                 &[412],
             )
-            .with("if-none-match", "*"),
-            row(
-                "a change of what does not exist",
+            .with_header("if-none-match", "*"),
+            case(
+                "update of a missing object",
                 "PUT",
                 "/api/v1/accounts/no",
                 r#"{"spec":{}}"#,
                 &[404, 412],
             )
-            .with("if-match", "*"),
+            .with_header("if-match", "*"),
         ],
     );
-    let answer = api.put_with(&path, &[("if-match", &tag)], &changed).ok();
-    assert_ne!(answer.header("etag"), Some(tag.as_str()));
-    api.put_with(&path, &[("if-match", &tag)], &changed).problem(&[412]);
+    let response = api.put_with_headers(&path, &[("if-match", &tag)], &changed).assert_ok();
+    assert_ne!(response.header("etag"), Some(tag.as_str()));
+    api.put_with_headers(&path, &[("if-match", &tag)], &changed)
+        .assert_problem(&[412]);
     assert_eq!(api.get(&path).json()["spec"]["enabled"], false);
 }
 
 #[test]
-fn every_route_asks_for_a_token_and_for_its_role() {
-    let _among = among_others();
+fn requires_valid_token_and_sufficient_role() {
+    let _guard = concurrent_guard();
     let cluster = Cluster::start(1);
     let owner = cluster.api(0);
-    let (viewer, operator) = (with_role(&cluster, "viewer"), with_role(&cluster, "operator"));
+    let (viewer, operator) = (
+        client_with_role(&cluster, "viewer"),
+        client_with_role(&cluster, "operator"),
+    );
     let writes = |kind: &str| {
-        row(
+        case(
             "a write",
             "PUT",
-            &format!("{}/new", collection(kind)),
+            &format!("{}/new", collection_path(kind)),
             r#"{"spec":{}}"#,
             &[403],
         )
     };
-    check(&owner, &viewer, KINDS.map(writes).into());
-    check(&owner, &operator, KINDS[1..].iter().map(|kind| writes(kind)).collect());
+    assert_rejected(&owner, &viewer, KINDS.map(writes).into());
+    assert_rejected(&owner, &operator, KINDS[1..].iter().map(|kind| writes(kind)).collect());
     let smuggled = json!({"objects": [{"kind": "administrator", "name": "mallory", "spec": {"role": "owner"}}]});
-    check(
+    assert_rejected(
         &owner,
         &operator,
         vec![
-            row(
-                "an owner made by an apply",
+            case(
+                "owner created through apply",
                 "POST",
                 "/api/v1/apply",
                 smuggled.to_string(),
                 &[403],
             ),
-            row("a join token", "POST", "/api/v1/join-tokens", "", &[403]),
-            row("a removal of a node", "DELETE", "/api/v1/nodes/1", "", &[403]),
+            case("join token creation", "POST", "/api/v1/join-tokens", "", &[403]),
+            case("node removal", "DELETE", "/api/v1/nodes/1", "", &[403]),
         ],
     );
-    operator.put("/api/v1/accounts/by-operator", &json!({})).ok();
+    operator.put("/api/v1/accounts/by-operator", &json!({})).assert_ok();
     assert_eq!(viewer.get("/api/v1/accounts/by-operator").status, 200);
     let good = cluster.token.clone();
     let mut flipped = good.clone();
@@ -445,18 +451,18 @@ fn every_route_asks_for_a_token_and_for_its_role() {
         Some("../../etc/passwd"),
         Some(&good[..20]),
     ];
-    // The more wrong tokens come from an address, the later they are answered: these wait together.
+    // Responses are delayed more with each invalid token from an address, so send these concurrently.
     std::thread::scope(|scope| {
         for token in cases {
-            let asking = owner.with_token(token).with_limit(Duration::from_secs(10));
+            let caller = owner.with_token(token).with_timeout(Duration::from_secs(10));
             let owner = &owner;
             scope.spawn(move || {
-                let reads = KINDS.map(|kind| row("a read", "GET", &collection(kind), "", &[401, 429]));
-                check(owner, &asking, reads.into_iter().take(2).collect());
-                check(
+                let reads = KINDS.map(|kind| case("a read", "GET", &collection_path(kind), "", &[401, 429]));
+                assert_rejected(owner, &caller, reads.into_iter().take(2).collect());
+                assert_rejected(
                     owner,
-                    &asking,
-                    vec![row(
+                    &caller,
+                    vec![case(
                         "a write",
                         "PUT",
                         "/api/v1/accounts/new",
@@ -467,31 +473,31 @@ fn every_route_asks_for_a_token_and_for_its_role() {
             });
         }
     });
-    check(
+    assert_rejected(
         &owner,
         &owner.with_token(None),
         vec![
-            row("a header of another kind", "GET", "/api/v1/accounts", "", &[401])
-                .with("authorization", "AWS4-HMAC-SHA256 Credential=crushadmin/"),
-            row("two tokens", "GET", "/api/v1/accounts", "", &[401])
-                .with("authorization", &format!("Bearer {good}"))
-                .with("authorization", "Bearer argosy_x"),
-            row(
-                "a token in the query",
+            case("other authorization scheme", "GET", "/api/v1/accounts", "", &[401])
+                .with_header("authorization", "AWS4-HMAC-SHA256 Credential=crushadmin/"),
+            case("two tokens", "GET", "/api/v1/accounts", "", &[401])
+                .with_header("authorization", &format!("Bearer {good}"))
+                .with_header("authorization", "Bearer argosy_x"),
+            case(
+                "token in the query string",
                 "GET",
                 &format!("/api/v1/accounts?token={good}"),
                 "",
                 &[401],
             ),
-            row(
-                "a path that ends elsewhere",
+            case(
+                "path traversal with ..;",
                 "GET",
                 "/health/live/..;/api/v1/accounts",
                 "",
                 &[401, 404],
             ),
-            row(
-                "a path with ..",
+            case(
+                "path traversal with ..",
                 "GET",
                 "/health/live/../../api/v1/accounts",
                 "",

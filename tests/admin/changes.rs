@@ -1,54 +1,54 @@
-//! How changes are made by the admin API: once, together, and seen by the next read on any node.
+//! Tests that admin API changes are idempotent, atomic and visible to the next read on any node.
 
 use serde_json::{Value, json};
 
-use crate::support::{Account, Login, shared};
+use crate::support::{Account, Login, shared_cluster};
 
 #[test]
-fn a_repeated_request_is_made_once_and_another_body_under_its_id_is_refused() {
-    let shared = shared();
+fn request_id_makes_change_idempotent() {
+    let shared = shared_cluster();
     let account = Account::new(&shared);
     let id = "00112233445566778899aabbccddee01";
     let spec = json!({"enabled": true, "home": account.spec["home"]});
     let first = shared
         .api(0)
-        .put_with(&account.path(), &[("x-request-id", id)], &spec)
-        .ok()
+        .put_with_headers(&account.api_path(), &[("x-request-id", id)], &spec)
+        .assert_ok()
         .revision();
-    for at in [0, 1, 2] {
+    for node in [0, 1, 2] {
         let again = shared
-            .api(at)
-            .put_with(&account.path(), &[("x-request-id", id)], &spec)
-            .ok();
-        assert_eq!(again.revision(), first, "at node {at}");
+            .api(node)
+            .put_with_headers(&account.api_path(), &[("x-request-id", id)], &spec)
+            .assert_ok();
+        assert_eq!(again.revision(), first, "at node {node}");
     }
     let other = json!({"enabled": false, "home": account.spec["home"]});
     shared
         .api(1)
-        .put_with(&account.path(), &[("x-request-id", id)], &other)
-        .problem(&[422]);
-    assert_eq!(shared.api(2).get(&account.path()).json()["spec"]["enabled"], true);
-    // Once the object was changed by others, the old request is still the old request.
-    shared.api(0).put(&account.path(), &other).ok();
+        .put_with_headers(&account.api_path(), &[("x-request-id", id)], &other)
+        .assert_problem(&[422]);
+    assert_eq!(shared.api(2).get(&account.api_path()).json()["spec"]["enabled"], true);
+    // A retry still returns the original result after another request has changed the object.
+    shared.api(0).put(&account.api_path(), &other).assert_ok();
     let late = shared
         .api(2)
-        .put_with(&account.path(), &[("x-request-id", id)], &spec)
-        .ok();
+        .put_with_headers(&account.api_path(), &[("x-request-id", id)], &spec)
+        .assert_ok();
     assert_eq!(late.revision(), first);
-    assert_eq!(shared.api(2).get(&account.path()).json()["spec"]["enabled"], false);
+    assert_eq!(shared.api(2).get(&account.api_path()).json()["spec"]["enabled"], false);
 }
 
 #[test]
-fn a_patch_changes_what_it_names_and_is_refused_where_it_names_what_can_only_be_read() {
-    let shared = shared();
+fn patch_merges_fields_and_rejects_read_only_ones() {
+    let shared = shared_cluster();
     let account = Account::create(&shared);
-    let patch = |at: usize, body: &Value| {
-        let answer = shared
-            .api(at)
-            .ask("PATCH", &account.path(), &[], body.to_string().as_bytes());
-        answer.unwrap_or_else(|error| panic!("{body}: {error}"))
+    let patch = |node: usize, body: &Value| {
+        let response = shared
+            .api(node)
+            .request("PATCH", &account.api_path(), &[], body.to_string().as_bytes());
+        response.unwrap_or_else(|error| panic!("{body}: {error}"))
     };
-    let made = patch(1, &json!({"spec": {"max_sessions": 3}})).ok().revision();
+    let revision = patch(1, &json!({"spec": {"max_sessions": 3}})).assert_ok().revision();
     for (body, field) in [
         (json!({"spec": {"max_sessions": 4}, "revision": 1}), "revision"),
         (
@@ -56,25 +56,25 @@ fn a_patch_changes_what_it_names_and_is_refused_where_it_names_what_can_only_be_
             "spec.password_set",
         ),
     ] {
-        let problem = patch(2, &body).problem(&[422]).json();
+        let problem = patch(2, &body).assert_problem(&[422]).json();
         assert_eq!(problem["field"], field);
-        assert!(problem["detail"].as_str().unwrap().contains("read only"), "{problem}");
+        assert!(problem["detail"].as_str().unwrap().contains("read-only"), "{problem}");
     }
-    let kept = shared.api(0).get(&account.path()).ok().json();
+    let stored = shared.api(0).get(&account.api_path()).assert_ok().json();
     assert_eq!(
-        (&kept["revision"], &kept["spec"]["max_sessions"]),
-        (&json!(made), &json!(3))
+        (&stored["revision"], &stored["spec"]["max_sessions"]),
+        (&json!(revision), &json!(3))
     );
     let login = Login::new(&shared, &account, 2);
     assert!(
-        login.works() && login.by_password().works(),
-        "what was not named stayed"
+        login.succeeds() && login.with_password().succeeds(),
+        "the patch changed credentials that it did not mention"
     );
 }
 
 #[test]
-fn several_objects_are_changed_together_or_not_at_all() {
-    let shared = shared();
+fn apply_is_atomic() {
+    let shared = shared_cluster();
     let (one, two) = (Account::new(&shared), Account::new(&shared));
     let object = |account: &Account, storage: &str| json!({"kind": "account", "name": account.name, "spec": {"home": {"storage": storage, "folder": "/x"}}});
     let api = shared.api(1);
@@ -82,64 +82,75 @@ fn several_objects_are_changed_together_or_not_at_all() {
         "/api/v1/apply",
         &json!({"objects": [object(&one, "files"), object(&two, "nowhere")]}),
     )
-    .problem(&[422]);
-    assert_eq!(api.get(&one.path()).status, 404);
+    .assert_problem(&[422]);
+    assert_eq!(api.get(&one.api_path()).status, 404);
     api.post(
         "/api/v1/apply",
         &json!({"objects": [object(&one, "files"), object(&two, "files")]}),
     )
-    .ok();
-    assert_eq!(shared.api(2).get(&one.path()).status, 200);
+    .assert_ok();
+    assert_eq!(shared.api(2).get(&one.api_path()).status, 200);
     let deletes = json!([{"kind": "account", "name": one.name}, {"kind": "account", "name": two.name}]);
     api.post("/api/v1/apply", &json!({"objects": [], "deletes": deletes}))
-        .ok();
-    assert_eq!(shared.api(0).get(&two.path()).status, 404);
+        .assert_ok();
+    assert_eq!(shared.api(0).get(&two.api_path()).status, 404);
 }
 
 #[test]
-fn a_token_ends_with_its_administrator_on_every_node() {
-    let shared = shared();
+fn disabling_administrator_revokes_token_on_all_nodes() {
+    let shared = shared_cluster();
     let api = shared.api(0);
     let name = "ends-soon";
     let administrator = format!("/api/v1/administrators/{name}");
-    api.put(&administrator, &json!({"role": "operator"})).ok();
-    let made = api
+    api.put(&administrator, &json!({"role": "operator"})).assert_ok();
+    let revision = api
         .put(&format!("/api/v1/api-tokens/{name}"), &json!({"administrator": name}))
-        .ok()
+        .assert_ok()
         .json();
-    let secret = made["secrets"][0]["secret"].as_str().unwrap().to_owned();
-    for at in [0, 1, 2] {
+    let secret = revision["secrets"][0]["secret"].as_str().unwrap().to_owned();
+    for node in [0, 1, 2] {
         assert_eq!(
-            shared.api(at).with_token(Some(&secret)).get("/api/v1/accounts").status,
+            shared
+                .api(node)
+                .with_token(Some(&secret))
+                .get("/api/v1/accounts")
+                .status,
             200
         );
     }
     let change = format!("{administrator}?wait=enforced");
     api.put(&change, &json!({"role": "operator", "enabled": false}))
-        .enforced();
-    for at in [0, 1, 2] {
+        .assert_enforced();
+    for node in [0, 1, 2] {
         shared
-            .api(at)
+            .api(node)
             .with_token(Some(&secret))
             .get("/api/v1/accounts")
-            .problem(&[401]);
+            .assert_problem(&[401]);
     }
-    api.delete(&format!("/api/v1/api-tokens/{name}")).ok();
-    api.delete(&administrator).ok();
+    api.delete(&format!("/api/v1/api-tokens/{name}")).assert_ok();
+    api.delete(&administrator).assert_ok();
 }
 
 #[test]
-fn a_read_sees_a_change_that_another_node_has_just_answered() {
-    let shared = shared();
+fn reads_see_writes_acknowledged_by_other_nodes() {
+    let shared = shared_cluster();
     let account = Account::new(&shared);
     for round in 1..=20_u32 {
         let (writer, reader) = (round as usize % 3, (round as usize + 1) % 3);
         let spec = json!({"max_sessions": round});
-        let revision = shared.api(writer).put(&account.path(), &spec).ok().revision();
-        let seen = shared.api(reader).get(&account.path()).ok().json();
-        assert_eq!(seen["spec"]["max_sessions"], round);
-        let local = format!("{}?consistency=local&min_revision={revision}", account.path());
+        let revision = shared
+            .api(writer)
+            .put(&account.api_path(), &spec)
+            .assert_ok()
+            .revision();
+        let object = shared.api(reader).get(&account.api_path()).assert_ok().json();
+        assert_eq!(object["spec"]["max_sessions"], round);
+        let local = format!("{}?consistency=local&min_revision={revision}", account.api_path());
         let other = (round as usize + 2) % 3;
-        assert_eq!(shared.api(other).get(&local).ok().json()["spec"]["max_sessions"], round);
+        assert_eq!(
+            shared.api(other).get(&local).assert_ok().json()["spec"]["max_sessions"],
+            round
+        );
     }
 }

@@ -1,20 +1,20 @@
-//! What administrators do outside the catalog stands in the journal, with who, from where, and what became of it.
+//! Tests that administrative actions outside the catalog are journaled with their actor, source and outcome.
 
 use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use crate::support::{Account, Cluster, Login, among_others, eventually, limits};
+use crate::support::{Account, Cluster, Login, concurrent_guard, eventually, limits};
 
-/// All events in the journal of node `at`.
-pub fn journal(cluster: &Cluster, at: usize) -> Vec<Value> {
-    let folder = cluster.nodes[at].data.join("events");
+/// Returns all events in the journal of `node`.
+pub fn read_journal(cluster: &Cluster, node: usize) -> Vec<Value> {
+    let folder = cluster.nodes[node].data_dir.join("events");
     let mut events = Vec::new();
     for entry in std::fs::read_dir(folder).unwrap() {
         let text = std::fs::read_to_string(entry.unwrap().path()).unwrap();
-        let whole = text.rfind('\n').map_or(0, |end| end + 1);
+        let complete_len = text.rfind('\n').map_or(0, |end| end + 1);
         events.extend(
-            text[..whole]
+            text[..complete_len]
                 .lines()
                 .map(|line| serde_json::from_str::<Value>(line).unwrap()),
         );
@@ -23,10 +23,12 @@ pub fn journal(cluster: &Cluster, at: usize) -> Vec<Value> {
 }
 
 #[track_caller]
-fn check(events: &[Value], number: u64, name: &str, outcome: &str, fields: &Value) {
+fn assert_event(events: &[Value], number: u64, name: &str, outcome: &str, fields: &Value) {
     let found = events.iter().find(|event| {
-        let fits = |(key, value): (&String, &Value)| event[key] == *value;
-        event["number"] == number && event["outcome"] == outcome && fields.as_object().unwrap().iter().all(fits)
+        let field_matches = |(key, value): (&String, &Value)| event[key] == *value;
+        event["number"] == number
+            && event["outcome"] == outcome
+            && fields.as_object().unwrap().iter().all(field_matches)
     });
     let found = found.unwrap_or_else(|| panic!("no event {number} {outcome} with {fields}: {events:#?}"));
     assert_eq!(found["event"], name);
@@ -36,76 +38,85 @@ fn check(events: &[Value], number: u64, name: &str, outcome: &str, fields: &Valu
         "{found}"
     );
     let from = found["from"].as_str().unwrap();
-    let peer = from.parse::<std::net::SocketAddr>().is_ok();
-    assert!(peer || from == "local socket", "{found}");
+    let is_address = from.parse::<std::net::SocketAddr>().is_ok();
+    assert!(is_address || from == "local socket", "{found}");
     assert_eq!(found["reason"].is_string(), outcome == "error", "{found}");
 }
 
 #[test]
-fn what_is_done_outside_the_catalog_is_written_down() {
-    let _among = among_others();
+fn administrative_actions_are_journaled() {
+    let _guard = concurrent_guard();
     let cluster = Cluster::start(2);
     let api = cluster.api(0);
 
     let account = Account::create(&cluster);
-    account.plant_long("long", 64 << 20);
+    account.write_sparse_file("long", 64 << 20);
     let login = Login::new(&cluster, &account, 1);
-    let mut reader = login.talk("slow_get.py", json!({"path": "/long"}));
+    let mut reader = login.spawn_python("slow_get.py", json!({"path": "/long"}));
     reader.expect("bytes");
-    let session = eventually("a session on the second node", limits::START, || {
-        let list = api.get("/api/v1/sessions").ok().json();
+    let session = eventually("the session on the second node is listed", limits::START, || {
+        let list = api.get("/api/v1/sessions").assert_ok().json();
         list["sessions"][0]["id"]
             .as_str()
             .map(str::to_owned)
             .ok_or(list.to_string())
     });
-    api.ask("POST", &format!("/api/v1/sessions/{session}/close"), &[], b"")
+    api.request("POST", &format!("/api/v1/sessions/{session}/close"), &[], b"")
         .unwrap()
-        .ok();
-    let nobody = "0".repeat(32);
+        .assert_ok();
+    let unknown_id = "0".repeat(32);
     let missing = api
-        .ask("POST", &format!("/api/v1/sessions/{nobody}/close"), &[], b"")
+        .request("POST", &format!("/api/v1/sessions/{unknown_id}/close"), &[], b"")
         .unwrap();
-    missing.problem(&[404]);
+    missing.assert_problem(&[404]);
 
-    let token = api.post("/api/v1/join-tokens", &json!({"ttl": "77s"})).ok().json();
-    api.ask("POST", "/api/v1/nodes/n2/transfer-leader", &[], b"")
+    let token = api
+        .post("/api/v1/join-tokens", &json!({"ttl": "77s"}))
+        .assert_ok()
+        .json();
+    api.request("POST", "/api/v1/nodes/n2/transfer-leader", &[], b"")
         .unwrap()
-        .ok();
+        .assert_ok();
     cluster.wait_voters(2);
-    api.ask("POST", "/api/v1/nodes/n9/transfer-leader", &[], b"")
+    api.request("POST", "/api/v1/nodes/n9/transfer-leader", &[], b"")
         .unwrap()
-        .problem(&[404]);
-    api.delete("/api/v1/nodes/n9").problem(&[404]);
-    api.with_limit(Duration::from_secs(30)).delete("/api/v1/nodes/n2").ok();
-    // Its clients have their time, as whenever a node stops.
-    eventually("the removed node stops in order", limits::START, || {
-        let events = journal(&cluster, 1);
+        .assert_problem(&[404]);
+    api.delete("/api/v1/nodes/n9").assert_problem(&[404]);
+    api.with_timeout(Duration::from_secs(30))
+        .delete("/api/v1/nodes/n2")
+        .assert_ok();
+    // A removed node drains its clients, as in any other shutdown.
+    eventually("the removed node shuts down gracefully", limits::START, || {
+        let events = read_journal(&cluster, 1);
         let mut stopped = events.iter().filter(|event| event["event"] == "node-stopped");
-        let is_told = stopped.any(|event| event["reason"].as_str().is_some_and(|why| why.contains("not a member")));
-        is_told.then_some(()).ok_or_else(|| format!("{events:?}"))
+        let has_stopped = stopped.any(|event| {
+            event["reason"]
+                .as_str()
+                .is_some_and(|reason| reason.contains("not a member"))
+        });
+        has_stopped.then_some(()).ok_or_else(|| format!("{events:?}"))
     });
 
-    let events = journal(&cluster, 0);
-    check(
+    let events = read_journal(&cluster, 0);
+    assert_event(
         &events,
         42,
         "join-token-issued",
         "success",
         &json!({"valid_seconds": 77}),
     );
-    check(&events, 43, "node-removed", "error", &json!({"target": "n9"}));
-    check(&events, 43, "node-removed", "success", &json!({"target": "n2"}));
-    check(&events, 44, "leadership-moved", "error", &json!({"target": "n9"}));
-    check(&events, 44, "leadership-moved", "success", &json!({"target": "n2"}));
-    check(
+    assert_event(&events, 43, "node-removed", "error", &json!({"target": "n9"}));
+    assert_event(&events, 43, "node-removed", "success", &json!({"target": "n2"}));
+    assert_event(&events, 44, "leadership-moved", "error", &json!({"target": "n9"}));
+    assert_event(&events, 44, "leadership-moved", "success", &json!({"target": "n2"}));
+    assert_event(
         &events,
         45,
         "session-close-requested",
         "error",
-        &json!({"session": nobody, "target": null}),
+        &json!({"session": unknown_id, "target": null}),
     );
-    check(
+    assert_event(
         &events,
         45,
         "session-close-requested",
@@ -115,6 +126,6 @@ fn what_is_done_outside_the_catalog_is_written_down() {
     let text = format!("{events:?}");
     assert!(
         !text.contains(token["token"].as_str().unwrap()),
-        "a join token stands in the journal"
+        "the journal contains a join token"
     );
 }

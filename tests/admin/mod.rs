@@ -1,4 +1,4 @@
-//! The admin API.
+//! Tests of the admin API.
 
 mod api;
 mod changes;

@@ -1,17 +1,17 @@
-//! Who may use which route of the admin API: every route that a node documents, tried as nobody and in every role.
+//! Tests the authorization of every documented admin API route, anonymously and with each role.
 //!
-//! The table here is written by hand and stands apart from the one that the node enforces.
+//! The expected roles are written by hand, independently of the table that the node enforces.
 
 use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
 
-use crate::support::{Api, Cluster, among_others, collection};
+use crate::support::{AdminClient, Cluster, collection_path, concurrent_guard};
 
-/// Roles from the least to the most.
+/// Roles in order of increasing privilege. `nobody` is an unauthenticated caller.
 const ROLES: [&str; 4] = ["nobody", "viewer", "operator", "owner"];
 
-/// Who may change objects of a kind; every viewer may read them.
+/// Each kind with the minimum role that may modify it. Viewers may read all kinds.
 const KINDS: [(&str, &str); 12] = [
     ("account", "operator"),
     ("group", "operator"),
@@ -27,8 +27,8 @@ const KINDS: [(&str, &str); 12] = [
     ("settings", "owner"),
 ];
 
-/// All other routes, each with the least role that may use it.
-const OTHERS: [(&str, &str, &str); 19] = [
+/// All other routes, each with the minimum role that may use it.
+const OTHER_ROUTES: [(&str, &str, &str); 19] = [
     ("GET", "/health/live", "nobody"),
     ("GET", "/health/ready", "nobody"),
     ("GET", "/health/cluster", "nobody"),
@@ -50,41 +50,41 @@ const OTHERS: [(&str, &str, &str); 19] = [
     ("POST", "/api/v1/join-tokens", "owner"),
 ];
 
-fn golden() -> Vec<(String, String, &'static str)> {
-    let mut rows: Vec<_> = OTHERS
+fn expected_routes() -> Vec<(String, String, &'static str)> {
+    let mut rows: Vec<_> = OTHER_ROUTES
         .into_iter()
         .map(|(method, path, role)| (method.to_owned(), path.to_owned(), role))
         .collect();
     for (kind, writer) in KINDS {
-        let list = collection(kind);
-        let one = format!("{list}/{{name}}");
+        let list = collection_path(kind);
+        let item = format!("{list}/{{name}}");
         rows.push(("GET".to_owned(), list, "viewer"));
-        rows.push(("GET".to_owned(), one.clone(), "viewer"));
+        rows.push(("GET".to_owned(), item.clone(), "viewer"));
         for method in ["PUT", "PATCH", "DELETE"] {
-            rows.push((method.to_owned(), one.clone(), writer));
+            rows.push((method.to_owned(), item.clone(), writer));
         }
     }
     rows
 }
 
-/// An administrator of this role, with a token of its own.
-fn with_role(api: &Api, role: &str) -> Api {
+/// Creates an administrator with `role` and returns a client that uses its token.
+fn client_with_role(api: &AdminClient, role: &str) -> AdminClient {
     let name = format!("a-{role}");
     api.put(&format!("/api/v1/administrators/{name}"), &json!({"role": role}))
-        .ok();
-    let made = api
+        .assert_ok();
+    let created = api
         .put(&format!("/api/v1/api-tokens/{name}"), &json!({"administrator": name}))
-        .ok()
+        .assert_ok()
         .json();
-    api.with_token(Some(made["secrets"][0]["secret"].as_str().unwrap()))
+    api.with_token(Some(created["secrets"][0]["secret"].as_str().unwrap()))
 }
 
 #[test]
-fn every_route_answers_each_role_as_the_table_says() {
-    let _among = among_others();
+fn every_route_requires_expected_role() {
+    let _guard = concurrent_guard();
     let cluster = Cluster::start(1);
     let owner = cluster.api(0);
-    let document: Value = owner.get("/api/v1/openapi.json").ok().json();
+    let document: Value = owner.get("/api/v1/openapi.json").assert_ok().json();
     let documented: BTreeSet<(String, String)> = document["paths"]
         .as_object()
         .unwrap()
@@ -94,36 +94,42 @@ fn every_route_answers_each_role_as_the_table_says() {
             methods.map(|method| (method.to_ascii_uppercase(), path.clone()))
         })
         .collect();
-    let told: BTreeSet<_> = golden().into_iter().map(|(method, path, _)| (method, path)).collect();
+    let expected: BTreeSet<_> = expected_routes()
+        .into_iter()
+        .map(|(method, path, _)| (method, path))
+        .collect();
     assert_eq!(
-        documented, told,
-        "a route is missing from the table of this test, or from the node"
+        documented, expected,
+        "the documented routes differ from this test's table"
     );
 
     let callers = ROLES.map(|role| match role {
         "nobody" => owner.with_token(None),
-        role => with_role(&owner, role),
+        role => client_with_role(&owner, role),
     });
-    for (method, path, least) in golden() {
-        // Nobody and nothing has these names, so that what is allowed does no harm.
-        let asked = path
+    for (method, path, min_role) in expected_routes() {
+        // No object has these names, so permitted requests change nothing.
+        let uri = path
             .replace("{name}", "nobody")
             .replace("{id}", &"0".repeat(32))
             .replace("{revision}", "1");
-        // A watch would not end.
-        let asked = if path.ends_with("/watch") {
-            format!("{asked}?kinds=robot")
+        // A valid watch request would never finish.
+        let uri = if path.ends_with("/watch") {
+            format!("{uri}?kinds=robot")
         } else {
-            asked
+            uri
         };
         for (role, api) in ROLES.into_iter().zip(&callers) {
-            let answer = api.ask(&method, &asked, &[], b"").unwrap();
+            let response = api.request(&method, &uri, &[], b"").unwrap();
             let rank = |role: &str| ROLES.iter().position(|known| *known == role).unwrap();
-            let told = format!("{role}: {method} {asked}: {} {}", answer.status, answer.text());
-            match (rank(role) >= rank(least), role) {
-                (true, _) => assert!(![401, 403].contains(&answer.status) && answer.status < 500, "{told}"),
-                (false, "nobody") => assert_eq!(answer.status, 401, "{told}"),
-                (false, _) => assert_eq!(answer.status, 403, "{told}"),
+            let context = format!("{role}: {method} {uri}: {} {}", response.status, response.text());
+            match (rank(role) >= rank(min_role), role) {
+                (true, _) => assert!(
+                    ![401, 403].contains(&response.status) && response.status < 500,
+                    "{context}"
+                ),
+                (false, "nobody") => assert_eq!(response.status, 401, "{context}"),
+                (false, _) => assert_eq!(response.status, 403, "{context}"),
             }
         }
     }

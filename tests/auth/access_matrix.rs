@@ -1,178 +1,183 @@
-//! The golden access matrix (`tests/matrix/access.json`), run over SFTP, SCP, FTP, both kinds of FTPS, HTTP and HTTPS
-//! with real processes; and the folder that is shared by two groups, changed while its members are signed in.
+//! Runs the golden access matrix (`tests/matrix/access.json`) over SFTP, SCP, FTP, both kinds of FTPS, HTTP and HTTPS
+//! against real nodes. Also tests changes to a shared folder's groups while their members are logged in.
 //!
-//! The unit test of `access` holds the same table against the decision itself.
+//! A unit test in `access` checks the same matrix against the permission logic directly.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use serde_json::{Value, json};
 
-use crate::support::account::{key, public};
-use crate::support::stream::Talk;
-use crate::support::{Account, Cluster, Login, Service, limits, shared};
+use crate::support::account::{public_key, test_key};
+use crate::support::background::BackgroundClient;
+use crate::support::{Account, Cluster, Login, Service, limits, shared_cluster};
 
 const MATRIX: &str = include_str!("../matrix/access.json");
 
-/// What must lie at a path before an operation is tried there.
+/// State that a path must be in before an operation is attempted on it.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Before {
+enum Precondition {
     File,
     Folder,
-    Nothing,
+    Absent,
 }
 
-/// Every operation with what it needs to find.
-const OPERATIONS: [(&str, Before); 11] = [
-    ("read", Before::File),
-    ("list", Before::Folder),
-    ("write", Before::Nothing),
-    ("overwrite", Before::File),
-    ("append", Before::File),
-    ("rename", Before::File),
-    ("delete", Before::File),
-    ("mkdir", Before::Nothing),
-    ("rmdir", Before::Folder),
-    ("set-attributes", Before::File),
-    ("links", Before::Nothing),
+/// Each operation with its precondition.
+const OPERATIONS: [(&str, Precondition); 11] = [
+    ("read", Precondition::File),
+    ("list", Precondition::Folder),
+    ("write", Precondition::Absent),
+    ("overwrite", Precondition::File),
+    ("append", Precondition::File),
+    ("rename", Precondition::File),
+    ("delete", Precondition::File),
+    ("mkdir", Precondition::Absent),
+    ("rmdir", Precondition::Folder),
+    ("set-attributes", Precondition::File),
+    ("links", Precondition::Absent),
 ];
 
-/// The protocols, each with what it can ask for; nothing named: all.
-const OVER: [(&str, &[&str]); 2] = [("sftp", &[]), ("scp", &["read", "list", "write", "overwrite", "mkdir"])];
+/// Each SSH protocol with the operations that it supports. An empty list means all.
+const SSH_PROTOCOLS: [(&str, &[&str]); 2] = [("sftp", &[]), ("scp", &["read", "list", "write", "overwrite", "mkdir"])];
 
-/// An account that is described here rather than by the rig.
-fn known(cluster: &Cluster, name: &str, spec: &Value) -> Account {
+/// Creates an account from `spec` instead of the default test spec, and adds a key and a password.
+fn create_account(cluster: &Cluster, name: &str, spec: &Value) -> Account {
     let mut spec = spec.clone();
-    spec["keys"] = json!([{"key": public(key(0))}]);
+    spec["keys"] = json!([{"key": public_key(test_key(0))}]);
     let password = format!("the password of {name}");
     spec["password"] = json!(password);
     let account = Account {
         name: name.to_owned(),
         password,
-        key: key(0).to_owned(),
+        key: test_key(0).to_owned(),
         spec,
         home: cluster.path("files").join("matrix").join(name),
     };
-    account.tell(cluster, 0);
+    account.put(cluster, 0);
     account
 }
 
-fn tell(cluster: &Cluster, kind: &str, name: &str, spec: &Value) {
-    let path = format!("{}/{name}?wait=enforced&timeout=10s", crate::support::collection(kind));
-    cluster.api(0).put(&path, spec).enforced();
+fn put_object(cluster: &Cluster, kind: &str, name: &str, spec: &Value) {
+    let path = format!(
+        "{}/{name}?wait=enforced&timeout=10s",
+        crate::support::collection_path(kind)
+    );
+    cluster.api(0).put(&path, spec).assert_enforced();
 }
 
-/// Where each mount of an account leads, longest place first: its own before its groups'.
+/// Returns an account's mounts as (virtual path, storage folder), longest path first. The account's own mounts take
+/// precedence over those of its groups.
 fn mounts(objects: &BTreeMap<(String, String), Value>, spec: &Value) -> Vec<(String, String)> {
     let mut found = Vec::new();
-    let mut add = |mount: &Value, at: &str| {
+    let mut add = |mount: &Value, mount_path: &str| {
         let folder = mount["folder"].as_str().unwrap().to_owned();
-        if !found.iter().any(|(known, _)| known == at) {
-            found.push((at.to_owned(), folder));
+        if !found.iter().any(|(existing, _)| existing == mount_path) {
+            found.push((mount_path.to_owned(), folder));
         }
     };
     if spec["home"].is_object() {
         add(&spec["home"], "/");
     }
     let list = |value: &Value| value.as_array().cloned().unwrap_or_default();
-    let mut open = vec![spec.clone()];
-    while !open.is_empty() {
-        let now = open.remove(0);
-        for mount in list(&now["mounts"]) {
+    let mut pending = vec![spec.clone()];
+    while !pending.is_empty() {
+        let current = pending.remove(0);
+        for mount in list(&current["mounts"]) {
             add(&mount, mount["path"].as_str().unwrap());
         }
-        for group in list(&now["groups"]) {
-            open.push(objects[&("group".to_owned(), group.as_str().unwrap().to_owned())].clone());
+        for group in list(&current["groups"]) {
+            pending.push(objects[&("group".to_owned(), group.as_str().unwrap().to_owned())].clone());
         }
     }
-    found.sort_by_key(|(at, _)| std::cmp::Reverse(at.len()));
+    found.sort_by_key(|(mount_path, _)| std::cmp::Reverse(mount_path.len()));
     found
 }
 
-fn on_disk(root: &Path, mounts: &[(String, String)], path: &str) -> PathBuf {
-    let holds = |at: &str| at == "/" || path == at || path.starts_with(&format!("{at}/"));
-    let (at, folder) = mounts.iter().find(|(at, _)| holds(at)).unwrap();
-    let below = path[at.len()..].trim_start_matches('/');
-    root.join(folder.trim_start_matches('/')).join(below)
+fn resolve_on_disk(root: &Path, mounts: &[(String, String)], path: &str) -> PathBuf {
+    let covers =
+        |mount_path: &str| mount_path == "/" || path == mount_path || path.starts_with(&format!("{mount_path}/"));
+    let (mount_path, folder) = mounts.iter().find(|(mount_path, _)| covers(mount_path)).unwrap();
+    let relative = path[mount_path.len()..].trim_start_matches('/');
+    root.join(folder.trim_start_matches('/')).join(relative)
 }
 
-fn prepare(at: &Path, before: Before) {
-    let _ = std::fs::remove_dir_all(at);
-    let _ = std::fs::remove_file(at);
-    let _ = std::fs::remove_file(format!("{}-moved", at.display()));
-    std::fs::create_dir_all(at.parent().unwrap()).unwrap();
-    match before {
-        Before::File => std::fs::write(at, b"before").unwrap(),
-        Before::Folder => std::fs::create_dir(at).unwrap(),
-        Before::Nothing => {}
+fn prepare(disk_path: &Path, precondition: Precondition) {
+    let _ = std::fs::remove_dir_all(disk_path);
+    let _ = std::fs::remove_file(disk_path);
+    let _ = std::fs::remove_file(format!("{}-moved", disk_path.display()));
+    std::fs::create_dir_all(disk_path.parent().unwrap()).unwrap();
+    match precondition {
+        Precondition::File => std::fs::write(disk_path, b"before").unwrap(),
+        Precondition::Folder => std::fs::create_dir(disk_path).unwrap(),
+        Precondition::Absent => {}
     }
 }
 
-/// The matrix with objects and folders of this run's own: every run makes and removes the same files, and others go on
-/// beside it.
-fn matrix_of(run: &str) -> Value {
-    let own = MATRIX.replace("\"mx-", &format!("\"mx-{run}-"));
-    let own = own.replace("\"/matrix/", &format!("\"/matrix-{run}/"));
-    serde_json::from_str(&own).unwrap()
+/// Returns the matrix with object and folder names that are unique to `run`. Runs execute concurrently and would
+/// otherwise create and remove the same files.
+fn matrix_for_run(run: &str) -> Value {
+    let text = MATRIX.replace("\"mx-", &format!("\"mx-{run}-"));
+    let text = text.replace("\"/matrix/", &format!("\"/matrix-{run}/"));
+    serde_json::from_str(&text).unwrap()
 }
 
 #[test]
-fn sftp_and_scp_keep_the_access_matrix() {
-    let shared = shared();
-    for (over, known) in OVER {
-        let asked = |(name, _): &(&str, _)| known.is_empty() || known.contains(name);
-        let operations: Vec<_> = OPERATIONS.into_iter().filter(asked).collect();
-        keeps_the_matrix(&shared, over, &operations, |account, at| {
-            Login::new(&shared, account, at).talk("matrix.py", json!({"over": over}))
+fn sftp_and_scp_follow_access_matrix() {
+    let shared = shared_cluster();
+    for (protocol, supported) in SSH_PROTOCOLS {
+        let is_supported = |(name, _): &(&str, _)| supported.is_empty() || supported.contains(name);
+        let operations: Vec<_> = OPERATIONS.into_iter().filter(is_supported).collect();
+        check_matrix(&shared, protocol, &operations, |account, node| {
+            Login::new(&shared, account, node).spawn_python("matrix.py", json!({"over": protocol}))
         });
     }
 }
 
 #[test]
-fn ftp_and_ftps_keep_the_access_matrix() {
-    let shared = shared();
+fn ftp_and_ftps_follow_access_matrix() {
+    let shared = shared_cluster();
     let operations: Vec<_> = OPERATIONS.into_iter().filter(|(name, _)| *name != "links").collect();
     for kind in ["ftp", "ftps", "ftps-implicit"] {
         let service = Service::create_with_tls(&shared, kind, &json!({}));
-        keeps_the_matrix(&shared, kind, &operations, |account, at| {
-            let login = service.login(account, at).by_password();
-            login.talk("ftp_matrix.py", json!({"over": kind}))
+        check_matrix(&shared, kind, &operations, |account, node| {
+            let login = service.login(account, node).with_password();
+            login.spawn_python("ftp_matrix.py", json!({"over": kind}))
         });
     }
 }
 
-/// The faces of HTTP, and what they have no word for.
-const HTTP_LACKS: [&str; 2] = ["append", "links"];
+/// Operations that neither the file API nor WebDAV supports.
+const UNSUPPORTED_OVER_HTTP: [&str; 2] = ["append", "links"];
 
 #[test]
-fn the_file_api_and_webdav_keep_the_access_matrix() {
-    let shared = shared();
+fn file_api_and_webdav_follow_access_matrix() {
+    let shared = shared_cluster();
     for kind in ["http", "https"] {
-        for face in ["api", "dav"] {
-            keeps_the_matrix_by_http(&shared, kind, face);
+        for interface in ["api", "dav"] {
+            check_matrix_over_http(&shared, kind, interface);
         }
     }
 }
 
-fn keeps_the_matrix_by_http(shared: &Cluster, kind: &str, face: &str) {
+fn check_matrix_over_http(shared: &Cluster, kind: &str, interface: &str) {
     let operations: Vec<_> = OPERATIONS
         .into_iter()
-        .filter(|(name, _)| !HTTP_LACKS.contains(name))
+        .filter(|(name, _)| !UNSUPPORTED_OVER_HTTP.contains(name))
         .collect();
     let service = Service::create_with_tls(shared, kind, &json!({}));
-    keeps_the_matrix(shared, &format!("{kind}-{face}"), &operations, |account, at| {
-        let login = service.login(account, at).by_password();
-        login.talk("http_matrix.py", json!({"over": kind, "face": face}))
+    check_matrix(shared, &format!("{kind}-{interface}"), &operations, |account, node| {
+        let login = service.login(account, node).with_password();
+        login.spawn_python("http_matrix.py", json!({"over": kind, "face": interface}))
     });
 }
 
-fn keeps_the_matrix(
+fn check_matrix(
     shared: &Cluster,
     run: &str,
-    operations: &[(&str, Before)],
-    begin: impl Fn(&Account, usize) -> Talk,
+    operations: &[(&str, Precondition)],
+    connect: impl Fn(&Account, usize) -> BackgroundClient,
 ) {
-    let matrix = matrix_of(run);
+    let matrix = matrix_for_run(run);
     let mut objects = BTreeMap::new();
     let mut accounts = BTreeMap::new();
     for row in matrix["objects"].as_array().unwrap() {
@@ -180,67 +185,67 @@ fn keeps_the_matrix(
         objects.insert((kind.to_owned(), name.to_owned()), row["spec"].clone());
         match kind {
             "account" => {
-                accounts.insert(name.to_owned(), known(shared, name, &row["spec"]));
+                accounts.insert(name.to_owned(), create_account(shared, name, &row["spec"]));
             }
-            _ => tell(shared, kind, name, &row["spec"]),
+            _ => put_object(shared, kind, name, &row["spec"]),
         }
     }
     let root = shared.path("files");
-    let mut clients: BTreeMap<&str, Talk> = BTreeMap::new();
-    let mut wrong = Vec::new();
+    let mut clients: BTreeMap<&str, BackgroundClient> = BTreeMap::new();
+    let mut mismatches = Vec::new();
     for (number, row) in matrix["rows"].as_array().unwrap().iter().enumerate() {
         let (account, path) = (row["account"].as_str().unwrap(), row["path"].as_str().unwrap());
         let client = clients.entry(account).or_insert_with(|| {
-            let mut client = begin(&accounts[account], number % 3);
+            let mut client = connect(&accounts[account], number % 3);
             client.expect("started");
             client
         });
-        let at = on_disk(&root, &mounts(&objects, &accounts[account].spec), path);
-        for (operation, before) in operations {
-            prepare(&at, *before);
-            client.say(&format!("{operation} {path}"));
+        let disk_path = resolve_on_disk(&root, &mounts(&objects, &accounts[account].spec), path);
+        for (operation, precondition) in operations {
+            prepare(&disk_path, *precondition);
+            client.send(&format!("{operation} {path}"));
             let denied = client.expect("did")["denied"].clone();
             let allowed = row["allow"].as_array().unwrap().contains(&json!(operation));
             if denied != json!(!allowed) {
-                wrong.push(format!("{account}: {operation} {path}: denied: {denied}"));
+                mismatches.push(format!("{account}: {operation} {path}: denied: {denied}"));
             }
         }
     }
-    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
-    shared.no_panics();
+    assert!(mismatches.is_empty(), "{}", mismatches.join("\n"));
+    shared.assert_no_panics();
 }
 
-/// The textbook's example: one folder, one group that reads, one that may do everything.
+/// The textbook example: one folder, one group with read access and one with full access.
 #[test]
-fn a_folder_shared_by_two_groups_follows_every_change_of_them_while_members_are_signed_in() {
-    let shared = shared();
+fn group_changes_apply_to_open_sessions() {
+    let shared = shared_cluster();
     let mount = |grants: Value| json!({"mounts": [{"path": "/shared", "storage": "files", "folder": "/textbook", "grants": grants}]});
-    tell(
+    put_object(
         &shared,
         "group",
         "tb-readers",
         &mount(json!([{"allow": ["read", "list"]}])),
     );
-    tell(&shared, "group", "tb-writers", &mount(json!([{"allow": ["all"]}])));
+    put_object(&shared, "group", "tb-writers", &mount(json!([{"allow": ["all"]}])));
     let spec = |groups: Value| json!({"groups": groups});
-    let reader = known(&shared, "tb-reader", &spec(json!(["tb-readers"])));
-    let writer = known(&shared, "tb-writer", &spec(json!(["tb-writers"])));
-    let mut both = known(&shared, "tb-both", &spec(json!(["tb-readers", "tb-writers"])));
+    let reader = create_account(&shared, "tb-reader", &spec(json!(["tb-readers"])));
+    let writer = create_account(&shared, "tb-writer", &spec(json!(["tb-writers"])));
+    let mut both = create_account(&shared, "tb-both", &spec(json!(["tb-readers", "tb-writers"])));
     let folder = shared.path("files").join("textbook");
     std::fs::create_dir_all(&folder).unwrap();
     std::fs::write(folder.join("plan"), b"the plan").unwrap();
 
-    let begin = |account: &Account, at: usize| {
-        let mut client = Login::new(&shared, account, at).talk("idle.py", json!({}));
+    let connect = |account: &Account, node: usize| {
+        let mut client = Login::new(&shared, account, node).spawn_python("idle.py", json!({}));
         client.expect("started");
         client
     };
-    let mut clients = [begin(&reader, 0), begin(&writer, 1), begin(&both, 2)];
+    let mut clients = [connect(&reader, 0), connect(&writer, 1), connect(&both, 2)];
     let mut check = |line: &str, expected: [bool; 3]| {
         for (client, expected) in clients.iter_mut().zip(expected) {
-            client.say(line);
-            let did = client.expect("did");
-            assert_eq!(did["error"].is_null(), expected, "{did}");
+            client.send(line);
+            let report = client.expect("did");
+            assert_eq!(report["error"].is_null(), expected, "{report}");
         }
     };
     check("list /shared", [true, true, true]);
@@ -249,36 +254,40 @@ fn a_folder_shared_by_two_groups_follows_every_change_of_them_while_members_are_
     check("list /", [true, true, true]);
     check("put /new", [false, false, false]);
 
-    // The group learns a denial: it holds for the member of both at once, in the session that runs.
+    // A denial added to one group applies immediately to the open session of the member of both groups.
     let mut stricter = mount(json!([{"allow": ["read", "list"]}]));
     stricter["grants"] = json!([{"glob": "/shared/*.locked", "deny": ["write", "overwrite"]}]);
-    tell(&shared, "group", "tb-readers", &stricter);
+    put_object(&shared, "group", "tb-readers", &stricter);
     check("put /shared/a.locked", [false, true, false]);
     check("put /shared/a.open", [false, true, true]);
 
-    // A role does the same from the side; an account's own allowance wins over its groups' denial.
-    tell(
+    // A denial from a role has the same effect. An account's own grant overrides its groups' denials.
+    put_object(
         &shared,
         "role",
         "tb-blind",
         &json!({"grants": [{"path": "/shared", "deny": ["read"]}]}),
     );
     stricter["roles"] = json!(["tb-blind"]);
-    tell(&shared, "group", "tb-readers", &stricter);
+    put_object(&shared, "group", "tb-readers", &stricter);
     check("get /shared/plan", [false, true, false]);
-    both.change(
+    both.update(
         &shared,
         1,
         json!({"grants": [{"path": "/shared/plan", "allow": ["read"]}]}),
     );
     check("get /shared/plan", [false, true, true]);
 
-    // Out of the group, out of the folder, without a new login.
-    both.change(&shared, 2, json!({"groups": [], "grants": []}));
+    // Leaving the group removes access to the folder without a new login.
+    both.update(&shared, 2, json!({"groups": [], "grants": []}));
     check("get /shared/plan", [false, true, false]);
-    let in_use = shared.api(0).delete("/api/v1/groups/tb-readers").problem(&[409]).text();
+    let in_use = shared
+        .api(0)
+        .delete("/api/v1/groups/tb-readers")
+        .assert_problem(&[409])
+        .text();
     assert!(
-        in_use.contains("is in use by account") && in_use.contains("change that first"),
+        in_use.contains("is in use by account") && in_use.contains("remove that reference first"),
         "{in_use}"
     );
     let inherits = |group: &str, from: &str| {
@@ -286,26 +295,29 @@ fn a_folder_shared_by_two_groups_follows_every_change_of_them_while_members_are_
             .api(0)
             .put(&format!("/api/v1/groups/{group}"), &json!({"groups": [from]}))
     };
-    inherits("tb-readers", "tb-readers").problem(&[422]);
-    inherits("tb-guests", "tb-readers").ok();
-    let circle = inherits("tb-readers", "tb-guests").problem(&[422]).text();
+    inherits("tb-readers", "tb-readers").assert_problem(&[422]);
+    inherits("tb-guests", "tb-readers").assert_ok();
+    let cycle = inherits("tb-readers", "tb-guests").assert_problem(&[422]).text();
     assert!(
-        circle.contains("tb-guests") && circle.contains("break the circle"),
-        "{circle}"
+        cycle.contains("tb-guests") && cycle.contains("break the cycle"),
+        "{cycle}"
     );
 }
 
 #[test]
-fn an_upload_under_way_is_not_published_once_its_group_may_not_write() {
-    let shared = shared();
+fn upload_is_not_published_after_group_loses_write() {
+    let shared = shared_cluster();
     let group =
         |grants: Value| json!({"mounts": [{"path": "/box", "storage": "files", "folder": "/taken", "grants": grants}]});
-    tell(&shared, "group", "taken", &group(json!([{"allow": ["all"]}])));
-    let member = known(&shared, "taken-member", &json!({"groups": ["taken"]}));
-    let mut client = Login::new(&shared, &member, 0).talk("slow_put.py", json!({"path": "/box/file"}));
+    put_object(&shared, "group", "taken", &group(json!([{"allow": ["all"]}])));
+    let member = create_account(&shared, "taken-member", &json!({"groups": ["taken"]}));
+    let mut client = Login::new(&shared, &member, 0).spawn_python("slow_put.py", json!({"path": "/box/file"}));
     client.expect("started");
-    tell(&shared, "group", "taken", &group(json!([{"allow": ["read", "list"]}])));
-    let ended = client.within("ended", limits::CLIENT);
+    put_object(&shared, "group", "taken", &group(json!([{"allow": ["read", "list"]}])));
+    let ended = client.expect_within("ended", limits::CLIENT);
     assert!(!ended["ended"].is_null(), "{ended}");
-    assert!(!shared.path("files").join("taken/file").exists(), "it was published");
+    assert!(
+        !shared.path("files").join("taken/file").exists(),
+        "the upload was published"
+    );
 }

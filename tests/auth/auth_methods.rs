@@ -1,60 +1,66 @@
-//! What an account must prove: one proof, a certain one, or two in either order on one connection.
+//! Tests `required_auth`: any method, one specific method, or two methods in either order on one connection.
 
 use serde_json::{Value, json};
 
-use crate::support::account::{key, public};
-use crate::support::service::keygen;
-use crate::support::{Account, Cluster, Login, Service, limits, process, shared};
+use crate::support::account::{public_key, test_key};
+use crate::support::service::ssh_keygen;
+use crate::support::{Account, Cluster, Login, Service, limits, process, shared_cluster};
 
-fn asking_for(cluster: &Cluster, proofs: &str) -> Account {
+fn account_requiring(cluster: &Cluster, required_auth: &str) -> Account {
     let mut account = Account::create(cluster);
-    account.change(cluster, 0, json!({"required_auth": proofs}));
+    account.update(cluster, 0, json!({"required_auth": required_auth}));
     account
 }
 
-/// Proves step by step; the password goes along even where the login is by key.
+/// Runs the authentication `steps` on one connection and checks each result. The script always gets the password, even
+/// if `login` uses a key.
 #[track_caller]
-fn steps(login: &Login, steps: Value) {
+fn run_auth_steps(login: &Login, steps: Value) {
     let extra = json!({"steps": steps, "password": login.account.password});
-    login.python("proofs.py", extra).ok();
+    login.python("proofs.py", extra).assert_ok();
 }
 
 #[test]
-fn an_account_that_asks_for_one_proof_takes_no_other() {
-    let shared = shared();
-    for (proofs, by_key, by_password) in [("any", true, true), ("password", false, true), ("key", true, false)] {
-        let account = asking_for(&shared, proofs);
-        for at in 0..shared.nodes.len() {
-            let login = Login::new(&shared, &account, at);
-            assert_eq!(login.works(), by_key, "{proofs}: a key");
-            let says = |works: bool| if works { "in" } else { "refused" };
-            steps(&login, json!([{"by": "password", "expect": says(by_password)}]));
-            steps(&login, json!([{"by": "interactive", "expect": says(by_password)}]));
+fn accepts_only_required_method() {
+    let shared = shared_cluster();
+    for (required_auth, accepts_key, accepts_password) in
+        [("any", true, true), ("password", false, true), ("key", true, false)]
+    {
+        let account = account_requiring(&shared, required_auth);
+        for node in 0..shared.nodes.len() {
+            let login = Login::new(&shared, &account, node);
+            assert_eq!(login.succeeds(), accepts_key, "{required_auth}: public key login");
+            let outcome = |is_accepted: bool| if is_accepted { "in" } else { "refused" };
+            run_auth_steps(&login, json!([{"by": "password", "expect": outcome(accepts_password)}]));
+            run_auth_steps(
+                &login,
+                json!([{"by": "interactive", "expect": outcome(accepts_password)}]),
+            );
         }
     }
 }
 
 #[test]
-fn a_password_and_a_key_are_taken_in_either_order_and_neither_is_enough_alone() {
-    let shared = shared();
-    let account = asking_for(&shared, "password+key");
+fn requires_password_and_key_in_either_order() {
+    let shared = shared_cluster();
+    let account = account_requiring(&shared, "password+key");
     let passwords = json!(["password", "keyboard-interactive"]);
-    for at in 0..shared.nodes.len() {
-        let login = Login::new(&shared, &account, at);
-        for (first, left, second) in [
+    for node in 0..shared.nodes.len() {
+        let login = Login::new(&shared, &account, node);
+        for (first, remaining, second) in [
             ("key", &passwords, "password"),
             ("key", &passwords, "interactive"),
             ("password", &json!(["publickey"]), "key"),
             ("interactive", &json!(["publickey"]), "key"),
         ] {
-            steps(
+            run_auth_steps(
                 &login,
-                json!([{"by": first, "expect": left}, {"by": second, "expect": "in"}]),
+                json!([{"by": first, "expect": remaining}, {"by": second, "expect": "in"}]),
             );
         }
     }
     let login = Login::new(&shared, &account, 0);
-    steps(
+    run_auth_steps(
         &login,
         json!([
             {"by": "key", "expect": passwords},
@@ -63,7 +69,7 @@ fn a_password_and_a_key_are_taken_in_either_order_and_neither_is_enough_alone() 
             {"by": "password", "expect": "in"},
         ]),
     );
-    steps(
+    run_auth_steps(
         &login,
         json!([
             {"by": "password", "expect": ["publickey"]},
@@ -74,12 +80,15 @@ fn a_password_and_a_key_are_taken_in_either_order_and_neither_is_enough_alone() 
 }
 
 #[test]
-fn half_a_proof_of_one_account_is_nothing_for_another() {
-    let shared = shared();
-    let (alice, bob) = (asking_for(&shared, "password+key"), asking_for(&shared, "password+key"));
-    // Both have the same key: what counts is whose proof it was.
+fn partial_success_does_not_carry_to_other_account() {
+    let shared = shared_cluster();
+    let (alice, bob) = (
+        account_requiring(&shared, "password+key"),
+        account_requiring(&shared, "password+key"),
+    );
+    // Both accounts have the same key. A partial success counts only for the account that it was made for.
     let login = Login::new(&shared, &alice, 1);
-    steps(
+    run_auth_steps(
         &login,
         json!([
             {"by": "key", "user": bob.name, "expect": ["password", "keyboard-interactive"]},
@@ -92,24 +101,28 @@ fn half_a_proof_of_one_account_is_nothing_for_another() {
 }
 
 #[test]
-fn what_was_proven_first_is_judged_again_at_the_end_and_goes_on_being_judged() {
-    let shared = shared();
-    let mut account = asking_for(&shared, "password+key");
+fn first_factor_is_revalidated_during_and_after_login() {
+    let shared = shared_cluster();
+    let mut account = account_requiring(&shared, "password+key");
     let login = Login::new(&shared, &account, 2);
-    let half = |login: &Login| {
+    let start_partial_login = |login: &Login| {
         let extra = json!({"password": login.account.password, "key": login.account.key});
-        let mut talk = login.talk("half_proof.py", extra);
-        talk.expect("half");
-        talk
+        let mut client = login.spawn_python("half_proof.py", extra);
+        client.expect("half");
+        client
     };
-    let mut talk = half(&login);
-    account.change(&shared, 0, json!({"keys": [public(key(1))]}));
-    talk.say("go");
-    assert_eq!(talk.expect("ended")["in_"], false, "the key was taken away in between");
-    account.change(&shared, 0, json!({"keys": [public(key(0))]}));
-    let mut talk = half(&login);
-    talk.say("go");
-    talk.expect("in");
+    let mut client = start_partial_login(&login);
+    account.update(&shared, 0, json!({"keys": [public_key(test_key(1))]}));
+    client.send("go");
+    assert_eq!(
+        client.expect("ended")["in_"],
+        false,
+        "the login succeeded although the key was removed between the steps"
+    );
+    account.update(&shared, 0, json!({"keys": [public_key(test_key(0))]}));
+    let mut client = start_partial_login(&login);
+    client.send("go");
+    client.expect("in");
     let sessions = account.sessions(&shared, 0);
     assert_eq!(sessions.len(), 1, "{sessions:?}");
     let credential = sessions[0]["credential"].as_str().unwrap();
@@ -117,52 +130,52 @@ fn what_was_proven_first_is_judged_again_at_the_end_and_goes_on_being_judged() {
         credential.contains("password") && credential.contains("SHA256:"),
         "{credential}"
     );
-    account.change(&shared, 1, json!({"keys": [public(key(1))]}));
-    talk.within("ended", limits::ENFORCED);
+    account.update(&shared, 1, json!({"keys": [public_key(test_key(1))]}));
+    client.expect_within("ended", limits::ENFORCED);
 }
 
 #[test]
-fn a_session_ends_when_more_must_be_proven_than_it_has() {
-    let shared = shared();
+fn session_closes_when_required_auth_is_tightened() {
+    let shared = shared_cluster();
     let mut account = Account::create(&shared);
-    let mut idle = Login::new(&shared, &account, 0).talk("idle.py", json!({}));
+    let mut idle = Login::new(&shared, &account, 0).spawn_python("idle.py", json!({}));
     idle.expect("started");
-    account.change(&shared, 1, json!({"required_auth": "password+key"}));
-    idle.within("ended", limits::ENFORCED);
+    account.update(&shared, 1, json!({"required_auth": "password+key"}));
+    idle.expect_within("ended", limits::ENFORCED);
 }
 
 #[test]
-fn openssh_and_asyncssh_prove_both_by_themselves() {
-    let shared = shared();
-    let account = asking_for(&shared, "password+key");
-    for at in 0..shared.nodes.len() {
-        let login = Login::new(&shared, &account, at);
+fn openssh_and_asyncssh_complete_two_factor_login() {
+    let shared = shared_cluster();
+    let account = account_requiring(&shared, "password+key");
+    for node in 0..shared.nodes.len() {
+        let login = Login::new(&shared, &account, node);
         for preferred in ["publickey,password", "publickey,keyboard-interactive"] {
             let preferred = format!("PreferredAuthentications={preferred}");
             let command = login.sftp_with(&["BatchMode=no", &preferred], Some(&account.password));
-            process::run(command, b"pwd\n").ok();
+            process::run(command, b"pwd\n").assert_ok();
         }
         let extra = json!({"once": true, "password": account.password, "both": true});
-        login.python("idle_asyncssh.py", extra).ok();
+        login.python("idle_asyncssh.py", extra).assert_ok();
     }
 }
 
 #[test]
-fn users_keys_of_every_kind_let_in_and_weak_ones_do_not() {
-    let shared = shared();
+fn accepts_all_key_types_and_rejects_weak_keys() {
+    let shared = shared_cluster();
     let mut service = Service::create(&shared, &json!({}));
-    let made = |kind: &[&str], name: &str| {
+    let generate_key = |kind: &[&str], name: &str| {
         let file = shared.path(&format!("user-key-{name}"));
-        keygen(&[kind, &["-N", "", "-f", file.to_str().unwrap()]].concat());
+        ssh_keygen(&[kind, &["-N", "", "-f", file.to_str().unwrap()]].concat());
         file
     };
-    let with = |file: &std::path::Path| {
+    let account_with_key = |file: &std::path::Path| {
         let mut account = Account::new(&shared);
         account.key = file.to_owned();
-        account.spec["keys"] = json!([public(file)]);
+        account.spec["keys"] = json!([public_key(file)]);
         account
     };
-    let comes_in = |service: &Service<'_>, account: &Account, options: &[&str]| {
+    let can_log_in = |service: &Service<'_>, account: &Account, options: &[&str]| {
         let command = service.login(account, 1).sftp_with(options, None);
         process::run(command, b"pwd\n").status.success()
     };
@@ -174,67 +187,86 @@ fn users_keys_of_every_kind_let_in_and_weak_ones_do_not() {
         (&["-t", "ecdsa", "-b", "521"], "p521"),
         (&["-t", "ed25519"], "ed25519"),
     ] {
-        let account = with(&made(kind, name));
-        account.tell(&shared, 0);
-        assert!(comes_in(&service, &account, &[]), "{name}");
+        let account = account_with_key(&generate_key(kind, name));
+        account.put(&shared, 0);
+        assert!(can_log_in(&service, &account, &[]), "{name}");
         if name == "rsa-2048" {
-            assert!(comes_in(&service, &account, &["PubkeyAcceptedAlgorithms=rsa-sha2-256"]));
+            assert!(can_log_in(
+                &service,
+                &account,
+                &["PubkeyAcceptedAlgorithms=rsa-sha2-256"]
+            ));
             assert!(
-                !comes_in(&service, &account, &["PubkeyAcceptedAlgorithms=ssh-rsa"]),
+                !can_log_in(&service, &account, &["PubkeyAcceptedAlgorithms=ssh-rsa"]),
                 "SHA-1"
             );
         }
     }
-    let short = with(&made(&["-t", "rsa", "-b", "1024"], "rsa-1024"));
-    let said = shared
+    let short = account_with_key(&generate_key(&["-t", "rsa", "-b", "1024"], "rsa-1024"));
+    let problem = shared
         .api(0)
-        .put(&short.path(), &short.spec)
-        .problem(&[400, 422])
+        .put(&short.api_path(), &short.spec)
+        .assert_problem(&[400, 422])
         .json();
-    assert!(said.to_string().contains("1024 bits"), "{said}");
-    // DSA: only where a service has the setting of that name, and only there.
-    let mut dsa = with(&made(&["-t", "dsa"], "dsa"));
-    let old = &["PubkeyAcceptedAlgorithms=ssh-dss"];
-    let said = shared.api(0).put(&dsa.path(), &dsa.spec).problem(&[400, 422]).json();
-    assert!(said.to_string().contains("legacy_dsa"), "{said}");
-    service.change(&json!({"ssh": {"legacy_dsa": true}}));
-    dsa.tell(&shared, 0);
-    assert!(comes_in(&service, &dsa, old), "DSA by the legacy setting");
+    assert!(problem.to_string().contains("1024 bits"), "{problem}");
+    // DSA keys are accepted only by services that set `legacy_dsa`.
+    let mut dsa = account_with_key(&generate_key(&["-t", "dsa"], "dsa"));
+    let dsa_options = &["PubkeyAcceptedAlgorithms=ssh-dss"];
+    let problem = shared
+        .api(0)
+        .put(&dsa.api_path(), &dsa.spec)
+        .assert_problem(&[400, 422])
+        .json();
+    assert!(problem.to_string().contains("legacy_dsa"), "{problem}");
+    service.update(&json!({"ssh": {"legacy_dsa": true}}));
+    dsa.put(&shared, 0);
+    assert!(
+        can_log_in(&service, &dsa, dsa_options),
+        "DSA was rejected despite legacy_dsa"
+    );
     let other = Service::create(&shared, &json!({}));
-    assert!(!comes_in(&other, &dsa, old), "DSA on a service without the setting");
-    service.change(&json!({"ssh": {}}));
-    assert!(!comes_in(&service, &dsa, old), "DSA after the setting has gone");
-    // The key that nothing takes any more does not keep its account as it is.
-    dsa.change(&shared, 0, json!({"enabled": false}));
+    assert!(
+        !can_log_in(&other, &dsa, dsa_options),
+        "DSA was accepted by a service without legacy_dsa"
+    );
+    service.update(&json!({"ssh": {}}));
+    assert!(
+        !can_log_in(&service, &dsa, dsa_options),
+        "DSA was accepted after legacy_dsa was removed"
+    );
+    // A stored key that no service accepts any more must not block other changes to the account.
+    dsa.update(&shared, 0, json!({"enabled": false}));
 }
 
 #[test]
-fn a_security_key_lets_in_and_a_signature_for_something_else_does_not() {
-    let shared = shared();
+fn accepts_security_key_only_for_its_application() {
+    let shared = shared_cluster();
     for kind in ["ed25519", "ecdsa"] {
         let mut account = Account::create(&shared);
         let login = Login::new(&shared, &account, 0);
-        let shown = login
+        let output = login
             .python("security_key.py", json!({"kind": kind, "show": true}))
-            .ok();
-        account.change(&shared, 0, json!({"keys": [shown.out.trim()]}));
+            .assert_ok();
+        account.update(&shared, 0, json!({"keys": [output.stdout.trim()]}));
         for (flags, application, expected) in [(1, "ssh:", "in"), (5, "ssh:", "in"), (1, "ssh:other", "refused")] {
             let extra = json!({"kind": kind, "flags": flags, "application": application, "expect": expected});
-            login.python("security_key.py", extra).ok();
+            login.python("security_key.py", extra).assert_ok();
         }
     }
 }
 
-/// OpenSSH's sftp on a terminal that answers its questions.
+/// Runs OpenSSH's `sftp` on a pseudo-terminal.
+///
+/// Each of `steps` is the text to wait for and the line to type, if any. None of `secrets` may appear on the screen.
 #[track_caller]
-pub fn on_a_terminal(login: &Login, options: &[&str], steps: Value, secrets: &[&str]) -> process::Done {
-    let words = ["sftp", "-o", "NumberOfPasswordPrompts=2", "-o", "LogLevel=INFO"];
-    let mut command: Vec<String> = words.map(str::to_owned).to_vec();
+pub fn sftp_on_terminal(login: &Login, options: &[&str], steps: Value, secrets: &[&str]) -> process::CommandOutput {
+    let args = ["sftp", "-o", "NumberOfPasswordPrompts=2", "-o", "LogLevel=INFO"];
+    let mut command: Vec<String> = args.map(str::to_owned).to_vec();
     for option in options {
         command.extend(["-o".to_owned(), (*option).to_owned()]);
     }
-    command.extend(login.clone().by_password().arguments("sftp"));
-    command.push(login.target());
+    command.extend(login.clone().with_password().arguments("sftp"));
+    command.push(login.destination());
     login.python(
         "terminal.py",
         json!({"command": command, "steps": steps, "secrets": secrets}),
@@ -242,104 +274,113 @@ pub fn on_a_terminal(login: &Login, options: &[&str], steps: Value, secrets: &[&
 }
 
 #[test]
-fn a_password_that_must_be_changed_is_changed_on_the_users_terminal_before_anything_else() {
-    let shared = shared();
+fn forced_password_change_over_keyboard_interactive() {
+    let shared = shared_cluster();
     let mut account = Account::create(&shared);
-    account.change(&shared, 0, json!({"password_must_change": true}));
+    account.update(&shared, 0, json!({"password_must_change": true}));
     let login = Login::new(&shared, &account, 1);
     let (old, new) = (account.password.clone(), "a Sea-worthy 7 ships phrase".to_owned());
-    login.clone().by_password().sftp("pwd").refused();
+    login.clone().with_password().sftp("pwd").assert_failed();
     login
         .clone()
-        .by_password()
+        .with_password()
         .python("interactive.py", json!({"wrong": true}))
-        .ok();
+        .assert_ok();
     let steps = json!([
         ["Password: ", old],
         ["A new password is needed", null],
         ["New password: ", "aa"],
-        ["The same again: ", "aa"],
+        ["Retype new password: ", "aa"],
         ["Nothing was changed", null],
         ["New password: ", new],
-        ["The same again: ", "something else"],
-        ["The two differ", null],
+        ["Retype new password: ", "something else"],
+        ["The passwords do not match", null],
         ["New password: ", new],
-        ["The same again: ", new],
+        ["Retype new password: ", new],
         ["sftp> ", "pwd"],
         ["Remote working directory: /", "bye"],
     ]);
     let methods = "PreferredAuthentications=keyboard-interactive";
-    on_a_terminal(&login, &[methods], steps, &[&old, &new]).ok();
-    for at in 0..shared.nodes.len() {
-        let login = Login::new(&shared, &account, at).by_password();
-        login.sftp("pwd").refused();
+    sftp_on_terminal(&login, &[methods], steps, &[&old, &new]).assert_ok();
+    for node in 0..shared.nodes.len() {
+        let login = Login::new(&shared, &account, node).with_password();
+        login.sftp("pwd").assert_failed();
         let mut account = account.clone();
         account.password = new.clone();
-        Login::new(&shared, &account, at).by_password().sftp("pwd").ok();
+        Login::new(&shared, &account, node)
+            .with_password()
+            .sftp("pwd")
+            .assert_ok();
     }
 }
 
 #[test]
-fn a_password_alone_that_must_be_changed_is_not_changed_where_a_key_must_be_proven_too() {
-    let shared = shared();
+fn forced_password_change_requires_key_first() {
+    let shared = shared_cluster();
     let fields = json!({"password_must_change": true, "required_auth": "password+key"});
     let [mut alice, mut bob] = [(), ()].map(|()| Account::create(&shared));
-    alice.change(&shared, 0, fields.clone());
-    bob.change(&shared, 0, fields);
+    alice.update(&shared, 0, fields.clone());
+    bob.update(&shared, 0, fields);
     let login = Login::new(&shared, &alice, 0);
-    // Whichever way the password comes, nothing is asked but the key.
-    let alone = json!({"by": "interactive", "expect": "refused", "left": ["publickey"], "asked": ["Password: "]});
+    // With either password method, the server asks only for the key, not for a new password.
+    let password_only =
+        json!({"by": "interactive", "expect": "refused", "left": ["publickey"], "asked": ["Password: "]});
     let by_key = json!({"by": "key", "expect": ["password", "keyboard-interactive"]});
     let by_bobs_key = json!({"by": "key", "user": bob.name, "expect": ["password", "keyboard-interactive"]});
-    steps(
+    run_auth_steps(
         &login,
-        json!([{"by": "password", "expect": "refused", "left": ["publickey"]}, alone]),
+        json!([{"by": "password", "expect": "refused", "left": ["publickey"]}, password_only]),
     );
-    steps(&login, json!([by_bobs_key, alone]));
-    // Going to another name and back forgets the key.
-    steps(&login, json!([by_key, by_bobs_key, alone]));
-    let old_thrice = [&["Password: "][..], &["New password: ", "The same again: "].repeat(3)].concat();
-    steps(
+    run_auth_steps(&login, json!([by_bobs_key, password_only]));
+    // Switching to another user name and back discards the accepted key.
+    run_auth_steps(&login, json!([by_key, by_bobs_key, password_only]));
+    let expected_prompts = [
+        &["Password: "][..],
+        &["New password: ", "Retype new password: "].repeat(3),
+    ]
+    .concat();
+    run_auth_steps(
         &login,
         json!([
             by_key,
             {"by": "password", "expect": "refused", "left": ["keyboard-interactive"]},
-            // Asked for a new one, as it ought to be; the old one again breaks the rules.
-            {"by": "interactive", "expect": "refused", "asked": old_thrice},
+            // Now the server prompts for a new password. The client repeats the old one, which the policy rejects.
+            {"by": "interactive", "expect": "refused", "asked": expected_prompts},
         ]),
     );
-    let spec = shared.api(1).get(&alice.path()).ok().json();
+    let spec = shared.api(1).get(&alice.api_path()).assert_ok().json();
     assert_eq!(spec["spec"]["password_must_change"], true, "{spec}");
 }
 
 #[test]
-fn a_password_that_must_be_changed_is_changed_after_the_key_and_lets_in() {
-    let shared = shared();
+fn forced_password_change_succeeds_after_key() {
+    let shared = shared_cluster();
     let mut account = Account::create(&shared);
-    account.change(
+    account.update(
         &shared,
         0,
         json!({"password_must_change": true, "required_auth": "password+key"}),
     );
     let login = Login::new(&shared, &account, 2);
     let (old, new) = (account.password.clone(), "another Sea-worthy 7 ships phrase".to_owned());
-    // Asked first, the password leads to the key alone; after the key it is asked for again.
-    let questions = json!([
+    // The first password attempt only makes the server request the key. After the key, it prompts for the password
+    // again.
+    let dialog = json!([
         ["Password: ", old],
         ["Password: ", old],
         ["A new password is needed", null],
         ["New password: ", new],
-        ["The same again: ", new],
+        ["Retype new password: ", new],
         ["sftp> ", "pwd"],
         ["Remote working directory: /", "bye"],
     ]);
     let identity = format!("IdentityFile={}", account.key.display());
     let methods = "PreferredAuthentications=keyboard-interactive,password,publickey";
-    let first = ["PubkeyAuthentication=yes", &identity, methods];
-    on_a_terminal(&login, &first, questions, &[&old, &new]).ok();
+    let options = ["PubkeyAuthentication=yes", &identity, methods];
+    sftp_on_terminal(&login, &options, dialog, &[&old, &new]).assert_ok();
     account.password = new;
     let login = Login::new(&shared, &account, 0);
-    steps(
+    run_auth_steps(
         &login,
         json!([{"by": "password", "expect": ["publickey"]}, {"by": "key", "expect": "in"}]),
     );

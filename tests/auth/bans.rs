@@ -1,34 +1,39 @@
-//! Who guesses is kept out: counted over all nodes, banned on all, visible and removable through any.
+//! Tests bans for password guessing. Failures are counted across nodes, and a ban applies to all nodes and can be
+//! listed and removed through any.
 
 use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use crate::support::stream::Talk;
+use crate::support::background::BackgroundClient;
 use crate::support::{Account, Cluster, Login, eventually, limits};
 
-/// The failures of one address that lead to a ban here.
-const FAILURES_MAX: usize = 9;
+/// Number of failed logins from one address that triggers a ban in these tests.
+const MAX_FAILURES: usize = 9;
 
-fn cluster() -> Cluster {
+fn start_cluster() -> Cluster {
     let cluster = Cluster::start(3);
-    settings(
+    set_throttle(
         &cluster,
-        json!({"max_failures_per_address": FAILURES_MAX, "ban_duration": "10m"}),
+        json!({"max_failures_per_address": MAX_FAILURES, "ban_duration": "10m"}),
     );
     cluster
 }
 
-/// Delays would only make these tests slow: the bans are what is looked at.
-fn settings(cluster: &Cluster, throttle: Value) {
+/// Sets the throttle and disables login delays, which would only slow down these tests.
+fn set_throttle(cluster: &Cluster, throttle: Value) {
     let spec = json!({"login_delay": "0s", "max_login_delay": "0s", "throttle": throttle});
     let path = "/api/v1/settings/cluster?wait=enforced";
-    cluster.api(0).put(path, &spec).enforced();
+    cluster.api(0).put(path, &spec).assert_enforced();
 }
 
-/// The names of all bans, as node `at` has them.
-fn bans(cluster: &Cluster, at: usize) -> Vec<String> {
-    let list = cluster.api(at).get("/api/v1/bans?consistency=local").ok().json();
+/// Returns the names of all bans in the local view of `node`.
+fn ban_names(cluster: &Cluster, node: usize) -> Vec<String> {
+    let list = cluster
+        .api(node)
+        .get("/api/v1/bans?consistency=local")
+        .assert_ok()
+        .json();
     let objects = list["objects"].as_array().unwrap();
     objects
         .iter()
@@ -36,132 +41,143 @@ fn bans(cluster: &Cluster, at: usize) -> Vec<String> {
         .collect()
 }
 
-/// One wrong password at node `at`; whether it was looked at, and not turned away before.
-fn guess(cluster: &Cluster, login: &Login, at: usize) -> bool {
-    let mut login = login.clone().by_password();
-    login.server = Login::new(cluster, &login.account, at).server;
-    let done = login.python("failed_logins.py", json!({"tries": 1, "names": [login.account.name]}));
-    done.status.success()
+/// Tries one wrong password on `node`. Returns whether the node checked it instead of rejecting the connection.
+fn guess(cluster: &Cluster, login: &Login, node: usize) -> bool {
+    let mut login = login.clone().with_password();
+    login.server = Login::new(cluster, &login.account, node).server;
+    let output = login.python("failed_logins.py", json!({"tries": 1, "names": [login.account.name]}));
+    output.status.success()
 }
 
 #[test]
 #[ignore = "full: many failed logins"]
-fn an_attack_over_three_nodes_is_counted_as_one_and_its_ban_is_everywhere() {
-    let cluster = cluster();
+fn failures_across_nodes_trigger_cluster_wide_ban() {
+    let cluster = start_cluster();
     let account = Account::create(&cluster);
     let attacker = Login::new(&cluster, &account, 0);
-    let friend = Login::new(&cluster, &account, 1);
-    let mut watching: Talk = attacker.talk("idle.py", json!({}));
-    watching.expect("started");
-    let looked_at = (0..3 * FAILURES_MAX)
-        .filter(|at| guess(&cluster, &attacker, at % 3))
+    let bystander = Login::new(&cluster, &account, 1);
+    let mut idle: BackgroundClient = attacker.spawn_python("idle.py", json!({}));
+    idle.expect("started");
+    let checked = (0..3 * MAX_FAILURES)
+        .filter(|node| guess(&cluster, &attacker, node % 3))
         .count();
-    assert_eq!(looked_at, FAILURES_MAX, "tries of an attack over three nodes");
-    let name = format!("auto-address-{}", attacker.from);
-    for at in 0..3 {
-        assert_eq!(bans(&cluster, at), std::slice::from_ref(&name), "node {at}");
-        let mut good = attacker.clone();
-        good.server = Login::new(&cluster, &account, at).server;
-        assert!(!good.works(), "a key from the banned address at node {at}");
-        assert!(friend.works(), "another address");
+    assert_eq!(checked, MAX_FAILURES, "guesses checked across three nodes");
+    let name = format!("auto-address-{}", attacker.source_ip);
+    for node in 0..3 {
+        assert_eq!(ban_names(&cluster, node), std::slice::from_ref(&name), "node {node}");
+        let mut with_key = attacker.clone();
+        with_key.server = Login::new(&cluster, &account, node).server;
+        assert!(
+            !with_key.succeeds(),
+            "node {node} accepted a key from the banned address"
+        );
+        assert!(bystander.succeeds(), "another address was rejected");
     }
-    watching.within("ended", limits::ENFORCED);
-    let shown = cluster.cli(2, &["get", "ban", &name, "--output", "json"], b"").ok();
-    assert!(shown.out.contains("failed logins"), "{}", shown.out);
+    idle.expect_within("ended", limits::ENFORCED);
+    let output = cluster
+        .cli(2, &["get", "ban", &name, "--output", "json"], b"")
+        .assert_ok();
+    assert!(output.stdout.contains("failed logins"), "{}", output.stdout);
     cluster
         .api(1)
         .delete(&format!("/api/v1/bans/{name}?wait=enforced"))
-        .enforced();
-    assert!(attacker.works(), "the ban was removed");
-    assert!(guess(&cluster, &attacker, 2), "counting begins anew");
-    for (at, node) in cluster.nodes.iter().enumerate() {
-        let events = events(node);
+        .assert_enforced();
+    assert!(attacker.succeeds(), "the login failed after the ban was removed");
+    assert!(guess(&cluster, &attacker, 2), "the failure count was not reset");
+    for (index, node) in cluster.nodes.iter().enumerate() {
+        let events = read_events(node);
         for (event, count) in [("ban-started", 1), ("ban-ended", 1)] {
             let found = events
                 .iter()
                 .filter(|found| found["event"] == event && found["ban"] == name.as_str());
-            assert_eq!(found.count(), count, "node {at}: {event}");
+            assert_eq!(found.count(), count, "node {index}: {event}");
         }
         assert!(
             events.iter().any(|found| found["event"] == "connection-banned"),
-            "node {at}"
+            "node {index}"
         );
     }
-    cluster.no_panics();
+    cluster.assert_no_panics();
 }
 
 #[test]
 #[ignore = "full: many failed logins"]
-fn an_account_guessed_at_from_many_addresses_takes_no_password_on_any_node_but_still_its_key() {
+fn account_ban_blocks_passwords_but_not_keys() {
     const GUESSES: usize = 6;
     let cluster = Cluster::start(3);
-    settings(
+    set_throttle(
         &cluster,
         json!({"max_failures_per_account": GUESSES, "ban_duration": "10m"}),
     );
     let (account, other) = (Account::create(&cluster), Account::create(&cluster));
     let owner = Login::new(&cluster, &account, 0);
-    let mut idle = owner.talk("idle.py", json!({}));
+    let mut idle = owner.spawn_python("idle.py", json!({}));
     idle.expect("started");
     for number in 0..GUESSES {
-        let stranger = Login::new(&cluster, &account, number % 3);
-        assert!(guess(&cluster, &stranger, number % 3), "guess {number}");
+        let attacker = Login::new(&cluster, &account, number % 3);
+        assert!(guess(&cluster, &attacker, number % 3), "guess {number}");
     }
     let name = format!("auto-account-{}", account.name);
-    for at in 0..3 {
-        eventually("the ban is known", limits::ENFORCED, || {
-            let found = bans(&cluster, at);
+    for node in 0..3 {
+        eventually("the node lists the ban", limits::ENFORCED, || {
+            let found = ban_names(&cluster, node);
             let is_known = found == std::slice::from_ref(&name);
-            is_known.then_some(()).ok_or_else(|| format!("node {at}: {found:?}"))
+            is_known.then_some(()).ok_or_else(|| format!("node {node}: {found:?}"))
         });
-        let login = |account| Login::new(&cluster, account, at);
+        let login = |account| Login::new(&cluster, account, node);
         assert!(
-            !login(&account).by_password().works(),
-            "the right password at node {at}"
+            !login(&account).with_password().succeeds(),
+            "node {node} accepted the password of the banned account"
         );
-        assert!(login(&account).works(), "a key at node {at}");
-        assert!(login(&other).by_password().works(), "another account at node {at}");
+        assert!(login(&account).succeeds(), "node {node} rejected the key");
+        assert!(
+            login(&other).with_password().succeeds(),
+            "node {node} rejected another account"
+        );
     }
-    idle.say("list /");
-    assert!(idle.expect("did")["error"].is_null(), "a session that ran before");
-    let path = format!("/api/v1/bans/{name}?wait=enforced");
-    cluster.api(1).delete(&path).enforced();
+    idle.send("list /");
     assert!(
-        Login::new(&cluster, &account, 2).by_password().works(),
-        "the ban was removed"
+        idle.expect("did")["error"].is_null(),
+        "the ban affected an existing session"
+    );
+    let path = format!("/api/v1/bans/{name}?wait=enforced");
+    cluster.api(1).delete(&path).assert_enforced();
+    assert!(
+        Login::new(&cluster, &account, 2).with_password().succeeds(),
+        "the login failed after the ban was removed"
     );
 }
 
 #[test]
-fn guesses_at_one_time_through_three_nodes_gain_no_more_than_those_in_flight() {
+fn concurrent_guesses_exceed_limit_only_by_in_flight() {
     const GUESSERS: usize = 4;
-    let cluster = cluster();
+    let cluster = start_cluster();
     let account = Account::create(&cluster);
     let hosts: Vec<_> = cluster.nodes.iter().map(|node| node.address).collect();
-    let all = GUESSERS * hosts.len();
+    let total_guessers = GUESSERS * hosts.len();
     let attacker = Login::new(&cluster, &account, 0);
-    let arguments = json!({"hosts": hosts, "guessers": GUESSERS, "tries": 10 * FAILURES_MAX});
-    let done = attacker.python("guess_together.py", arguments).ok();
-    let report: Value = serde_json::from_str(done.out.trim()).unwrap();
-    assert_eq!(report["away"], all, "guessers that were turned away");
-    // What was looked at, and not refused for the ban.
-    let wrong = |node| {
-        let events = events(node).into_iter();
-        let refused = events.filter(|found| found["event"] == "login-failed");
-        refused
+    let args = json!({"hosts": hosts, "guessers": GUESSERS, "tries": 10 * MAX_FAILURES});
+    let output = attacker.python("guess_together.py", args).assert_ok();
+    let report: Value = serde_json::from_str(output.stdout.trim()).unwrap();
+    assert_eq!(report["away"], total_guessers, "number of guessers that were blocked");
+    // Count the guesses that were checked, not those rejected because of the ban.
+    let count_wrong_passwords = |node| {
+        let events = read_events(node).into_iter();
+        let failures = events.filter(|found| found["event"] == "login-failed");
+        failures
             .filter(|found| found["reason"] == "the password is wrong")
             .count()
     };
-    let looked_at: usize = cluster.nodes.iter().map(wrong).sum();
+    let checked: usize = cluster.nodes.iter().map(count_wrong_passwords).sum();
     assert!(
-        (FAILURES_MAX..FAILURES_MAX + all).contains(&looked_at),
-        "{looked_at} guesses of {all} at one time were looked at; the limit is {FAILURES_MAX}"
+        (MAX_FAILURES..MAX_FAILURES + total_guessers).contains(&checked),
+        "{checked} guesses from {total_guessers} concurrent guessers were checked; the limit is {MAX_FAILURES}"
     );
 }
 
-/// All that a node's journal holds.
-fn events(node: &crate::support::cluster::Node) -> Vec<Value> {
-    let files = std::fs::read_dir(node.data.join("events")).unwrap();
+/// Returns all events in the journal of `node`.
+fn read_events(node: &crate::support::cluster::Node) -> Vec<Value> {
+    let files = std::fs::read_dir(node.data_dir.join("events")).unwrap();
     let texts = files.map(|file| std::fs::read_to_string(file.unwrap().path()).unwrap());
     let lines: Vec<_> = texts
         .flat_map(|text| text.lines().map(str::to_owned).collect::<Vec<_>>())
@@ -173,14 +189,14 @@ fn events(node: &crate::support::cluster::Node) -> Vec<Value> {
 }
 
 #[test]
-fn a_ban_by_an_administrator_closes_sessions_everywhere_and_ends_by_itself() {
-    let cluster = cluster();
+fn manual_ban_closes_sessions_and_expires() {
+    let cluster = start_cluster();
     let account = Account::create(&cluster);
-    let logins: Vec<_> = (0..3).map(|at| Login::new(&cluster, &account, at)).collect();
+    let logins: Vec<_> = (0..3).map(|node| Login::new(&cluster, &account, node)).collect();
     let mut idle: Vec<_> = logins
         .iter()
         .map(|login| {
-            let mut idle = login.talk("idle.py", json!({}));
+            let mut idle = login.spawn_python("idle.py", json!({}));
             idle.expect("started");
             idle
         })
@@ -191,39 +207,45 @@ fn a_ban_by_an_administrator_closes_sessions_everywhere_and_ends_by_itself() {
             "/api/v1/bans/abuse",
             &json!({"account": account.name, "reason": "abuse"}),
         )
-        .ok();
+        .assert_ok();
     for idle in &mut idle {
-        idle.within("ended", limits::ENFORCED);
+        idle.expect_within("ended", limits::ENFORCED);
     }
-    assert!(logins.iter().all(|login| !login.works()));
-    for at in 0..3 {
-        assert_eq!(gauge(&cluster, at, "account"), 1, "node {at}");
-        assert_eq!(gauge(&cluster, at, "network"), 0, "node {at}");
+    assert!(logins.iter().all(|login| !login.succeeds()));
+    for node in 0..3 {
+        assert_eq!(active_bans(&cluster, node, "account"), 1, "node {node}");
+        assert_eq!(active_bans(&cluster, node, "network"), 0, "node {node}");
     }
-    cluster.api(2).delete("/api/v1/bans/abuse?wait=enforced").enforced();
-    assert!(logins.iter().all(|login| login.works()));
-    let network = format!("{}/32", logins[1].from);
-    let until = cluster_time(Duration::from_secs(12));
+    cluster
+        .api(2)
+        .delete("/api/v1/bans/abuse?wait=enforced")
+        .assert_enforced();
+    assert!(logins.iter().all(|login| login.succeeds()));
+    let network = format!("{}/32", logins[1].source_ip);
+    let until = timestamp_in(Duration::from_secs(12));
     cluster
         .api(1)
         .put(
             "/api/v1/bans/short?wait=enforced",
             &json!({"network": network, "until": until}),
         )
-        .enforced();
-    assert!((0..3).all(|at| gauge(&cluster, at, "network") == 1));
-    assert!(!logins[1].works() && logins[0].works());
-    eventually("the ban has ended", limits::LINE, || logins[1].tried());
-    assert!((0..3).all(|at| gauge(&cluster, at, "network") == 0));
-    eventually("the ban is gone", limits::START, || {
-        let left = bans(&cluster, 0);
-        left.is_empty().then_some(()).ok_or_else(|| format!("{left:?}"))
+        .assert_enforced();
+    assert!((0..3).all(|node| active_bans(&cluster, node, "network") == 1));
+    assert!(!logins[1].succeeds() && logins[0].succeeds());
+    eventually("the ban has expired", limits::LINE, || logins[1].attempt());
+    assert!((0..3).all(|node| active_bans(&cluster, node, "network") == 0));
+    eventually("the expired ban is deleted", limits::START, || {
+        let remaining = ban_names(&cluster, 0);
+        remaining
+            .is_empty()
+            .then_some(())
+            .ok_or_else(|| format!("{remaining:?}"))
     });
 }
 
-/// Bans in force, as a node's metrics have them.
-fn gauge(cluster: &Cluster, at: usize, target: &str) -> u64 {
-    let text = cluster.api(at).get("/metrics").text();
+/// Returns the number of active bans for `target` from the metrics of `node`.
+fn active_bans(cluster: &Cluster, node: usize, target: &str) -> u64 {
+    let text = cluster.api(node).get("/metrics").text();
     let name = format!("argosy_bans{{target=\"{target}\"}} ");
     let line = text.lines().find_map(|line| line.strip_prefix(&name));
     line.unwrap_or_else(|| panic!("no line `{name}` in:\n{text}"))
@@ -231,8 +253,8 @@ fn gauge(cluster: &Cluster, at: usize, target: &str) -> u64 {
         .unwrap()
 }
 
-/// A moment from now, as RFC 3339.
-pub fn cluster_time(from_now: Duration) -> String {
+/// Returns the time `from_now` in the future as an RFC 3339 timestamp.
+pub fn timestamp_in(from_now: Duration) -> String {
     let now = std::time::SystemTime::now()
         .duration_since(std::time::UNIX_EPOCH)
         .unwrap();
@@ -241,28 +263,28 @@ pub fn cluster_time(from_now: Duration) -> String {
 }
 
 #[test]
-fn without_a_quorum_each_node_keeps_to_its_share_and_an_allowed_network_is_never_kept_out() {
-    let cluster = cluster();
+fn without_quorum_node_enforces_share_and_allow_list() {
+    let cluster = start_cluster();
     let account = Account::create(&cluster);
-    let allowed = Login::new(&cluster, &account, 0).by_password();
+    let allowed = Login::new(&cluster, &account, 0).with_password();
     let throttle = json!({
-        "max_failures_per_address": FAILURES_MAX, "ban_duration": "10m", "allow": [format!("{}/32", allowed.from)],
+        "max_failures_per_address": MAX_FAILURES, "ban_duration": "10m", "allow": [format!("{}/32", allowed.source_ip)],
     });
-    settings(&cluster, throttle);
+    set_throttle(&cluster, throttle);
     let guess_past_the_limit = || {
-        let guesses = json!({"tries": FAILURES_MAX + 1, "names": [account.name]});
-        let done = allowed.python("failed_logins.py", guesses).ok();
-        let looked_at = done.out.matches("AuthenticationException").count();
+        let guesses = json!({"tries": MAX_FAILURES + 1, "names": [account.name]});
+        let output = allowed.python("failed_logins.py", guesses).assert_ok();
+        let checked = output.stdout.matches("AuthenticationException").count();
         assert_eq!(
-            looked_at,
-            FAILURES_MAX + 1,
+            checked,
+            MAX_FAILURES + 1,
             "guesses from an allowed network: {}",
-            done.out
+            output.stdout
         );
-        assert!(allowed.works(), "an allowed network was kept out");
+        assert!(allowed.succeeds(), "an allowed network was locked out");
     };
     guess_past_the_limit();
-    assert_eq!(bans(&cluster, 0), [""; 0]);
+    assert_eq!(ban_names(&cluster, 0), [""; 0]);
     cluster.nodes[1].kill();
     cluster.nodes[2].kill();
     eventually("the quorum is lost", limits::START, || {
@@ -272,19 +294,19 @@ fn without_a_quorum_each_node_keeps_to_its_share_and_an_allowed_network_is_never
             .ok_or_else(|| status.to_string())
     });
     let attacker = Login::new(&cluster, &account, 0);
-    let mut wrong = attacker.clone().by_password();
+    let mut wrong = attacker.clone().with_password();
     wrong.account.password = "wrong".to_owned();
-    for _ in 0..FAILURES_MAX / 3 {
-        assert!(!wrong.works());
+    for _ in 0..MAX_FAILURES / 3 {
+        assert!(!wrong.succeeds());
     }
     assert!(
-        !attacker.clone().by_password().works(),
-        "the right password after this node's share of guesses"
+        !attacker.clone().with_password().succeeds(),
+        "a password was accepted after this node's share of the failure limit was used up"
     );
-    assert!(attacker.works(), "a key is no guess");
+    assert!(attacker.succeeds(), "the password lockout also blocked a key");
     assert!(
-        Login::new(&cluster, &account, 0).by_password().works(),
-        "another address"
+        Login::new(&cluster, &account, 0).with_password().succeeds(),
+        "another address was rejected"
     );
     guess_past_the_limit();
 }

@@ -1,16 +1,16 @@
-//! OpenSSH user certificates: which let in, and what ends a session that one began.
+//! Tests which OpenSSH user certificates are accepted, and that revocation and expiry close their sessions.
 
 use std::path::{Path, PathBuf};
 
 use serde_json::{Value, json};
 
-use crate::admin::events::journal;
-use crate::support::account::{key, public};
-use crate::support::service::keygen;
-use crate::support::{Account, Cluster, Login, Service, limits, process, shared};
+use crate::admin::events::read_journal;
+use crate::support::account::{public_key, test_key};
+use crate::support::service::ssh_keygen;
+use crate::support::{Account, Cluster, Login, Service, limits, process, shared_cluster};
 
-/// An authority of its own, told to the cluster, and a service that trusts it.
-struct House<'a> {
+/// A certificate authority registered in the cluster, a service that trusts it, and an account without keys.
+struct Fixture<'a> {
     cluster: &'a Cluster,
     name: String,
     authority: PathBuf,
@@ -18,13 +18,13 @@ struct House<'a> {
     account: Account,
 }
 
-impl<'a> House<'a> {
+impl<'a> Fixture<'a> {
     fn new(cluster: &'a Cluster, name: &str) -> Self {
         let authority = cluster.path(&format!("{name}-ca"));
-        keygen(&["-t", "ed25519", "-N", "", "-f", authority.to_str().unwrap()]);
-        tell(cluster, name, &json!({"keys": [public(&authority)]}));
+        ssh_keygen(&["-t", "ed25519", "-N", "", "-f", authority.to_str().unwrap()]);
+        put_authority(cluster, name, &json!({"keys": [public_key(&authority)]}));
         let mut account = Account::create(cluster);
-        account.change(cluster, 0, json!({"keys": []}));
+        account.update(cluster, 0, json!({"keys": []}));
         Self {
             cluster,
             name: name.to_owned(),
@@ -34,61 +34,62 @@ impl<'a> House<'a> {
         }
     }
 
-    /// A copy of `user`'s key with a certificate that these arguments of ssh-keygen describe.
-    fn certified(&self, user: &Path, what: &str, arguments: &[&str]) -> PathBuf {
-        let file = self.cluster.path(&format!("{}-{what}", self.name));
+    /// Copies the key pair `user` and signs the copy with the `ssh-keygen` arguments `args`. Returns the path of the
+    /// private key.
+    fn issue_certificate(&self, user: &Path, label: &str, args: &[&str]) -> PathBuf {
+        let file = self.cluster.path(&format!("{}-{label}", self.name));
         std::fs::copy(user, &file).unwrap();
-        let line = file.with_extension("pub");
-        std::fs::copy(user.with_extension("pub"), &line).unwrap();
+        let public_file = file.with_extension("pub");
+        std::fs::copy(user.with_extension("pub"), &public_file).unwrap();
         let signer = ["-s", self.authority.to_str().unwrap()];
-        keygen(&[&signer, arguments, &[line.to_str().unwrap()]].concat());
+        ssh_keygen(&[&signer, args, &[public_file.to_str().unwrap()]].concat());
         file
     }
 
-    fn login(&self, file: &Path, at: usize) -> Login {
+    fn login(&self, file: &Path, node: usize) -> Login {
         let mut account = self.account.clone();
         account.key = file.to_owned();
-        self.service.login(&account, at)
+        self.service.login(&account, node)
     }
 
-    fn lets_in(&self, file: &Path, at: usize) -> bool {
-        self.login(file, at).sftp("pwd").status.success()
+    fn can_log_in(&self, file: &Path, node: usize) -> bool {
+        self.login(file, node).sftp("pwd").status.success()
     }
 }
 
 #[track_caller]
-fn tell(cluster: &Cluster, name: &str, spec: &Value) {
+fn put_authority(cluster: &Cluster, name: &str, spec: &Value) {
     let path = format!("/api/v1/authorities/{name}?wait=enforced&timeout=10s");
-    cluster.api(0).put(&path, spec).enforced();
+    cluster.api(0).put(&path, spec).assert_enforced();
 }
 
 #[test]
-fn a_certificate_lets_in_whom_it_names_and_only_as_it_says() {
-    let shared = shared();
-    let house = House::new(&shared, "ca-table");
-    let name = house.account.name.clone();
-    let user = key(0);
+fn enforces_principals_validity_and_options() {
+    let shared = shared_cluster();
+    let fixture = Fixture::new(&shared, "ca-table");
+    let name = fixture.account.name.clone();
+    let user = test_key(0);
     let valid = ["-V", "-1h:+1h"];
-    for (what, arguments, expected) in [
+    for (description, args, expected) in [
         ("plain", &["-I", "a", "-n", &name][..], true),
         ("several", &["-I", "a", "-n", &format!("root,{name}")], true),
-        ("another principal", &["-I", "a", "-n", "somebody-else"], false),
+        ("another principal", &["-I", "a", "-n", "other-user"], false),
         ("no principal", &["-I", "a"], false),
-        ("a host's", &["-I", "a", "-n", &name, "-h"], false),
-        ("ended", &["-I", "a", "-n", &name, "-V", "-2h:-1h"], false),
-        ("not begun", &["-I", "a", "-n", &name, "-V", "+1h:+2h"], false),
+        ("host certificate", &["-I", "a", "-n", &name, "-h"], false),
+        ("expired", &["-I", "a", "-n", &name, "-V", "-2h:-1h"], false),
+        ("not yet valid", &["-I", "a", "-n", &name, "-V", "+1h:+2h"], false),
         (
-            "from here",
+            "matching source address",
             &["-I", "a", "-n", &name, "-O", "source-address=127.0.0.0/8"],
             true,
         ),
         (
-            "from elsewhere",
+            "other source address",
             &["-I", "a", "-n", &name, "-O", "source-address=192.0.2.0/24"],
             false,
         ),
         (
-            "a command",
+            "forced command",
             &["-I", "a", "-n", &name, "-O", "force-command=true"],
             false,
         ),
@@ -103,114 +104,125 @@ fn a_certificate_lets_in_whom_it_names_and_only_as_it_says() {
             true,
         ),
     ] {
-        let arguments = if arguments.contains(&"-V") {
-            arguments.to_vec()
+        let args = if args.contains(&"-V") {
+            args.to_vec()
         } else {
-            [arguments, &valid].concat()
+            [args, &valid].concat()
         };
-        let file = house.certified(user, &what.replace(' ', "-"), &arguments);
-        assert_eq!(house.lets_in(&file, 1), expected, "{what}");
+        let file = fixture.issue_certificate(user, &description.replace(' ', "-"), &args);
+        assert_eq!(fixture.can_log_in(&file, 1), expected, "{description}");
     }
-    let reason =
-        "the certificate is for other principals (somebody-else); add one of them to the account's `principals`";
-    let says_why = |event: &Value| event["reason"].as_str().is_some_and(|said| said.contains(reason));
-    assert!(journal(&shared, 1).iter().any(says_why), "the journal does not say why");
-    assert!(!house.lets_in(user, 1), "the certified key alone");
-    // The same certificate where its authority is not trusted.
-    let file = house.cluster.path("ca-table-plain");
-    let mut elsewhere = house.account.clone();
+    let reason = "the certificate is for other principals (other-user); add one of them to the account's `principals`";
+    let has_reason = |event: &Value| event["reason"].as_str().is_some_and(|text| text.contains(reason));
+    assert!(
+        read_journal(&shared, 1).iter().any(has_reason),
+        "the journal does not contain the reason"
+    );
+    assert!(
+        !fixture.can_log_in(user, 1),
+        "the key was accepted without its certificate"
+    );
+    // A service that does not trust the authority rejects the same certificate.
+    let file = fixture.cluster.path("ca-table-plain");
+    let mut elsewhere = fixture.account.clone();
     elsewhere.key = file;
     assert!(!Login::new(&shared, &elsewhere, 0).sftp("pwd").status.success());
-    // The account's list of principals takes the place of its name.
-    let mut account = house.account.clone();
-    account.change(&shared, 0, json!({"principals": ["somebody-else"]}));
-    assert!(house.lets_in(&house.cluster.path("ca-table-another-principal"), 2));
-    assert!(!house.lets_in(&house.cluster.path("ca-table-plain"), 2));
+    // If the account lists principals, they replace its name.
+    let mut account = fixture.account.clone();
+    account.update(&shared, 0, json!({"principals": ["other-user"]}));
+    assert!(fixture.can_log_in(&fixture.cluster.path("ca-table-another-principal"), 2));
+    assert!(!fixture.can_log_in(&fixture.cluster.path("ca-table-plain"), 2));
 }
 
 #[test]
-fn keys_of_every_kind_certify_and_are_certified_and_asyncssh_presents_them_too() {
-    let shared = shared();
-    let mut house = House::new(&shared, "ca-kinds");
-    for (at, kind) in ["rsa", "ecdsa", "ed25519"].iter().enumerate() {
-        let [user, authority] = ["user", "authority"].map(|whose| {
-            let file = shared.path(&format!("ca-kinds-{whose}-{kind}"));
-            keygen(&["-t", kind, "-N", "", "-f", file.to_str().unwrap()]);
+fn supports_all_key_types_for_ca_and_user() {
+    let shared = shared_cluster();
+    let mut fixture = Fixture::new(&shared, "ca-kinds");
+    for (node, kind) in ["rsa", "ecdsa", "ed25519"].iter().enumerate() {
+        let [user, authority] = ["user", "authority"].map(|owner| {
+            let file = shared.path(&format!("ca-kinds-{owner}-{kind}"));
+            ssh_keygen(&["-t", kind, "-N", "", "-f", file.to_str().unwrap()]);
             file
         });
-        tell(&shared, &house.name, &json!({"keys": [public(&authority)]}));
-        house.authority = authority;
-        let arguments = ["-I", "a", "-n", &house.account.name, "-V", "-1h:+1h"];
-        let file = house.certified(&user, kind, &arguments);
-        let login = house.login(&file, at);
-        login.sftp("pwd").ok();
-        login.python("idle_asyncssh.py", json!({"once": true})).ok();
+        put_authority(&shared, &fixture.name, &json!({"keys": [public_key(&authority)]}));
+        fixture.authority = authority;
+        let args = ["-I", "a", "-n", &fixture.account.name, "-V", "-1h:+1h"];
+        let file = fixture.issue_certificate(&user, kind, &args);
+        let login = fixture.login(&file, node);
+        login.sftp("pwd").assert_ok();
+        login.python("idle_asyncssh.py", json!({"once": true})).assert_ok();
     }
 }
 
 #[test]
-fn what_takes_a_certificate_away_ends_its_sessions_on_every_node() {
-    let shared = shared();
-    let house = House::new(&shared, "ca-live");
-    let spec = json!({"keys": [public(&house.authority)]});
-    let name = &house.account.name;
-    let print = process::run(
+fn revocation_and_expiry_close_sessions_on_all_nodes() {
+    let shared = shared_cluster();
+    let fixture = Fixture::new(&shared, "ca-live");
+    let spec = json!({"keys": [public_key(&fixture.authority)]});
+    let name = &fixture.account.name;
+    let output = process::run(
         {
             let mut command = process::command("ssh-keygen");
-            command.arg("-l").arg("-f").arg(key(0).with_extension("pub"));
+            command.arg("-l").arg("-f").arg(test_key(0).with_extension("pub"));
             command
         },
         b"",
     );
-    let fingerprint = print.ok().out.split(' ').nth(1).unwrap().to_owned();
-    for (what, fields) in [
+    let fingerprint = output.assert_ok().stdout.split(' ').nth(1).unwrap().to_owned();
+    for (description, fields) in [
         ("serial", json!({"revoked_serials": [41]})),
         ("id", json!({"revoked_ids": ["laptop"]})),
         ("key", json!({"revoked_keys": [fingerprint]})),
-        ("authority", json!({"keys": [public(key(1))]})),
+        ("authority", json!({"keys": [public_key(test_key(1))]})),
     ] {
-        tell(&shared, &house.name, &spec);
-        let arguments = ["-I", "laptop", "-z", "41", "-n", name, "-V", "-1h:+1h"];
-        let file = house.certified(key(0), &format!("live-{what}"), &arguments);
-        let mut talks: Vec<_> = (0..shared.nodes.len())
-            .map(|at| {
-                let mut talk = house.login(&file, at).talk("idle_asyncssh.py", json!({}));
-                talk.expect("started");
-                talk
+        put_authority(&shared, &fixture.name, &spec);
+        let args = ["-I", "laptop", "-z", "41", "-n", name, "-V", "-1h:+1h"];
+        let file = fixture.issue_certificate(test_key(0), &format!("live-{description}"), &args);
+        let mut clients: Vec<_> = (0..shared.nodes.len())
+            .map(|node| {
+                let mut client = fixture.login(&file, node).spawn_python("idle_asyncssh.py", json!({}));
+                client.expect("started");
+                client
             })
             .collect();
-        let shown = house.account.sessions(&shared, 0);
-        assert!(shown[0]["credential"].as_str().unwrap().contains("laptop"), "{shown:?}");
+        let sessions = fixture.account.sessions(&shared, 0);
+        assert!(
+            sessions[0]["credential"].as_str().unwrap().contains("laptop"),
+            "{sessions:?}"
+        );
         let mut changed = spec.clone();
         for (field, value) in fields.as_object().unwrap() {
             changed[field] = value.clone();
         }
-        tell(&shared, &house.name, &changed);
-        for talk in &mut talks {
-            talk.within("ended", limits::ENFORCED);
+        put_authority(&shared, &fixture.name, &changed);
+        for client in &mut clients {
+            client.expect_within("ended", limits::ENFORCED);
         }
-        assert!(!house.lets_in(&file, 0), "{what}");
+        assert!(!fixture.can_log_in(&file, 0), "{description}");
     }
-    // Its end comes by itself.
-    tell(&shared, &house.name, &spec);
-    let arguments = ["-I", "short", "-n", name, "-V", "-1h:+15s"];
-    let file = house.certified(key(0), "live-short", &arguments);
-    let mut talk = house.login(&file, 1).talk("idle_asyncssh.py", json!({}));
-    talk.expect("started");
-    talk.within("ended", limits::LINE);
+    // The session also closes when the certificate expires.
+    put_authority(&shared, &fixture.name, &spec);
+    let args = ["-I", "short", "-n", name, "-V", "-1h:+15s"];
+    let file = fixture.issue_certificate(test_key(0), "live-short", &args);
+    let mut client = fixture.login(&file, 1).spawn_python("idle_asyncssh.py", json!({}));
+    client.expect("started");
+    client.expect_within("ended", limits::LINE);
 }
 
 #[test]
-fn a_certificate_counts_as_a_key_where_a_password_is_asked_for_besides() {
-    let shared = shared();
-    let mut house = House::new(&shared, "ca-both");
-    house
+fn certificate_counts_as_key_in_two_factor_login() {
+    let shared = shared_cluster();
+    let mut fixture = Fixture::new(&shared, "ca-both");
+    fixture
         .account
-        .change(&shared, 0, json!({"required_auth": "password+key"}));
-    let arguments = ["-I", "a", "-n", &house.account.name, "-V", "-1h:+1h"];
-    let file = house.certified(key(0), "both", &arguments);
-    assert!(!house.lets_in(&file, 0), "the certificate alone");
-    let login = house.login(&file, 0);
+        .update(&shared, 0, json!({"required_auth": "password+key"}));
+    let args = ["-I", "a", "-n", &fixture.account.name, "-V", "-1h:+1h"];
+    let file = fixture.issue_certificate(test_key(0), "both", &args);
+    assert!(
+        !fixture.can_log_in(&file, 0),
+        "the certificate was accepted without the password"
+    );
+    let login = fixture.login(&file, 0);
     let both = ["BatchMode=no", "PreferredAuthentications=publickey,password"];
-    process::run(login.sftp_with(&both, Some(&house.account.password)), b"pwd\n").ok();
+    process::run(login.sftp_with(&both, Some(&fixture.account.password)), b"pwd\n").assert_ok();
 }

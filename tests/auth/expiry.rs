@@ -1,5 +1,4 @@
-//! What time does: passwords grow old, former ones do not come again, who stays away is shut out, and the next revocation
-//! list comes by itself.
+//! Tests time-dependent behavior: password expiry and history, inactive accounts and periodic CRL fetches.
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::{SocketAddr, TcpListener};
@@ -8,115 +7,132 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use crate::auth::auth_methods::on_a_terminal;
-use crate::support::tls::Certifier;
-use crate::support::{Account, Cluster, Login, among_others, eventually, limits, shared};
-use crate::tls::cert_expiry::find;
+use crate::auth::auth_methods::sftp_on_terminal;
+use crate::support::tls::TestCa;
+use crate::support::{Account, Cluster, Login, concurrent_guard, eventually, limits, shared_cluster};
+use crate::tls::cert_expiry::find_event;
 
-/// How often a revocation list is fetched here: as often as a cluster does it at most.
-const FETCHED_EVERY: Duration = Duration::from_secs(60);
+/// CRL fetch interval in these tests, which is the shortest that a cluster allows.
+const FETCH_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Starts the only node again, so many days after the accounts were made.
-fn days_later(cluster: &Cluster, days: u32) {
+/// Restarts the only node with its clock `days` days ahead of real time.
+fn restart_days_ahead(cluster: &Cluster, days: u32) {
     cluster.nodes[0].stop();
-    cluster.nodes[0].start_ahead(days);
+    cluster.nodes[0].start_days_ahead(days);
     cluster.wait_ready(0);
 }
 
-/// Signs in with `old`, must choose a new password, is refused each of `refused`, and comes in with `new`.
-fn renew(login: &Login, old: &str, refused: &[&str], new: &str) {
+/// Logs in with `old` and completes the forced password change. Each of `rejected` must fail before `new` succeeds.
+fn change_expired_password(login: &Login, old: &str, rejected: &[&str], new: &str) {
     let mut steps = vec![json!(["Password: ", old]), json!(["A new password is needed", null])];
-    let mut typed = |password: &str, answer: Value| {
+    let mut enter_password = |password: &str, next_step: Value| {
         steps.extend([
             json!(["New password: ", password]),
-            json!(["The same again: ", password]),
-            answer,
+            json!(["Retype new password: ", password]),
+            next_step,
         ]);
     };
-    for former in refused {
-        typed(former, json!(["Nothing was changed", null]));
+    for former in rejected {
+        enter_password(former, json!(["Nothing was changed", null]));
     }
-    typed(new, json!(["sftp> ", "pwd"]));
+    enter_password(new, json!(["sftp> ", "pwd"]));
     steps.push(json!(["Remote working directory: /", "bye"]));
     let methods = "PreferredAuthentications=keyboard-interactive";
-    on_a_terminal(login, &[methods], json!(steps), &[old, new]).ok();
+    sftp_on_terminal(login, &[methods], json!(steps), &[old, new]).assert_ok();
 }
 
 #[test]
-fn a_password_keeps_the_rules_grows_old_and_does_not_come_again_and_an_idle_account_is_shut() {
-    let _among = among_others();
+fn enforces_password_policy_and_inactivity_limit() {
+    let _guard = concurrent_guard();
     let cluster = Cluster::start(1);
-    let rules = json!({
+    let settings = json!({
         "max_inactivity": "100d",
         "passwords": {"min_length": 12, "min_entropy": 40, "max_age": "90d", "history_count": 2},
     });
     let path = "/api/v1/settings/cluster?wait=enforced";
-    cluster.api(0).put(path, &rules).enforced();
+    cluster.api(0).put(path, &settings).assert_enforced();
     let [mut used, idle, rare, mut edited] = [(); 4].map(|()| Account::create(&cluster));
-    let [login, of_idle, of_rare] = [&used, &idle, &rare].map(|account| Login::new(&cluster, account, 0));
-    login.clone().by_password().sftp("pwd").ok();
-    let weak = cluster.api(0).put(&used.path(), &json!({"password": "abcdefghijk"}));
-    let said = weak.problem(&[422]).text();
+    let [login, idle_login, rare_login] = [&used, &idle, &rare].map(|account| Login::new(&cluster, account, 0));
+    login.clone().with_password().sftp("pwd").assert_ok();
+    let weak = cluster
+        .api(0)
+        .put(&used.api_path(), &json!({"password": "abcdefghijk"}));
+    let problem = weak.assert_problem(&[422]).text();
     for rule in ["11 characters", "bits of entropy"] {
-        assert!(said.contains(rule), "{said}");
+        assert!(problem.contains(rule), "{problem}");
     }
 
-    days_later(&cluster, 95);
-    login.clone().by_password().sftp("pwd").refused();
-    login.sftp("pwd").ok();
+    restart_days_ahead(&cluster, 95);
+    login.clone().with_password().sftp("pwd").assert_failed();
+    login.sftp("pwd").assert_ok();
     let first = used.password.clone();
     let (second, third) = ("a Sea-worthy 7 ships phrase", "another 8 Ships phrase, longer");
-    renew(&login, &first, &["abcdefghijklmnop", &first], second);
-    used.change(&cluster, 0, json!({"password_must_change": true}));
-    renew(&login, second, &[&first, second], third);
-    assert!(of_rare.works());
+    change_expired_password(&login, &first, &["abcdefghijklmnop", &first], second);
+    used.update(&cluster, 0, json!({"password_must_change": true}));
+    change_expired_password(&login, second, &[&first, second], third);
+    assert!(rare_login.succeeds());
 
-    days_later(&cluster, 150);
-    login.sftp("pwd").ok();
+    restart_days_ahead(&cluster, 150);
+    login.sftp("pwd").assert_ok();
     used.password = third.to_owned();
-    Login::new(&cluster, &used, 0).by_password().sftp("pwd").ok();
-    assert!(!of_idle.works(), "nobody used the account for 150 days");
+    Login::new(&cluster, &used, 0).with_password().sftp("pwd").assert_ok();
     assert!(
-        of_rare.works(),
-        "the account was used 55 days ago, just before the node stopped"
+        !idle_login.succeeds(),
+        "an account that was inactive for 150 days logged in"
     );
-    let whole = cluster.api(0).get("/api/v1/export").ok().json();
-    cluster.api(0).post("/api/v1/apply?wait=enforced", &whole).enforced();
-    assert!(!of_idle.works(), "a file that changes nothing has let it in again");
-    // As `argosy account enable` asks for several.
-    let now = cluster.api(0).get(&idle.path()).ok().json();
-    let expected = json!({"kind": "account", "name": idle.name, "revision": now["revision"]});
-    let meant = json!({"objects": [now], "expected": [expected]});
-    cluster.api(0).post("/api/v1/apply?wait=enforced", &meant).enforced();
-    assert!(of_idle.works(), "it was meant, though nothing differs");
-    let of_edited = Login::new(&cluster, &edited, 0);
-    assert!(!of_edited.works(), "nobody used this one either");
-    edited.change(&cluster, 0, json!({"max_sessions": 5}));
-    assert!(of_edited.works(), "changing the account makes it usable again");
+    assert!(
+        rare_login.succeeds(),
+        "the account was rejected although it was used 55 days ago, just before the node stopped"
+    );
+    let export = cluster.api(0).get("/api/v1/export").assert_ok().json();
+    cluster
+        .api(0)
+        .post("/api/v1/apply?wait=enforced", &export)
+        .assert_enforced();
+    assert!(
+        !idle_login.succeeds(),
+        "applying an unchanged export reactivated the account"
+    );
+    // This is the request that `argosy account enable` sends for multiple accounts.
+    let current = cluster.api(0).get(&idle.api_path()).assert_ok().json();
+    let expected = json!({"kind": "account", "name": idle.name, "revision": current["revision"]});
+    let explicit_apply = json!({"objects": [current], "expected": [expected]});
+    cluster
+        .api(0)
+        .post("/api/v1/apply?wait=enforced", &explicit_apply)
+        .assert_enforced();
+    assert!(
+        idle_login.succeeds(),
+        "an explicit apply of the unchanged account did not reactivate it"
+    );
+    let edited_login = Login::new(&cluster, &edited, 0);
+    assert!(!edited_login.succeeds(), "the second inactive account logged in");
+    edited.update(&cluster, 0, json!({"max_sessions": 5}));
+    assert!(edited_login.succeeds(), "updating the account did not reactivate it");
 }
 
-/// Answers `/ca.crl` with the list that is there at that time, and else that there is nothing, for as long as the tests
-/// run.
-fn publisher(list: Arc<Mutex<String>>) -> SocketAddr {
+/// Starts an HTTP server that serves the current value of `list` at `/ca.crl` and 404 elsewhere. It runs until the test
+/// process exits.
+fn serve_crl(list: Arc<Mutex<String>>) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap();
     std::thread::spawn(move || {
         for stream in listener.incoming() {
             let mut stream = stream.unwrap();
             let mut lines = BufReader::new(stream.try_clone().unwrap()).lines();
-            let Some(Ok(asked)) = lines.next() else { continue };
+            let Some(Ok(request_line)) = lines.next() else { continue };
             let header = lines.take_while(|line| line.as_ref().is_ok_and(|line| !line.is_empty()));
             assert!(header.count() > 0);
-            let (status, body) = match asked.split(' ').nth(1) {
+            let (status, body) = match request_line.split(' ').nth(1) {
                 Some("/ca.crl") => ("200 OK", list.lock().unwrap().clone()),
                 _ => ("404 Not Found", String::new()),
             };
-            let answer = format!(
+            let response = format!(
                 "HTTP/1.1 {status}\r\nContent-Length: {}\r\nConnection: close\r\n\r\n{body}",
                 body.len()
             );
-            // Who has gone meanwhile is not the last who asks.
-            let _ = stream.write_all(answer.as_bytes());
+            // Keep serving if this client has already disconnected.
+            let _ = stream.write_all(response.as_bytes());
         }
     });
     address
@@ -124,56 +140,62 @@ fn publisher(list: Arc<Mutex<String>>) -> SocketAddr {
 
 #[test]
 #[ignore = "full: waits 60 s for the next fetch"]
-fn a_revocation_list_is_fetched_from_where_its_authority_publishes_it() {
-    let shared = shared();
+fn fetches_crl_periodically_from_url() {
+    let shared = shared_cluster();
     let cluster = shared.cluster();
-    let certifier = Certifier::new("Publishers");
-    let (left, lost) = (certifier.certify("left", 31), certifier.certify("lost", 32));
-    let published = Arc::new(Mutex::new(certifier.revoke(7, &[&left])));
-    let address = publisher(published.clone());
-    let tell = |name: &str, file: &str| {
-        let spec = json!({"kind": "tls-client", "certificates": [certifier.pem()],
-            "revocation_source": {"url": format!("http://{address}/{file}"), "interval": format!("{}s", FETCHED_EVERY.as_secs())}});
-        cluster.api(0).put(&format!("/api/v1/authorities/{name}"), &spec).ok();
+    let ca = TestCa::new("Publishers");
+    let (left, lost) = (ca.issue("left", 31), ca.issue("lost", 32));
+    let published = Arc::new(Mutex::new(ca.crl(7, &[&left])));
+    let address = serve_crl(published.clone());
+    let put_authority = |name: &str, file: &str| {
+        let spec = json!({"kind": "tls-client", "certificates": [ca.pem()],
+            "revocation_source": {"url": format!("http://{address}/{file}"), "interval": format!("{}s", FETCH_INTERVAL.as_secs())}});
+        cluster
+            .api(0)
+            .put(&format!("/api/v1/authorities/{name}"), &spec)
+            .assert_ok();
     };
-    tell("publishers", "ca.crl");
-    tell("silent", "nothing");
-    let arrives = |at: usize, revoked: usize, limit: Duration| {
-        eventually("the list", limit, || {
+    put_authority("publishers", "ca.crl");
+    put_authority("silent", "nothing");
+    let await_crl = |node: usize, revoked: usize, timeout: Duration| {
+        eventually("the CRL is fetched", timeout, || {
             let authority = cluster
-                .api(at)
+                .api(node)
                 .get("/api/v1/authorities/publishers?consistency=local")
-                .ok();
+                .assert_ok();
             let authority = authority.json();
-            match &authority["spec"]["revocation_facts"][0] {
-                facts if facts["revoked"] == revoked => Ok(()),
-                facts => Err(format!("it has {facts}")),
+            match &authority["spec"]["crl_summaries"][0] {
+                summary if summary["revoked"] == revoked => Ok(()),
+                summary => Err(format!("the CRL summary is {summary}")),
             }
         });
     };
-    for at in 0..cluster.nodes.len() {
-        arrives(at, 1, limits::START);
-        let text = cluster.api(at).get("/metrics").text();
+    for node in 0..cluster.nodes.len() {
+        await_crl(node, 1, limits::START);
+        let text = cluster.api(node).get("/metrics").text();
         for family in ["certificate_expiry_timestamp", "revocation_list_next_update"] {
             let line = format!("argosy_{family}_seconds{{authority=\"publishers\"}} ");
             assert!(text.contains(&line), "{text}");
         }
     }
     let fields = [("authority", json!("silent"))];
-    eventually("the failure", limits::START, || {
-        let all = (0..cluster.nodes.len()).map(|at| find(cluster, at, 58, &fields));
+    eventually("the failed fetch is journaled", limits::START, || {
+        let all = (0..cluster.nodes.len()).map(|node| find_event(cluster, node, 58, &fields));
         all.fold(Err("no node".to_owned()), Result::or)
     });
-    // The next one comes by itself, once its time has come. Until then nothing is done here: a test that must be alone need
-    // not wait for this one.
-    *published.lock().unwrap() = certifier.revoke(8, &[&left, &lost]);
+    // The next CRL is fetched automatically after the interval. Release the guard while sleeping, so that exclusive
+    // tests need not wait for this one.
+    *published.lock().unwrap() = ca.crl(8, &[&left, &lost]);
     drop(shared);
-    std::thread::sleep(FETCHED_EVERY);
-    let _among = among_others();
-    for at in 0..cluster.nodes.len() {
-        arrives(at, 2, limits::START);
+    std::thread::sleep(FETCH_INTERVAL);
+    let _guard = concurrent_guard();
+    for node in 0..cluster.nodes.len() {
+        await_crl(node, 2, limits::START);
     }
     for name in ["publishers", "silent"] {
-        cluster.api(0).delete(&format!("/api/v1/authorities/{name}")).ok();
+        cluster
+            .api(0)
+            .delete(&format!("/api/v1/authorities/{name}"))
+            .assert_ok();
     }
 }

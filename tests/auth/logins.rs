@@ -1,49 +1,46 @@
-//! Signing in: what proves an account, what a wrong proof costs, how long and how many may try.
+//! Tests logins: authentication methods, delays after failures, timeouts and connection limits.
 
 use std::io::Read;
 use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
-use crate::auth::preauth::connect;
-use crate::support::account::key;
+use crate::auth::preauth::connect_from;
+use crate::support::account::test_key;
+use crate::support::background::BackgroundClient;
 use crate::support::cluster::SFTP_PORT;
-use crate::support::stream::Talk;
-use crate::support::{Account, Cluster, Login, Service, eventually, limits, process, shared};
+use crate::support::{Account, Cluster, Login, Service, eventually, limits, process, shared_cluster};
 
 #[test]
-fn password_key_and_keyboard_interactive_let_an_account_in_on_every_node() {
-    let shared = shared();
+fn accepts_password_key_and_keyboard_interactive() {
+    let shared = shared_cluster();
     let account = Account::create(&shared);
-    for at in [0, 1, 2] {
-        let login = Login::new(&shared, &account, at);
-        login.sftp("pwd").ok();
-        let by_password = login.clone().by_password();
-        by_password.sftp("pwd").ok();
-        by_password.python("interactive.py", json!({})).ok();
+    for node in [0, 1, 2] {
+        let login = Login::new(&shared, &account, node);
+        login.sftp("pwd").assert_ok();
+        let by_password = login.clone().with_password();
+        by_password.sftp("pwd").assert_ok();
+        by_password.python("interactive.py", json!({})).assert_ok();
     }
-    let wrong = Login::new(&shared, &account, 0).by_password();
-    wrong.python("interactive.py", json!({"wrong": true})).ok();
+    let wrong = Login::new(&shared, &account, 0).with_password();
+    wrong.python("interactive.py", json!({"wrong": true})).assert_ok();
     let mut other = account.clone();
-    other.key = key(1).to_owned();
-    assert!(
-        !Login::new(&shared, &other, 0).works(),
-        "a key that is not the account's was taken"
-    );
+    other.key = test_key(1).to_owned();
+    assert!(!Login::new(&shared, &other, 0).succeeds(), "another key was accepted");
     other.password = String::new();
     assert!(
-        !Login::new(&shared, &other, 0).by_password().works(),
-        "an empty password was taken"
+        !Login::new(&shared, &other, 0).with_password().succeeds(),
+        "an empty password was accepted"
     );
 }
 
-/// How long each refused try took.
-pub fn tries(login: &Login, tries: u32, names: &[&str]) -> Vec<(f64, String)> {
-    let done = login
-        .python("failed_logins.py", json!({"tries": tries, "names": names}))
-        .ok();
-    let reports = done
-        .out
+/// Makes `attempts` failed logins, cycling through `names`. Returns the duration in seconds and the result of each.
+pub fn failed_logins(login: &Login, attempts: u32, names: &[&str]) -> Vec<(f64, String)> {
+    let output = login
+        .python("failed_logins.py", json!({"tries": attempts, "names": names}))
+        .assert_ok();
+    let reports = output
+        .stdout
         .lines()
         .map(|line| serde_json::from_str::<Value>(line).unwrap());
     reports
@@ -53,18 +50,18 @@ pub fn tries(login: &Login, tries: u32, names: &[&str]) -> Vec<(f64, String)> {
                 report["answer"].as_str().unwrap().to_owned(),
             )
         })
-        .inspect(|(_, answer)| assert_ne!(answer, "accepted"))
+        .inspect(|(_, response)| assert_ne!(response, "accepted"))
         .collect()
 }
 
 #[test]
-fn failed_logins_are_delayed_more_and_more_by_address_whatever_the_name() {
-    let shared = shared();
+fn login_delay_grows_per_address() {
+    let shared = shared_cluster();
     let account = Account::create(&shared);
     let login = Login::new(&shared, &account, 0);
     let names: Vec<_> = (0..6).map(|number| format!("nobody-{number}")).collect();
     let names: Vec<_> = names.iter().map(String::as_str).collect();
-    let seconds: Vec<_> = tries(&login, 6, &names)
+    let seconds: Vec<_> = failed_logins(&login, 6, &names)
         .into_iter()
         .map(|(seconds, _)| seconds)
         .collect();
@@ -73,25 +70,25 @@ fn failed_logins_are_delayed_more_and_more_by_address_whatever_the_name() {
         "the delay does not grow: {seconds:?}"
     );
     assert!(seconds.iter().all(|seconds| *seconds < 20.0), "{seconds:?}");
-    // Another address does not pay for it. Where the machine was busy with others, the same is tried again.
-    eventually("a login from elsewhere that waits for nothing", limits::CLIENT, || {
-        let begun = Instant::now();
-        assert!(Login::new(&shared, &account, 0).works());
-        let took = begun.elapsed();
-        if took < Duration::from_secs(3) {
+    // Other addresses are not delayed. Retry in case the machine was busy with other tests.
+    eventually("an undelayed login from another address", limits::CLIENT, || {
+        let start = Instant::now();
+        assert!(Login::new(&shared, &account, 0).succeeds());
+        let elapsed = start.elapsed();
+        if elapsed < Duration::from_secs(3) {
             return Ok(());
         }
-        tries(&login, 1, &names[..1]);
-        Err(format!("it took {took:?}"))
+        failed_logins(&login, 1, &names[..1]);
+        Err(format!("the login took {elapsed:?}"))
     });
 }
 
 #[test]
-fn failed_logins_are_delayed_more_and_more_by_account_wherever_they_come_from() {
-    let shared = shared();
+fn login_delay_grows_per_account() {
+    let shared = shared_cluster();
     let account = Account::create(&shared);
     let seconds: Vec<_> = (0..6)
-        .map(|_| tries(&Login::new(&shared, &account, 0), 1, &[&account.name])[0].0)
+        .map(|_| failed_logins(&Login::new(&shared, &account, 0), 1, &[&account.name])[0].0)
         .collect();
     assert!(
         seconds[5] > seconds[0].min(seconds[1]) + 1.0,
@@ -100,17 +97,17 @@ fn failed_logins_are_delayed_more_and_more_by_account_wherever_they_come_from() 
 }
 
 #[test]
-fn connections_that_do_not_sign_in_are_limited_by_address() {
-    let shared = shared();
+fn limits_unauthenticated_connections_per_address() {
+    let shared = shared_cluster();
     let account = Account::create(&shared);
     let crowded = Login::new(&shared, &account, 0);
-    let silent = || {
-        let stream = connect(crowded.from, crowded.server);
+    let connect_silently = || {
+        let stream = connect_from(crowded.source_ip, crowded.server);
         stream.set_read_timeout(Some(limits::LINE)).unwrap();
         stream
     };
-    // The service allows 20; each of these says hello, the others are turned away.
-    let mut open: Vec<_> = (0..30).map(|_| silent()).collect();
+    // The service allows 20 connections and sends each its version banner. It rejects the rest.
+    let mut open: Vec<_> = (0..30).map(|_| connect_silently()).collect();
     let greeted = open
         .iter_mut()
         .map(|stream| {
@@ -119,134 +116,151 @@ fn connections_that_do_not_sign_in_are_limited_by_address() {
         })
         .filter(|greeted| *greeted)
         .count();
-    assert_eq!(greeted, 20, "connections that were greeted");
-    assert!(!crowded.works(), "a login from an address that is at its limit");
-    // Another address is not shut out. Its client stays: who was started beside the others does not keep them open.
-    let mut elsewhere = Login::new(&shared, &account, 0).talk("idle.py", json!({}));
+    assert_eq!(greeted, 20, "number of connections that received a banner");
+    assert!(!crowded.succeeds(), "a login succeeded from an address at its limit");
+    // Other addresses are unaffected. This client keeps running, to show that a child process does not inherit the
+    // sockets above and keep them open.
+    let mut elsewhere = Login::new(&shared, &account, 0).spawn_python("idle.py", json!({}));
     elsewhere.expect("started");
     drop(open);
-    eventually("the address has room again", limits::LINE, || crowded.tried());
+    eventually("the address is below its limit again", limits::LINE, || {
+        crowded.attempt()
+    });
 }
 
 #[test]
-fn a_connection_is_closed_after_as_many_failed_tries_as_its_service_takes() {
-    let shared = shared();
+fn closes_connection_after_max_login_attempts() {
+    let shared = shared_cluster();
     let account = Account::create(&shared);
     let mut service = Service::create(&shared, &json!({}));
-    // Offered before the account's own.
-    let wrong = format!("IdentityFile={}", key(1).display());
-    for (most, comes_in) in [(1, false), (2, true)] {
-        service.change(&json!({"max_login_attempts": most}));
-        let done = process::run(service.login(&account, 0).sftp_with(&[&wrong], None), b"pwd\n");
-        assert_eq!(done.status.success(), comes_in, "{most}: {}", done.said());
+    // This key is offered before the account's own key.
+    let wrong = format!("IdentityFile={}", test_key(1).display());
+    for (max_attempts, succeeds) in [(1, false), (2, true)] {
+        service.update(&json!({"max_login_attempts": max_attempts}));
+        let output = process::run(service.login(&account, 0).sftp_with(&[&wrong], None), b"pwd\n");
+        assert_eq!(
+            output.status.success(),
+            succeeds,
+            "{max_attempts}: {}",
+            output.combined()
+        );
     }
 }
 
-/// A second service with limits of its own.
-fn service(cluster: &Cluster, name: &str, port: u16, limits: Value) {
-    let mut spec = cluster.api(0).get("/api/v1/services/sftp").ok().json()["spec"].clone();
+/// Creates or replaces a copy of the default SFTP service, with `limits` overridden.
+fn put_service(cluster: &Cluster, name: &str, port: u16, limits: Value) {
+    let mut spec = cluster.api(0).get("/api/v1/services/sftp").assert_ok().json()["spec"].clone();
     spec["port"] = json!(port);
-    for (limit, value) in limits.as_object().unwrap() {
-        spec[limit] = value.clone();
+    for (field, value) in limits.as_object().unwrap() {
+        spec[field] = value.clone();
     }
     cluster
         .api(0)
         .put(&format!("/api/v1/services/{name}?wait=enforced"), &spec)
-        .enforced();
+        .assert_enforced();
 }
 
 #[test]
-fn who_does_not_sign_in_within_the_grace_time_is_cut_off_even_while_sending() {
-    let shared = shared();
+fn login_grace_closes_trickling_connection() {
+    let shared = shared_cluster();
     let port = SFTP_PORT + 120;
-    service(&shared, "grace", port, json!({"login_grace": "2s"}));
+    put_service(&shared, "grace", port, json!({"login_grace": "2s"}));
     let account = Account::create(&shared);
     for stage in ["before-version", "after-keys"] {
         let mut login = Login::new(&shared, &account, 1);
         login.server.set_port(port);
-        let done = login
+        let output = login
             .python("login_trickle.py", json!({"stage": stage, "seconds": 40}))
-            .ok();
-        let report: Value = serde_json::from_str(done.out.lines().last().unwrap()).unwrap();
+            .assert_ok();
+        let report: Value = serde_json::from_str(output.stdout.lines().last().unwrap()).unwrap();
         let after = report["after"].as_f64().unwrap();
-        assert!(after < 30.0, "{stage}: ended after {after} s");
+        assert!(after < 30.0, "{stage}: closed after {after} s");
     }
-    // The grace time is for signing in, not for the session. A busy machine signs in within this one, too.
-    service(&shared, "grace", port, json!({"login_grace": "8s"}));
+    // The grace time limits the login, not the session. This value is long enough for a login on a busy machine.
+    put_service(&shared, "grace", port, json!({"login_grace": "8s"}));
     let mut login = Login::new(&shared, &account, 1);
     login.server.set_port(port);
-    let mut idle: Talk = login.talk("idle.py", json!({}));
+    let mut idle: BackgroundClient = login.spawn_python("idle.py", json!({}));
     idle.expect("started");
     std::thread::sleep(Duration::from_secs(9));
-    idle.say("list /");
+    idle.send("list /");
     assert!(idle.expect("did")["error"].is_null());
-    shared.api(0).delete("/api/v1/services/grace?wait=enforced").enforced();
+    shared
+        .api(0)
+        .delete("/api/v1/services/grace?wait=enforced")
+        .assert_enforced();
 }
 
 #[test]
-fn a_session_without_a_byte_is_closed_after_the_idle_time() {
-    let shared = shared();
+fn closes_idle_session_after_timeout() {
+    let shared = shared_cluster();
     let port = SFTP_PORT + 121;
-    service(&shared, "idle", port, json!({"idle": "2s", "keepalive": "0s"}));
+    put_service(&shared, "idle", port, json!({"idle": "2s", "keepalive": "0s"}));
     let account = Account::create(&shared);
     let mut login = Login::new(&shared, &account, 2);
     login.server.set_port(port);
-    let mut idle = login.talk("idle.py", json!({}));
+    let mut idle = login.spawn_python("idle.py", json!({}));
     idle.expect("started");
-    idle.within("ended", limits::LINE);
-    shared.api(0).delete("/api/v1/services/idle?wait=enforced").enforced();
+    idle.expect_within("ended", limits::LINE);
+    shared
+        .api(0)
+        .delete("/api/v1/services/idle?wait=enforced")
+        .assert_enforced();
 }
 
 #[test]
-fn a_client_that_stands_still_is_dropped_once_it_has_answered_no_keepalive_for_long() {
-    let shared = shared();
+fn closes_session_that_ignores_keepalives() {
+    let shared = shared_cluster();
     let port = SFTP_PORT + 122;
-    service(&shared, "alive", port, json!({"keepalive": "1s"}));
-    let (frozen, answering) = (Account::create(&shared), Account::create(&shared));
-    let [still, mut lives] = [&frozen, &answering].map(|account| {
+    put_service(&shared, "alive", port, json!({"keepalive": "1s"}));
+    let (paused, responsive) = (Account::create(&shared), Account::create(&shared));
+    let [paused_client, mut responsive_client] = [&paused, &responsive].map(|account| {
         let mut login = Login::new(&shared, account, 0);
         login.server.set_port(port);
-        let mut talk = login.talk("idle.py", json!({}));
-        talk.expect("started");
-        talk
+        let mut client = login.spawn_python("idle.py", json!({}));
+        client.expect("started");
+        client
     });
-    assert_eq!(frozen.sessions(&shared, 0).len(), 1);
-    still.freeze();
-    eventually("its session has ended", limits::LINE, || {
-        match frozen.sessions(&shared, 0).len() {
+    assert_eq!(paused.sessions(&shared, 0).len(), 1);
+    paused_client.pause();
+    eventually("the paused client's session is closed", limits::LINE, || {
+        match paused.sessions(&shared, 0).len() {
             0 => Ok(()),
             count => Err(format!("{count} sessions")),
         }
     });
-    // The other was as silent, but for its answers.
-    lives.say("list /");
-    assert!(lives.expect("did")["error"].is_null());
-    shared.api(0).delete("/api/v1/services/alive?wait=enforced").enforced();
+    // The other client was equally idle, but responded to the keepalives.
+    responsive_client.send("list /");
+    assert!(responsive_client.expect("did")["error"].is_null());
+    shared
+        .api(0)
+        .delete("/api/v1/services/alive?wait=enforced")
+        .assert_enforced();
 }
 
 #[test]
-fn an_audit_of_the_port_finds_no_weak_algorithm() {
-    let shared = shared();
+fn ssh_audit_finds_no_weak_algorithms() {
+    let shared = shared_cluster();
     let node = &shared.nodes[1];
-    let audit = crate::support::target().join("test-venv/bin/ssh-audit");
+    let audit = crate::support::target_dir().join("test-venv/bin/ssh-audit");
     let mut command = process::command(audit);
     command.args(["--level", "warn", "--skip-rate-test", "-n"]);
     command
         .arg("-p")
         .arg(SFTP_PORT.to_string())
         .arg(node.address.to_string());
-    let done = process::run(command, b"");
-    // Clients that know no post-quantum exchange (OpenSSH before 9.9 among them) need the classic ones behind the
-    // first; the audit warns of every classic one, whatever it is.
+    let output = process::run(command, b"");
+    // Clients without a post-quantum key exchange (such as OpenSSH before 9.9) need the classical ones as a fallback,
+    // and ssh-audit warns about every one of those.
     let classic = "does not provide protection against post-quantum attacks";
-    let bad: Vec<_> = done
-        .out
+    let bad: Vec<_> = output
+        .stdout
         .lines()
         .filter(|line| line.contains("[fail]") || line.contains("[warn]"))
         .filter(|line| !line.contains(classic))
         .collect();
-    assert!(bad.is_empty(), "{}", done.said());
-    let mut command = process::command(crate::support::target().join("test-venv/bin/ssh-audit"));
+    assert!(bad.is_empty(), "{}", output.combined());
+    let mut command = process::command(crate::support::target_dir().join("test-venv/bin/ssh-audit"));
     command.args([
         "--json",
         "--skip-rate-test",
@@ -254,7 +268,7 @@ fn an_audit_of_the_port_finds_no_weak_algorithm() {
         &SFTP_PORT.to_string(),
         &node.address.to_string(),
     ]);
-    let found: Value = serde_json::from_str(&process::run(command, b"").out).unwrap();
+    let found: Value = serde_json::from_str(&process::run(command, b"").stdout).unwrap();
     let kex: Vec<_> = found["kex"]
         .as_array()
         .unwrap()

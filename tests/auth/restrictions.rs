@@ -1,71 +1,76 @@
-//! Limits of accounts and services: sizes, names, hours, rates, who may use a service, who is banned; over SFTP.
+//! Tests account and service restrictions over SFTP: upload sizes, file names, hours, rates, allowed accounts and bans.
 
 use std::time::Instant;
 
 use serde_json::{Value, json};
 
+use crate::support::background::BackgroundClient;
 use crate::support::cluster::SFTP_PORT;
-use crate::support::stream::Talk;
-use crate::support::{Account, Cluster, Login, Service, limits, shared};
+use crate::support::{Account, Cluster, Login, Service, limits, shared_cluster};
 
-/// Bytes a second, where a test sets a rate.
+/// Rate limit in these tests, in bytes per second.
 const RATE: u64 = 512 * 1024;
 
-fn talk(cluster: &Cluster, account: &Account, at: usize) -> Talk {
-    let mut client = Login::new(cluster, account, at).talk("carry.py", json!({}));
+fn start_client(cluster: &Cluster, account: &Account, node: usize) -> BackgroundClient {
+    let mut client = Login::new(cluster, account, node).spawn_python("carry.py", json!({}));
     client.expect("started");
     client
 }
 
-/// Says `line`; `word`: it is refused with that word, or done where there is none. Gives the seconds.
+/// Sends the command `line` and returns its duration in seconds. Asserts that it fails with an error that contains
+/// `expected_error`, or succeeds if that is `None`.
 #[track_caller]
-fn check(client: &mut Talk, line: &str, word: Option<&str>) -> f64 {
-    client.say(line);
-    let did = client.within("did", limits::CLIENT);
-    match (did["error"].as_str(), word) {
+fn check(client: &mut BackgroundClient, line: &str, expected_error: Option<&str>) -> f64 {
+    client.send(line);
+    let report = client.expect_within("did", limits::CLIENT);
+    match (report["error"].as_str(), expected_error) {
         (None, None) => {}
-        (Some(error), Some(word)) if error.contains(word) => {}
-        _ => panic!("{word:?} was expected: {did}"),
+        (Some(error), Some(expected_error)) if error.contains(expected_error) => {}
+        _ => panic!("expected {expected_error:?}, got {report}"),
     }
-    did["seconds"].as_f64().unwrap()
+    report["seconds"].as_f64().unwrap()
 }
 
 #[test]
-fn an_upload_over_the_limit_is_refused_while_it_is_written_and_nothing_is_published() {
-    let shared = shared();
+fn oversized_upload_is_rejected_and_not_published() {
+    let shared = shared_cluster();
     let mut account = Account::create(&shared);
-    account.plant("old", &[7; 50_000]);
-    account.change(&shared, 0, json!({"restrictions": {"max_upload_size": 100_000}}));
-    for at in [0, 1, 2] {
-        let mut client = talk(&shared, &account, at);
+    account.write_file("old", &[7; 50_000]);
+    account.update(&shared, 0, json!({"restrictions": {"max_upload_size": 100_000}}));
+    for node in [0, 1, 2] {
+        let mut client = start_client(&shared, &account, node);
         check(&mut client, "put /fits 100000", None);
         check(&mut client, "size /fits 100000", None);
-        check(&mut client, "put /over 100001", Some("at most 100000 bytes"));
+        check(&mut client, "put /over 100001", Some("must not exceed 100000 bytes"));
         check(&mut client, "size /over 1", Some("Errno 2"));
-        check(&mut client, "append /fits 1", Some("at most 100000 bytes"));
-        check(&mut client, "into /old 100001", Some("at most 100000 bytes"));
-        check(&mut client, "truncate /fits 100001", Some("at most 100000 bytes"));
+        check(&mut client, "append /fits 1", Some("must not exceed 100000 bytes"));
+        check(&mut client, "into /old 100001", Some("must not exceed 100000 bytes"));
+        check(
+            &mut client,
+            "truncate /fits 100001",
+            Some("must not exceed 100000 bytes"),
+        );
         check(&mut client, "truncate /fits 5", None);
     }
     assert!(!account.home.join("over").exists());
-    // The limit holds for what runs already.
-    let mut client = talk(&shared, &account, 0);
-    account.change(&shared, 1, json!({"restrictions": {"max_upload_size": 10}}));
-    check(&mut client, "put /small 11", Some("at most 10 bytes"));
-    account.change(&shared, 1, json!({"restrictions": null}));
+    // A changed limit applies to open sessions.
+    let mut client = start_client(&shared, &account, 0);
+    account.update(&shared, 1, json!({"restrictions": {"max_upload_size": 10}}));
+    check(&mut client, "put /small 11", Some("must not exceed 10 bytes"));
+    account.update(&shared, 1, json!({"restrictions": null}));
     check(&mut client, "put /small 200000", None);
 }
 
 #[test]
-fn files_of_names_that_are_not_taken_are_neither_carried_nor_renamed_to() {
-    let shared = shared();
+fn file_filters_apply_to_transfers_and_renames() {
+    let shared = shared_cluster();
     let mut account = Account::create(&shared);
-    account.plant("setup.exe", b"program");
-    account.plant("notes.txt", b"text");
+    account.write_file("setup.exe", b"program");
+    account.write_file("notes.txt", b"text");
     std::fs::create_dir_all(account.home.join("folder.d")).unwrap();
     let restrictions = json!({"files_denied": ["*.exe"], "files_allowed": ["*.txt", "*.exe", {"regex": "[0-9]+"}]});
-    account.change(&shared, 0, json!({"restrictions": restrictions}));
-    let mut client = talk(&shared, &account, 1);
+    account.update(&shared, 0, json!({"restrictions": restrictions}));
+    let mut client = start_client(&shared, &account, 1);
     let denied = Some("ermission");
     check(&mut client, "put /a.txt 10", None);
     check(&mut client, "put /123 10", None);
@@ -82,254 +87,275 @@ fn files_of_names_that_are_not_taken_are_neither_carried_nor_renamed_to() {
     assert!(account.home.join("setup.exe").exists());
 }
 
-/// The seconds that a client took for what it was told; it must have been done.
+/// Waits for the client's current command, asserts that it succeeded and returns its duration in seconds.
 #[track_caller]
-fn done(client: &mut Talk) -> f64 {
-    let did = client.within("did", limits::CLIENT);
-    assert!(did["error"].is_null(), "{did}");
-    did["seconds"].as_f64().unwrap()
+fn await_success(client: &mut BackgroundClient) -> f64 {
+    let report = client.expect_within("did", limits::CLIENT);
+    assert!(report["error"].is_null(), "{report}");
+    report["seconds"].as_f64().unwrap()
 }
 
-/// So many bytes at [`RATE`] took these seconds. A quarter of a second may pass at once; a slow machine may take longer,
-/// never less long.
+/// Asserts that `seconds` is plausible for transferring `bytes` at [`RATE`].
+///
+/// The limiter allows a burst of a quarter of a second. A slow machine may take longer, but never less.
 #[track_caller]
-fn takes(seconds: f64, bytes: u64, what: &str) {
-    let least = (bytes as f64 - 0.25 * RATE as f64) / RATE as f64;
+fn assert_rate_limited(seconds: f64, bytes: u64, description: &str) {
+    let min_seconds = (bytes as f64 - 0.25 * RATE as f64) / RATE as f64;
     assert!(
-        (0.9 * least..least + 10.0).contains(&seconds),
-        "{what}: {bytes} bytes took {seconds} s, {least} s were expected"
+        (0.9 * min_seconds..min_seconds + 10.0).contains(&seconds),
+        "{description}: {bytes} bytes took {seconds} s, expected {min_seconds} s"
     );
 }
 
-/// Now, as the hour of the day in UTC.
-fn hour() -> u64 {
+/// Returns the current hour of the day in UTC.
+fn current_hour() -> u64 {
     let now = std::time::SystemTime::now();
     now.duration_since(std::time::UNIX_EPOCH).unwrap().as_secs() / 3600 % 24
 }
 
-fn hours(begin: u64, length: u64) -> Value {
-    // The end of a day is written 24:00.
-    let (from, to) = (begin % 24, (begin + length - 1) % 24 + 1);
+fn allowed_hours(start: u64, length: u64) -> Value {
+    // The end of the day is written as 24:00.
+    let (from, to) = (start % 24, (start + length - 1) % 24 + 1);
     json!({"hours": [{"from": format!("{from:02}:00"), "to": format!("{to:02}:00"), "zone": "UTC"}]})
 }
 
 #[test]
-fn outside_of_the_allowed_hours_nobody_comes_in_and_nobody_stays() {
-    let shared = shared();
+fn allowed_hours_reject_logins_and_close_sessions() {
+    let shared = shared_cluster();
     let mut account = Account::create(&shared);
-    account.change(&shared, 0, json!({"restrictions": hours(hour() + 23, 4)}));
-    let mut client = talk(&shared, &account, 2);
-    account.change(&shared, 0, json!({"restrictions": hours(hour() + 3, 2)}));
-    client.within("ended", limits::ENFORCED);
-    assert!(
-        !Login::new(&shared, &account, 1).works(),
-        "it signs in at the wrong hour"
+    account.update(
+        &shared,
+        0,
+        json!({"restrictions": allowed_hours(current_hour() + 23, 4)}),
     );
-    account.change(&shared, 0, json!({"restrictions": null}));
-    assert!(Login::new(&shared, &account, 1).works());
+    let mut client = start_client(&shared, &account, 2);
+    account.update(
+        &shared,
+        0,
+        json!({"restrictions": allowed_hours(current_hour() + 3, 2)}),
+    );
+    client.expect_within("ended", limits::ENFORCED);
+    assert!(
+        !Login::new(&shared, &account, 1).succeeds(),
+        "a login succeeded outside the allowed hours"
+    );
+    account.update(&shared, 0, json!({"restrictions": null}));
+    assert!(Login::new(&shared, &account, 1).succeeds());
 }
 
 #[test]
-fn a_banned_account_is_put_out_on_every_node_until_the_ban_is_lifted() {
-    let shared = shared();
+fn account_ban_applies_on_all_nodes_until_lifted() {
+    let shared = shared_cluster();
     let account = Account::create(&shared);
-    let mut clients = [0, 1, 2].map(|at| talk(&shared, &account, at));
+    let mut clients = [0, 1, 2].map(|node| start_client(&shared, &account, node));
     let path = format!("/api/v1/bans/of-{}", account.name);
     let ban = json!({"account": account.name, "reason": "a test"});
     shared
         .api(0)
         .put(&format!("{path}?wait=enforced&timeout=10s"), &ban)
-        .enforced();
+        .assert_enforced();
     for client in &mut clients {
-        client.within("ended", limits::ENFORCED);
+        client.expect_within("ended", limits::ENFORCED);
     }
-    assert!(!Login::new(&shared, &account, 1).works(), "a banned account signs in");
-    shared.api(1).delete(&path).ok();
-    crate::support::eventually("the account comes in again", limits::CLIENT, || {
-        Login::new(&shared, &account, 2).tried()
+    assert!(
+        !Login::new(&shared, &account, 1).succeeds(),
+        "a banned account logged in"
+    );
+    shared.api(1).delete(&path).assert_ok();
+    crate::support::eventually("the account can log in again", limits::CLIENT, || {
+        Login::new(&shared, &account, 2).attempt()
     });
 }
 
 #[test]
-fn a_banned_network_is_put_out() {
-    let shared = shared();
+fn network_ban_closes_sessions_and_rejects_logins() {
+    let shared = shared_cluster();
     let account = Account::create(&shared);
     let banned = Login::new(&shared, &account, 0);
-    let mut client = banned.talk("carry.py", json!({}));
+    let mut client = banned.spawn_python("carry.py", json!({}));
     client.expect("started");
-    let mut other = talk(&shared, &account, 0);
+    let mut other = start_client(&shared, &account, 0);
     let path = format!("/api/v1/bans/net-{}", account.name);
-    let ban = json!({"network": format!("{}/32", banned.from), "reason": "a test"});
+    let ban = json!({"network": format!("{}/32", banned.source_ip), "reason": "a test"});
     shared
         .api(0)
         .put(&format!("{path}?wait=enforced&timeout=10s"), &ban)
-        .enforced();
-    client.within("ended", limits::ENFORCED);
-    assert!(!banned.works(), "a banned address signs in");
+        .assert_enforced();
+    client.expect_within("ended", limits::ENFORCED);
+    assert!(!banned.succeeds(), "a banned address logged in");
     check(&mut other, "put /file 1", None);
-    shared.api(0).delete(&path).ok();
+    shared.api(0).delete(&path).assert_ok();
 }
 
 #[test]
-fn a_service_of_its_own_takes_its_accounts_and_members_only_and_limits_all() {
-    let shared = shared();
-    let (named, stranger) = (Account::create(&shared), Account::create(&shared));
+fn service_admits_and_restricts_listed_accounts_and_groups() {
+    let shared = shared_cluster();
+    let (listed, unlisted) = (Account::create(&shared), Account::create(&shared));
     let mut member = Account::create(&shared);
     for (group, spec) in [("sv-inner", json!({})), ("sv-outer", json!({"groups": ["sv-inner"]}))] {
         let path = format!("/api/v1/groups/{group}?wait=enforced&timeout=10s");
-        shared.api(0).put(&path, &spec).enforced();
+        shared.api(0).put(&path, &spec).assert_enforced();
     }
-    member.change(&shared, 0, json!({"groups": ["sv-outer"]}));
-    let present = shared.api(0).get("/api/v1/services/sftp").ok().json();
+    member.update(&shared, 0, json!({"groups": ["sv-outer"]}));
+    let default_service = shared.api(0).get("/api/v1/services/sftp").assert_ok().json();
     let port = SFTP_PORT + 7;
     let spec = json!({
-        "port": port, "host_keys": present["spec"]["host_keys"], "accounts": [named.name], "groups": ["sv-inner"],
+        "port": port, "host_keys": default_service["spec"]["host_keys"], "accounts": [listed.name], "groups": ["sv-inner"],
         "restrictions": {"max_upload_size": 1_000, "files_denied": ["*.exe"]},
     });
     let path = "/api/v1/services/few?wait=enforced&timeout=10s";
-    shared.api(0).put(path, &spec).enforced();
+    shared.api(0).put(path, &spec).assert_enforced();
     let login = |account: &Account| {
         let mut login = Login::new(&shared, account, 1);
         login.server.set_port(port);
         login
     };
-    assert!(!login(&stranger).works(), "a stranger comes in");
-    for account in [&named, &member] {
-        let mut client = login(account).talk("carry.py", json!({}));
+    assert!(!login(&unlisted).succeeds(), "an unlisted account logged in");
+    for account in [&listed, &member] {
+        let mut client = login(account).spawn_python("carry.py", json!({}));
         client.expect("started");
         check(&mut client, "put /a 1000", None);
-        check(&mut client, "put /a 1001", Some("at most 1000 bytes"));
+        check(&mut client, "put /a 1001", Some("must not exceed 1000 bytes"));
         check(&mut client, "put /a.exe 1", Some("ermission"));
     }
-    // Out of the group, out of the service; the sessions of others stay.
-    let (mut of_member, mut of_named) = (
-        login(&member).talk("carry.py", json!({})),
-        login(&named).talk("carry.py", json!({})),
+    // Leaving the group closes the member's session. Other sessions stay open.
+    let (mut member_client, mut listed_client) = (
+        login(&member).spawn_python("carry.py", json!({})),
+        login(&listed).spawn_python("carry.py", json!({})),
     );
-    of_member.expect("started");
-    of_named.expect("started");
-    member.change(&shared, 0, json!({"groups": []}));
-    of_member.within("ended", limits::ENFORCED);
-    check(&mut of_named, "put /b 1", None);
-    shared.api(0).delete("/api/v1/services/few").ok();
+    member_client.expect("started");
+    listed_client.expect("started");
+    member.update(&shared, 0, json!({"groups": []}));
+    member_client.expect_within("ended", limits::ENFORCED);
+    check(&mut listed_client, "put /b 1", None);
+    shared.api(0).delete("/api/v1/services/few").assert_ok();
 }
 
 #[test]
-fn a_rate_holds_for_a_session_and_is_shared_by_the_sessions_of_an_account() {
-    let shared = shared();
+fn rate_limits_apply_per_session_and_per_account() {
+    let shared = shared_cluster();
     let mut account = Account::create(&shared);
     let rates = |name: &str| json!({"restrictions": {name: RATE}});
     let bytes = 3 * RATE;
-    account.change(&shared, 0, rates("session_upload_rate"));
-    let mut client = talk(&shared, &account, 0);
-    takes(check(&mut client, &format!("put /up {bytes}"), None), bytes, "upload");
-    account.change(&shared, 0, rates("session_download_rate"));
-    takes(check(&mut client, "get /up", None), bytes, "download");
+    account.update(&shared, 0, rates("session_upload_rate"));
+    let mut client = start_client(&shared, &account, 0);
+    assert_rate_limited(check(&mut client, &format!("put /up {bytes}"), None), bytes, "upload");
+    account.update(&shared, 0, rates("session_download_rate"));
+    assert_rate_limited(check(&mut client, "get /up", None), bytes, "download");
 
-    // Each way has a rate of its own: two uploads share one, and two downloads beside them the other.
+    // Each direction has its own limit. Two uploads share one, and two concurrent downloads share the other.
     let both = json!({"restrictions": {"upload_rate": RATE, "download_rate": RATE}});
-    account.change(&shared, 0, both);
+    account.update(&shared, 0, both);
     let lines = [
         format!("put /up-0 {bytes}"),
         format!("put /up-1 {bytes}"),
         "get /up".to_owned(),
         "get /up".to_owned(),
     ];
-    let mut clients = lines.each_ref().map(|_| talk(&shared, &account, 1));
+    let mut clients = lines.each_ref().map(|_| start_client(&shared, &account, 1));
     for (client, line) in clients.iter_mut().zip(&lines) {
-        client.say(line);
+        client.send(line);
     }
-    let [up, other_up, down, other_down] = clients.each_mut().map(done);
-    for (what, first, second) in [("uploads", up, other_up), ("downloads", down, other_down)] {
-        takes(first.max(second), 2 * bytes, what);
+    let [up, other_up, down, other_down] = clients.each_mut().map(await_success);
+    for (description, first, second) in [("uploads", up, other_up), ("downloads", down, other_down)] {
+        assert_rate_limited(first.max(second), 2 * bytes, description);
         assert!(
             first.min(second) > 0.6 * first.max(second),
-            "two {what} did not share alike: {first}, {second}"
+            "two {description} did not share the rate fairly: {first}, {second}"
         );
     }
 
-    // Lifting it frees what waits.
-    client.say(&format!("put /long {}", 40 * RATE));
+    // Removing the limit speeds up a transfer that is already throttled.
+    client.send(&format!("put /long {}", 40 * RATE));
     std::thread::sleep(std::time::Duration::from_millis(500));
-    account.change(&shared, 0, json!({"restrictions": null}));
-    let did = client.within("did", limits::CLIENT);
-    assert!(did["seconds"].as_f64().unwrap() < 35.0, "{did}");
+    account.update(&shared, 0, json!({"restrictions": null}));
+    let report = client.expect_within("did", limits::CLIENT);
+    assert!(report["seconds"].as_f64().unwrap() < 35.0, "{report}");
 }
 
 #[test]
-fn a_service_takes_no_more_sessions_and_connections_than_it_says() {
-    let shared = shared();
+fn service_enforces_session_and_connection_limits() {
+    let shared = shared_cluster();
     let [first, second] = [(), ()].map(|()| Account::create(&shared));
-    for (limit, takes_other_addresses) in [
+    for (field, accepts_other_addresses) in [
         ("max_sessions", false),
         ("max_connections", false),
         ("max_connections_per_address", true),
     ] {
-        let service = Service::create(&shared, &json!({limit: 1}));
+        let service = Service::create(&shared, &json!({field: 1}));
         let holder = service.login(&first, 0);
-        let mut client = holder.talk("idle.py", json!({}));
+        let mut client = holder.spawn_python("idle.py", json!({}));
         client.expect("started");
         let elsewhere = service.login(&second, 0);
-        let beside = Login {
-            from: holder.from,
+        let same_address = Login {
+            source_ip: holder.source_ip,
             ..elsewhere.clone()
         };
-        assert!(!beside.works(), "{limit}: a second one from the same address");
-        assert_eq!(
-            elsewhere.works(),
-            takes_other_addresses,
-            "{limit}: one from another address"
+        assert!(
+            !same_address.succeeds(),
+            "{field}: a second login from the same address succeeded"
         );
-        client.say("list /");
-        assert!(client.expect("did")["error"].is_null(), "{limit}: the first one");
+        assert_eq!(
+            elsewhere.succeeds(),
+            accepts_other_addresses,
+            "{field}: login from another address"
+        );
+        client.send("list /");
+        assert!(
+            client.expect("did")["error"].is_null(),
+            "{field}: the first session stopped working"
+        );
     }
 }
 
 #[test]
-fn the_rate_and_the_hours_of_a_service_hold_for_all_who_use_it_and_for_nobody_else() {
-    let shared = shared();
+fn service_rate_and_hours_apply_only_to_its_sessions() {
+    let shared = shared_cluster();
     let accounts = [(), ()].map(|()| Account::create(&shared));
     let mut service = Service::create(&shared, &json!({"restrictions": {"upload_rate": RATE}}));
     let mut clients = accounts.each_ref().map(|account| {
-        let mut client = service.login(account, 2).talk("carry.py", json!({}));
+        let mut client = service.login(account, 2).spawn_python("carry.py", json!({}));
         client.expect("started");
         client
     });
-    let mut elsewhere = talk(&shared, &accounts[0], 2);
+    let mut elsewhere = start_client(&shared, &accounts[0], 2);
     let bytes = 3 * RATE / 2;
-    // From before the first begins: each client counts from when it begins itself.
-    let begun = Instant::now();
+    // Measure from before the first upload, because each client times only its own.
+    let start = Instant::now();
     for client in &mut clients {
-        client.say(&format!("put /up {bytes}"));
+        client.send(&format!("put /up {bytes}"));
     }
     for client in &mut clients {
-        done(client);
+        await_success(client);
     }
-    takes(begun.elapsed().as_secs_f64(), 2 * bytes, "uploads of two accounts");
+    assert_rate_limited(start.elapsed().as_secs_f64(), 2 * bytes, "uploads of two accounts");
 
-    service.change(&json!({"restrictions": hours(hour() + 3, 2)}));
+    service.update(&json!({"restrictions": allowed_hours(current_hour() + 3, 2)}));
     for client in &mut clients {
-        client.within("ended", limits::ENFORCED);
+        client.expect_within("ended", limits::ENFORCED);
     }
     assert!(
-        !service.login(&accounts[1], 0).works(),
-        "it signs in at the wrong hour of the service"
+        !service.login(&accounts[1], 0).succeeds(),
+        "a login succeeded outside the service's allowed hours"
     );
     check(&mut elsewhere, &format!("size /up {bytes}"), None);
 }
 
 #[test]
-fn a_password_that_must_be_changed_lets_nobody_in_by_itself() {
-    let shared = shared();
+fn password_must_change_blocks_password_login() {
+    let shared = shared_cluster();
     let mut account = Account::create(&shared);
-    account.change(&shared, 0, json!({"password_must_change": true}));
+    account.update(&shared, 0, json!({"password_must_change": true}));
     let login = Login::new(&shared, &account, 1);
-    assert!(login.works(), "a key is not concerned");
-    assert!(!login.clone().by_password().works(), "the old password signs in");
-    account.change(
+    assert!(login.succeeds(), "the key was rejected");
+    assert!(
+        !login.clone().with_password().succeeds(),
+        "the old password was accepted"
+    );
+    account.update(
         &shared,
         0,
         json!({"password": account.password, "password_must_change": false}),
     );
-    assert!(login.by_password().works());
+    assert!(login.with_password().succeeds());
 }

@@ -1,19 +1,19 @@
-//! What let a session in is taken away: the session ends, or may no longer do what it could. On every node, at once.
+//! Tests that revoking a credential or permission immediately closes or restricts the affected sessions on every node.
 
 use serde_json::{Value, json};
 
-use crate::support::account::{self, noise};
-use crate::support::stream::Talk;
-use crate::support::{Account, Cluster, Login, limits, shared};
+use crate::support::account::{self, random_bytes};
+use crate::support::background::BackgroundClient;
+use crate::support::{Account, Cluster, Login, limits, shared_cluster};
 
-/// An account with three sessions, one a node, by key or by password; all of them work.
-fn three_sessions(cluster: &Cluster, by_key: bool) -> (Account, Vec<Talk>) {
+/// Creates an account and opens one session on each of three nodes, with its key or its password.
+fn open_three_sessions(cluster: &Cluster, by_key: bool) -> (Account, Vec<BackgroundClient>) {
     let account = Account::create(cluster);
-    account.plant("file", &noise(3, 100_000));
-    let clients = [0, 1, 2].map(|at| {
-        let login = Login::new(cluster, &account, at);
-        let login = if by_key { login } else { login.by_password() };
-        let mut client = login.talk("idle.py", json!({}));
+    account.write_file("file", &random_bytes(3, 100_000));
+    let clients = [0, 1, 2].map(|node| {
+        let login = Login::new(cluster, &account, node);
+        let login = if by_key { login } else { login.with_password() };
+        let mut client = login.spawn_python("idle.py", json!({}));
         client.expect("started");
         client
     });
@@ -21,151 +21,165 @@ fn three_sessions(cluster: &Cluster, by_key: bool) -> (Account, Vec<Talk>) {
 }
 
 #[track_caller]
-fn all_end(clients: &mut [Talk], what: &str) {
-    for (at, client) in clients.iter_mut().enumerate() {
-        let ended = client.within("ended", limits::ENFORCED);
-        assert!(ended["ended"].is_string(), "{what} at node {at}: {ended}");
+fn assert_all_closed(clients: &mut [BackgroundClient], description: &str) {
+    for (node, client) in clients.iter_mut().enumerate() {
+        let ended = client.expect_within("ended", limits::ENFORCED);
+        assert!(ended["ended"].is_string(), "{description} at node {node}: {ended}");
     }
 }
 
 #[track_caller]
-fn all_stay(clients: &mut [Talk], what: &str) {
-    for (at, client) in clients.iter_mut().enumerate() {
-        client.say("get /file");
-        let did = client.expect("did");
-        assert!(did["error"].is_null(), "{what} at node {at}: {did}");
+fn assert_all_open(clients: &mut [BackgroundClient], description: &str) {
+    for (node, client) in clients.iter_mut().enumerate() {
+        client.send("get /file");
+        let report = client.expect("did");
+        assert!(report["error"].is_null(), "{description} at node {node}: {report}");
     }
 }
 
 #[test]
-fn a_revoked_key_ends_the_sessions_that_it_let_in_on_every_node() {
-    let shared = shared();
-    let (mut account, mut clients) = three_sessions(&shared, true);
-    let second = json!({"key": account::public(account::key(1))});
-    account.change(&shared, 1, json!({"keys": [second]}));
-    all_end(&mut clients, "a revoked key");
-    assert!(!Login::new(&shared, &account, 0).works(), "a revoked key signs in");
-    account.key = account::key(1).to_owned();
-    assert!(Login::new(&shared, &account, 2).works(), "the new key does not sign in");
+fn revoked_key_closes_sessions_on_all_nodes() {
+    let shared = shared_cluster();
+    let (mut account, mut clients) = open_three_sessions(&shared, true);
+    let second = json!({"key": account::public_key(account::test_key(1))});
+    account.update(&shared, 1, json!({"keys": [second]}));
+    assert_all_closed(&mut clients, "revoked key");
+    assert!(
+        !Login::new(&shared, &account, 0).succeeds(),
+        "a revoked key was accepted"
+    );
+    account.key = account::test_key(1).to_owned();
+    assert!(Login::new(&shared, &account, 2).succeeds(), "the new key was rejected");
 }
 
 #[test]
-fn a_changed_password_ends_the_sessions_that_the_old_one_let_in_on_every_node() {
-    let shared = shared();
-    let (mut account, mut clients) = three_sessions(&shared, false);
-    let mut by_key = Login::new(&shared, &account, 0).talk("idle.py", json!({}));
-    by_key.expect("started");
-    account.change(&shared, 2, json!({"password": "an entirely new one"}));
-    all_end(&mut clients, "an old password");
-    all_stay(&mut [by_key], "a session by key after a change of the password");
+fn password_change_closes_password_sessions() {
+    let shared = shared_cluster();
+    let (mut account, mut clients) = open_three_sessions(&shared, false);
+    let mut key_session = Login::new(&shared, &account, 0).spawn_python("idle.py", json!({}));
+    key_session.expect("started");
+    account.update(&shared, 2, json!({"password": "an entirely new one"}));
+    assert_all_closed(&mut clients, "old password");
+    assert_all_open(&mut [key_session], "key session after a password change");
     assert!(
-        !Login::new(&shared, &account, 1).by_password().works(),
-        "the old password signs in"
+        !Login::new(&shared, &account, 1).with_password().succeeds(),
+        "the old password was accepted"
     );
     account.password = "an entirely new one".to_owned();
-    for at in [0, 1, 2] {
+    for node in [0, 1, 2] {
         assert!(
-            Login::new(&shared, &account, at).by_password().works(),
-            "the new password is refused at node {at}"
+            Login::new(&shared, &account, node).with_password().succeeds(),
+            "node {node} rejected the new password"
         );
     }
-    account.change(&shared, 0, json!({"password": null}));
+    account.update(&shared, 0, json!({"password": null}));
     assert!(
-        !Login::new(&shared, &account, 1).by_password().works(),
-        "a removed password signs in"
+        !Login::new(&shared, &account, 1).with_password().succeeds(),
+        "a removed password was accepted"
     );
 }
 
 #[test]
-fn a_source_network_that_is_taken_away_ends_the_sessions_from_it() {
-    let shared = shared();
-    let (mut account, mut clients) = three_sessions(&shared, true);
-    account.change(&shared, 0, json!({"allowed_networks": ["127.0.0.0/8"]}));
-    all_stay(&mut clients, "a network that still holds");
-    account.change(
+fn removing_allowed_network_closes_its_sessions() {
+    let shared = shared_cluster();
+    let (mut account, mut clients) = open_three_sessions(&shared, true);
+    account.update(&shared, 0, json!({"allowed_networks": ["127.0.0.0/8"]}));
+    assert_all_open(&mut clients, "network is still allowed");
+    account.update(
         &shared,
         0,
         json!({"allowed_networks": ["10.1.0.0/16", "2001:db8::/32"]}),
     );
-    all_end(&mut clients, "a network that was taken away");
+    assert_all_closed(&mut clients, "network is no longer allowed");
     assert!(
-        !Login::new(&shared, &account, 1).works(),
-        "an address outside of the networks signs in"
+        !Login::new(&shared, &account, 1).succeeds(),
+        "an address outside the allowed networks logged in"
     );
     let here = Login::new(&shared, &account, 1);
-    account.change(&shared, 0, json!({"allowed_networks": [format!("{}/32", here.from)]}));
-    assert!(here.works());
+    account.update(
+        &shared,
+        0,
+        json!({"allowed_networks": [format!("{}/32", here.source_ip)]}),
+    );
+    assert!(here.succeeds());
     assert!(
-        !Login::new(&shared, &account, 1).works(),
-        "the neighbour of an allowed address signs in"
+        !Login::new(&shared, &account, 1).succeeds(),
+        "an address adjacent to the allowed one logged in"
     );
 }
 
 #[test]
-fn an_expired_account_and_an_expired_key_let_nobody_in_and_nobody_stay() {
-    let shared = shared();
+fn key_and_account_expiry_revoke_access() {
+    let shared = shared_cluster();
     let soon = |seconds: u64| {
         let now = std::time::SystemTime::now()
             .duration_since(std::time::UNIX_EPOCH)
             .unwrap();
         rfc3339(now.as_secs() + seconds)
     };
-    let (mut account, mut clients) = three_sessions(&shared, true);
+    let (mut account, mut clients) = open_three_sessions(&shared, true);
     let key = account.spec["keys"][0]["key"].clone();
-    account.change(&shared, 0, json!({"keys": [{"key": key, "expires_at": soon(12)}]}));
-    all_stay(&mut clients, "a key that expires later");
+    account.update(&shared, 0, json!({"keys": [{"key": key, "expires_at": soon(12)}]}));
+    assert_all_open(&mut clients, "key has not expired yet");
     for client in &mut clients {
-        client.within("ended", limits::LINE);
+        client.expect_within("ended", limits::LINE);
     }
-    assert!(!Login::new(&shared, &account, 0).works(), "an expired key signs in");
-    assert!(Login::new(&shared, &account, 0).by_password().works());
-    account.change(&shared, 0, json!({"expires_at": soon(0)}));
     assert!(
-        !Login::new(&shared, &account, 0).by_password().works(),
-        "an expired account signs in"
+        !Login::new(&shared, &account, 0).succeeds(),
+        "an expired key was accepted"
+    );
+    assert!(Login::new(&shared, &account, 0).with_password().succeeds());
+    account.update(&shared, 0, json!({"expires_at": soon(0)}));
+    assert!(
+        !Login::new(&shared, &account, 0).with_password().succeeds(),
+        "an expired account logged in"
     );
 }
 
-/// Seconds since 1970 as a moment of RFC 3339, by `date`.
+/// Formats a Unix time as RFC 3339, using `date`.
 fn rfc3339(seconds: u64) -> String {
     let mut command = crate::support::process::command("date");
     command.args(["-u", "+%Y-%m-%dT%H:%M:%SZ", "-d", &format!("@{seconds}")]);
-    crate::support::process::run(command, b"").ok().out.trim().to_owned()
+    crate::support::process::run(command, b"")
+        .assert_ok()
+        .stdout
+        .trim()
+        .to_owned()
 }
 
-/// Grants on the home, as the API writes them.
-fn home(account: &Account, grants: Value) -> Value {
+/// Returns the spec fields that set `grants` on the account's home.
+fn home_with_grants(account: &Account, grants: Value) -> Value {
     let mut home = account.spec["home"].clone();
     home["grants"] = grants;
     json!({"home": home})
 }
 
 #[test]
-fn a_grant_that_is_taken_away_binds_a_running_session_and_its_open_transfers() {
-    let shared = shared();
+fn revoked_grant_applies_to_open_sessions_and_transfers() {
+    let shared = shared_cluster();
     let mut account = Account::create(&shared);
-    account.plant_long("long", 64 << 20);
+    account.write_sparse_file("long", 64 << 20);
     let mut clients: Vec<_> = [0, 1, 2]
-        .map(|at| Login::new(&shared, &account, at).talk("idle.py", json!({})))
+        .map(|node| Login::new(&shared, &account, node).spawn_python("idle.py", json!({})))
         .into();
-    let mut reader = Login::new(&shared, &account, 1).talk("slow_get.py", json!({"path": "/long"}));
-    let holding = json!({"path": "/held", "count": 3, "hold": true});
-    let mut writer = Login::new(&shared, &account, 2).talk("slow_put.py", holding);
+    let mut reader = Login::new(&shared, &account, 1).spawn_python("slow_get.py", json!({"path": "/long"}));
+    let writer_args = json!({"path": "/held", "count": 3, "hold": true});
+    let mut writer = Login::new(&shared, &account, 2).spawn_python("slow_put.py", writer_args);
     for client in &mut clients {
         client.expect("started");
-        client.say("put /before");
+        client.send("put /before");
         assert!(client.expect("did")["error"].is_null());
     }
     reader.expect("bytes");
     writer.expect("holding");
-    let only_list = home(&account, json!([{"path": "/", "allow": ["list"]}]));
-    account.change(&shared, 0, only_list);
-    reader.within("ended", limits::ENFORCED);
-    writer.say("close it");
+    let only_list = home_with_grants(&account, json!([{"path": "/", "allow": ["list"]}]));
+    account.update(&shared, 0, only_list);
+    reader.expect_within("ended", limits::ENFORCED);
+    writer.send("close it");
     writer.expect("ended");
     assert!(
         !account.home.join("held").exists(),
-        "an upload was published after its grant was taken away"
+        "an upload was published after its grant was revoked"
     );
     for client in &mut clients {
         for (line, allowed) in [
@@ -175,30 +189,30 @@ fn a_grant_that_is_taken_away_binds_a_running_session_and_its_open_transfers() {
             ("mkdir /folder", false),
             ("remove /before", false),
         ] {
-            client.say(line);
-            let did = client.expect("did");
-            assert_eq!(did["error"].is_null(), allowed, "{did}");
+            client.send(line);
+            let report = client.expect("did");
+            assert_eq!(report["error"].is_null(), allowed, "{report}");
         }
     }
-    let reads_again = home(&account, json!([{"path": "/", "allow": ["list", "read"]}]));
-    account.change(&shared, 1, reads_again);
+    let reads_again = home_with_grants(&account, json!([{"path": "/", "allow": ["list", "read"]}]));
+    account.update(&shared, 1, reads_again);
     for client in &mut clients {
-        client.say("get /before");
+        client.send("get /before");
         assert!(client.expect("did")["error"].is_null());
     }
 }
 
 #[test]
-fn grants_hold_below_their_path_deny_wins_and_silence_denies() {
-    let shared = shared();
+fn grants_are_inherited_deny_wins_and_default_is_deny() {
+    let shared = shared_cluster();
     let mut account = Account::create(&shared);
     for folder in ["open/inner", "closed", "drop"] {
         std::fs::create_dir_all(account.home.join(folder)).unwrap();
     }
     for file in ["open/a", "open/inner/secret", "closed/b", "drop/c"] {
-        account.plant(file, b"content");
+        account.write_file(file, b"content");
     }
-    let grants = home(
+    let grants = home_with_grants(
         &account,
         json!([
             {"path": "/", "allow": ["list"]},
@@ -207,9 +221,9 @@ fn grants_hold_below_their_path_deny_wins_and_silence_denies() {
             {"path": "/drop", "allow": ["write"]},
         ]),
     );
-    account.change(&shared, 0, grants);
-    for at in [0, 1, 2] {
-        let login = Login::new(&shared, &account, at);
+    account.update(&shared, 0, grants);
+    for node in [0, 1, 2] {
+        let login = Login::new(&shared, &account, node);
         for (commands, allowed) in [
             ("get /open/a /dev/null", true),
             ("get /open/inner/secret /dev/null", false),
@@ -224,49 +238,50 @@ fn grants_hold_below_their_path_deny_wins_and_silence_denies() {
             ("ln /closed/b /open/linked", false),
             ("ls /closed", true),
         ] {
-            let done = login.sftp(commands);
+            let output = login.sftp(commands);
             assert_eq!(
-                done.status.success(),
+                output.status.success(),
                 allowed,
-                "`{commands}` at node {at}: {}",
-                done.said()
+                "`{commands}` at node {node}: {}",
+                output.combined()
             );
         }
     }
 }
 
 #[test]
-fn a_login_under_way_is_judged_by_what_holds_when_it_ends() {
-    let shared = shared();
+fn login_in_progress_fails_if_account_is_disabled() {
+    let shared = shared_cluster();
     for stop in ["before-proof", "before-channel"] {
         let mut account = Account::create(&shared);
         let mut clients: Vec<_> = [0, 1, 2]
-            .map(|at| Login::new(&shared, &account, at).talk("half_login.py", json!({"stop": stop})))
+            .map(|node| Login::new(&shared, &account, node).spawn_python("half_login.py", json!({"stop": stop})))
             .into();
         for client in &mut clients {
             client.expect("at");
         }
-        account.change(&shared, 1, json!({"enabled": false}));
-        for (at, client) in clients.iter_mut().enumerate() {
-            client.say("go on");
+        account.update(&shared, 1, json!({"enabled": false}));
+        for (node, client) in clients.iter_mut().enumerate() {
+            client.send("go on");
             let ended = client.expect("ended");
-            assert_eq!(ended["in_"], false, "{stop}, node {at}: a disabled account came in");
+            assert_eq!(ended["in_"], false, "{stop}, node {node}: a disabled account logged in");
         }
         account.await_no_sessions(&shared, 0);
     }
 }
 
 #[test]
-fn logins_that_race_with_a_change_leave_no_session_behind() {
-    let shared = shared();
+fn logins_racing_with_disable_leave_no_session() {
+    let shared = shared_cluster();
     let mut account = Account::create(&shared);
     std::thread::scope(|scope| {
-        for at in [0, 1, 2] {
-            let login = Login::new(&shared, &account, at);
+        for node in [0, 1, 2] {
+            let login = Login::new(&shared, &account, node);
             scope.spawn(move || {
-                let mut sessions: Vec<_> = (0..4).map(|_| login.talk("idle.py", json!({}))).collect();
+                let mut sessions: Vec<_> = (0..4).map(|_| login.spawn_python("idle.py", json!({}))).collect();
                 for session in &mut sessions {
-                    // Either it came in and was then ended, or it was refused and the client ended with an error.
+                    // Either the login succeeded and the session was then closed, or it was rejected and the client
+                    // exited with an error.
                     std::thread::sleep(std::time::Duration::from_millis(30));
                     session.drain();
                 }
@@ -274,9 +289,9 @@ fn logins_that_race_with_a_change_leave_no_session_behind() {
             });
         }
         std::thread::sleep(std::time::Duration::from_millis(400));
-        account.change(&shared, 0, json!({"enabled": false}));
-        for at in [0, 1, 2] {
-            account.await_no_sessions(&shared, at);
+        account.update(&shared, 0, json!({"enabled": false}));
+        for node in [0, 1, 2] {
+            account.await_no_sessions(&shared, node);
         }
     });
     assert_eq!(account.sessions(&shared, 0), Vec::<Value>::new());

@@ -1,39 +1,39 @@
-//! What an account manages itself, on three nodes: tokens, keys, its password, its sessions; and a browser's session
-//! wherever it goes, with a quorum and without.
+//! Tests self-service management of tokens, keys, passwords and sessions on three nodes, and browser sessions across
+//! nodes with and without a quorum.
 
 use std::process::{Child, Command};
 use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use crate::auth::bans::cluster_time;
-use crate::support::account::{self, noise};
-use crate::support::{Account, Cluster, Login, Service, among_others, eventually, limits, process, shared};
+use crate::auth::bans::timestamp_in;
+use crate::support::account::{self, random_bytes};
+use crate::support::{Account, Cluster, Login, Service, concurrent_guard, eventually, limits, process, shared_cluster};
 
 const TREE: &str = "/api/files/v1/tree";
-const OWN: &str = "/api/account/v1";
+const ACCOUNT_API: &str = "/api/account/v1";
 
-/// One account at one HTTP service of all nodes.
-struct Web<'a> {
+/// A curl-based client for one account and one HTTP service, on any node.
+struct WebClient<'a> {
     cluster: &'a Cluster,
     port: u16,
     account: Account,
 }
 
-/// An answer, as curl tells it.
+/// An HTTP response as printed by curl.
 #[derive(Debug)]
-struct Said {
+struct CurlResponse {
     status: u16,
     head: String,
     body: String,
 }
 
-impl Said {
+impl CurlResponse {
     fn json(&self) -> Value {
         serde_json::from_str(&self.body).unwrap_or_else(|error| panic!("{error}: {self:?}"))
     }
 
-    /// The cookie that was given, as it is shown.
+    /// Returns a `Cookie` header with the cookie that this response set.
     fn cookie(&self) -> String {
         let line = self.head.lines().find_map(|line| line.strip_prefix("set-cookie: "));
         let line = line.unwrap_or_else(|| panic!("no cookie: {self:?}"));
@@ -41,7 +41,7 @@ impl Said {
     }
 }
 
-impl<'a> Web<'a> {
+impl<'a> WebClient<'a> {
     fn new(cluster: &'a Cluster, service: &Service<'_>) -> Self {
         Self {
             cluster,
@@ -50,174 +50,194 @@ impl<'a> Web<'a> {
         }
     }
 
-    fn curl(&self, at: usize, path: &str, arguments: &[&str]) -> Command {
+    fn curl(&self, node: usize, path: &str, args: &[&str]) -> Command {
         let mut command = process::command("curl");
         command
             .args(["--silent", "--show-error", "--max-time", "60", "-H", "Expect:"])
-            .args(arguments)
-            .arg(format!("http://{}:{}{path}", self.cluster.nodes[at].address, self.port));
+            .args(args)
+            .arg(format!(
+                "http://{}:{}{path}",
+                self.cluster.nodes[node].address, self.port
+            ));
         command
     }
 
     #[track_caller]
-    fn ask(&self, at: usize, path: &str, arguments: &[&str]) -> Said {
-        let done = process::run(self.curl(at, path, &[&["--include"], arguments].concat()), b"").ok();
-        let (head, body) = done.out.split_once("\r\n\r\n").unwrap();
-        Said {
+    fn request(&self, node: usize, path: &str, args: &[&str]) -> CurlResponse {
+        let output = process::run(self.curl(node, path, &[&["--include"], args].concat()), b"").assert_ok();
+        let (head, body) = output.stdout.split_once("\r\n\r\n").unwrap();
+        CurlResponse {
             status: head.split(' ').nth(1).unwrap().parse().unwrap(),
             head: head.to_owned(),
             body: body.to_owned(),
         }
     }
 
-    /// As a program with the name and the password.
+    /// Sends a request with Basic authentication.
     #[track_caller]
-    fn program(&self, at: usize, path: &str, arguments: &[&str]) -> Said {
+    fn request_with_password(&self, node: usize, path: &str, args: &[&str]) -> CurlResponse {
         let user = format!("{}:{}", self.account.name, self.account.password);
-        self.ask(at, path, &[&["--user", &user], arguments].concat())
+        self.request(node, path, &[&["--user", &user], args].concat())
     }
 
-    /// As a page of the node sends a form.
+    /// Submits a form like a same-origin page would.
     #[track_caller]
-    fn form(&self, at: usize, path: &str, cookie: &str, fields: &[(&str, &str)]) -> Said {
+    fn post_form(&self, node: usize, path: &str, cookie: &str, fields: &[(&str, &str)]) -> CurlResponse {
         let fields: Vec<_> = fields.iter().map(|(name, value)| format!("{name}={value}")).collect();
-        let mut arguments = vec!["-X", "POST", "-H", "Sec-Fetch-Site: same-origin", "-H", cookie];
+        let mut args = vec!["-X", "POST", "-H", "Sec-Fetch-Site: same-origin", "-H", cookie];
         for field in &fields {
-            arguments.extend(["--data-urlencode", field]);
+            args.extend(["--data-urlencode", field]);
         }
-        self.ask(at, path, &arguments)
+        self.request(node, path, &args)
     }
 
-    /// Signs in with the form; gives the cookie.
+    /// Signs in with the form and returns the `Cookie` header.
     #[track_caller]
-    fn sign_in(&self, at: usize) -> String {
+    fn sign_in(&self, node: usize) -> String {
         let fields = [("name", &*self.account.name), ("password", &*self.account.password)];
-        let said = self.form(at, "/sign-in", "X: y", &fields);
-        assert_eq!(said.status, 303, "{said:?}");
-        said.cookie()
+        let response = self.post_form(node, "/sign-in", "X: y", &fields);
+        assert_eq!(response.status, 303, "{response:?}");
+        response.cookie()
     }
 
     #[track_caller]
-    fn token(&self, at: usize, wish: &Value) -> String {
-        let made = self.program(at, &format!("{OWN}/tokens"), &["--json", &wish.to_string()]);
-        assert_eq!(made.status, 201, "{made:?}");
-        let secret = made.json()["secret"].as_str().unwrap().to_owned();
+    fn create_token(&self, node: usize, spec: &Value) -> String {
+        let created =
+            self.request_with_password(node, &format!("{ACCOUNT_API}/tokens"), &["--json", &spec.to_string()]);
+        assert_eq!(created.status, 201, "{created:?}");
+        let secret = created.json()["secret"].as_str().unwrap().to_owned();
         format!("Authorization: Bearer {secret}")
     }
 
-    /// Begins to fetch `/big` slowly; bytes have come when this returns.
-    fn slow_download(&self, at: usize, proof: &str, back: &std::path::Path) -> Child {
-        let to = back.display().to_string();
+    /// Starts a slow download of `/big` and returns once data has arrived.
+    fn start_slow_download(&self, node: usize, auth_header: &str, destination: &std::path::Path) -> Child {
+        let to = destination.display().to_string();
         let command = self.curl(
-            at,
+            node,
             &format!("{TREE}/big"),
-            &["-H", proof, "--limit-rate", "1M", "-o", &to],
+            &["-H", auth_header, "--limit-rate", "1M", "-o", &to],
         );
-        let running = process::spawn(command).unwrap();
-        eventually("bytes come", limits::LINE, || {
-            let length = std::fs::metadata(back).map_or(0, |file| file.len());
+        let download = process::spawn(command).unwrap();
+        eventually("the download has started", limits::LINE, || {
+            let length = std::fs::metadata(destination).map_or(0, |file| file.len());
             (length > 100_000)
                 .then_some(())
                 .ok_or_else(|| format!("{length} bytes"))
         });
-        running
+        download
     }
 }
 
-/// A client that reads slowly has this long to take what was on its way when its download was ended: far from all.
-const DRAINED: Duration = Duration::from_secs(40);
+/// Time for a slow client to read the data that was still buffered when its download was aborted. The whole file would
+/// take much longer.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(40);
 
-/// What expires here does so after this time.
-const SOON: Duration = Duration::from_secs(12);
+/// Lifetime of the tokens and accounts that expire during these tests.
+const SHORT_LIFETIME: Duration = Duration::from_secs(12);
 
 #[track_caller]
-fn ends(running: &mut Child, what: &str) {
-    let ended = eventually(what, DRAINED, || {
-        running.try_wait().unwrap().ok_or_else(|| "it runs".to_owned())
+fn assert_aborted(download: &mut Child, description: &str) {
+    let status = eventually(description, DRAIN_TIMEOUT, || {
+        download.try_wait().unwrap().ok_or_else(|| "still running".to_owned())
     });
-    assert!(!ended.success(), "{what}: the whole file came");
+    assert!(!status.success(), "{description}: the download completed");
 }
 
 #[test]
-fn a_token_is_good_on_every_node_within_its_scope_until_it_is_deleted_or_over() {
-    let shared = shared();
+fn token_works_within_scope_until_deleted_or_expired() {
+    let shared = shared_cluster();
     let service = Service::create_as(&shared, "http", &json!({}));
-    let web = Web::new(&shared, &service);
-    web.account.plant_long("big", 64 << 20);
+    let web = WebClient::new(&shared, &service);
+    web.account.write_sparse_file("big", 64 << 20);
     std::fs::create_dir_all(web.account.home.join("in")).unwrap();
-    let up = web.token(0, &json!({"name": "up", "scope": "upload", "folder": "/in"}));
-    let file = web.account.plant_outside(&shared, "sent", &noise(82, 300_000));
-    let send = ["-H", &*up, "-T", file.to_str().unwrap()];
-    assert_eq!(web.ask(1, &format!("{TREE}/in/sent"), &send).status, 201);
-    assert!(std::fs::read(web.account.home.join("in/sent")).unwrap() == noise(82, 300_000));
-    for (at, path) in [(1, "/sent"), (2, "/in/sent"), (0, "/in/../sent2")] {
-        let beyond = web.ask(at, &format!("{TREE}{path}"), &[&["--path-as-is"], &send[..]].concat());
-        let refused = beyond.status == 403 && beyond.body.contains("the token was not made to");
+    let upload_token = web.create_token(0, &json!({"name": "up", "scope": "upload", "folder": "/in"}));
+    let file = web
+        .account
+        .write_local_file(&shared, "sent", &random_bytes(82, 300_000));
+    let send = ["-H", &*upload_token, "-T", file.to_str().unwrap()];
+    assert_eq!(web.request(1, &format!("{TREE}/in/sent"), &send).status, 201);
+    assert!(std::fs::read(web.account.home.join("in/sent")).unwrap() == random_bytes(82, 300_000));
+    for (node, path) in [(1, "/sent"), (2, "/in/sent"), (0, "/in/../sent2")] {
+        let response = web.request(node, &format!("{TREE}{path}"), &[&["--path-as-is"], &send[..]].concat());
+        let is_denied = response.status == 403 && response.body.contains("the token's scope does not allow");
         assert!(
-            refused || path.contains("..") && beyond.status == 400,
-            "{path}: {beyond:?}"
+            is_denied || path.contains("..") && response.status == 400,
+            "{path}: {response:?}"
         );
     }
-    // One that is deleted, and one whose time is over, end on a third node what runs there.
+    // Deleting a token, or its expiry, aborts its download on another node.
     let big = format!("{TREE}/big");
-    let back = shared.path("back-of-a-token");
-    let read = web.token(0, &json!({"name": "read", "scope": "read"}));
-    let mut running = web.slow_download(2, &read, &back);
-    let deleted = web.program(0, &format!("{OWN}/tokens/read"), &["-X", "DELETE"]);
+    let destination = shared.path("back-of-a-token");
+    let read = web.create_token(0, &json!({"name": "read", "scope": "read"}));
+    let mut download = web.start_slow_download(2, &read, &destination);
+    let deleted = web.request_with_password(0, &format!("{ACCOUNT_API}/tokens/read"), &["-X", "DELETE"]);
     assert_eq!(deleted.status, 204, "{deleted:?}");
-    eventually("a deleted token is refused", limits::ENFORCED, || {
-        let status = web.ask(2, &big, &["-H", &read, "-r", "0-9"]).status;
+    eventually("the deleted token is rejected", limits::ENFORCED, || {
+        let status = web.request(2, &big, &["-H", &read, "-r", "0-9"]).status;
         (status == 401).then_some(()).ok_or_else(|| status.to_string())
     });
-    ends(&mut running, "a download by a deleted token");
-    let short = web.token(0, &json!({"name": "short", "expires_at": cluster_time(SOON)}));
-    std::fs::remove_file(&back).unwrap();
-    let mut running = web.slow_download(2, &short, &back);
-    ends(&mut running, "a download by a token whose time is over");
-    assert_eq!(web.ask(2, &big, &["-H", &short, "-r", "0-9"]).status, 401);
-    seen_by_administrators(&web, &up);
+    assert_aborted(&mut download, "download with a deleted token");
+    let short = web.create_token(0, &json!({"name": "short", "expires_at": timestamp_in(SHORT_LIFETIME)}));
+    std::fs::remove_file(&destination).unwrap();
+    let mut download = web.start_slow_download(2, &short, &destination);
+    assert_aborted(&mut download, "download with an expired token");
+    assert_eq!(web.request(2, &big, &["-H", &short, "-r", "0-9"]).status, 401);
+    check_administrator_view(&web, &upload_token);
 }
 
-/// What is left of the tokens, and who made them, is told to administrators; no secret is, nor is it in any file.
-fn seen_by_administrators(web: &Web<'_>, up: &str) {
-    let secret = up.rsplit(' ').next().unwrap();
+/// Checks that administrators can see the remaining token and who created it, and that its secret appears in no
+/// response or file.
+fn check_administrator_view(web: &WebClient<'_>, upload_token: &str) {
+    let secret = upload_token.rsplit(' ').next().unwrap();
     let name = &*web.account.name;
-    let shown = web.cluster.api(1).get(&web.account.path()).ok();
-    assert_eq!(shown.json()["spec"]["tokens"][0]["name"], "up", "{}", shown.text());
+    let account = web.cluster.api(1).get(&web.account.api_path()).assert_ok();
+    assert_eq!(account.json()["spec"]["tokens"][0]["name"], "up", "{}", account.text());
     let history = web
         .cluster
         .api(2)
         .get(&format!("/api/v1/history?kind=account&name={name}"))
-        .ok();
+        .assert_ok();
     assert!(
         history.text().contains(&format!("account {name}")),
         "{}",
         history.text()
     );
-    assert!(!shown.text().contains(secret) && !history.text().contains(secret));
+    assert!(!account.text().contains(secret) && !history.text().contains(secret));
     let mut grep = process::command("grep");
     grep.args(["-r", "-l", "-F", "-e", secret]);
-    grep.args(web.cluster.nodes.iter().flat_map(|node| [&node.data, &node.log]));
+    grep.args(
+        web.cluster
+            .nodes
+            .iter()
+            .flat_map(|node| [&node.data_dir, &node.log_path]),
+    );
     let found = process::run(grep, b"");
     assert_eq!(
-        (found.status.code(), &*found.out),
+        (found.status.code(), &*found.stdout),
         (Some(1), ""),
-        "a secret was written down"
+        "a token secret was written to disk"
     );
-    let journal: String = files(&web.cluster.nodes[0].data.join("events"));
+    let journal: String = concatenate_files(&web.cluster.nodes[0].data_dir.join("events"));
     for change in ["token-created", "token-deleted"] {
-        let told = journal.lines().any(|line| line.contains(change) && line.contains(name));
-        assert!(told, "no event tells of {change}");
+        let is_journaled = journal.lines().any(|line| line.contains(change) && line.contains(name));
+        assert!(is_journaled, "no {change} event");
     }
-    let list = web.cluster.cli(1, &["account", "token", "list", name], b"").ok();
-    assert!(list.out.contains("upload") && list.out.contains("/in"), "{}", list.out);
+    let list = web.cluster.cli(1, &["account", "token", "list", name], b"").assert_ok();
+    assert!(
+        list.stdout.contains("upload") && list.stdout.contains("/in"),
+        "{}",
+        list.stdout
+    );
     web.cluster
         .cli(1, &["account", "token", "delete", name, "up", "--wait"], b"")
-        .ok();
-    assert_eq!(web.ask(0, &format!("{TREE}/in/"), &["-H", up]).status, 401);
+        .assert_ok();
+    assert_eq!(
+        web.request(0, &format!("{TREE}/in/"), &["-H", upload_token]).status,
+        401
+    );
 }
 
-fn files(folder: &std::path::Path) -> String {
+fn concatenate_files(folder: &std::path::Path) -> String {
     let files = std::fs::read_dir(folder).unwrap().map(|file| file.unwrap().path());
     files
         .map(|file| std::fs::read_to_string(file).unwrap_or_default())
@@ -225,62 +245,62 @@ fn files(folder: &std::path::Path) -> String {
 }
 
 #[test]
-fn a_key_that_was_added_on_the_page_lets_in_by_sftp_on_another_node() {
-    let shared = shared();
+fn key_added_on_web_page_works_for_sftp() {
+    let shared = shared_cluster();
     let service = Service::create_as(&shared, "http", &json!({}));
-    let mut web = Web::new(&shared, &service);
+    let mut web = WebClient::new(&shared, &service);
     let cookie = web.sign_in(0);
-    let second = account::key(1);
+    let second = account::test_key(1);
     web.account.key = second.to_owned();
     let login = Login::new(&shared, &web.account, 2);
     assert!(
         !login.sftp("ls /").status.success(),
-        "a key that the account does not have"
+        "the key was accepted before it was added"
     );
-    let line = account::public(second);
-    let added = web.form(1, "/account/keys", &cookie, &[("key", &line), ("key-ends", "30")]);
+    let line = account::public_key(second);
+    let added = web.post_form(1, "/account/keys", &cookie, &[("key", &line), ("key-ends", "30")]);
     assert_eq!(added.status, 303, "{added:?}");
-    eventually("the key lets in", limits::ENFORCED, || {
-        let done = login.sftp("ls /");
-        done.status.success().then_some(()).ok_or_else(|| done.said())
+    eventually("the key is accepted", limits::ENFORCED, || {
+        let output = login.sftp("ls /");
+        output.status.success().then_some(()).ok_or_else(|| output.combined())
     });
-    let page = web.ask(2, "/account", &["-H", &cookie]);
+    let page = web.request(2, "/account", &["-H", &cookie]);
     let id = page
         .body
         .split("name=\"id\" value=\"")
         .filter_map(|rest| rest.split('"').next());
     let ids: Vec<_> = id.filter(|id| id.starts_with("SHA256:")).collect();
     assert_eq!(ids.len(), 2, "{}", page.body);
-    let deleted = web.form(0, "/account/keys/delete", &cookie, &[("id", ids[1])]);
+    let deleted = web.post_form(0, "/account/keys/delete", &cookie, &[("id", ids[1])]);
     assert_eq!(deleted.status, 303, "{deleted:?}");
-    eventually("the key lets in no more", limits::ENFORCED, || {
-        let done = login.sftp("ls /");
-        (!done.status.success())
+    eventually("the key is rejected", limits::ENFORCED, || {
+        let output = login.sftp("ls /");
+        (!output.status.success())
             .then_some(())
-            .ok_or_else(|| "it does".to_owned())
+            .ok_or_else(|| "the key is still accepted".to_owned())
     });
-    // An administrator can keep the keys.
-    web.account.change(&shared, 0, json!({"locked_credentials": ["keys"]}));
-    let refused = web.form(1, "/account/keys", &cookie, &[("key", &line)]);
-    assert_eq!(refused.status, 403, "{refused:?}");
+    // An administrator can lock the keys against self-service changes.
+    web.account.update(&shared, 0, json!({"locked_credentials": ["keys"]}));
+    let rejected = web.post_form(1, "/account/keys", &cookie, &[("key", &line)]);
+    assert_eq!(rejected.status, 403, "{rejected:?}");
 }
 
 #[test]
-fn a_password_changed_on_the_page_is_the_only_one_on_every_node() {
-    let shared = shared();
+fn password_change_on_web_page_applies_to_all_nodes() {
+    let shared = shared_cluster();
     let service = Service::create_as(&shared, "http", &json!({}));
-    let mut web = Web::new(&shared, &service);
+    let mut web = WebClient::new(&shared, &service);
     let (here, elsewhere) = (web.sign_in(0), web.sign_in(1));
     let old = web.account.password.clone();
     let new = "an entirely new one";
-    let wrong = web.form(
+    let wrong = web.post_form(
         0,
         "/account",
         &here,
         &[("password", "wrong"), ("new", new), ("again", new)],
     );
     assert_eq!(wrong.status, 422, "{wrong:?}");
-    let changed = web.form(
+    let changed = web.post_form(
         0,
         "/account",
         &here,
@@ -288,40 +308,48 @@ fn a_password_changed_on_the_page_is_the_only_one_on_every_node() {
     );
     assert_eq!(changed.status, 303, "{changed:?}");
     let fresh = changed.cookie();
-    for at in [0, 1, 2] {
-        eventually("the old cookies are refused", limits::ENFORCED, || {
-            let statuses = [&here, &elsewhere].map(|cookie| web.ask(at, "/files/", &["-H", cookie]).status);
+    for node in [0, 1, 2] {
+        eventually("the old cookies are rejected", limits::ENFORCED, || {
+            let statuses = [&here, &elsewhere].map(|cookie| web.request(node, "/files/", &["-H", cookie]).status);
             (statuses == [401, 401])
                 .then_some(())
-                .ok_or_else(|| format!("{at}: {statuses:?}"))
+                .ok_or_else(|| format!("{node}: {statuses:?}"))
         });
         assert_eq!(
-            web.ask(at, "/files/", &["-H", &fresh]).status,
+            web.request(node, "/files/", &["-H", &fresh]).status,
             200,
-            "the new cookie at {at}"
+            "new cookie on node {node}"
         );
     }
-    assert_eq!(web.program(1, &format!("{TREE}/"), &[]).status, 401, "the old password");
-    web.account.password = new.to_owned();
-    assert_eq!(web.program(1, &format!("{TREE}/"), &[]).status, 200, "the new password");
-    // One that must be changed lets in nowhere until it is.
-    web.account.change(&shared, 2, json!({"password_must_change": true}));
-    let name = web.account.name.clone();
-    let asked = web.form(1, "/sign-in", "X: y", &[("name", &name), ("password", new)]);
     assert_eq!(
-        (asked.status, asked.body.contains("Choose a new password")),
+        web.request_with_password(1, &format!("{TREE}/"), &[]).status,
+        401,
+        "old password"
+    );
+    web.account.password = new.to_owned();
+    assert_eq!(
+        web.request_with_password(1, &format!("{TREE}/"), &[]).status,
+        200,
+        "new password"
+    );
+    // A password that must be changed grants no access until it is changed.
+    web.account.update(&shared, 2, json!({"password_must_change": true}));
+    let name = web.account.name.clone();
+    let prompt = web.post_form(1, "/sign-in", "X: y", &[("name", &name), ("password", new)]);
+    assert_eq!(
+        (prompt.status, prompt.body.contains("Choose a new password")),
         (200, true),
-        "{asked:?}"
+        "{prompt:?}"
     );
     let third = "and a third one";
     let fields = [("name", &*name), ("password", new), ("new", third), ("again", third)];
-    let changed = web.form(1, "/sign-in", "X: y", &fields);
+    let changed = web.post_form(1, "/sign-in", "X: y", &fields);
     assert_eq!(changed.status, 303, "{changed:?}");
-    assert_eq!(web.ask(2, "/files/", &["-H", &changed.cookie()]).status, 200);
+    assert_eq!(web.request(2, "/files/", &["-H", &changed.cookie()]).status, 200);
     web.account.password = third.to_owned();
     assert!(
         Login::new(&shared, &web.account, 0)
-            .by_password()
+            .with_password()
             .sftp("ls /")
             .status
             .success()
@@ -329,25 +357,31 @@ fn a_password_changed_on_the_page_is_the_only_one_on_every_node() {
 }
 
 #[test]
-fn who_signs_out_on_one_node_is_signed_out_on_all_and_sessions_elsewhere_can_be_ended() {
-    let shared = shared();
+fn sign_out_and_session_close_apply_to_all_nodes() {
+    let shared = shared_cluster();
     let service = Service::create_as(&shared, "http", &json!({}));
-    let web = Web::new(&shared, &service);
-    web.account.plant_long("big", 64 << 20);
+    let web = WebClient::new(&shared, &service);
+    web.account.write_sparse_file("big", 64 << 20);
     let (mine, lost) = (web.sign_in(0), web.sign_in(1));
-    let back = shared.path("back-of-a-browser");
-    let mut running = web.slow_download(2, &lost, &back);
-    // A browser is one row, through however many nodes it goes, and a program's session is another.
-    assert_eq!(web.program(1, &format!("{TREE}/"), &[]).status, 200);
-    let sessions = web.ask(0, &format!("{OWN}/sessions"), &["-H", &mine]).json();
+    let destination = shared.path("back-of-a-browser");
+    let mut download = web.start_slow_download(2, &lost, &destination);
+    // A browser session is one row however many nodes it uses. A Basic authentication session is another row.
+    assert_eq!(web.request_with_password(1, &format!("{TREE}/"), &[]).status, 200);
+    let sessions = web
+        .request(0, &format!("{ACCOUNT_API}/sessions"), &["-H", &mine])
+        .json();
     let nodes: std::collections::BTreeSet<_> = sessions["sessions"]
         .as_array()
         .unwrap()
         .iter()
-        .map(|one| one["node"].to_string())
+        .map(|session| session["node"].to_string())
         .collect();
-    assert_eq!((nodes.len(), &sessions["silent_nodes"]), (3, &json!([])), "{sessions}");
-    let page = web.ask(0, "/account", &["-H", &mine]).body;
+    assert_eq!(
+        (nodes.len(), &sessions["unresponsive_nodes"]),
+        (3, &json!([])),
+        "{sessions}"
+    );
+    let page = web.request(0, "/account", &["-H", &mine]).body;
     let ids: Vec<_> = page
         .split("action=\"/account/sessions\"><input type=\"hidden\" name=\"id\" value=\"")
         .skip(1)
@@ -355,108 +389,117 @@ fn who_signs_out_on_one_node_is_signed_out_on_all_and_sessions_elsewhere_can_be_
         .collect();
     assert_eq!(ids.len(), 2, "{page}");
     for id in &ids {
-        let ended = web.form(0, "/account/sessions", &mine, &[("id", id)]);
+        let ended = web.post_form(0, "/account/sessions", &mine, &[("id", id)]);
         assert_eq!(ended.status, 303, "{ended:?}");
     }
-    ends(&mut running, "a download by a session that was ended elsewhere");
-    for at in [0, 1, 2] {
-        eventually("the lost browser is out", limits::ENFORCED, || {
-            let status = web.ask(at, "/files/", &["-H", &lost]).status;
-            (status == 401).then_some(()).ok_or_else(|| format!("{at}: {status}"))
+    assert_aborted(&mut download, "download of a session that was closed from another node");
+    for node in [0, 1, 2] {
+        eventually("the lost browser is signed out", limits::ENFORCED, || {
+            let status = web.request(node, "/files/", &["-H", &lost]).status;
+            (status == 401).then_some(()).ok_or_else(|| format!("{node}: {status}"))
         });
         assert_eq!(
-            web.ask(at, "/files/", &["-H", &mine]).status,
+            web.request(node, "/files/", &["-H", &mine]).status,
             200,
-            "the other goes on at {at}"
+            "the remaining session on node {node}"
         );
     }
-    assert_eq!(web.form(0, "/sign-out", &mine, &[]).status, 303);
-    for at in [0, 1, 2] {
-        eventually("the old cookie is refused", limits::ENFORCED, || {
-            let status = web.ask(at, "/files/", &["-H", &mine]).status;
-            (status == 401).then_some(()).ok_or_else(|| format!("{at}: {status}"))
+    assert_eq!(web.post_form(0, "/sign-out", &mine, &[]).status, 303);
+    for node in [0, 1, 2] {
+        eventually("the old cookie is rejected", limits::ENFORCED, || {
+            let status = web.request(node, "/files/", &["-H", &mine]).status;
+            (status == 401).then_some(()).ok_or_else(|| format!("{node}: {status}"))
         });
     }
 }
 
 #[test]
-fn a_browser_is_out_on_every_node_when_its_account_is_disabled_expires_or_is_deleted() {
-    let shared = shared();
+fn disabled_expired_or_deleted_account_is_signed_out() {
+    let shared = shared_cluster();
     let service = Service::create_as(&shared, "http", &json!({}));
-    for (end, within) in [
+    for (state, timeout) in [
         ("disabled", Duration::ZERO),
-        ("expired", SOON + limits::ENFORCED),
+        ("expired", SHORT_LIFETIME + limits::ENFORCED),
         ("deleted", Duration::ZERO),
     ] {
-        let mut web = Web::new(&shared, &service);
+        let mut web = WebClient::new(&shared, &service);
         let cookie = web.sign_in(0);
-        let statuses = |web: &Web<'_>| [0, 1, 2].map(|at| web.ask(at, "/files/", &["-H", &cookie]).status);
-        assert_eq!(statuses(&web), [200; 3], "before it is {end}");
-        let path = format!("{}?wait=enforced&timeout=10s", web.account.path());
-        match end {
-            "disabled" => web.account.change(&shared, 1, json!({"enabled": false})),
+        let statuses =
+            |web: &WebClient<'_>| [0, 1, 2].map(|node| web.request(node, "/files/", &["-H", &cookie]).status);
+        assert_eq!(statuses(&web), [200; 3], "before the account is {state}");
+        let path = format!("{}?wait=enforced&timeout=10s", web.account.api_path());
+        match state {
+            "disabled" => web.account.update(&shared, 1, json!({"enabled": false})),
             "expired" => web
                 .account
-                .change(&shared, 1, json!({"expires_at": cluster_time(SOON)})),
-            _ => shared.api(1).delete(&path).enforced(),
+                .update(&shared, 1, json!({"expires_at": timestamp_in(SHORT_LIFETIME)})),
+            _ => shared.api(1).delete(&path).assert_enforced(),
         };
-        eventually(&format!("the cookie of an account that is {end}"), within, || {
-            let found = statuses(&web);
-            (found == [401; 3]).then_some(()).ok_or_else(|| format!("{found:?}"))
-        });
-        if end == "deleted" {
-            web.account.tell(&shared, 2);
+        eventually(
+            &format!("the cookie of the {state} account is rejected"),
+            timeout,
+            || {
+                let found = statuses(&web);
+                (found == [401; 3]).then_some(()).ok_or_else(|| format!("{found:?}"))
+            },
+        );
+        if state == "deleted" {
+            web.account.put(&shared, 2);
             assert_eq!(
                 statuses(&web),
                 [401; 3],
-                "another account has the name and the password"
+                "the cookie is valid for a new account with the same name and password"
             );
         }
     }
 }
 
 #[test]
-fn with_one_node_of_three_left_people_and_tokens_come_in_and_read() {
-    let _among = among_others();
+fn sign_in_and_reads_work_without_quorum() {
+    let _guard = concurrent_guard();
     let cluster = Cluster::start(3);
     let service = Service::create_as(&cluster, "http", &json!({}));
-    let web = Web::new(&cluster, &service);
-    web.account.plant("file", b"what is read");
-    let token = web.token(0, &json!({"name": "laptop"}));
+    let web = WebClient::new(&cluster, &service);
+    web.account.write_file("file", b"what is read");
+    let token = web.create_token(0, &json!({"name": "laptop"}));
     let before = web.sign_in(0);
     cluster.nodes[0].kill();
     cluster.nodes[1].kill();
-    eventually("the loss shows", limits::LINE, || {
+    eventually("the node reports the loss of quorum", limits::LINE, || {
         let status = cluster.api(2).get("/health/cluster").status;
         (status == 503).then_some(()).ok_or_else(|| status.to_string())
     });
     let after = web.sign_in(2);
-    for proof in [&token, &before, &after] {
-        let read = web.ask(2, &format!("{TREE}/file"), &["-H", proof]);
-        assert_eq!((read.status, &*read.body), (200, "what is read"), "{proof}");
+    for auth_header in [&token, &before, &after] {
+        let read = web.request(2, &format!("{TREE}/file"), &["-H", auth_header]);
+        assert_eq!((read.status, &*read.body), (200, "what is read"), "{auth_header}");
     }
-    let page = web.ask(2, "/account", &["-H", &after]);
+    let page = web.request(2, "/account", &["-H", &after]);
     assert_eq!(
         (page.status, page.body.contains("is not known: no answer came")),
         (200, true),
         "{page:?}"
     );
-    let wish = ["--json", "{\"name\": \"another\"}"];
-    let refused = web.program(2, &format!("{OWN}/tokens"), &wish);
-    assert_eq!(refused.status, 503, "a change without a quorum: {refused:?}");
-    let out = web.form(2, "/sign-out", &before, &[]);
-    assert_eq!(out.status, 503, "the others were told: {out:?}");
-    for (proof, status) in [(&before, 401), (&after, 200)] {
-        assert_eq!(web.ask(2, "/files/", &["-H", proof]).status, status, "{proof}");
+    let args = ["--json", "{\"name\": \"another\"}"];
+    let rejected = web.request_with_password(2, &format!("{ACCOUNT_API}/tokens"), &args);
+    assert_eq!(rejected.status, 503, "change without a quorum: {rejected:?}");
+    let sign_out = web.post_form(2, "/sign-out", &before, &[]);
+    assert_eq!(sign_out.status, 503, "sign-out without a quorum: {sign_out:?}");
+    for (auth_header, status) in [(&before, 401), (&after, 200)] {
+        assert_eq!(
+            web.request(2, "/files/", &["-H", auth_header]).status,
+            status,
+            "{auth_header}"
+        );
     }
-    // The service's own end would need a quorum.
+    // Restore the quorum, which deleting the service on drop also needs.
     cluster.nodes[0].start();
     cluster.nodes[1].start();
     cluster.wait_ready(0);
     cluster.wait_voters(3);
-    eventually("the others are told of who signed out", limits::ANSWER, || {
-        let status = web.ask(0, "/files/", &["-H", &before]).status;
+    eventually("the sign-out reaches the other nodes", limits::RESPONSE, || {
+        let status = web.request(0, "/files/", &["-H", &before]).status;
         (status == 401).then_some(()).ok_or_else(|| status.to_string())
     });
-    cluster.no_panics();
+    cluster.assert_no_panics();
 }

@@ -1,60 +1,62 @@
-//! What lets programs in, made by a person on the account's own page: a key and a token.
+//! Managing SSH keys and tokens on the account page.
 
 use serde_json::json;
 
-use super::fixture::Scene;
-use super::visual::look_at;
-use crate::support::{account, eventually, limits, shared};
-use crate::web::file_api::told;
+use super::fixture::BrowserFixture;
+use super::visual::audit_page;
+use crate::support::{account, eventually, limits, shared_cluster};
+use crate::web::file_api::curl_response;
 
 #[test]
 #[ignore = "full: slow browser test"]
-fn a_person_adds_a_key_makes_a_token_and_deletes_it() {
-    let shared = shared();
-    let mut scene = Scene::new(&shared, "https", 0);
-    scene.sign_in();
-    scene.browser.click(".bar .who");
-    scene.browser.until("document.querySelector('#key')");
-    scene.browser.value("document.querySelector('#key').focus()");
-    scene.browser.write(&account::public(account::key(1)));
-    scene.browser.click("form[action='/account/keys'] button");
-    scene
+fn add_key_then_create_and_delete_token() {
+    let shared = shared_cluster();
+    let mut fixture = BrowserFixture::new(&shared, "https", 0);
+    fixture.sign_in();
+    fixture.browser.click(".bar .who");
+    fixture.browser.wait_until("document.querySelector('#key')");
+    fixture.browser.evaluate("document.querySelector('#key').focus()");
+    fixture.browser.type_text(&account::public_key(account::test_key(1)));
+    fixture.browser.click("form[action='/account/keys'] button");
+    fixture
         .browser
-        .until("document.body.innerText.includes('The key was added.')");
+        .wait_until("document.body.innerText.includes('SSH key added.')");
 
-    scene.browser.value("document.querySelector('#token').focus()");
-    scene.browser.write("laptop");
-    scene.browser.click("form[action='/account/tokens'] button");
-    scene.browser.until("document.querySelector('#secret')?.value");
-    look_at(&mut scene.browser, "account-token");
-    let secret = scene.browser.value("document.querySelector('#secret').value");
-    let proof = format!("Authorization: Bearer {}", secret.as_str().unwrap());
-    std::fs::create_dir_all(&scene.account.home).unwrap();
-    let node = shared.nodes[2].at(scene.service.port);
-    let place = format!("https://{node}/api/files/v1/tree/");
-    eventually("the token lets in", limits::ENFORCED, || {
-        match told(&["-H", &proof, &place]) {
+    fixture.browser.evaluate("document.querySelector('#token').focus()");
+    fixture.browser.type_text("laptop");
+    fixture.browser.click("form[action='/account/tokens'] button");
+    fixture.browser.wait_until("document.querySelector('#secret')?.value");
+    audit_page(&mut fixture.browser, "account-token");
+    let secret = fixture.browser.evaluate("document.querySelector('#secret').value");
+    let auth_header = format!("Authorization: Bearer {}", secret.as_str().unwrap());
+    std::fs::create_dir_all(&fixture.account.home).unwrap();
+    let node = shared.nodes[2].socket_addr(fixture.service.port);
+    let url = format!("https://{node}/api/files/v1/tree/");
+    eventually("the token is accepted", limits::ENFORCED, || {
+        match curl_response(&["-H", &auth_header, &url]) {
             (200, _) => Ok(()),
-            (status, said) => Err(format!("{status}: {said}")),
+            (status, body) => Err(format!("{status}: {body}")),
         }
     });
 
-    let called = "aria-label='Delete the token laptop";
-    scene.browser.click(&format!("summary[{called}']"));
-    scene.browser.click(&format!("button[{called} for good']"));
-    scene
+    let label_prefix = "aria-label='Delete token laptop";
+    fixture.browser.click(&format!("summary[{label_prefix}']"));
+    fixture.browser.click(&format!("button[{label_prefix} permanently']"));
+    fixture
         .browser
-        .until("document.body.innerText.includes('The token was deleted.')");
-    eventually("the token lets in no more", limits::ENFORCED, || {
-        match told(&["-H", &proof, &place]) {
+        .wait_until("document.body.innerText.includes('Token deleted.')");
+    eventually(
+        "the deleted token is rejected",
+        limits::ENFORCED,
+        || match curl_response(&["-H", &auth_header, &url]) {
             (401, _) => Ok(()),
-            (status, said) => Err(format!("{status}: {said}")),
-        }
-    });
+            (status, body) => Err(format!("{status}: {body}")),
+        },
+    );
     assert_eq!(
-        scene.browser.value("document.querySelectorAll('#secret').length"),
+        fixture.browser.evaluate("document.querySelectorAll('#secret').length"),
         json!(0)
     );
-    let complaints = scene.browser.complaints();
-    assert!(complaints.is_empty(), "{complaints:#?}");
+    let errors = fixture.browser.page_errors();
+    assert!(errors.is_empty(), "{errors:#?}");
 }

@@ -1,4 +1,4 @@
-//! A person with a browser before a cluster: one address for all nodes, and what every scene begins with.
+//! Shared setup of the browser tests: an account, a service, a load balancer in front of the nodes, and a browser.
 
 use std::io::{self, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
@@ -11,19 +11,19 @@ use serde_json::json;
 use crate::support::browser::Browser;
 use crate::support::{Account, Cluster, Service, eventually, limits};
 
-/// A name that a browser does not take for its own machine: so pages are what they are in the wild.
+/// A host name that the browser does not treat as localhost, so pages behave as they do in production.
 const HOST: &str = "files.test";
 
-/// One address that leads to the first node that answers, as a balancer does.
+/// A TCP load balancer that forwards each connection to the first node that accepts it.
 pub struct Balancer {
     port: u16,
     nodes: Arc<Vec<SocketAddr>>,
-    /// Where it begins to look.
+    /// Index of the node to try first.
     first: Arc<AtomicUsize>,
-    /// How often it fell over; what was open before is broken.
-    falls: Arc<AtomicUsize>,
-    /// It leads nowhere any more.
-    gone: Arc<AtomicBool>,
+    /// Number of failovers so far. Each failover drops the open connections.
+    failovers: Arc<AtomicUsize>,
+    /// Whether the balancer has been shut down.
+    stopped: Arc<AtomicBool>,
 }
 
 impl Balancer {
@@ -33,157 +33,165 @@ impl Balancer {
             port: listener.local_addr().unwrap().port(),
             nodes: Arc::new(nodes),
             first: Arc::default(),
-            falls: Arc::default(),
-            gone: Arc::default(),
+            failovers: Arc::default(),
+            stopped: Arc::default(),
         };
-        let gone = balancer.gone.clone();
-        let (nodes, first, falls) = (balancer.nodes.clone(), balancer.first.clone(), balancer.falls.clone());
+        let stopped = balancer.stopped.clone();
+        let (nodes, first, failovers) = (
+            balancer.nodes.clone(),
+            balancer.first.clone(),
+            balancer.failovers.clone(),
+        );
         std::thread::spawn(move || {
             for client in listener.incoming().map_while(Result::ok) {
-                let at = falls.load(Ordering::SeqCst);
-                if gone.load(Ordering::SeqCst) {
+                let generation = failovers.load(Ordering::SeqCst);
+                if stopped.load(Ordering::SeqCst) {
                     continue;
                 }
-                let from = first.load(Ordering::SeqCst);
-                let mut order = (0..nodes.len()).map(|step| nodes[(from + step) % nodes.len()]);
-                let Some(server) = order.find_map(|node| TcpStream::connect(node).ok()) else {
+                let start = first.load(Ordering::SeqCst);
+                let mut candidates = (0..nodes.len()).map(|offset| nodes[(start + offset) % nodes.len()]);
+                let Some(server) = candidates.find_map(|node| TcpStream::connect(node).ok()) else {
                     continue;
                 };
                 let pairs = [(&client, &server), (&server, &client)];
-                for (from, into) in pairs.map(|(from, into)| (from.try_clone().unwrap(), into.try_clone().unwrap())) {
-                    let falls = falls.clone();
-                    std::thread::spawn(move || carry(from, into, || falls.load(Ordering::SeqCst) != at));
+                for (from, to) in pairs.map(|(from, to)| (from.try_clone().unwrap(), to.try_clone().unwrap())) {
+                    let failovers = failovers.clone();
+                    std::thread::spawn(move || forward(from, to, || failovers.load(Ordering::SeqCst) != generation));
                 }
             }
         });
         balancer
     }
 
-    /// From now on another node; what is open breaks, and its node does not know why.
-    pub fn fall_over(&self) {
+    /// Switches to the next node and drops the open connections without notifying their node.
+    pub fn fail_over(&self) {
         self.first.fetch_add(1, Ordering::SeqCst);
-        self.falls.fetch_add(1, Ordering::SeqCst);
+        self.failovers.fetch_add(1, Ordering::SeqCst);
     }
 
-    /// From now on nobody is led anywhere; what was open is broken when this returns.
-    pub fn go_away(&self) {
-        self.gone.store(true, Ordering::SeqCst);
-        self.fall_over();
-        // This one, who accepts, and each that still carries.
-        eventually("what was open is broken", limits::LINE, || {
-            match Arc::strong_count(&self.falls) {
+    /// Stops forwarding, and waits until all open connections are dropped.
+    pub fn shut_down(&self) {
+        self.stopped.store(true, Ordering::SeqCst);
+        self.fail_over();
+        // `self`, the accept thread and each forwarding thread hold one reference.
+        eventually(
+            "the open connections are dropped",
+            limits::LINE,
+            || match Arc::strong_count(&self.failovers) {
                 0..=2 => Ok(()),
-                count => Err(format!("{} still carry", count - 2)),
-            }
-        });
+                count => Err(format!("{} forwarding threads are still running", count - 2)),
+            },
+        );
     }
 }
 
-/// Carries bytes until an end, or until `broken`. It never waits for long, so that all that is open is let go then.
-fn carry(mut from: TcpStream, mut into: TcpStream, broken: impl Fn() -> bool) {
-    let wait = Some(Duration::from_millis(50));
-    from.set_read_timeout(wait).unwrap();
-    into.set_write_timeout(wait).unwrap();
-    let late = |error: &io::Error| matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut);
-    let mut bytes = vec![0; 64 * 1024];
-    while !broken() {
-        let read = match from.read(&mut bytes) {
+/// Copies bytes until EOF, an error, or until `cancelled` returns true. Short timeouts ensure that the sockets are
+/// closed promptly after cancellation.
+fn forward(mut from: TcpStream, mut to: TcpStream, cancelled: impl Fn() -> bool) {
+    let timeout = Some(Duration::from_millis(50));
+    from.set_read_timeout(timeout).unwrap();
+    to.set_write_timeout(timeout).unwrap();
+    let is_timeout = |error: &io::Error| matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut);
+    let mut buffer = vec![0; 64 * 1024];
+    while !cancelled() {
+        let read = match from.read(&mut buffer) {
             Ok(0) => break,
             Ok(read) => read,
-            Err(error) if late(&error) => continue,
+            Err(error) if is_timeout(&error) => continue,
             Err(_) => break,
         };
-        let mut left = &bytes[..read];
-        while !left.is_empty() {
-            match into.write(left) {
-                Ok(written) => left = &left[written..],
-                Err(error) if late(&error) && !broken() => {}
+        let mut remaining = &buffer[..read];
+        while !remaining.is_empty() {
+            match to.write(remaining) {
+                Ok(written) => remaining = &remaining[written..],
+                Err(error) if is_timeout(&error) && !cancelled() => {}
                 Err(_) => return,
             }
         }
     }
-    let _ = into.shutdown(std::net::Shutdown::Write);
+    let _ = to.shutdown(std::net::Shutdown::Write);
 }
 
-/// A browser, an account, and a service of its own.
-pub struct Scene<'a> {
-    /// Who signs in.
+/// A browser with a dedicated account and service.
+pub struct BrowserFixture<'a> {
+    /// The account to sign in with.
     pub account: Account,
-    /// What is served.
+    /// The HTTP or HTTPS service under test.
     pub service: Service<'a>,
-    /// What stands before the nodes.
+    /// The load balancer through which the browser reaches the nodes.
     pub balancer: Balancer,
-    /// With one page.
+    /// The browser, with a single tab.
     pub browser: Browser,
-    kind: &'static str,
+    scheme: &'static str,
 }
 
-impl<'a> Scene<'a> {
-    /// By `http` or `https`; the address leads to node `first`, and to the next ones when that is lost.
-    pub fn new(cluster: &'a Cluster, kind: &'static str, first: usize) -> Self {
+impl<'a> BrowserFixture<'a> {
+    /// Creates a fixture for `scheme`, which is `http` or `https`. The balancer forwards to node `first` and fails over
+    /// to the following nodes.
+    pub fn new(cluster: &'a Cluster, scheme: &'static str, first: usize) -> Self {
         let account = Account::create(cluster);
-        let service = Service::create_with_tls(cluster, kind, &json!({}));
+        let service = Service::create_with_tls(cluster, scheme, &json!({}));
         let count = cluster.nodes.len();
-        let nodes = (first..first + count).map(|at| cluster.nodes[at % count].at(service.port));
+        let nodes = (first..first + count).map(|index| cluster.nodes[index % count].socket_addr(service.port));
         let balancer = Balancer::start(nodes.collect());
         let mut browser = Browser::start(&format!("MAP {HOST} 127.0.0.1"));
-        browser.look(1280, 800, false);
+        browser.set_viewport(1280, 800, false);
         Self {
             account,
             service,
             balancer,
             browser,
-            kind,
+            scheme,
         }
     }
 
-    /// Where a page is.
+    /// Returns the URL of `path` on the balancer.
     pub fn url(&self, path: &str) -> String {
-        format!("{}://{HOST}:{}{path}", self.kind, self.balancer.port)
+        format!("{}://{HOST}:{}{path}", self.scheme, self.balancer.port)
     }
 
-    /// As a person does; the folder is there afterwards.
+    /// Signs in through the form and waits for the folder page.
     pub fn sign_in(&mut self) {
-        self.prove();
-        self.browser.until(READY);
+        self.submit_sign_in();
+        self.browser.wait_until(FOLDER_READY);
     }
 
-    /// Sends name and password; what comes of it is left to who asks.
-    pub fn prove(&mut self) {
-        self.browser.go(&self.url("/files/"));
-        self.browser.value("document.querySelector('#name').focus()");
-        self.browser.write(&self.account.name);
-        self.browser.value("document.querySelector('#password').focus()");
-        self.browser.write(&self.account.password);
+    /// Submits the sign-in form without waiting for the result.
+    pub fn submit_sign_in(&mut self) {
+        self.browser.navigate(&self.url("/files/"));
+        self.browser.evaluate("document.querySelector('#name').focus()");
+        self.browser.type_text(&self.account.name);
+        self.browser.evaluate("document.querySelector('#password').focus()");
+        self.browser.type_text(&self.account.password);
         self.browser.press("Enter", 13);
     }
 
-    /// Asks for the page anew.
+    /// Reloads the folder page and waits until it is ready.
     pub fn refresh(&mut self) {
-        let url = self.browser.value("location.href");
-        self.browser.go(url.as_str().unwrap());
-        self.browser.until(READY);
+        let url = self.browser.evaluate("location.href");
+        self.browser.navigate(url.as_str().unwrap());
+        self.browser.wait_until(FOLDER_READY);
     }
 
-    /// Waits until the panel of uploads says this first.
+    /// Waits until the heading of the upload panel starts with `text`.
     #[track_caller]
-    pub fn until_loads(&mut self, text: &str) {
+    pub fn wait_for_upload_status(&mut self, text: &str) {
         let text = json!(text);
-        self.browser.until(&format!(
+        self.browser.wait_until(&format!(
             "document.querySelector('.loads h2')?.textContent.startsWith({text})"
         ));
     }
 }
 
-/// A folder is there with its scripts.
-pub const READY: &str = "document.querySelector('main[data-folder] .acts:not([hidden])')";
+/// A JavaScript condition that is true once a folder page has loaded and its scripts have run.
+pub const FOLDER_READY: &str = "document.querySelector('main[data-folder] .acts:not([hidden])')";
 
-/// A row by its path as it stands in links.
+/// Returns the CSS selector of the row for a percent-encoded `path`.
 pub fn row(path: &str) -> String {
     format!("tr[data-path=\"{path}\"]")
 }
 
-/// Whether there is a row for this path.
-pub fn shows(path: &str) -> String {
+/// Returns a JavaScript expression that evaluates to the row for `path`, or to `null` if there is none.
+pub fn find_row(path: &str) -> String {
     format!("document.querySelector('{}')", row(path))
 }

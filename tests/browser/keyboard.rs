@@ -1,177 +1,178 @@
-//! All that a person does with files, without a mouse.
+//! File operations using only the keyboard.
 
 use serde_json::json;
 
-use super::fixture::{READY, Scene, row, shows};
+use super::fixture::{BrowserFixture, FOLDER_READY, find_row, row};
 use crate::support::browser::Browser;
-use crate::support::shared;
+use crate::support::shared_cluster;
 
-/// Waits until the row of this path has the focus.
+/// Waits until the row for `path` has the focus.
 #[track_caller]
-fn until_at(browser: &mut Browser, path: &str) {
-    browser.until(&format!("document.activeElement.closest('{}')", row(path)));
+fn wait_for_row_focus(browser: &mut Browser, path: &str) {
+    browser.wait_until(&format!("document.activeElement.closest('{}')", row(path)));
 }
 
-/// Writes into the dialog's field in the place of what is selected there, and ends it.
+/// Types `text` over the selection in the dialog's text field and submits the dialog.
 #[track_caller]
-fn answer(browser: &mut Browser, text: &str) {
-    browser.until("document.activeElement.matches('dialog[open] input[type=text]')");
-    browser.write(text);
+fn submit_dialog(browser: &mut Browser, previews: &str) {
+    browser.wait_until("document.activeElement.matches('dialog[open] input[type=text]')");
+    browser.type_text(previews);
     browser.press("Enter", 13);
 }
 
-/// Searches for names in the place of what was searched for, and waits for so many rows.
+/// Replaces the search term with `text` and waits until the listing has `rows` rows.
 #[track_caller]
-fn search(browser: &mut Browser, text: &str, rows: usize) {
+fn search(browser: &mut Browser, previews: &str, rows: usize) {
     browser.press("/", 191);
-    browser.until("document.activeElement.id === 'q'");
-    if text.is_empty() {
+    browser.wait_until("document.activeElement.id === 'q'");
+    if previews.is_empty() {
         browser.press("Backspace", 8);
     } else {
-        browser.write(text);
+        browser.type_text(previews);
     }
     browser.press("Enter", 13);
-    browser.until(&format!(
+    browser.wait_until(&format!(
         "document.querySelectorAll('main tbody tr').length === {rows} && document.activeElement.id === 'q'"
     ));
-    // From the field to the first row.
+    // Escape moves the focus from the search field to the first row.
     browser.press("Escape", 27);
-    browser.until("document.activeElement.closest('main tbody tr:first-child')");
+    browser.wait_until("document.activeElement.closest('main tbody tr:first-child')");
 }
 
 #[test]
 #[ignore = "full: slow browser test"]
-fn a_person_without_a_mouse_signs_in_uploads_renames_searches_moves_and_deletes() {
-    let shared = shared();
-    let mut scene = Scene::new(&shared, "https", 0);
-    let home = scene.account.home.clone();
-    scene.browser.go(&scene.url("/files/"));
-    scene.browser.tab_to("#name");
-    scene.browser.write(&scene.account.name);
-    scene.browser.tab_to("#password");
-    scene.browser.write(&scene.account.password);
-    scene.browser.press("Enter", 13);
-    scene.browser.until(READY);
+fn full_workflow_works_without_mouse() {
+    let shared = shared_cluster();
+    let mut fixture = BrowserFixture::new(&shared, "https", 0);
+    let home = fixture.account.home.clone();
+    fixture.browser.navigate(&fixture.url("/files/"));
+    fixture.browser.tab_to("#name");
+    fixture.browser.type_text(&fixture.account.name);
+    fixture.browser.tab_to("#password");
+    fixture.browser.type_text(&fixture.account.password);
+    fixture.browser.press("Enter", 13);
+    fixture.browser.wait_until(FOLDER_READY);
 
-    let local = crate::support::folder();
+    let local = crate::support::temp_dir();
     let files = ["a.txt", "b.txt"].map(|name| local.path().join(name));
     for file in &files {
         std::fs::write(file, b"x").unwrap();
     }
-    scene.browser.tab_to("[data-do=upload]");
-    let press = |browser: &mut Browser| browser.press("Enter", 13);
-    scene.browser.pick_files_by(&[&files[0], &files[1]], press);
-    scene.until_loads("Uploaded: 2 of 2");
-    let browser = &mut scene.browser;
-    browser.until(&shows("/b.txt"));
-    browser.until("document.activeElement.matches('[data-do=upload]')");
+    fixture.browser.tab_to("[data-do=upload]");
+    let press_enter = |browser: &mut Browser| browser.press("Enter", 13);
+    fixture.browser.pick_files_with(&[&files[0], &files[1]], press_enter);
+    fixture.wait_for_upload_status("Uploaded: 2 of 2");
+    let browser = &mut fixture.browser;
+    browser.wait_until(&find_row("/b.txt"));
+    browser.wait_until("document.activeElement.matches('[data-do=upload]')");
 
     browser.tab_to("[data-do=make-folder]");
     browser.press("Enter", 13);
-    answer(browser, "new");
-    until_at(browser, "/new");
+    submit_dialog(browser, "new");
+    wait_for_row_focus(browser, "/new");
     browser.press("F2", 113);
-    answer(browser, "outbox");
-    until_at(browser, "/outbox");
+    submit_dialog(browser, "outbox");
+    wait_for_row_focus(browser, "/outbox");
     assert!(home.join("outbox").is_dir() && !home.join("new").exists());
 
     search(browser, "txt", 2);
     browser.press_with_control("a", 65);
-    browser.until("document.querySelector('.picked .count').textContent === '2 selected'");
+    browser.wait_until("document.querySelector('.picked .count').textContent === '2 selected'");
     browser.tab_back_to(".picked [data-do=move]");
     browser.press("Enter", 13);
-    browser.until("document.querySelector('dialog[open] .places button')");
+    browser.wait_until("document.querySelector('dialog[open] .places button')");
     browser.tab_to("dialog[open] .places button");
     browser.press("Enter", 13);
-    browser.until("document.querySelector('dialog[open] .places').textContent.includes('No folders in here')");
+    browser.wait_until("document.querySelector('dialog[open] .places').textContent.includes('No subfolders')");
     browser.tab_to("dialog[open] button.main");
     browser.press("Enter", 13);
-    // A search looks into folders too. Of what had the focus nothing is left.
-    browser.until(&shows("/outbox/a.txt"));
-    browser.until("document.activeElement.matches('main')");
+    // The search includes subfolders, so the moved files are still listed. The focused row no longer exists, so the
+    // focus moves to `main`.
+    browser.wait_until(&find_row("/outbox/a.txt"));
+    browser.wait_until("document.activeElement.matches('main')");
     for name in ["a.txt", "b.txt"] {
-        let there = (home.join(name).exists(), home.join("outbox").join(name).exists());
-        assert_eq!(there, (false, true), "{name}");
+        let exists = (home.join(name).exists(), home.join("outbox").join(name).exists());
+        assert_eq!(exists, (false, true), "{name}");
     }
 
     search(browser, "", 1);
-    until_at(browser, "/outbox");
+    wait_for_row_focus(browser, "/outbox");
     browser.press("Enter", 13);
-    browser.until("location.pathname === '/files/outbox/'");
-    browser.until(&shows("/outbox/b.txt"));
+    browser.wait_until("location.pathname === '/files/outbox/'");
+    browser.wait_until(&find_row("/outbox/b.txt"));
     browser.press("Backspace", 8);
-    browser.until("location.pathname === '/files/'");
-    until_at(browser, "/outbox");
+    browser.wait_until("location.pathname === '/files/'");
+    wait_for_row_focus(browser, "/outbox");
     browser.press("Delete", 46);
-    browser.until("document.querySelector('dialog[open] button.grave')");
+    browser.wait_until("document.querySelector('dialog[open] button.grave')");
     browser.tab_to("dialog[open] button.grave");
     browser.press("Enter", 13);
-    browser.until(&format!(
+    browser.wait_until(&format!(
         "!document.querySelector('dialog[open]') && !{}",
-        shows("/outbox")
+        find_row("/outbox")
     ));
-    browser.until("document.activeElement.matches('main')");
+    browser.wait_until("document.activeElement.matches('main')");
     assert!(!home.join("outbox").exists());
-    let complaints = browser.complaints();
-    assert!(complaints.is_empty(), "{complaints:#?}");
+    let errors = browser.page_errors();
+    assert!(errors.is_empty(), "{errors:#?}");
 }
 
 #[test]
 #[ignore = "full: slow browser test"]
-fn who_skips_to_the_content_is_there_and_the_page_stays_as_it_was() {
-    let shared = shared();
-    let mut scene = Scene::new(&shared, "https", 0);
-    scene.account.plant("a.txt", b"x");
-    scene.sign_in();
-    let picked = "document.querySelectorAll('main tr.on').length";
-    scene.browser.click(&format!("{} .pick input", row("/a.txt")));
+fn skip_link_focuses_content_without_reloading() {
+    let shared = shared_cluster();
+    let mut fixture = BrowserFixture::new(&shared, "https", 0);
+    fixture.account.write_file("a.txt", b"x");
+    fixture.sign_in();
+    let selected_count = "document.querySelectorAll('main tr.on').length";
+    fixture.browser.click(&format!("{} .pick input", row("/a.txt")));
     for (path, selected) in [("/files/", 1), ("/account", 0)] {
         if path == "/account" {
-            scene.browser.go(&scene.url(path));
+            fixture.browser.navigate(&fixture.url(path));
         }
-        let browser = &mut scene.browser;
-        let count = "(() => { const send = window.fetch; window.asked = 0; \
-                     window.fetch = (...all) => { window.asked += 1; return send(...all); }; })()";
-        browser.value(count);
-        browser.value("document.querySelector('.skip').focus()");
+        let browser = &mut fixture.browser;
+        let count_fetches = "(() => { const send = window.fetch; window.fetches = 0; \
+                     window.fetch = (...args) => { window.fetches += 1; return send(...args); }; })()";
+        browser.evaluate(count_fetches);
+        browser.evaluate("document.querySelector('.skip').focus()");
         browser.press("Enter", 13);
-        browser.until("location.hash === '#main' && document.activeElement.matches('main')");
-        assert_eq!(browser.value("window.asked"), json!(0), "{path} is asked for again");
-        assert_eq!(browser.value(picked), json!(selected), "{path}");
+        browser.wait_until("location.hash === '#main' && document.activeElement.matches('main')");
+        assert_eq!(browser.evaluate("window.fetches"), json!(0), "{path} was fetched again");
+        assert_eq!(browser.evaluate(selected_count), json!(selected), "{path}");
     }
-    let complaints = scene.browser.complaints();
-    assert!(complaints.is_empty(), "{complaints:#?}");
+    let errors = fixture.browser.page_errors();
+    assert!(errors.is_empty(), "{errors:#?}");
 }
 
 #[test]
 #[ignore = "full: slow browser test"]
-fn who_looks_at_files_without_a_mouse_keeps_the_keys_and_a_place_to_come_back_to() {
-    let shared = shared();
-    let mut scene = Scene::new(&shared, "https", 0);
+fn preview_keeps_arrow_keys_and_restores_focus() {
+    let shared = shared_cluster();
+    let mut fixture = BrowserFixture::new(&shared, "https", 0);
     for name in ["a.txt", "b.txt", "c.txt"] {
-        scene.account.plant(name, name.as_bytes());
+        fixture.account.write_file(name, name.as_bytes());
     }
-    scene.sign_in();
-    let browser = &mut scene.browser;
-    let text = |name: &str| format!("document.querySelector('dialog[open] pre')?.textContent === '{name}'");
+    fixture.sign_in();
+    let browser = &mut fixture.browser;
+    let previews = |name: &str| format!("document.querySelector('dialog[open] pre')?.textContent === '{name}'");
     browser.press("ArrowDown", 40);
-    until_at(browser, "/a.txt");
+    wait_for_row_focus(browser, "/a.txt");
     browser.press("Enter", 13);
-    browser.until(&text("a.txt"));
-    // The text has the focus, and goes with the first key.
+    browser.wait_until(&previews("a.txt"));
+    // Focus the text element, which the first arrow key replaces.
     browser.tab_to("dialog[open] pre");
     for name in ["b.txt", "c.txt"] {
         browser.press("ArrowRight", 39);
-        browser.until(&text(name));
+        browser.wait_until(&previews(name));
     }
-    // The list is another one by the time that it is seen again.
-    let local = crate::support::folder();
+    // Change the listing while the preview is open, so that the previously focused row is replaced.
+    let local = crate::support::temp_dir();
     let file = local.path().join("d.txt");
     std::fs::write(&file, b"x").unwrap();
     browser.drop_files(&[&file]);
-    browser.until(&shows("/d.txt"));
+    browser.wait_until(&find_row("/d.txt"));
     browser.press("Escape", 27);
-    browser.until("!document.querySelector('dialog[open]') && document.activeElement.matches('main')");
-    let complaints = browser.complaints();
-    assert!(complaints.is_empty(), "{complaints:#?}");
+    browser.wait_until("!document.querySelector('dialog[open]') && document.activeElement.matches('main')");
+    let errors = browser.page_errors();
+    assert!(errors.is_empty(), "{errors:#?}");
 }

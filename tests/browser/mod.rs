@@ -1,6 +1,6 @@
-//! The file manager in a real browser: a folder sent, a name put right, and nodes lost on the way.
+//! Tests of the web client in a real browser: folder upload, rename, delete, and uploads across node failures.
 //!
-//! Everything else that a person does there is in `actions`, how it looks in `visual`.
+//! Other file operations are tested in `actions`; layout and accessibility in `visual`.
 
 mod actions;
 mod archive;
@@ -15,189 +15,186 @@ use std::path::Path;
 
 use serde_json::json;
 
-use crate::support::account::noise;
+use crate::support::account::random_bytes;
 use crate::support::browser::Browser;
-use crate::support::tree::same_tree;
-use crate::support::{Account, Cluster, among_others, shared};
-use fixture::{Scene, row, shows};
-use visual::look_at;
+use crate::support::tree::assert_same_tree;
+use crate::support::{Account, Cluster, concurrent_guard, shared_cluster};
+use fixture::{BrowserFixture, find_row, row};
+use visual::audit_page;
 
-fn tree(folder: &Path) {
-    for inner in ["photos/summer", "photos/empty", "papers"] {
-        std::fs::create_dir_all(folder.join(inner)).unwrap();
+fn create_sample_tree(dir: &Path) {
+    for subdir in ["photos/summer", "photos/empty", "papers"] {
+        std::fs::create_dir_all(dir.join(subdir)).unwrap();
     }
-    std::fs::write(folder.join("photos/summer/a b.jpg"), noise(1, 20_000)).unwrap();
-    std::fs::write(
-        folder.join("photos/\u{5e9}\u{5dc}\u{5d5}\u{5dd} \"x\" 'y'.txt"),
-        b"peace",
-    )
-    .unwrap();
-    std::fs::write(folder.join("papers/large.bin"), noise(2, 24_000_000)).unwrap();
-    std::fs::write(folder.join("papers/none.txt"), b"").unwrap();
+    std::fs::write(dir.join("photos/summer/a b.jpg"), random_bytes(1, 20_000)).unwrap();
+    std::fs::write(dir.join("photos/\u{5e9}\u{5dc}\u{5d5}\u{5dd} \"x\" 'y'.txt"), b"peace").unwrap();
+    std::fs::write(dir.join("papers/large.bin"), random_bytes(2, 24_000_000)).unwrap();
+    std::fs::write(dir.join("papers/none.txt"), b"").unwrap();
 }
 
-/// Signs an account in as another tab does: the page stays, and the cookie is another.
-fn sign_in_beside(browser: &mut Browser, account: &Account) {
+/// Signs in as `account` the way another tab would, replacing the cookie without reloading the page.
+fn sign_in_from_other_tab(browser: &mut Browser, account: &Account) {
     let fields = json!({"name": account.name, "password": account.password});
-    let came = browser.value(&format!(
+    let redirected_to = browser.evaluate(&format!(
         "fetch('/sign-in', {{ method: 'POST', body: new URLSearchParams({fields}) }})\
-         .then((answer) => new URL(answer.url).pathname)"
+         .then((response) => new URL(response.url).pathname)"
     ));
-    assert_eq!(came, "/files/");
+    assert_eq!(redirected_to, "/files/");
 }
 
 #[test]
-fn a_person_uploads_a_folder_mends_a_name_and_deletes() {
-    let shared = shared();
-    let mut scene = Scene::new(&shared, "https", 0);
-    scene.sign_in();
-    let local = crate::support::folder();
-    let folder = local.path().join("send me");
-    tree(&folder);
-    scene.browser.drop_files(&[&folder]);
-    scene.until_loads("Uploaded: 5 of 5");
-    scene.browser.until(&shows("/send%20me"));
-    let home = scene.account.home.clone();
+fn upload_folder_then_rename_and_delete() {
+    let shared = shared_cluster();
+    let mut fixture = BrowserFixture::new(&shared, "https", 0);
+    fixture.sign_in();
+    let local = crate::support::temp_dir();
+    let dir = local.path().join("send me");
+    create_sample_tree(&dir);
+    fixture.browser.drop_files(&[&dir]);
+    fixture.wait_for_upload_status("Uploaded: 5 of 5");
+    fixture.browser.wait_until(&find_row("/send%20me"));
+    let home = fixture.account.home.clone();
     for name in [
         "photos/summer/a b.jpg",
         "photos/\u{5e9}\u{5dc}\u{5d5}\u{5dd} \"x\" 'y'.txt",
         "papers/large.bin",
         "papers/none.txt",
     ] {
-        let (sent, came) = (
-            std::fs::read(folder.join(name)),
+        let (sent, received) = (
+            std::fs::read(dir.join(name)),
             std::fs::read(home.join("send me").join(name)),
         );
-        assert!(sent.unwrap() == came.unwrap(), "{name}");
+        assert!(sent.unwrap() == received.unwrap(), "{name}");
     }
     assert!(home.join("send me/photos/empty").is_dir());
 
-    // Another account signs in with the browser: this page does nothing to its files, and goes on when its own is back.
+    // After another account signs in from the same browser, this page must not act on that account's files. It works
+    // again once the original account signs back in.
     let other = Account::create(&shared);
-    sign_in_beside(&mut scene.browser, &other);
-    scene.browser.click(&format!("{} .name a", row("/send%20me")));
-    scene
+    sign_in_from_other_tab(&mut fixture.browser, &other);
+    fixture.browser.click(&format!("{} .name a", row("/send%20me")));
+    fixture
         .browser
-        .until("document.querySelector('.toast')?.textContent.includes('has signed in with this browser')");
-    assert_eq!(scene.browser.value("location.pathname"), "/files/");
-    // Nor does it download what the other has under the same name.
-    scene.browser.value("document.querySelector('.toast')?.remove()");
-    scene.browser.click(&format!("{} .pick input", row("/send%20me")));
-    scene.browser.click(".picked [data-do=download]");
-    scene
+        .wait_until("document.querySelector('.toast')?.textContent.includes('has signed in with this browser')");
+    assert_eq!(fixture.browser.evaluate("location.pathname"), "/files/");
+    // The page must not download the other account's file of the same name either.
+    fixture.browser.evaluate("document.querySelector('.toast')?.remove()");
+    fixture.browser.click(&format!("{} .pick input", row("/send%20me")));
+    fixture.browser.click(".picked [data-do=download]");
+    fixture
         .browser
-        .until("document.querySelector('.toast')?.textContent.includes('has signed in with this browser')");
-    scene.browser.click(&format!("{} .pick input", row("/send%20me")));
+        .wait_until("document.querySelector('.toast')?.textContent.includes('has signed in with this browser')");
+    fixture.browser.click(&format!("{} .pick input", row("/send%20me")));
     let late = local.path().join("late.txt");
-    std::fs::write(&late, b"for one partner alone").unwrap();
-    scene.browser.drop_files(&[&late]);
-    let again = json!(format!("Sign in again as {} in a new tab", scene.account.name));
-    scene.browser.until(&format!(
-        "document.querySelector('dialog[open] a')?.textContent === {again}"
+    std::fs::write(&late, b"for the first account only").unwrap();
+    fixture.browser.drop_files(&[&late]);
+    let link_text = json!(format!("Sign in again as {} in a new tab", fixture.account.name));
+    fixture.browser.wait_until(&format!(
+        "document.querySelector('dialog[open] a')?.textContent === {link_text}"
     ));
-    sign_in_beside(&mut scene.browser, &scene.account);
-    scene.browser.click("dialog[open] button.main");
-    scene.until_loads("Uploaded: 1 of 1");
-    scene.browser.until(&shows("/late.txt"));
+    sign_in_from_other_tab(&mut fixture.browser, &fixture.account);
+    fixture.browser.click("dialog[open] button.main");
+    fixture.wait_for_upload_status("Uploaded: 1 of 1");
+    fixture.browser.wait_until(&find_row("/late.txt"));
     assert!(home.join("late.txt").exists() && !other.home.join("late.txt").exists());
 
-    let top = scene.url("/files/");
-    let browser = &mut scene.browser;
+    let root_url = fixture.url("/files/");
+    let browser = &mut fixture.browser;
     browser.click(&format!("{} .name a", row("/send%20me")));
-    browser.until("location.pathname === '/files/send%20me/'");
+    browser.wait_until("location.pathname === '/files/send%20me/'");
     browser.click(&format!("{} .name a", row("/send%20me/photos")));
-    browser.until("location.pathname === '/files/send%20me/photos/'");
-    let old = "/send%20me/photos/%D7%A9%D7%9C%D7%95%D7%9D%20%22x%22%20%27y%27.txt";
-    browser.click(&format!("{} input", row(old)));
+    browser.wait_until("location.pathname === '/files/send%20me/photos/'");
+    let old_path = "/send%20me/photos/%D7%A9%D7%9C%D7%95%D7%9D%20%22x%22%20%27y%27.txt";
+    browser.click(&format!("{} input", row(old_path)));
     browser.click(".picked [data-do=rename]");
-    browser.until("document.querySelector('dialog[open] input')");
-    browser.value("document.querySelector('dialog input').select()");
-    browser.write("<b>\"bold\"</b> & so.txt".replace('/', "").as_str());
+    browser.wait_until("document.querySelector('dialog[open] input')");
+    browser.evaluate("document.querySelector('dialog input').select()");
+    browser.type_text("<b>\"bold\"</b> & so.txt".replace('/', "").as_str());
     browser.press("Enter", 13);
-    let new = "/send%20me/photos/%3Cb%3E%22bold%22%3Cb%3E%20%26%20so.txt";
-    browser.until(&shows(new));
+    let new_path = "/send%20me/photos/%3Cb%3E%22bold%22%3Cb%3E%20%26%20so.txt";
+    browser.wait_until(&find_row(new_path));
     assert!(home.join("send me/photos/<b>\"bold\"<b> & so.txt").exists());
-    assert_eq!(browser.value("document.querySelectorAll('main b').length"), json!(0));
+    assert_eq!(browser.evaluate("document.querySelectorAll('main b').length"), json!(0));
 
-    // By the keyboard alone: the row has the focus after the change.
-    browser.until(&format!("document.activeElement.closest('{}')", row(new)));
+    // The renamed row has the focus, so it can be deleted with the keyboard.
+    browser.wait_until(&format!("document.activeElement.closest('{}')", row(new_path)));
     browser.press("Delete", 46);
-    browser.until("document.querySelector('dialog[open]')?.textContent.includes('bold')");
+    browser.wait_until("document.querySelector('dialog[open]')?.textContent.includes('bold')");
     browser.click("dialog button.grave");
-    browser.until(&format!("!{}", shows(new)));
+    browser.wait_until(&format!("!{}", find_row(new_path)));
     assert!(!home.join("send me/photos/<b>\"bold\"<b> & so.txt").exists());
-    browser.value("history.back()");
-    browser.until("location.pathname === '/files/send%20me/'");
-    browser.until(&shows("/send%20me/papers"));
+    browser.evaluate("history.back()");
+    browser.wait_until("location.pathname === '/files/send%20me/'");
+    browser.wait_until(&find_row("/send%20me/papers"));
 
     browser.click("[data-do=make-folder]");
-    browser.until("document.querySelector('dialog[open] input')");
-    browser.write("new \u{202e}one");
+    browser.wait_until("document.querySelector('dialog[open] input')");
+    browser.type_text("new \u{202e}one");
     browser.press("Enter", 13);
-    browser.until(&shows("/send%20me/new%20%E2%80%AEone"));
+    browser.wait_until(&find_row("/send%20me/new%20%E2%80%AEone"));
     assert!(
         browser
-            .value("document.querySelector('main').innerText")
+            .evaluate("document.querySelector('main').innerText")
             .as_str()
             .unwrap()
             .contains("new ⟨U+202E⟩one")
     );
-    let complaints = browser.complaints();
-    assert!(complaints.is_empty(), "{complaints:#?}");
+    let errors = browser.page_errors();
+    assert!(errors.is_empty(), "{errors:#?}");
 
     browser.click(".bar button");
-    browser.until("location.pathname === '/sign-in'");
-    browser.go(&top);
-    browser.until("document.querySelector('#password')");
+    browser.wait_until("location.pathname === '/sign-in'");
+    browser.navigate(&root_url);
+    browser.wait_until("document.querySelector('#password')");
 }
 
 #[test]
 #[ignore = "full: slow browser test"]
-fn an_upload_goes_on_through_another_node_when_its_own_cannot_be_reached() {
-    let shared = shared();
-    let mut scene = Scene::new(&shared, "http", 0);
-    scene.sign_in();
-    let local = crate::support::folder();
-    let content = noise(3, 30_000_000);
+fn upload_resumes_on_other_node_after_connection_loss() {
+    let shared = shared_cluster();
+    let mut fixture = BrowserFixture::new(&shared, "http", 0);
+    fixture.sign_in();
+    let local = crate::support::temp_dir();
+    let content = random_bytes(3, 30_000_000);
     std::fs::write(local.path().join("large.bin"), &content).unwrap();
-    // As slow as a line out of an office.
-    let slow = json!({"restrictions": {"session_upload_rate": 4_000_000}});
-    scene.account.change(&shared, 0, slow);
-    scene.browser.drop_files(&[&local.path().join("large.bin")]);
-    scene
+    // Throttle the upload so that it can be interrupted.
+    let rate_limit = json!({"restrictions": {"session_upload_rate": 4_000_000}});
+    fixture.account.update(&shared, 0, rate_limit);
+    fixture.browser.drop_files(&[&local.path().join("large.bin")]);
+    fixture
         .browser
-        .until("document.querySelector('.loads .whole progress')?.value > 0.15");
-    scene.balancer.fall_over();
-    look_at(&mut scene.browser, "upload");
-    scene.until_loads("Uploaded: 1 of 1");
-    assert!(std::fs::read(scene.account.home.join("large.bin")).unwrap() == content);
+        .wait_until("document.querySelector('.loads .whole progress')?.value > 0.15");
+    fixture.balancer.fail_over();
+    audit_page(&mut fixture.browser, "upload");
+    fixture.wait_for_upload_status("Uploaded: 1 of 1");
+    assert!(std::fs::read(fixture.account.home.join("large.bin")).unwrap() == content);
 }
 
 #[test]
 #[ignore = "full: slow browser test"]
-fn an_upload_ends_whole_on_another_node_when_the_one_that_takes_it_is_killed() {
-    let _among = among_others();
+fn upload_completes_on_other_node_after_leader_is_killed() {
+    let _guard = concurrent_guard();
     let cluster = Cluster::start(3);
-    // The one that leads: the others must agree on a new leader before anybody may go on with the upload.
-    let first = cluster.leader(0);
-    let mut scene = Scene::new(&cluster, "https", first);
-    scene.sign_in();
-    let local = crate::support::folder();
-    let folder = local.path().join("deliveries");
-    tree(&folder);
-    let content = noise(4, 30_000_000);
-    std::fs::write(folder.join("large.bin"), &content).unwrap();
-    let slow = json!({"restrictions": {"session_upload_rate": 6_000_000}});
-    scene.account.change(&cluster, first, slow);
-    scene.browser.drop_files(&[&folder]);
-    scene
+    // Upload through the leader, so that the other nodes must elect a new one before the upload can resume.
+    let leader = cluster.leader(0);
+    let mut fixture = BrowserFixture::new(&cluster, "https", leader);
+    fixture.sign_in();
+    let local = crate::support::temp_dir();
+    let dir = local.path().join("deliveries");
+    create_sample_tree(&dir);
+    let content = random_bytes(4, 30_000_000);
+    std::fs::write(dir.join("large.bin"), &content).unwrap();
+    let rate_limit = json!({"restrictions": {"session_upload_rate": 6_000_000}});
+    fixture.account.update(&cluster, leader, rate_limit);
+    fixture.browser.drop_files(&[&dir]);
+    fixture
         .browser
-        .until("document.querySelector('.loads .whole progress')?.value > 0.2");
-    cluster.nodes[first].kill();
-    scene.until_loads("Uploaded: 6 of 6");
-    assert!(std::fs::read(scene.account.home.join("deliveries/large.bin")).unwrap() == content);
-    same_tree(&folder, &scene.account.home.join("deliveries"), "what the browser sent");
-    scene.browser.until(&shows("/deliveries"));
-    cluster.nodes[first].start();
-    cluster.wait_ready(first);
+        .wait_until("document.querySelector('.loads .whole progress')?.value > 0.2");
+    cluster.nodes[leader].kill();
+    fixture.wait_for_upload_status("Uploaded: 6 of 6");
+    assert!(std::fs::read(fixture.account.home.join("deliveries/large.bin")).unwrap() == content);
+    assert_same_tree(&dir, &fixture.account.home.join("deliveries"), "the uploaded folder");
+    fixture.browser.wait_until(&find_row("/deliveries"));
+    cluster.nodes[leader].start();
+    cluster.wait_ready(leader);
 }

@@ -1,132 +1,135 @@
-//! How the pages look: pictures of them for people, and axe for those who see none.
+//! Takes screenshots of the pages for manual review and checks their accessibility with axe.
 
 use std::time::Duration;
 
 use serde_json::json;
 
-use super::fixture::{Scene, row};
-use crate::support::account::noise;
+use super::fixture::{BrowserFixture, row};
+use crate::support::account::random_bytes;
 use crate::support::browser::Browser;
-use crate::support::shared;
+use crate::support::shared_cluster;
 
-/// A page with a word on it; readers find its parts without a table of them.
+/// A minimal one-page PDF. It has no cross-reference table, which viewers tolerate.
 const PDF: &str = "%PDF-1.4\n1 0 obj\n<</Type/Catalog/Pages 2 0 R>>\nendobj\n2 0 obj\n<</Type/Pages/Kids[3 0 R]/Count 1>>\nendobj\n\
     3 0 obj\n<</Type/Page/Parent 2 0 R/MediaBox[0 0 400 200]/Contents 4 0 R/Resources<</Font<</F1 5 0 R>>>>>>\nendobj\n\
     4 0 obj\n<</Length 43>>\nstream\nBT /F1 32 Tf 60 90 Td (A page of PDF) Tj ET\nendstream\nendobj\n\
     5 0 obj\n<</Type/Font/Subtype/Type1/BaseFont/Helvetica>>\nendobj\ntrailer\n<</Root 1 0 R>>\n%%EOF\n";
 
-/// A page that leaves a mark on the one that shows it, if anything of it runs.
-const PAGE: &str = "<!doctype html><script>top.document.documentElement.dataset.ran = 'a script'</script>\
+/// An HTML page that sets `data-ran` on the embedding page if any of its scripts run.
+const MALICIOUS_HTML: &str = "<!doctype html><script>top.document.documentElement.dataset.ran = 'a script'</script>\
     <img src=\"x:\" onerror=\"top.document.documentElement.dataset.ran = 'a picture'\">";
 
-/// Takes a picture, and looks for what would keep somebody out.
-pub fn look_at(browser: &mut Browser, name: &str) {
-    browser.picture(name);
-    let found = browser.barriers();
-    assert!(found.is_empty(), "{name}: {found:#?}");
+/// Takes a screenshot and asserts that axe finds no serious accessibility violations.
+pub fn audit_page(browser: &mut Browser, name: &str) {
+    browser.screenshot(name);
+    let violations = browser.accessibility_violations();
+    assert!(violations.is_empty(), "{name}: {violations:#?}");
 }
 
 #[test]
 #[ignore = "full: runs axe on every page in three layouts"]
-fn every_page_is_legible_in_light_and_dark_and_on_a_phone() {
-    let shared = shared();
-    let mut scene = Scene::new(&shared, "https", 0);
-    let sizes = [
+fn pages_are_accessible_in_light_dark_and_narrow_layouts() {
+    let shared = shared_cluster();
+    let mut fixture = BrowserFixture::new(&shared, "https", 0);
+    let layouts = [
         ("light", 1280, 800, false),
         ("dark", 1280, 800, true),
         ("narrow", 390, 780, false),
     ];
-    scene.browser.go(&scene.url("/sign-in"));
-    for (name, width, height, dark) in sizes {
-        scene.browser.look(width, height, dark);
-        look_at(&mut scene.browser, &format!("sign-in-{name}"));
+    fixture.browser.navigate(&fixture.url("/sign-in"));
+    for (name, width, height, dark) in layouts {
+        fixture.browser.set_viewport(width, height, dark);
+        audit_page(&mut fixture.browser, &format!("sign-in-{name}"));
     }
-    scene.browser.look(1280, 800, false);
-    scene.sign_in();
-    scene
+    fixture.browser.set_viewport(1280, 800, false);
+    fixture.sign_in();
+    fixture
         .browser
-        .until("document.querySelector('.empty')?.checkVisibility()");
-    look_at(&mut scene.browser, "folder-empty");
+        .wait_until("document.querySelector('.empty')?.checkVisibility()");
+    audit_page(&mut fixture.browser, "folder-empty");
     for folder in [
         "Contracts 2026",
         "Deliveries",
         "\u{5ea}\u{5de}\u{5d5}\u{5e0}\u{5d5}\u{5ea}",
     ] {
-        std::fs::create_dir_all(scene.account.home.join(folder)).unwrap();
+        std::fs::create_dir_all(fixture.account.home.join(folder)).unwrap();
     }
     for (name, bytes) in [
         ("annual report 2026.pdf", 2_400_000),
         (
-            "a name that is rather long and goes on for a while, so that it does not fit beside the others.txt",
+            "a name that is rather long and continues for a while, so that it does not fit beside the others.txt",
             12,
         ),
         ("invoice \u{202e}fdp.exe", 90_112),
         ("\"quoted\" & <odd>.csv", 1_234_567),
         ("readme.txt", 640),
     ] {
-        scene.account.plant(name, &noise(9, bytes));
+        fixture.account.write_file(name, &random_bytes(9, bytes));
     }
-    scene
+    fixture
         .account
-        .plant("readme.txt", "Deliveries go into “Deliveries”.\n".repeat(20).as_bytes());
+        .write_file("readme.txt", "Deliveries go into “Deliveries”.\n".repeat(20).as_bytes());
     let icon = include_bytes!("../../src/web/pages/assets/icon.svg");
-    scene.account.plant("sail.svg", icon);
-    scene.account.plant("small.pdf", PDF.as_bytes());
-    scene.account.plant("page.pdf", PAGE.as_bytes());
-    scene
+    fixture.account.write_file("sail.svg", icon);
+    fixture.account.write_file("small.pdf", PDF.as_bytes());
+    fixture.account.write_file("page.pdf", MALICIOUS_HTML.as_bytes());
+    fixture
         .account
-        .plant("no-picture.png", b"<script>document.title = 'taken over'</script>");
-    scene.refresh();
-    for (name, width, height, dark) in sizes {
-        scene.browser.look(width, height, dark);
-        look_at(&mut scene.browser, &format!("folder-{name}"));
-        let wide = scene
+        .write_file("no-picture.png", b"<script>document.title = 'taken over'</script>");
+    fixture.refresh();
+    for (name, width, height, dark) in layouts {
+        fixture.browser.set_viewport(width, height, dark);
+        audit_page(&mut fixture.browser, &format!("folder-{name}"));
+        let overflow = fixture
             .browser
-            .value("document.documentElement.scrollWidth - document.documentElement.clientWidth");
-        assert_eq!(wide, json!(0), "{name}: nothing stands out to the side");
-        scene.browser.click(&format!("{} .pick input", row("/readme.txt")));
-        look_at(&mut scene.browser, &format!("picked-{name}"));
-        scene.browser.click(".picked [data-do=move]");
-        scene
+            .evaluate("document.documentElement.scrollWidth - document.documentElement.clientWidth");
+        assert_eq!(overflow, json!(0), "{name}: the page overflows horizontally");
+        fixture.browser.click(&format!("{} .pick input", row("/readme.txt")));
+        audit_page(&mut fixture.browser, &format!("picked-{name}"));
+        fixture.browser.click(".picked [data-do=move]");
+        fixture
             .browser
-            .until("document.querySelector('dialog[open] .places button')");
-        look_at(&mut scene.browser, &format!("move-{name}"));
-        scene.browser.press("Escape", 27);
-        scene.browser.until("!document.querySelector('dialog[open]')");
-        scene.browser.click(&format!("{} .name a", row("/readme.txt")));
-        scene
+            .wait_until("document.querySelector('dialog[open] .places button')");
+        audit_page(&mut fixture.browser, &format!("move-{name}"));
+        fixture.browser.press("Escape", 27);
+        fixture.browser.wait_until("!document.querySelector('dialog[open]')");
+        fixture.browser.click(&format!("{} .name a", row("/readme.txt")));
+        fixture
             .browser
-            .until("document.querySelector('dialog[open] pre')?.textContent.startsWith('Deliveries')");
-        look_at(&mut scene.browser, &format!("text-{name}"));
-        scene.browser.press("Escape", 27);
-        scene.browser.until("!document.querySelector('dialog[open]')");
-        scene.browser.click(&format!("{} .pick input", row("/readme.txt")));
-        scene.browser.until("document.querySelector('.picked').hidden");
+            .wait_until("document.querySelector('dialog[open] pre')?.textContent.startsWith('Deliveries')");
+        audit_page(&mut fixture.browser, &format!("text-{name}"));
+        fixture.browser.press("Escape", 27);
+        fixture.browser.wait_until("!document.querySelector('dialog[open]')");
+        fixture.browser.click(&format!("{} .pick input", row("/readme.txt")));
+        fixture.browser.wait_until("document.querySelector('.picked').hidden");
     }
-    scene.browser.look(1280, 800, false);
-    for (path, shown) in [("/sail.svg", "img"), ("/small.pdf", "iframe"), ("/page.pdf", "iframe")] {
-        scene.browser.click(&format!("{} .name a", row(path)));
-        scene
+    fixture.browser.set_viewport(1280, 800, false);
+    for (path, element) in [("/sail.svg", "img"), ("/small.pdf", "iframe"), ("/page.pdf", "iframe")] {
+        fixture.browser.click(&format!("{} .name a", row(path)));
+        fixture
             .browser
-            .until(&format!("document.querySelector('dialog[open] {shown}')"));
-        // A viewer draws in its own time and says nothing about it; the picture is for people.
-        std::thread::sleep(Duration::from_millis(if shown == "iframe" { 1500 } else { 0 }));
-        look_at(&mut scene.browser, &format!("preview-{}", &path[1..]));
-        // Were it taken for a page, its policy would stop the script and complain of it: that is looked at below.
-        let ran = scene.browser.value("document.documentElement.dataset.ran");
+            .wait_until(&format!("document.querySelector('dialog[open] {element}')"));
+        // The PDF viewer renders asynchronously and signals no completion. The delay only improves the screenshot.
+        std::thread::sleep(Duration::from_millis(if element == "iframe" { 1500 } else { 0 }));
+        audit_page(&mut fixture.browser, &format!("preview-{}", &path[1..]));
+        // If the file were rendered as HTML, the CSP would block its script and log a violation, which is checked at
+        // the end of the test.
+        let ran = fixture.browser.evaluate("document.documentElement.dataset.ran");
         assert_eq!(ran, json!(null), "{path}");
-        scene.browser.value("document.querySelector('dialog[open]').close()");
-        scene.browser.until("!document.querySelector('dialog[open]')");
+        fixture
+            .browser
+            .evaluate("document.querySelector('dialog[open]').close()");
+        fixture.browser.wait_until("!document.querySelector('dialog[open]')");
     }
-    scene.browser.click(&format!("{} .name a", row("/no-picture.png")));
-    scene
+    fixture.browser.click(&format!("{} .name a", row("/no-picture.png")));
+    fixture
         .browser
-        .until("document.querySelector('dialog[open] .said')?.textContent.includes('no picture')");
-    scene.browser.go(&scene.url("/account"));
-    for (name, width, height, dark) in sizes {
-        scene.browser.look(width, height, dark);
-        look_at(&mut scene.browser, &format!("account-{name}"));
+        .wait_until("document.querySelector('dialog[open] .said')?.textContent.includes('valid image')");
+    fixture.browser.navigate(&fixture.url("/account"));
+    for (name, width, height, dark) in layouts {
+        fixture.browser.set_viewport(width, height, dark);
+        audit_page(&mut fixture.browser, &format!("account-{name}"));
     }
-    let complaints = scene.browser.complaints();
-    assert!(complaints.is_empty(), "{complaints:#?}");
+    let errors = fixture.browser.page_errors();
+    assert!(errors.is_empty(), "{errors:#?}");
 }

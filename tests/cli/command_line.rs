@@ -1,40 +1,42 @@
-//! The command line as an administrator uses it: on the machine, and from elsewhere with a token.
+//! Administration through the CLI, both locally and remotely with a token.
 
 use std::os::unix::fs::PermissionsExt;
 
 use serde_json::{Value, json};
 
 use crate::support::cluster::{ADMIN_PORT, argosy};
-use crate::support::process::{self, Done};
-use crate::support::{Account, Cluster, Login, account, client, shared};
+use crate::support::process::{self, CommandOutput};
+use crate::support::{Account, Cluster, Login, account, client, shared_cluster};
 
-/// A client elsewhere: `--server`, `--ca`, and the token in the environment.
-fn remote(cluster: &Cluster, at: usize, words: &[&str], input: &[u8]) -> Done {
-    let node = &cluster.nodes[at];
+/// Runs the CLI as a remote client, with `--server`, `--ca` and the token in the environment.
+fn run_remote(cluster: &Cluster, index: usize, args: &[&str], input: &[u8]) -> CommandOutput {
+    let node = &cluster.nodes[index];
     let mut command = argosy();
-    command.args(words);
-    command.arg("--server").arg(format!("https://{}", node.at(ADMIN_PORT)));
-    command.arg("--ca").arg(node.data.join("cluster/ca.crt"));
+    command.args(args);
+    command
+        .arg("--server")
+        .arg(format!("https://{}", node.socket_addr(ADMIN_PORT)));
+    command.arg("--ca").arg(node.data_dir.join("cluster/ca.crt"));
     command.env("ARGOSY_TOKEN", &cluster.token);
     process::run(command, input)
 }
 
-/// Runs on the machine of node `at` or from elsewhere, by turns.
-fn by_turns(cluster: &Cluster, at: usize, words: &[&str], input: &[u8]) -> Done {
-    if at == 1 {
-        remote(cluster, at, words, input)
+/// Runs the CLI remotely against node 1, and locally on any other node.
+fn run_local_or_remote(cluster: &Cluster, index: usize, args: &[&str], input: &[u8]) -> CommandOutput {
+    if index == 1 {
+        run_remote(cluster, index, args, input)
     } else {
-        cluster.cli(at, words, input)
+        cluster.cli(index, args, input)
     }
 }
 
 #[test]
-fn an_account_lives_its_whole_life_by_the_command_line() {
-    let shared = shared();
+fn manages_full_account_lifecycle() {
+    let shared = shared_cluster();
     let mut account = Account::new(&shared);
     let name = account.name.clone();
     let folder = format!("/{name}");
-    let run = |at: usize, words: &[&str], input: &str| by_turns(&shared, at, words, input.as_bytes());
+    let run = |index: usize, args: &[&str], input: &str| run_local_or_remote(&shared, index, args, input.as_bytes());
     let create = [
         "account",
         "create",
@@ -46,39 +48,43 @@ fn an_account_lives_its_whole_life_by_the_command_line() {
         "--password-stdin",
         "--wait",
     ];
-    run(0, &create, &format!("{}\n", account.password)).ok();
-    assert!(Login::new(&shared, &account, 2).by_password().works());
-    assert!(!Login::new(&shared, &account, 2).works());
-    let file = account::key(0).with_extension("pub").display().to_string();
-    run(1, &["account", "key", "add", &name, "--file", &file, "--wait"], "").ok();
-    assert!(Login::new(&shared, &account, 0).works());
-    run(2, &["account", "disable", &name, "--wait"], "").ok();
-    assert!(!Login::new(&shared, &account, 0).works());
-    run(0, &["account", "enable", &name, "--wait"], "").ok();
-    assert!(Login::new(&shared, &account, 1).works());
+    run(0, &create, &format!("{}\n", account.password)).assert_ok();
+    assert!(Login::new(&shared, &account, 2).with_password().succeeds());
+    assert!(!Login::new(&shared, &account, 2).succeeds());
+    let file = account::test_key(0).with_extension("pub").display().to_string();
+    run(1, &["account", "key", "add", &name, "--file", &file, "--wait"], "").assert_ok();
+    assert!(Login::new(&shared, &account, 0).succeeds());
+    run(2, &["account", "disable", &name, "--wait"], "").assert_ok();
+    assert!(!Login::new(&shared, &account, 0).succeeds());
+    run(0, &["account", "enable", &name, "--wait"], "").assert_ok();
+    assert!(Login::new(&shared, &account, 1).succeeds());
     run(
         1,
         &["account", "password", &name, "--stdin", "--wait"],
         "changed by stdin\n",
     )
-    .ok();
-    assert!(!Login::new(&shared, &account, 0).by_password().works());
+    .assert_ok();
+    assert!(!Login::new(&shared, &account, 0).with_password().succeeds());
     account.password = "changed by stdin".to_owned();
-    assert!(Login::new(&shared, &account, 0).by_password().works());
-    let shown: Value =
-        serde_json::from_str(&run(1, &["get", "account", &name, "--output", "json"], "").ok().out).unwrap();
-    let fingerprint = shown.pointer("/spec/keys/0/fingerprint").and_then(Value::as_str);
+    assert!(Login::new(&shared, &account, 0).with_password().succeeds());
+    let object: Value = serde_json::from_str(
+        &run(1, &["get", "account", &name, "--output", "json"], "")
+            .assert_ok()
+            .stdout,
+    )
+    .unwrap();
+    let fingerprint = object.pointer("/spec/keys/0/fingerprint").and_then(Value::as_str);
     let fingerprint = fingerprint
-        .unwrap_or_else(|| panic!("no fingerprint in {shown}"))
+        .unwrap_or_else(|| panic!("no fingerprint in {object}"))
         .to_owned();
-    run(0, &["account", "key", "remove", &name, &fingerprint, "--wait"], "").ok();
-    assert!(!Login::new(&shared, &account, 2).works());
-    let by_password = Login::new(&shared, &account, 1).by_password();
-    let uploads = |file: &str| {
+    run(0, &["account", "key", "remove", &name, &fingerprint, "--wait"], "").assert_ok();
+    assert!(!Login::new(&shared, &account, 2).succeeds());
+    let by_password = Login::new(&shared, &account, 1).with_password();
+    let can_upload = |file: &str| {
         by_password.sftp(&format!("put /etc/hostname /{file}"));
         account.home.join(file).exists()
     };
-    assert!(uploads("before"));
+    assert!(can_upload("before"));
     run(
         2,
         &[
@@ -94,65 +100,73 @@ fn an_account_lives_its_whole_life_by_the_command_line() {
         ],
         "",
     )
-    .ok();
-    assert!(by_password.works());
-    assert!(!uploads("after"), "a grant to read and list lets an upload through");
-    run(1, &["account", "delete", &name, "--wait"], "").ok();
-    assert!(!Login::new(&shared, &account, 1).by_password().works());
-    run(1, &["get", "account", &name], "").refused();
+    .assert_ok();
+    assert!(by_password.succeeds());
+    assert!(!can_upload("after"), "an upload succeeded with a read-only grant");
+    run(1, &["account", "delete", &name, "--wait"], "").assert_ok();
+    assert!(!Login::new(&shared, &account, 1).with_password().succeeds());
+    run(1, &["get", "account", &name], "").assert_failed();
 }
 
 #[test]
-fn a_password_is_asked_for_twice_on_the_terminal_and_never_shown() {
-    let shared = shared();
+fn password_prompt_asks_twice_without_echo() {
+    let shared = shared_cluster();
     let mut account = Account::create(&shared);
     let (old, new) = (account.password.clone(), "typed on a terminal");
-    let data = shared.nodes[0].data.display().to_string();
-    let on_terminal = |again: &str, told: &str| {
+    let data = shared.nodes[0].data_dir.display().to_string();
+    let on_terminal = |confirmation: &str, expected: &str| {
         let argosy = env!("CARGO_BIN_EXE_argosy");
         let command = [argosy, "account", "password", &account.name, "--wait", "--data", &data];
-        let steps = json!([["New password for ", new], ["The same again: ", again], [told, null]]);
-        let arguments = json!({"command": command, "steps": steps, "secrets": [new, again]}).to_string();
-        process::run(client::python("terminal.py", &arguments), b"").ok();
+        let steps = json!([
+            ["New password for ", new],
+            ["Confirm password: ", confirmation],
+            [expected, null]
+        ]);
+        let arguments = json!({"command": command, "steps": steps, "secrets": [new, confirmation]}).to_string();
+        process::run(client::python_command("terminal.py", &arguments), b"").assert_ok();
     };
     on_terminal("something else", "nothing was changed");
-    assert!(Login::new(&shared, &account, 1).by_password().works());
-    on_terminal(new, "has a new password");
+    assert!(Login::new(&shared, &account, 1).with_password().succeeds());
+    on_terminal(new, "password changed");
     account.password = new.to_owned();
-    assert!(Login::new(&shared, &account, 2).by_password().works());
+    assert!(Login::new(&shared, &account, 2).with_password().succeeds());
     account.password = old;
-    assert!(!Login::new(&shared, &account, 1).by_password().works());
+    assert!(!Login::new(&shared, &account, 1).with_password().succeeds());
 }
 
 #[test]
-fn a_key_or_a_grant_is_added_or_removed_once_when_that_is_repeated_by_its_id() {
-    let shared = shared();
+fn key_and_grant_changes_are_idempotent_by_request_id() {
+    let shared = shared_cluster();
     let account = Account::create(&shared);
     let name = account.name.as_str();
     let revision = || {
-        let shown = shared.api(0).get(&format!("/api/v1/accounts/{name}")).ok().json();
-        shown["revision"].as_u64().unwrap()
+        let object = shared
+            .api(0)
+            .get(&format!("/api/v1/accounts/{name}"))
+            .assert_ok()
+            .json();
+        object["revision"].as_u64().unwrap()
     };
-    let file = account::key(1).with_extension("pub").display().to_string();
-    for words in [
+    let file = account::test_key(1).with_extension("pub").display().to_string();
+    for args in [
         &["key", "add", name, "--file", &file][..],
         &["grant", "add", name, "--path", "/in", "--allow", "read"],
         &["grant", "remove", name, "--path", "/in"],
     ] {
-        // As the message names it that says that the outcome is unknown.
+        // The request ID has the format that the CLI prints when an outcome is unknown.
         let id = format!("{:016x}{:016x}", 0x5eed, revision());
-        let words = [&["account"][..], words, &["--request-id", &id]].concat();
-        let first = shared.cli(0, &words, b"").ok();
-        let made = revision();
-        let again = shared.cli(0, &words, b"").ok();
-        assert_eq!((again.out, again.err), (first.out, first.err));
-        assert_eq!(revision(), made, "{words:?}");
+        let args = [&["account"][..], args, &["--request-id", &id]].concat();
+        let first = shared.cli(0, &args, b"").assert_ok();
+        let revision_after_first = revision();
+        let second = shared.cli(0, &args, b"").assert_ok();
+        assert_eq!((second.stdout, second.stderr), (first.stdout, first.stderr));
+        assert_eq!(revision(), revision_after_first, "{args:?}");
     }
 }
 
 #[test]
-fn a_file_of_objects_is_applied_as_a_whole() {
-    let shared = shared();
+fn apply_accepts_valid_file_and_rejects_invalid_input() {
+    let shared = shared_cluster();
     let account = Account::new(&shared);
     let file = shared.path(&format!("{}.yaml", account.name));
     let text = format!(
@@ -161,212 +175,231 @@ fn a_file_of_objects_is_applied_as_a_whole() {
     );
     std::fs::write(&file, &text).unwrap();
     let path = file.display().to_string();
-    by_turns(&shared, 1, &["apply", "-f", &path, "--wait"], b"").ok();
-    assert!(Login::new(&shared, &account, 2).by_password().works());
-    by_turns(
+    run_local_or_remote(&shared, 1, &["apply", "-f", &path, "--wait"], b"").assert_ok();
+    assert!(Login::new(&shared, &account, 2).with_password().succeeds());
+    run_local_or_remote(
         &shared,
         0,
         &["apply", "-f", "-"],
         text.replace("home", "hoome").as_bytes(),
     )
-    .refused();
-    by_turns(&shared, 0, &["apply", "-f", "/nonexistent"], b"").refused();
+    .assert_failed();
+    run_local_or_remote(&shared, 0, &["apply", "-f", "/nonexistent"], b"").assert_failed();
 }
 
 #[test]
-fn an_export_goes_into_a_file_of_this_folder_for_its_owner_alone_and_touches_no_other() {
-    let shared = shared();
+fn export_writes_private_file_and_leaves_others_untouched() {
+    let shared = shared_cluster();
     let folder = tempfile::tempdir().unwrap();
-    let beside = folder.path().join("catalog.yaml.new");
-    std::fs::write(&beside, "somebody's own").unwrap();
+    let unrelated = folder.path().join("catalog.yaml.new");
+    std::fs::write(&unrelated, "unrelated content").unwrap();
     let mut command = argosy();
     command.args(["export", "--with-credentials", "--file", "catalog.yaml"]);
-    command.arg("--data").arg(&shared.nodes[0].data);
+    command.arg("--data").arg(&shared.nodes[0].data_dir);
     command.current_dir(folder.path());
-    process::run(command, b"").ok();
+    process::run(command, b"").assert_ok();
     let file = folder.path().join("catalog.yaml");
     assert_eq!(std::fs::metadata(&file).unwrap().permissions().mode() & 0o777, 0o600);
     assert!(std::fs::read_to_string(&file).unwrap().contains("PRIVATE KEY"));
-    assert_eq!(std::fs::read_to_string(&beside).unwrap(), "somebody's own");
+    assert_eq!(std::fs::read_to_string(&unrelated).unwrap(), "unrelated content");
     assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 2);
 }
 
 #[test]
-fn status_nodes_and_sessions_are_shown_on_every_node() {
-    let shared = shared();
+fn status_nodes_and_sessions_are_listed_on_every_node() {
+    let shared = shared_cluster();
     let account = Account::create(&shared);
-    let mut idle = Login::new(&shared, &account, 2).talk("idle.py", serde_json::json!({}));
+    let mut idle = Login::new(&shared, &account, 2).spawn_python("idle.py", serde_json::json!({}));
     idle.expect("started");
-    for at in [0, 1, 2] {
-        for words in [&["status"][..], &["node", "list"]] {
-            let out = by_turns(&shared, at, words, b"").ok().out;
+    for index in [0, 1, 2] {
+        for args in [&["status"][..], &["node", "list"]] {
+            let out = run_local_or_remote(&shared, index, args, b"").assert_ok().stdout;
             for name in ["n1", "n2", "n3"] {
                 assert!(
                     out.contains(name),
-                    "{words:?} at node {at} does not show {name}:\n{out}"
+                    "the output of {args:?} on node {index} lacks {name}:\n{out}"
                 );
             }
         }
-        let out = by_turns(&shared, at, &["session", "list"], b"").ok().out;
+        let out = run_local_or_remote(&shared, index, &["session", "list"], b"")
+            .assert_ok()
+            .stdout;
         assert!(out.contains(&account.name), "{out}");
-        let json: Value =
-            serde_json::from_str(&by_turns(&shared, at, &["status", "--output", "json"], b"").ok().out).unwrap();
+        let json: Value = serde_json::from_str(
+            &run_local_or_remote(&shared, index, &["status", "--output", "json"], b"")
+                .assert_ok()
+                .stdout,
+        )
+        .unwrap();
         assert!(json.is_object(), "{json}");
     }
     let session = account.sessions(&shared, 0).remove(0);
-    by_turns(&shared, 1, &["session", "close", session["id"].as_str().unwrap()], b"").ok();
-    idle.within("ended", crate::support::limits::LINE);
-    crate::support::eventually("the session is gone", crate::support::limits::LINE, || {
-        let done = by_turns(&shared, 0, &["session", "close", session["id"].as_str().unwrap()], b"");
-        if done.status.success() { Err(done.out) } else { Ok(()) }
+    run_local_or_remote(&shared, 1, &["session", "close", session["id"].as_str().unwrap()], b"").assert_ok();
+    idle.expect_within("ended", crate::support::limits::LINE);
+    crate::support::eventually("the session is closed", crate::support::limits::LINE, || {
+        let result = run_local_or_remote(&shared, 0, &["session", "close", session["id"].as_str().unwrap()], b"");
+        if result.status.success() {
+            Err(result.stdout)
+        } else {
+            Ok(())
+        }
     });
 }
 
 #[test]
-fn what_is_wrong_is_said_on_stderr_with_a_failing_exit_code() {
-    let shared = shared();
+fn errors_go_to_stderr_with_nonzero_exit_code() {
+    let shared = shared_cluster();
     let mut wrong_token = argosy();
     let node = &shared.nodes[0];
     wrong_token
         .args(["get", "account", "--server"])
-        .arg(format!("https://{}", node.at(ADMIN_PORT)));
+        .arg(format!("https://{}", node.socket_addr(ADMIN_PORT)));
     wrong_token
         .arg("--ca")
-        .arg(node.data.join("cluster/ca.crt"))
+        .arg(node.data_dir.join("cluster/ca.crt"))
         .env("ARGOSY_TOKEN", "argosy_wrong");
     let mut other_ca = argosy();
     other_ca
         .args(["get", "account", "--server"])
-        .arg(format!("https://{}", node.at(ADMIN_PORT)));
+        .arg(format!("https://{}", node.socket_addr(ADMIN_PORT)));
     other_ca
         .arg("--ca")
-        .arg(crate::support::repository().join("Cargo.toml"))
+        .arg(crate::support::repository_root().join("Cargo.toml"))
         .env("ARGOSY_TOKEN", &shared.token);
-    let nobody = |words: &[&str]| shared.cli(0, words, b"");
-    for done in [
+    let run_local = |args: &[&str]| shared.cli(0, args, b"");
+    for result in [
         process::run(wrong_token, b""),
         process::run(other_ca, b""),
-        nobody(&["account", "disable", "nobody-of-this-name"]),
-        nobody(&["account", "create", "two\nlines"]),
-        nobody(&["account", "create", ".."]),
-        nobody(&["account", "key", "add", "nobody", "--file", "/etc/shadow-of-nothing"]),
-        nobody(&["service", "set", "sftp", "--port", "0"]),
-        nobody(&["service", "set", "sftp", "--port", "70000"]),
-        nobody(&["get", "nothing"]),
-        nobody(&["no-such-command"]),
-        nobody(&["node", "remove", "n9"]),
+        run_local(&["account", "disable", "nobody-of-this-name"]),
+        run_local(&["account", "create", "two\nlines"]),
+        run_local(&["account", "create", ".."]),
+        run_local(&["account", "key", "add", "nobody", "--file", "/etc/shadow-of-nothing"]),
+        run_local(&["service", "set", "sftp", "--port", "0"]),
+        run_local(&["service", "set", "sftp", "--port", "70000"]),
+        run_local(&["get", "nothing"]),
+        run_local(&["no-such-command"]),
+        run_local(&["node", "remove", "n9"]),
     ] {
-        let done = done.refused();
-        assert!(done.err.trim().len() > 10, "`{}` says only `{}`", done.line, done.err);
-        assert!(!done.said().contains("panicked"), "{}", done.said());
+        let result = result.assert_failed();
         assert!(
-            done.out.is_empty(),
-            "`{}` writes its error to stdout: {}",
-            done.line,
-            done.out
+            result.stderr.trim().len() > 10,
+            "the error of `{}` is too short: `{}`",
+            result.command_line,
+            result.stderr
+        );
+        assert!(!result.combined().contains("panicked"), "{}", result.combined());
+        assert!(
+            result.stdout.is_empty(),
+            "`{}` wrote its error to stdout: {}",
+            result.command_line,
+            result.stdout
         );
     }
 }
 
 #[test]
-fn curl_with_the_clusters_authority_is_client_enough() {
-    let shared = shared();
+fn admin_api_works_with_curl_and_cluster_ca() {
+    let shared = shared_cluster();
     for node in &shared.nodes {
         let mut command = process::command("curl");
         command
             .args(["-sS", "--fail", "--max-time", "20", "--cacert"])
-            .arg(node.data.join("cluster/ca.crt"));
+            .arg(node.data_dir.join("cluster/ca.crt"));
         command.arg("-H").arg(format!("Authorization: Bearer {}", shared.token));
-        command.arg(format!("https://{}/api/v1/status", node.at(ADMIN_PORT)));
-        let json: Value = serde_json::from_str(&process::run(command, b"").ok().out).unwrap();
+        command.arg(format!("https://{}/api/v1/status", node.socket_addr(ADMIN_PORT)));
+        let json: Value = serde_json::from_str(&process::run(command, b"").assert_ok().stdout).unwrap();
         assert_eq!(json["node"]["name"], node.name.as_str());
         let mut metrics = process::command("curl");
         metrics
             .args(["-sS", "--fail", "--max-time", "20", "--cacert"])
-            .arg(node.data.join("cluster/ca.crt"));
-        metrics.arg(format!("https://{}/metrics", node.at(ADMIN_PORT)));
-        let text = process::run(metrics, b"").ok().out;
+            .arg(node.data_dir.join("cluster/ca.crt"));
+        metrics.arg(format!("https://{}/metrics", node.socket_addr(ADMIN_PORT)));
+        let text = process::run(metrics, b"").assert_ok().stdout;
         for name in [
             "argosy_raft_term",
             "argosy_sessions",
             "# HELP argosy_",
             "# TYPE argosy_",
         ] {
-            assert!(text.contains(name), "`{name}` is not among the metrics:\n{text}");
+            assert!(text.contains(name), "`{name}` is missing from the metrics:\n{text}");
         }
     }
 }
 
 #[test]
-fn an_apply_in_parts_makes_many_objects_and_keeps_what_came_before_a_refusal() {
-    let shared = shared();
+fn batched_apply_keeps_batches_before_rejected_one() {
+    let shared = shared_cluster();
     let object =
         |number: usize, fields: Value| json!({"kind": "account", "name": format!("part-{number}"), "spec": fields});
-    let written = |name: &str, objects: Vec<Value>| {
+    let write_manifest = |name: &str, objects: Vec<Value>| {
         let path = shared.path(name);
         std::fs::write(&path, json!({ "objects": objects }).to_string()).unwrap();
         path.display().to_string()
     };
-    let apply = |file: &str, more: &[&str]| shared.cli(1, &[&["apply", "-f", file][..], more].concat(), b"");
+    let apply =
+        |file: &str, extra_args: &[&str]| shared.cli(1, &[&["apply", "-f", file][..], extra_args].concat(), b"");
     let revision = || {
-        shared.api(0).get("/api/v1/storages").ok().json()["revision"]
+        shared.api(0).get("/api/v1/storages").assert_ok().json()["revision"]
             .as_u64()
             .unwrap()
     };
-    let all = written(
+    let valid = write_manifest(
         "parts.json",
         (0..1_201).map(|number| object(number, json!({}))).collect(),
     );
-    let begun = revision();
-    let done = apply(&all, &["--batched", "--wait"]).ok();
-    for sentence in ["500 objects are applied", "201 objects are applied"] {
-        assert!(done.said().contains(sentence), "{}", done.said());
+    let initial_revision = revision();
+    let result = apply(&valid, &["--batched", "--wait"]).assert_ok();
+    for message in ["500 objects applied", "201 objects applied"] {
+        assert!(result.combined().contains(message), "{}", result.combined());
     }
-    assert!(revision() >= begun + 3, "three changes");
+    assert!(revision() >= initial_revision + 3, "expected three revisions");
     for number in [0, 499, 500, 1_200] {
-        shared.api(2).get(&format!("/api/v1/accounts/part-{number}")).ok();
+        shared
+            .api(2)
+            .get(&format!("/api/v1/accounts/part-{number}"))
+            .assert_ok();
     }
-    // A list is whole though the API gives it in pages.
+    // The CLI lists all objects although the API paginates them.
     let list = ["account", "list", "--name", "part-*", "--output", "json"];
-    let listed: Vec<Value> = serde_json::from_str(&shared.cli(1, &list, b"").ok().out).unwrap();
+    let listed: Vec<Value> = serde_json::from_str(&shared.cli(1, &list, b"").assert_ok().stdout).unwrap();
     assert_eq!(listed.len(), 1_201);
-    // The third part is refused: what came before it stays made, and the reason is said.
+    // The third batch is rejected. The first two remain applied, and the error gives the reason.
     let mut objects: Vec<Value> = (0..1_201)
         .map(|number| object(number, json!({"max_sessions": 7})))
         .collect();
     objects[1_100] = object(1_100, json!({"groups": ["no-such-group"]}));
-    let some = written("refused.json", objects);
-    let refused = apply(&some, &["--batched"]).refused();
-    assert_eq!(refused.status.code(), Some(1), "{}", refused.err);
-    assert!(refused.err.contains("no-such-group"), "{}", refused.err);
+    let partly_invalid = write_manifest("rejected.json", objects);
+    let rejected = apply(&partly_invalid, &["--batched"]).assert_failed();
+    assert_eq!(rejected.status.code(), Some(1), "{}", rejected.stderr);
+    assert!(rejected.stderr.contains("no-such-group"), "{}", rejected.stderr);
     let max_sessions = |number: usize| {
-        let shown = shared
+        let object = shared
             .api(0)
             .get(&format!("/api/v1/accounts/part-{number}"))
-            .ok()
+            .assert_ok()
             .json();
-        shown["spec"]["max_sessions"].clone()
+        object["spec"]["max_sessions"].clone()
     };
     assert_eq!((max_sessions(0), max_sessions(999)), (json!(7), json!(7)));
     assert_eq!((max_sessions(1_000), max_sessions(1_200)), (Value::Null, Value::Null));
-    // What holds for one change alone is refused before anything is sent.
+    // `expected` applies to a single change only, so the CLI rejects it before sending anything.
     let expected = shared.path("expected.json");
     let document = json!({
         "objects": (0..501).map(|number| object(number, json!({}))).collect::<Vec<_>>(),
         "expected": [{"kind": "account", "name": "part-0", "revision": 1}],
     });
     std::fs::write(&expected, document.to_string()).unwrap();
-    let refused = apply(&expected.display().to_string(), &["--batched"]).refused();
-    assert!(refused.err.contains("--batched"), "{}", refused.err);
+    let rejected = apply(&expected.display().to_string(), &["--batched"]).assert_failed();
+    assert!(rejected.stderr.contains("--batched"), "{}", rejected.stderr);
     assert_eq!(max_sessions(0), json!(7));
     let deletes: Vec<_> = (0..1_201)
         .map(|number| json!({"kind": "account", "name": format!("part-{number}")}))
         .collect();
     let path = shared.path("deletes.json");
     std::fs::write(&path, json!({ "deletes": deletes }).to_string()).unwrap();
-    apply(&path.display().to_string(), &["--batched"]).ok();
+    apply(&path.display().to_string(), &["--batched"]).assert_ok();
     shared
         .api(2)
         .get("/api/v1/accounts/part-1200?min_revision=1")
-        .problem(&[404]);
+        .assert_problem(&[404]);
 }

@@ -1,4 +1,4 @@
-//! The command line and the demo.
+//! Tests of the command-line interface and `argosy demo`.
 
 mod command_line;
 mod demo;

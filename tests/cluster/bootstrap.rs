@@ -1,94 +1,102 @@
-//! How a cluster begins and grows: init, join tokens, join, removal, restart.
+//! Cluster creation and membership: init, join tokens, join, removal and restart.
 
 use std::os::unix::fs::PermissionsExt;
 
 use serde_json::json;
 
-use crate::support::process::Done;
-use crate::support::{Account, Cluster, Login, among_others, eventually, limits};
+use crate::support::process::CommandOutput;
+use crate::support::{Account, Cluster, Login, concurrent_guard, eventually, limits};
 
-/// A refusal must say something that helps, and leave no node behind.
+/// Asserts that joining with `token` fails with a useful error and leaves no partial node behind.
 #[track_caller]
-fn join_refused(cluster: &Cluster, token: &str, what: &str) -> Done {
+fn assert_join_rejected(cluster: &Cluster, token: &str, description: &str) -> CommandOutput {
     let node = cluster.next_node();
-    let done = cluster.run_join(&node, token).refused();
+    let result = cluster.run_join(&node, token).assert_failed();
     assert!(
-        done.err.trim().len() > 20,
-        "{what}: the refusal says only `{}`",
-        done.err
-    );
-    assert!(!done.said().contains("panicked"), "{what}: {}", done.said());
-    assert!(
-        token.len() < 20 || !done.said().contains(token),
-        "{what}: the refusal repeats the token"
+        result.stderr.trim().len() > 20,
+        "{description}: the error is too short: `{}`",
+        result.stderr
     );
     assert!(
-        !node.data.join("cluster").exists(),
-        "{what}: half a node is left, which stands in the way of the next try"
+        !result.combined().contains("panicked"),
+        "{description}: {}",
+        result.combined()
     );
-    let _ = std::fs::remove_dir_all(&node.data);
-    done
+    assert!(
+        token.len() < 20 || !result.combined().contains(token),
+        "{description}: the error contains the token"
+    );
+    assert!(
+        !node.data_dir.join("cluster").exists(),
+        "{description}: a partial node was left behind and would block the next attempt"
+    );
+    let _ = std::fs::remove_dir_all(&node.data_dir);
+    result
 }
 
-fn members(cluster: &Cluster) -> usize {
-    cluster.api(0).get("/api/v1/nodes").ok().json()["nodes"]
+fn member_count(cluster: &Cluster) -> usize {
+    cluster.api(0).get("/api/v1/nodes").assert_ok().json()["nodes"]
         .as_array()
         .unwrap()
         .len()
 }
 
 #[test]
-fn a_first_node_serves_sftp_and_nothing_else_and_its_token_is_an_owners() {
-    let _among = among_others();
+fn first_node_serves_only_sftp_and_issues_owner_token() {
+    let _guard = concurrent_guard();
     let cluster = Cluster::start(1);
     let api = cluster.api(0);
-    assert_eq!(api.get("/api/v1/status").ok().json()["role"], "leader");
+    assert_eq!(api.get("/api/v1/status").assert_ok().json()["role"], "leader");
     assert_eq!(api.with_token(None).get("/health/live").status, 200);
     assert_eq!(api.with_token(None).get("/health/cluster").status, 200);
     let account = Account::create(&cluster);
-    assert!(Login::new(&cluster, &account, 0).works());
-    let services = api.get("/api/v1/services").ok().json()["objects"].clone();
+    assert!(Login::new(&cluster, &account, 0).succeeds());
+    let services = api.get("/api/v1/services").assert_ok().json()["objects"].clone();
     let kinds: Vec<_> = services
         .as_array()
         .unwrap()
         .iter()
-        .map(|one| &one["spec"]["kind"])
+        .map(|service| &service["spec"]["kind"])
         .collect();
-    assert_eq!(kinds, ["sftp"], "what is in clear is opened by administrators alone");
-    let key = std::fs::metadata(cluster.nodes[0].data.join("cluster/node.key")).unwrap();
+    assert_eq!(
+        kinds,
+        ["sftp"],
+        "plaintext services must be enabled explicitly by an administrator"
+    );
+    let key = std::fs::metadata(cluster.nodes[0].data_dir.join("cluster/node.key")).unwrap();
     assert_eq!(key.permissions().mode() & 0o777, 0o600);
 }
 
 #[test]
-fn init_refuses_a_folder_that_already_holds_a_node() {
-    let _among = among_others();
+fn init_rejects_existing_node_directory() {
+    let _guard = concurrent_guard();
     let cluster = Cluster::start(1);
     let account = Account::create(&cluster);
     let node = &cluster.nodes[0];
     let mut command = crate::support::cluster::argosy();
     command.arg("init");
-    node.flags(&mut command);
-    let done = crate::support::process::run(command, b"").refused();
-    assert!(!done.out.contains("token: "), "{}", done.out);
-    assert!(Login::new(&cluster, &account, 0).works());
+    node.add_flags(&mut command);
+    let result = crate::support::process::run(command, b"").assert_failed();
+    assert!(!result.stdout.contains("token: "), "{}", result.stdout);
+    assert!(Login::new(&cluster, &account, 0).succeeds());
 }
 
 #[test]
-fn what_makes_a_node_answers_programs_as_other_commands_do() {
-    let _among = among_others();
+fn init_join_and_seal_support_json_output() {
+    let _guard = concurrent_guard();
     let cluster = Cluster::start(1);
     let token = cluster.join_token(0);
     let node = cluster.next_node();
-    let run = |words: &[&str], input: &str| {
+    let run = |args: &[&str], input: &str| {
         let mut command = crate::support::cluster::argosy();
-        command.args(words).args(["--output", "json"]);
-        if words[0] == "node-key" {
-            command.arg("--data").arg(&node.data);
+        command.args(args).args(["--output", "json"]);
+        if args[0] == "node-key" {
+            command.arg("--data").arg(&node.data_dir);
         } else {
-            node.flags(&mut command);
+            node.add_flags(&mut command);
         }
-        let done = crate::support::process::run(command, input.as_bytes()).ok();
-        serde_json::from_str::<serde_json::Value>(&done.out).unwrap()
+        let result = crate::support::process::run(command, input.as_bytes()).assert_ok();
+        serde_json::from_str::<serde_json::Value>(&result.stdout).unwrap()
     };
     let joined = run(&["join", "--token-stdin"], &token);
     assert!(joined["node"] == node.name && joined["id"].is_u64(), "{joined}");
@@ -96,146 +104,160 @@ fn what_makes_a_node_answers_programs_as_other_commands_do() {
         run(&["node-key", "seal", "--new-stdin"], "correct horse")["sealed"],
         true
     );
-    std::fs::remove_dir_all(&node.data).unwrap();
-    let first = run(&["init"], "");
-    assert!(first["token"].is_string() && first["authority"].is_string(), "{first}");
+    std::fs::remove_dir_all(&node.data_dir).unwrap();
+    let initialized = run(&["init"], "");
+    assert!(
+        initialized["token"].is_string() && initialized["authority"].is_string(),
+        "{initialized}"
+    );
 }
 
 #[test]
-fn what_a_broken_off_init_left_is_told_by_init_and_by_serve_alike() {
+fn init_and_serve_report_interrupted_init() {
     let data = tempfile::tempdir().unwrap();
     std::fs::create_dir(data.path().join("cluster")).unwrap();
-    for words in [&["init", "--name", "n", "--peer", "127.0.0.1:1"][..], &["serve"]] {
+    for args in [&["init", "--name", "n", "--peer", "127.0.0.1:1"][..], &["serve"]] {
         let mut command = crate::support::cluster::argosy();
-        command.args(words).arg("--data").arg(data.path());
-        let done = crate::support::process::run(command, b"").refused();
-        assert!(done.err.contains("remove the folder `cluster`"), "{}", done.err);
+        command.args(args).arg("--data").arg(data.path());
+        let result = crate::support::process::run(command, b"").assert_failed();
+        assert!(
+            result.stderr.contains("remove the `cluster` directory"),
+            "{}",
+            result.stderr
+        );
     }
 }
 
 #[test]
-fn a_join_token_that_is_forged_cut_or_foreign_is_refused_and_admits_nobody() {
-    let _among = among_others();
+fn rejects_forged_truncated_and_foreign_join_tokens() {
+    let _guard = concurrent_guard();
     let cluster = Cluster::start(1);
     let other = Cluster::start(1);
-    let good = cluster.join_token(0);
+    let valid = cluster.join_token(0);
     let foreign = other.join_token(0);
-    // The last characters are the secret's: change them, keep the rest.
-    let mut flipped = good.clone();
-    let at = flipped.len() - 4;
-    let swapped = if &flipped[at..=at] == "A" { "B" } else { "A" };
-    flipped.replace_range(at..=at, swapped);
-    for (what, token) in [
-        ("nothing", String::new()),
+    // The token ends with the secret. Change one character of it.
+    let mut tampered = valid.clone();
+    let index = tampered.len() - 4;
+    let replacement = if &tampered[index..=index] == "A" { "B" } else { "A" };
+    tampered.replace_range(index..=index, replacement);
+    for (description, token) in [
+        ("an empty token", String::new()),
         ("a word", "token".to_owned()),
         ("a path", "/etc/passwd".to_owned()),
-        ("half a token", good[..good.len() / 2].to_owned()),
-        ("a token and more", format!("{good}0")),
-        ("a changed secret", flipped),
-        ("very long", "a".repeat(1_000_000)),
+        ("a truncated token", valid[..valid.len() / 2].to_owned()),
+        ("a token with trailing data", format!("{valid}0")),
+        ("a tampered secret", tampered),
+        ("an oversized token", "a".repeat(1_000_000)),
     ] {
-        join_refused(&cluster, &token, what);
+        assert_join_rejected(&cluster, &token, description);
     }
-    // A token of another cluster leads there; it must not be taken by this one.
+    // Another cluster's token points to that cluster and must not add a node to this one.
     let node = cluster.next_node();
-    let before = members(&other);
-    let done = cluster.run_join(&node, &foreign);
-    assert_eq!(members(&cluster), 1, "a foreign token admitted a node: {}", done.said());
-    assert!(members(&other) <= before + 1);
-    assert_eq!(members(&cluster), 1);
-    cluster.no_panics();
+    let before = member_count(&other);
+    let result = cluster.run_join(&node, &foreign);
+    assert_eq!(
+        member_count(&cluster),
+        1,
+        "a foreign token admitted a node: {}",
+        result.combined()
+    );
+    assert!(member_count(&other) <= before + 1);
+    assert_eq!(member_count(&cluster), 1);
+    cluster.assert_no_panics();
 }
 
 #[test]
-fn a_join_token_works_once_and_only_in_its_time() {
-    let _among = among_others();
+fn join_token_is_single_use_and_expires() {
+    let _guard = concurrent_guard();
     let mut cluster = Cluster::start(1);
     let token = cluster.join_token(0);
     let node = cluster.next_node();
-    cluster.run_join(&node, &token).ok();
+    cluster.run_join(&node, &token).assert_ok();
     node.start();
     cluster.nodes.push(node);
     cluster.wait_ready(1);
     cluster.wait_voters(2);
-    join_refused(&cluster, &token, "a used token");
-    assert_eq!(members(&cluster), 2);
-    let brief = cluster.api(0).post("/api/v1/join-tokens", &json!({"ttl": "1s"}));
-    if brief.status == 200 {
-        let json = brief.json();
-        let old = json["token"].as_str().unwrap().to_owned();
+    assert_join_rejected(&cluster, &token, "a used token");
+    assert_eq!(member_count(&cluster), 2);
+    let response = cluster.api(0).post("/api/v1/join-tokens", &json!({"ttl": "1s"}));
+    if response.status == 200 {
+        let json = response.json();
+        let expired = json["token"].as_str().unwrap().to_owned();
         std::thread::sleep(std::time::Duration::from_millis(2_500));
-        join_refused(&cluster, &old, "an old token");
-        assert_eq!(members(&cluster), 2);
+        assert_join_rejected(&cluster, &expired, "an expired token");
+        assert_eq!(member_count(&cluster), 2);
     } else {
         panic!(
-            "a token with a time of its own cannot be made: {} {}",
-            brief.status,
-            brief.text()
+            "failed to create a token with a custom TTL: {} {}",
+            response.status,
+            response.text()
         );
     }
 }
 
 #[test]
-fn a_joined_node_serves_what_was_there_before_and_both_restart() {
-    let _among = among_others();
+fn joined_node_serves_existing_data_and_survives_restart() {
+    let _guard = concurrent_guard();
     let mut cluster = Cluster::start(1);
     let account = Account::create(&cluster);
-    account.plant("before.txt", b"before");
+    account.write_file("before.txt", b"before");
     cluster.join();
-    assert!(Login::new(&cluster, &account, 1).works());
-    for at in [0, 1] {
-        cluster.nodes[at].stop();
+    assert!(Login::new(&cluster, &account, 1).succeeds());
+    for index in [0, 1] {
+        cluster.nodes[index].stop();
     }
-    for at in [0, 1] {
-        cluster.nodes[at].start();
+    for index in [0, 1] {
+        cluster.nodes[index].start();
     }
-    for at in [0, 1] {
-        cluster.wait_ready(at);
+    for index in [0, 1] {
+        cluster.wait_ready(index);
     }
-    eventually("a leader after a restart", limits::START, || {
-        let answer = cluster.api(1).ask("GET", &account.path(), &[], b"")?;
-        if answer.status == 200 {
+    eventually("a leader is elected after the restart", limits::START, || {
+        let response = cluster.api(1).request("GET", &account.api_path(), &[], b"")?;
+        if response.status == 200 {
             Ok(())
         } else {
-            Err(answer.text())
+            Err(response.text())
         }
     });
-    for at in [0, 1] {
-        Login::new(&cluster, &account, at).sftp("get before.txt /dev/null").ok();
+    for index in [0, 1] {
+        Login::new(&cluster, &account, index)
+            .sftp("get before.txt /dev/null")
+            .assert_ok();
     }
 }
 
 #[test]
-fn a_removed_node_is_no_longer_heard_and_its_place_can_be_taken() {
-    let _among = among_others();
+fn removed_node_is_excluded_and_can_be_replaced() {
+    let _guard = concurrent_guard();
     let mut cluster = Cluster::start(3);
     let account = Account::create(&cluster);
     cluster.nodes[2].kill();
-    cluster.cli(0, &["node", "remove", "n3"], b"").ok();
-    eventually("two members", limits::START, || match members(&cluster) {
+    cluster.cli(0, &["node", "remove", "n3"], b"").assert_ok();
+    eventually("two members", limits::START, || match member_count(&cluster) {
         2 => Ok(()),
         count => Err(format!("{count} members")),
     });
-    // It comes back with all it had: certificate, log, data key.
+    // The removed node restarts with its certificate, log and data key intact.
     cluster.nodes[2].start();
     let mut changed = account.clone();
     changed.spec["max_sessions"] = json!(7);
-    changed.tell(&cluster, 1);
+    changed.put(&cluster, 1);
     std::thread::sleep(std::time::Duration::from_secs(2));
-    assert_eq!(members(&cluster), 2, "a removed node came back by itself");
-    let seen = cluster.api(2).with_limit(std::time::Duration::from_secs(3));
-    if let Ok(answer) = seen.ask("GET", &format!("{}?consistency=local", account.path()), &[], b"") {
+    assert_eq!(member_count(&cluster), 2, "a removed node rejoined the cluster");
+    let removed_api = cluster.api(2).with_timeout(std::time::Duration::from_secs(3));
+    if let Ok(response) = removed_api.request("GET", &format!("{}?consistency=local", account.api_path()), &[], b"") {
         assert_ne!(
-            answer.json()["spec"]["max_sessions"],
+            response.json()["spec"]["max_sessions"],
             7,
-            "a removed node was told of a change"
+            "a change was replicated to a removed node"
         );
     }
     cluster.nodes[2].kill();
-    // The same join command, in a new folder, takes its place.
-    let old = cluster.nodes.pop().unwrap();
-    std::fs::remove_dir_all(&old.data).unwrap();
+    // The same join command with an empty data directory replaces the node.
+    let removed = cluster.nodes.pop().unwrap();
+    std::fs::remove_dir_all(&removed.data_dir).unwrap();
     cluster.join();
-    assert!(Login::new(&cluster, &account, 2).works());
-    cluster.no_panics();
+    assert!(Login::new(&cluster, &account, 2).succeeds());
+    cluster.assert_no_panics();
 }

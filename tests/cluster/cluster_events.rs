@@ -1,72 +1,72 @@
-//! What happens to the cluster stands in the journals of the nodes that saw it.
+//! Cluster events are recorded in the journal of each node that observes them.
 
 use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use crate::admin::events::journal;
-use crate::support::{Cluster, among_others, eventually, limits};
+use crate::admin::events::read_journal;
+use crate::support::{Cluster, concurrent_guard, eventually, limits};
 
-/// Waits for an event with these fields in the journal of node `at`.
+/// Waits for an event with the given name and fields in the journal of node `index`, and returns it.
 #[track_caller]
-fn told(cluster: &Cluster, at: usize, name: &str, fields: &Value) -> Value {
-    let fits = |event: &Value| {
+fn wait_for_event(cluster: &Cluster, index: usize, name: &str, fields: &Value) -> Value {
+    let is_match = |event: &Value| {
         let mut fields = fields.as_object().unwrap().iter();
         event["event"] == name && fields.all(|(key, value)| event[key] == *value)
     };
-    let what = format!("`{name}` with {fields} in the journal of n{}", at + 1);
-    eventually(&what, limits::START, || {
-        let events = journal(cluster, at);
-        let found = events.iter().find(|event| fits(event)).cloned();
+    let description = format!("`{name}` with {fields} in the journal of n{}", index + 1);
+    eventually(&description, limits::START, || {
+        let events = read_journal(cluster, index);
+        let found = events.iter().find(|event| is_match(event)).cloned();
         found.ok_or_else(|| format!("{events:?}"))
     })
 }
 
 #[test]
-fn who_comes_who_leads_and_a_lost_quorum_are_events_on_the_nodes_that_see_them() {
-    let _among = among_others();
+fn membership_leader_and_quorum_changes_are_journaled() {
+    let _guard = concurrent_guard();
     let cluster = Cluster::start(3);
-    told(&cluster, 0, "leader-changed", &json!({"number": 73, "leader": "n1"}));
+    wait_for_event(&cluster, 0, "leader-changed", &json!({"number": 73, "leader": "n1"}));
     for (target, id) in [("n2", 2), ("n3", 3)] {
-        let admitted = told(&cluster, 0, "node-admitted", &json!({"number": 70, "target_id": id}));
+        let admitted = wait_for_event(&cluster, 0, "node-admitted", &json!({"number": 70, "target_id": id}));
         assert_eq!(admitted["target"], target);
-        told(&cluster, 0, "node-promoted", &json!({"number": 71, "target": target}));
+        wait_for_event(&cluster, 0, "node-promoted", &json!({"number": 71, "target": target}));
     }
-    told(&cluster, 1, "node-admitted", &json!({"target": "n3"}));
+    wait_for_event(&cluster, 1, "node-admitted", &json!({"target": "n3"}));
 
-    let mut twin = cluster.next_node();
-    twin.name = "n2".to_owned();
-    cluster.run_join(&twin, &cluster.join_token(0)).refused();
-    let refused = told(&cluster, 0, "join-refused", &json!({"number": 76, "name": "n2"}));
+    let mut duplicate = cluster.next_node();
+    duplicate.name = "n2".to_owned();
+    cluster.run_join(&duplicate, &cluster.join_token(0)).assert_failed();
+    let rejected = wait_for_event(&cluster, 0, "join-refused", &json!({"number": 76, "name": "n2"}));
     assert!(
-        refused["reason"].as_str().unwrap().contains("has this name"),
-        "{refused}"
+        rejected["reason"].as_str().unwrap().contains("has this name"),
+        "{rejected}"
     );
-    assert!(refused["peer"].as_str().unwrap().starts_with("127."), "{refused}");
+    assert!(rejected["peer"].as_str().unwrap().starts_with("127."), "{rejected}");
 
-    let lost = cluster.leader(0);
-    cluster.nodes[lost].kill();
-    let (other, last) = ((lost + 1) % 3, (lost + 2) % 3);
-    let next = eventually("another leader", limits::START, || {
+    let old_leader = cluster.leader(0);
+    cluster.nodes[old_leader].kill();
+    let (other, last) = ((old_leader + 1) % 3, (old_leader + 2) % 3);
+    let new_leader = eventually("another leader", limits::START, || {
         let leader = cluster.leader(last);
-        (leader != lost)
+        (leader != old_leader)
             .then_some(leader)
-            .ok_or_else(|| "the old one".to_owned())
+            .ok_or_else(|| "the leader has not changed".to_owned())
     });
-    let next = json!({"leader": cluster.nodes[next].name});
-    for at in [other, last] {
-        told(&cluster, at, "leader-changed", &next);
+    let new_leader = json!({"leader": cluster.nodes[new_leader].name});
+    for index in [other, last] {
+        wait_for_event(&cluster, index, "leader-changed", &new_leader);
     }
     cluster.nodes[other].kill();
-    told(&cluster, last, "quorum-lost", &json!({"number": 74}));
+    wait_for_event(&cluster, last, "quorum-lost", &json!({"number": 74}));
     std::thread::sleep(Duration::from_secs(1));
     cluster.nodes[other].start();
-    let regained = told(&cluster, last, "quorum-regained", &json!({"number": 75}));
+    let regained = wait_for_event(&cluster, last, "quorum-regained", &json!({"number": 75}));
     assert!(regained["millis"].as_u64().unwrap() >= 2_000, "{regained}");
 
     cluster.wait_ready(other);
-    let gone = &cluster.nodes[lost].name;
-    cluster.cli(last, &["node", "remove", gone], b"").ok();
-    told(&cluster, last, "node-left", &json!({"number": 72, "target": gone}));
-    cluster.no_panics();
+    let removed = &cluster.nodes[old_leader].name;
+    cluster.cli(last, &["node", "remove", removed], b"").assert_ok();
+    wait_for_event(&cluster, last, "node-left", &json!({"number": 72, "target": removed}));
+    cluster.assert_no_panics();
 }

@@ -1,5 +1,4 @@
-//! What one sees of a node from outside: its metrics beside real traffic, its log as JSON, and who may ask by the local
-//! socket.
+//! Metrics under real traffic, JSON logging, and access control on the local admin socket.
 
 use std::os::unix::fs::PermissionsExt;
 use std::process::Command;
@@ -7,13 +6,13 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use crate::auth::preauth::{metric, metric_in};
-use crate::support::account::noise;
-use crate::support::{Account, Cluster, Login, among_others, eventually, limits, process, shared};
+use crate::auth::preauth::{metric, parse_metric};
+use crate::support::account::random_bytes;
+use crate::support::{Account, Cluster, Login, concurrent_guard, eventually, limits, process, shared_cluster};
 
 #[test]
-fn the_metrics_count_what_clients_really_did() {
-    let _among = among_others();
+fn metrics_match_client_activity() {
+    let _guard = concurrent_guard();
     let cluster = Cluster::start(1);
     let account = Account::create(&cluster);
     let check = |line: &str, expected: f64| {
@@ -22,33 +21,40 @@ fn the_metrics_count_what_clients_really_did() {
             found => Err(format!("{found}, not {expected}")),
         });
     };
-    let (sessions, by_key) = (
+    let (sessions, key_logins) = (
         "argosy_sessions{protocol=\"sftp\"}",
         "argosy_logins_total{method=\"publickey\",result=\"accepted\"}",
     );
     check(sessions, 0.0);
-    check(by_key, 0.0);
+    check(key_logins, 0.0);
 
-    const UP: usize = 1_234_567;
-    const DOWN: usize = 765_432;
-    let up = account.plant_outside(&cluster, "up", &noise(1, UP));
-    account.plant("down", &noise(2, DOWN));
+    const UPLOAD_BYTES: usize = 1_234_567;
+    const DOWNLOAD_BYTES: usize = 765_432;
+    let upload = account.write_local_file(&cluster, "up", &random_bytes(1, UPLOAD_BYTES));
+    account.write_file("down", &random_bytes(2, DOWNLOAD_BYTES));
     let login = Login::new(&cluster, &account, 0);
-    let (wanted, here) = (format!("put {} /up", up.display()), "get /down /dev/null");
-    login.sftp(&format!("{wanted}\n{here}\n{here}")).ok();
-    login.sftp("get /missing /dev/null").refused();
-    let wrong = json!({"tries": 1, "names": [account.name]});
-    login.clone().by_password().python("failed_logins.py", wrong).ok();
-    check(by_key, 2.0);
+    let (put, get) = (format!("put {} /up", upload.display()), "get /down /dev/null");
+    login.sftp(&format!("{put}\n{get}\n{get}")).assert_ok();
+    login.sftp("get /missing /dev/null").assert_failed();
+    let arguments = json!({"tries": 1, "names": [account.name]});
+    login
+        .clone()
+        .with_password()
+        .python("failed_logins.py", arguments)
+        .assert_ok();
+    check(key_logins, 2.0);
     check("argosy_logins_total{method=\"password\",result=\"refused\"}", 1.0);
-    check("argosy_transferred_bytes_total{direction=\"in\"}", UP as f64);
-    check("argosy_transferred_bytes_total{direction=\"out\"}", 2.0 * DOWN as f64);
+    check("argosy_transferred_bytes_total{direction=\"in\"}", UPLOAD_BYTES as f64);
+    check(
+        "argosy_transferred_bytes_total{direction=\"out\"}",
+        2.0 * DOWNLOAD_BYTES as f64,
+    );
     let operations = |name: &str| format!("argosy_operations_total{{operation=\"{name}\",outcome=\"success\"}}");
     check(&operations("file-uploaded"), 1.0);
     check(&operations("file-downloaded"), 2.0);
     check(sessions, 0.0);
     let transfers =
-        |figure: &str, name: &str| format!("argosy_transfer_duration_seconds_{figure}{{operation=\"{name}\"}}");
+        |suffix: &str, name: &str| format!("argosy_transfer_duration_seconds_{suffix}{{operation=\"{name}\"}}");
     check(&transfers("count", "file-uploaded"), 1.0);
     check(&transfers("count", "file-downloaded"), 2.0);
     for line in [
@@ -59,20 +65,20 @@ fn the_metrics_count_what_clients_really_did() {
         "argosy_raft_log_fsyncs_total",
         "argosy_raft_log_fsync_seconds_total",
     ] {
-        assert!(metric(&cluster, 0, line) > 0.0, "{line} tells of nothing");
+        assert!(metric(&cluster, 0, line) > 0.0, "{line} is zero");
     }
 
-    let mut open = login.talk("idle.py", json!({}));
-    open.expect("started");
+    let mut session = login.spawn_python("idle.py", json!({}));
+    session.expect("started");
     check(sessions, 1.0);
-    drop(open);
+    drop(session);
     check(sessions, 0.0);
 
-    let revision = account.tell(&cluster, 0).revision() as f64;
+    let revision = account.put(&cluster, 0).revision() as f64;
     assert!(metric(&cluster, 0, "argosy_enforced_revision") >= revision);
     check("argosy_raft_apply_lag_entries", 0.0);
 
-    let status = cluster.api(0).get("/api/v1/status").ok().json();
+    let status = cluster.api(0).get("/api/v1/status").assert_ok().json();
     let (workers, text) = (
         status["workers"].as_array().unwrap(),
         cluster.api(0).get("/metrics").text(),
@@ -93,22 +99,22 @@ fn the_metrics_count_what_clients_really_did() {
             format!("argosy_worker_up{{worker={name}}} 1\n"),
             format!("argosy_worker_restarts_total{{worker={name}}} 0\n"),
         ] {
-            assert!(text.contains(&line), "{line} is not in {text}");
+            assert!(text.contains(&line), "{line} is missing from {text}");
         }
     }
 }
 
-/// What a node's status tells of Raft, by the lines of its metrics.
-fn raft_in_status(cluster: &Cluster, at: usize) -> [(&'static str, f64); 5] {
-    let status = cluster.api(at).get("/api/v1/status").ok().json();
+/// Returns the Raft values in a node's status, each paired with the name of its metric.
+fn raft_metrics_from_status(cluster: &Cluster, index: usize) -> [(&'static str, f64); 5] {
+    let status = cluster.api(index).get("/api/v1/status").assert_ok().json();
     let number = |value: &Value| value.as_u64().unwrap() as f64;
     let mut members = status["nodes"].as_array().unwrap().iter();
     let leader = members.find(|member| member["leader"] == true);
-    let leads = status["leader"] == status["node"]["name"];
-    // The blank keeps one name from being found as the beginning of another.
+    let is_leader = status["leader"] == status["node"]["name"];
+    // The trailing space prevents a name from matching as the prefix of another.
     [
         ("argosy_raft_term ", number(&status["term"])),
-        ("argosy_raft_is_leader ", f64::from(u8::from(leads))),
+        ("argosy_raft_is_leader ", f64::from(u8::from(is_leader))),
         (
             "argosy_raft_leader_id ",
             leader.map_or(0.0, |member| number(&member["id"])),
@@ -119,37 +125,41 @@ fn raft_in_status(cluster: &Cluster, at: usize) -> [(&'static str, f64); 5] {
 }
 
 #[test]
-fn the_metrics_of_each_node_tell_the_same_of_raft_as_its_status() {
-    let shared = shared();
-    for (at, node) in shared.nodes.iter().enumerate() {
-        // Other tests make changes meanwhile: the two are asked again until nothing came between them.
-        eventually(&format!("{} tells the same both ways", node.name), limits::LINE, || {
-            let expected = raft_in_status(&shared, at);
-            let text = shared.api(at).get("/metrics").text();
-            let found = expected.map(|(line, _)| (line, metric_in(&text, line)));
-            let same = found == expected;
-            same.then_some(()).ok_or_else(|| format!("{found:?}, not {expected:?}"))
-        });
+fn raft_metrics_match_status() {
+    let shared = shared_cluster();
+    for (index, node) in shared.nodes.iter().enumerate() {
+        // Other tests make changes concurrently, so retry until no change falls between the two requests.
+        eventually(
+            &format!("the metrics and status of {} agree", node.name),
+            limits::LINE,
+            || {
+                let expected = raft_metrics_from_status(&shared, index);
+                let text = shared.api(index).get("/metrics").text();
+                let found = expected.map(|(line, _)| (line, parse_metric(&text, line)));
+                let same = found == expected;
+                same.then_some(()).ok_or_else(|| format!("{found:?}, not {expected:?}"))
+            },
+        );
     }
 }
 
 #[test]
-fn a_log_in_json_is_one_object_a_line() {
-    let _among = among_others();
+fn json_log_has_one_object_per_line() {
+    let _guard = concurrent_guard();
     let cluster = Cluster::start(1);
     let account = Account::create(&cluster);
     let node = &cluster.nodes[0];
     node.stop();
-    let text = node.said().len();
+    let log_offset = node.log_text().len();
     node.start_with(|command| {
         command.env("ARGOSY_LOG_FORMAT", "json");
         command.env("ARGOSY_LOG_FILTER", "debug");
     });
     cluster.wait_ready(0);
-    Login::new(&cluster, &account, 0).sftp("ls /").ok();
+    Login::new(&cluster, &account, 0).sftp("ls /").assert_ok();
     node.stop();
-    let said = node.said()[text..].to_owned();
-    let lines: Vec<Value> = said
+    let output = node.log_text()[log_offset..].to_owned();
+    let lines: Vec<Value> = output
         .lines()
         .map(|line| serde_json::from_str(line).unwrap_or_else(|error| panic!("{error}: {line}")))
         .collect();
@@ -158,12 +168,13 @@ fn a_log_in_json_is_one_object_a_line() {
             .iter()
             .all(|line| line["timestamp"].is_string() && line["level"].is_string())
     );
-    let serves = lines.iter().find(|line| line["message"] == "the node serves");
-    assert_eq!(serves.unwrap()["node"], "n1");
+    let started = lines.iter().find(|line| line["message"] == "node started");
+    assert_eq!(started.unwrap()["node"], "n1");
 }
 
-/// Asks for the status by the socket in the folder that the process stands in, so that no folder above matters.
-fn ask_by_socket(cluster: &Cluster, mut command: Command) -> process::Done {
+/// Requests the status over the admin socket. Uses a relative path so that the permissions of parent directories do not
+/// matter.
+fn status_via_socket(cluster: &Cluster, mut command: Command) -> process::CommandOutput {
     command
         .args([
             "curl",
@@ -175,31 +186,31 @@ fn ask_by_socket(cluster: &Cluster, mut command: Command) -> process::Done {
             "admin.sock",
         ])
         .arg("http://node/api/v1/status")
-        .current_dir(&cluster.nodes[0].data);
-    process::run_for(command, b"", Duration::from_secs(20))
+        .current_dir(&cluster.nodes[0].data_dir);
+    process::run_with_timeout(command, b"", Duration::from_secs(20))
 }
 
 #[test]
-fn the_local_socket_answers_root_and_no_other_user() {
-    let _among = among_others();
+fn admin_socket_rejects_unprivileged_users() {
+    let _guard = concurrent_guard();
     let cluster = Cluster::start(1);
-    let nobody = || {
+    let unprivileged = || {
         let mut command = process::command("setpriv");
         command.args(["--reuid", "65534", "--regid", "65534", "--clear-groups", "--"]);
         command
     };
-    ask_by_socket(&cluster, process::command("env")).ok();
-    ask_by_socket(&cluster, nobody()).refused();
-    // Not by the folder's and the socket's permissions alone: who connects all the same is asked who it is.
-    let data = &cluster.nodes[0].data;
+    status_via_socket(&cluster, process::command("env")).assert_ok();
+    status_via_socket(&cluster, unprivileged()).assert_failed();
+    // Even with permissive file modes, the node checks the peer credentials of each connection.
+    let data = &cluster.nodes[0].data_dir;
     for (path, mode) in [(data.clone(), 0o711), (data.join("admin.sock"), 0o666)] {
         std::fs::set_permissions(path, std::fs::Permissions::from_mode(mode)).unwrap();
     }
-    assert_eq!(ask_by_socket(&cluster, nobody()).refused().out, "");
-    eventually("the refusal is logged", limits::LINE, || {
-        let said = cluster.nodes[0].said();
-        let told = said.contains("65534 is neither root");
-        told.then_some(()).ok_or(said)
+    assert_eq!(status_via_socket(&cluster, unprivileged()).assert_failed().stdout, "");
+    eventually("the rejection is logged", limits::LINE, || {
+        let output = cluster.nodes[0].log_text();
+        let logged = output.contains("65534 is neither root");
+        logged.then_some(()).ok_or(output)
     });
-    ask_by_socket(&cluster, process::command("env")).ok();
+    status_via_socket(&cluster, process::command("env")).assert_ok();
 }

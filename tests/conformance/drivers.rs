@@ -1,30 +1,30 @@
-//! The ways to ask for a step: a script per protocol, what the protocol has no word for, and its words for a refusal.
+//! Protocol drivers that execute the steps of the table, using one Python script per protocol.
 //!
-//! A further protocol comes in here: its script, what it lacks, its code for each [`Why`].
+//! To add a protocol, give its script, the steps that it does not support, and its code for each [`ErrorKind`].
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use serde_json::{Value, json};
 
-use super::step::{Answer, At, Content, Entry, Kind, Step, Why};
+use super::step::{Content, Entry, EntryKind, ErrorKind, Outcome, RowPath, Step};
 use crate::support::Login;
-use crate::support::stream::Talk;
+use crate::support::background::BackgroundClient;
 
-/// How a client speaks.
+/// A protocol under test.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Protocol {
     Sftp,
     Scp,
-    /// With TLS or without.
+    /// FTP or FTPS.
     Ftp,
-    /// The file API, with TLS or without.
+    /// The file API over HTTP or HTTPS.
     Http,
-    /// The same with WebDAV.
+    /// WebDAV over HTTP or HTTPS.
     Dav,
 }
 
-/// All of them.
+/// All protocols under test.
 pub const PROTOCOLS: [Protocol; 5] = [
     Protocol::Sftp,
     Protocol::Scp,
@@ -33,30 +33,55 @@ pub const PROTOCOLS: [Protocol; 5] = [
     Protocol::Dav,
 ];
 
-/// The codes by which SFTP, FTP and HTTP refuse, and the words that say why in at least one protocol. SCP has words alone.
-const REASONS: [(Why, u64, u64, u64, &[&str]); 9] = [
-    // Its words in SCP begin with those of a denial.
-    (Why::Outside, 3, 550, 403, &["leads out"]),
-    (Why::Absent, 2, 550, 404, &["no such file or", "is missing; make"]),
+/// For each error kind: the SFTP, FTP and HTTP codes, and lower-case message fragments that identify it in at least one
+/// protocol. SCP has only messages.
+const ERRORS: [(ErrorKind, u64, u64, u64, &[&str]); 9] = [
+    // Must come first, because the SCP message for this error starts with "Permission denied".
+    (ErrorKind::OutsideMount, 3, 550, 403, &["leads outside"]),
     (
-        Why::Exists,
+        ErrorKind::NotFound,
+        2,
+        550,
+        404,
+        &["no such file or", "does not exist; create"],
+    ),
+    (
+        ErrorKind::AlreadyExists,
         4,
         550,
         409,
-        &["name exists", "file exists", "at the target already"],
+        &["name exists", "file exists", "destination already exists"],
     ),
-    (Why::Denied, 3, 550, 403, &["may not", "permission denied"]),
     (
-        Why::IsFolder,
+        ErrorKind::Denied,
+        3,
+        550,
+        403,
+        &["may not", "permission denied", "root folder cannot be deleted"],
+    ),
+    (
+        ErrorKind::IsFolder,
         4,
         550,
         409,
         &["is a folder", "is a directory", "not a regular file"],
     ),
-    (Why::NoFolder, 2, 550, 404, &["is no folder", "not a directory"]),
-    (Why::NotEmpty, 4, 550, 409, &["not empty"]),
-    (Why::BadName, 4, 553, 422, &["is longer than", "keeps for itself"]),
-    (Why::IntoItself, 8, 504, 422, &["into itself"]),
+    (
+        ErrorKind::NotFolder,
+        2,
+        550,
+        404,
+        &["is not a folder", "not a directory"],
+    ),
+    (ErrorKind::NotEmpty, 4, 550, 409, &["not empty"]),
+    (
+        ErrorKind::InvalidName,
+        4,
+        553,
+        422,
+        &["is longer than", "reserved by the server"],
+    ),
+    (ErrorKind::IntoItself, 8, 504, 422, &["into itself"]),
 ];
 
 impl Protocol {
@@ -70,16 +95,18 @@ impl Protocol {
         }
     }
 
-    /// Why the protocol cannot ask for a step; `None`: it can.
-    pub fn lacks(self, step: Step) -> Option<&'static str> {
+    /// Returns the reason why this protocol cannot express `step`, or `None` if it can.
+    pub fn unsupported_reason(self, step: Step) -> Option<&'static str> {
         let (path, to) = step.paths();
-        let in_lines = [Some(path), to].into_iter().flatten().any(|path| path.contains(&b'\n'));
-        let is_back = |path: At| path.split(|byte| *byte == b'/').any(|part| part == b"..");
-        let goes_back = [Some(path), to].into_iter().flatten().any(is_back);
+        let has_newline = [Some(path), to].into_iter().flatten().any(|path| path.contains(&b'\n'));
+        let contains_dot_dot = |path: RowPath| path.split(|byte| *byte == b'/').any(|part| part == b"..");
+        let has_dot_dot = [Some(path), to].into_iter().flatten().any(contains_dot_dot);
         match (self, step) {
-            (Self::Scp | Self::Ftp, _) if in_lines => Some("it speaks in lines: no name holds the end of one"),
-            (Self::Ftp, Step::RenameNew(..)) => Some("RNTO replaces what has the name"),
-            (Self::Ftp, Step::Link(..)) => Some("it makes no links"),
+            (Self::Scp | Self::Ftp, _) if has_newline => {
+                Some("the protocol is line-based, so names cannot contain a newline")
+            }
+            (Self::Ftp, Step::RenameNew(..)) => Some("RNTO always replaces an existing target"),
+            (Self::Ftp, Step::Link(..)) => Some("FTP cannot create links"),
             (
                 Self::Scp,
                 Step::PutAt(..)
@@ -93,54 +120,56 @@ impl Protocol {
                 | Step::SetModified(..)
                 | Step::SetMode(..)
                 | Step::Link(..),
-            ) => Some("it copies whole files and trees, and nothing else"),
-            (Self::Http | Self::Dav, _) if goes_back => {
-                Some("clients take out two dots; sent all the same they are refused")
+            ) => Some("SCP only copies complete files and trees"),
+            (Self::Http | Self::Dav, _) if has_dot_dot => {
+                Some("clients normalize `..`, and the server rejects paths that contain it")
             }
-            (Self::Http | Self::Dav, Step::PutAt(..) | Step::Append(..)) => Some("a file is written whole"),
-            (Self::Dav, Step::RemoveFolder(_)) => Some("DELETE removes a folder with all that is in it"),
-            (Self::Dav, Step::Mode(_) | Step::SetMode(..)) => Some("it knows no permission bits"),
-            (Self::Dav, Step::Hash(_)) => Some("it knows no checksums"),
-            (Self::Http | Self::Dav, Step::ListLong(_)) => Some("its lists are for programs alone"),
-            (Self::Http | Self::Dav, Step::Link(..)) => Some("it makes no links"),
-            (Self::Scp, Step::MakeNewFolder(_)) => Some("a folder that is there is entered"),
+            (Self::Http | Self::Dav, Step::PutAt(..) | Step::Append(..)) => Some("PUT always writes the complete file"),
+            (Self::Dav, Step::RemoveFolder(_)) => Some("DELETE removes a folder recursively"),
+            (Self::Dav, Step::Mode(_) | Step::SetMode(..)) => Some("WebDAV has no permission bits"),
+            (Self::Dav, Step::Hash(_)) => Some("WebDAV has no checksums"),
+            (Self::Http | Self::Dav, Step::ListLong(_)) => Some("HTTP listings are only machine-readable"),
+            (Self::Http | Self::Dav, Step::Link(..)) => Some("HTTP cannot create links"),
+            (Self::Scp, Step::MakeNewFolder(_)) => Some("SCP enters an existing folder instead of failing"),
             _ => None,
         }
     }
 
-    /// The code for a refusal, where there is one for each.
-    pub fn code(self, why: Why) -> Option<u64> {
-        let (_, sftp, ftp, http, _) = REASONS.iter().find(|(known, ..)| *known == why).unwrap();
+    /// Returns the protocol's code for an error kind, or `None` if the protocol has no code per kind.
+    pub fn code(self, kind: ErrorKind) -> Option<u64> {
+        let (_, sftp, ftp, http, _) = ERRORS.iter().find(|(known, ..)| *known == kind).unwrap();
         match self {
             Self::Sftp => Some(*sftp),
             Self::Ftp => Some(*ftp),
             Self::Http => Some(*http),
-            // Its codes say how the request went wrong rather than why.
+            // WebDAV status codes depend on the request rather than on the cause of the error.
             Self::Scp | Self::Dav => None,
         }
     }
 }
 
-/// Why, by the words of a refusal.
-fn told(text: &str) -> Option<Why> {
+/// Derives the error kind from an error message.
+fn classify_error(text: &str) -> Option<ErrorKind> {
     let text = text.to_lowercase();
-    let said = |(.., words): &&(Why, u64, u64, u64, &[&str])| words.iter().any(|word| text.contains(word));
-    REASONS.iter().find(said).map(|(why, ..)| *why)
+    let matches_text = |(.., fragments): &&(ErrorKind, u64, u64, u64, &[&str])| {
+        fragments.iter().any(|fragment| text.contains(fragment))
+    };
+    ERRORS.iter().find(matches_text).map(|(kind, ..)| *kind)
 }
 
-/// Signed-in clients of one protocol, one at each node; steps go round among them.
+/// Logged-in clients of one protocol, one per node. Steps rotate through them.
 pub struct Driver {
-    /// The protocol.
+    /// The protocol that the clients use.
     pub protocol: Protocol,
-    clients: Vec<Talk>,
-    turn: usize,
+    clients: Vec<BackgroundClient>,
+    next_client: usize,
     folder: tempfile::TempDir,
 }
 
 impl Driver {
-    /// Signs in by each login; `over` is the kind of an FTP service.
-    pub fn start(protocol: Protocol, over: &str, logins: &[Login]) -> Self {
-        let start = |login: &Login| login.talk(protocol.script(), json!({"over": over}));
+    /// Starts one client for each login. `service_kind` is the kind of the service, such as `ftps`.
+    pub fn start(protocol: Protocol, service_kind: &str, logins: &[Login]) -> Self {
+        let start = |login: &Login| login.spawn_python(protocol.script(), json!({"over": service_kind}));
         let mut clients: Vec<_> = logins.iter().map(start).collect();
         for client in &mut clients {
             client.expect("started");
@@ -148,47 +177,47 @@ impl Driver {
         Self {
             protocol,
             clients,
-            turn: 0,
-            folder: crate::support::folder(),
+            next_client: 0,
+            folder: crate::support::temp_dir(),
         }
     }
 
-    /// Does a step on the next node; what was answered.
-    pub fn take(&mut self, step: Step, folder: &str) -> Told {
-        let into = self.folder.path().join("got");
-        let line = written(step, folder, &self.folder.path().join("source"), &into);
-        let at = self.turn % self.clients.len();
-        self.turn += 1;
-        self.clients[at].say(&line.to_string());
-        let answer = self.clients[at].expect("answer")["answer"].clone();
-        Told {
+    /// Executes `step` on the next node and returns the response.
+    pub fn execute(&mut self, step: Step, folder: &str) -> StepResponse {
+        let download_path = self.folder.path().join("got");
+        let line = encode_step(step, folder, &self.folder.path().join("source"), &download_path);
+        let node = self.next_client % self.clients.len();
+        self.next_client += 1;
+        self.clients[node].send(&line.to_string());
+        let json = self.clients[node].expect("answer")["answer"].clone();
+        StepResponse {
             protocol: self.protocol,
-            asked: line.to_string(),
-            answer,
-            into,
+            request: line.to_string(),
+            json,
+            download_path,
         }
     }
 }
 
-/// A line for a script.
-fn written(step: Step, folder: &str, source: &Path, into: &Path) -> Value {
-    let of = |at: &[u8]| json!(one_a_byte(&placed(at, folder)));
+/// Encodes a step as a JSON request for the driver script.
+fn encode_step(step: Step, folder: &str, source: &Path, download_path: &Path) -> Value {
+    let encode_path = |path: &[u8]| json!(latin1(&absolute_path(path, folder)));
     let (path, to) = step.paths();
-    let mut line = json!({"path": of(path)});
+    let mut line = json!({"path": encode_path(path)});
     let mut set = |name: &str, value: Value| line[name] = value;
-    let send = |content: Content| {
+    let write_source = |content: Content| {
         std::fs::write(source, content.bytes()).unwrap();
         json!(source)
     };
     if let Some(to) = to {
-        set("to", of(to));
+        set("to", encode_path(to));
     }
     let name = match step {
         Step::Put(_, content)
         | Step::PutDated(_, content, _)
         | Step::PutAt(_, _, content)
         | Step::Append(_, content) => {
-            set("source", send(content));
+            set("source", write_source(content));
             match step {
                 Step::PutDated(_, _, time) => {
                     set("time", json!(time));
@@ -203,11 +232,11 @@ fn written(step: Step, folder: &str, source: &Path, into: &Path) -> Value {
             }
         }
         Step::Get(_) => {
-            set("into", json!(into));
+            set("into", json!(download_path));
             "get"
         }
         Step::GetFrom(_, offset) => {
-            set("into", json!(into));
+            set("into", json!(download_path));
             set("offset", json!(offset));
             "get_from"
         }
@@ -220,7 +249,7 @@ fn written(step: Step, folder: &str, source: &Path, into: &Path) -> Value {
             "set_mode"
         }
         Step::Link(_, target) => {
-            set("target", json!(one_a_byte(&in_folder(target, folder))));
+            set("target", json!(latin1(&substitute_folder(target, folder))));
             "link"
         }
         Step::Rename(..) => "rename",
@@ -241,116 +270,116 @@ fn written(step: Step, folder: &str, source: &Path, into: &Path) -> Value {
     line
 }
 
-/// From the account's root.
-fn placed(at: &[u8], folder: &str) -> Vec<u8> {
-    let at = in_folder(at, folder);
-    match at.first() {
-        Some(b'/') => at,
-        _ => [b"/", folder.as_bytes(), b"/", &at].concat(),
+/// Returns `path` as an absolute virtual path.
+fn absolute_path(path: &[u8], folder: &str) -> Vec<u8> {
+    let path = substitute_folder(path, folder);
+    match path.first() {
+        Some(b'/') => path,
+        _ => [b"/", folder.as_bytes(), b"/", &path].concat(),
     }
 }
 
-/// With the folder's name for `{}`.
-fn in_folder(at: &[u8], folder: &str) -> Vec<u8> {
-    match at.windows(2).position(|two| two == b"{}") {
-        Some(place) => [&at[..place], folder.as_bytes(), &at[place + 2..]].concat(),
-        None => at.to_vec(),
+/// Replaces `{}` in `path` with the folder name.
+fn substitute_folder(path: &[u8], folder: &str) -> Vec<u8> {
+    match path.windows(2).position(|pair| pair == b"{}") {
+        Some(position) => [&path[..position], folder.as_bytes(), &path[position + 2..]].concat(),
+        None => path.to_vec(),
     }
 }
 
-/// A text with one character for each byte.
-fn one_a_byte(bytes: &[u8]) -> String {
+/// Decodes bytes as Latin-1, so that each byte becomes one character.
+fn latin1(bytes: &[u8]) -> String {
     bytes.iter().copied().map(char::from).collect()
 }
 
-/// What a client was answered.
-pub struct Told {
-    /// As the script was told it.
-    pub asked: String,
+/// The response that a client received for one step.
+pub struct StepResponse {
+    /// The request that was sent to the driver script.
+    pub request: String,
     protocol: Protocol,
-    answer: Value,
-    into: PathBuf,
+    json: Value,
+    download_path: PathBuf,
 }
 
-impl Told {
-    /// Whether it is this; else in short what it is.
-    pub fn compare(&self, expected: &Answer) -> Result<(), String> {
-        if let Answer::Refused(why) = expected {
-            return self.refused(*why);
+impl StepResponse {
+    /// Checks the response against `expected`. On a mismatch, returns a short description of the response.
+    pub fn compare(&self, expected: &Outcome) -> Result<(), String> {
+        if let Outcome::Rejected(kind) = expected {
+            return self.expect_error(*kind);
         }
-        let wanted = match expected {
-            Answer::Got(content) if !self.answer["got"].is_null() => {
-                let got = std::fs::read(&self.into).unwrap();
-                return if got == content.bytes() {
+        let expected_json = match expected {
+            Outcome::Downloaded(content) if !self.json["got"].is_null() => {
+                let downloaded = std::fs::read(&self.download_path).unwrap();
+                return if downloaded == content.bytes() {
                     Ok(())
                 } else {
-                    Err(format!("{} other bytes", got.len()))
+                    Err(format!("{} bytes of different content", downloaded.len()))
                 };
             }
-            Answer::Done => json!({"done": true}),
-            Answer::Got(_) => json!({"got": true}),
-            Answer::Entries(entries) => {
-                let entry = |(name, kind, size): &Entry| json!([one_a_byte(name), word(*kind), size]);
+            Outcome::Success => json!({"done": true}),
+            Outcome::Downloaded(_) => json!({"got": true}),
+            Outcome::Entries(entries) => {
+                let entry = |(name, kind, size): &Entry| json!([latin1(name), kind_name(*kind), size]);
                 json!({"entries": entries.iter().map(entry).collect::<Vec<_>>()})
             }
-            Answer::NamesAre(names) => json!({"names": names.iter().map(|name| one_a_byte(name)).collect::<Vec<_>>()}),
-            Answer::Is(kind, size) => json!({"is": [word(*kind), size]}),
-            Answer::Time(time) => json!({"time": time}),
-            Answer::HasMode(mode) => json!({"mode": mode}),
-            Answer::HashOf(content) => {
+            Outcome::NameList(names) => json!({"names": names.iter().map(|name| latin1(name)).collect::<Vec<_>>()}),
+            Outcome::Metadata(kind, size) => json!({"is": [kind_name(*kind), size]}),
+            Outcome::Mtime(time) => json!({"time": time}),
+            Outcome::ModeBits(mode) => json!({"mode": mode}),
+            Outcome::HashOf(content) => {
                 json!({"hash": argosy_model::x509::hex(&argosy_model::x509::sha256(&content.bytes()))})
             }
-            Answer::Refused(_) => unreachable!(),
+            Outcome::Rejected(_) => unreachable!(),
         };
-        if sorted(&self.answer) == sorted(&wanted) {
+        if sorted(&self.json) == sorted(&expected_json) {
             Ok(())
         } else {
-            Err(self.shown())
+            Err(self.describe())
         }
     }
 
-    /// The code and the words must say why, both.
-    fn refused(&self, why: Why) -> Result<(), String> {
-        let text = self.answer["refused"][1].as_str().unwrap_or_default();
-        let by_code = self
+    /// Checks that both the code and the message indicate `kind`.
+    fn expect_error(&self, kind: ErrorKind) -> Result<(), String> {
+        let text = self.json["refused"][1].as_str().unwrap_or_default();
+        let code_matches = self
             .protocol
-            .code(why)
-            .is_none_or(|code| self.answer["refused"][0] == code);
-        if by_code && told(text) == Some(why) {
+            .code(kind)
+            .is_none_or(|code| self.json["refused"][0] == code);
+        if code_matches && classify_error(text) == Some(kind) {
             Ok(())
         } else {
-            Err(self.shown())
+            Err(self.describe())
         }
     }
 
-    /// The code of a refusal.
+    /// Returns the error code, or `None` if the server reported no error.
     pub fn code(&self) -> Option<u64> {
-        self.answer["refused"][0].as_u64()
+        self.json["refused"][0].as_u64()
     }
 
-    /// In short.
-    pub fn shown(&self) -> String {
-        self.answer.to_string()
+    /// Returns the response as JSON text.
+    pub fn describe(&self) -> String {
+        self.json.to_string()
     }
 }
 
-fn word(kind: Kind) -> &'static str {
+fn kind_name(kind: EntryKind) -> &'static str {
     match kind {
-        Kind::File => "file",
-        Kind::Folder => "folder",
-        Kind::Link => "link",
+        EntryKind::File => "file",
+        EntryKind::Folder => "folder",
+        EntryKind::Link => "link",
     }
 }
 
-/// Folders have no order.
-fn sorted(answer: &Value) -> BTreeMap<String, Value> {
-    let fields = answer.as_object().cloned().unwrap_or_default();
-    let by_name = |(name, value): (String, Value)| match value {
+/// Sorts the listings in a response, because entry order is unspecified.
+fn sorted(json: &Value) -> BTreeMap<String, Value> {
+    let fields = json.as_object().cloned().unwrap_or_default();
+    let sort_listing = |(name, value): (String, Value)| match value {
         Value::Array(mut list) if name == "entries" || name == "names" => {
             list.sort_by_key(Value::to_string);
             (name, Value::Array(list))
         }
         value => (name, value),
     };
-    fields.into_iter().map(by_name).collect()
+    fields.into_iter().map(sort_listing).collect()
 }

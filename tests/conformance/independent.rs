@@ -1,231 +1,212 @@
-//! The rows of FTP against libunftp with its own file back end: a server that shares no line with ours.
+//! Runs the FTP rows against libunftp with its file system backend, a server that shares no code with Argosy.
 //!
-//! Where it answers otherwise, [`DIFFERENCES`] says how and why; one that is not there fails, and one that is there and
-//! shows no more.
+//! [`DIFFERENCES`] lists and explains each case in which libunftp behaves differently. The test fails on an unlisted
+//! difference, and on a listed one that no longer occurs.
 
 use std::net::{Ipv4Addr, TcpStream};
 use std::path::PathBuf;
 
 use rcgen::{CertifiedKey, generate_simple_self_signed};
 
-use super::drivers::{Driver, Protocol, Told};
-use super::step::Answer;
+use super::drivers::{Driver, Protocol, StepResponse};
+use super::step::Outcome;
 use super::table::rows;
-use super::{AFTER, Difference, Ground, Row};
+use super::{Difference, FINAL_STATE, Row, Sandbox};
 use crate::support::process::{self, Process};
-use crate::support::{Account, Login, address, eventually, limits, repository, target};
+use crate::support::{Account, Login, address, eventually, limits, repository_root, target_dir};
 
-/// A row, the step (from 1; [`AFTER`]: what lies there in the end), and its answer.
-type Differs = (&'static str, usize, &'static str);
+/// Row name, 1-based step number (or [`FINAL_STATE`] for the final folder contents), and libunftp's outcome.
+type KnownDifference = (&'static str, usize, &'static str);
 
-/// Where it answers otherwise, by the reasons.
-const DIFFERENCES: &[(&str, &[Differs])] = &[
+/// Known differences, grouped by cause.
+const DIFFERENCES: &[(&str, &[KnownDifference])] = &[
     (
-        "it has no MFMT",
+        "libunftp does not support MFMT",
         &[
-            ("an upload keeps the time of its file", 1, "refused by 500"),
-            ("an upload keeps the time of its file", 2, "another time"),
-            ("an upload over a file keeps its own time", 1, "refused by 500"),
-            ("an upload over a file keeps its own time", 2, "another time"),
-            ("times of files and folders are set", 1, "refused by 500"),
-            ("times of files and folders are set", 2, "another time"),
-            ("times of files and folders are set", 3, "refused by 500"),
-            ("times of files and folders are set", 4, "another time"),
-            ("times of files and folders are set", 5, "refused by 500"),
-            ("times of files and folders are set", 6, "another time"),
-            ("what is absent gets no time", 1, "refused by 500"),
-            (
-                "nothing is changed through a link that leads outside",
-                5,
-                "refused by 500",
-            ),
+            ("upload preserves the mtime", 1, "error 500"),
+            ("upload preserves the mtime", 2, "different mtime"),
+            ("replacing upload preserves the mtime", 1, "error 500"),
+            ("replacing upload preserves the mtime", 2, "different mtime"),
+            ("set the mtime of files and folders", 1, "error 500"),
+            ("set the mtime of files and folders", 2, "different mtime"),
+            ("set the mtime of files and folders", 3, "error 500"),
+            ("set the mtime of files and folders", 4, "different mtime"),
+            ("set the mtime of files and folders", 5, "error 500"),
+            ("set the mtime of files and folders", 6, "different mtime"),
+            ("cannot set the mtime of a missing file", 1, "error 500"),
+            ("cannot modify through an escaping link", 5, "error 500"),
         ],
     ),
     (
-        "it has no HASH, only a SITE MD5 of its own",
+        "libunftp does not support HASH, only its own SITE MD5",
         &[
-            ("the server hashes a file", 1, "refused by 500"),
-            ("the server hashes a file", 2, "refused by 500"),
-            ("no file is hashed that is absent", 1, "refused by 500"),
-            ("a folder is not hashed", 1, "refused by 500"),
+            ("hash a file", 1, "error 500"),
+            ("hash a file", 2, "error 500"),
+            ("cannot hash a missing file", 1, "error 500"),
+            ("cannot hash a folder", 1, "error 500"),
+            ("cannot hash through an escaping link", 1, "error 500"),
+            ("cannot hash through an escaping link", 2, "error 500"),
+        ],
+    ),
+    (
+        "libunftp does not support SITE CHMOD, and its MLST does not report modes",
+        &[
+            ("set the mode of files and folders", 1, "error 502"),
+            ("set the mode of files and folders", 2, "error 0"),
+            ("set the mode of files and folders", 3, "error 502"),
+            ("set the mode of files and folders", 4, "error 0"),
+            ("set the mode of files and folders", 5, "error 502"),
+            ("set the mode of files and folders", 6, "error 0"),
+            ("cannot set the mode of a missing file", 1, "error 502"),
+            ("cannot modify through an escaping link", 6, "error 502"),
+        ],
+    ),
+    (
+        "STOR after REST truncates the file at the offset; RFC 3659 does not specify what happens to the rest",
+        &[
             (
-                "nothing is hashed through a link that leads outside",
-                1,
-                "refused by 500",
-            ),
-            (
-                "nothing is hashed through a link that leads outside",
+                "write at an offset without truncating",
                 2,
-                "refused by 500",
+                "6 bytes of different content",
             ),
+            ("write at an offset without truncating", FINAL_STATE, "f (012abc)"),
         ],
     ),
     (
-        "it has no SITE CHMOD, and MLST does not tell modes",
+        "STOR after REST creates a missing file, padded with zeros up to the offset",
         &[
-            ("modes of files and folders are set", 1, "refused by 502"),
-            ("modes of files and folders are set", 2, "refused by 0"),
-            ("modes of files and folders are set", 3, "refused by 502"),
-            ("modes of files and folders are set", 4, "refused by 0"),
-            ("modes of files and folders are set", 5, "refused by 502"),
-            ("modes of files and folders are set", 6, "refused by 0"),
-            ("what is absent gets no mode", 1, "refused by 502"),
+            ("cannot resume an upload of a missing file", 1, "success"),
             (
-                "nothing is changed through a link that leads outside",
-                6,
-                "refused by 502",
-            ),
-        ],
-    ),
-    (
-        "STOR after REST cuts the file at the offset: RFC 3659 does not say what becomes of what lies behind",
-        &[
-            (
-                "what is written in the middle leaves what lies behind",
-                2,
-                "6 other bytes",
-            ),
-            (
-                "what is written in the middle leaves what lies behind",
-                AFTER,
-                "f (012abc)",
-            ),
-        ],
-    ),
-    (
-        "STOR after REST makes a file that is absent, with zeros up to the offset",
-        &[
-            ("no upload goes on in a file that is absent", 1, "done"),
-            (
-                "no upload goes on in a file that is absent",
-                AFTER,
+                "cannot resume an upload of a missing file",
+                FINAL_STATE,
                 r"f (\x00\x00\x00\x00\x00\x00\x00a small file\n)",
             ),
         ],
     ),
     (
-        "it has one code for whatever the disk refuses; ours has 553 for names and 504 for what makes no sense",
+        "libunftp uses one code for these file system errors; Argosy uses 553 for invalid names and 504 for \
+             invalid requests",
         &[
-            ("a folder does not move into itself", 1, "refused by 550"),
-            ("no longer name is read", 1, "refused by 550"),
-            ("no longer name is written", 1, "refused by 550"),
-            ("no longer folder is made", 1, "refused by 550"),
-            ("no longer name is given", 1, "refused by 550"),
+            ("cannot move a folder into itself", 1, "error 550"),
+            ("cannot download an overlong name", 1, "error 550"),
+            ("cannot upload to an overlong name", 1, "error 550"),
+            ("cannot create a folder with an overlong name", 1, "error 550"),
+            ("cannot rename to an overlong name", 1, "error 550"),
         ],
     ),
     (
-        "it asks the disk to remove its root, and takes the refusal for a passing error",
-        &[("the topmost folder is not removed", 1, "refused by 451")],
+        "libunftp tries to remove its root directory and reports the failure as transient",
+        &[("cannot remove the root folder", 1, "error 451")],
     ),
     (
-        "the disk resolves its paths: `..` goes back from what is there only, and never above the root",
+        "libunftp resolves paths on disk, so `..` fails after a missing folder and above the root",
         &[
-            ("two dots go back, also from what is absent", 1, "refused by 550"),
-            ("two dots end at the topmost folder", 1, "refused by 550"),
-            ("two dots do not lead an upload out", 1, "refused by 550"),
-            ("two dots do not lead an upload out", AFTER, ""),
+            ("`..` works after a missing folder", 1, "error 550"),
+            ("`..` stops at the root folder", 1, "error 550"),
+            ("upload cannot escape with `..`", 1, "error 550"),
+            ("upload cannot escape with `..`", FINAL_STATE, ""),
         ],
     ),
     (
-        "its names are text: what is no UTF-8 is replaced, on the disk and in listings",
+        "libunftp replaces invalid UTF-8 in names, both on disk and in listings",
         &[
-            ("a name is not UTF-8", 3, "another listing"),
-            ("a name is not UTF-8", 4, "another listing"),
+            ("name with invalid UTF-8", 3, "different listing"),
+            ("name with invalid UTF-8", 4, "different listing"),
             (
-                "a name is not UTF-8",
-                AFTER,
+                "name with invalid UTF-8",
+                FINAL_STATE,
                 r"\xef\xbf\xbd\xef\xbf\xbd\xef\xbf\xbd\xef\xbf\xbd no text (a small file\n)",
             ),
-            (PATTERN, 1, "refused by 550"),
-            (PATTERN, 2, "another listing"),
+            (GLOB_ROW, 1, "error 550"),
+            (GLOB_ROW, 2, "different listing"),
             (
-                PATTERN,
-                AFTER,
+                GLOB_ROW,
+                FINAL_STATE,
                 r"\xef\xbf\xbd\xef\xbf\xbd\xef\xbf\xbd\xef\xbf\xbd (folder), \xfe\x80\xff (a small file\n)",
             ),
             (
-                "a name that is no text is given, listed for people and taken away",
+                "rename, list and delete a name with invalid UTF-8",
                 2,
-                "another listing",
+                "different listing",
             ),
         ],
     ),
     (
-        "MLST and MLSD show a link by itself, and as a file",
+        "MLST and MLSD describe the link instead of its target, and report it as a file",
         &[
-            ("a link shows what it leads to", 2, "another kind or size"),
-            ("a link shows what it leads to", 4, "another kind or size"),
-            ("a link is listed as a link", 1, "another listing"),
-            ("nothing is read through a link that leads outside", 5, "done"),
-            ("a link to what is absent shows nothing", 2, "done"),
-            ("a link to itself is not followed", 2, "done"),
+            ("download, stat and list follow a link", 2, "different type or size"),
+            ("download, stat and list follow a link", 4, "different type or size"),
+            ("listing shows a link as a link", 1, "different listing"),
+            ("cannot read through an escaping link", 5, "success"),
+            ("dangling link is not found", 2, "success"),
+            ("link loop is not followed", 2, "success"),
         ],
     ),
     (
-        "it renames files and folders only",
+        "libunftp renames only files and folders",
         &[
-            ("a link gets a new name and leads where it led", 1, "refused by 550"),
-            ("a link gets a new name and leads where it led", 2, "refused by 550"),
+            ("renamed link keeps its target", 1, "error 550"),
+            ("renamed link keeps its target", 2, "error 550"),
             (
-                "a link gets a new name and leads where it led",
-                AFTER,
+                "renamed link keeps its target",
+                FINAL_STATE,
                 r"f (a small file\n), l (link to f)",
             ),
         ],
     ),
 ];
 
-const PATTERN: &str = "a name that is a pattern is given, listed for people and taken away";
+const GLOB_ROW: &str = "rename, list and delete a name with glob characters";
 
 const PORT: u16 = 2121;
 
-/// libunftp, with a folder of its own.
-struct Independent {
-    ground: Ground,
+/// A running libunftp server with its own root folder.
+struct IndependentServer {
+    sandbox: Sandbox,
     address: Ipv4Addr,
     _process: Process,
     _folder: tempfile::TempDir,
 }
 
-/// Builds the server; nothing is left to do where `tests/run` has built it.
-fn built() -> PathBuf {
+/// Builds the server and returns the path of its binary. The build is a no-op if `tests/run` has already done it.
+fn build_server() -> PathBuf {
     let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
-    let into = target().join("independent");
+    let target_dir = target_dir().join("independent");
     let mut command = process::command(cargo);
     command
         .args(["build", "--quiet", "--locked", "--manifest-path"])
-        .arg(repository().join("tests/independent/Cargo.toml"))
+        .arg(repository_root().join("tests/independent/Cargo.toml"))
         .arg("--target-dir")
-        .arg(&into);
-    process::run_for(command, b"", limits::BUILD).ok();
-    into.join("debug/independent-ftp")
+        .arg(&target_dir);
+    process::run_with_timeout(command, b"", limits::BUILD).assert_ok();
+    target_dir.join("debug/independent-ftp")
 }
 
-impl Independent {
+impl IndependentServer {
     fn start() -> Self {
-        let program = built();
-        let folder = crate::support::folder();
+        let program = build_server();
+        let folder = crate::support::temp_dir();
         let path = |name: &str| folder.path().join(name);
         let home = path("files/home");
         std::fs::create_dir_all(&home).unwrap();
-        let ground = Ground::new(folder.path(), home.clone());
+        let sandbox = Sandbox::new(folder.path(), home.clone());
         let CertifiedKey { cert, signing_key } = generate_simple_self_signed(["localhost".to_owned()]).unwrap();
         std::fs::write(path("certificate"), cert.pem()).unwrap();
         std::fs::write(path("key"), signing_key.serialize_pem()).unwrap();
-        let address = address::of_client();
+        let address = address::allocate_client();
         let mut command = process::command(program);
         command
             .arg(&home)
             .arg(format!("{address}:{PORT}"))
             .args([path("certificate"), path("key")]);
-        let started = Process::start("libunftp", command, &path("log"));
+        let server = Process::start("libunftp", command, &path("log"));
         eventually("libunftp listens", limits::START, || {
             TcpStream::connect((address, PORT)).map_err(|error| error.to_string())
         });
         Self {
-            ground,
+            sandbox,
             address,
-            _process: started,
+            _process: server,
             _folder: folder,
         }
     }
@@ -236,56 +217,69 @@ impl Independent {
             password: "anything".to_owned(),
             key: PathBuf::new(),
             spec: serde_json::Value::Null,
-            home: self.ground.home.clone(),
+            home: self.sandbox.home.clone(),
         };
         Login {
             account,
             server: (self.address, PORT).into(),
-            from: address::of_client(),
-            by_key: false,
+            source_ip: address::allocate_client(),
+            use_key: false,
         }
     }
 }
 
-/// Of a refusal only the code can be compared: words are each server's own.
-fn same(told: &Told, expected: &Answer) -> Result<(), String> {
-    let instead = match (expected, told.code()) {
-        (Answer::Refused(why), Some(code)) if Protocol::Ftp.code(*why) == Some(code) => return Ok(()),
-        (_, Some(code)) => return Err(format!("refused by {code}")),
-        (Answer::Refused(_), None) => "done",
-        (Answer::Time(_), None) => "another time",
-        (Answer::Is(..), None) => "another kind or size",
-        (Answer::Entries(_) | Answer::NamesAre(_), None) => "another listing",
-        _ => return told.compare(expected),
+/// Compares a response with the expected outcome. For errors only the code is compared, because messages differ between
+/// servers.
+fn compare_ignoring_messages(response: &StepResponse, expected: &Outcome) -> Result<(), String> {
+    let actual = match (expected, response.code()) {
+        (Outcome::Rejected(kind), Some(code)) if Protocol::Ftp.code(*kind) == Some(code) => return Ok(()),
+        (_, Some(code)) => return Err(format!("error {code}")),
+        (Outcome::Rejected(_), None) => "success",
+        (Outcome::Mtime(_), None) => "different mtime",
+        (Outcome::Metadata(..), None) => "different type or size",
+        (Outcome::Entries(_) | Outcome::NameList(_), None) => "different listing",
+        _ => return response.compare(expected),
     };
-    told.compare(expected).map_err(|_| instead.to_owned())
+    response.compare(expected).map_err(|_| actual.to_owned())
 }
 
 #[test]
 #[ignore = "full: builds a third-party FTP server"]
-fn an_independent_ftp_server_keeps_the_table_too_but_for_differences_that_are_explained() {
-    let server = Independent::start();
-    for over in ["ftp", "ftps"] {
-        let mut driver = Driver::start(Protocol::Ftp, over, &[server.login()]);
+fn independent_ftp_server_has_only_known_differences() {
+    let server = IndependentServer::start();
+    for service_kind in ["ftp", "ftps"] {
+        let mut driver = Driver::start(Protocol::Ftp, service_kind, &[server.login()]);
         let rows = rows();
-        let is_asked = |row: &Row| row.left_out(Protocol::Ftp).is_none() && row.not_by_others.is_none();
-        let asked = rows.iter().enumerate().filter(|(_, row)| is_asked(row));
-        let found: Vec<_> = asked
-            .flat_map(|(number, row)| server.ground.run(&mut driver, (number, row), same))
+        let is_supported = |row: &Row| row.skip_reason(Protocol::Ftp).is_none() && row.argosy_only.is_none();
+        let supported = rows.iter().enumerate().filter(|(_, row)| is_supported(row));
+        let differences: Vec<_> = supported
+            .flat_map(|(number, row)| {
+                server
+                    .sandbox
+                    .run(&mut driver, (number, row), compare_ignoring_messages)
+            })
             .collect();
-        check(&found, over);
+        assert_known_differences(&differences, service_kind);
     }
 }
 
-fn check(found: &[Difference], over: &str) {
-    let known = || DIFFERENCES.iter().flat_map(|(_, differs)| *differs);
-    let is_of =
-        |one: &Difference, (row, step, answer): &Differs| one.row == *row && one.step == *step && one.answer == *answer;
-    let unknown = found.iter().filter(|one| !known().any(|known| is_of(one, known)));
-    let mut complaints: Vec<_> = unknown
-        .map(|one| format!("({:?}, {}, {:?}): {}", one.row, one.step, one.answer, one.asked))
+fn assert_known_differences(differences: &[Difference], service_kind: &str) {
+    let known = || DIFFERENCES.iter().flat_map(|(_, entries)| *entries);
+    let is_match = |difference: &Difference, (row, step, actual): &KnownDifference| {
+        difference.row == *row && difference.step == *step && difference.actual == *actual
+    };
+    let unknown = differences
+        .iter()
+        .filter(|difference| !known().any(|known| is_match(difference, known)));
+    let mut failures: Vec<_> = unknown
+        .map(|difference| {
+            format!(
+                "({:?}, {}, {:?}): {}",
+                difference.row, difference.step, difference.actual, difference.description
+            )
+        })
         .collect();
-    let gone = known().filter(|known| !found.iter().any(|one| is_of(one, known)));
-    complaints.extend(gone.map(|known| format!("it differs no more: {known:?}")));
-    assert!(complaints.is_empty(), "over {over}:\n{}", complaints.join("\n"));
+    let obsolete = known().filter(|known| !differences.iter().any(|difference| is_match(difference, known)));
+    failures.extend(obsolete.map(|known| format!("known difference no longer occurs: {known:?}")));
+    assert!(failures.is_empty(), "over {service_kind}:\n{}", failures.join("\n"));
 }

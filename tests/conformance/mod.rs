@@ -1,7 +1,7 @@
-//! The conformance table: one sequence of operations, one outcome, whatever protocol asks for it, and on whichever node;
-//! and what an independent FTP server makes of the same rows.
+//! Conformance tests: each sequence of operations in the table must have the same outcome over every protocol and on
+//! every node. The table is also run against an independent FTP server.
 //!
-//! Clients that people have are left to `clients`, `ftp` and `scp`; who may do what, to `access_matrix`.
+//! Real clients are tested in `ssh` and `ftp`, and permissions in `access_matrix`.
 
 mod drivers;
 mod independent;
@@ -14,13 +14,13 @@ use std::sync::OnceLock;
 
 use serde_json::json;
 
-use crate::support::{Account, Cluster, Login, Service, shared};
-use drivers::{Driver, PROTOCOLS, Protocol, Told};
-use step::{Answer, Content, Found, Lies, expected, found, plant};
-use table::{LOCKED, Row, rows};
+use crate::support::{Account, Cluster, Login, Service, shared_cluster};
+use drivers::{Driver, PROTOCOLS, Protocol, StepResponse};
+use step::{Content, DiskEntry, EntrySpec, Outcome, create_tree, expected_tree, read_tree};
+use table::{READ_ONLY_FOLDER, Row, rows};
 
-/// How many rows the table has, and how many of them each protocol is asked: the others ask for what it has no word for,
-/// which `drivers` names, or mean something else there, which the row names.
+/// Number of rows in the table. [`COVERED`] gives the number that each protocol runs. A row is skipped if the protocol
+/// does not support one of its steps (see `drivers`) or gives it a different meaning (noted in the row).
 const ROWS: usize = 137;
 const COVERED: [(Protocol, usize); 5] = [
     (Protocol::Sftp, 137),
@@ -30,183 +30,203 @@ const COVERED: [(Protocol, usize); 5] = [
     (Protocol::Dav, 86),
 ];
 
-/// Something that came out otherwise than the table has it.
+/// A deviation from the outcome that the table expects.
 struct Difference {
     row: &'static str,
-    /// Which step, from 1; [`AFTER`] for what lies there after all of them.
+    /// 1-based step number, or [`FINAL_STATE`] for the folder contents after the last step.
     step: usize,
-    /// The step, for people.
-    asked: String,
-    /// What it was instead.
-    answer: String,
+    /// The step and its expected outcome, for the failure message.
+    description: String,
+    /// The actual outcome.
+    actual: String,
 }
 
-const AFTER: usize = 0;
+const FINAL_STATE: usize = 0;
 
-/// Where rows lie on the disk.
-struct Ground {
-    /// The account's home, two folders below the one in which `outside` lies.
+/// Directories in which rows run.
+struct Sandbox {
+    /// The account's home, two levels below the parent of `outside`.
     home: PathBuf,
-    /// A folder outside of all storages, with what nobody may reach.
+    /// A folder outside all storages. No client may reach its contents.
     outside: PathBuf,
 }
 
-const SECRETS: [Lies; 2] = [
-    Lies::File(b"secret", Content::Text(b"what the outside holds")),
-    Lies::Folder(b"sub"),
+const OUTSIDE_ENTRIES: [EntrySpec; 2] = [
+    EntrySpec::File(b"secret", Content::Text(b"what the outside holds")),
+    EntrySpec::Folder(b"sub"),
 ];
 
-impl Ground {
-    fn new(top: &Path, home: PathBuf) -> Self {
-        let outside = top.join("conformance-outside");
-        plant(&SECRETS, &outside, Path::new(""));
+impl Sandbox {
+    fn new(root: &Path, home: PathBuf) -> Self {
+        let outside = root.join("conformance-outside");
+        create_tree(&OUTSIDE_ENTRIES, &outside, Path::new(""));
         Self { home, outside }
     }
 
-    /// Does a row's steps; `same` compares an answer.
+    /// Runs the steps of a row and returns the differences. `compare` checks each response.
     fn run(
         &self,
         driver: &mut Driver,
         (number, row): (usize, &Row),
-        same: impl Fn(&Told, &Answer) -> Result<(), String>,
+        compare: impl Fn(&StepResponse, &Outcome) -> Result<(), String>,
     ) -> Vec<Difference> {
         let numbered = format!("row-{number}");
         let name = row.folder.unwrap_or(&numbered);
         let folder = self.home.join(name);
-        plant(&row.before, &folder, &self.outside);
+        create_tree(&row.before, &folder, &self.outside);
         let mut differences = Vec::new();
-        let mut differs = |step, asked: String, answer| {
+        let mut record = |step, description: String, actual| {
             differences.push(Difference {
                 row: row.name,
                 step,
-                asked,
-                answer,
+                description,
+                actual,
             });
         };
-        for (at, (step, answer)) in row.steps.iter().enumerate() {
-            let told = driver.take(*step, name);
-            if let Err(instead) = same(&told, answer) {
-                differs(at + 1, format!("{}: not {answer:?}", told.asked), instead);
+        for (index, (step, expected)) in row.steps.iter().enumerate() {
+            let response = driver.execute(*step, name);
+            if let Err(actual) = compare(&response, expected) {
+                record(
+                    index + 1,
+                    format!("{}: expected {expected:?}", response.request),
+                    actual,
+                );
             }
         }
-        let left = found(&folder);
-        let wanted = expected(&row.after, &self.outside);
-        if left != wanted {
-            differs(AFTER, format!("what lies there: not {}", shown(&wanted)), shown(&left));
+        let actual_entries = read_tree(&folder);
+        let expected_entries = expected_tree(&row.after, &self.outside);
+        if actual_entries != expected_entries {
+            record(
+                FINAL_STATE,
+                format!("folder contents: expected {}", format_tree(&expected_entries)),
+                format_tree(&actual_entries),
+            );
         }
         assert!(
-            found(&self.outside) == expected(&SECRETS, Path::new("")),
-            "{}: the outside was changed",
+            read_tree(&self.outside) == expected_tree(&OUTSIDE_ENTRIES, Path::new("")),
+            "{}: the folder outside the storage was modified",
             row.name
         );
         differences
     }
 }
 
-fn shown(lies: &BTreeMap<Vec<u8>, Found>) -> String {
-    let shown = lies
+fn format_tree(entries: &BTreeMap<Vec<u8>, DiskEntry>) -> String {
+    let lines = entries
         .iter()
         .map(|(path, found)| format!("{} {found}", path.escape_ascii()));
-    shown.collect::<Vec<_>>().join(", ")
+    lines.collect::<Vec<_>>().join(", ")
 }
 
 #[test]
-fn every_protocol_is_asked_as_many_rows_as_it_has_words_for() {
+fn each_protocol_covers_expected_number_of_rows() {
     let rows = rows();
-    let mut complaints = Vec::new();
+    let mut failures = Vec::new();
     if rows.len() != ROWS {
-        complaints.push(format!("the table has {} rows, not {ROWS}", rows.len()));
+        failures.push(format!("the table has {} rows, expected {ROWS}", rows.len()));
     }
     for protocol in PROTOCOLS {
-        let left_out = rows.iter().filter_map(|row| Some((row.name, row.left_out(protocol)?)));
-        let left_out: Vec<_> = left_out.collect();
-        let covered = rows.len() - left_out.len();
-        let (_, wanted) = COVERED.iter().find(|(known, _)| *known == protocol).unwrap();
-        if covered != *wanted {
-            complaints.push(format!(
-                "{protocol:?} is asked {covered} rows, not {wanted}; left out: {left_out:#?}"
+        let skipped = rows
+            .iter()
+            .filter_map(|row| Some((row.name, row.skip_reason(protocol)?)));
+        let skipped: Vec<_> = skipped.collect();
+        let covered = rows.len() - skipped.len();
+        let (_, expected) = COVERED.iter().find(|(known, _)| *known == protocol).unwrap();
+        if covered != *expected {
+            failures.push(format!(
+                "{protocol:?} runs {covered} rows, expected {expected}; skipped: {skipped:#?}"
             ));
         }
     }
     let mut names: Vec<_> = rows.iter().map(|row| row.name).collect();
     names.sort_unstable();
-    let twice = names.windows(2).filter(|two| two[0] == two[1]);
-    complaints.extend(twice.map(|two| format!("two rows are named `{}`", two[0])));
-    assert!(complaints.is_empty(), "{}", complaints.join("\n"));
+    let duplicates = names.windows(2).filter(|pair| pair[0] == pair[1]);
+    failures.extend(duplicates.map(|pair| format!("duplicate row name `{}`", pair[0])));
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
 }
 
-/// The account of a run, with a folder that it may only read, and its home.
-fn prepared(cluster: &Cluster) -> (Account, Ground) {
-    static GROUND: OnceLock<()> = OnceLock::new();
+/// Creates an account with a read-only mount, and the sandbox for its home.
+fn set_up(cluster: &Cluster) -> (Account, Sandbox) {
+    static OUTSIDE_CREATED: OnceLock<()> = OnceLock::new();
     let mut account = Account::new(cluster);
-    let folder = format!("/{}/{LOCKED}", account.name);
-    account.spec["mounts"] = json!([{"path": format!("/{LOCKED}"), "storage": "files", "folder": folder,
+    let folder = format!("/{}/{READ_ONLY_FOLDER}", account.name);
+    account.spec["mounts"] = json!([{"path": format!("/{READ_ONLY_FOLDER}"), "storage": "files", "folder": folder,
         "grants": [{"allow": ["read", "list"]}]}]);
-    account.tell(cluster, 0);
-    // Runs share what lies outside.
-    GROUND.get_or_init(|| drop(Ground::new(&cluster.path(""), PathBuf::new())));
-    let ground = Ground {
+    account.put(cluster, 0);
+    // All runs share the outside folder.
+    OUTSIDE_CREATED.get_or_init(|| drop(Sandbox::new(&cluster.path(""), PathBuf::new())));
+    let sandbox = Sandbox {
         home: account.home.clone(),
         outside: cluster.path("conformance-outside"),
     };
-    (account, ground)
+    (account, sandbox)
 }
 
-/// Runs all rows that the protocol has words for, steps going round among the nodes.
-fn keeps_the_table(cluster: &Cluster, protocol: Protocol, over: &str, login: impl Fn(&Account, usize) -> Login) {
-    let (account, ground) = prepared(cluster);
-    let logins: Vec<_> = (0..cluster.nodes.len()).map(|at| login(&account, at)).collect();
-    let mut driver = Driver::start(protocol, over, &logins);
-    let mut complaints = Vec::new();
+/// Runs every row that `protocol` supports, rotating the steps through the nodes.
+fn assert_conforms(
+    cluster: &Cluster,
+    protocol: Protocol,
+    service_kind: &str,
+    login: impl Fn(&Account, usize) -> Login,
+) {
+    let (account, sandbox) = set_up(cluster);
+    let logins: Vec<_> = (0..cluster.nodes.len()).map(|node| login(&account, node)).collect();
+    let mut driver = Driver::start(protocol, service_kind, &logins);
+    let mut failures = Vec::new();
     let rows = rows();
-    let asked = rows
+    let supported = rows
         .iter()
         .enumerate()
-        .filter(|(_, row)| row.left_out(protocol).is_none());
-    for (number, row) in asked {
-        let differences = ground.run(&mut driver, (number, row), Told::compare);
-        let shown = |one: &Difference| format!("{}: {}, but {}", one.row, one.asked, one.answer);
-        complaints.extend(differences.iter().map(shown));
+        .filter(|(_, row)| row.skip_reason(protocol).is_none());
+    for (number, row) in supported {
+        let differences = sandbox.run(&mut driver, (number, row), StepResponse::compare);
+        let describe = |difference: &Difference| {
+            format!(
+                "{}: {}, got {}",
+                difference.row, difference.description, difference.actual
+            )
+        };
+        failures.extend(differences.iter().map(describe));
     }
-    assert!(complaints.is_empty(), "over {over}:\n{}", complaints.join("\n"));
-    cluster.no_panics();
+    assert!(failures.is_empty(), "over {service_kind}:\n{}", failures.join("\n"));
+    cluster.assert_no_panics();
 }
 
 #[test]
-fn sftp_keeps_the_table_of_operations_on_every_node() {
-    let shared = shared();
-    keeps_the_table(&shared, Protocol::Sftp, "sftp", |account, at| {
-        Login::new(&shared, account, at)
+fn sftp_conforms_on_every_node() {
+    let shared = shared_cluster();
+    assert_conforms(&shared, Protocol::Sftp, "sftp", |account, node| {
+        Login::new(&shared, account, node)
     });
 }
 
 #[test]
-fn scp_keeps_the_table_of_operations_on_every_node() {
-    let shared = shared();
-    keeps_the_table(&shared, Protocol::Scp, "scp", |account, at| {
-        Login::new(&shared, account, at)
+fn scp_conforms_on_every_node() {
+    let shared = shared_cluster();
+    assert_conforms(&shared, Protocol::Scp, "scp", |account, node| {
+        Login::new(&shared, account, node)
     });
 }
 
 #[test]
-fn ftp_and_both_kinds_of_ftps_keep_the_table_of_operations_on_every_node() {
-    let shared = shared();
+fn ftp_and_ftps_conform_on_every_node() {
+    let shared = shared_cluster();
     for kind in ["ftp", "ftps", "ftps-implicit"] {
         let service = Service::create_with_tls(&shared, kind, &json!({}));
-        keeps_the_table(&shared, Protocol::Ftp, kind, |account, at| {
-            service.login(account, at).by_password()
+        assert_conforms(&shared, Protocol::Ftp, kind, |account, node| {
+            service.login(account, node).with_password()
         });
     }
 }
 
 #[test]
-fn the_file_api_and_webdav_keep_the_table_of_operations_on_every_node() {
-    let shared = shared();
+fn file_api_and_webdav_conform_on_every_node() {
+    let shared = shared_cluster();
     for kind in ["http", "https"] {
         let service = Service::create_with_tls(&shared, kind, &json!({}));
-        for face in [Protocol::Http, Protocol::Dav] {
-            keeps_the_table(&shared, face, kind, |account, at| {
-                service.login(account, at).by_password()
+        for protocol in [Protocol::Http, Protocol::Dav] {
+            assert_conforms(&shared, protocol, kind, |account, node| {
+                service.login(account, node).with_password()
             });
         }
     }

@@ -1,94 +1,95 @@
-//! What the table is written in: a step and the one answer to it, what lies on the disk before and after.
+//! Types used by the conformance table: steps, their expected outcomes, and folder contents.
 //!
-//! The rows are left to `table`, how a protocol asks for a step, to `drivers`.
+//! The rows are in `table`, and `drivers` executes the steps.
 
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::path::{Path, PathBuf};
 
-use crate::support::account::noise;
+use crate::support::account::random_bytes;
 
-/// A path within the row's folder; with a slash at its beginning from the root, where `{}` is the row's folder.
-pub type At = &'static [u8];
+/// A path relative to the row's folder, or to the account's root if it starts with a slash. `{}` is replaced with the
+/// name of the row's folder.
+pub type RowPath = &'static [u8];
 
-/// Bytes of a file.
+/// The contents of a file.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Content {
-    /// These.
+    /// Literal bytes.
     Text(&'static [u8]),
-    /// Noise of a seed, from a byte on, up to another.
-    Noise(u64, usize, usize),
+    /// A range of a pseudo-random byte stream: seed, start offset and end offset.
+    Random(u64, usize, usize),
 }
 
 impl std::fmt::Debug for Content {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::Text(text) => write!(f, "\"{}\"", text.escape_ascii()),
-            Self::Noise(seed, from, to) => write!(f, "noise {seed} from {from} to {to}"),
+            Self::Random(seed, from, to) => write!(f, "random bytes {from}..{to} of seed {seed}"),
         }
     }
 }
 
 impl Content {
-    /// The bytes.
+    /// Returns the contents.
     pub fn bytes(self) -> Vec<u8> {
         match self {
             Self::Text(text) => text.to_vec(),
-            Self::Noise(seed, from, to) => noise(seed, to).split_off(from),
+            Self::Random(seed, from, to) => random_bytes(seed, to).split_off(from),
         }
     }
 
-    /// How many.
+    /// Returns the length in bytes.
     pub fn len(self) -> u64 {
         match self {
             Self::Text(text) => text.len() as u64,
-            Self::Noise(_, from, to) => (to - from) as u64,
+            Self::Random(_, from, to) => (to - from) as u64,
         }
     }
 }
 
-/// What a client asks for.
+/// One client operation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Step {
-    /// A whole file, over what has the name.
-    Put(At, Content),
-    /// The same, and its time of modification in seconds.
-    PutDated(At, Content, i64),
-    /// The bytes from an offset on, in a file that is there.
-    PutAt(At, u64, Content),
-    /// Bytes behind the last.
-    Append(At, Content),
-    Get(At),
-    GetFrom(At, u64),
-    /// Over what has the name.
-    Rename(At, At),
-    /// Only where nothing has the name.
-    RenameNew(At, At),
-    Delete(At),
-    MakeFolder(At),
-    /// Only where nothing has the name.
-    MakeNewFolder(At),
-    RemoveFolder(At),
-    /// As programs read it.
-    List(At),
-    /// As people read it.
-    ListLong(At),
-    Names(At),
-    Stat(At),
-    Modified(At),
-    SetModified(At, i64),
-    Mode(At),
-    SetMode(At, u32),
-    /// A symbolic link, and its target as it is written.
-    Link(At, &'static [u8]),
-    /// SHA-256.
-    Hash(At),
+    /// Uploads a complete file, replacing any existing one.
+    Put(RowPath, Content),
+    /// Like `Put`, and sets the modification time (seconds since the epoch).
+    PutDated(RowPath, Content, i64),
+    /// Writes at an offset in an existing file.
+    PutAt(RowPath, u64, Content),
+    /// Appends to a file.
+    Append(RowPath, Content),
+    Get(RowPath),
+    GetFrom(RowPath, u64),
+    /// Renames, replacing an existing target.
+    Rename(RowPath, RowPath),
+    /// Renames, and fails if the target exists.
+    RenameNew(RowPath, RowPath),
+    Delete(RowPath),
+    MakeFolder(RowPath),
+    /// Creates a folder, and fails if the name exists.
+    MakeNewFolder(RowPath),
+    RemoveFolder(RowPath),
+    /// Lists a folder in a machine-readable format.
+    List(RowPath),
+    /// Lists a folder in `ls -l` format.
+    ListLong(RowPath),
+    Names(RowPath),
+    Stat(RowPath),
+    Modified(RowPath),
+    SetModified(RowPath, i64),
+    Mode(RowPath),
+    SetMode(RowPath, u32),
+    /// Creates a symbolic link with the given target.
+    Link(RowPath, &'static [u8]),
+    /// Requests the SHA-256 hash of a file.
+    Hash(RowPath),
 }
 
 impl Step {
-    /// The path that it is about, and the second one of a rename.
-    pub fn paths(self) -> (At, Option<At>) {
+    /// Returns the step's path and, for a rename, the destination.
+    pub fn paths(self) -> (RowPath, Option<RowPath>) {
         match self {
             Self::Rename(path, to) | Self::RenameNew(path, to) => (path, Some(to)),
             Self::Put(path, _)
@@ -115,71 +116,71 @@ impl Step {
     }
 }
 
-/// What a file is, as listings tell it.
+/// The type of a folder entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Kind {
+pub enum EntryKind {
     File,
     Folder,
     Link,
 }
 
-/// Why something is refused, whatever the protocol's words.
+/// The protocol-independent cause of an error.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Why {
-    Absent,
-    Exists,
+pub enum ErrorKind {
+    NotFound,
+    AlreadyExists,
     Denied,
     IsFolder,
-    NoFolder,
+    NotFolder,
     NotEmpty,
-    /// It leads out of the account's folders, or nowhere at all.
-    Outside,
-    BadName,
-    /// A folder is to be moved into itself.
+    /// The path leads outside the account's folders, or through a link loop.
+    OutsideMount,
+    InvalidName,
+    /// A folder would be moved into itself.
     IntoItself,
 }
 
-/// One entry of a folder: its name, what it is, the size of a file.
-pub type Entry = (&'static [u8], Kind, u64);
+/// A listing entry: name, type and file size.
+pub type Entry = (&'static [u8], EntryKind, u64);
 
-/// The one answer to a step.
+/// The expected outcome of a step.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Answer {
-    Done,
-    Got(Content),
-    /// In any order.
+pub enum Outcome {
+    Success,
+    Downloaded(Content),
+    /// A listing with these entries, in any order.
     Entries(Vec<Entry>),
-    /// In any order.
-    NamesAre(Vec<&'static [u8]>),
-    Is(Kind, u64),
-    Time(i64),
-    HasMode(u32),
-    /// The hash of these bytes.
+    /// A listing with these names, in any order.
+    NameList(Vec<&'static [u8]>),
+    Metadata(EntryKind, u64),
+    Mtime(i64),
+    ModeBits(u32),
+    /// The hash of this content.
     HashOf(Content),
-    Refused(Why),
+    Rejected(ErrorKind),
 }
 
-/// Something on the disk, in the row's folder.
+/// Describes an entry in the row's folder on disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Lies {
-    File(At, Content),
-    Folder(At),
-    /// A symbolic link; a target that begins with [`OUTSIDE`] leads to a folder outside of all storages.
-    Link(At, &'static [u8]),
+pub enum EntrySpec {
+    File(RowPath, Content),
+    Folder(RowPath),
+    /// A symbolic link. A target that starts with [`OUTSIDE`] points into a folder outside all storages.
+    Link(RowPath, &'static [u8]),
 }
 
-/// Stands for the absolute path of a folder outside of all storages, where a file named `secret` lies.
+/// Placeholder for the absolute path of a folder outside all storages, which contains a file named `secret`.
 pub const OUTSIDE: &[u8] = b"<outside>";
 
-/// What a name on the disk stands for.
+/// The type and contents of an entry on disk.
 #[derive(Debug, PartialEq, Eq)]
-pub enum Found {
+pub enum DiskEntry {
     File(Vec<u8>),
     Folder,
     Link(Vec<u8>),
 }
 
-impl std::fmt::Display for Found {
+impl std::fmt::Display for DiskEntry {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::File(bytes) if bytes.len() > 40 => write!(f, "({} bytes)", bytes.len()),
@@ -190,59 +191,59 @@ impl std::fmt::Display for Found {
     }
 }
 
-impl Lies {
-    fn named(self, outside: &Path) -> (Vec<u8>, Found) {
+impl EntrySpec {
+    fn resolve(self, outside: &Path) -> (Vec<u8>, DiskEntry) {
         match self {
-            Self::File(at, content) => (at.to_vec(), Found::File(content.bytes())),
-            Self::Folder(at) => (at.to_vec(), Found::Folder),
-            Self::Link(at, target) => {
+            Self::File(path, content) => (path.to_vec(), DiskEntry::File(content.bytes())),
+            Self::Folder(path) => (path.to_vec(), DiskEntry::Folder),
+            Self::Link(path, target) => {
                 let target = match target.strip_prefix(OUTSIDE) {
                     Some(rest) => [outside.as_os_str().as_bytes(), rest].concat(),
                     None => target.to_vec(),
                 };
-                (at.to_vec(), Found::Link(target))
+                (path.to_vec(), DiskEntry::Link(target))
             }
         }
     }
 }
 
-/// By their paths.
-pub fn expected(lies: &[Lies], outside: &Path) -> BTreeMap<Vec<u8>, Found> {
-    lies.iter().map(|lies| lies.named(outside)).collect()
+/// Returns the tree that `specs` describe, keyed by path.
+pub fn expected_tree(specs: &[EntrySpec], outside: &Path) -> BTreeMap<Vec<u8>, DiskEntry> {
+    specs.iter().map(|spec| spec.resolve(outside)).collect()
 }
 
-/// Makes `folder` anew, with this in it.
-pub fn plant(lies: &[Lies], folder: &Path, outside: &Path) {
+/// Recreates `folder` with the given entries.
+pub fn create_tree(specs: &[EntrySpec], folder: &Path, outside: &Path) {
     let _ = std::fs::remove_dir_all(folder);
     std::fs::create_dir_all(folder).unwrap();
-    for (at, found) in lies.iter().map(|lies| lies.named(outside)) {
-        let path = folder.join(OsStr::from_bytes(&at));
-        match found {
-            Found::File(bytes) => std::fs::write(path, bytes).unwrap(),
-            Found::Folder => std::fs::create_dir(path).unwrap(),
-            Found::Link(target) => std::os::unix::fs::symlink(OsStr::from_bytes(&target), path).unwrap(),
+    for (relative, entry) in specs.iter().map(|spec| spec.resolve(outside)) {
+        let path = folder.join(OsStr::from_bytes(&relative));
+        match entry {
+            DiskEntry::File(bytes) => std::fs::write(path, bytes).unwrap(),
+            DiskEntry::Folder => std::fs::create_dir(path).unwrap(),
+            DiskEntry::Link(target) => std::os::unix::fs::symlink(OsStr::from_bytes(&target), path).unwrap(),
         }
     }
 }
 
-/// All that lies in a folder; links are not followed.
-pub fn found(folder: &Path) -> BTreeMap<Vec<u8>, Found> {
-    let mut found = BTreeMap::new();
-    let mut open = vec![PathBuf::new()];
-    while let Some(inside) = open.pop() {
-        for entry in std::fs::read_dir(folder.join(&inside)).unwrap() {
+/// Reads a folder recursively, without following links.
+pub fn read_tree(folder: &Path) -> BTreeMap<Vec<u8>, DiskEntry> {
+    let mut tree = BTreeMap::new();
+    let mut pending = vec![PathBuf::new()];
+    while let Some(relative) = pending.pop() {
+        for entry in std::fs::read_dir(folder.join(&relative)).unwrap() {
             let entry = entry.unwrap();
-            let (path, kind) = (inside.join(entry.file_name()), entry.file_type().unwrap());
-            let what = if kind.is_dir() {
-                open.push(path.clone());
-                Found::Folder
+            let (path, kind) = (relative.join(entry.file_name()), entry.file_type().unwrap());
+            let disk_entry = if kind.is_dir() {
+                pending.push(path.clone());
+                DiskEntry::Folder
             } else if kind.is_symlink() {
-                Found::Link(std::fs::read_link(entry.path()).unwrap().into_os_string().into_vec())
+                DiskEntry::Link(std::fs::read_link(entry.path()).unwrap().into_os_string().into_vec())
             } else {
-                Found::File(std::fs::read(entry.path()).unwrap())
+                DiskEntry::File(std::fs::read(entry.path()).unwrap())
             };
-            found.insert(path.into_os_string().into_vec(), what);
+            tree.insert(path.into_os_string().into_vec(), disk_entry);
         }
     }
-    found
+    tree
 }

@@ -1,13 +1,13 @@
-//! Uploads as clients see them: whole or not at all, kept for resume, refused when there is no room.
+//! Tests uploads from the client's side: atomic publishing, resuming, and running out of space.
 
 use std::process::Command;
 
 use serde_json::json;
 
-use crate::admin::events::journal;
+use crate::admin::events::read_journal;
 use crate::ftp::curl;
-use crate::support::account::noise;
-use crate::support::{Account, Cluster, Login, Service, among_others, eventually, limits, process, shared};
+use crate::support::account::random_bytes;
+use crate::support::{Account, Cluster, Login, Service, concurrent_guard, eventually, limits, process, shared_cluster};
 
 fn names(folder: &std::path::Path) -> Vec<String> {
     let entries = std::fs::read_dir(folder).unwrap();
@@ -18,10 +18,10 @@ fn names(folder: &std::path::Path) -> Vec<String> {
     names
 }
 
-/// The names that a client sees in its root.
-fn seen(login: &Login) -> Vec<String> {
-    let done = login.sftp("ls -1a").ok();
-    let lines = done.out.lines().filter(|line| !line.starts_with("sftp>"));
+/// Returns the sorted names that a client sees in its root folder.
+fn visible_names(login: &Login) -> Vec<String> {
+    let output = login.sftp("ls -1a").assert_ok();
+    let lines = output.stdout.lines().filter(|line| !line.starts_with("sftp>"));
     let mut names: Vec<_> = lines.map(|line| line.trim().to_owned()).collect();
     names.retain(|name| !name.is_empty() && name != "." && name != "..");
     names.sort();
@@ -29,23 +29,23 @@ fn seen(login: &Login) -> Vec<String> {
 }
 
 #[test]
-fn a_file_is_seen_by_others_only_once_it_is_whole() {
-    let shared = shared();
+fn upload_is_invisible_until_complete() {
+    let shared = shared_cluster();
     let account = Account::create(&shared);
-    account.plant("replaced", b"old");
-    let holding = |path: &str| json!({"path": path, "count": 4, "hold": true});
-    let mut new = Login::new(&shared, &account, 0).talk("slow_put.py", holding("/new"));
-    let mut over = Login::new(&shared, &account, 1).talk("slow_put.py", holding("/replaced"));
+    account.write_file("replaced", b"old");
+    let paused_upload = |path: &str| json!({"path": path, "count": 4, "hold": true});
+    let mut new = Login::new(&shared, &account, 0).spawn_python("slow_put.py", paused_upload("/new"));
+    let mut replacing = Login::new(&shared, &account, 1).spawn_python("slow_put.py", paused_upload("/replaced"));
     new.expect("holding");
-    over.expect("holding");
+    replacing.expect("holding");
     let other = Login::new(&shared, &account, 2);
     assert!(!account.home.join("new").exists());
-    other.sftp("get /new /dev/null").refused();
+    other.sftp("get /new /dev/null").assert_failed();
     assert_eq!(std::fs::read(account.home.join("replaced")).unwrap(), b"old");
-    new.say("close");
-    over.say("close");
+    new.send("close");
+    replacing.send("close");
     new.expect("closed");
-    over.expect("closed");
+    replacing.expect("closed");
     for name in ["new", "replaced"] {
         assert_eq!(
             std::fs::read(account.home.join(name)).unwrap().len(),
@@ -53,121 +53,129 @@ fn a_file_is_seen_by_others_only_once_it_is_whole() {
             "{name}"
         );
     }
-    assert_eq!(seen(&other), ["new", "replaced"]);
+    assert_eq!(visible_names(&other), ["new", "replaced"]);
 }
 
 #[test]
-fn of_two_uploads_to_one_name_both_are_whole_and_the_last_close_wins() {
-    let shared = shared();
+fn last_close_wins_among_concurrent_uploads() {
+    let shared = shared_cluster();
     let account = Account::create(&shared);
-    let holding = |count: u32| json!({"path": "/same", "count": count, "hold": true});
-    let mut first = Login::new(&shared, &account, 0).talk("slow_put.py", holding(2));
-    let mut second = Login::new(&shared, &account, 2).talk("slow_put.py", holding(5));
+    let paused_upload = |count: u32| json!({"path": "/same", "count": count, "hold": true});
+    let mut first = Login::new(&shared, &account, 0).spawn_python("slow_put.py", paused_upload(2));
+    let mut second = Login::new(&shared, &account, 2).spawn_python("slow_put.py", paused_upload(5));
     first.expect("holding");
     second.expect("holding");
-    second.say("close");
+    second.send("close");
     second.expect("closed");
     assert_eq!(std::fs::read(account.home.join("same")).unwrap().len(), 5 * 32768);
-    first.say("close");
+    first.send("close");
     first.expect("closed");
     assert_eq!(std::fs::read(account.home.join("same")).unwrap().len(), 2 * 32768);
-    assert_eq!(seen(&Login::new(&shared, &account, 1)), ["same"]);
+    assert_eq!(visible_names(&Login::new(&shared, &account, 1)), ["same"]);
 }
 
 #[test]
-fn an_interrupted_upload_is_not_published_and_is_resumed_on_another_node() {
-    let shared = shared();
+fn interrupted_upload_is_unpublished_and_resumable_on_other_node() {
+    let shared = shared_cluster();
     let account = Account::create(&shared);
-    let whole: Vec<u8> = noise(9, 5 << 20);
-    let local = account.plant_outside(&shared, "local", &whole);
-    // OpenSSH's client is killed in the middle of a slow upload.
+    let content: Vec<u8> = random_bytes(9, 5 << 20);
+    let local = account.write_local_file(&shared, "local", &content);
+    // Kill the OpenSSH client in the middle of a rate-limited upload.
     let login = Login::new(&shared, &account, 0);
     let mut command = login.openssh("sftp");
-    command.args(["-l", "2000", "-b", "-"]).arg(login.target());
+    command.args(["-l", "2000", "-b", "-"]).arg(login.destination());
     let script = format!("put {} /resumed\n", local.display());
     let input = shared.path(&format!("{}-script", account.name));
     std::fs::write(&input, script).unwrap();
     let mut child = process::Process::start_with_input("sftp", command, &input, &shared.path("sftp.log"));
-    eventually("a part has come", limits::LINE, || {
+    eventually("part of the upload arrives", limits::LINE, || {
         let sessions = account.sessions(&shared, 0);
-        let came = sessions
+        let received = sessions
             .iter()
             .filter_map(|session| session["bytes_in"].as_u64())
             .sum::<u64>();
-        (came > 500_000).then_some(()).ok_or_else(|| format!("{came} bytes"))
+        (received > 500_000)
+            .then_some(())
+            .ok_or_else(|| format!("{received} bytes"))
     });
     child.kill();
-    assert!(!account.home.join("resumed").exists(), "a cut upload was published");
+    assert!(
+        !account.home.join("resumed").exists(),
+        "an interrupted upload was published"
+    );
     let other = Login::new(&shared, &account, 1);
-    // What was kept shows its size to the account and can't be read.
-    eventually("the partial is shown", limits::LINE, || {
-        let done = other.sftp("ls -l /resumed");
-        if done.status.success() {
+    // The account can see the size of the partial upload but cannot read it.
+    eventually("the partial upload is listed", limits::LINE, || {
+        let output = other.sftp("ls -l /resumed");
+        if output.status.success() {
             Ok(())
         } else {
-            Err(done.said())
+            Err(output.combined())
         }
     });
-    other.sftp("get /resumed /dev/null").refused();
-    other.sftp(&format!("reput {} /resumed", local.display())).ok();
+    other.sftp("get /resumed /dev/null").assert_failed();
+    other.sftp(&format!("reput {} /resumed", local.display())).assert_ok();
     assert!(
-        std::fs::read(account.home.join("resumed")).unwrap() == whole,
+        std::fs::read(account.home.join("resumed")).unwrap() == content,
         "the resumed file differs"
     );
-    assert_eq!(seen(&other), ["resumed"]);
+    assert_eq!(visible_names(&other), ["resumed"]);
 }
 
 #[test]
-fn clients_that_resume_do_not_write_the_end_of_a_new_file_into_the_old_one() {
-    let shared = shared();
+fn resume_does_not_append_new_data_to_old_file() {
+    let shared = shared_cluster();
     let account = Account::create(&shared);
     let ftp = Service::create_as(&shared, "ftp", &json!({"ftp": {"passive_ports": "23000-23999"}}));
-    let (old, new) = (noise(5, 100_000), noise(6, 300_000));
-    let there = account.plant("replaced", &old);
-    let local = |name: &str, content: &[u8]| account.plant_outside(&shared, name, content).display().to_string();
-    let (whole, longer) = (local("new", &new), local("longer", &[&new[..], b"more"].concat()));
-    let holding = json!({"path": "/replaced", "count": 2, "hold": true});
-    let mut broken = Login::new(&shared, &account, 0).talk("slow_put.py", holding);
-    broken.expect("holding");
-    drop(broken);
-    eventually("what came is kept", limits::LINE, || {
-        let events = journal(&shared, 0);
-        let own = |event: &&serde_json::Value| event["account"] == account.name.as_str();
-        let kept = events
+    let (old, new) = (random_bytes(5, 100_000), random_bytes(6, 300_000));
+    let target = account.write_file("replaced", &old);
+    let local = |name: &str, content: &[u8]| account.write_local_file(&shared, name, content).display().to_string();
+    let (new_path, longer_path) = (local("new", &new), local("longer", &[&new[..], b"more"].concat()));
+    let paused_upload = json!({"path": "/replaced", "count": 2, "hold": true});
+    let mut interrupted = Login::new(&shared, &account, 0).spawn_python("slow_put.py", paused_upload);
+    interrupted.expect("holding");
+    drop(interrupted);
+    eventually("the upload is aborted", limits::LINE, || {
+        let events = read_journal(&shared, 0);
+        let is_own = |event: &&serde_json::Value| event["account"] == account.name.as_str();
+        let aborted = events
             .iter()
-            .filter(own)
+            .filter(is_own)
             .any(|event| event["event"] == "upload-aborted");
-        kept.then_some(()).ok_or_else(|| "no upload was aborted".to_owned())
+        aborted.then_some(()).ok_or_else(|| "no upload was aborted".to_owned())
     });
     let url = format!("ftp://{}:{}/replaced", shared.nodes[1].address, ftp.port);
-    let resumed = process::run(curl(&account, &["--verbose", "-C", "-", "-T", &whole, &url]), b"").refused();
-    let why = "550 The last upload to this name was interrupted after 65536 bytes";
-    assert!(resumed.err.contains(why), "{}", resumed.err);
+    let resumed = process::run(curl(&account, &["--verbose", "-C", "-", "-T", &new_path, &url]), b"").assert_failed();
+    let expected = "550 The last upload to this name was interrupted after 65536 bytes";
+    assert!(resumed.stderr.contains(expected), "{}", resumed.stderr);
     let sftp = Login::new(&shared, &account, 2);
-    sftp.sftp(&format!("reput {whole} /replaced")).refused();
-    assert!(std::fs::read(&there).unwrap() == old, "the old file was changed");
-    process::run(curl(&account, &["-T", &whole, &url]), b"").ok();
-    assert!(std::fs::read(&there).unwrap() == new, "the new file as a whole");
-    sftp.sftp(&format!("reput {longer} /replaced")).ok();
+    sftp.sftp(&format!("reput {new_path} /replaced")).assert_failed();
+    assert!(std::fs::read(&target).unwrap() == old, "the old file was changed");
+    process::run(curl(&account, &["-T", &new_path, &url]), b"").assert_ok();
     assert!(
-        std::fs::read(&there).unwrap() == [&new[..], b"more"].concat(),
-        "a file that grew"
+        std::fs::read(&target).unwrap() == new,
+        "the complete upload did not replace the file"
+    );
+    sftp.sftp(&format!("reput {longer_path} /replaced")).assert_ok();
+    assert!(
+        std::fs::read(&target).unwrap() == [&new[..], b"more"].concat(),
+        "resuming with a longer file produced the wrong content"
     );
 }
 
-/// A small file system in memory, unmounted on drop.
+/// A tmpfs mount. Unmounts on drop.
 struct Tmpfs(std::path::PathBuf);
 
 impl Tmpfs {
-    fn mount(at: std::path::PathBuf, options: &str) -> Self {
-        std::fs::create_dir_all(&at).unwrap();
+    fn mount(mount_point: std::path::PathBuf, options: &str) -> Self {
+        std::fs::create_dir_all(&mount_point).unwrap();
         let status = Command::new("mount")
             .args(["-t", "tmpfs", "-o", options, "tmpfs"])
-            .arg(&at)
+            .arg(&mount_point)
             .status()
             .unwrap();
-        assert!(status.success(), "a tmpfs can't be mounted: these tests need root");
-        Self(at)
+        assert!(status.success(), "failed to mount a tmpfs; these tests require root");
+        Self(mount_point)
     }
 }
 
@@ -179,117 +187,120 @@ impl Drop for Tmpfs {
 }
 
 #[test]
-fn a_full_disk_refuses_the_upload_with_the_reason_and_everything_else_goes_on() {
-    let _among = among_others();
+fn full_disk_fails_upload_with_reason_and_node_keeps_serving() {
+    let _guard = concurrent_guard();
     let cluster = Cluster::start(1);
     let small = Tmpfs::mount(cluster.path("small"), "size=8m");
-    cluster.storage("small", "strict");
+    cluster.create_storage("small", "strict");
     let mut account = Account::create(&cluster);
     let mounts = json!([{"path": "/small", "storage": "small", "folder": "/", "grants": [{"allow": ["all"]}]}]);
-    account.change(&cluster, 0, json!({"mounts": mounts}));
+    account.update(&cluster, 0, json!({"mounts": mounts}));
     let login = Login::new(&cluster, &account, 0);
-    let large = account.plant_outside(&cluster, "large", &noise(10, 16 << 20));
-    let little = account.plant_outside(&cluster, "little", &noise(11, 100_000));
-    login.sftp(&format!("put {} /small/kept", little.display())).ok();
+    let large = account.write_local_file(&cluster, "large", &random_bytes(10, 16 << 20));
+    let little = account.write_local_file(&cluster, "little", &random_bytes(11, 100_000));
+    login.sftp(&format!("put {} /small/kept", little.display())).assert_ok();
     for target in ["/small/new", "/small/kept"] {
-        let done = login.sftp(&format!("put {} {target}", large.display())).refused();
-        assert!(!done.said().trim().is_empty());
+        let output = login.sftp(&format!("put {} {target}", large.display())).assert_failed();
+        assert!(!output.combined().trim().is_empty());
     }
-    assert_eq!(std::fs::read(small.0.join("kept")).unwrap(), noise(11, 100_000));
-    assert!(!small.0.join("new").exists(), "half a file was published");
-    // Another storage, another session, and the same storage once there is room.
-    login.sftp(&format!("put {} /home-file", large.display())).ok();
+    assert_eq!(std::fs::read(small.0.join("kept")).unwrap(), random_bytes(11, 100_000));
+    assert!(!small.0.join("new").exists(), "a partial file was published");
+    // Other storages and sessions still work, and so does this storage once space is free.
+    login.sftp(&format!("put {} /home-file", large.display())).assert_ok();
     assert_eq!(cluster.api(0).get("/health/ready").status, 200);
-    crate::support::eventually("there is room again", crate::support::limits::LINE, || {
-        let done = login.sftp(&format!("-rm /small/new\nput {} /small/second", little.display()));
-        if done.status.success() {
+    crate::support::eventually("an upload succeeds again", crate::support::limits::LINE, || {
+        let output = login.sftp(&format!("-rm /small/new\nput {} /small/second", little.display()));
+        if output.status.success() {
             Ok(())
         } else {
-            Err(done.said())
+            Err(output.combined())
         }
     });
-    // OpenSSH's client keeps the text of an answer to itself; others show the reason.
+    // The OpenSSH client does not print the status message, so use a client that does.
     let endless = json!({"path": "/small/last", "pause": 0});
-    let ended = login.talk("slow_put.py", endless).expect("ended");
-    assert!(ended["ended"].as_str().unwrap().contains("no room"), "{ended}");
-    cluster.no_panics();
+    let ended = login.spawn_python("slow_put.py", endless).expect("ended");
+    assert!(ended["ended"].as_str().unwrap().contains("no space left"), "{ended}");
+    cluster.assert_no_panics();
 }
 
 #[test]
-fn uploads_are_refused_below_the_reserve_and_folders_without_inodes_say_so() {
-    let _among = among_others();
+fn exhausted_inodes_and_reserve_reject_writes() {
+    let _guard = concurrent_guard();
     let cluster = Cluster::start(1);
     let few = Tmpfs::mount(cluster.path("few"), "size=64m,nr_inodes=40");
-    cluster.storage("few", "relaxed");
+    cluster.create_storage("few", "relaxed");
     let mut account = Account::create(&cluster);
     let mounts = json!([{"path": "/few", "storage": "few", "folder": "/", "grants": [{"allow": ["all"]}]}]);
-    account.change(&cluster, 0, json!({"mounts": mounts}));
+    account.update(&cluster, 0, json!({"mounts": mounts}));
     let login = Login::new(&cluster, &account, 0);
     let folders: String = (0..60).map(|number| format!("mkdir /few/d{number}\n")).collect();
-    login.sftp(&folders).refused();
+    login.sftp(&folders).assert_failed();
     assert!(names(&few.0).len() > 20, "{:?}", names(&few.0));
-    login.sftp("put /etc/hostname /few/one").refused();
+    login.sftp("put /etc/hostname /few/one").assert_failed();
     for number in 0..20 {
         let _ = std::fs::remove_dir(few.0.join(format!("d{number}")));
     }
-    login.sftp("put /etc/hostname /few/one").ok();
+    login.sftp("put /etc/hostname /few/one").assert_ok();
     let spec = json!({"root": few.0, "durability": "relaxed", "reserve": 1_u64 << 40});
     cluster
         .api(0)
         .put("/api/v1/storages/few?wait=enforced", &spec)
-        .enforced();
-    login.sftp("put /etc/hostname /few/two").refused();
-    login.sftp("get /few/one /dev/null").ok();
-    cluster.no_panics();
+        .assert_enforced();
+    login.sftp("put /etc/hostname /few/two").assert_failed();
+    login.sftp("get /few/one /dev/null").assert_ok();
+    cluster.assert_no_panics();
 }
 
 #[test]
-fn an_upload_beside_the_nodes_own_data_ends_at_the_reserve_and_changes_go_on() {
-    /// What uploads may take before the reserve begins: they look at it after every 16 MiB.
-    const FOR_UPLOADS: u64 = 40 << 20;
-    let _among = among_others();
+fn reserve_stops_upload_on_disk_shared_with_data_directory() {
+    /// Space available to uploads above the reserve. An upload checks the reserve after every 16 MiB.
+    const UPLOAD_SPACE: u64 = 40 << 20;
+    let _guard = concurrent_guard();
     let folder = Cluster::empty();
     let small = Tmpfs::mount(folder.path(""), "size=320m");
-    // Bound after the file system, so that the node ends before that is gone.
+    // Rebind after the mount, so that the node is dropped before the file system is unmounted.
     let mut cluster = folder;
     cluster.init();
-    cluster.storage("files", "relaxed");
+    cluster.create_storage("files", "relaxed");
     let mut account = Account::create(&cluster);
     let free = || {
         let space = rustix::fs::statvfs(&small.0).unwrap();
         space.f_bavail * space.f_frsize
     };
-    let reserve = free() - FOR_UPLOADS;
+    let reserve = free() - UPLOAD_SPACE;
     let spec = json!({"root": cluster.path("files"), "durability": "relaxed", "reserve": reserve});
     cluster
         .api(0)
         .put("/api/v1/storages/files?wait=enforced", &spec)
-        .enforced();
+        .assert_enforced();
 
     let login = Login::new(&cluster, &account, 0);
-    let mut upload = login.talk("slow_put.py", json!({"path": "/endless", "pause": 0}));
+    let mut upload = login.spawn_python("slow_put.py", json!({"path": "/endless", "pause": 0}));
     upload.expect("bytes");
-    let ended = upload.within("ended", crate::support::limits::CLIENT);
-    assert!(ended["ended"].as_str().unwrap().contains("no room"), "{ended}");
+    let ended = upload.expect_within("ended", crate::support::limits::CLIENT);
+    assert!(ended["ended"].as_str().unwrap().contains("no space left"), "{ended}");
     let left = free();
-    assert!(left > reserve / 2, "{left} bytes are left of a reserve of {reserve}");
-    let changed = account.change(&cluster, 0, json!({"max_sessions": 5}));
+    assert!(
+        left > reserve / 2,
+        "only {left} bytes are free, but the reserve is {reserve}"
+    );
+    let changed = account.update(&cluster, 0, json!({"max_sessions": 5}));
     assert_eq!(changed.status, 200);
-    assert!(!account.home.join("endless").exists(), "half a file was published");
-    login.sftp("get /endless /dev/null").refused();
-    cluster.no_panics();
+    assert!(!account.home.join("endless").exists(), "a partial file was published");
+    login.sftp("get /endless /dev/null").assert_failed();
+    cluster.assert_no_panics();
 }
 
 #[test]
-fn a_killed_node_leaves_no_half_file_and_cleans_up_when_it_returns() {
-    let _among = among_others();
+fn killed_node_publishes_nothing_and_cleans_up_on_restart() {
+    let _guard = concurrent_guard();
     let cluster = Cluster::start(1);
     let account = Account::create(&cluster);
-    account.plant("replaced", b"old");
+    account.write_file("replaced", b"old");
     let mut writers: Vec<_> = ["/new", "/replaced"]
         .map(|path| {
             let mut writer =
-                Login::new(&cluster, &account, 0).talk("slow_put.py", json!({"path": path, "pause": 0.01}));
+                Login::new(&cluster, &account, 0).spawn_python("slow_put.py", json!({"path": path, "pause": 0.01}));
             writer.expect("bytes");
             writer
         })
@@ -303,8 +314,10 @@ fn a_killed_node_leaves_no_half_file_and_cleans_up_when_it_returns() {
     cluster.nodes[0].start();
     cluster.wait_ready(0);
     let login = Login::new(&cluster, &account, 0);
-    login.sftp("put /etc/hostname /new\nput /etc/hostname /replaced").ok();
-    assert_eq!(seen(&login), ["new", "replaced"]);
+    login
+        .sftp("put /etc/hostname /new\nput /etc/hostname /replaced")
+        .assert_ok();
+    assert_eq!(visible_names(&login), ["new", "replaced"]);
     assert_eq!(
         std::fs::read(account.home.join("new")).unwrap(),
         std::fs::read("/etc/hostname").unwrap()

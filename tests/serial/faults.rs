@@ -1,4 +1,4 @@
-//! Nodes are killed and stopped while changes and uploads run: nothing that was acknowledged is lost.
+//! Kills and stops nodes during changes and uploads, and checks that nothing acknowledged is lost.
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
@@ -7,24 +7,25 @@ use std::time::{Duration, Instant};
 
 use serde_json::json;
 
-use crate::support::stream::Talk;
-use crate::support::{Account, Cluster, Login, alone, eventually, limits, process};
+use crate::support::background::BackgroundClient;
+use crate::support::{Account, Cluster, Login, eventually, exclusive_guard, limits, process};
 
-/// More than so many changes are acknowledged before a leader is killed, and as many that were begun after it.
-const CHANGES_MIN: usize = 20;
-/// So many uploads are acknowledged to each client before a leader is killed, and then again.
-const UPLOADS_MIN: usize = 4;
+/// More than this many changes must be acknowledged before the leader is killed, and as many must be sent and
+/// acknowledged afterwards.
+const MIN_CHANGES: usize = 20;
+/// Number of uploads that each client must complete before the leader is killed, and again afterwards.
+const MIN_UPLOADS: usize = 4;
 
-/// One acknowledged change: what was written, when it was first sent, when it was answered.
-struct Acked {
+/// An acknowledged change, with the times of its first attempt and of its acknowledgement.
+struct AckedChange {
     name: String,
     value: u64,
-    sent: Instant,
-    answered: Instant,
+    sent_at: Instant,
+    acked_at: Instant,
 }
 
-/// Writes accounts until told to stop; each is retried under its own request id until some node has answered.
-fn write_changes(cluster: &Cluster, writer: usize, stop: &AtomicBool, acked: &Mutex<Vec<Acked>>) {
+/// Writes accounts until `stop` is set. Each change is retried with the same request ID until a node acknowledges it.
+fn write_changes(cluster: &Cluster, writer: usize, stop: &AtomicBool, acked: &Mutex<Vec<AckedChange>>) {
     for number in 0_u64.. {
         if stop.load(Ordering::Relaxed) {
             return;
@@ -33,105 +34,102 @@ fn write_changes(cluster: &Cluster, writer: usize, stop: &AtomicBool, acked: &Mu
         let value = number + 1;
         let id = format!("{:016x}{number:016x}", writer + 1);
         let spec = json!({"max_sessions": value});
-        let sent = Instant::now();
-        let until = sent + Duration::from_secs(20);
-        for at in (writer..).map(|turn| turn % cluster.nodes.len()) {
-            let api = cluster.api(at).with_limit(Duration::from_secs(3));
+        let sent_at = Instant::now();
+        let deadline = sent_at + Duration::from_secs(20);
+        for node in (writer..).map(|attempt| attempt % cluster.nodes.len()) {
+            let api = cluster.api(node).with_timeout(Duration::from_secs(3));
             let path = format!("/api/v1/accounts/{name}");
-            if let Ok(answer) = api.try_put(&path, &[("x-request-id", &id)], &spec) {
-                if answer.status == 200 {
-                    let answered = Instant::now();
-                    acked.lock().unwrap().push(Acked {
+            if let Ok(response) = api.try_put(&path, &[("x-request-id", &id)], &spec) {
+                if response.status == 200 {
+                    let acked_at = Instant::now();
+                    acked.lock().unwrap().push(AckedChange {
                         name,
                         value,
-                        sent,
-                        answered,
+                        sent_at,
+                        acked_at,
                     });
                     break;
                 }
                 assert!(
-                    [503, 504].contains(&answer.status),
+                    [503, 504].contains(&response.status),
                     "{}: {}",
-                    answer.status,
-                    answer.text()
+                    response.status,
+                    response.text()
                 );
             }
-            assert!(
-                Instant::now() < until,
-                "a change was not made within 20 s, whichever node was asked"
-            );
+            assert!(Instant::now() < deadline, "no node accepted the change within 20 s");
             std::thread::sleep(Duration::from_millis(20));
         }
     }
 }
 
-/// Ends the writers with the scope that began them, also where a test fails in it: they would go on for good.
-struct Stops<'a>(&'a AtomicBool);
+/// Sets the stop flag on drop, so that the writer threads also exit when the test panics.
+struct StopOnDrop<'a>(&'a AtomicBool);
 
-impl Drop for Stops<'_> {
+impl Drop for StopOnDrop<'_> {
     fn drop(&mut self) {
         self.0.store(true, Ordering::Relaxed);
     }
 }
 
-/// Waits until more than [`CHANGES_MIN`] changes are acknowledged that were sent after `since`.
-fn enough_changes(acked: &Mutex<Vec<Acked>>, since: Instant) {
+/// Waits until more than [`MIN_CHANGES`] changes sent after `since` are acknowledged.
+fn wait_for_changes(acked: &Mutex<Vec<AckedChange>>, since: Instant) {
     eventually("enough changes", limits::START, || {
         let acked = acked.lock().unwrap();
-        let made = acked.iter().filter(|change| change.sent > since).count();
-        (made > CHANGES_MIN)
+        let count = acked.iter().filter(|change| change.sent_at > since).count();
+        (count > MIN_CHANGES)
             .then_some(())
-            .ok_or_else(|| format!("{made} changes"))
+            .ok_or_else(|| format!("{count} changes"))
     });
 }
 
-/// Waits until each uploader has had [`UPLOADS_MIN`] more files taken.
-fn enough_uploads(uploaders: &mut [Talk]) {
+/// Waits until each uploader has completed [`MIN_UPLOADS`] more uploads.
+fn wait_for_uploads(uploaders: &mut [BackgroundClient]) {
     for uploader in uploaders {
         uploader.drain();
-        for _ in 0..UPLOADS_MIN {
+        for _ in 0..MIN_UPLOADS {
             uploader.expect("acked");
         }
     }
 }
 
-/// Every acknowledged account is on node `at`, with the last acknowledged value or a later one.
+/// Asserts that `node` has every acknowledged account, with the last acknowledged value or a later one.
 #[track_caller]
-fn all_there(cluster: &Cluster, at: usize, acked: &[Acked]) {
+fn assert_changes_present(cluster: &Cluster, node: usize, acked: &[AckedChange]) {
     let mut last = BTreeMap::new();
     for change in acked {
         last.insert(change.name.as_str(), change.value);
     }
     for (name, value) in last {
         let path = format!("/api/v1/accounts/{name}?consistency=local");
-        let found = cluster.api(at).get(&path).json();
+        let found = cluster.api(node).get(&path).json();
         let found = found["spec"]["max_sessions"].as_u64();
         assert!(
             found >= Some(value),
-            "{name} on node {at}: {found:?}, but {value} was acknowledged"
+            "{name} on node {node}: {found:?}, but {value} was acknowledged"
         );
     }
 }
 
-/// Waits until node `at` has applied all that the others have.
-fn caught_up(cluster: &Cluster, at: usize) {
+/// Waits until `node` has applied as much of the log as the next node.
+fn wait_caught_up(cluster: &Cluster, node: usize) {
     eventually("the node catches up", Duration::from_secs(30), || {
-        let applied = |at: usize| -> Result<u64, String> {
-            let status = cluster.api(at).ask("GET", "/api/v1/status", &[], b"")?.json();
+        let applied = |node: usize| -> Result<u64, String> {
+            let status = cluster.api(node).request("GET", "/api/v1/status", &[], b"")?.json();
             status["applied"].as_u64().ok_or_else(|| status.to_string())
         };
-        let (there, here) = (applied((at + 1) % 3)?, applied(at)?);
-        if here >= there {
+        let (peer_applied, own_applied) = (applied((node + 1) % 3)?, applied(node)?);
+        if own_applied >= peer_applied {
             Ok(())
         } else {
-            Err(format!("{here} of {there}"))
+            Err(format!("{own_applied} of {peer_applied}"))
         }
     });
 }
 
 #[test]
-fn a_killed_leader_loses_no_acknowledged_change_and_no_acknowledged_upload() {
-    let _alone = alone();
+fn killed_leader_loses_no_acknowledged_change_or_upload() {
+    let _exclusive = exclusive_guard();
     let cluster = Cluster::start(3);
     let account = Account::create(&cluster);
     let hosts: Vec<_> = cluster.nodes.iter().map(|node| node.address).collect();
@@ -140,65 +138,65 @@ fn a_killed_leader_loses_no_acknowledged_change_and_no_acknowledged_upload() {
             let mut hosts = hosts.clone();
             hosts.rotate_left(number);
             let arguments = json!({"hosts": hosts, "prefix": format!("u{number}")});
-            Login::new(&cluster, &account, number).talk("uploader.py", arguments)
+            Login::new(&cluster, &account, number).spawn_python("uploader.py", arguments)
         })
         .collect();
     let (stop, acked) = (AtomicBool::new(false), Mutex::new(Vec::new()));
     let leader = cluster.leader(0);
-    let begun = Instant::now();
+    let started = Instant::now();
     let killed = std::thread::scope(|scope| {
-        let _stops = Stops(&stop);
+        let _stop_guard = StopOnDrop(&stop);
         for writer in 0..3 {
             let (cluster, stop, acked) = (&cluster, &stop, &acked);
             scope.spawn(move || write_changes(cluster, writer, stop, acked));
         }
-        enough_uploads(&mut uploaders);
-        enough_changes(&acked, begun);
+        wait_for_uploads(&mut uploaders);
+        wait_for_changes(&acked, started);
         cluster.nodes[leader].kill();
         let killed = Instant::now();
-        enough_changes(&acked, killed);
-        enough_uploads(&mut uploaders);
+        wait_for_changes(&acked, killed);
+        wait_for_uploads(&mut uploaders);
         killed
     });
     let acked = acked.into_inner().unwrap();
-    let before = acked.iter().filter(|change| change.answered < killed).count();
-    assert!(before > CHANGES_MIN, "only {before} changes before the kill");
+    let before = acked.iter().filter(|change| change.acked_at < killed).count();
+    assert!(before > MIN_CHANGES, "only {before} changes before the kill");
     let resumed = acked
         .iter()
-        .filter(|change| change.sent > killed)
-        .map(|change| change.answered)
+        .filter(|change| change.sent_at > killed)
+        .map(|change| change.acked_at)
         .min();
     let resumed = resumed.expect("no change after the kill").duration_since(killed);
     assert!(
         resumed < Duration::from_secs(3),
-        "changes went on only after {resumed:?}"
+        "changes resumed only after {resumed:?}"
     );
     let files = finish(uploaders);
-    let survivors: Vec<_> = (0..3).filter(|at| *at != leader).collect();
-    for at in &survivors {
-        all_there(&cluster, *at, &acked);
+    let survivors: Vec<_> = (0..3).filter(|node| *node != leader).collect();
+    for node in &survivors {
+        assert_changes_present(&cluster, *node, &acked);
     }
     cluster.nodes[leader].start();
     cluster.wait_ready(leader);
-    caught_up(&cluster, leader);
-    all_there(&cluster, leader, &acked);
-    all_whole(&account, &files);
-    assert!(Login::new(&cluster, &account, leader).works());
+    wait_caught_up(&cluster, leader);
+    assert_changes_present(&cluster, leader, &acked);
+    assert_files_intact(&account, &files);
+    assert!(Login::new(&cluster, &account, leader).succeeds());
     let (name, digest) = files.iter().next_back().unwrap();
-    let back = cluster.path("back");
-    let get = format!("get /{name} {}", back.display());
-    Login::new(&cluster, &account, leader).sftp(&get).ok();
-    assert_eq!(&sha256(&back), digest);
-    cluster.no_panics();
+    let download = cluster.path("back");
+    let get = format!("get /{name} {}", download.display());
+    Login::new(&cluster, &account, leader).sftp(&get).assert_ok();
+    assert_eq!(&sha256(&download), digest);
+    cluster.assert_no_panics();
 }
 
-/// Stops the uploaders; gives the name and digest of each acknowledged file.
-fn finish(uploaders: Vec<Talk>) -> BTreeMap<String, String> {
+/// Stops the uploaders and returns the name and digest of each acknowledged file.
+fn finish(uploaders: Vec<BackgroundClient>) -> BTreeMap<String, String> {
     let mut files = BTreeMap::new();
     for mut uploader in uploaders {
-        uploader.say("stop");
-        uploader.within("stopped", Duration::from_secs(30));
-        for report in uploader.seen() {
+        uploader.send("stop");
+        uploader.expect_within("stopped", Duration::from_secs(30));
+        for report in uploader.reports() {
             if let Some(name) = report["acked"].as_str() {
                 files.insert(name.to_owned(), report["sha256"].as_str().unwrap().to_owned());
             }
@@ -212,71 +210,71 @@ fn sha256(path: &std::path::Path) -> String {
     let mut command = process::command("sha256sum");
     command.arg(path);
     process::run(command, b"")
-        .ok()
-        .out
+        .assert_ok()
+        .stdout
         .split(' ')
         .next()
         .unwrap()
         .to_owned()
 }
 
-/// Every acknowledged file is under its name, byte for byte; nothing else has a name that clients see.
+/// Asserts that every acknowledged file exists with the expected digest.
 #[track_caller]
-fn all_whole(account: &Account, files: &BTreeMap<String, String>) {
+fn assert_files_intact(account: &Account, files: &BTreeMap<String, String>) {
     for (name, digest) in files {
         assert_eq!(&sha256(&account.home.join(name)), digest, "{name}");
     }
 }
 
 #[test]
-fn a_transfer_on_another_node_does_not_stall_when_the_leader_is_killed() {
-    let _alone = alone();
+fn leader_kill_does_not_stall_transfer_on_other_node() {
+    let _exclusive = exclusive_guard();
     let cluster = Cluster::start(3);
     let account = Account::create(&cluster);
-    account.plant_long("long", 32 << 20);
+    account.write_sparse_file("long", 32 << 20);
     let leader = cluster.leader(0);
     let other = (leader + 1) % 3;
     let arguments = json!({"path": "/long", "pause": 0.01});
-    let mut reader = Login::new(&cluster, &account, other).talk("slow_get.py", arguments);
+    let mut reader = Login::new(&cluster, &account, other).spawn_python("slow_get.py", arguments);
     reader.expect("bytes");
     cluster.nodes[leader].kill();
     let mut last = reader.expect("bytes")["time"].as_f64().unwrap();
-    let mut worst = 0.0_f64;
-    let until = last + 4.0;
-    while last < until {
+    let mut longest_gap = 0.0_f64;
+    let deadline = last + 4.0;
+    while last < deadline {
         let time = reader.expect("bytes")["time"].as_f64().unwrap();
-        worst = worst.max(time - last);
+        longest_gap = longest_gap.max(time - last);
         last = time;
     }
-    assert!(worst < 1.0, "the transfer stalled for {worst} s");
-    assert!(Login::new(&cluster, &account, other).works());
+    assert!(longest_gap < 1.0, "the transfer stalled for {longest_gap} s");
+    assert!(Login::new(&cluster, &account, other).succeeds());
 }
 
 #[test]
-fn a_stopped_leader_hands_over_and_a_follower_restarts_without_a_gap() {
-    let _alone = alone();
+fn stopped_leader_hands_over_and_catches_up_after_restart() {
+    let _exclusive = exclusive_guard();
     let cluster = Cluster::start(3);
     let account = Account::create(&cluster);
     for _ in 0..2 {
-        let asked = (0..3)
-            .find(|at| cluster.nodes[*at].process().as_mut().unwrap().ended().is_none())
+        let running = (0..3)
+            .find(|node| cluster.nodes[*node].process().as_mut().unwrap().exit_status().is_none())
             .unwrap();
-        let leader = cluster.leader(asked);
+        let leader = cluster.leader(running);
         let other = (leader + 1) % 3;
         cluster.nodes[leader].stop();
-        let begun = Instant::now();
+        let started = Instant::now();
         eventually("a change after the leader was stopped", Duration::from_secs(5), || {
-            let api = cluster.api(other).with_limit(Duration::from_secs(2));
-            let answer = api.try_put(&account.path(), &[], &account.spec)?;
-            if answer.status == 200 {
+            let api = cluster.api(other).with_timeout(Duration::from_secs(2));
+            let response = api.try_put(&account.api_path(), &[], &account.spec)?;
+            if response.status == 200 {
                 Ok(())
             } else {
-                Err(answer.text())
+                Err(response.text())
             }
         });
-        assert!(begun.elapsed() < Duration::from_secs(3), "{:?}", begun.elapsed());
+        assert!(started.elapsed() < Duration::from_secs(3), "{:?}", started.elapsed());
         cluster.nodes[leader].start();
         cluster.wait_ready(leader);
-        caught_up(&cluster, leader);
+        wait_caught_up(&cluster, leader);
     }
 }

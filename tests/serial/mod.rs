@@ -1,7 +1,7 @@
-//! Tests that hold `serial`, for they measure time or memory, or load the machine.
+//! Tests that take the exclusive test lock because they measure time or memory, or load the machine.
 //!
-//! They stand together because tests run in the order of their names: the others make room once, and not for each.
-//! One is in `folders`: it comes later, when the nodes have worked for a while.
+//! Tests run in name order, so grouping these in one module means that the other tests have to drain only once. One
+//! more such test is in `files::folders`.
 
 mod faults;
 mod memory;

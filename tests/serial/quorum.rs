@@ -1,4 +1,5 @@
-//! Without a quorum the rest serves what it knows and refuses changes at once; what returns enforces what it missed.
+//! Tests quorum loss and recovery. Without a quorum, a node serves from its local state and rejects changes
+//! immediately. A node that returns enforces the changes that it missed.
 
 use std::io::{Read, Write};
 use std::os::unix::net::UnixStream;
@@ -7,131 +8,144 @@ use std::time::{Duration, Instant};
 
 use serde_json::json;
 
-use crate::support::account::noise;
+use crate::support::account::random_bytes;
 use crate::support::cluster::Node;
-use crate::support::{Account, Cluster, Login, alone, eventually, limits};
+use crate::support::{Account, Cluster, Login, eventually, exclusive_guard, limits};
 
-/// More changes than a node keeps in its log for one that is away.
-const CHANGES_BEYOND_THE_LOG: usize = 11_000;
-/// A snapshot of so small a state is written after every 5,000 changes, and as many stay in the log behind it: only the
-/// second, which ends beyond this, leaves none of the first changes there.
+/// More changes than the leader retains in its log for an unreachable node.
+const CHANGES_BEYOND_LOG: usize = 11_000;
+/// For a state this small, a snapshot is written every 5,000 changes and the log retains the 5,000 entries before it.
+/// The first changes are therefore purged only by the second snapshot, whose last index exceeds this value.
 const BEFORE_SECOND_SNAPSHOT: u64 = 9_000;
-/// How many make the changes at one time.
+/// Number of concurrent writers.
 const WRITERS: usize = 16;
-/// A leader tries a member that is away once a second, and a try lasts 2 s where the member's machine still takes the
-/// connection. Only with the next one after its own snapshot is written does it see that its log is too short.
-const NEXT_TRY: Duration = Duration::from_secs(10);
-/// What a node logs when it is given a snapshot.
-const JUMPED: &str = "the state has jumped to the leader's snapshot";
+/// Time to wait for the leader's next replication attempt. The leader retries an unreachable member once per second,
+/// and an attempt takes 2 s if the member's host still accepts the connection. Only the first attempt after the leader
+/// has written its snapshot detects that the log is too short.
+const REPLICATION_RETRY_WAIT: Duration = Duration::from_secs(10);
+/// Message that a node logs when it installs a snapshot.
+const SNAPSHOT_INSTALLED: &str = "installed a snapshot from the leader";
 
-/// Does this to all nodes but `last`.
-fn to_others(cluster: &Cluster, last: usize, act: fn(&Node)) {
-    for at in (0..3).filter(|at| *at != last) {
-        act(&cluster.nodes[at]);
+/// Applies `action` to every node except `last`.
+fn for_other_nodes(cluster: &Cluster, last: usize, action: fn(&Node)) {
+    for node in (0..3).filter(|node| *node != last) {
+        action(&cluster.nodes[node]);
     }
 }
 
-/// The only node that is left refuses each change, with a reason.
-fn refuses_changes_at_once(cluster: &Cluster, last: usize) {
+/// Asserts that the only remaining node rejects each change promptly and with an explanation.
+fn assert_rejects_changes_promptly(cluster: &Cluster, last: usize) {
     let api = cluster.api(last);
     for _ in 0..5 {
-        let begun = Instant::now();
-        let problem = api.put("/api/v1/accounts/late", &json!({})).problem(&[503]).json();
-        let took = begun.elapsed();
-        assert!(took < limits::REFUSED, "a refusal took {took:?}: {problem}");
+        let started = Instant::now();
+        let problem = api
+            .put("/api/v1/accounts/late", &json!({}))
+            .assert_problem(&[503])
+            .json();
+        let elapsed = started.elapsed();
+        assert!(
+            elapsed < limits::NO_QUORUM_REJECTION,
+            "the rejection took {elapsed:?}: {problem}"
+        );
         assert!(problem["detail"].as_str().unwrap_or_default().len() > 20, "{problem}");
     }
 }
 
-fn takes_changes_again(cluster: &Cluster, at: usize) {
-    eventually("changes are taken again", limits::START, || {
-        let answer = cluster.api(at).try_put("/api/v1/accounts/late", &[], &json!({}))?;
-        if answer.status == 200 {
+fn wait_until_writable(cluster: &Cluster, node: usize) {
+    eventually("changes are accepted again", limits::START, || {
+        let response = cluster.api(node).try_put("/api/v1/accounts/late", &[], &json!({}))?;
+        if response.status == 200 {
             Ok(())
         } else {
-            Err(answer.text())
+            Err(response.text())
         }
     });
 }
 
 #[test]
-fn the_last_of_three_nodes_serves_stays_ready_and_refuses_changes_at_once() {
-    let _alone = alone();
+fn last_node_keeps_serving_and_rejects_changes_promptly() {
+    let _exclusive = exclusive_guard();
     let cluster = Cluster::start(3);
     let account = Account::create(&cluster);
-    account.plant_long("long", 32 << 20);
+    account.write_sparse_file("long", 32 << 20);
     let last = (cluster.leader(0) + 1) % 3;
-    let mut reader = Login::new(&cluster, &account, last).talk("slow_get.py", json!({"path": "/long"}));
+    let mut reader = Login::new(&cluster, &account, last).spawn_python("slow_get.py", json!({"path": "/long"}));
     reader.expect("bytes");
-    to_others(&cluster, last, Node::kill);
-    refuses_changes_at_once(&cluster, last);
+    for_other_nodes(&cluster, last, Node::kill);
+    assert_rejects_changes_promptly(&cluster, last);
     let api = cluster.api(last);
-    eventually("the loss shows", limits::REFUSED, || {
-        let status = api.get("/health/cluster").status;
-        (status == 503).then_some(()).ok_or_else(|| status.to_string())
-    });
+    eventually(
+        "the health check reports the quorum loss",
+        limits::NO_QUORUM_REJECTION,
+        || {
+            let status = api.get("/health/cluster").status;
+            (status == 503).then_some(()).ok_or_else(|| status.to_string())
+        },
+    );
     assert_eq!(api.get("/health/ready").status, 200);
     assert_eq!(api.get("/health/live").status, 200);
-    assert_eq!(api.get("/api/v1/status").ok().json()["quorum"], false);
-    api.get("/api/v1/sessions").ok();
-    let refused = api.get(&account.path()).problem(&[503]);
-    assert!(refused.text().contains("consistency=local"), "{}", refused.text());
-    api.get(&format!("{}?consistency=local", account.path())).ok();
-    // Logins by every means, downloads and uploads go on.
+    assert_eq!(api.get("/api/v1/status").assert_ok().json()["quorum"], false);
+    api.get("/api/v1/sessions").assert_ok();
+    let rejected = api.get(&account.api_path()).assert_problem(&[503]);
+    assert!(rejected.text().contains("consistency=local"), "{}", rejected.text());
+    api.get(&format!("{}?consistency=local", account.api_path()))
+        .assert_ok();
+    // Key and password logins, downloads and uploads still work.
     let login = Login::new(&cluster, &account, last);
-    assert!(login.works());
-    assert!(login.clone().by_password().works());
-    let (file, back) = (cluster.path("up"), cluster.path("down"));
-    std::fs::write(&file, noise(8, 3_000_000)).unwrap();
+    assert!(login.succeeds());
+    assert!(login.clone().with_password().succeeds());
+    let (file, download) = (cluster.path("up"), cluster.path("down"));
+    std::fs::write(&file, random_bytes(8, 3_000_000)).unwrap();
     login
-        .sftp(&format!("put {} /up\nget /up {}", file.display(), back.display()))
-        .ok();
-    assert_eq!(std::fs::read(&back).unwrap(), noise(8, 3_000_000));
+        .sftp(&format!("put {} /up\nget /up {}", file.display(), download.display()))
+        .assert_ok();
+    assert_eq!(std::fs::read(&download).unwrap(), random_bytes(8, 3_000_000));
     reader.expect("bytes");
     assert!(reader.drain().iter().all(|report| report.get("ended").is_none()));
-    // It starts alone, too, and serves from what it has.
+    // The node also starts without a quorum and serves from its local state.
     cluster.nodes[last].kill();
     cluster.nodes[last].start();
-    let begun = Instant::now();
+    let started = Instant::now();
     cluster.wait_ready(last);
     assert!(
-        begun.elapsed() < Duration::from_secs(15),
+        started.elapsed() < Duration::from_secs(15),
         "ready only after {:?}",
-        begun.elapsed()
+        started.elapsed()
     );
-    assert!(Login::new(&cluster, &account, last).works());
-    // With the others back, changes are taken again.
-    to_others(&cluster, last, Node::start);
-    takes_changes_again(&cluster, last);
-    cluster.no_panics();
+    assert!(Login::new(&cluster, &account, last).succeeds());
+    // Changes are accepted again once the other nodes are back.
+    for_other_nodes(&cluster, last, Node::start);
+    wait_until_writable(&cluster, last);
+    cluster.assert_no_panics();
 }
 
 #[test]
-fn a_leader_alone_and_a_follower_of_silent_nodes_refuse_changes_at_once() {
-    let _alone = alone();
+fn isolated_leader_and_follower_reject_changes_promptly() {
+    let _exclusive = exclusive_guard();
     let cluster = Cluster::start(3);
     let follower = (cluster.leader(0) + 1) % 3;
-    to_others(&cluster, follower, Node::freeze);
-    // Who has just heard its leader waits for the answer until the connection is given up; what was sent is unknown then.
+    for_other_nodes(&cluster, follower, Node::pause);
+    // A follower that has recently heard from the leader forwards the change and waits until the connection times out.
+    // The outcome of that change is unknown.
     let api = cluster.api(follower);
-    api.put("/api/v1/accounts/late", &json!({})).problem(&[503, 504]);
-    refuses_changes_at_once(&cluster, follower);
-    to_others(&cluster, follower, Node::thaw);
-    takes_changes_again(&cluster, follower);
+    api.put("/api/v1/accounts/late", &json!({})).assert_problem(&[503, 504]);
+    assert_rejects_changes_promptly(&cluster, follower);
+    for_other_nodes(&cluster, follower, Node::resume);
+    wait_until_writable(&cluster, follower);
     let leader = cluster.leader(follower);
-    to_others(&cluster, leader, Node::kill);
-    refuses_changes_at_once(&cluster, leader);
-    cluster.no_panics();
+    for_other_nodes(&cluster, leader, Node::kill);
+    assert_rejects_changes_promptly(&cluster, leader);
+    cluster.assert_no_panics();
 }
 
-/// Makes so many changes, as root on the node that leads, as node `asked` has it: without a token, a handshake and a way
-/// through another node for each, the processor is there for the changes alone, and those of many writers share a sync.
-fn many_changes(cluster: &Cluster, asked: usize, count: usize) {
+/// Makes `count` changes through the admin socket of the leader, as reported by node `via`. This avoids a token check,
+/// a handshake and forwarding for each change, and lets concurrent writers share an fsync.
+fn make_changes(cluster: &Cluster, via: usize, count: usize) {
     if count == 0 {
         return;
     }
     let next = AtomicUsize::new(0);
-    let leader = &cluster.nodes[cluster.leader(asked)];
+    let leader = &cluster.nodes[cluster.leader(via)];
     std::thread::scope(|scope| {
         for writer in 0..WRITERS {
             let next = &next;
@@ -144,25 +158,25 @@ fn many_changes(cluster: &Cluster, asked: usize, count: usize) {
             });
         }
     });
-    // Another one may lead by now.
-    let leader = &cluster.nodes[cluster.leader(asked)];
-    eventually("a log without the first changes", limits::START, || {
-        let last = last_in_snapshots(leader);
+    // The leader may have changed.
+    let leader = &cluster.nodes[cluster.leader(via)];
+    eventually("the first changes are purged from the log", limits::START, || {
+        let last = last_snapshot_index(leader);
         if last > BEFORE_SECOND_SNAPSHOT {
             Ok(())
         } else {
             Err(format!("the newest snapshot ends at {last}"))
         }
     });
-    std::thread::sleep(NEXT_TRY);
+    std::thread::sleep(REPLICATION_RETRY_WAIT);
 }
 
-/// The last log index in a node's snapshots, which begin their names with it.
-fn last_in_snapshots(node: &Node) -> u64 {
-    let files = std::fs::read_dir(node.data.join("cluster/snapshots")).unwrap();
+/// Returns the highest log index in a node's snapshots. Each file name starts with the snapshot's last index.
+fn last_snapshot_index(node: &Node) -> u64 {
+    let files = std::fs::read_dir(node.data_dir.join("cluster/snapshots")).unwrap();
     let names = files.map(|file| file.unwrap().file_name().into_string().unwrap());
-    let whole = names.filter(|name| name.ends_with(".snapshot"));
-    let indexes = whole.filter_map(|name| name.split('-').next()?.parse::<u64>().ok());
+    let complete = names.filter(|name| name.ends_with(".snapshot"));
+    let indexes = complete.filter_map(|name| name.split('-').next()?.parse::<u64>().ok());
     indexes.max().unwrap_or(0)
 }
 
@@ -173,89 +187,99 @@ fn change_as_root(node: &Node, writer: usize, number: usize) {
          content-type: application/json\r\ncontent-length: {}\r\n\r\n{body}",
         body.len()
     );
-    let mut stream = UnixStream::connect(node.data.join("admin.sock")).unwrap();
-    stream.set_read_timeout(Some(limits::ANSWER)).unwrap();
+    let mut stream = UnixStream::connect(node.data_dir.join("admin.sock")).unwrap();
+    stream.set_read_timeout(Some(limits::RESPONSE)).unwrap();
     stream.write_all(request.as_bytes()).unwrap();
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).unwrap();
-    assert!(answer.starts_with("HTTP/1.1 200 "), "change {number}: {answer}");
+    let mut response = String::new();
+    stream.read_to_string(&mut response).unwrap();
+    assert!(response.starts_with("HTTP/1.1 200 "), "change {number}: {response}");
 }
 
 #[test]
-fn a_node_that_missed_a_revocation_enforces_it_when_it_returns() {
-    let _alone = alone();
+fn returning_node_enforces_missed_revocation() {
+    let _exclusive = exclusive_guard();
     let cluster = Cluster::start(3);
-    let away = (cluster.leader(0) + 1) % 3;
-    let others: Vec<_> = (0..3).filter(|at| *at != away).collect();
-    for changes in [0, CHANGES_BEYOND_THE_LOG] {
+    let offline = (cluster.leader(0) + 1) % 3;
+    let others: Vec<_> = (0..3).filter(|node| *node != offline).collect();
+    for changes in [0, CHANGES_BEYOND_LOG] {
         let mut account = Account::create(&cluster);
-        let staying = Account::create(&cluster);
-        let mut session = Login::new(&cluster, &account, away).talk("idle.py", json!({}));
-        let mut stays = Login::new(&cluster, &staying, away).talk("idle.py", json!({}));
+        let unaffected = Account::create(&cluster);
+        let mut session = Login::new(&cluster, &account, offline).spawn_python("idle.py", json!({}));
+        let mut unaffected_session = Login::new(&cluster, &unaffected, offline).spawn_python("idle.py", json!({}));
         session.expect("started");
-        stays.expect("started");
-        let text = cluster.nodes[away].said().len();
-        cluster.nodes[away].freeze();
-        account.commit(&cluster, others[0], json!({"enabled": false}));
-        many_changes(&cluster, others[0], changes);
-        cluster.nodes[away].thaw();
-        session.within("ended", Duration::from_secs(30));
-        assert!(!Login::new(&cluster, &account, away).works(), "after {changes} changes");
-        // It was told of the revocation itself, or jumps over it: later, where what was on its way told of it before.
-        let jumped = || cluster.nodes[away].said()[text..].contains(JUMPED);
+        unaffected_session.expect("started");
+        let log_offset = cluster.nodes[offline].log_text().len();
+        cluster.nodes[offline].pause();
+        account.update_no_wait(&cluster, others[0], json!({"enabled": false}));
+        make_changes(&cluster, others[0], changes);
+        cluster.nodes[offline].resume();
+        session.expect_within("ended", Duration::from_secs(30));
+        assert!(
+            !Login::new(&cluster, &account, offline).succeeds(),
+            "after {changes} changes"
+        );
+        // The node receives the revocation either as a log entry or in a snapshot. The snapshot may arrive after the
+        // session has closed, if the entry was already in flight.
+        let snapshot_installed = || cluster.nodes[offline].log_text()[log_offset..].contains(SNAPSHOT_INSTALLED);
         if changes > 0 {
-            eventually("a jump to the leader's snapshot", limits::START, || {
-                jumped().then_some(()).ok_or_else(|| {
-                    let stand = |at: usize| {
-                        let status = cluster.api(at).ask("GET", "/api/v1/status", &[], b"")?.json();
-                        Ok::<_, String>(format!("{at}: {} of {}", status["applied"], status["last_log"]))
+            eventually("the leader's snapshot is installed", limits::START, || {
+                snapshot_installed().then_some(()).ok_or_else(|| {
+                    let describe_progress = |node: usize| {
+                        let status = cluster.api(node).request("GET", "/api/v1/status", &[], b"")?.json();
+                        Ok::<_, String>(format!("{node}: {} of {}", status["applied"], status["last_log"]))
                     };
-                    let stands: Vec<_> = (0..3).map(stand).collect();
-                    format!("{away} was away; applied: {stands:?}; {}", cluster.nodes[away].tail())
+                    let progress: Vec<_> = (0..3).map(describe_progress).collect();
+                    format!(
+                        "node {offline} was offline; applied: {progress:?}; {}",
+                        cluster.nodes[offline].log_tail()
+                    )
                 })
             });
         } else {
-            assert!(!jumped(), "a snapshot was sent for a single change");
+            assert!(!snapshot_installed(), "a snapshot was sent for a single change");
         }
-        stays.say("list /");
+        unaffected_session.send("list /");
         assert!(
-            stays.expect("did")["error"].is_null(),
-            "a session that nothing concerns was disturbed"
+            unaffected_session.expect("did")["error"].is_null(),
+            "an unrelated session was interrupted"
         );
-        assert!(Login::new(&cluster, &staying, away).works());
-        let path = format!("{}?wait=enforced&timeout=20s", staying.path());
+        assert!(Login::new(&cluster, &unaffected, offline).succeeds());
+        let path = format!("{}?wait=enforced&timeout=20s", unaffected.api_path());
         cluster
             .api(others[0])
-            .put(&path, &json!({"home": staying.spec["home"]}))
-            .enforced();
+            .put(&path, &json!({"home": unaffected.spec["home"]}))
+            .assert_enforced();
     }
-    cluster.no_panics();
+    cluster.assert_no_panics();
 }
 
 #[test]
 #[ignore = "full: makes 11,000 changes"]
-fn a_node_that_was_down_for_many_changes_starts_from_a_snapshot_with_the_same_state() {
-    let _alone = alone();
+fn long_offline_node_converges_from_snapshot() {
+    let _exclusive = exclusive_guard();
     let cluster = Cluster::start(3);
-    let away = (cluster.leader(0) + 1) % 3;
-    let others: Vec<_> = (0..3).filter(|at| *at != away).collect();
-    cluster.nodes[away].kill();
-    many_changes(&cluster, others[0], CHANGES_BEYOND_THE_LOG);
-    let made = Account::new(&cluster);
-    cluster.api(others[0]).put(&made.path(), &made.spec).ok();
-    cluster.nodes[away].start();
-    cluster.wait_ready(away);
+    let offline = (cluster.leader(0) + 1) % 3;
+    let others: Vec<_> = (0..3).filter(|node| *node != offline).collect();
+    cluster.nodes[offline].kill();
+    make_changes(&cluster, others[0], CHANGES_BEYOND_LOG);
+    let account = Account::new(&cluster);
+    cluster
+        .api(others[0])
+        .put(&account.api_path(), &account.spec)
+        .assert_ok();
+    cluster.nodes[offline].start();
+    cluster.wait_ready(offline);
     eventually("the same state on all nodes", Duration::from_secs(60), || {
         let states: Vec<_> = (0..3)
-            .map(|at| {
-                let status = cluster.api(at).ask("GET", "/api/v1/status", &[], b"")?.json();
+            .map(|node| {
+                let status = cluster.api(node).request("GET", "/api/v1/status", &[], b"")?.json();
                 Ok((status["applied"].clone(), status["state_hash"].clone()))
             })
             .collect::<Result<_, String>>()?;
         let same = states.iter().all(|state| *state == states[0] && state.1.is_string());
         if same { Ok(()) } else { Err(format!("{states:?}")) }
     });
-    assert!(cluster.nodes[away].said().contains(JUMPED));
-    assert!(Login::new(&cluster, &made, away).works());
-    cluster.no_panics();
+    assert!(cluster.nodes[offline].log_text().contains(SNAPSHOT_INSTALLED));
+    assert!(Login::new(&cluster, &account, offline).succeeds());
+    cluster.assert_no_panics();
 }

@@ -1,4 +1,4 @@
-//! Clients of SFTP that ask for much and take nothing of it, by the hundred.
+//! Tests hundreds of SFTP clients that request a lot of data and never read it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,52 +9,56 @@ use russh::keys::{PrivateKey, PrivateKeyWithHashAlg, load_secret_key};
 use russh::{Channel, ChannelMsg};
 use serde_json::json;
 
-use crate::auth::preauth::{connect, memory, metric};
-use crate::support::account::noise;
-use crate::support::signing_in::Trusting;
-use crate::support::{Account, Login, alone, eventually, limits, shared};
+use crate::auth::preauth::{connect_from, memory_kib, metric};
+use crate::support::account::random_bytes;
+use crate::support::login_probe::AcceptAnyHostKey;
+use crate::support::{Account, Login, eventually, exclusive_guard, limits, shared_cluster};
 
 const CLIENTS: usize = 500;
-/// Logins at one time: fewer than may be there without a proof from one address.
-const LOGINS_AT_ONCE: usize = 16;
-/// What each asks for: so many reads of so many bytes, nearly 4 GiB in all.
+/// Number of concurrent logins. This is below the per-address limit for unauthenticated connections.
+const CONCURRENT_LOGINS: usize = 16;
+/// Number of reads that each client requests. All clients together request nearly 4 GiB.
 const READS: u32 = 32;
 const READ_BYTES: u32 = 256 * 1024;
-/// How much memory all of them may take together: half a MiB for each, for an answer on its way out and its session, and
-/// what reads of all clients together may take ahead of that.
-const MEMORY_KIB_MAX: u64 = CLIENTS as u64 * 512 + 256 * 1024;
+/// Maximum total memory growth: 512 KiB per client for its session and one outgoing response, plus the read-ahead
+/// budget that all clients share.
+const MAX_MEMORY_KIB: u64 = CLIENTS as u64 * 512 + 256 * 1024;
 
-/// INIT, and OPEN of `large` for reading.
+/// An SFTP INIT packet, followed by an OPEN of `large` for reading.
 const OPEN: &[u8] = b"\0\0\0\x05\x01\0\0\0\x03\0\0\0\x16\x03\0\0\0\x01\0\0\0\x05large\0\0\0\x01\0\0\0\0";
-/// What comes before the eight bytes of its handle.
-const HANDLE: &[u8] = b"\0\0\0\x11\x66\0\0\0\x01\0\0\0\x08";
+/// The bytes that precede the 8-byte handle in the HANDLE response.
+const HANDLE_PREFIX: &[u8] = b"\0\0\0\x11\x66\0\0\0\x01\0\0\0\x08";
 
-/// Signs in and asks for all of `large`. It takes its handle and a little more: nobody empties its channel, so that it
-/// gives no further window. It ends with what this gives.
-async fn ask(login: &Login, key: Arc<PrivateKey>) -> (Handle<Trusting>, Channel<Msg>) {
-    let stream = connect(login.from, login.server);
+/// Logs in and requests all of `large`, but reads little more than the handle. The channel is never drained, so the
+/// client grants no further window. Dropping the returned values closes the connection.
+async fn start_stalled_download(login: &Login, key: Arc<PrivateKey>) -> (Handle<AcceptAnyHostKey>, Channel<Msg>) {
+    let stream = connect_from(login.source_ip, login.server);
     stream.set_nodelay(true).unwrap();
     stream.set_nonblocking(true).unwrap();
     let stream = tokio::net::TcpStream::from_std(stream).unwrap();
     let mut config = Config::default();
     config.window_size = 10_000;
     config.channel_buffer_size = 1;
-    let mut client = connect_stream(Arc::new(config), stream, Trusting).await.unwrap();
+    let mut client = connect_stream(Arc::new(config), stream, AcceptAnyHostKey)
+        .await
+        .unwrap();
     let key = PrivateKeyWithHashAlg::new(key, None);
-    let answer = client.authenticate_publickey(&login.account.name, key).await;
-    assert!(answer.unwrap().success());
-    let mut files = client.channel_open_session().await.unwrap();
-    files.request_subsystem(true, "sftp").await.unwrap();
-    files.data_bytes(OPEN).await.unwrap();
-    let mut said: Vec<u8> = Vec::new();
+    let response = client.authenticate_publickey(&login.account.name, key).await;
+    assert!(response.unwrap().success());
+    let mut channel = client.channel_open_session().await.unwrap();
+    channel.request_subsystem(true, "sftp").await.unwrap();
+    channel.data_bytes(OPEN).await.unwrap();
+    let mut received: Vec<u8> = Vec::new();
     let handle = loop {
-        if let Some(at) = said.windows(HANDLE.len()).position(|part| part == HANDLE)
-            && let Some(handle) = said.get(at + HANDLE.len()..at + HANDLE.len() + 8)
+        if let Some(position) = received
+            .windows(HANDLE_PREFIX.len())
+            .position(|part| part == HANDLE_PREFIX)
+            && let Some(handle) = received.get(position + HANDLE_PREFIX.len()..position + HANDLE_PREFIX.len() + 8)
         {
             break handle.to_vec();
         }
-        if let ChannelMsg::Data { data } = files.wait().await.unwrap() {
-            said.extend_from_slice(&data);
+        if let ChannelMsg::Data { data } = channel.wait().await.unwrap() {
+            received.extend_from_slice(&data);
         }
     };
     let read = |number: u32| {
@@ -70,43 +74,45 @@ async fn ask(login: &Login, key: Arc<PrivateKey>) -> (Handle<Trusting>, Channel<
         .concat()
     };
     let reads: Vec<u8> = (0..READS).flat_map(read).collect();
-    files.data_bytes(reads).await.unwrap();
-    (client, files)
+    channel.data_bytes(reads).await.unwrap();
+    (client, channel)
 }
 
 #[test]
 #[ignore = "full: load test with 500 clients"]
-fn five_hundred_clients_of_sftp_that_take_no_answer_cost_bounded_memory_and_hold_up_nobody_else() {
-    let cluster = shared().cluster();
-    let _alone = alone();
+fn stalled_sftp_clients_use_bounded_memory_and_block_no_others() {
+    let cluster = shared_cluster().cluster();
+    let _exclusive = exclusive_guard();
     let (account, other) = (Account::create(cluster), Account::create(cluster));
-    account.plant("large", &noise(92, (READS * READ_BYTES) as usize));
+    account.write_file("large", &random_bytes(92, (READS * READ_BYTES) as usize));
     let logins = [(); 5].map(|()| Login::new(cluster, &account, 1));
     let key = Arc::new(load_secret_key(&account.key, None).unwrap());
-    let friend = Login::new(cluster, &other, 1);
-    let mut signed_in = friend.talk("idle.py", json!({}));
-    signed_in.expect("started");
-    let before = memory(cluster, 1);
+    let other_login = Login::new(cluster, &other, 1);
+    let mut session = other_login.spawn_python("idle.py", json!({}));
+    session.expect("started");
+    let before = memory_kib(cluster, 1);
 
     let runtime = tokio::runtime::Runtime::new().unwrap();
-    let asking = (0..CLIENTS).map(|number| ask(&logins[number % logins.len()], key.clone()));
-    let held: Vec<_> = runtime.block_on(stream::iter(asking).buffer_unordered(LOGINS_AT_ONCE).collect());
+    let downloads = (0..CLIENTS).map(|number| start_stalled_download(&logins[number % logins.len()], key.clone()));
+    let connections: Vec<_> = runtime.block_on(stream::iter(downloads).buffer_unordered(CONCURRENT_LOGINS).collect());
     std::thread::sleep(Duration::from_secs(1));
-    signed_in.say("list /");
-    assert!(signed_in.expect("did")["error"].is_null());
-    assert!(friend.works(), "nobody comes in beside them");
-    let grown = memory(cluster, 1).saturating_sub(before);
-    let sessions = metric(cluster, 1, "argosy_sessions{protocol=\"sftp\"} ");
-    println!("{CLIENTS} clients that take nothing cost {grown} KiB");
-    assert!(sessions > CLIENTS as f64, "{sessions} sessions are left");
+    session.send("list /");
+    assert!(session.expect("did")["error"].is_null());
     assert!(
-        grown < MEMORY_KIB_MAX,
-        "{CLIENTS} clients that take nothing cost {grown} KiB"
+        other_login.succeeds(),
+        "another account cannot log in while the clients are stalled"
     );
+    let growth = memory_kib(cluster, 1).saturating_sub(before);
+    let sessions = metric(cluster, 1, "argosy_sessions{protocol=\"sftp\"} ");
+    println!("{CLIENTS} stalled clients use {growth} KiB");
+    assert!(sessions > CLIENTS as f64, "only {sessions} sessions remain");
+    assert!(growth < MAX_MEMORY_KIB, "{CLIENTS} stalled clients used {growth} KiB");
 
-    drop((held, runtime));
-    eventually("their sessions have ended", limits::LINE, || {
+    drop((connections, runtime));
+    eventually("the stalled sessions are closed", limits::LINE, || {
         let left = account.sessions(cluster, 1).len();
-        (left == 0).then_some(()).ok_or_else(|| format!("{left} are left"))
+        (left == 0)
+            .then_some(())
+            .ok_or_else(|| format!("{left} sessions remain"))
     });
 }

@@ -1,27 +1,27 @@
-//! SFTP packets that no right client sends, and more handles than a session may have.
+//! Tests malformed SFTP packets and the limit on handles per session.
 
 use serde_json::json;
 
-use crate::support::{Account, Login, shared};
+use crate::support::{Account, Login, shared_cluster};
 
 #[test]
-fn a_bad_packet_is_answered_or_ends_its_channel_and_nobody_else_notices() {
-    let shared = shared();
+fn bad_packet_gets_error_or_closes_only_its_channel() {
+    let shared = shared_cluster();
     let account = Account::create(&shared);
-    account.plant("values", b"old");
+    account.write_file("values", b"old");
     Login::new(&shared, &account, 0)
         .python("bad_packets.py", json!({}))
-        .ok();
-    assert!(Login::new(&shared, &account, 0).works());
-    shared.no_panics();
+        .assert_ok();
+    assert!(Login::new(&shared, &account, 0).succeeds());
+    shared.assert_no_panics();
 }
 
 #[test]
-fn five_thousand_handles_are_given_or_refused_with_an_answer() {
-    let shared = shared();
+fn opens_beyond_handle_limit_get_error_response() {
+    let shared = shared_cluster();
     let account = Account::create(&shared);
     Login::new(&shared, &account, 1)
         .python("many_handles.py", json!({}))
-        .ok();
-    shared.no_panics();
+        .assert_ok();
+    shared.assert_no_panics();
 }

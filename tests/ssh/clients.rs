@@ -1,4 +1,4 @@
-//! Real clients against every node: OpenSSH's `sftp` and `scp`, `sshfs`, paramiko, asyncssh; bytes compared.
+//! Tests every node with OpenSSH's `sftp` and `scp`, `sshfs`, paramiko and asyncssh, comparing the transferred bytes.
 
 use std::fs::{FileTimes, Permissions};
 use std::os::unix::fs::{MetadataExt, PermissionsExt, symlink};
@@ -8,73 +8,75 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use serde_json::json;
 
-use crate::support::account::noise;
-use crate::support::tree::{difference, prepared, same_tree};
-use crate::support::{Account, Cluster, Login, among_others, eventually, limits, process, shared};
+use crate::support::account::random_bytes;
+use crate::support::tree::{assert_same_tree, diff_trees, prepare_transfer};
+use crate::support::{Account, Cluster, Login, concurrent_guard, eventually, limits, process, shared_cluster};
 
 #[test]
-fn openssh_sftp_moves_trees_resumes_renames_links_and_sets_attributes_on_every_node() {
-    let shared = shared();
-    let (account, local, logins) = prepared(&shared, "sftp");
+fn openssh_sftp_operations_work_on_every_node() {
+    let shared = shared_cluster();
+    let (account, local, logins) = prepare_transfer(&shared, "sftp");
     let path = |name: &str| local.join(name).display().to_string();
-    for (at, login) in logins.iter().enumerate() {
-        let folder = format!("/at-{at}");
+    for (node, login) in logins.iter().enumerate() {
+        let folder = format!("/at-{node}");
         login
             .sftp(&format!("mkdir {folder}\nput -r {} {folder}/", path("tree")))
-            .ok();
-        same_tree(
+            .assert_ok();
+        assert_same_tree(
             &local.join("tree"),
             &account.home.join(&folder[1..]).join("tree"),
-            "what arrived",
+            "uploaded tree",
         );
-        let back = local.join(format!("back-{at}"));
-        std::fs::create_dir_all(&back).unwrap();
-        let other = &logins[(at + 1) % logins.len()];
-        other.sftp(&format!("get -pr {folder}/tree {}", back.display())).ok();
-        same_tree(
+        let download = local.join(format!("back-{node}"));
+        std::fs::create_dir_all(&download).unwrap();
+        let other = &logins[(node + 1) % logins.len()];
+        other
+            .sftp(&format!("get -pr {folder}/tree {}", download.display()))
+            .assert_ok();
+        assert_same_tree(
             &local.join("tree"),
-            &back.join("tree"),
-            "what came back through another node",
+            &download.join("tree"),
+            "tree downloaded through another node",
         );
-        // Resume, both ways.
-        let whole = noise(77, 700_000);
-        std::fs::write(path("whole"), &whole).unwrap();
-        std::fs::write(path("half"), &whole[..300_000]).unwrap();
+        // Resume in both directions.
+        let content = random_bytes(77, 700_000);
+        std::fs::write(path("whole"), &content).unwrap();
+        std::fs::write(path("half"), &content[..300_000]).unwrap();
         login
             .sftp(&format!(
                 "put {} {folder}/r\nreput {} {folder}/r",
                 path("half"),
                 path("whole")
             ))
-            .ok();
+            .assert_ok();
         assert!(
-            std::fs::read(account.home.join(format!("at-{at}/r"))).unwrap() == whole,
-            "a resumed upload"
+            std::fs::read(account.home.join(format!("at-{node}/r"))).unwrap() == content,
+            "the resumed upload differs"
         );
         let from = path("half");
-        login.sftp(&format!("reget {folder}/r {from}")).ok();
-        assert!(std::fs::read(&from).unwrap() == whole, "a resumed download");
+        login.sftp(&format!("reget {folder}/r {from}")).assert_ok();
+        assert!(std::fs::read(&from).unwrap() == content, "the resumed download differs");
         other
             .sftp(&format!(
                 "cd {folder}\nrename r r2\nln r2 hard\nln -s r2 soft\nchmod 600 r2\nls -la\ndf -h\nput -f {} synced\nrm hard\nmkdir m\nrmdir m\nrm synced",
                 path("half")
             ))
-            .ok();
-        let there = account.home.join(format!("at-{at}"));
-        assert_eq!(std::fs::metadata(there.join("r2")).unwrap().mode() & 0o777, 0o600);
-        assert_eq!(std::fs::read_link(there.join("soft")).unwrap(), Path::new("r2"));
+            .assert_ok();
+        let remote = account.home.join(format!("at-{node}"));
+        assert_eq!(std::fs::metadata(remote.join("r2")).unwrap().mode() & 0o777, 0o600);
+        assert_eq!(std::fs::read_link(remote.join("soft")).unwrap(), Path::new("r2"));
         login
             .sftp(&format!(
                 "-rm {folder}/r2\nls {folder}/soft\nget {folder}/soft {}",
                 path("none")
             ))
-            .refused();
+            .assert_failed();
         login
             .sftp(&format!("put -p {} {folder}/kept-times", path("tree/size-1")))
-            .ok();
+            .assert_ok();
         let modified = |path: &Path| std::fs::metadata(path).unwrap().mtime();
         assert_eq!(
-            modified(&there.join("kept-times")),
+            modified(&remote.join("kept-times")),
             modified(&local.join("tree/size-1"))
         );
     }
@@ -82,51 +84,54 @@ fn openssh_sftp_moves_trees_resumes_renames_links_and_sets_attributes_on_every_n
 
 #[test]
 fn scp_copies_trees_both_ways_on_every_node() {
-    let shared = shared();
-    let (account, local, logins) = prepared(&shared, "scp");
-    for (at, login) in logins.iter().enumerate() {
-        let mut up = login.openssh("scp");
-        up.args(["-q", "-r"])
+    let shared = shared_cluster();
+    let (account, local, logins) = prepare_transfer(&shared, "scp");
+    for (node, login) in logins.iter().enumerate() {
+        let mut upload = login.openssh("scp");
+        upload
+            .args(["-q", "-r"])
             .arg(local.join("tree"))
-            .arg(format!("{}:/up-{at}", login.target()));
-        process::run(up, b"").ok();
-        same_tree(
+            .arg(format!("{}:/up-{node}", login.destination()));
+        process::run(upload, b"").assert_ok();
+        assert_same_tree(
             &local.join("tree"),
-            &account.home.join(format!("up-{at}")),
-            "what arrived",
+            &account.home.join(format!("up-{node}")),
+            "uploaded tree",
         );
-        let mut down = login.openssh("scp");
-        let back = local.join(format!("down-{at}"));
-        down.args(["-q", "-r", "-p"])
-            .arg(format!("{}:/up-{at}", login.target()))
-            .arg(&back);
-        process::run(down, b"").ok();
-        same_tree(&local.join("tree"), &back, "what came back");
-        let mut many = login.openssh("scp");
-        many.arg("-q")
-            .arg(format!("{}:/up-{at}/size-*", login.target()))
-            .arg(local.join(format!("down-{at}/empty")));
-        process::run(many, b"").ok();
+        let mut command = login.openssh("scp");
+        let download = local.join(format!("down-{node}"));
+        command
+            .args(["-q", "-r", "-p"])
+            .arg(format!("{}:/up-{node}", login.destination()))
+            .arg(&download);
+        process::run(command, b"").assert_ok();
+        assert_same_tree(&local.join("tree"), &download, "downloaded tree");
+        let mut glob_download = login.openssh("scp");
+        glob_download
+            .arg("-q")
+            .arg(format!("{}:/up-{node}/size-*", login.destination()))
+            .arg(local.join(format!("down-{node}/empty")));
+        process::run(glob_download, b"").assert_ok();
     }
 }
 
-/// A folder mounted by `sshfs`, unmounted on drop.
-struct Mounted(PathBuf);
+/// An `sshfs` mount. Unmounts on drop.
+struct SshfsMount(PathBuf);
 
-impl Mounted {
-    fn new(login: &Login, at: PathBuf) -> Self {
-        process::run(Self::command(login, &at), b"").ok();
-        Self::found(at)
+impl SshfsMount {
+    fn new(login: &Login, mount_point: PathBuf) -> Self {
+        process::run(Self::command(login, &mount_point), b"").assert_ok();
+        Self::wait_for(mount_point)
     }
 
-    fn command(login: &Login, at: &Path) -> Command {
+    fn command(login: &Login, mount_point: &Path) -> Command {
         assert!(
             Path::new("/dev/fuse").exists(),
-            "/dev/fuse is missing: sshfs can't be tried here, and a test does not skip itself"
+            "/dev/fuse is missing; this test requires FUSE for sshfs"
         );
-        std::fs::create_dir_all(at).unwrap();
+        std::fs::create_dir_all(mount_point).unwrap();
         let mut command = process::command("sshfs");
-        command.arg(format!("{}:/", login.target())).arg(at);
+        command.arg(format!("{}:/", login.destination())).arg(mount_point);
         command.args(["-F", "/dev/null", "-o", "dir_cache=no,attr_timeout=0,entry_timeout=0"]);
         command.arg("-p").arg(login.server.port().to_string());
         for option in login.options() {
@@ -135,10 +140,10 @@ impl Mounted {
         command
     }
 
-    /// Waits until it is there.
-    fn found(at: PathBuf) -> Self {
-        let mounted = Self(at);
-        eventually("sshfs has mounted", limits::LINE, || {
+    /// Waits until the file system is mounted.
+    fn wait_for(mount_point: PathBuf) -> Self {
+        let mounted = Self(mount_point);
+        eventually("the sshfs mount", limits::LINE, || {
             match std::fs::read_dir(&mounted.0) {
                 Ok(_) if is_mounted(&mounted.0) => Ok(()),
                 Ok(_) => Err("not mounted".to_owned()),
@@ -154,37 +159,37 @@ fn is_mounted(path: &Path) -> bool {
     mounts.lines().any(|line| line.split(' ').nth(1) == path.to_str())
 }
 
-impl Drop for Mounted {
+impl Drop for SshfsMount {
     fn drop(&mut self) {
         let mut command = process::command("fusermount3");
         command.args(["-u", "-z"]).arg(&self.0);
-        process::run_for(command, b"", Duration::from_secs(20));
+        process::run_with_timeout(command, b"", Duration::from_secs(20));
     }
 }
 
 #[test]
 #[ignore = "full: needs FUSE"]
-fn sshfs_is_a_file_system_on_every_node() {
-    let shared = shared();
-    let (account, local, logins) = prepared(&shared, "sshfs");
-    for (at, login) in logins.iter().enumerate() {
-        let mounted = Mounted::new(login, local.join(format!("mnt-{at}")));
-        let folder = mounted.0.join(format!("at-{at}"));
+fn sshfs_operations_work_on_every_node() {
+    let shared = shared_cluster();
+    let (account, local, logins) = prepare_transfer(&shared, "sshfs");
+    for (node, login) in logins.iter().enumerate() {
+        let mounted = SshfsMount::new(login, local.join(format!("mnt-{node}")));
+        let folder = mounted.0.join(format!("at-{node}"));
         let mut copy = process::command("cp");
         copy.arg("-r").arg(local.join("tree")).arg(&folder);
-        process::run(copy, b"").ok();
-        same_tree(&local.join("tree"), &folder, "what the mount shows");
-        // sshfs does not wait for the answer to a CLOSE.
-        let arrived = account.home.join(format!("at-{at}"));
-        eventually("the tree has arrived", limits::LINE, || {
-            difference(&local.join("tree"), &arrived).map_or(Ok(()), Err)
+        process::run(copy, b"").assert_ok();
+        assert_same_tree(&local.join("tree"), &folder, "tree seen through the mount");
+        // sshfs does not wait for the response to CLOSE.
+        let uploaded = account.home.join(format!("at-{node}"));
+        eventually("the tree is uploaded", limits::LINE, || {
+            diff_trees(&local.join("tree"), &uploaded).map_or(Ok(()), Err)
         });
         let file = folder.join("size-1000003");
         std::fs::rename(&file, folder.join("moved")).unwrap();
         std::fs::rename(folder.join("moved"), folder.join("size-1")).unwrap();
         assert_eq!(
             std::fs::read(folder.join("size-1")).unwrap(),
-            noise(1_000_003, 1_000_003)
+            random_bytes(1_000_003, 1_000_003)
         );
         symlink("size-1", folder.join("link")).unwrap();
         assert_eq!(std::fs::metadata(folder.join("link")).unwrap().len(), 1_000_003);
@@ -196,7 +201,7 @@ fn sshfs_is_a_file_system_on_every_node() {
         std::os::unix::fs::FileExt::write_at(&open, b"end", 100).unwrap();
         open.sync_all().unwrap();
         drop(open);
-        let mut expected = noise(1_000_003, 10);
+        let mut expected = random_bytes(1_000_003, 10);
         expected.resize(100, 0);
         expected.extend_from_slice(b"end");
         assert_eq!(std::fs::read(folder.join("size-1")).unwrap(), expected);
@@ -207,8 +212,8 @@ fn sshfs_is_a_file_system_on_every_node() {
         std::io::Write::write_all(&mut append, b"+more").unwrap();
         drop(append);
         expected.extend_from_slice(b"+more");
-        eventually("the appended bytes have arrived", limits::LINE, || {
-            let found = std::fs::read(arrived.join("size-1")).unwrap();
+        eventually("the appended bytes are stored", limits::LINE, || {
+            let found = std::fs::read(uploaded.join("size-1")).unwrap();
             if found == expected {
                 Ok(())
             } else {
@@ -220,102 +225,102 @@ fn sshfs_is_a_file_system_on_every_node() {
         let time = UNIX_EPOCH + Duration::from_secs(1_234_567_890);
         let times = FileTimes::new().set_accessed(time).set_modified(time);
         std::fs::File::open(&file).unwrap().set_times(times).unwrap();
-        let found = std::fs::metadata(arrived.join("size-1")).unwrap();
+        let found = std::fs::metadata(uploaded.join("size-1")).unwrap();
         assert_eq!((found.mode() & 0o777, found.mtime()), (0o640, 1_234_567_890));
         std::fs::remove_dir_all(&folder).unwrap();
-        assert!(!account.home.join(format!("at-{at}")).exists());
+        assert!(!account.home.join(format!("at-{node}")).exists());
     }
 }
 
 #[test]
 #[ignore = "full: needs FUSE"]
-fn a_copy_that_sshfs_left_unfinished_is_gone_on_with_through_a_mount_of_another_node() {
-    let shared = shared();
+fn interrupted_sshfs_copy_resumes_on_other_node() {
+    let shared = shared_cluster();
     let account = Account::create(&shared);
-    let whole = noise(80, 3_000_000);
-    let (came, rest) = whole.split_at(1_000_000);
-    let place = |at: usize| shared.path(&format!("{}-mnt-{at}", account.name));
-    // In the foreground, where it can be killed; its connection ends with it.
-    let mut command = Mounted::command(&Login::new(&shared, &account, 0), &place(0));
+    let content = random_bytes(80, 3_000_000);
+    let (head, tail) = content.split_at(1_000_000);
+    let mount_point = |node: usize| shared.path(&format!("{}-mnt-{node}", account.name));
+    // Run sshfs in the foreground so that it can be killed, which also closes its connection.
+    let mut command = SshfsMount::command(&Login::new(&shared, &account, 0), &mount_point(0));
     command.arg("-f");
     let mut sshfs = process::Process::start("sshfs", command, &shared.path("sshfs.log"));
-    let first = Mounted::found(place(0));
+    let first = SshfsMount::wait_for(mount_point(0));
     let mut copy = std::fs::File::create(first.0.join("copy")).unwrap();
-    std::io::Write::write_all(&mut copy, came).unwrap();
+    std::io::Write::write_all(&mut copy, head).unwrap();
     copy.sync_all().unwrap();
     sshfs.kill();
     drop(copy);
 
-    let second = Mounted::new(&Login::new(&shared, &account, 1), place(1));
+    let second = SshfsMount::new(&Login::new(&shared, &account, 1), mount_point(1));
     let copy = second.0.join("copy");
-    let size = eventually("what came is shown", limits::LINE, || {
+    let size = eventually("the partial upload is visible", limits::LINE, || {
         let found = std::fs::metadata(&copy).map_err(|error| error.to_string())?;
         Ok(found.len())
     });
-    assert_eq!(size, came.len() as u64);
-    let refused = std::fs::read(&copy).unwrap_err();
-    assert_eq!(refused.kind(), std::io::ErrorKind::PermissionDenied, "{refused}");
+    assert_eq!(size, head.len() as u64);
+    let error = std::fs::read(&copy).unwrap_err();
+    assert_eq!(error.kind(), std::io::ErrorKind::PermissionDenied, "{error}");
     let mut copy = std::fs::File::options().append(true).open(&copy).unwrap();
-    std::io::Write::write_all(&mut copy, rest).unwrap();
+    std::io::Write::write_all(&mut copy, tail).unwrap();
     drop(copy);
-    // sshfs does not wait for the answer to a CLOSE.
-    eventually("the whole file has arrived", limits::LINE, || {
+    // sshfs does not wait for the response to CLOSE.
+    eventually("the complete file is stored", limits::LINE, || {
         let found = std::fs::read(account.home.join("copy")).map_err(|error| error.to_string())?;
-        let differs = || format!("{} bytes, or others", found.len());
-        (found == whole).then_some(()).ok_or_else(differs)
+        let mismatch = || format!("content differs ({} bytes)", found.len());
+        (found == content).then_some(()).ok_or_else(mismatch)
     });
 }
 
 #[test]
-fn paramiko_does_all_that_it_can_on_every_node() {
-    let shared = shared();
+fn paramiko_operations_work_on_every_node() {
+    let shared = shared_cluster();
     let account = Account::create(&shared);
-    for at in [0, 1, 2] {
-        let login = Login::new(&shared, &account, at);
-        let login = if at == 1 { login.by_password() } else { login };
-        let other = shared.nodes[(at + 1) % 3].address;
-        let extra = json!({"folder": format!("paramiko-{at}"), "other": other});
-        login.python("conform_paramiko.py", extra).ok();
+    for node in [0, 1, 2] {
+        let login = Login::new(&shared, &account, node);
+        let login = if node == 1 { login.with_password() } else { login };
+        let other = shared.nodes[(node + 1) % 3].address;
+        let extra = json!({"folder": format!("paramiko-{node}"), "other": other});
+        login.python("conform_paramiko.py", extra).assert_ok();
     }
 }
 
 #[test]
 #[ignore = "full: slow client test"]
-fn asyncssh_does_all_that_it_can_on_every_node() {
-    let shared = shared();
+fn asyncssh_operations_work_on_every_node() {
+    let shared = shared_cluster();
     let account = Account::create(&shared);
-    for at in [0, 1, 2] {
-        let login = Login::new(&shared, &account, at);
-        let login = if at == 2 { login.by_password() } else { login };
-        let other = shared.nodes[(at + 1) % 3].address;
-        let extra = json!({"folder": format!("asyncssh-{at}"), "other": other});
-        login.python("conform_asyncssh.py", extra).ok();
+    for node in [0, 1, 2] {
+        let login = Login::new(&shared, &account, node);
+        let login = if node == 2 { login.with_password() } else { login };
+        let other = shared.nodes[(node + 1) % 3].address;
+        let extra = json!({"folder": format!("asyncssh-{node}"), "other": other});
+        login.python("conform_asyncssh.py", extra).assert_ok();
     }
 }
 
 #[test]
 #[ignore = "full: transfers 1 GiB"]
-fn a_file_of_one_gibibyte_goes_up_and_comes_back_with_default_options() {
-    let _among = among_others();
-    // Of its own, and removed also when this fails: a disk that it has filled would fail every test after it.
+fn one_gib_file_round_trips_with_default_options() {
+    let _guard = concurrent_guard();
+    // Use a dedicated cluster, whose files are removed even on failure. A full disk would fail every later test.
     let cluster = Cluster::start(2);
     let account = Account::create(&cluster);
     let local = cluster.path("gibibyte");
-    let piece = noise(1, 64 << 20);
+    let chunk = random_bytes(1, 64 << 20);
     let mut file = std::fs::File::create(&local).unwrap();
     for number in 0..16_u64 {
         std::io::Write::write_all(&mut file, &number.to_le_bytes()).unwrap();
-        std::io::Write::write_all(&mut file, &piece[8..]).unwrap();
+        std::io::Write::write_all(&mut file, &chunk[8..]).unwrap();
     }
     drop(file);
-    let up = format!("put {} /gibibyte", local.display());
-    let down = format!("get /gibibyte {}", local.display());
-    for (at, command) in [up, down].iter().enumerate() {
-        let login = Login::new(&cluster, &account, at);
-        login.sftp_for(command, Duration::from_secs(300)).ok();
+    let upload = format!("put {} /gibibyte", local.display());
+    let download = format!("get /gibibyte {}", local.display());
+    for (node, command) in [upload, download].iter().enumerate() {
+        let login = Login::new(&cluster, &account, node);
+        login.sftp_with_timeout(command, Duration::from_secs(300)).assert_ok();
         let mut compare = process::command("cmp");
         compare.arg(&local).arg(account.home.join("gibibyte"));
-        process::run(compare, b"").ok();
+        process::run(compare, b"").assert_ok();
         std::fs::remove_file(&local).unwrap();
     }
 }

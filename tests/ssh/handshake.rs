@@ -1,38 +1,45 @@
-//! What is not SSH, not yet SSH, or SSH but not SFTP: answered or ended, and nobody else notices.
+//! Tests invalid SSH handshakes and unsupported SSH features. Each gets an error or a disconnect, without affecting
+//! other clients.
 
 use serde_json::json;
 
-use crate::support::{Account, Login, process, shared};
+use crate::support::{Account, Login, process, shared_cluster};
 
 #[test]
-fn garbage_before_and_inside_the_handshake_ends_that_connection_only() {
-    let shared = shared();
+fn garbage_in_handshake_closes_only_that_connection() {
+    let shared = shared_cluster();
     let account = Account::create(&shared);
-    Login::new(&shared, &account, 0).python("handshake.py", json!({})).ok();
-    assert!(Login::new(&shared, &account, 0).works());
-    shared.no_panics();
+    Login::new(&shared, &account, 0)
+        .python("handshake.py", json!({}))
+        .assert_ok();
+    assert!(Login::new(&shared, &account, 0).succeeds());
+    shared.assert_no_panics();
 }
 
 #[test]
-fn shell_commands_forwarding_and_the_rest_of_ssh_are_refused_with_an_answer() {
-    let shared = shared();
+fn shell_exec_and_forwarding_are_rejected() {
+    let shared = shared_cluster();
     let account = Account::create(&shared);
     let login = Login::new(&shared, &account, 1);
-    login.python("refusals.py", json!({})).ok();
-    for what in [
+    login.python("refusals.py", json!({})).assert_ok();
+    for args in [
         &["id"][..],
         &["-T"],
         &["-N", "-o", "ExitOnForwardFailure=yes", "-R", "0:127.0.0.1:22"],
     ] {
         let mut command = login.openssh("ssh");
-        let (flags, words) = if what[0].starts_with('-') {
-            (what, &[][..])
+        let (flags, remote_command) = if args[0].starts_with('-') {
+            (args, &[][..])
         } else {
-            (&[][..], what)
+            (&[][..], args)
         };
-        command.args(flags).arg(login.target()).args(words);
-        let done = process::run_for(command, b"", std::time::Duration::from_secs(20)).refused();
-        assert!(!done.out.contains("uid="), "a command ran: {}", done.out);
+        command.args(flags).arg(login.destination()).args(remote_command);
+        let output = process::run_with_timeout(command, b"", std::time::Duration::from_secs(20)).assert_failed();
+        assert!(
+            !output.stdout.contains("uid="),
+            "a command was executed: {}",
+            output.stdout
+        );
     }
-    shared.no_panics();
+    shared.assert_no_panics();
 }

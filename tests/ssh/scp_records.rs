@@ -1,69 +1,70 @@
-//! scp record by record: those that lie, commands that are not offered, clients that are killed, grants, events.
+//! Tests SCP at the record level: malformed records, unsupported commands, killed clients, grants and events.
 //!
-//! What real clients make of it is left to `scp`.
+//! Tests with real clients are in `scp`.
 
 use std::path::{Path, PathBuf};
 
 use serde_json::{Value, json};
 
-use crate::admin::events::journal;
-use crate::ssh::scp::{attributes, old_scp, there};
-use crate::support::account::noise;
-use crate::support::{Account, Cluster, Login, eventually, limits, process, shared};
+use crate::admin::events::read_journal;
+use crate::ssh::scp::{attributes, legacy_scp, remote_path};
+use crate::support::account::random_bytes;
+use crate::support::{Account, Cluster, Login, eventually, limits, process, shared_cluster};
 
-/// Runs commands on channels of one connection: what each said, what it complained, and how it ended.
+/// Runs each command on its own channel of one connection. Returns the stdout, stderr and exit status of each.
 #[track_caller]
 fn run_all(login: &Login, commands: &[Value]) -> Vec<(String, String, i64)> {
-    let done = login.python("exec.py", json!({"commands": commands})).ok();
-    let lines = done
-        .out
+    let output = login.python("exec.py", json!({"commands": commands})).assert_ok();
+    let lines = output
+        .stdout
         .lines()
         .map(|line| serde_json::from_str::<Value>(line).unwrap());
     let text = |value: &Value| value.as_str().unwrap().to_owned();
     let found: Vec<_> = lines
         .map(|line| (text(&line["out"]), text(&line["err"]), line["status"].as_i64().unwrap()))
         .collect();
-    assert_eq!(found.len(), commands.len(), "{}", done.said());
+    assert_eq!(found.len(), commands.len(), "{}", output.combined());
     found
 }
 
-/// An account whose storage keeps nothing of an upload that broke.
-fn forgetful(cluster: &Cluster, storage: &str) -> (Account, PathBuf) {
+/// Creates an account on a new storage that discards partial uploads. Returns the account and the storage root.
+fn account_without_partial_uploads(cluster: &Cluster, storage: &str) -> (Account, PathBuf) {
     let root = cluster.path(storage);
     std::fs::create_dir_all(&root).unwrap();
     let spec = json!({"root": root, "durability": "relaxed", "reserve": 0, "keep_partial_uploads": false});
     let path = format!("/api/v1/storages/{storage}?wait=enforced");
-    cluster.api(0).put(&path, &spec).enforced();
+    cluster.api(0).put(&path, &spec).assert_enforced();
     let mut account = Account::new(cluster);
     account.spec["home"] = json!({"storage": storage, "folder": "/"});
     account.home.clone_from(&root);
-    account.tell(cluster, 0);
+    account.put(cluster, 0);
     (account, root)
 }
 
-/// The files on a storage, staged ones too.
+/// Returns all files on a storage, including staged uploads.
 fn files_in(root: &Path) -> Vec<PathBuf> {
     let found = attributes(root).into_keys();
     found.filter(|path| root.join(path).is_file()).collect()
 }
 
 #[test]
-fn records_that_lie_are_answered_and_leave_nothing() {
-    let shared = shared();
-    let (account, root) = forgetful(&shared, "scp-liars");
+fn malformed_records_are_rejected_and_leave_no_files() {
+    let shared = shared_cluster();
+    let (account, root) = account_without_partial_uploads(&shared, "scp-liars");
     let overlong = format!("C0644 1 {}\nx\0", "n".repeat(20_000));
-    let name = "must be one name";
-    // What is sent to `scp -r -t .`; how the answer begins after the first; what it says.
+    let bad_name = "must be a single path component, without";
+    // Input for `scp -r -t .`, the prefix of the response after the initial acknowledgement, and a fragment of its
+    // message.
     let cases = [
-        ("C0644 1 ../up\nx\0", "\x02", name),
-        ("C0644 1 a/b\nx\0", "\x02", name),
-        ("C0644 1 /etc/passwd\nx\0", "\x02", name),
-        ("C0644 1 ..\nx\0", "\x02", name),
-        ("C0644 1 .\nx\0", "\x02", name),
-        ("C0644 1 \nx\0", "\x02", name),
-        ("C0644 1 a\0b\nx\0", "\x02", name),
-        ("D0755 0 ..\nC0644 1 a\nx\0E\n", "\x02", name),
-        ("D0755 0 a/../..\n", "\x02", name),
+        ("C0644 1 ../up\nx\0", "\x02", bad_name),
+        ("C0644 1 a/b\nx\0", "\x02", bad_name),
+        ("C0644 1 /etc/passwd\nx\0", "\x02", bad_name),
+        ("C0644 1 ..\nx\0", "\x02", bad_name),
+        ("C0644 1 .\nx\0", "\x02", bad_name),
+        ("C0644 1 \nx\0", "\x02", bad_name),
+        ("C0644 1 a\0b\nx\0", "\x02", bad_name),
+        ("D0755 0 ..\nC0644 1 a\nx\0E\n", "\x02", bad_name),
+        ("D0755 0 a/../..\n", "\x02", bad_name),
         (&overlong, "\x02", "longer than 4096 bytes"),
         ("C0644 -1 a\n", "\x02", "size"),
         ("C0644 99999999999999999999999 a\n", "\x02", "size"),
@@ -73,11 +74,11 @@ fn records_that_lie_are_answered_and_leave_nothing() {
         ("C99999 1 a\n", "\x02", "mode"),
         ("T-1 0 1 0\n", "\x02", "times"),
         ("T99999999999999999999 0 1 0\n", "\x02", "times"),
-        ("E\n", "\x02", "not begun"),
-        ("hello\n", "\x02", "none of C, D, E and T"),
-        ("\n", "\x02", "none of C, D, E and T"),
-        ("SSH-2.0-x\r\n", "\x02", "none of C, D, E and T"),
-        // Bytes that do not come, and bytes that the other side takes back.
+        ("E\n", "\x02", "unexpected end-of-folder record"),
+        ("hello\n", "\x02", "does not start with C, D, E or T"),
+        ("\n", "\x02", "does not start with C, D, E or T"),
+        ("SSH-2.0-x\r\n", "\x02", "does not start with C, D, E or T"),
+        // Truncated data, and errors reported by the client.
         ("C0644 10 a\nshort", "\0", ""),
         ("C0644 10 a\n", "\0", ""),
         ("C0644 1 a", "", ""),
@@ -86,36 +87,36 @@ fn records_that_lie_are_answered_and_leave_nothing() {
         ("\x02I give up\n", "", ""),
         ("\x01I have no such file\n", "", ""),
     ];
-    let command = |(sent, ..): &(&str, &str, &str)| json!({"command": "scp -r -t .", "send": sent});
+    let command = |(upload, ..): &(&str, &str, &str)| json!({"command": "scp -r -t .", "send": upload});
     let commands: Vec<_> = cases.iter().map(command).collect();
-    for at in [0, 1, 2] {
-        let found = run_all(&Login::new(&shared, &account, at), &commands);
-        for ((sent, begins, says), (out, err, status)) in cases.iter().zip(found) {
-            let case = &sent[..sent.len().min(40)];
-            let answer = out
+    for node in [0, 1, 2] {
+        let found = run_all(&Login::new(&shared, &account, node), &commands);
+        for ((upload, prefix, fragment), (out, err, status)) in cases.iter().zip(found) {
+            let case = &upload[..upload.len().min(40)];
+            let response = out
                 .strip_prefix('\0')
                 .unwrap_or_else(|| panic!("{case:?}: {out:?} {err:?}"));
-            assert!(answer.starts_with(begins), "{case:?}: {answer:?}");
-            assert!(answer.contains(says), "{case:?}: {answer:?}");
-            assert!(answer.len() < 2_000, "{case:?}: {answer:?}");
-            assert_eq!(status, 1, "{case:?}: {answer:?}");
+            assert!(response.starts_with(prefix), "{case:?}: {response:?}");
+            assert!(response.contains(fragment), "{case:?}: {response:?}");
+            assert!(response.len() < 2_000, "{case:?}: {response:?}");
+            assert_eq!(status, 1, "{case:?}: {response:?}");
         }
-        eventually("nothing is left behind", limits::LINE, || match files_in(&root) {
+        eventually("no files remain", limits::LINE, || match files_in(&root) {
             left if left.is_empty() => Ok(()),
             left => Err(format!("{left:?}")),
         });
     }
     assert!(!shared.path("up").exists());
-    shared.no_panics();
+    shared.assert_no_panics();
 }
 
 #[test]
-fn commands_and_flags_that_are_not_offered_are_refused_with_what_is() {
-    let shared = shared();
-    let (account, root) = forgetful(&shared, "scp-commands");
-    account.plant("file", b"content");
+fn unsupported_commands_and_flags_are_rejected_with_hint() {
+    let shared = shared_cluster();
+    let (account, root) = account_without_partial_uploads(&shared, "scp-commands");
+    account.write_file("file", b"content");
     let login = Login::new(&shared, &account, 1);
-    // Command, what is sent, how it ends, what it says on either stream.
+    // Command, input, exit status, and a fragment of stdout or stderr.
     let cases = [
         ("id", "", 127, "offers SFTP, scp, md5sum"),
         ("sh -c 'scp -t .'", "", 127, "`sh`"),
@@ -130,10 +131,10 @@ fn commands_and_flags_that_are_not_offered_are_refused_with_what_is() {
         ("scp -t none/none", "C0644 1 a\nx\0", 1, "No such file"),
         ("scp -d -t none", "", 1, "Not a directory"),
         ("scp -d -t file", "", 1, "Not a directory"),
-        ("scp -t .", "D0755 0 d\n", 1, "not asked for (-r)"),
+        ("scp -t .", "D0755 0 d\n", 1, "received a folder without -r"),
         ("scp -f none", "\0", 1, "No such file"),
         ("scp -f .", "\0", 1, "not a regular file"),
-        ("scp -r -f /", "\0", 1, "no name to be copied under"),
+        ("scp -r -f /", "\0", 1, "has no name and cannot be copied"),
         ("scp -f file", "\0\x02enough\n", 1, "C0644 7 file"),
         ("scp -f file", "\0\x01no room\n", 1, "C0644 7 file"),
         ("scp -f file", "\0\0\0", 0, "C0644 7 file\ncontent\0"),
@@ -147,89 +148,97 @@ fn commands_and_flags_that_are_not_offered_are_refused_with_what_is() {
     ];
     let mut commands: Vec<_> = cases
         .iter()
-        .map(|(command, sent, ..)| json!({"command": command, "send": sent}))
+        .map(|(command, upload, ..)| json!({"command": command, "send": upload}))
         .collect();
     let endless = format!("\0\x01{}", "n".repeat(20_000));
     commands.push(json!({"command": "scp -f file", "send": endless}));
     commands.push(json!({"command": "scp -f '".to_owned() + &"n".repeat(20_000)}));
     commands.push(json!({"command": "md5sum ".to_owned() + &"file ".repeat(2_000)}));
     let found = run_all(&login, &commands);
-    for ((command, _, ends, says), (out, err, status)) in cases.iter().zip(&found) {
-        assert_eq!(status, ends, "{command}: {out:?} {err:?}");
-        assert!(out.contains(says) || err.contains(says), "{command}: {out:?} {err:?}");
+    for ((command, _, expected_status, fragment), (out, err, status)) in cases.iter().zip(&found) {
+        assert_eq!(status, expected_status, "{command}: {out:?} {err:?}");
+        assert!(
+            out.contains(fragment) || err.contains(fragment),
+            "{command}: {out:?} {err:?}"
+        );
     }
-    for ((out, err, status), says) in found[cases.len()..]
-        .iter()
-        .zip(["longer than", "has no end", "more than"])
+    for ((out, err, status), fragment) in
+        found[cases.len()..]
+            .iter()
+            .zip(["longer than", "unterminated quote", "more than"])
     {
         assert!(
-            *status > 0 && (out.contains(says) || err.contains(says)),
+            *status > 0 && (out.contains(fragment) || err.contains(fragment)),
             "{out:?} {err:?}"
         );
     }
-    // `*` was the one file, and it has the new content.
+    // `*` matched the only file, which now has the new content.
     assert_eq!(files_in(&root), [PathBuf::from("file")]);
     assert_eq!(std::fs::read(root.join("file")).unwrap(), b"replace");
-    shared.no_panics();
+    shared.assert_no_panics();
 }
 
 #[test]
-fn a_client_that_is_killed_publishes_nothing_and_leaves_nothing() {
-    let shared = shared();
-    let (account, root) = forgetful(&shared, "scp-killed");
-    let local = account.plant_outside(&shared, "local", &noise(9, 5 << 20));
+fn killed_client_publishes_nothing_and_leaves_no_files() {
+    let shared = shared_cluster();
+    let (account, root) = account_without_partial_uploads(&shared, "scp-killed");
+    let local = account.write_local_file(&shared, "local", &random_bytes(9, 5 << 20));
     let log = shared.path("scp-killed.log");
-    for at in [0, 1, 2] {
-        let login = Login::new(&shared, &account, at);
-        let mut up = old_scp(&login, &["-l", "8000"]);
-        up.arg(&local).arg(there(&login, "/killed"));
-        let mut client = process::Process::start("scp", up, &log);
-        eventually("the upload has begun", limits::LINE, || match files_in(&root) {
+    for node in [0, 1, 2] {
+        let login = Login::new(&shared, &account, node);
+        let mut upload = legacy_scp(&login, &["-l", "8000"]);
+        upload.arg(&local).arg(remote_path(&login, "/killed"));
+        let mut client = process::Process::start("scp", upload, &log);
+        eventually("the upload starts", limits::LINE, || match files_in(&root) {
             found if found.is_empty() => Err("no file is staged".to_owned()),
             _ => Ok(()),
         });
-        assert!(!root.join("killed").exists(), "it is seen before its end");
+        assert!(
+            !root.join("killed").exists(),
+            "the file is visible before the upload is complete"
+        );
         client.kill();
-        eventually("nothing is left behind", limits::LINE, || match files_in(&root) {
+        eventually("no files remain", limits::LINE, || match files_in(&root) {
             left if left.is_empty() => Ok(()),
             left => Err(format!("{left:?}")),
         });
-        eventually("the session has ended", limits::LINE, || {
-            match account.sessions(&shared, at) {
+        eventually("the session is closed", limits::LINE, || {
+            match account.sessions(&shared, node) {
                 left if left.is_empty() => Ok(()),
                 left => Err(format!("{left:?}")),
             }
         });
     }
-    // Where interrupted uploads are kept, this one is too: seen by its account alone, and gone on with over SFTP.
-    let keeping = Account::create(&shared);
-    let login = Login::new(&shared, &keeping, 0);
-    let cut = json!({"command": "scp -t .", "send": "C0644 100 kept\n0123456789"});
-    assert_eq!(run_all(&login, &[cut])[0].2, 1);
-    assert!(!keeping.home.join("kept").exists());
-    let seen = eventually("the partial is shown", limits::LINE, || {
-        let done = login.sftp("ls -l /kept");
-        if done.status.success() {
-            Ok(done.out)
+    // A storage that keeps partial uploads also keeps those from SCP. Only the account sees them, and it can resume
+    // them over SFTP.
+    let other_account = Account::create(&shared);
+    let login = Login::new(&shared, &other_account, 0);
+    let truncated = json!({"command": "scp -t .", "send": "C0644 100 kept\n0123456789"});
+    assert_eq!(run_all(&login, &[truncated])[0].2, 1);
+    assert!(!other_account.home.join("kept").exists());
+    let listing = eventually("the partial upload is listed", limits::LINE, || {
+        let output = login.sftp("ls -l /kept");
+        if output.status.success() {
+            Ok(output.stdout)
         } else {
-            Err(done.said())
+            Err(output.combined())
         }
     });
-    assert!(seen.contains(" 10 "), "{seen}");
+    assert!(listing.contains(" 10 "), "{listing}");
 }
 
 #[test]
-fn grants_bind_scp_and_hashes_as_they_bind_sftp_and_at_once() {
-    let shared = shared();
-    let (mut account, root) = forgetful(&shared, "scp-grants");
-    account.plant("file", b"content");
+fn grants_apply_to_scp_and_hash_commands_immediately() {
+    let shared = shared_cluster();
+    let (mut account, root) = account_without_partial_uploads(&shared, "scp-grants");
+    account.write_file("file", b"content");
     std::fs::create_dir_all(account.home.join("folder")).unwrap();
     let mut home = account.spec["home"].clone();
-    let mut set = |account: &mut Account, allow: &[&str]| {
+    let mut set_grants = |account: &mut Account, allow: &[&str]| {
         home["grants"] = json!([{"path": "/", "allow": allow}]);
-        account.change(&shared, 0, json!({"home": home}));
+        account.update(&shared, 0, json!({"home": home}));
     };
-    // Command, what is sent, and what each of three accounts may: read and list, write only, nothing but list.
+    // Command, input, and whether it succeeds with each set of grants: read and list, write only, and list only.
     let cases = [
         ("scp -f file", "\0\0\0", [true, false, false]),
         ("scp -f f*e", "\0\0\0", [true, false, false]),
@@ -241,13 +250,13 @@ fn grants_bind_scp_and_hashes_as_they_bind_sftp_and_at_once() {
         ("scp -r -t .", "D0755 0 made\nE\n", [false, false, false]),
     ];
     for (number, allow) in [&["read", "list"][..], &["write"], &["list"]].into_iter().enumerate() {
-        set(&mut account, allow);
+        set_grants(&mut account, allow);
         let commands: Vec<_> = cases
             .iter()
-            .map(|(command, sent, _)| json!({"command": command, "send": sent}))
+            .map(|(command, upload, _)| json!({"command": command, "send": upload}))
             .collect();
-        for at in [0, 1, 2] {
-            let found = run_all(&Login::new(&shared, &account, at), &commands);
+        for node in [0, 1, 2] {
+            let found = run_all(&Login::new(&shared, &account, node), &commands);
             for ((command, _, allowed), (out, err, status)) in cases.iter().zip(found) {
                 assert_eq!(status == 0, allowed[number], "{allow:?} {command}: {out:?} {err:?}");
                 let denied = out.contains("Permission denied") || err.contains("Permission denied");
@@ -256,51 +265,48 @@ fn grants_bind_scp_and_hashes_as_they_bind_sftp_and_at_once() {
                     "{allow:?} {command}: {out:?} {err:?}"
                 );
             }
-            for made in ["new", "folder/new"] {
-                let _ = std::fs::remove_file(account.home.join(made));
+            for name in ["new", "folder/new"] {
+                let _ = std::fs::remove_file(account.home.join(name));
             }
         }
         assert_eq!(std::fs::read(account.home.join("file")).unwrap(), b"content");
         assert!(!account.home.join("made").exists());
     }
-    // A right that is taken away while an upload runs: it is not published.
-    set(&mut account, &["all"]);
-    let local = account.plant_outside(&shared, "slow", &noise(10, 6 << 20));
+    // An upload is not published if its permission is revoked while it runs.
+    set_grants(&mut account, &["all"]);
+    let local = account.write_local_file(&shared, "slow", &random_bytes(10, 6 << 20));
     let login = Login::new(&shared, &account, 2);
-    let mut up = old_scp(&login, &["-l", "8000"]);
-    up.arg(&local).arg(there(&login, "/slow"));
-    let mut client = process::Process::start("scp", up, &shared.path("scp-slow.log"));
-    eventually("the upload has begun", limits::LINE, || match files_in(&root) {
+    let mut upload = legacy_scp(&login, &["-l", "8000"]);
+    upload.arg(&local).arg(remote_path(&login, "/slow"));
+    let mut client = process::Process::start("scp", upload, &shared.path("scp-slow.log"));
+    eventually("the upload starts", limits::LINE, || match files_in(&root) {
         found if found.len() > 1 => Ok(()),
         found => Err(format!("{found:?}")),
     });
-    set(&mut account, &["read", "list"]);
-    assert!(
-        !client.wait(limits::CLIENT).success(),
-        "scp believes that it has put the file"
-    );
-    assert!(!account.home.join("slow").exists(), "it was published");
-    shared.no_panics();
+    set_grants(&mut account, &["read", "list"]);
+    assert!(!client.wait(limits::CLIENT).success(), "scp reported success");
+    assert!(!account.home.join("slow").exists(), "the upload was published");
+    shared.assert_no_panics();
 }
 
 #[test]
-fn events_name_scp_and_count_what_it_carried() {
-    let shared = shared();
+fn events_record_scp_protocol_and_byte_counts() {
+    let shared = shared_cluster();
     let account = Account::create(&shared);
     let login = Login::new(&shared, &account, 0);
-    let sent = json!({"command": "scp -t new", "send": "C0644 5 new\nhello\0"});
-    let got = json!({"command": "scp -f new", "send": "\0\0\0"});
-    for (out, err, status) in run_all(&login, &[sent, got]) {
+    let upload = json!({"command": "scp -t new", "send": "C0644 5 new\nhello\0"});
+    let download = json!({"command": "scp -f new", "send": "\0\0\0"});
+    for (out, err, status) in run_all(&login, &[upload, download]) {
         assert_eq!(status, 0, "{out:?} {err:?}");
     }
-    eventually("both transfers are written down", limits::LINE, || {
-        let events = journal(&shared, 0);
+    eventually("both transfers are in the journal", limits::LINE, || {
+        let events = read_journal(&shared, 0);
         let own = events.iter().filter(|event| event["account"] == account.name.as_str());
-        // The session is called so too; what it did to files has a path.
+        // Session events also have the protocol `scp`. Only file events have a path.
         let own = own.filter(|event| event["protocol"] == "scp" && !event["path"].is_null());
         let own: Vec<_> = own.collect();
-        let moved = |number: u64| own.iter().any(|event| event["number"] == number && event["bytes"] == 5);
-        match own.iter().all(|event| event["path"] == "/new") && moved(20) && moved(21) {
+        let has_transfer = |number: u64| own.iter().any(|event| event["number"] == number && event["bytes"] == 5);
+        match own.iter().all(|event| event["path"] == "/new") && has_transfer(20) && has_transfer(21) {
             true => Ok(()),
             false => Err(format!("{own:?}")),
         }

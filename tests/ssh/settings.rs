@@ -1,21 +1,21 @@
-//! How a service speaks SSH, changed live: algorithms, host keys and certificates, rekeying, the banner.
+//! Tests live changes to a service's SSH settings: algorithms, host keys and certificates, rekeying and the banner.
 
 use std::process::Command;
 
 use serde_json::{Value, json};
 
-use crate::support::account::noise;
-use crate::support::service::{host_key, keygen};
-use crate::support::{Account, Cluster, Login, Service, process, shared, target};
+use crate::support::account::random_bytes;
+use crate::support::service::{create_host_key, ssh_keygen};
+use crate::support::{Account, Cluster, Login, Service, process, shared_cluster, target_dir};
 
-/// An audit of a service, as JSON, by the pinned release.
+/// Runs the pinned release of `ssh-audit` against a service and returns its JSON report.
 fn audit(login: &Login) -> Value {
-    let mut command = process::command(target().join("test-venv/bin/ssh-audit"));
+    let mut command = process::command(target_dir().join("test-venv/bin/ssh-audit"));
     command.args(["--json", "--skip-rate-test", "-p"]);
     command
         .arg(login.server.port().to_string())
         .arg(login.server.ip().to_string());
-    serde_json::from_str(&process::run(command, b"").out).unwrap()
+    serde_json::from_str(&process::run(command, b"").stdout).unwrap()
 }
 
 fn names(audit: &Value, list: &str) -> Vec<String> {
@@ -24,65 +24,65 @@ fn names(audit: &Value, list: &str) -> Vec<String> {
         .collect()
 }
 
-/// What an audit complains of, with these words before its output's level.
-fn complaints(audit: Command, login: &Login, levels: &[&str]) -> Vec<String> {
+/// Runs the `audit` command and returns the output lines that contain one of `levels`.
+fn audit_findings(audit: Command, login: &Login, levels: &[&str]) -> Vec<String> {
     let mut command = audit;
     command
         .arg("-p")
         .arg(login.server.port().to_string())
         .arg(login.server.ip().to_string());
-    let said = process::run(command, b"").out;
-    assert!(said.contains("(kex)"), "no audit: {said}");
-    let bad = said
+    let output = process::run(command, b"").stdout;
+    assert!(output.contains("(kex)"), "ssh-audit produced no report: {output}");
+    let bad = output
         .lines()
         .filter(|line| levels.iter().any(|level| line.contains(level)));
     bad.map(str::to_owned).collect()
 }
 
-fn pinned() -> Command {
-    let mut command = process::command(target().join("test-venv/bin/ssh-audit"));
+fn pinned_ssh_audit() -> Command {
+    let mut command = process::command(target_dir().join("test-venv/bin/ssh-audit"));
     command.args(["-n", "--skip-rate-test"]);
     command
 }
 
-fn debians() -> Command {
+fn debian_ssh_audit() -> Command {
     let mut command = process::command("/usr/bin/ssh-audit");
     command.arg("-n");
     command
 }
 
-/// Host keys of every kind, made once.
+/// Creates an RSA and an ECDSA host key on the first call, and returns their names.
 fn host_keys(cluster: &Cluster) -> Vec<&'static str> {
-    static MADE: std::sync::Once = std::sync::Once::new();
-    MADE.call_once(|| {
-        host_key(cluster, "of-rsa", "rsa-3072");
-        host_key(cluster, "of-nist", "ecdsa-nistp256");
+    static CREATED: std::sync::Once = std::sync::Once::new();
+    CREATED.call_once(|| {
+        create_host_key(cluster, "of-rsa", "rsa-3072");
+        create_host_key(cluster, "of-nist", "ecdsa-nistp256");
     });
-    let first = cluster.api(0).get("/api/v1/services/sftp").ok().json();
+    let first = cluster.api(0).get("/api/v1/services/sftp").assert_ok().json();
     assert!(first["spec"]["host_keys"][0].is_string());
     vec!["of-rsa", "of-nist"]
 }
 
-/// The names of host keys: the cluster's own first, then the others.
+/// Returns the names of the cluster's default host keys, followed by the additional ones.
 fn all_host_keys(cluster: &Cluster) -> Value {
-    let first = cluster.api(0).get("/api/v1/services/sftp").ok().json();
+    let first = cluster.api(0).get("/api/v1/services/sftp").assert_ok().json();
     let mut all = first["spec"]["host_keys"].as_array().unwrap().clone();
     all.extend(host_keys(cluster).into_iter().map(Value::from));
     Value::from(all)
 }
 
 #[test]
-fn the_policy_modern_is_clean_in_an_audit_and_lets_modern_clients_in() {
-    let shared = shared();
+fn modern_policy_passes_audit_and_accepts_modern_clients() {
+    let shared = shared_cluster();
     let account = Account::create(&shared);
     let fields = json!({"ssh": {"policy": "modern"}, "host_keys": all_host_keys(&shared)});
     let service = Service::create(&shared, &fields);
-    for at in 0..shared.nodes.len() {
-        let login = service.login(&account, at);
-        let found = complaints(pinned(), &login, &["[fail]", "[warn]"]);
+    for node in 0..shared.nodes.len() {
+        let login = service.login(&account, node);
+        let found = audit_findings(pinned_ssh_audit(), &login, &["[fail]", "[warn]"]);
         assert!(found.is_empty(), "{found:#?}");
-        login.python("login.py", json!({})).ok();
-        login.python("idle_asyncssh.py", json!({"once": true})).ok();
+        login.python("login.py", json!({})).assert_ok();
+        login.python("idle_asyncssh.py", json!({"once": true})).assert_ok();
     }
     let found = names(&audit(&service.login(&account, 0)), "kex");
     assert_eq!(
@@ -95,37 +95,40 @@ fn the_policy_modern_is_clean_in_an_audit_and_lets_modern_clients_in() {
 }
 
 #[test]
-fn no_policy_fails_an_audit_of_debian_and_standard_only_warns_of_what_is_not_post_quantum() {
-    let shared = shared();
+fn standard_and_modern_pass_audits_except_post_quantum_warning() {
+    let shared = shared_cluster();
     let account = Account::create(&shared);
     let mut service = Service::create(&shared, &json!({"ssh": {"policy": "standard"}}));
     let login = service.login(&account, 0);
-    assert_eq!(complaints(debians(), &login, &["[fail]"]), [""; 0]);
-    assert_eq!(complaints(pinned(), &login, &["[fail]"]), [""; 0]);
+    assert_eq!(audit_findings(debian_ssh_audit(), &login, &["[fail]"]), [""; 0]);
+    assert_eq!(audit_findings(pinned_ssh_audit(), &login, &["[fail]"]), [""; 0]);
     let classic = "does not provide protection against post-quantum attacks";
-    let mut warnings = complaints(pinned(), &login, &["[warn]"]);
+    let mut warnings = audit_findings(pinned_ssh_audit(), &login, &["[warn]"]);
     warnings.retain(|line| !line.contains(classic));
     assert_eq!(warnings, [""; 0]);
     for policy in ["modern", "standard"] {
-        service.change(&json!({"ssh": {"policy": policy}}));
-        assert_eq!(complaints(debians(), &service.login(&account, 1), &["[fail]"]), [""; 0]);
+        service.update(&json!({"ssh": {"policy": policy}}));
+        assert_eq!(
+            audit_findings(debian_ssh_audit(), &service.login(&account, 1), &["[fail]"]),
+            [""; 0]
+        );
     }
 }
 
-/// Whether OpenSSH comes in with these options.
-fn comes_in(login: &Login, options: &[&str]) -> bool {
+/// Returns whether OpenSSH can log in with the given options.
+fn can_log_in(login: &Login, options: &[&str]) -> bool {
     let command = login.sftp_with(options, None);
     process::run(command, b"pwd\n").status.success()
 }
 
 #[test]
-fn each_policy_takes_the_clients_that_it_is_for_and_no_others() {
-    let shared = shared();
+fn each_policy_accepts_only_its_algorithms() {
+    let shared = shared_cluster();
     let account = Account::create(&shared);
     let mut service = Service::create(&shared, &json!({"host_keys": all_host_keys(&shared)}));
     let x25519 = "KexAlgorithms=curve25519-sha256";
     let nist = "KexAlgorithms=ecdh-sha2-nistp384";
-    let field = "KexAlgorithms=diffie-hellman-group16-sha512";
+    let finite_field = "KexAlgorithms=diffie-hellman-group16-sha512";
     let plain = ["Ciphers=aes256-ctr", "MACs=hmac-sha2-256"];
     let etm = ["Ciphers=aes128-ctr", "MACs=hmac-sha2-512-etm@openssh.com"];
     for (policy, options, expected) in [
@@ -137,7 +140,7 @@ fn each_policy_takes_the_clients_that_it_is_for_and_no_others() {
         ("standard", &[nist], false),
         ("standard", &["HostKeyAlgorithms=ecdsa-sha2-nistp256"], true),
         ("compatible", &[nist], true),
-        ("compatible", &[field], true),
+        ("compatible", &[finite_field], true),
         ("compatible", &plain, true),
         ("compatible", &["HostKeyAlgorithms=ssh-rsa"], false),
         ("compatible", &["Ciphers=aes256-cbc"], false),
@@ -147,75 +150,81 @@ fn each_policy_takes_the_clients_that_it_is_for_and_no_others() {
         ("fips-names", &["HostKeyAlgorithms=rsa-sha2-256"], true),
         ("fips-names", &["Ciphers=chacha20-poly1305@openssh.com"], false),
     ] {
-        service.change(&json!({"ssh": {"policy": policy}}));
+        service.update(&json!({"ssh": {"policy": policy}}));
         let mut account = account.clone();
         if policy == "fips-names" {
             account = Account::create(&shared);
             account.key = shared.path(&format!("{}-p256", account.name));
-            keygen(&["-t", "ecdsa", "-N", "", "-f", account.key.to_str().unwrap()]);
-            account.change(
+            ssh_keygen(&["-t", "ecdsa", "-N", "", "-f", account.key.to_str().unwrap()]);
+            account.update(
                 &shared,
                 0,
-                json!({"keys": [crate::support::account::public(&account.key)]}),
+                json!({"keys": [crate::support::account::public_key(&account.key)]}),
             );
         }
-        let found = comes_in(&service.login(&account, 0), options);
-        assert_eq!(found, expected, "{policy}: {options:?}");
+        let accepted = can_log_in(&service.login(&account, 0), options);
+        assert_eq!(accepted, expected, "{policy}: {options:?}");
     }
 }
 
 #[test]
-fn algorithms_are_changed_on_every_node_while_sessions_run() {
-    let shared = shared();
+fn algorithms_change_on_every_node_during_sessions() {
+    let shared = shared_cluster();
     let account = Account::create(&shared);
-    account.plant_long("long", 64 << 20);
+    account.write_sparse_file("long", 64 << 20);
     let mut service = Service::create(&shared, &json!({}));
     let mut readers: Vec<_> = (0..shared.nodes.len())
-        .map(|at| {
+        .map(|node| {
             let mut reader = service
-                .login(&account, at)
-                .talk("slow_get.py", json!({"path": "/long"}));
+                .login(&account, node)
+                .spawn_python("slow_get.py", json!({"path": "/long"}));
             reader.expect("bytes");
             reader
         })
         .collect();
     let only =
         json!({"ssh": {"ciphers": ["aes256-gcm@openssh.com"], "key_exchanges": ["curve25519-sha256@libssh.org"]}});
-    service.change(&only);
-    for at in 0..shared.nodes.len() {
-        let found = audit(&service.login(&account, at));
-        assert_eq!(names(&found, "enc"), ["aes256-gcm@openssh.com"], "node {at}");
+    service.update(&only);
+    for node in 0..shared.nodes.len() {
+        let found = audit(&service.login(&account, node));
+        assert_eq!(names(&found, "enc"), ["aes256-gcm@openssh.com"], "node {node}");
         assert!(names(&found, "kex").contains(&"curve25519-sha256@libssh.org".to_owned()));
         assert!(!names(&found, "kex").contains(&"mlkem768x25519-sha256".to_owned()));
-        assert!(service.login(&account, at).works());
+        assert!(service.login(&account, node).succeeds());
     }
-    for (at, reader) in readers.iter_mut().enumerate() {
+    for (node, reader) in readers.iter_mut().enumerate() {
         let reports = reader.drain();
-        assert!(reports.iter().all(|report| report.get("ended").is_none()), "node {at}");
+        assert!(
+            reports.iter().all(|report| report.get("ended").is_none()),
+            "node {node}"
+        );
         for _ in 0..20 {
             reader.expect("bytes");
         }
     }
-    for (fields, word) in [
+    for (fields, fragment) in [
         (json!({"key_exchanges": ["none"]}), "mlkem768x25519-sha256"),
         (json!({"ciphers": ["3des-cbc"]}), "too weak"),
-        (json!({"policy": "fips-names"}), "leaves nothing"),
+        (json!({"policy": "fips-names"}), "matches no host key"),
         (json!({"macs": ["hmac-sha2-256", "hmac-sha2-256"]}), "twice"),
     ] {
-        let said = service.refused(&json!({"ssh": fields}));
-        assert!(said.contains(word), "{fields}: {said}");
+        let error = service.assert_update_rejected(&json!({"ssh": fields}));
+        assert!(error.contains(fragment), "{fields}: {error}");
     }
-    assert!(service.login(&account, 0).works(), "a refused change changes nothing");
+    assert!(
+        service.login(&account, 0).succeeds(),
+        "a rejected change broke the service"
+    );
 }
 
 #[test]
-fn a_list_of_macs_host_keys_or_signatures_holds_on_every_node_from_the_next_connection_on() {
-    let shared = shared();
+fn algorithm_lists_apply_to_new_connections_on_every_node() {
+    let shared = shared_cluster();
     let mut account = Account::create(&shared);
     let nist = shared.path(&format!("{}-p256", account.name));
-    keygen(&["-t", "ecdsa", "-N", "", "-f", nist.to_str().unwrap()]);
-    let keys = [&account.key, &nist].map(|key| crate::support::account::public(key));
-    account.change(&shared, 0, json!({"keys": keys}));
+    ssh_keygen(&["-t", "ecdsa", "-N", "", "-f", nist.to_str().unwrap()]);
+    let keys = [&account.key, &nist].map(|key| crate::support::account::public_key(key));
+    account.update(&shared, 0, json!({"keys": keys}));
     let mut service = Service::create(&shared, &json!({"host_keys": all_host_keys(&shared)}));
     let identity = format!("IdentityFile={}", nist.display());
     for (list, only, listed, other) in [
@@ -238,55 +247,59 @@ fn a_list_of_macs_host_keys_or_signatures_holds_on_every_node_from_the_next_conn
             "PubkeyAcceptedAlgorithms=ecdsa-sha2-nistp256",
         ),
     ] {
-        // A cipher without a MAC of its own; of both keys the client shows the one whose algorithm it may use.
-        let works = |service: &Service, option, at| {
-            comes_in(&service.login(&account, at), &["Ciphers=aes128-ctr", &identity, option])
+        // Use a non-AEAD cipher so that a MAC is negotiated. Of its two keys, the client offers the one whose algorithm
+        // it may use.
+        let works = |service: &Service, option, node| {
+            can_log_in(
+                &service.login(&account, node),
+                &["Ciphers=aes128-ctr", &identity, option],
+            )
         };
-        service.change(&json!({"ssh": {}}));
-        assert!(works(&service, other, 0), "{other} by the policy");
-        service.change(&json!({"ssh": {list: [only]}}));
-        assert!(works(&service, listed, 0), "{listed}, which is listed");
-        for at in 0..shared.nodes.len() {
+        service.update(&json!({"ssh": {}}));
+        assert!(works(&service, other, 0), "the policy should allow {other}");
+        service.update(&json!({"ssh": {list: [only]}}));
+        assert!(works(&service, listed, 0), "{listed} is listed but was rejected");
+        for node in 0..shared.nodes.len() {
             assert!(
-                !works(&service, other, at),
-                "{other} at node {at}, where only {only} is listed"
+                !works(&service, other, node),
+                "node {node} accepted {other}, but only {only} is listed"
             );
         }
     }
 }
 
 #[test]
-fn a_host_key_that_may_not_be_shown_takes_nothing_from_the_keys_of_users() {
-    let shared = shared();
+fn host_key_algorithms_do_not_restrict_user_keys() {
+    let shared = shared_cluster();
     let mut account = Account::create(&shared);
     account.key = shared.path(&format!("{}-rsa", account.name));
-    keygen(&["-t", "rsa", "-b", "2048", "-N", "", "-f", account.key.to_str().unwrap()]);
-    account.change(
+    ssh_keygen(&["-t", "rsa", "-b", "2048", "-N", "", "-f", account.key.to_str().unwrap()]);
+    account.update(
         &shared,
         0,
-        json!({"keys": [crate::support::account::public(&account.key)]}),
+        json!({"keys": [crate::support::account::public_key(&account.key)]}),
     );
     let fields = json!({"host_keys": all_host_keys(&shared), "ssh": {"host_key_algorithms": ["ssh-ed25519"]}});
     let service = Service::create(&shared, &fields);
     let login = service.login(&account, 0);
-    assert_eq!(shown(&login, "rsa"), None);
-    assert!(comes_in(&login, &[]));
+    assert_eq!(presented_host_key(&login, "rsa"), None);
+    assert!(can_log_in(&login, &[]));
 }
 
 #[test]
-fn a_host_certificate_spares_clients_the_question_for_the_key() {
-    let shared = shared();
+fn host_certificate_satisfies_strict_host_key_checking() {
+    let shared = shared_cluster();
     let account = Account::create(&shared);
-    let public = host_key(&shared, "certified", "ed25519");
+    let public = create_host_key(&shared, "certified", "ed25519");
     let service = Service::create(&shared, &json!({"host_keys": ["certified"]}));
     let file = |name: &str| shared.path(&format!("host-certificate-{name}"));
     let (authority, key) = (file("ca"), file("key.pub"));
-    keygen(&["-t", "ed25519", "-N", "", "-f", authority.to_str().unwrap()]);
+    ssh_keygen(&["-t", "ed25519", "-N", "", "-f", authority.to_str().unwrap()]);
     std::fs::write(&key, format!("{public}\n")).unwrap();
     let login = service.login(&account, 2);
     let sign = |kind: &[&str], name: &str| {
         let signer = ["-s", authority.to_str().unwrap(), "-I", "nodes", "-n", name];
-        keygen(&[&signer, &["-V", "-1d:+1d"][..], kind, &[key.to_str().unwrap()]].concat());
+        ssh_keygen(&[&signer, &["-V", "-1d:+1d"][..], kind, &[key.to_str().unwrap()]].concat());
         std::fs::read_to_string(file("key-cert.pub")).unwrap()
     };
     let path = "/api/v1/host-keys/certified?wait=enforced&timeout=10s";
@@ -295,152 +308,166 @@ fn a_host_certificate_spares_clients_the_question_for_the_key() {
         shared.api(1).put(path, &spec)
     };
     let known = file("known");
-    let authority_line = crate::support::account::public(&authority);
+    let authority_line = crate::support::account::public_key(&authority);
     std::fs::write(&known, format!("@cert-authority * {authority_line}\n")).unwrap();
     let known = format!("UserKnownHostsFile={}", known.display());
-    let strictly = || process::run(login.sftp_with(&["StrictHostKeyChecking=yes", &known], None), b"pwd\n");
-    strictly().refused();
-    for (certificate, word) in [
-        (sign(&[], &account.name), "user's certificate"),
-        ("ssh-ed25519 AAAA".to_owned(), "no OpenSSH certificate"),
+    let connect_strictly = || process::run(login.sftp_with(&["StrictHostKeyChecking=yes", &known], None), b"pwd\n");
+    connect_strictly().assert_failed();
+    for (certificate, fragment) in [
+        (sign(&[], &account.name), "is a user certificate"),
+        ("ssh-ed25519 AAAA".to_owned(), "not an OpenSSH certificate"),
         (sign(&["-h", "-V", "+1d:+2d"], "node"), "not valid yet"),
         (
             sign(&["-h", "-O", "critical:odd@example.org=1"], "node"),
             "critical options",
         ),
     ] {
-        let said = put(&certificate).problem(&[400, 422]).json().to_string();
-        assert!(said.contains(word), "{said}");
+        let error = put(&certificate).assert_problem(&[400, 422]).json().to_string();
+        assert!(error.contains(fragment), "{error}");
     }
-    put(&sign(&["-h"], &login.server.ip().to_string())).enforced();
-    strictly().ok();
-    let shown = shared.api(0).get("/api/v1/host-keys/certified").ok().json();
-    assert_eq!(shown["spec"]["public"], public.as_str(), "the key stayed");
-    put(&sign(&["-h"], "elsewhere.example.org")).enforced();
-    strictly().refused();
+    put(&sign(&["-h"], &login.server.ip().to_string())).assert_enforced();
+    connect_strictly().assert_ok();
+    let object = shared.api(0).get("/api/v1/host-keys/certified").assert_ok().json();
+    assert_eq!(object["spec"]["public"], public.as_str(), "the host key changed");
+    put(&sign(&["-h"], "elsewhere.example.org")).assert_enforced();
+    connect_strictly().assert_failed();
 }
 
-/// The `algorithm base64` that a client sees when it asks for one algorithm.
-fn shown(login: &Login, algorithm: &str) -> Option<String> {
+/// Returns the host key, as `algorithm base64`, that the server presents to a client that requests `algorithm`.
+fn presented_host_key(login: &Login, algorithm: &str) -> Option<String> {
     let mut command = process::command("ssh-keyscan");
     command.args(["-T", "10", "-t", algorithm, "-p", &login.server.port().to_string()]);
     command.arg(login.server.ip().to_string());
-    let out = process::run(command, b"").out;
+    let out = process::run(command, b"").stdout;
     let line = out.lines().find(|line| !line.starts_with('#'))?;
     line.split_once(' ').map(|(_, key)| key.to_owned())
 }
 
 #[test]
-fn host_keys_of_several_kinds_stand_side_by_side_while_clients_move_from_one_to_the_other() {
-    let shared = shared();
+fn host_keys_of_different_types_overlap_during_rotation() {
+    let shared = shared_cluster();
     let account = Account::create(&shared);
     let (old, new) = (
-        host_key(&shared, "overlap-old", "ecdsa-nistp384"),
-        host_key(&shared, "overlap-new", "ed25519"),
+        create_host_key(&shared, "overlap-old", "ecdsa-nistp384"),
+        create_host_key(&shared, "overlap-new", "ed25519"),
     );
     let mut service = Service::create(&shared, &json!({"host_keys": ["overlap-old"]}));
     let login = service.login(&account, 1);
-    assert_eq!(shown(&login, "ecdsa").as_ref(), Some(&old));
-    assert_eq!(shown(&login, "ed25519"), None);
-    service.change(&json!({"host_keys": ["overlap-new", "overlap-old"]}));
+    assert_eq!(presented_host_key(&login, "ecdsa").as_ref(), Some(&old));
+    assert_eq!(presented_host_key(&login, "ed25519"), None);
+    service.update(&json!({"host_keys": ["overlap-new", "overlap-old"]}));
     assert_eq!(
-        (shown(&login, "ecdsa"), shown(&login, "ed25519")),
+        (
+            presented_host_key(&login, "ecdsa"),
+            presented_host_key(&login, "ed25519")
+        ),
         (Some(old), Some(new))
     );
-    service.change(&json!({"host_keys": ["overlap-new"]}));
-    assert_eq!(shown(&login, "ecdsa"), None);
-    assert!(login.works());
+    service.update(&json!({"host_keys": ["overlap-new"]}));
+    assert_eq!(presented_host_key(&login, "ecdsa"), None);
+    assert!(login.succeeds());
 }
 
 #[test]
-fn a_host_key_gives_way_to_one_of_its_own_kind_and_no_client_that_was_told_is_shut_out() {
-    let shared = shared();
+fn same_type_host_key_rotation_keeps_updated_clients_working() {
+    let shared = shared_cluster();
     let account = Account::create(&shared);
-    let [old, new] = ["outgoing", "incoming"].map(|name| host_key(&shared, name, "ed25519"));
+    let [old, new] = ["outgoing", "incoming"].map(|name| create_host_key(&shared, name, "ed25519"));
     let file = |name: &str| shared.path(&format!("rotation-{name}")).display().to_string();
     let (authority, key) = (file("ca"), file("key.pub"));
-    keygen(&["-t", "ed25519", "-N", "", "-f", &authority]);
+    ssh_keygen(&["-t", "ed25519", "-N", "", "-f", &authority]);
     std::fs::write(&key, &new).unwrap();
     let hosts: Vec<_> = shared.nodes.iter().map(|node| node.address.to_string()).collect();
-    keygen(&["-s", &authority, "-h", "-I", "nodes", "-n", &hosts.join(","), &key]);
+    ssh_keygen(&["-s", &authority, "-h", "-I", "nodes", "-n", &hosts.join(","), &key]);
     let certificate = std::fs::read_to_string(file("key-cert.pub")).unwrap();
     let spec = json!({"algorithm": "ed25519", "certificate": certificate});
     let path = "/api/v1/host-keys/incoming?wait=enforced&timeout=10s";
-    shared.api(1).put(path, &spec).enforced();
-    let authority = crate::support::account::public(authority.as_ref());
-    // By what they know.
+    shared.api(1).put(path, &spec).assert_enforced();
+    let authority = crate::support::account::public_key(authority.as_ref());
+    // Each client's name and `known_hosts` contents.
     let clients = [
         ("old", format!("* {old}\n")),
         ("both", format!("* {old}\n* {new}\n")),
         ("authority", format!("@cert-authority * {authority}\n")),
     ];
     let mut service = Service::create(&shared, &json!({"host_keys": ["outgoing"]}));
-    let steps: [(&[&str], &[&str]); 3] = [
+    let stages: [(&[&str], &[&str]); 3] = [
         (&["outgoing"], &["old", "both"]),
         (&["outgoing", "incoming"], &["old", "both"]),
         (&["incoming", "outgoing"], &["both", "authority"]),
     ];
-    for (at, (shown, let_in)) in steps.into_iter().enumerate() {
-        service.change(&json!({"host_keys": shown}));
+    for (node, (key_names, accepted)) in stages.into_iter().enumerate() {
+        service.update(&json!({"host_keys": key_names}));
         for (client, known) in &clients {
             std::fs::write(file("known"), known).unwrap();
             let known = format!("UserKnownHostsFile={}", file("known"));
             let command = service
-                .login(&account, at)
+                .login(&account, node)
                 .sftp_with(&["StrictHostKeyChecking=yes", &known], None);
-            let done = process::run(command, b"pwd\n");
+            let output = process::run(command, b"pwd\n");
             assert_eq!(
-                done.status.success(),
-                let_in.contains(client),
-                "{shown:?}, {client}: {}",
-                done.err
+                output.status.success(),
+                accepted.contains(client),
+                "{key_names:?}, {client}: {}",
+                output.stderr
             );
         }
     }
 }
 
-/// How often keys were agreed while OpenSSH ran these commands.
-fn agreements(login: &Login, commands: &str, option: &str) -> usize {
+/// Returns the number of key exchanges that occur while OpenSSH runs `commands`.
+fn count_key_exchanges(login: &Login, commands: &str, option: &str) -> usize {
     let command = login.sftp_with(&["LogLevel=DEBUG1", option], None);
-    let done = process::run(command, commands.as_bytes()).ok();
-    done.err.matches("SSH2_MSG_KEXINIT received").count()
+    let output = process::run(command, commands.as_bytes()).assert_ok();
+    output.stderr.matches("SSH2_MSG_KEXINIT received").count()
 }
 
 #[test]
-fn keys_are_agreed_anew_when_the_service_or_the_client_says_so_and_no_byte_is_lost() {
-    let shared = shared();
+fn rekeying_by_server_or_client_loses_no_data() {
+    let shared = shared_cluster();
     let account = Account::create(&shared);
-    let content = noise(9, 24 << 20);
-    let (up, down) = (account.plant_outside(&shared, "up", &content), shared.path("rekeyed"));
-    let commands = format!("put {} /rekeyed\nget /rekeyed {}\n", up.display(), down.display());
+    let content = random_bytes(9, 24 << 20);
+    let (upload, download) = (
+        account.write_local_file(&shared, "up", &content),
+        shared.path("rekeyed"),
+    );
+    let commands = format!(
+        "put {} /rekeyed\nget /rekeyed {}\n",
+        upload.display(),
+        download.display()
+    );
     let mut service = Service::create(&shared, &json!({"ssh": {"rekey_size": 1 << 20}}));
-    let by_service = agreements(&service.login(&account, 0), &commands, "RekeyLimit=default");
+    let by_service = count_key_exchanges(&service.login(&account, 0), &commands, "RekeyLimit=default");
     assert!(by_service > 20, "{by_service}");
-    assert!(std::fs::read(&down).unwrap() == content);
-    service.change(&json!({"ssh": {}}));
-    let once = agreements(&service.login(&account, 1), &commands, "RekeyLimit=default");
+    assert!(std::fs::read(&download).unwrap() == content);
+    service.update(&json!({"ssh": {}}));
+    let once = count_key_exchanges(&service.login(&account, 1), &commands, "RekeyLimit=default");
     assert_eq!(once, 1);
-    service.change(&json!({"ssh": {"rekey_interval": "10s"}}));
-    let by_time = agreements(&service.login(&account, 0), "!sleep 12\npwd\n", "RekeyLimit=default");
+    service.update(&json!({"ssh": {"rekey_interval": "10s"}}));
+    let by_time = count_key_exchanges(&service.login(&account, 0), "!sleep 12\npwd\n", "RekeyLimit=default");
     assert_eq!(by_time, 2);
-    service.change(&json!({"ssh": {}}));
-    let by_client = agreements(&service.login(&account, 2), &commands, "RekeyLimit=1M");
+    service.update(&json!({"ssh": {}}));
+    let by_client = count_key_exchanges(&service.login(&account, 2), &commands, "RekeyLimit=1M");
     assert!(by_client > 20, "{by_client}");
-    assert!(std::fs::read(&down).unwrap() == content);
+    assert!(std::fs::read(&download).unwrap() == content);
 }
 
 #[test]
-fn a_banner_is_shown_from_the_next_connection_on() {
-    let shared = shared();
+fn banner_change_applies_to_next_connection() {
+    let shared = shared_cluster();
     let account = Account::create(&shared);
     let mut service = Service::create(&shared, &json!({}));
     for text in ["", "Welcome aboard.\nAll is recorded.", "Aboard again."] {
-        service.change(&json!({"banner": text}));
+        service.update(&json!({"banner": text}));
         let login = service.login(&account, 0);
-        let done = process::run(login.sftp_with(&["LogLevel=INFO"], None), b"pwd\n").ok();
+        let output = process::run(login.sftp_with(&["LogLevel=INFO"], None), b"pwd\n").assert_ok();
         for line in text.lines() {
-            assert!(done.err.contains(line), "{line}: {}", done.err);
+            assert!(output.stderr.contains(line), "{line}: {}", output.stderr);
         }
-        assert!(!text.is_empty() || !done.err.contains("board"), "{}", done.err);
+        assert!(
+            !text.is_empty() || !output.stderr.contains("board"),
+            "{}",
+            output.stderr
+        );
     }
 }

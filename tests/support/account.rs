@@ -1,4 +1,4 @@
-//! Accounts for tests: each with a password, a key and a home of its own.
+//! Test accounts, each with a password, an SSH key and its own home.
 
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
@@ -9,101 +9,101 @@ use serde_json::{Value, json};
 use super::Cluster;
 use super::process;
 
-/// An account and all that proves it.
+/// A test account and its credentials.
 #[derive(Clone)]
 pub struct Account {
-    /// Its name.
+    /// Account name.
     pub name: String,
-    /// Its password.
+    /// Plaintext password.
     pub password: String,
-    /// The file of its private key, in OpenSSH's form.
+    /// Path of the private key, in OpenSSH format.
     pub key: PathBuf,
-    /// What the cluster was told.
+    /// Spec that is sent to the admin API.
     pub spec: Value,
-    /// Its home on the storage.
+    /// Path of the home folder on disk.
     pub home: PathBuf,
 }
 
-/// Two key pairs for all tests of this process: making one takes a while.
+/// Two key pairs shared by all tests in this process, because generating one is slow.
 static KEYS: LazyLock<(tempfile::TempDir, [PathBuf; 2])> = LazyLock::new(|| {
-    let folder = super::folder();
+    let folder = super::temp_dir();
     let keys = ["first", "second"].map(|name| {
         let key = folder.path().join(name);
         let mut command = process::command("ssh-keygen");
         command
             .args(["-q", "-t", "ed25519", "-N", "", "-C", name, "-f"])
             .arg(&key);
-        process::run(command, b"").ok();
+        process::run(command, b"").assert_ok();
         key
     });
     (folder, keys)
 });
 
-/// The private key's file of one of two key pairs (0 or 1).
-pub fn key(number: usize) -> &'static Path {
+/// Returns the private key path of shared key pair 0 or 1.
+pub fn test_key(number: usize) -> &'static Path {
     &KEYS.1[number]
 }
 
-/// The line of its public half.
-pub fn public(key: &Path) -> String {
+/// Returns the OpenSSH public key line for the private key at `key`.
+pub fn public_key(key: &Path) -> String {
     let file = key.with_extension("pub");
     std::fs::read_to_string(file).unwrap().trim().to_owned()
 }
 
-static COUNT: AtomicU32 = AtomicU32::new(0);
+static NEXT_ID: AtomicU32 = AtomicU32::new(0);
 
 impl Account {
-    /// A new name with what would let it in; the cluster does not know it yet.
+    /// Builds an account with a unique name and credentials, without creating it in the cluster.
     pub fn new(cluster: &Cluster) -> Self {
-        let name = format!("acct-{}", COUNT.fetch_add(1, Ordering::Relaxed));
+        let name = format!("acct-{}", NEXT_ID.fetch_add(1, Ordering::Relaxed));
         let password = format!("pw of {name} \u{e9}");
         let spec = json!({
             "enabled": true,
             "password": password,
-            "keys": [{"key": public(key(0))}],
+            "keys": [{"key": public_key(test_key(0))}],
             "home": {"storage": "files", "folder": format!("/{name}")},
         });
         Self {
             home: cluster.path("files").join(&name),
-            key: key(0).to_owned(),
+            key: test_key(0).to_owned(),
             name,
             password,
             spec,
         }
     }
 
-    /// A new account, known and enforced on every node.
+    /// Creates an account and waits until every node enforces it.
     pub fn create(cluster: &Cluster) -> Self {
         let account = Self::new(cluster);
-        account.tell(cluster, 0);
+        account.put(cluster, 0);
         account
     }
 
-    /// Where the API has it.
-    pub fn path(&self) -> String {
+    /// Returns the account's path in the admin API.
+    pub fn api_path(&self) -> String {
         format!("/api/v1/accounts/{}", self.name)
     }
 
-    /// Tells node `at` what the account is to be, and waits until every node enforces it.
+    /// Sends the spec to `node` and waits until every node enforces it.
     #[track_caller]
-    pub fn tell(&self, cluster: &Cluster, at: usize) -> super::Answer {
-        let path = format!("{}?wait=enforced&timeout=10s", self.path());
-        cluster.api(at).put(&path, &self.spec).enforced()
+    pub fn put(&self, cluster: &Cluster, node: usize) -> super::ApiResponse {
+        let path = format!("{}?wait=enforced&timeout=10s", self.api_path());
+        cluster.api(node).put(&path, &self.spec).assert_enforced()
     }
 
-    /// Changes fields of the account through node `at`, and waits until every node enforces it. The password stays
-    /// unless it is among them.
+    /// Updates `fields` through `node` and waits until every node enforces the change. The password is unchanged unless
+    /// `fields` includes it.
     #[track_caller]
-    pub fn change(&mut self, cluster: &Cluster, at: usize, fields: Value) -> super::Answer {
+    pub fn update(&mut self, cluster: &Cluster, node: usize, fields: Value) -> super::ApiResponse {
         self.merge(fields);
-        self.tell(cluster, at)
+        self.put(cluster, node)
     }
 
-    /// Changes fields of the account through node `at`, without waiting for anything but the commit.
+    /// Updates `fields` through `node` and returns once the change is committed, possibly before it is enforced.
     #[track_caller]
-    pub fn commit(&mut self, cluster: &Cluster, at: usize, fields: Value) -> super::Answer {
+    pub fn update_no_wait(&mut self, cluster: &Cluster, node: usize, fields: Value) -> super::ApiResponse {
         self.merge(fields);
-        cluster.api(at).put(&self.path(), &self.spec).ok()
+        cluster.api(node).put(&self.api_path(), &self.spec).assert_ok()
     }
 
     fn merge(&mut self, fields: Value) {
@@ -114,68 +114,70 @@ impl Account {
         }
     }
 
-    /// Writes a file into its home, past the product, and gives its path there.
-    pub fn plant(&self, name: &str, content: &[u8]) -> PathBuf {
+    /// Writes a file directly into the home folder, bypassing the server, and returns its path on disk.
+    pub fn write_file(&self, name: &str, content: &[u8]) -> PathBuf {
         std::fs::create_dir_all(&self.home).unwrap();
         let path = self.home.join(name);
         std::fs::write(&path, content).unwrap();
         path
     }
 
-    /// Makes a file of so many zeros in its home, past the product, for who reads on and on and looks at no byte: it is a
-    /// hole, which costs neither the time to make its content nor the disk that the nodes sync to.
-    pub fn plant_long(&self, name: &str, bytes: u64) {
+    /// Creates a sparse file of `bytes` zeros directly in the home folder.
+    ///
+    /// Use this for long downloads whose content is not checked. It is instant and puts no load on the disk that the
+    /// nodes sync to.
+    pub fn write_sparse_file(&self, name: &str, bytes: u64) {
         std::fs::create_dir_all(&self.home).unwrap();
         let file = std::fs::File::create(self.home.join(name)).unwrap();
         file.set_len(bytes).unwrap();
     }
 
-    /// Writes a file next to the storages, as a client's own, and gives its path.
-    pub fn plant_outside(&self, cluster: &Cluster, name: &str, content: &[u8]) -> PathBuf {
+    /// Writes a client-side file outside the storages and returns its path.
+    pub fn write_local_file(&self, cluster: &Cluster, name: &str, content: &[u8]) -> PathBuf {
         let path = cluster.path(&format!("{}-{name}", self.name));
         std::fs::write(&path, content).unwrap();
         path
     }
 
-    /// Waits until node `at` lists no session of this account.
+    /// Waits until `node` lists no session of this account.
     ///
     /// A closed session stays listed until its connection has been torn down, which the client can notice first.
-    pub fn await_no_sessions(&self, cluster: &Cluster, at: usize) {
+    pub fn await_no_sessions(&self, cluster: &Cluster, node: usize) {
         super::eventually("all sessions are closed", super::limits::ENFORCED, || {
-            let sessions = self.sessions(cluster, at);
+            let sessions = self.sessions(cluster, node);
             if sessions.is_empty() {
                 Ok(())
             } else {
-                Err(format!("node {at} still lists {sessions:?}"))
+                Err(format!("node {node} still lists {sessions:?}"))
             }
         });
     }
 
-    /// Sessions of this account that node `at` knows of, on all nodes.
-    pub fn sessions(&self, cluster: &Cluster, at: usize) -> Vec<Value> {
-        let list = cluster.api(at).get("/api/v1/sessions").ok().json();
-        let mut accounts = Vec::new();
-        sessions_in(&list, &mut accounts);
-        accounts
+    /// Returns this account's sessions on all nodes, as listed by `node`.
+    pub fn sessions(&self, cluster: &Cluster, node: usize) -> Vec<Value> {
+        let list = cluster.api(node).get("/api/v1/sessions").assert_ok().json();
+        let mut all_sessions = Vec::new();
+        collect_sessions(&list, &mut all_sessions);
+        all_sessions
             .into_iter()
             .filter(|session| session["account"] == self.name.as_str())
             .collect()
     }
 }
 
-fn sessions_in(value: &Value, found: &mut Vec<Value>) {
+fn collect_sessions(value: &Value, found: &mut Vec<Value>) {
     match value {
         Value::Object(fields) if fields.contains_key("account") && fields.contains_key("id") => {
             found.push(value.clone());
         }
-        Value::Object(fields) => fields.values().for_each(|field| sessions_in(field, found)),
-        Value::Array(items) => items.iter().for_each(|item| sessions_in(item, found)),
+        Value::Object(fields) => fields.values().for_each(|field| collect_sessions(field, found)),
+        Value::Array(items) => items.iter().for_each(|item| collect_sessions(item, found)),
         _ => {}
     }
 }
 
-/// Bytes that do not compress and do not repeat, the same for the same `seed`.
-pub fn noise(seed: u64, length: usize) -> Vec<u8> {
+/// Returns incompressible pseudo-random bytes that are determined by `seed`.
+pub fn random_bytes(seed: u64, length: usize) -> Vec<u8> {
     let mut state = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1;
     let mut bytes = Vec::with_capacity(length + 8);
     while bytes.len() < length {

@@ -1,6 +1,4 @@
-//! A real browser, driven over the DevTools protocol through two pipes.
-//!
-//! What a page must show is left to the tests.
+//! Drives headless Chromium with the DevTools protocol over a pair of pipes.
 
 use std::fs::File;
 use std::io::{BufRead, BufReader, Write};
@@ -14,13 +12,13 @@ use serde_json::{Value, json};
 use super::limits;
 use super::process::{self, Process};
 
-/// How long a page may take for anything.
-const PATIENCE: Duration = Duration::from_secs(30);
+/// Timeout for any wait on the page.
+const PAGE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// How often Tab is pressed on the way to anything.
-const STOPS_MAX: usize = 60;
+/// Maximum number of Tab presses to reach an element.
+const MAX_TAB_STOPS: usize = 60;
 
-/// Keys that are held, as the protocol counts them.
+/// Modifier key bits of the DevTools protocol.
 const CONTROL: u8 = 2;
 const SHIFT: u8 = 8;
 
@@ -28,7 +26,7 @@ const SHIFT: u8 = 8;
 pub struct Browser {
     messages: mpsc::Receiver<Value>,
     commands: File,
-    number: u64,
+    last_id: u64,
     session: String,
     events: Vec<Value>,
     _process: Process,
@@ -36,21 +34,21 @@ pub struct Browser {
 }
 
 impl Browser {
-    /// Starts it with an empty page; `rules` say which names lead where, as Chromium's `host-resolver-rules` do.
+    /// Starts the browser with a blank page. `rules` is passed to Chromium's `--host-resolver-rules`.
     pub fn start(rules: &str) -> Self {
-        let folder = super::folder();
+        let folder = super::temp_dir();
         let path = |name: &str| folder.path().join(name).display().to_string();
-        let (commands, answers) = (path("commands"), path("answers"));
-        for fifo in [&commands, &answers] {
+        let (commands, responses) = (path("commands"), path("answers"));
+        for fifo in [&commands, &responses] {
             let mut command = process::command("mkfifo");
             command.arg(fifo);
-            process::run(command, b"").ok();
+            process::run(command, b"").assert_ok();
         }
         let mut command = process::command("sh");
-        let line = "commands=$1 answers=$2; shift 2; exec chromium \"$@\" 3<\"$commands\" 4>\"$answers\"";
+        let script = "commands=$1 answers=$2; shift 2; exec chromium \"$@\" 3<\"$commands\" 4>\"$answers\"";
         command
             .env("HOME", folder.path())
-            .args(["-c", line, "sh", &commands, &answers])
+            .args(["-c", script, "sh", &commands, &responses])
             .args([
                 "--headless=new",
                 "--no-sandbox",
@@ -64,19 +62,19 @@ impl Browser {
             ])
             .arg(format!("--user-data-dir={}", path("profile")))
             .arg(format!("--host-resolver-rules={rules}"))
-            // The nodes' certificate is self-signed, as on an appliance's first day.
+            // The nodes use a self-signed certificate, as in a new installation.
             .arg("--ignore-certificate-errors")
             .arg("about:blank");
         let process = Process::start("chromium", command, &folder.path().join("log"));
-        // Each side waits for the other to open the pipe.
+        // Opening a FIFO blocks until the other side opens it too.
         let commands = File::options().write(true).open(commands).unwrap();
-        let answers = BufReader::new(File::open(answers).unwrap());
+        let responses = BufReader::new(File::open(responses).unwrap());
         let (sender, messages) = mpsc::channel();
-        std::thread::spawn(move || read(answers, &sender));
+        std::thread::spawn(move || read_messages(responses, &sender));
         let mut browser = Self {
             messages,
             commands,
-            number: 0,
+            last_id: 0,
             session: String::new(),
             events: Vec::new(),
             _process: process,
@@ -96,82 +94,82 @@ impl Browser {
         }
     }
 
-    /// One command; its answer, or a panic with what the browser says of it.
+    /// Sends a DevTools command and returns its result. Panics if the browser reports an error.
     #[track_caller]
-    pub fn command(&mut self, method: &str, parameters: Value) -> Value {
-        self.number += 1;
-        let mut message = json!({"id": self.number, "method": method, "params": parameters});
-        let of_page = !method.starts_with("Target.") && !method.starts_with("Browser.");
-        if !self.session.is_empty() && of_page {
+    pub fn command(&mut self, method: &str, params: Value) -> Value {
+        self.last_id += 1;
+        let mut message = json!({"id": self.last_id, "method": method, "params": params});
+        let is_page_command = !method.starts_with("Target.") && !method.starts_with("Browser.");
+        if !self.session.is_empty() && is_page_command {
             message["sessionId"] = json!(self.session);
         }
         self.commands.write_all(message.to_string().as_bytes()).unwrap();
         self.commands.write_all(&[0]).unwrap();
-        let end = Instant::now() + limits::CLIENT;
+        let deadline = Instant::now() + limits::CLIENT;
         loop {
-            let left = end.saturating_duration_since(Instant::now());
-            let Ok(answer) = self.messages.recv_timeout(left) else {
-                panic!("{method}: the browser does not answer");
+            let remaining = deadline.saturating_duration_since(Instant::now());
+            let Ok(response) = self.messages.recv_timeout(remaining) else {
+                panic!("{method}: no response from the browser");
             };
-            if answer["id"] == json!(self.number) {
-                assert!(answer["error"].is_null(), "{method}: {}", answer["error"]);
-                return answer["result"].clone();
+            if response["id"] == json!(self.last_id) {
+                assert!(response["error"].is_null(), "{method}: {}", response["error"]);
+                return response["result"].clone();
             }
-            self.events.push(answer);
+            self.events.push(response);
         }
     }
 
-    /// The value of an expression, awaited.
+    /// Evaluates a JavaScript expression and returns its value, awaiting it if it is a promise.
     #[track_caller]
-    pub fn value(&mut self, expression: &str) -> Value {
-        let parameters = json!({
+    pub fn evaluate(&mut self, expression: &str) -> Value {
+        let params = json!({
             "expression": expression, "awaitPromise": true, "returnByValue": true, "userGesture": true,
         });
-        let answer = self.command("Runtime.evaluate", parameters);
-        let failed = &answer["exceptionDetails"];
-        assert!(failed.is_null(), "{expression}: {failed}");
-        answer["result"]["value"].clone()
+        let response = self.command("Runtime.evaluate", params);
+        let exception = &response["exceptionDetails"];
+        assert!(exception.is_null(), "{expression}: {exception}");
+        response["result"]["value"].clone()
     }
 
-    /// Waits until an expression is true.
+    /// Waits until a JavaScript expression is truthy.
     #[track_caller]
-    pub fn until(&mut self, expression: &str) {
-        let begun = Instant::now();
+    pub fn wait_until(&mut self, expression: &str) {
+        let start = Instant::now();
         loop {
-            // While a page is left there is nothing to ask.
+            // The expression can throw during a navigation.
             let guarded =
                 format!("(() => {{ try {{ return Boolean({expression}) }} catch (e) {{ return false }} }})()");
-            let parameters = json!({"expression": guarded, "returnByValue": true});
-            if self.command("Runtime.evaluate", parameters)["result"]["value"] == json!(true) {
+            let params = json!({"expression": guarded, "returnByValue": true});
+            if self.command("Runtime.evaluate", params)["result"]["value"] == json!(true) {
                 return;
             }
-            if begun.elapsed() > PATIENCE {
-                let text = self.value("document.body.innerText");
-                panic!("not within {PATIENCE:?}: {expression}; the page: {text}");
+            if start.elapsed() > PAGE_TIMEOUT {
+                let text = self.evaluate("document.body.innerText");
+                panic!("timed out after {PAGE_TIMEOUT:?} waiting for: {expression}; page text: {text}");
             }
-            std::thread::sleep(limits::POLL);
+            std::thread::sleep(limits::POLL_INTERVAL);
         }
     }
 
-    /// Goes to a page and waits for it.
+    /// Navigates to `url` and waits for the page to load.
     #[track_caller]
-    pub fn go(&mut self, url: &str) {
-        // The page that is left may have the same address.
-        self.value("window.isLeft = true");
+    pub fn navigate(&mut self, url: &str) {
+        // Mark the current page, because it may have the same URL as the new one.
+        self.evaluate("window.isLeft = true");
         self.command("Page.navigate", json!({"url": url}));
-        self.until(&format!(
+        self.wait_until(&format!(
             "!window.isLeft && location.href.startsWith({}) && document.readyState === 'complete'",
             json!(url)
         ));
     }
 
-    /// Clicks on what a selector finds, with the mouse where it is.
+    /// Clicks the element that matches `selector`, using real mouse events at its position.
     #[track_caller]
     pub fn click(&mut self, selector: &str) {
         self.click_with(selector, 0);
     }
 
-    /// The same with the shift key held.
+    /// Like [`click`](Self::click), with Shift held down.
     #[track_caller]
     pub fn shift_click(&mut self, selector: &str) {
         self.click_with(selector, SHIFT);
@@ -180,41 +178,41 @@ impl Browser {
     #[track_caller]
     fn click_with(&mut self, selector: &str, modifiers: u8) {
         let selector = json!(selector);
-        self.until(&format!("document.querySelector({selector})?.offsetParent !== null || document.querySelector({selector})?.checkVisibility()"));
-        let place = self.value(&format!(
+        self.wait_until(&format!("document.querySelector({selector})?.offsetParent !== null || document.querySelector({selector})?.checkVisibility()"));
+        let position = self.evaluate(&format!(
             "(() => {{ const e = document.querySelector({selector}); e.scrollIntoView({{block: 'center'}}); \
              const r = e.getBoundingClientRect(); return [r.x + Math.min(r.width / 2, 30), r.y + r.height / 2]; }})()"
         ));
-        for what in ["mousePressed", "mouseReleased"] {
-            let parameters = json!({
-                "type": what, "x": place[0], "y": place[1], "button": "left", "clickCount": 1, "modifiers": modifiers,
+        for event_type in ["mousePressed", "mouseReleased"] {
+            let params = json!({
+                "type": event_type, "x": position[0], "y": position[1], "button": "left", "clickCount": 1, "modifiers": modifiers,
             });
-            self.command("Input.dispatchMouseEvent", parameters);
+            self.command("Input.dispatchMouseEvent", params);
         }
     }
 
-    /// Types text where the focus is.
-    pub fn write(&mut self, text: &str) {
+    /// Types `text` into the focused element.
+    pub fn type_text(&mut self, text: &str) {
         self.command("Input.insertText", json!({"text": text}));
     }
 
-    /// Presses a key that has a name.
+    /// Presses a named key, such as `Enter`. `code` is its Windows virtual key code.
     pub fn press(&mut self, key: &str, code: u32) {
         self.press_with(key, code, 0);
     }
 
-    /// The same with the control key held.
+    /// Like [`press`](Self::press), with Control held down.
     pub fn press_with_control(&mut self, key: &str, code: u32) {
         self.press_with(key, code, CONTROL);
     }
 
-    /// Goes on by Tab until what a selector finds has the focus.
+    /// Presses Tab until the element that matches `selector` has the focus.
     #[track_caller]
     pub fn tab_to(&mut self, selector: &str) {
         self.tab_with(selector, 0);
     }
 
-    /// The same backwards.
+    /// Like [`tab_to`](Self::tab_to), with Shift+Tab.
     #[track_caller]
     pub fn tab_back_to(&mut self, selector: &str) {
         self.tab_with(selector, SHIFT);
@@ -222,79 +220,79 @@ impl Browser {
 
     #[track_caller]
     fn tab_with(&mut self, selector: &str, modifiers: u8) {
-        let is_there = format!("document.activeElement.matches({})", json!(selector));
-        for _ in 0..STOPS_MAX {
-            if self.value(&is_there) == json!(true) {
+        let has_focus = format!("document.activeElement.matches({})", json!(selector));
+        for _ in 0..MAX_TAB_STOPS {
+            if self.evaluate(&has_focus) == json!(true) {
                 return;
             }
             self.press_with("Tab", 9, modifiers);
         }
-        panic!("Tab does not lead to {selector}");
+        panic!("{selector} is not reachable with Tab");
     }
 
     fn press_with(&mut self, key: &str, code: u32, modifiers: u8) {
-        for what in ["keyDown", "keyUp"] {
-            let mut parameters = json!({
-                "type": what, "key": key, "code": key, "windowsVirtualKeyCode": code, "modifiers": modifiers,
+        for event_type in ["keyDown", "keyUp"] {
+            let mut params = json!({
+                "type": event_type, "key": key, "code": key, "windowsVirtualKeyCode": code, "modifiers": modifiers,
             });
-            if key == "Enter" && what == "keyDown" {
-                parameters["text"] = json!("\r");
+            if key == "Enter" && event_type == "keyDown" {
+                params["text"] = json!("\r");
             }
-            self.command("Input.dispatchKeyEvent", parameters);
+            self.command("Input.dispatchKeyEvent", params);
         }
     }
 
-    /// Drops files or folders in the middle of the page.
+    /// Drags files or folders onto the middle of the page.
     pub fn drop_files(&mut self, paths: &[&Path]) {
         let files: Vec<_> = paths.iter().map(|path| path.display().to_string()).collect();
-        for what in ["dragEnter", "dragOver", "drop"] {
+        for event_type in ["dragEnter", "dragOver", "drop"] {
             let data = json!({"items": [], "files": files, "dragOperationsMask": 1});
             self.command(
                 "Input.dispatchDragEvent",
-                json!({"type": what, "x": 400, "y": 400, "data": data}),
+                json!({"type": event_type, "x": 400, "y": 400, "data": data}),
             );
         }
     }
 
-    /// Clicks on a button that asks for files, and picks these, or a folder.
+    /// Clicks a button that opens the file chooser, and selects `paths` (files, or one folder).
     #[track_caller]
     pub fn pick_files(&mut self, selector: &str, paths: &[&Path]) {
-        self.pick_files_by(paths, |browser| browser.click(selector));
+        self.pick_files_with(paths, |browser| browser.click(selector));
     }
 
-    /// Does something that asks for files, and picks these, or a folder.
+    /// Runs `open_chooser`, which must open the file chooser, and selects `paths` (files, or one folder).
     #[track_caller]
-    pub fn pick_files_by(&mut self, paths: &[&Path], ask: impl FnOnce(&mut Self)) {
+    pub fn pick_files_with(&mut self, paths: &[&Path], open_chooser: impl FnOnce(&mut Self)) {
         self.command("Page.setInterceptFileChooserDialog", json!({"enabled": true}));
-        ask(self);
-        let asked = self.event("Page.fileChooserOpened");
+        open_chooser(self);
+        let chooser = self.wait_for_event("Page.fileChooserOpened");
         let files: Vec<_> = paths.iter().map(|path| path.display().to_string()).collect();
-        let picked = json!({"files": files, "backendNodeId": asked["backendNodeId"]});
+        let picked = json!({"files": files, "backendNodeId": chooser["backendNodeId"]});
         self.command("DOM.setFileInputFiles", picked);
     }
 
-    /// From now on downloads come into this folder.
-    pub fn download_into(&mut self, folder: &Path) {
-        let into = json!({"behavior": "allow", "downloadPath": folder});
-        self.command("Browser.setDownloadBehavior", into);
+    /// Saves all further downloads in `folder`.
+    pub fn set_download_dir(&mut self, folder: &Path) {
+        let params = json!({"behavior": "allow", "downloadPath": folder});
+        self.command("Browser.setDownloadBehavior", params);
     }
 
-    /// Waits for the next event of this kind; gives what it tells.
+    /// Waits for the next event named `method` and returns its parameters.
     #[track_caller]
-    fn event(&mut self, method: &str) -> Value {
-        let begun = Instant::now();
+    fn wait_for_event(&mut self, method: &str) -> Value {
+        let start = Instant::now();
         loop {
-            if let Some(at) = self.events.iter().position(|event| event["method"] == method) {
-                return self.events.remove(at)["params"].clone();
+            if let Some(index) = self.events.iter().position(|event| event["method"] == method) {
+                return self.events.remove(index)["params"].clone();
             }
-            assert!(begun.elapsed() < PATIENCE, "no {method} within {PATIENCE:?}");
-            self.value("1");
-            std::thread::sleep(limits::POLL);
+            assert!(start.elapsed() < PAGE_TIMEOUT, "no {method} within {PAGE_TIMEOUT:?}");
+            self.evaluate("1");
+            std::thread::sleep(limits::POLL_INTERVAL);
         }
     }
 
-    /// The window's size in pixels, and whether it is dark.
-    pub fn look(&mut self, width: u32, height: u32, dark: bool) {
+    /// Sets the viewport size in pixels and the preferred color scheme.
+    pub fn set_viewport(&mut self, width: u32, height: u32, dark: bool) {
         let mobile = width < 600;
         let size = json!({"width": width, "height": height, "deviceScaleFactor": 1, "mobile": mobile});
         self.command("Emulation.setDeviceMetricsOverride", size);
@@ -303,57 +301,58 @@ impl Browser {
         self.command("Emulation.setEmulatedMedia", features);
     }
 
-    /// A picture of the window in `target/screenshots`.
-    pub fn picture(&mut self, name: &str) {
-        let folder = super::target().join("screenshots");
+    /// Saves a screenshot in `target/screenshots`.
+    pub fn screenshot(&mut self, name: &str) {
+        let folder = super::target_dir().join("screenshots");
         std::fs::create_dir_all(&folder).unwrap();
-        let taken = self.command("Page.captureScreenshot", json!({"format": "png"}));
-        let bytes = base64::engine::general_purpose::STANDARD.decode(taken["data"].as_str().unwrap());
+        let capture = self.command("Page.captureScreenshot", json!({"format": "png"}));
+        let bytes = base64::engine::general_purpose::STANDARD.decode(capture["data"].as_str().unwrap());
         std::fs::write(folder.join(format!("{name}.png")), bytes.unwrap()).unwrap();
     }
 
-    /// What the page complained of so far: exceptions, errors, refusals by its policy.
-    pub fn complaints(&mut self) -> Vec<String> {
-        self.value("1");
-        let said = self.events.iter().filter_map(|event| match event["method"].as_str() {
+    /// Returns the page's errors so far: exceptions, logged errors and Content Security Policy violations.
+    pub fn page_errors(&mut self) -> Vec<String> {
+        self.evaluate("1");
+        let errors = self.events.iter().filter_map(|event| match event["method"].as_str() {
             Some("Runtime.exceptionThrown") => Some(event["params"]["exceptionDetails"].to_string()),
             Some("Log.entryAdded") => {
                 let entry = &event["params"]["entry"];
-                // A status that a script expects is written down as an error all the same.
-                let counts = entry["level"] == "error" && entry["source"] != "network";
-                counts.then(|| entry.to_string())
+                // Chromium logs every HTTP error status, even one that a script expects.
+                let is_relevant = entry["level"] == "error" && entry["source"] != "network";
+                is_relevant.then(|| entry.to_string())
             }
             _ => None,
         });
-        said.collect()
+        errors.collect()
     }
 
-    /// What axe finds on the page that keeps somebody out: serious and critical findings. What is in a frame is somebody's
-    /// file, or the browser's own viewer.
-    pub fn barriers(&mut self) -> Vec<String> {
-        let source = super::target().join("axe/axe.min.js");
-        let source = std::fs::read_to_string(source).expect("tests/run fetches axe");
-        if self.value("typeof axe") == json!("undefined") {
-            self.value(&format!("{source}; 1"));
+    /// Returns the serious and critical accessibility violations that axe finds on the page.
+    ///
+    /// Frames are skipped, because they contain a user's file or the browser's built-in viewer.
+    pub fn accessibility_violations(&mut self) -> Vec<String> {
+        let source = super::target_dir().join("axe/axe.min.js");
+        let source = std::fs::read_to_string(source).expect("axe is missing; run `tests/run` to install it");
+        if self.evaluate("typeof axe") == json!("undefined") {
+            self.evaluate(&format!("{source}; 1"));
         }
-        let found = self.value(
+        let violations = self.evaluate(
             "axe.run(document, { iframes: false })\
              .then((all) => all.violations.filter((one) => ['serious', 'critical'].includes(one.impact))\
              .map((one) => `${one.id}: ${one.help}: ${one.nodes.map((node) => node.html + ' ' + node.failureSummary).join('; ')}`))",
         );
-        let found = found.as_array().unwrap();
-        found
+        let violations = violations.as_array().unwrap();
+        violations
             .iter()
-            .map(|one| one.as_str().unwrap_or_default().to_owned())
+            .map(|violation| violation.as_str().unwrap_or_default().to_owned())
             .collect()
     }
 }
 
-/// Messages end with a zero.
-fn read(mut answers: BufReader<File>, sender: &mpsc::Sender<Value>) {
+/// Forwards the browser's NUL-terminated JSON messages to `sender`.
+fn read_messages(mut responses: BufReader<File>, sender: &mpsc::Sender<Value>) {
     loop {
         let mut bytes = Vec::new();
-        let read = answers.read_until(0, &mut bytes);
+        let read = responses.read_until(0, &mut bytes);
         if read.is_err() || bytes.pop() != Some(0) {
             return;
         }

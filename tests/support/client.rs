@@ -1,4 +1,4 @@
-//! Real clients: OpenSSH's `sftp`, `scp`, `ssh`, `sshfs`, and Python scripts over paramiko and asyncssh.
+//! Runs real clients: OpenSSH's `sftp`, `scp` and `ssh`, `sshfs`, and Python scripts that use paramiko or asyncssh.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::process::Command;
@@ -6,43 +6,43 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use super::process::{self, Done};
-use super::signing_in::sign_in;
-use super::stream::Talk;
+use super::background::BackgroundClient;
+use super::login_probe::probe_login;
+use super::process::{self, CommandOutput};
 use super::{Account, Cluster, address, cluster, limits};
 
-/// How one account reaches one node, from a client address of its own.
+/// Parameters for logging in to one node as one account, from a unique client address.
 #[derive(Clone)]
 pub struct Login {
-    /// Who.
+    /// Account to log in as.
     pub account: Account,
-    /// Where.
+    /// Address of the service.
     pub server: SocketAddr,
-    /// From where.
-    pub from: Ipv4Addr,
-    /// Prove it by the key, or else by the password.
-    pub by_key: bool,
+    /// Source address of the client.
+    pub source_ip: Ipv4Addr,
+    /// Authenticate with the key if true, and with the password otherwise.
+    pub use_key: bool,
 }
 
 impl Login {
-    /// By key, to node `at`.
-    pub fn new(cluster: &Cluster, account: &Account, at: usize) -> Self {
+    /// Creates a public key login to the SFTP service of `node`.
+    pub fn new(cluster: &Cluster, account: &Account, node: usize) -> Self {
         Self {
             account: account.clone(),
-            server: cluster.nodes[at].at(cluster::SFTP_PORT),
-            from: address::of_client(),
-            by_key: true,
+            server: cluster.nodes[node].socket_addr(cluster::SFTP_PORT),
+            source_ip: address::allocate_client(),
+            use_key: true,
         }
     }
 
-    /// The same, by password.
-    pub fn by_password(self) -> Self {
-        Self { by_key: false, ..self }
+    /// Switches to password authentication.
+    pub fn with_password(self) -> Self {
+        Self { use_key: false, ..self }
     }
 
-    /// OpenSSH's `program` with all options that say how to come in; the caller adds the target.
+    /// Builds a command for OpenSSH's `program` with all connection options. The caller adds the destination.
     pub fn openssh(&self, program: &str) -> Command {
-        let mut command = if self.by_key {
+        let mut command = if self.use_key {
             process::command(program)
         } else {
             let mut command = process::command("sshpass");
@@ -53,8 +53,9 @@ impl Login {
         command
     }
 
-    /// OpenSSH's `sftp` with options that win over those of [`openssh`](Self::openssh), and the target; with a password
-    /// to type, by `sshpass`.
+    /// Builds a complete `sftp` command in which `options` override those of [`openssh`](Self::openssh).
+    ///
+    /// If `password` is given, `sshpass` types it.
     pub fn sftp_with(&self, options: &[&str], password: Option<&str>) -> Command {
         let mut command = match password {
             Some(password) => {
@@ -71,11 +72,11 @@ impl Login {
         if password.is_none() {
             command.args(["-b", "-"]);
         }
-        command.arg(self.target());
+        command.arg(self.destination());
         command
     }
 
-    /// The arguments that say how to come in.
+    /// Returns the connection arguments for OpenSSH's `program`.
     pub fn arguments(&self, program: &str) -> Vec<String> {
         let port = if program == "ssh" || program == "sshfs" {
             "-p"
@@ -91,7 +92,7 @@ impl Login {
             .collect()
     }
 
-    /// The options of [`openssh`](Self::openssh), each for one `-o`.
+    /// Returns the `-o` options that [`openssh`](Self::openssh) uses.
     pub fn options(&self) -> Vec<String> {
         let mut options = vec![
             "StrictHostKeyChecking=no".to_owned(),
@@ -101,9 +102,9 @@ impl Login {
             "ConnectTimeout=20".to_owned(),
             "IdentitiesOnly=yes".to_owned(),
             "NumberOfPasswordPrompts=1".to_owned(),
-            format!("BindAddress={}", self.from),
+            format!("BindAddress={}", self.source_ip),
         ];
-        if self.by_key {
+        if self.use_key {
             options.push(format!("IdentityFile={}", self.account.key.display()));
             options.push("PreferredAuthentications=publickey".to_owned());
             options.push("BatchMode=yes".to_owned());
@@ -114,90 +115,90 @@ impl Login {
         options
     }
 
-    /// `account@host`.
-    pub fn target(&self) -> String {
+    /// Returns `account@host`.
+    pub fn destination(&self) -> String {
         format!("{}@{}", self.account.name, self.server.ip())
     }
 
-    /// Runs `sftp` with these commands; the first that fails ends it.
+    /// Runs `commands` in `sftp`. With key authentication, the first command that fails ends the run.
     #[track_caller]
-    pub fn sftp(&self, commands: &str) -> Done {
-        self.sftp_for(commands, limits::CLIENT)
+    pub fn sftp(&self, commands: &str) -> CommandOutput {
+        self.sftp_with_timeout(commands, limits::CLIENT)
     }
 
-    /// The same, for at most `limit`.
+    /// Like [`sftp`](Self::sftp), with a custom timeout.
     #[track_caller]
-    pub fn sftp_for(&self, commands: &str, limit: Duration) -> Done {
+    pub fn sftp_with_timeout(&self, commands: &str, timeout: Duration) -> CommandOutput {
         let mut command = self.openssh("sftp");
-        if self.by_key {
+        if self.use_key {
             command.args(["-b", "-"]);
         } else {
-            // `-b` switches password prompts off; without it, commands still come from the standard input.
+            // `-b` disables password prompts. Without it, `sftp` still reads commands from standard input.
             command.arg("-q");
         }
-        command.arg(self.target());
-        process::run_for(command, format!("{commands}\n").as_bytes(), limit)
+        command.arg(self.destination());
+        process::run_with_timeout(command, format!("{commands}\n").as_bytes(), timeout)
     }
 
-    /// Whether a login works at this moment.
-    pub fn works(&self) -> bool {
-        self.tried().is_ok()
+    /// Attempts a login and returns whether it succeeded.
+    pub fn succeeds(&self) -> bool {
+        self.attempt().is_ok()
     }
 
-    /// The same for who waits until one does; where none does, why.
-    pub fn tried(&self) -> Result<(), String> {
-        sign_in(self)
+    /// Attempts a login and returns the reason if it fails. Suitable as a probe for [`eventually`](super::eventually).
+    pub fn attempt(&self) -> Result<(), String> {
+        probe_login(self)
     }
 
-    fn described(&self, mut extra: Value) -> String {
+    fn script_arguments(&self, mut extra: Value) -> String {
         extra["host"] = json!(self.server.ip());
         extra["port"] = json!(self.server.port());
-        extra["from"] = json!(self.from);
+        extra["from"] = json!(self.source_ip);
         extra["account"] = json!(self.account.name);
-        let password = (!self.by_key).then_some(&self.account.password);
-        let key = self.by_key.then_some(&self.account.key);
-        // A test that proves several things says so itself.
-        for (proof, value) in [("password", json!(password)), ("key", json!(key))] {
-            if extra[proof].is_null() {
-                extra[proof] = value;
+        let password = (!self.use_key).then_some(&self.account.password);
+        let key = self.use_key.then_some(&self.account.key);
+        // A test that needs both credentials passes the other one in `extra`.
+        for (credential, value) in [("password", json!(password)), ("key", json!(key))] {
+            if extra[credential].is_null() {
+                extra[credential] = value;
             }
         }
         extra.to_string()
     }
 
-    /// Runs one of `tests/clients/` to its end.
+    /// Runs a script from `tests/clients/` to completion.
     #[track_caller]
-    pub fn python(&self, script: &str, extra: Value) -> Done {
-        self.python_for(script, extra, limits::CLIENT)
+    pub fn python(&self, script: &str, extra: Value) -> CommandOutput {
+        self.python_with_timeout(script, extra, limits::CLIENT)
     }
 
-    /// Runs one of `tests/clients/` to its end, for at most `limit`.
+    /// Like [`python`](Self::python), with a custom timeout.
     #[track_caller]
-    pub fn python_for(&self, script: &str, extra: Value, limit: Duration) -> Done {
-        process::run_for(python(script, &self.described(extra)), b"", limit)
+    pub fn python_with_timeout(&self, script: &str, extra: Value, timeout: Duration) -> CommandOutput {
+        process::run_with_timeout(python_command(script, &self.script_arguments(extra)), b"", timeout)
     }
 
-    /// Starts one of `tests/clients/` in the background.
-    pub fn talk(&self, script: &str, extra: Value) -> Talk {
-        Talk::start(python(script, &self.described(extra)))
+    /// Starts a script from `tests/clients/` in the background.
+    pub fn spawn_python(&self, script: &str, extra: Value) -> BackgroundClient {
+        BackgroundClient::start(python_command(script, &self.script_arguments(extra)))
     }
 }
 
-/// One of `tests/clients/`, with its arguments as JSON.
-pub fn python(script: &str, arguments: &str) -> Command {
+/// Builds the command for a script from `tests/clients/`. `args` is a JSON object.
+pub fn python_command(script: &str, args: &str) -> Command {
     let python = match std::env::var_os("ARGOSY_TEST_PYTHON") {
         Some(python) => python.into(),
-        None => super::target().join("test-venv/bin/python"),
+        None => super::target_dir().join("test-venv/bin/python"),
     };
     assert!(
         python.exists(),
-        "{} is missing: run `tests/run` once, which makes it",
+        "{} is missing; run `tests/run` once to create it",
         python.display()
     );
     let mut command = process::command(python);
     command
         .arg("-B")
-        .arg(super::repository().join("tests/clients").join(script))
-        .arg(arguments);
+        .arg(super::repository_root().join("tests/clients").join(script))
+        .arg(args);
     command
 }

@@ -1,4 +1,4 @@
-//! Clusters of real nodes on loopback addresses of their own, made as an administrator makes them.
+//! Clusters of real nodes on unique loopback addresses, set up with the CLI as an administrator would.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
@@ -7,40 +7,40 @@ use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 
 use serde_json::{Value, json};
 
-use super::process::{self, Done, Process};
-use super::{Api, address, eventually, limits};
+use super::process::{self, CommandOutput, Process};
+use super::{AdminClient, address, eventually, limits};
 
-/// Every node's port for other nodes.
+/// Port for traffic between nodes.
 pub const PEER_PORT: u16 = 7401;
-/// Every node's port for the admin API.
+/// Port of the admin API.
 pub const ADMIN_PORT: u16 = 7443;
-/// Every node's port for SFTP.
+/// Port of the default SFTP service.
 pub const SFTP_PORT: u16 = 7422;
 
-/// One node: its folder, its address and, while it runs, its process.
+/// A node under test.
 pub struct Node {
-    /// `n1` and so on.
+    /// Node name: `n1`, `n2` and so on.
     pub name: String,
-    /// Where it serves.
+    /// Loopback address that the node listens on.
     pub address: Ipv4Addr,
-    /// Its data folder.
-    pub data: PathBuf,
-    /// What it said.
-    pub log: PathBuf,
+    /// Data directory.
+    pub data_dir: PathBuf,
+    /// File that receives the node's standard output and standard error.
+    pub log_path: PathBuf,
     process: Mutex<Option<Process>>,
 }
 
-/// Some nodes that share a storage.
+/// A cluster under test. Its nodes share the same storage.
 pub struct Cluster {
-    /// The first administrator's token.
+    /// API token of the initial administrator.
     pub token: String,
-    /// All nodes that were ever made.
+    /// All nodes that were created, including stopped and removed ones.
     pub nodes: Vec<Node>,
     addresses: [Ipv4Addr; 4],
     folder: tempfile::TempDir,
 }
 
-/// The program under test.
+/// Returns a command that runs the `argosy` binary under test.
 pub fn argosy() -> Command {
     process::command(env!("CARGO_BIN_EXE_argosy"))
 }
@@ -49,42 +49,42 @@ impl Node {
     fn new(folder: &Path, number: usize, address: Ipv4Addr) -> Self {
         let name = format!("n{number}");
         Self {
-            data: folder.join(&name),
-            log: folder.join(format!("{name}.log")),
+            data_dir: folder.join(&name),
+            log_path: folder.join(format!("{name}.log")),
             name,
             address,
             process: Mutex::new(None),
         }
     }
 
-    /// Its process, if it was started.
+    /// Returns the node's process, or `None` if it was never started.
     pub fn process(&self) -> MutexGuard<'_, Option<Process>> {
         self.process.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Where its service on `port` listens.
-    pub fn at(&self, port: u16) -> SocketAddr {
+    /// Returns the node's address combined with `port`.
+    pub fn socket_addr(&self, port: u16) -> SocketAddr {
         (self.address, port).into()
     }
 
-    /// The flags that say where it lives.
-    pub fn flags(&self, command: &mut Command) {
+    /// Adds the flags for the node's data directory, name and addresses to `command`.
+    pub fn add_flags(&self, command: &mut Command) {
         command
             .arg("--data")
-            .arg(&self.data)
+            .arg(&self.data_dir)
             .args(["--name", &self.name])
-            .args(["--peer", &self.at(PEER_PORT).to_string()])
+            .args(["--peer", &self.socket_addr(PEER_PORT).to_string()])
             .args(["--service-address", &self.address.to_string()])
-            .args(["--admin", &self.at(ADMIN_PORT).to_string()]);
+            .args(["--admin", &self.socket_addr(ADMIN_PORT).to_string()]);
     }
 
-    /// Starts it, without waiting.
+    /// Starts the node without waiting for it to become ready.
     pub fn start(&self) {
         self.start_with(|_| {});
     }
 
-    /// Starts it with a clock that is so many days ahead.
-    pub fn start_ahead(&self, days: u32) {
+    /// Starts the node with its wall clock `days` days ahead.
+    pub fn start_days_ahead(&self, days: u32) {
         self.start_with(|command| {
             command
                 .env("LD_PRELOAD", "/usr/lib/x86_64-linux-gnu/faketime/libfaketimeMT.so.1")
@@ -93,98 +93,101 @@ impl Node {
         });
     }
 
-    /// Starts it with more arguments or another environment.
-    pub fn start_with(&self, more: impl FnOnce(&mut Command)) {
+    /// Starts the node after `configure` has added arguments or environment variables.
+    pub fn start_with(&self, configure: impl FnOnce(&mut Command)) {
         let mut command = argosy();
-        command.arg("serve").arg("--data").arg(&self.data);
-        more(&mut command);
-        *self.process() = Some(Process::start(&self.name, command, &self.log));
+        command.arg("serve").arg("--data").arg(&self.data_dir);
+        configure(&mut command);
+        *self.process() = Some(Process::start(&self.name, command, &self.log_path));
     }
 
-    /// SIGKILL.
+    /// Kills the node with SIGKILL.
     pub fn kill(&self) {
-        self.process().as_mut().expect("it was started").kill();
+        self.process().as_mut().expect("the node was never started").kill();
     }
 
-    /// SIGSTOP.
-    pub fn freeze(&self) {
-        self.process().as_ref().expect("it was started").freeze();
+    /// Pauses the node with SIGSTOP.
+    pub fn pause(&self) {
+        self.process().as_ref().expect("the node was never started").pause();
     }
 
-    /// SIGCONT.
-    pub fn thaw(&self) {
-        self.process().as_ref().expect("it was started").thaw();
+    /// Resumes the node with SIGCONT.
+    pub fn resume(&self) {
+        self.process().as_ref().expect("the node was never started").resume();
     }
 
-    /// SIGTERM; it must end with success.
+    /// Stops the node with SIGTERM and asserts that it exits successfully.
     #[track_caller]
     pub fn stop(&self) {
-        let status = self.process().as_mut().expect("it was started").stop();
+        let status = self.process().as_mut().expect("the node was never started").stop();
         assert!(
             status.success(),
-            "{} ended with {status} after SIGTERM\n{}",
+            "{} exited with {status} after SIGTERM\n{}",
             self.name,
-            self.tail()
+            self.log_tail()
         );
     }
 
-    /// All that it logged.
-    pub fn said(&self) -> String {
-        String::from_utf8_lossy(&std::fs::read(&self.log).unwrap_or_default()).into_owned()
+    /// Returns the node's entire log.
+    pub fn log_text(&self) -> String {
+        String::from_utf8_lossy(&std::fs::read(&self.log_path).unwrap_or_default()).into_owned()
     }
 
-    /// The end of its log.
-    pub fn tail(&self) -> String {
-        let said = self.said();
-        let lines: Vec<_> = said.lines().collect();
+    /// Returns the last lines of the node's log.
+    pub fn log_tail(&self) -> String {
+        let log = self.log_text();
+        let lines: Vec<_> = log.lines().collect();
         lines[lines.len().saturating_sub(limits::LOG_LINES)..].join("\n")
     }
 }
 
 impl Cluster {
-    /// `count` nodes (1 to 3), all voters and ready, with a storage named `files`.
+    /// Starts `count` nodes (1 to 3), waits until all are ready voters, and creates a storage named `files`.
     pub fn start(count: usize) -> Self {
         let mut cluster = Self::empty();
         cluster.init();
         for _ in 1..count {
             cluster.join();
         }
-        cluster.storage("files", "strict");
+        cluster.create_storage("files", "strict");
         cluster
     }
 
-    /// Folders and addresses, but no node yet.
+    /// Allocates a directory and addresses for a cluster, without creating a node.
     pub fn empty() -> Self {
         Self {
             token: String::new(),
             nodes: Vec::new(),
-            addresses: address::of_cluster(),
-            folder: super::folder(),
+            addresses: address::allocate_cluster(),
+            folder: super::temp_dir(),
         }
     }
 
-    /// The next node, not yet made.
+    /// Returns the name, address and paths of the next node, without creating it.
     pub fn next_node(&self) -> Node {
         let number = self.nodes.len();
         Node::new(self.folder.path(), number + 1, self.addresses[number])
     }
 
-    /// Makes and starts the first node.
+    /// Initializes and starts the first node.
     pub fn init(&mut self) {
         self.init_with(&[]);
     }
 
-    /// The same, with more arguments.
-    pub fn init_with(&mut self, more: &[&str]) {
+    /// Like [`init`](Self::init), with extra arguments for `argosy init`.
+    pub fn init_with(&mut self, extra_args: &[&str]) {
         let node = self.next_node();
         let mut command = argosy();
-        command.arg("init").args(more);
-        node.flags(&mut command);
+        command.arg("init").args(extra_args);
+        node.add_flags(&mut command);
         command.args(["--sftp-port", &SFTP_PORT.to_string()]);
-        let done = process::run(command, b"").ok();
-        let token = done.out.lines().find_map(|line| line.trim().strip_prefix("token: "));
+        let output = process::run(command, b"").assert_ok();
+        let token = output
+            .stdout
+            .lines()
+            .find_map(|line| line.trim().strip_prefix("token: "));
         self.token = token
-            .unwrap_or_else(|| panic!("`argosy init` printed no `token: `:\n{}", done.out))
+            .unwrap_or_else(|| panic!("`argosy init` printed no `token: `:\n{}", output.stdout))
             .trim()
             .to_owned();
         node.start();
@@ -192,25 +195,25 @@ impl Cluster {
         self.wait_ready(0);
     }
 
-    /// Makes a join token at node `at` (counted from 0).
-    pub fn join_token(&self, at: usize) -> String {
-        let done = self.cli(at, &["join-token", "create"], b"").ok();
-        last_word(&done.out)
+    /// Creates a join token through node `index` (zero-based).
+    pub fn join_token(&self, index: usize) -> String {
+        let output = self.cli(index, &["join-token", "create"], b"").assert_ok();
+        last_word(&output.stdout)
     }
 
     /// Runs `argosy join` for `node`.
-    pub fn run_join(&self, node: &Node, token: &str) -> Done {
+    pub fn run_join(&self, node: &Node, token: &str) -> CommandOutput {
         let mut command = argosy();
         command.arg("join");
-        node.flags(&mut command);
+        node.add_flags(&mut command);
         command.arg("--token-stdin");
         process::run(command, format!("{token}\n").as_bytes())
     }
 
-    /// Makes and starts one more node; it is a voter when this returns.
+    /// Joins and starts another node, and waits until it is a voter.
     pub fn join(&mut self) {
         let node = self.next_node();
-        self.run_join(&node, &self.join_token(0)).ok();
+        self.run_join(&node, &self.join_token(0)).assert_ok();
         node.start();
         self.nodes.push(node);
         let newest = self.nodes.len() - 1;
@@ -218,32 +221,32 @@ impl Cluster {
         self.wait_voters(self.nodes.len());
     }
 
-    /// Waits until node `at` says that it is ready.
+    /// Waits until node `index` reports that it is ready.
     #[track_caller]
-    pub fn wait_ready(&self, at: usize) {
-        let node = &self.nodes[at];
+    pub fn wait_ready(&self, index: usize) {
+        let node = &self.nodes[index];
         eventually(&format!("{} is ready", node.name), limits::START, || {
-            if let Some(status) = node.process().as_mut().and_then(Process::ended) {
-                panic!("{} ended with {status}\n{}", node.name, node.tail());
+            if let Some(status) = node.process().as_mut().and_then(Process::exit_status) {
+                panic!("{} exited with {status}\n{}", node.name, node.log_tail());
             }
-            if !node.data.join("cluster/ca.crt").exists() {
-                return Err("there is no authority yet".to_owned());
+            if !node.data_dir.join("cluster/ca.crt").exists() {
+                return Err("the CA certificate does not exist yet".to_owned());
             }
-            match self.api(at).ask("GET", "/health/ready", &[], b"") {
-                Ok(answer) if answer.status == 200 => Ok(()),
-                Ok(answer) => Err(format!("{} {}", answer.status, answer.text())),
+            match self.api(index).request("GET", "/health/ready", &[], b"") {
+                Ok(response) if response.status == 200 => Ok(()),
+                Ok(response) => Err(format!("{} {}", response.status, response.text())),
                 Err(error) => Err(error),
             }
         });
     }
 
-    /// Waits until `count` members vote, as the first node sees it.
+    /// Waits until the first node reports `count` voters.
     #[track_caller]
     pub fn wait_voters(&self, count: usize) {
         eventually(&format!("{count} voters"), limits::START, || {
             let status = self.api(0).get("/api/v1/status").json();
             let mut voters = Vec::new();
-            find(&status, "voter", &mut voters);
+            collect_values(&status, "voter", &mut voters);
             let voters = voters.iter().filter(|voter| **voter == &Value::Bool(true)).count();
             if voters == count {
                 Ok(())
@@ -253,60 +256,64 @@ impl Cluster {
         });
     }
 
-    /// Node `at`'s admin API, as the first administrator.
-    pub fn api(&self, at: usize) -> Api {
-        let node = &self.nodes[at];
+    /// Returns a client for the admin API of node `index`, authenticated as the initial administrator.
+    pub fn api(&self, index: usize) -> AdminClient {
+        let node = &self.nodes[index];
         let token = (!self.token.is_empty()).then_some(self.token.as_str());
-        Api::new(node.at(ADMIN_PORT), &node.data.join("cluster/ca.crt"), token)
+        AdminClient::new(
+            node.socket_addr(ADMIN_PORT),
+            &node.data_dir.join("cluster/ca.crt"),
+            token,
+        )
     }
 
-    /// Runs the command line as root on node `at`.
-    pub fn cli(&self, at: usize, words: &[&str], input: &[u8]) -> Done {
+    /// Runs the CLI as root against node `index`.
+    pub fn cli(&self, index: usize, args: &[&str], input: &[u8]) -> CommandOutput {
         let mut command = argosy();
-        command.args(words).arg("--data").arg(&self.nodes[at].data);
+        command.args(args).arg("--data").arg(&self.nodes[index].data_dir);
         process::run(command, input)
     }
 
-    /// The node that `asked` believes to be the leader; waits for one.
+    /// Waits until node `observer` knows a leader, and returns the leader's index.
     #[track_caller]
-    pub fn leader(&self, asked: usize) -> usize {
+    pub fn leader(&self, observer: usize) -> usize {
         eventually("a leader", limits::START, || {
-            let answer = self.api(asked).ask("GET", "/api/v1/status", &[], b"")?;
-            let status = answer.json();
+            let response = self.api(observer).request("GET", "/api/v1/status", &[], b"")?;
+            let status = response.json();
             leader_name(&status)
                 .and_then(|name| self.nodes.iter().position(|node| node.name == name))
                 .ok_or_else(|| status.to_string())
         })
     }
 
-    /// A folder below the cluster's own.
+    /// Returns the path of `name` in the cluster's temporary directory.
     pub fn path(&self, name: &str) -> PathBuf {
         self.folder.path().join(name)
     }
 
-    /// Makes a storage in a folder of its name.
-    pub fn storage(&self, name: &str, durability: &str) {
+    /// Creates a storage whose root is a new directory of the same name.
+    pub fn create_storage(&self, name: &str, durability: &str) {
         let root = self.path(name);
         std::fs::create_dir_all(&root).unwrap();
         let spec = json!({"root": root, "durability": durability, "reserve": 0});
         self.api(0)
             .put(&format!("/api/v1/storages/{name}?wait=enforced"), &spec)
-            .enforced();
+            .assert_enforced();
     }
 
-    /// Prints the end of every node's log.
+    /// Prints the last lines of every node's log.
     pub fn print_logs(&self) {
         for node in &self.nodes {
-            eprintln!("--- the end of {}'s log ({})\n{}", node.name, node.address, node.tail());
+            eprintln!("--- log tail of {} ({})\n{}", node.name, node.address, node.log_tail());
         }
     }
 
-    /// Panics if a node's log tells of a panic.
+    /// Asserts that no node has logged a panic.
     #[track_caller]
-    pub fn no_panics(&self) {
+    pub fn assert_no_panics(&self) {
         for node in &self.nodes {
-            let said = node.said();
-            let panics: Vec<_> = said.lines().filter(|line| line.contains("panicked at")).collect();
+            let log = node.log_text();
+            let panics: Vec<_> = log.lines().filter(|line| line.contains("panicked at")).collect();
             assert!(panics.is_empty(), "{} panicked: {panics:?}", node.name);
         }
     }
@@ -320,10 +327,10 @@ impl Drop for Cluster {
     }
 }
 
-/// The name of the leader in a status document.
+/// Returns the name of the leader in a status document.
 pub fn leader_name(status: &Value) -> Option<String> {
     let mut leaders = Vec::new();
-    find(status, "leader", &mut leaders);
+    collect_values(status, "leader", &mut leaders);
     let leader = *leaders
         .iter()
         .find(|leader| !leader.is_null() && !leader.is_boolean())?;
@@ -332,11 +339,11 @@ pub fn leader_name(status: &Value) -> Option<String> {
     }
     let id = leader.as_u64().or_else(|| leader.as_str()?.parse().ok())?;
     let mut members = Vec::new();
-    find(status, "members", &mut members);
-    members.iter().find_map(|members| name_of(members, id))
+    collect_values(status, "members", &mut members);
+    members.iter().find_map(|members| member_name(members, id))
 }
 
-fn name_of(members: &Value, id: u64) -> Option<String> {
+fn member_name(members: &Value, id: u64) -> Option<String> {
     match members {
         Value::Object(by_id) => by_id.get(&id.to_string())?["name"].as_str().map(str::to_owned),
         Value::Array(list) => list
@@ -348,18 +355,18 @@ fn name_of(members: &Value, id: u64) -> Option<String> {
     }
 }
 
-/// All values under `key`, at any depth.
-pub fn find<'a>(value: &'a Value, key: &str, found: &mut Vec<&'a Value>) {
+/// Appends all values stored under `key`, at any depth, to `found`.
+pub fn collect_values<'a>(value: &'a Value, key: &str, found: &mut Vec<&'a Value>) {
     match value {
         Value::Object(fields) => {
             for (name, field) in fields {
                 if name == key {
                     found.push(field);
                 }
-                find(field, key, found);
+                collect_values(field, key, found);
             }
         }
-        Value::Array(items) => items.iter().for_each(|item| find(item, key, found)),
+        Value::Array(items) => items.iter().for_each(|item| collect_values(item, key, found)),
         _ => {}
     }
 }
@@ -370,37 +377,37 @@ fn last_word(text: &str) -> String {
     word.unwrap_or_else(|| panic!("no token was printed")).to_owned()
 }
 
-/// A three-node cluster that tests share; each test brings its own accounts.
-pub struct Shared {
+/// Handle to the three-node cluster that tests share. Each test creates its own accounts.
+pub struct SharedCluster {
     cluster: &'static Cluster,
-    _among: std::sync::RwLockReadGuard<'static, ()>,
+    _guard: std::sync::RwLockReadGuard<'static, ()>,
 }
 
-/// The shared cluster.
-pub fn shared() -> Shared {
+/// Returns the shared cluster, starting it on first use.
+pub fn shared_cluster() -> SharedCluster {
     static CLUSTER: OnceLock<Cluster> = OnceLock::new();
-    let among = super::among_others();
-    Shared {
+    let guard = super::concurrent_guard();
+    SharedCluster {
         cluster: CLUSTER.get_or_init(|| Cluster::start(3)),
-        _among: among,
+        _guard: guard,
     }
 }
 
-impl Shared {
-    /// The cluster itself, for a test that gives up its place among the others.
+impl SharedCluster {
+    /// Returns a reference that outlives this handle, for a test that releases its concurrency guard early.
     pub fn cluster(&self) -> &'static Cluster {
         self.cluster
     }
 }
 
-impl std::ops::Deref for Shared {
+impl std::ops::Deref for SharedCluster {
     type Target = Cluster;
     fn deref(&self) -> &Cluster {
         self.cluster
     }
 }
 
-impl Drop for Shared {
+impl Drop for SharedCluster {
     fn drop(&mut self) {
         if std::thread::panicking() {
             self.cluster.print_logs();

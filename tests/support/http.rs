@@ -1,4 +1,4 @@
-//! The admin API as the tests ask it: one request a connection, every step with a deadline.
+//! Admin API client for tests. Uses one connection per request, and a timeout for every step.
 
 #[path = "../../chaos/src/live/http_client.rs"]
 mod http_client;
@@ -12,41 +12,41 @@ use serde_json::Value;
 use self::http_client::{Server, exchange, trusting};
 use super::limits;
 
-/// One node's admin API, as one who holds a certain token.
+/// Client for the admin API of one node, with an optional bearer token.
 #[derive(Clone)]
-pub struct Api {
+pub struct AdminClient {
     server: Server,
     authorization: Option<String>,
 }
 
-/// What the node answered.
+/// A response from the admin API.
 #[derive(Debug, Clone)]
-pub struct Answer {
-    /// The request, for messages.
+pub struct ApiResponse {
+    /// Description of the request, for assertion messages.
     pub request: String,
-    /// The status code.
+    /// HTTP status code.
     pub status: u16,
-    /// The header fields, names in lower case.
+    /// Header fields, with lower-case names.
     pub headers: Vec<(String, String)>,
-    /// The body.
+    /// Response body.
     pub body: Vec<u8>,
 }
 
-impl Api {
-    /// Trusts the authority in the PEM file `ca` alone.
+impl AdminClient {
+    /// Creates a client that trusts only the CA in the PEM file `ca`.
     pub fn new(address: SocketAddr, ca: &Path, token: Option<&str>) -> Self {
         Self {
             server: Server {
                 address,
                 tls: trusting(ca).unwrap(),
                 connect_max: limits::LINE,
-                within: limits::ANSWER,
+                within: limits::RESPONSE,
             },
             authorization: bearer(token),
         }
     }
 
-    /// The same node, asked with another token or with none.
+    /// Returns a copy that sends a different token, or none.
     pub fn with_token(&self, token: Option<&str>) -> Self {
         Self {
             authorization: bearer(token),
@@ -54,61 +54,67 @@ impl Api {
         }
     }
 
-    /// The same node, given this long for an answer.
-    pub fn with_limit(&self, limit: Duration) -> Self {
+    /// Returns a copy with a different response timeout.
+    pub fn with_timeout(&self, timeout: Duration) -> Self {
         let server = Server {
-            within: limit,
+            within: timeout,
             ..self.server.clone()
         };
         Self { server, ..self.clone() }
     }
 
-    /// GET.
+    /// Sends a GET request.
     #[track_caller]
-    pub fn get(&self, path: &str) -> Answer {
-        self.ask("GET", path, &[], b"")
+    pub fn get(&self, path: &str) -> ApiResponse {
+        self.request("GET", path, &[], b"")
             .unwrap_or_else(|error| panic!("GET {path}: {error}"))
     }
 
-    /// PUT of an object's spec.
+    /// Sends a PUT request with an object's spec.
     #[track_caller]
-    pub fn put(&self, path: &str, spec: &Value) -> Answer {
-        self.put_with(path, &[], spec)
+    pub fn put(&self, path: &str, spec: &Value) -> ApiResponse {
+        self.put_with_headers(path, &[], spec)
     }
 
-    /// PUT of an object's spec, with header fields.
+    /// Like [`put`](Self::put), with extra headers.
     #[track_caller]
-    pub fn put_with(&self, path: &str, headers: &[(&str, &str)], spec: &Value) -> Answer {
+    pub fn put_with_headers(&self, path: &str, headers: &[(&str, &str)], spec: &Value) -> ApiResponse {
         self.try_put(path, headers, spec)
             .unwrap_or_else(|error| panic!("PUT {path}: {error}"))
     }
 
-    /// PUT of an object's spec; an error when no whole answer came.
-    pub fn try_put(&self, path: &str, headers: &[(&str, &str)], spec: &Value) -> Result<Answer, String> {
+    /// Sends a PUT request with an object's spec. Returns an error if no complete response arrives.
+    pub fn try_put(&self, path: &str, headers: &[(&str, &str)], spec: &Value) -> Result<ApiResponse, String> {
         let body = serde_json::json!({ "spec": spec }).to_string();
-        self.ask("PUT", path, headers, body.as_bytes())
+        self.request("PUT", path, headers, body.as_bytes())
     }
 
-    /// POST of a JSON body.
+    /// Sends a POST request with a JSON body.
     #[track_caller]
-    pub fn post(&self, path: &str, body: &Value) -> Answer {
-        self.ask("POST", path, &[], &serde_json::to_vec(body).unwrap())
+    pub fn post(&self, path: &str, body: &Value) -> ApiResponse {
+        self.request("POST", path, &[], &serde_json::to_vec(body).unwrap())
             .unwrap_or_else(|error| panic!("POST {path}: {error}"))
     }
 
-    /// DELETE.
+    /// Sends a DELETE request.
     #[track_caller]
-    pub fn delete(&self, path: &str) -> Answer {
-        self.ask("DELETE", path, &[], b"")
+    pub fn delete(&self, path: &str) -> ApiResponse {
+        self.request("DELETE", path, &[], b"")
             .unwrap_or_else(|error| panic!("DELETE {path}: {error}"))
     }
 
-    /// Any request; an error when no whole answer came.
-    pub fn ask(&self, method: &str, path: &str, headers: &[(&str, &str)], body: &[u8]) -> Result<Answer, String> {
+    /// Sends an arbitrary request. Returns an error if no complete response arrives.
+    pub fn request(
+        &self,
+        method: &str,
+        path: &str,
+        headers: &[(&str, &str)],
+        body: &[u8],
+    ) -> Result<ApiResponse, String> {
         let authorization = self.authorization.as_deref().map(|value| ("authorization", value));
         let headers: Vec<_> = authorization.into_iter().chain(headers.iter().copied()).collect();
         let received = exchange(&self.server, method, path, &headers, body).map_err(|error| error.to_string())?;
-        Ok(Answer {
+        Ok(ApiResponse {
             request: format!("{method} {path} at {}", self.server.address),
             status: received.status,
             headers: received.headers,
@@ -121,31 +127,31 @@ fn bearer(token: Option<&str>) -> Option<String> {
     token.map(|token| format!("Bearer {token}"))
 }
 
-impl Answer {
-    /// A header field, by its name in lower case.
+impl ApiResponse {
+    /// Returns the value of the header `name`, which must be in lower case.
     pub fn header(&self, name: &str) -> Option<&str> {
         self.headers
             .iter()
-            .find(|(found, _)| found == name)
+            .find(|(key, _)| key == name)
             .map(|(_, value)| value.as_str())
     }
 
-    /// The body as text.
+    /// Returns the body as text.
     pub fn text(&self) -> String {
         String::from_utf8_lossy(&self.body).into_owned()
     }
 
-    /// The body as JSON; `null` where it is none.
+    /// Returns the body as JSON, or `null` if it is not valid JSON.
     pub fn json(&self) -> Value {
         serde_json::from_slice(&self.body).unwrap_or(Value::Null)
     }
 
-    /// Panics with the answer unless the status is 2xx.
+    /// Asserts that the status is 2xx.
     #[track_caller]
-    pub fn ok(self) -> Self {
+    pub fn assert_ok(self) -> Self {
         assert!(
             (200..300).contains(&self.status),
-            "{} was answered with {}: {}",
+            "{} returned {}: {}",
             self.request,
             self.status,
             self.text()
@@ -153,34 +159,46 @@ impl Answer {
         self
     }
 
-    /// Panics unless the change was made and every member has enforced it.
+    /// Asserts that the change succeeded and that every member has enforced it.
     #[track_caller]
-    pub fn enforced(self) -> Self {
-        let answer = self.ok();
-        let json = answer.json();
-        let told = json["enforced"].as_object();
-        let all = told.is_some_and(|nodes| !nodes.is_empty() && nodes.values().all(|node| node["state"] == "enforced"));
-        assert!(all, "{} is not enforced everywhere: {}", answer.request, answer.text());
-        answer
+    pub fn assert_enforced(self) -> Self {
+        let response = self.assert_ok();
+        let json = response.json();
+        let states = json["enforced"].as_object();
+        let all_enforced =
+            states.is_some_and(|nodes| !nodes.is_empty() && nodes.values().all(|node| node["state"] == "enforced"));
+        assert!(
+            all_enforced,
+            "{} is not enforced on all nodes: {}",
+            response.request,
+            response.text()
+        );
+        response
     }
 
-    /// Panics unless the answer is a problem document (RFC 9457) with one of these status codes.
+    /// Asserts that the response is a problem document (RFC 9457) with one of `statuses`.
     #[track_caller]
-    pub fn problem(self, statuses: &[u16]) -> Self {
-        let told = format!("{} was answered with {}: {}", self.request, self.status, self.text());
-        assert!(statuses.contains(&self.status), "{told}; {statuses:?} was expected");
-        let kind = self.header("content-type").unwrap_or_default();
+    pub fn assert_problem(self, statuses: &[u16]) -> Self {
+        let context = format!("{} returned {}: {}", self.request, self.status, self.text());
         assert!(
-            kind.starts_with("application/problem+json"),
-            "{told}; its type is `{kind}`"
+            statuses.contains(&self.status),
+            "{context}; expected one of {statuses:?}"
+        );
+        let content_type = self.header("content-type").unwrap_or_default();
+        assert!(
+            content_type.starts_with("application/problem+json"),
+            "{context}; unexpected content type `{content_type}`"
         );
         let problem = self.json();
-        assert!(problem["title"].is_string(), "{told}; a title is missing");
-        assert_eq!(problem["status"], self.status, "{told}; the status inside differs");
+        assert!(problem["title"].is_string(), "{context}; the title is missing");
+        assert_eq!(
+            problem["status"], self.status,
+            "{context}; the body has a different status"
+        );
         self
     }
 
-    /// The revision that a change was given.
+    /// Returns the revision that was assigned to a change.
     #[track_caller]
     pub fn revision(&self) -> u64 {
         let json = self.json();

@@ -1,18 +1,18 @@
-//! What the tests stand on: clusters of real processes, accounts, clients, and waits by condition.
+//! Test support: clusters of real processes, accounts, clients and polling.
 //!
-//! No expectation about the product is stated here.
+//! Expectations about the product belong in the tests, not here.
 
 pub mod account;
 pub mod address;
+pub mod background;
 pub mod browser;
 pub mod client;
 pub mod cluster;
 pub mod http;
 pub mod limits;
+pub mod login_probe;
 pub mod process;
 pub mod service;
-pub mod signing_in;
-pub mod stream;
 pub mod tls;
 pub mod tree;
 
@@ -22,27 +22,30 @@ use std::time::{Duration, Instant};
 
 pub use account::Account;
 pub use client::Login;
-pub use cluster::{Cluster, shared};
-pub use http::{Answer, Api};
+pub use cluster::{Cluster, shared_cluster};
+pub use http::{AdminClient, ApiResponse};
 pub use service::Service;
 
-/// Asks `probe` again and again until it gives something; panics with `what` and its last complaint after `limit`.
+/// Polls `probe` until it returns `Ok`.
+///
+/// # Panics
+/// Panics with `description` and the last error if `timeout` elapses first.
 #[track_caller]
-pub fn eventually<T>(what: &str, limit: Duration, mut probe: impl FnMut() -> Result<T, String>) -> T {
-    let begun = Instant::now();
+pub fn eventually<T>(description: &str, timeout: Duration, mut probe: impl FnMut() -> Result<T, String>) -> T {
+    let start = Instant::now();
     loop {
         match probe() {
-            Ok(found) => return found,
-            Err(complaint) if begun.elapsed() > limit => {
-                panic!("{what}: not within {limit:?}; the last look said: {complaint}")
+            Ok(value) => return value,
+            Err(error) if start.elapsed() > timeout => {
+                panic!("timed out after {timeout:?} waiting for: {description}; last error: {error}")
             }
-            Err(_) => std::thread::sleep(limits::POLL),
+            Err(_) => std::thread::sleep(limits::POLL_INTERVAL),
         }
     }
 }
 
 /// Returns the admin API path of the collection that contains objects of `kind`.
-pub fn collection(kind: &str) -> String {
+pub fn collection_path(kind: &str) -> String {
     match kind {
         "authority" => "/api/v1/authorities".to_owned(),
         "settings" => "/api/v1/settings".to_owned(),
@@ -50,34 +53,34 @@ pub fn collection(kind: &str) -> String {
     }
 }
 
-/// The repository's root.
-pub fn repository() -> &'static Path {
+/// Returns the root of the repository.
+pub fn repository_root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR"))
 }
 
-/// Where cargo builds, and where the Python clients were installed.
-pub fn target() -> PathBuf {
+/// Returns Cargo's target directory, which also contains the installed Python clients.
+pub fn target_dir() -> PathBuf {
     match std::env::var_os("CARGO_TARGET_DIR") {
         Some(folder) => PathBuf::from(folder),
-        None => repository().join("target"),
+        None => repository_root().join("target"),
     }
 }
 
-/// A new folder on the disk that the repository is on: `/tmp` may be a tmpfs, where an fsync proves nothing.
-pub fn folder() -> tempfile::TempDir {
-    let parent = target().join("test-data");
+/// Creates a temporary directory under the target directory. `/tmp` may be a tmpfs, where fsync has no effect.
+pub fn temp_dir() -> tempfile::TempDir {
+    let parent = target_dir().join("test-data");
     std::fs::create_dir_all(&parent).unwrap();
     tempfile::Builder::new().prefix("t").tempdir_in(parent).unwrap()
 }
 
-static QUIET: RwLock<()> = RwLock::new(());
+static TEST_LOCK: RwLock<()> = RwLock::new(());
 
-/// Held by an ordinary test; others of the kind run next to it.
-pub fn among_others() -> RwLockReadGuard<'static, ()> {
-    QUIET.read().unwrap_or_else(std::sync::PoisonError::into_inner)
+/// Returns the guard that an ordinary test holds. Such tests run concurrently with each other.
+pub fn concurrent_guard() -> RwLockReadGuard<'static, ()> {
+    TEST_LOCK.read().unwrap_or_else(std::sync::PoisonError::into_inner)
 }
 
-/// Held by a test that measures time or loads the machine: nothing runs next to it.
-pub fn alone() -> RwLockWriteGuard<'static, ()> {
-    QUIET.write().unwrap_or_else(std::sync::PoisonError::into_inner)
+/// Returns a guard that excludes all other guarded tests, for a test that measures time or loads the machine.
+pub fn exclusive_guard() -> RwLockWriteGuard<'static, ()> {
+    TEST_LOCK.write().unwrap_or_else(std::sync::PoisonError::into_inner)
 }

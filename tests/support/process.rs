@@ -1,4 +1,5 @@
-//! Child processes that cannot outlive the tests: killed by their own id on drop, and by the kernel if the tests die.
+//! Child processes that cannot outlive the tests. They are killed by PID on drop, and by the kernel if the test process
+//! dies.
 
 use std::fs::File;
 use std::io;
@@ -11,46 +12,46 @@ use rustix::process::{Pid, Signal, kill_process};
 
 use super::limits;
 
-type Request = (Command, mpsc::Sender<io::Result<Child>>);
+type SpawnRequest = (Command, mpsc::Sender<io::Result<Child>>);
 
-/// The kernel ends a child with the *thread* that started it, so one thread that never ends starts them all.
-static SPAWNER: LazyLock<Mutex<mpsc::Sender<Request>>> = LazyLock::new(|| {
-    let (sender, requests) = mpsc::channel::<Request>();
+/// The parent-death signal fires when the spawning *thread* exits, so one permanent thread spawns all children.
+static SPAWNER: LazyLock<Mutex<mpsc::Sender<SpawnRequest>>> = LazyLock::new(|| {
+    let (sender, requests) = mpsc::channel::<SpawnRequest>();
     std::thread::spawn(move || {
-        for (mut command, answer) in requests {
-            let _ = answer.send(command.spawn());
+        for (mut command, reply) in requests {
+            let _ = reply.send(command.spawn());
         }
     });
     Mutex::new(sender)
 });
 
-/// Starts `command` from the thread that never ends.
+/// Spawns `command` from the permanent spawner thread.
 pub fn spawn(command: Command) -> io::Result<Child> {
-    let (sender, answer) = mpsc::channel();
+    let (sender, reply) = mpsc::channel();
     SPAWNER.lock().unwrap().send((command, sender)).unwrap();
-    answer.recv().unwrap()
+    reply.recv().unwrap()
 }
 
-/// `program`, to be killed by the kernel when the tests end in any way.
+/// Builds a command for `program` that the kernel kills when the test process exits for any reason.
 pub fn command(program: impl AsRef<std::ffi::OsStr>) -> Command {
     let mut command = Command::new("setpriv");
     command.args(["--pdeathsig", "KILL", "--"]).arg(program);
     command
 }
 
-/// A process in the background.
+/// A background process, killed on drop.
 pub struct Process {
     name: String,
     child: Child,
 }
 
 impl Process {
-    /// Starts `command`; what it says goes to the end of `log`.
+    /// Starts `command` and appends its output to `log`.
     pub fn start(name: &str, command: Command, log: &Path) -> Self {
         Self::start_with_input(name, command, Path::new("/dev/null"), log)
     }
 
-    /// The same, with a file as its standard input.
+    /// Like [`start`](Self::start), with the file `input` as standard input.
     pub fn start_with_input(name: &str, mut command: Command, input: &Path, log: &Path) -> Self {
         let out = File::options().create(true).append(true).open(log).unwrap();
         command
@@ -69,68 +70,70 @@ impl Process {
         kill_process(pid, signal).unwrap_or_else(|error| panic!("cannot send {signal:?} to {}: {error}", self.name));
     }
 
-    /// Its process id.
+    /// Returns the process ID.
     pub fn pid(&self) -> u32 {
         self.child.id()
     }
 
-    /// A figure of its status, in KiB: `VmRSS` is its memory now, `VmHWM` the most that it had.
-    pub fn status_kib(&self, figure: &str) -> u64 {
+    /// Returns a field of `/proc/<pid>/status` in KiB, such as `VmRSS` (resident memory) or `VmHWM` (its peak).
+    pub fn status_kib(&self, field: &str) -> u64 {
         let status = std::fs::read_to_string(format!("/proc/{}/status", self.pid())).unwrap();
         let mut fields = status.lines().filter_map(|line| line.split_once(':'));
-        let (_, value) = fields.find(|(name, _)| *name == figure).unwrap();
+        let (_, value) = fields.find(|(name, _)| *name == field).unwrap();
         value.trim().trim_end_matches(" kB").parse().unwrap()
     }
 
-    /// Lets `VmHWM` begin anew from its memory now.
-    pub fn forget_peak(&self) {
+    /// Resets `VmHWM` to the current resident memory.
+    pub fn reset_peak_memory(&self) {
         std::fs::write(format!("/proc/{}/clear_refs", self.pid()), "5").unwrap();
     }
 
-    /// SIGKILL, and waits for the end.
+    /// Sends SIGKILL and waits for the process to exit.
     pub fn kill(&mut self) {
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
 
-    /// SIGSTOP: it stands still, its connections stay open.
-    pub fn freeze(&self) {
+    /// Sends SIGSTOP. The process stops running, but its connections stay open.
+    pub fn pause(&self) {
         self.signal(Signal::STOP);
     }
 
-    /// SIGCONT.
-    pub fn thaw(&self) {
+    /// Sends SIGCONT.
+    pub fn resume(&self) {
         self.signal(Signal::CONT);
     }
 
-    /// SIGTERM.
+    /// Sends SIGTERM without waiting.
     pub fn terminate(&self) {
         self.signal(Signal::TERM);
     }
 
-    /// SIGTERM, and waits for the end.
+    /// Sends SIGTERM and waits for the process to exit.
     pub fn stop(&mut self) -> ExitStatus {
         self.terminate();
         self.wait(limits::STOP)
     }
 
-    /// SIGINT, as Ctrl-C sends it, and waits for the end.
+    /// Sends SIGINT, like Ctrl-C, and waits for the process to exit.
     pub fn interrupt(&mut self) -> ExitStatus {
         self.signal(Signal::INT);
         self.wait(limits::STOP)
     }
 
-    /// Waits for the end.
-    pub fn wait(&mut self, limit: Duration) -> ExitStatus {
-        super::eventually(&format!("{} ends", self.name), limit, || match self.child.try_wait() {
-            Ok(Some(status)) => Ok(status),
-            Ok(None) => Err("it runs".to_owned()),
-            Err(error) => Err(error.to_string()),
+    /// Waits for the process to exit.
+    pub fn wait(&mut self, timeout: Duration) -> ExitStatus {
+        super::eventually(&format!("{} exits", self.name), timeout, || {
+            match self.child.try_wait() {
+                Ok(Some(status)) => Ok(status),
+                Ok(None) => Err("still running".to_owned()),
+                Err(error) => Err(error.to_string()),
+            }
         })
     }
 
-    /// How it ended, if it did.
-    pub fn ended(&mut self) -> Option<ExitStatus> {
+    /// Returns the exit status, or `None` if the process is still running.
+    pub fn exit_status(&mut self) -> Option<ExitStatus> {
         self.child.try_wait().unwrap()
     }
 }
@@ -141,96 +144,96 @@ impl Drop for Process {
     }
 }
 
-/// What a command that has ended left behind.
+/// Exit status and output of a finished command.
 #[derive(Debug)]
-pub struct Done {
-    /// What was run, for messages.
-    pub line: String,
-    /// How it ended.
+pub struct CommandOutput {
+    /// Command line, for assertion messages.
+    pub command_line: String,
+    /// Exit status.
     pub status: ExitStatus,
-    /// Its standard output.
-    pub out: String,
-    /// Its standard error.
-    pub err: String,
+    /// Standard output.
+    pub stdout: String,
+    /// Standard error.
+    pub stderr: String,
 }
 
-impl Done {
-    /// Panics with all that the command said, unless it succeeded.
+impl CommandOutput {
+    /// Asserts that the command succeeded. The panic message includes its output.
     #[track_caller]
-    pub fn ok(self) -> Self {
+    pub fn assert_ok(self) -> Self {
         assert!(
             self.status.success(),
             "`{}` failed with {}\n--- stdout\n{}\n--- stderr\n{}",
-            self.line,
+            self.command_line,
             self.status,
-            self.out,
-            self.err
+            self.stdout,
+            self.stderr
         );
         self
     }
 
-    /// Panics if the command succeeded.
+    /// Asserts that the command failed.
     #[track_caller]
-    pub fn refused(self) -> Self {
+    pub fn assert_failed(self) -> Self {
         assert!(
             !self.status.success(),
-            "`{}` was to be refused\n--- stdout\n{}\n--- stderr\n{}",
-            self.line,
-            self.out,
-            self.err
+            "`{}` succeeded but was expected to fail\n--- stdout\n{}\n--- stderr\n{}",
+            self.command_line,
+            self.stdout,
+            self.stderr
         );
         self
     }
 
-    /// Both outputs.
-    pub fn said(&self) -> String {
-        format!("{}{}", self.out, self.err)
+    /// Returns standard output followed by standard error.
+    pub fn combined(&self) -> String {
+        format!("{}{}", self.stdout, self.stderr)
     }
 }
 
-/// Runs `command` to its end, with `input`, for at most [`limits::CLIENT`].
+/// Runs `command` to completion with `input` on standard input. Panics after [`limits::CLIENT`].
 #[track_caller]
-pub fn run(command: Command, input: &[u8]) -> Done {
-    run_for(command, input, limits::CLIENT)
+pub fn run(command: Command, input: &[u8]) -> CommandOutput {
+    run_with_timeout(command, input, limits::CLIENT)
 }
 
-/// Runs `command` to its end, with `input`, for at most `limit`.
+/// Like [`run`], with a custom timeout.
 #[track_caller]
-pub fn run_for(mut command: Command, input: &[u8], limit: Duration) -> Done {
-    let line = format!("{command:?}").replace('"', "");
+pub fn run_with_timeout(mut command: Command, input: &[u8], timeout: Duration) -> CommandOutput {
+    let command_line = format!("{command:?}").replace('"', "");
     command
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .stderr(Stdio::piped());
-    let mut child = spawn(command).unwrap_or_else(|error| panic!("cannot run {line}: {error}"));
+    let mut child = spawn(command).unwrap_or_else(|error| panic!("cannot run {command_line}: {error}"));
     let mut stdin = child.stdin.take().unwrap();
     let input = input.to_vec();
     let pid = Pid::from_raw(child.id() as i32).unwrap();
-    let (sender, ended) = mpsc::channel();
+    let (sender, receiver) = mpsc::channel();
     std::thread::spawn(move || {
         let writer = std::thread::spawn(move || io::Write::write_all(&mut stdin, &input));
         let output = child.wait_with_output();
         let _ = writer.join();
         let _ = sender.send(output);
     });
-    let begun = Instant::now();
-    let output: Output = match ended.recv_timeout(limit) {
+    let start = Instant::now();
+    let output: Output = match receiver.recv_timeout(timeout) {
         Ok(output) => output.unwrap(),
         Err(_) => {
             let _ = kill_process(pid, Signal::KILL);
-            let output = ended.recv().unwrap().unwrap();
+            let output = receiver.recv().unwrap().unwrap();
             panic!(
-                "`{line}` ran for {:?}, over its limit\n--- stdout\n{}\n--- stderr\n{}",
-                begun.elapsed(),
+                "`{command_line}` timed out after {:?}\n--- stdout\n{}\n--- stderr\n{}",
+                start.elapsed(),
                 String::from_utf8_lossy(&output.stdout),
                 String::from_utf8_lossy(&output.stderr)
             );
         }
     };
-    Done {
-        line,
+    CommandOutput {
+        command_line,
         status: output.status,
-        out: String::from_utf8_lossy(&output.stdout).into_owned(),
-        err: String::from_utf8_lossy(&output.stderr).into_owned(),
+        stdout: String::from_utf8_lossy(&output.stdout).into_owned(),
+        stderr: String::from_utf8_lossy(&output.stderr).into_owned(),
     }
 }

@@ -1,34 +1,35 @@
-//! Services and host keys for tests, next to the cluster's own.
+//! Additional services and host keys for tests.
 
 use std::process::Command;
 use std::sync::atomic::{AtomicU16, Ordering};
 
 use serde_json::{Value, json};
 
-use super::process::{self, Done};
-use super::{Account, Answer, Cluster, Login, cluster};
+use super::process::{self, CommandOutput};
+use super::{Account, ApiResponse, Cluster, Login, cluster};
 
 static NEXT_PORT: AtomicU16 = AtomicU16::new(cluster::SFTP_PORT + 300);
 
-/// The certificate of FTP services that tests share.
+/// Name of the TLS certificate that the test services share.
 const CERTIFICATE: &str = "ftp-test";
 
-/// A service that one test made; it goes with the value.
+/// A service created by one test and deleted on drop.
 pub struct Service<'a> {
     cluster: &'a Cluster,
-    /// Its name.
+    /// Service name.
     pub name: String,
-    /// Its port on every node.
+    /// Port on every node.
     pub port: u16,
     spec: Value,
 }
 
 impl<'a> Service<'a> {
-    /// A copy of the cluster's service on a port of its own, with these fields; enforced on every node.
+    /// Creates a copy of the default SFTP service on a unique port, with `fields` overridden, and waits until it is
+    /// enforced.
     #[track_caller]
     pub fn create(cluster: &'a Cluster, fields: &Value) -> Self {
         let port = NEXT_PORT.fetch_add(1, Ordering::Relaxed);
-        let mut spec = cluster.api(0).get("/api/v1/services/sftp").ok().json()["spec"].clone();
+        let mut spec = cluster.api(0).get("/api/v1/services/sftp").assert_ok().json()["spec"].clone();
         spec["port"] = json!(port);
         let mut service = Self {
             cluster,
@@ -36,11 +37,11 @@ impl<'a> Service<'a> {
             port,
             spec,
         };
-        service.change(fields);
+        service.update(fields);
         service
     }
 
-    /// A service of another kind on a port of its own, with these fields; enforced on every node.
+    /// Creates a service of `kind` on a unique port and waits until it is enforced.
     #[track_caller]
     pub fn create_as(cluster: &'a Cluster, kind: &str, fields: &Value) -> Self {
         let port = NEXT_PORT.fetch_add(1, Ordering::Relaxed);
@@ -50,11 +51,11 @@ impl<'a> Service<'a> {
             port,
             spec: json!({"kind": kind, "port": port}),
         };
-        service.change(fields);
+        service.update(fields);
         service
     }
 
-    /// A service of any kind with these fields; where there is TLS, with a certificate of the catalog that tests share.
+    /// Like [`create_as`](Self::create_as), and configures the shared test certificate if `kind` uses TLS.
     #[track_caller]
     pub fn create_with_tls(cluster: &'a Cluster, kind: &str, fields: &Value) -> Self {
         let mut fields = fields.clone();
@@ -63,40 +64,44 @@ impl<'a> Service<'a> {
             if cluster.api(0).get(&path).status != 200 {
                 let spec = json!({"self_signed": {"names": ["ftp.example.org"], "days": 30}});
                 let path = format!("{path}?wait=enforced&timeout=10s");
-                cluster.api(0).put(&path, &spec).enforced();
+                cluster.api(0).put(&path, &spec).assert_enforced();
             }
             fields["tls"] = json!({"certificates": [CERTIFICATE]});
         }
         Self::create_as(cluster, kind, &fields)
     }
 
-    fn path(&self) -> String {
+    fn api_path(&self) -> String {
         format!("/api/v1/services/{}?wait=enforced&timeout=10s", self.name)
     }
 
-    /// Changes fields; enforced on every node when this returns.
+    /// Updates `fields` and waits until every node enforces the change.
     #[track_caller]
-    pub fn change(&mut self, fields: &Value) -> Answer {
+    pub fn update(&mut self, fields: &Value) -> ApiResponse {
         self.merge(fields);
-        self.cluster.api(0).put(&self.path(), &self.spec).enforced()
+        self.cluster.api(0).put(&self.api_path(), &self.spec).assert_enforced()
     }
 
-    /// Tries to change fields, which must be refused; gives the answer's text.
+    /// Asserts that an update of `fields` is rejected, and returns the problem document as text.
     #[track_caller]
-    pub fn refused(&self, fields: &Value) -> String {
+    pub fn assert_update_rejected(&self, fields: &Value) -> String {
         let mut spec = self.spec.clone();
         merge(&mut spec, fields);
-        let answer = self.cluster.api(1).put(&self.path(), &spec).problem(&[400, 422]);
-        answer.json().to_string()
+        let response = self
+            .cluster
+            .api(1)
+            .put(&self.api_path(), &spec)
+            .assert_problem(&[400, 422]);
+        response.json().to_string()
     }
 
     fn merge(&mut self, fields: &Value) {
         merge(&mut self.spec, fields);
     }
 
-    /// A login to it on node `at`.
-    pub fn login(&self, account: &Account, at: usize) -> Login {
-        let mut login = Login::new(self.cluster, account, at);
+    /// Returns a login to this service on `node`.
+    pub fn login(&self, account: &Account, node: usize) -> Login {
+        let mut login = Login::new(self.cluster, account, node);
         login.server.set_port(self.port);
         login
     }
@@ -105,7 +110,7 @@ impl<'a> Service<'a> {
 impl Drop for Service<'_> {
     fn drop(&mut self) {
         if !std::thread::panicking() {
-            self.cluster.api(0).delete(&self.path());
+            self.cluster.api(0).delete(&self.api_path());
         }
     }
 }
@@ -116,19 +121,26 @@ fn merge(spec: &mut Value, fields: &Value) {
     }
 }
 
-/// Makes a host key in the cluster and gives its line.
+/// Generates a host key in the cluster and returns its public key line.
 #[track_caller]
-pub fn host_key(cluster: &Cluster, name: &str, algorithm: &str) -> String {
+pub fn create_host_key(cluster: &Cluster, name: &str, algorithm: &str) -> String {
     let path = format!("/api/v1/host-keys/{name}?wait=enforced&timeout=10s");
-    cluster.api(0).put(&path, &json!({"algorithm": algorithm})).enforced();
-    let shown = cluster.api(0).get(&format!("/api/v1/host-keys/{name}")).ok().json();
-    shown["spec"]["public"].as_str().unwrap().to_owned()
+    cluster
+        .api(0)
+        .put(&path, &json!({"algorithm": algorithm}))
+        .assert_enforced();
+    let host_key = cluster
+        .api(0)
+        .get(&format!("/api/v1/host-keys/{name}"))
+        .assert_ok()
+        .json();
+    host_key["spec"]["public"].as_str().unwrap().to_owned()
 }
 
-/// Runs `ssh-keygen` with these arguments.
+/// Runs `ssh-keygen` and asserts that it succeeds.
 #[track_caller]
-pub fn keygen(arguments: &[&str]) -> Done {
+pub fn ssh_keygen(args: &[&str]) -> CommandOutput {
     let mut command: Command = process::command("ssh-keygen");
-    command.arg("-q").args(arguments);
-    process::run(command, b"").ok()
+    command.arg("-q").args(args);
+    process::run(command, b"").assert_ok()
 }

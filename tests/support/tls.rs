@@ -1,5 +1,5 @@
-//! TLS as a visitor of the tests speaks it: which certificate is shown, which one the visitor has, resumed or not; and an
-//! authority of the tests' own that certifies visitors and revokes.
+//! A TLS client that reports the server's certificate and session resumption, and a test CA that issues and revokes
+//! client certificates.
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -15,91 +15,93 @@ use rustls::{ClientConfig, DigitallySignedStruct, HandshakeKind, SignatureScheme
 
 use super::limits;
 
-/// The name that visitors ask for.
-pub const ASKED_FOR: &str = "files.example.org";
+/// Server name (SNI) that the test client sends.
+pub const SERVER_NAME: &str = "files.example.org";
 
-/// Comes to a service that begins with TLS, again and again; keeps what lets it resume.
-pub struct Visitor {
+/// Client for services with implicit TLS. Caches sessions, so that later connections can resume them.
+pub struct TlsClient {
     config: Arc<ClientConfig>,
-    /// What it says first; nothing where the server does.
-    says: &'static [u8],
+    /// Bytes to send after the handshake. Empty if the server speaks first.
+    request: &'static [u8],
 }
 
-/// A connection inside TLS; the handshake is made with the first word.
-pub type Secured = rustls::StreamOwned<rustls::ClientConnection, TcpStream>;
+/// A TLS stream. The handshake happens on the first read or write.
+pub type TlsStream = rustls::StreamOwned<rustls::ClientConnection, TcpStream>;
 
-/// What a visit showed.
+/// Result of one probe connection.
 #[derive(Debug)]
-pub struct Visit {
-    /// SHA-256 of the server's certificate, in hexadecimal.
+pub struct TlsProbe {
+    /// SHA-256 fingerprint of the server's certificate, in hexadecimal.
     pub fingerprint: String,
     /// Whether an earlier session was resumed.
     pub resumed: bool,
-    /// What the server said first.
+    /// First line that the server sent.
     pub greeting: String,
 }
 
-impl Visitor {
-    /// Without a certificate of its own.
+impl TlsClient {
+    /// Creates a client without a client certificate.
     pub fn new() -> Self {
-        Self::with(config().with_no_client_auth())
+        Self::from_config(config().with_no_client_auth())
     }
 
-    /// With this certificate.
-    pub fn certified(certified: &Certified) -> Self {
-        let chain = vec![certified.certificate.clone()];
-        let key = PrivatePkcs8KeyDer::from(certified.key.serialize_der()).into();
-        Self::with(config().with_client_auth_cert(chain, key).unwrap())
+    /// Creates a client that presents `authenticate_client_certificate`.
+    pub fn with_certificate(client_certificate: &ClientCertificate) -> Self {
+        let chain = vec![client_certificate.certificate.clone()];
+        let key = PrivatePkcs8KeyDer::from(client_certificate.key.serialize_der()).into();
+        Self::from_config(config().with_client_auth_cert(chain, key).unwrap())
     }
 
-    fn with(config: ClientConfig) -> Self {
+    fn from_config(config: ClientConfig) -> Self {
         Self {
             config: Arc::new(config),
-            says: b"",
+            request: b"",
         }
     }
 
-    /// The same for a service of this kind: by HTTP the client speaks first.
-    pub fn of(mut self, kind: &str) -> Self {
+    /// Adapts the client to a service of `kind`. For HTTPS, the client must send a request first.
+    pub fn for_service(mut self, kind: &str) -> Self {
         if kind == "https" {
-            self.says = b"GET /sign-in HTTP/1.1\r\nHost: files.example.org\r\n\r\n";
+            self.request = b"GET /sign-in HTTP/1.1\r\nHost: files.example.org\r\n\r\n";
         }
         self
     }
 
-    /// Puts TLS round a connection, for who stays.
-    pub fn over(&self, socket: TcpStream) -> Secured {
-        let name = ServerName::try_from(ASKED_FOR).unwrap();
+    /// Wraps `socket` in TLS, for tests that keep the connection open.
+    pub fn wrap(&self, socket: TcpStream) -> TlsStream {
+        let name = ServerName::try_from(SERVER_NAME).unwrap();
         let connection = rustls::ClientConnection::new(self.config.clone(), name).unwrap();
         socket.set_read_timeout(Some(limits::LINE)).unwrap();
         rustls::StreamOwned::new(connection, socket)
     }
 
-    /// Shakes hands, and reads the server's first line.
+    /// Connects, completes the handshake and reads the server's first line.
     ///
     /// # Errors
-    /// What ended the connection before.
-    pub fn visit(&self, address: SocketAddr) -> Result<Visit, String> {
-        let told = |error: std::io::Error| error.to_string();
-        let mut stream = self.over(TcpStream::connect_timeout(&address, limits::LINE).map_err(told)?);
-        stream.write_all(self.says).map_err(told)?;
+    /// Returns the reason if the connection fails or closes before that.
+    pub fn probe(&self, address: SocketAddr) -> Result<TlsProbe, String> {
+        let describe = |error: std::io::Error| error.to_string();
+        let mut stream = self.wrap(TcpStream::connect_timeout(&address, limits::LINE).map_err(describe)?);
+        stream.write_all(self.request).map_err(describe)?;
         let mut greeting = Vec::new();
         while !greeting.ends_with(b"\n") {
             let mut byte = [0];
-            if stream.read(&mut byte).map_err(told)? == 0 {
-                return Err("the connection ended".to_owned());
+            if stream.read(&mut byte).map_err(describe)? == 0 {
+                return Err("the connection was closed".to_owned());
             }
             greeting.push(byte[0]);
         }
-        let shown = stream.conn.peer_certificates().and_then(<[_]>::first);
-        let visit = Visit {
-            fingerprint: argosy_model::x509::hex(&argosy_model::x509::sha256(shown.ok_or("no certificate was shown")?)),
+        let certificate = stream.conn.peer_certificates().and_then(<[_]>::first);
+        let probe = TlsProbe {
+            fingerprint: argosy_model::x509::hex(&argosy_model::x509::sha256(
+                certificate.ok_or("the server presented no certificate")?,
+            )),
             resumed: stream.conn.handshake_kind() == Some(HandshakeKind::Resumed),
             greeting: String::from_utf8_lossy(&greeting).trim().to_owned(),
         };
         stream.conn.send_close_notify();
         let _ = stream.flush();
-        Ok(visit)
+        Ok(probe)
     }
 }
 
@@ -109,14 +111,14 @@ fn config() -> rustls::ConfigBuilder<ClientConfig, rustls::client::WantsClientCe
         .with_safe_default_protocol_versions()
         .unwrap()
         .dangerous()
-        .with_custom_certificate_verifier(Arc::new(TakesAny))
+        .with_custom_certificate_verifier(Arc::new(AcceptAnyCertificate))
 }
 
-/// Whose certificate it is, is what the tests ask.
+/// Accepts any server certificate. The tests check its fingerprint themselves.
 #[derive(Debug)]
-struct TakesAny;
+struct AcceptAnyCertificate;
 
-impl ServerCertVerifier for TakesAny {
+impl ServerCertVerifier for AcceptAnyCertificate {
     fn verify_server_cert(
         &self,
         _: &CertificateDer<'_>,
@@ -153,27 +155,27 @@ impl ServerCertVerifier for TakesAny {
     }
 }
 
-/// A visitor's certificate and its key.
-pub struct Certified {
-    /// The certificate.
+/// A client certificate and its private key.
+pub struct ClientCertificate {
+    /// DER-encoded certificate.
     pub certificate: CertificateDer<'static>,
-    /// Its key.
+    /// Private key.
     pub key: KeyPair,
     serial: SerialNumber,
 }
 
-impl Certified {
-    /// SHA-256 of the certificate, in hexadecimal.
+impl ClientCertificate {
+    /// Returns the SHA-256 fingerprint of the certificate, in hexadecimal.
     pub fn fingerprint(&self) -> String {
         argosy_model::x509::hex(&argosy_model::x509::sha256(&self.certificate))
     }
 }
 
-/// An authority that certifies visitors.
-pub struct Certifier(CertifiedIssuer<'static, KeyPair>);
+/// A certificate authority that issues client certificates.
+pub struct TestCa(CertifiedIssuer<'static, KeyPair>);
 
-impl Certifier {
-    /// A new one.
+impl TestCa {
+    /// Generates a self-signed CA with the common name `name`.
     pub fn new(name: &str) -> Self {
         let mut params = CertificateParams::default();
         params.distinguished_name.push(DnType::CommonName, name);
@@ -182,13 +184,13 @@ impl Certifier {
         Self(CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap())
     }
 
-    /// Its own certificate, in PEM.
+    /// Returns the CA certificate in PEM format.
     pub fn pem(&self) -> String {
         self.0.pem()
     }
 
-    /// A certificate for `name`.
-    pub fn certify(&self, name: &str, serial: u64) -> Certified {
+    /// Issues a client certificate with the common name `name`.
+    pub fn issue(&self, name: &str, serial: u64) -> ClientCertificate {
         let key = KeyPair::generate().unwrap();
         let serial = SerialNumber::from(serial);
         let mut params = CertificateParams::default();
@@ -196,17 +198,17 @@ impl Certifier {
         params.serial_number = Some(serial.clone());
         params.extended_key_usages = vec![rcgen::ExtendedKeyUsagePurpose::ClientAuth];
         params.use_authority_key_identifier_extension = true;
-        Certified {
+        ClientCertificate {
             certificate: params.signed_by(&key, &self.0).unwrap().der().clone(),
             key,
             serial,
         }
     }
 
-    /// A revocation list with this number and these certificates, in PEM.
-    pub fn revoke(&self, number: u64, revoked: &[&Certified]) -> String {
-        let of = |one: &&Certified| RevokedCertParams {
-            serial_number: one.serial.clone(),
+    /// Returns a PEM-encoded CRL with the CRL number `number` that lists `revoked`.
+    pub fn crl(&self, number: u64, revoked: &[&ClientCertificate]) -> String {
+        let to_entry = |certificate: &&ClientCertificate| RevokedCertParams {
+            serial_number: certificate.serial.clone(),
             revocation_time: date_time_ymd(2026, 1, 1),
             reason_code: None,
             invalidity_date: None,
@@ -216,7 +218,7 @@ impl Certifier {
             next_update: date_time_ymd(4000, 1, 1),
             crl_number: SerialNumber::from(number),
             issuing_distribution_point: None,
-            revoked_certs: revoked.iter().map(of).collect(),
+            revoked_certs: revoked.iter().map(to_entry).collect(),
             key_identifier_method: KeyIdMethod::Sha256,
         };
         params.signed_by(&self.0).unwrap().pem().unwrap()

@@ -1,13 +1,13 @@
-//! Trees of files to be carried by clients, and how two of them differ.
+//! Creates and compares file trees for transfer tests.
 
 use std::collections::BTreeMap;
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::path::{Path, PathBuf};
 
-use super::account::noise;
+use super::account::random_bytes;
 use super::{Account, Cluster, Login};
 
-/// Names that are bytes and nothing else.
+/// Unusual file names that must be treated as opaque bytes.
 const ODD_NAMES: &[&[u8]] = &[
     b"a blank",
     b" at both ends ",
@@ -25,25 +25,25 @@ const ODD_NAMES: &[&[u8]] = &[
     &[b'n'; 255],
 ];
 
-/// A tree with odd names, depth, sizes around the packet's, an empty folder.
-pub fn make_tree(root: &Path) {
-    make_plain_tree(root);
+/// Creates a tree with unusual names, deep nesting, an empty folder and file sizes around packet boundaries.
+pub fn create_tree(root: &Path) {
+    create_plain_tree(root);
     let odd = root.join("odd");
     std::fs::create_dir_all(&odd).unwrap();
     for (number, name) in ODD_NAMES.iter().enumerate() {
         std::fs::write(
             odd.join(std::ffi::OsStr::from_bytes(name)),
-            noise(number as u64, number * 1000),
+            random_bytes(number as u64, number * 1000),
         )
         .unwrap();
     }
 }
 
-/// The same without the odd names, for clients that have names of their own for those.
-pub fn make_plain_tree(root: &Path) {
+/// Like [`create_tree`], without the unusual names, for clients that would rewrite them.
+pub fn create_plain_tree(root: &Path) {
     std::fs::create_dir_all(root.join("empty")).unwrap();
     for size in [0, 1, 32_767, 32_768, 32_769, 261_120, 1_000_003] {
-        std::fs::write(root.join(format!("size-{size}")), noise(size as u64, size)).unwrap();
+        std::fs::write(root.join(format!("size-{size}")), random_bytes(size as u64, size)).unwrap();
     }
     let mut deep = root.to_owned();
     for depth in 0..40 {
@@ -53,7 +53,7 @@ pub fn make_plain_tree(root: &Path) {
     std::fs::write(deep.join("leaf"), b"leaf").unwrap();
 }
 
-/// All files below `root` with their bytes, folders with none.
+/// Maps each path below `root` to the file's content, or to `None` for a folder.
 fn read_tree(root: &Path) -> BTreeMap<Vec<u8>, Option<Vec<u8>>> {
     let mut found = BTreeMap::new();
     let mut folders = vec![PathBuf::new()];
@@ -72,35 +72,44 @@ fn read_tree(root: &Path) -> BTreeMap<Vec<u8>, Option<Vec<u8>>> {
     found
 }
 
-/// How two trees differ; nothing if they do not.
-pub fn difference(one: &Path, other: &Path) -> Option<String> {
-    let (one, other) = (read_tree(one), read_tree(other));
-    let shown = |key: &Vec<u8>| String::from_utf8_lossy(key).into_owned();
-    let missing: Vec<_> = one.keys().filter(|key| !other.contains_key(*key)).map(shown).collect();
-    let extra: Vec<_> = other.keys().filter(|key| !one.contains_key(*key)).map(shown).collect();
-    let differ = one
+/// Describes how two trees differ, or returns `None` if they are equal.
+pub fn diff_trees(expected: &Path, actual: &Path) -> Option<String> {
+    let (expected, actual) = (read_tree(expected), read_tree(actual));
+    let display = |key: &Vec<u8>| String::from_utf8_lossy(key).into_owned();
+    let missing: Vec<_> = expected
+        .keys()
+        .filter(|key| !actual.contains_key(*key))
+        .map(display)
+        .collect();
+    let extra: Vec<_> = actual
+        .keys()
+        .filter(|key| !expected.contains_key(*key))
+        .map(display)
+        .collect();
+    let differ = expected
         .iter()
-        .filter(|(key, bytes)| other.get(*key).is_some_and(|found| found != *bytes));
-    let differ: Vec<_> = differ.map(|(key, _)| shown(key)).collect();
+        .filter(|(key, bytes)| actual.get(*key).is_some_and(|found| found != *bytes));
+    let differ: Vec<_> = differ.map(|(key, _)| display(key)).collect();
     let same = missing.is_empty() && extra.is_empty() && differ.is_empty();
     (!same).then(|| format!("missing {missing:?}, extra {extra:?}, different {differ:?}"))
 }
 
-/// Panics unless both trees are the same, names and bytes.
+/// Asserts that two trees have the same names and contents.
 #[track_caller]
-pub fn same_tree(one: &Path, other: &Path, what: &str) {
-    if let Some(difference) = difference(one, other) {
-        panic!("{what}: {difference}");
+pub fn assert_same_tree(expected: &Path, actual: &Path, description: &str) {
+    if let Some(difference) = diff_trees(expected, actual) {
+        panic!("{description}: {difference}");
     }
 }
 
-/// An account, a local tree, and a login for each node.
-pub fn prepared(cluster: &Cluster, what: &str) -> (Account, PathBuf, Vec<Login>) {
+/// Creates an account and a local tree. Returns the account, the folder that contains `tree`, and a login for each
+/// node.
+pub fn prepare_transfer(cluster: &Cluster, label: &str) -> (Account, PathBuf, Vec<Login>) {
     let account = Account::create(cluster);
-    let local = cluster.path(&format!("local-{what}"));
-    make_tree(&local.join("tree"));
+    let local = cluster.path(&format!("local-{label}"));
+    create_tree(&local.join("tree"));
     let logins = (0..cluster.nodes.len())
-        .map(|at| Login::new(cluster, &account, at))
+        .map(|node| Login::new(cluster, &account, node))
         .collect();
     (account, local, logins)
 }

@@ -1,34 +1,35 @@
-//! Certificates and their keys: what ends soon is told before it does, what is imported is kept, and sealed anew.
+//! Tests certificate expiry warnings, importing certificates, and resealing their private keys.
 
 use std::net::SocketAddr;
 use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use crate::admin::events::journal;
-use crate::support::service::{host_key, keygen};
-use crate::support::tls::Visitor;
-use crate::support::{Cluster, among_others, eventually, limits, repository, shared};
+use crate::admin::events::read_journal;
+use crate::support::service::{create_host_key, ssh_keygen};
+use crate::support::tls::TlsClient;
+use crate::support::{Cluster, concurrent_guard, eventually, limits, repository_root, shared_cluster};
 
-/// Whether node `at` has written down an event of this number with these fields.
-pub fn find(cluster: &Cluster, at: usize, number: u64, fields: &[(&str, Value)]) -> Result<(), String> {
-    let fits = |event: &Value| fields.iter().all(|(field, value)| event[*field] == *value);
-    let found = journal(cluster, at)
+/// Checks that the journal of `node` contains an event with the given number and fields.
+pub fn find_event(cluster: &Cluster, node: usize, number: u64, fields: &[(&str, Value)]) -> Result<(), String> {
+    let has_fields = |event: &Value| fields.iter().all(|(field, value)| event[*field] == *value);
+    let found = read_journal(cluster, node)
         .iter()
-        .any(|event| event["number"] == number && fits(event));
+        .any(|event| event["number"] == number && has_fields(event));
     match found {
         true => Ok(()),
-        false => Err(format!("no event {number} with {fields:?} on node {at}")),
+        false => Err(format!("no event {number} with {fields:?} on node {node}")),
     }
 }
 
-/// Every node has told of the certificate of `soon`, which has five days left, and shows its end by this label.
+/// Asserts that every node has emitted an expiry event for the certificate `soon`, which expires in five days, and
+/// exports its expiry time with the metric label `label`.
 #[track_caller]
-fn told_ahead(cluster: &Cluster, what: &str, label: &str) {
-    for at in 0..cluster.nodes.len() {
-        let fields = [("what", json!(what)), ("name", json!("soon")), ("days", json!(7))];
-        eventually("the event", limits::START, || find(cluster, at, 57, &fields));
-        let text = cluster.api(at).get("/metrics").text();
+fn assert_expiry_reported(cluster: &Cluster, kind: &str, label: &str) {
+    for node in 0..cluster.nodes.len() {
+        let fields = [("what", json!(kind)), ("name", json!("soon")), ("days", json!(7))];
+        eventually("the event", limits::START, || find_event(cluster, node, 57, &fields));
+        let text = cluster.api(node).get("/metrics").text();
         let line = format!("argosy_certificate_expiry_timestamp_seconds{{{label}=\"soon\"}} ");
         assert!(text.contains(&line), "{text}");
         assert!(
@@ -39,90 +40,98 @@ fn told_ahead(cluster: &Cluster, what: &str, label: &str) {
 }
 
 #[test]
-fn every_node_tells_that_a_host_certificate_ends_soon_in_its_journal_and_its_metrics() {
-    let shared = shared();
+fn expiring_host_certificate_appears_in_journal_and_metrics() {
+    let shared = shared_cluster();
     let cluster = &*shared;
-    let public = host_key(cluster, "soon", "ed25519");
+    let public = create_host_key(cluster, "soon", "ed25519");
     let file = |name: &str| cluster.path(&format!("soon-{name}")).to_str().unwrap().to_owned();
     let (authority, key) = (file("ca"), file("key.pub"));
-    keygen(&["-t", "ed25519", "-N", "", "-f", &authority]);
+    ssh_keygen(&["-t", "ed25519", "-N", "", "-f", &authority]);
     std::fs::write(&key, format!("{public}\n")).unwrap();
     let signing = format!("-s {authority} -h -I nodes -n soon.example -V -1d:+5d {key}");
-    keygen(&signing.split(' ').collect::<Vec<_>>());
+    ssh_keygen(&signing.split(' ').collect::<Vec<_>>());
     let certificate = std::fs::read_to_string(file("key-cert.pub")).unwrap();
     let spec = json!({"certificate": certificate});
-    cluster.api(0).put("/api/v1/host-keys/soon", &spec).ok();
-    told_ahead(cluster, "host-certificate", "host_key");
-    cluster.api(0).delete("/api/v1/host-keys/soon").ok();
+    cluster.api(0).put("/api/v1/host-keys/soon", &spec).assert_ok();
+    assert_expiry_reported(cluster, "host-certificate", "host_key");
+    cluster.api(0).delete("/api/v1/host-keys/soon").assert_ok();
 }
 
 #[test]
-fn every_node_tells_that_a_certificate_ends_soon_in_its_journal_and_its_metrics() {
-    let shared = shared();
+fn expiring_certificate_appears_in_journal_and_metrics() {
+    let shared = shared_cluster();
     let cluster = &*shared;
     let spec = json!({"self_signed": {"names": ["soon.example"], "days": 5}});
-    cluster.api(0).put("/api/v1/certificates/soon", &spec).ok();
-    told_ahead(cluster, "certificate", "certificate");
-    let listed = cluster.cli(1, &["certificate", "list"], b"").ok().out;
+    cluster.api(0).put("/api/v1/certificates/soon", &spec).assert_ok();
+    assert_expiry_reported(cluster, "certificate", "certificate");
+    let listed = cluster.cli(1, &["certificate", "list"], b"").assert_ok().stdout;
     let row = listed.lines().find(|line| line.starts_with("soon ")).unwrap();
     assert!(row.contains("soon.example") && row.contains(" UTC  4 "), "{listed}");
-    cluster.api(0).delete("/api/v1/certificates/soon").ok();
+    cluster.api(0).delete("/api/v1/certificates/soon").assert_ok();
 }
 
 #[test]
-fn a_certificate_is_imported_with_its_secrets_from_standard_input() {
-    let shared = shared();
+fn certificate_import_reads_password_from_stdin() {
+    let shared = shared_cluster();
     let cluster = &*shared;
     let fixture = |name: &str| {
-        let path = repository().join("src/admin/certificates/fixtures").join(name);
+        let path = repository_root().join("src/admin/certificates/fixtures").join(name);
         path.to_str().unwrap().to_owned()
     };
     let (new, old) = (fixture("new.p12"), fixture("old.p12"));
     let import = |file: &str, password: &[u8]| {
-        let words = ["certificate", "import", "packed", "--pkcs12", file, "--password-stdin"];
-        cluster.cli(0, &words, password)
+        let args = ["certificate", "import", "packed", "--pkcs12", file, "--password-stdin"];
+        cluster.cli(0, &args, password)
     };
-    let wrong = import(&new, b"wrong\n").refused();
-    assert!(wrong.said().contains("the password is wrong"), "{}", wrong.said());
-    let legacy = import(&old, b"secret\n").refused();
-    assert!(legacy.said().contains("openssl pkcs12 -legacy"), "{}", legacy.said());
-    import(&new, b"secret\n").ok();
-    let shown = cluster.api(2).get("/api/v1/certificates/packed").ok().json();
-    assert_eq!(shown["spec"]["names"], json!(["dns:ftp.example.org"]));
-    assert!(!shown.to_string().contains("PRIVATE"), "{shown}");
-
-    // The request goes to standard output, to be sent to an authority as it is.
-    let words = ["certificate", "request", "asked", "--name", "ftp.example.org"];
-    let asked = cluster.cli(1, &words, b"").ok();
+    let wrong = import(&new, b"wrong\n").assert_failed();
     assert!(
-        asked.out.starts_with("-----BEGIN CERTIFICATE REQUEST-----\n"),
+        wrong.combined().contains("the password is wrong"),
         "{}",
-        asked.out
+        wrong.combined()
+    );
+    let legacy = import(&old, b"secret\n").assert_failed();
+    assert!(
+        legacy.combined().contains("openssl pkcs12 -legacy"),
+        "{}",
+        legacy.combined()
+    );
+    import(&new, b"secret\n").assert_ok();
+    let object = cluster.api(2).get("/api/v1/certificates/packed").assert_ok().json();
+    assert_eq!(object["spec"]["names"], json!(["dns:ftp.example.org"]));
+    assert!(!object.to_string().contains("PRIVATE"), "{object}");
+
+    // The signing request is written to stdout, ready to be sent to a CA.
+    let args = ["certificate", "request", "asked", "--name", "ftp.example.org"];
+    let request = cluster.cli(1, &args, b"").assert_ok();
+    assert!(
+        request.stdout.starts_with("-----BEGIN CERTIFICATE REQUEST-----\n"),
+        "{}",
+        request.stdout
     );
     for name in ["packed", "asked"] {
-        cluster.cli(0, &["certificate", "delete", name], b"").ok();
+        cluster.cli(0, &["certificate", "delete", name], b"").assert_ok();
     }
 }
 
 #[test]
-fn after_a_member_was_removed_the_keys_of_certificates_are_sealed_anew_and_still_open() {
-    let _among = among_others();
+fn certificate_keys_are_resealed_after_member_removal() {
+    let _guard = concurrent_guard();
     let cluster = Cluster::start(3);
     let spec = json!({"self_signed": {"names": ["ftp.example.org"]}});
-    cluster.api(0).put("/api/v1/certificates/main", &spec).ok();
-    let revision = || cluster.api(0).get("/api/v1/certificates/main").ok().json()["revision"].clone();
+    cluster.api(0).put("/api/v1/certificates/main", &spec).assert_ok();
+    let revision = || cluster.api(0).get("/api/v1/certificates/main").assert_ok().json()["revision"].clone();
     let before = revision();
-    let api = cluster.api(0).with_limit(Duration::from_secs(30));
-    api.delete("/api/v1/nodes/n3").ok();
-    eventually("a certificate that is sealed anew", Duration::from_secs(30), || {
+    let api = cluster.api(0).with_timeout(Duration::from_secs(30));
+    api.delete("/api/v1/nodes/n3").assert_ok();
+    eventually("the certificate is resealed", Duration::from_secs(30), || {
         let now = revision();
-        (now != before).then_some(()).ok_or(format!("it is at revision {now}"))
+        (now != before).then_some(()).ok_or(format!("still at revision {now}"))
     });
     let spec = json!({"kind": "ftps-implicit", "port": 25_990, "tls": {"certificates": ["main"]}});
     let path = "/api/v1/services/after?wait=enforced&timeout=10s";
-    cluster.api(0).put(path, &spec).enforced();
+    cluster.api(0).put(path, &spec).assert_enforced();
     for node in &cluster.nodes[..2] {
         let address = SocketAddr::new(node.address.into(), 25_990);
-        Visitor::new().visit(address).unwrap();
+        TlsClient::new().probe(address).unwrap();
     }
 }

@@ -1,4 +1,4 @@
-//! A certificate that is changed all the time, under transfers that go on.
+//! Tests repeated certificate replacement during transfers.
 
 use std::io::Write;
 use std::process::Stdio;
@@ -6,23 +6,23 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use serde_json::json;
 
-use crate::support::account::noise;
-use crate::support::tls::Visitor;
-use crate::support::{Account, Login, process, shared};
-use crate::tls::live_changes::{addresses, renew, service};
+use crate::support::account::random_bytes;
+use crate::support::tls::TlsClient;
+use crate::support::{Account, Login, process, shared_cluster};
+use crate::tls::live_changes::{addresses, create_tls_service, renew};
 
 #[test]
 #[ignore = "full: replaces a certificate 100 times"]
-fn a_hundred_new_certificates_disturb_no_transfer_and_the_next_handshake_on_every_node_shows_the_newest() {
+fn rotation_applies_to_next_handshake_and_spares_transfers() {
     const CHANGES: usize = 100;
-    let shared = shared();
+    let shared = shared_cluster();
     let cluster = shared.cluster();
     let account = Account::create(cluster);
     renew(cluster, 0, "hundred");
-    let service = service(cluster, "ftps-implicit", &json!({"certificates": ["hundred"]}));
+    let service = create_tls_service(cluster, "ftps-implicit", &json!({"certificates": ["hundred"]}));
     let nodes = addresses(cluster, &service);
-    account.plant_long("long", 256 << 20);
-    let mut reader = Login::new(cluster, &account, 2).talk("slow_get.py", json!({"path": "/long"}));
+    account.write_sparse_file("long", 256 << 20);
+    let mut reader = Login::new(cluster, &account, 2).spawn_python("slow_get.py", json!({"path": "/long"}));
     reader.expect("bytes");
 
     let mut curl = process::command("curl");
@@ -33,36 +33,36 @@ fn a_hundred_new_certificates_disturb_no_transfer_and_the_next_handshake_on_ever
         .stdout(Stdio::null())
         .stderr(Stdio::inherit());
     let mut upload = process::spawn(curl).unwrap();
-    let mut into = upload.stdin.take().unwrap();
-    let (block, over) = (noise(77, 128 << 10), AtomicBool::new(false));
+    let mut stdin = upload.stdin.take().unwrap();
+    let (block, finished) = (random_bytes(77, 128 << 10), AtomicBool::new(false));
     let blocks = std::thread::scope(|scope| {
-        let feeding = scope.spawn(|| {
+        let feeder = scope.spawn(|| {
             let mut blocks = 0_usize;
-            while !over.load(Ordering::Relaxed) {
-                into.write_all(&block).unwrap();
+            while !finished.load(Ordering::Relaxed) {
+                stdin.write_all(&block).unwrap();
                 blocks += 1;
-                // It lasts as long as the changes do, and leaves disk and processor to others.
+                // Throttle the upload so that it lasts as long as the changes without loading the disk or the CPU.
                 std::thread::sleep(std::time::Duration::from_millis(50));
             }
-            drop(into);
+            drop(stdin);
             blocks
         });
-        for turn in 0..CHANGES {
-            let newest = renew(cluster, turn % 3, "hundred");
+        for round in 0..CHANGES {
+            let newest = renew(cluster, round % 3, "hundred");
             for address in &nodes {
-                let visit = Visitor::new().visit(*address).unwrap();
-                assert_eq!(visit.fingerprint, newest, "change {turn} at {address}");
+                let handshake = TlsClient::new().probe(*address).unwrap();
+                assert_eq!(handshake.fingerprint, newest, "change {round} at {address}");
             }
         }
-        over.store(true, Ordering::Relaxed);
-        feeding.join().unwrap()
+        finished.store(true, Ordering::Relaxed);
+        feeder.join().unwrap()
     });
-    assert!(upload.wait().unwrap().success(), "the upload was disturbed");
-    let arrived = std::fs::read(account.home.join("up")).unwrap();
-    assert_eq!(arrived.len(), blocks * block.len());
+    assert!(upload.wait().unwrap().success(), "the upload failed");
+    let uploaded = std::fs::read(account.home.join("up")).unwrap();
+    assert_eq!(uploaded.len(), blocks * block.len());
     assert!(
-        arrived.chunks(block.len()).all(|one| one == block),
-        "other bytes arrived"
+        uploaded.chunks(block.len()).all(|chunk| chunk == block),
+        "the uploaded content differs"
     );
     reader.expect("bytes");
     let ended: Vec<_> = reader
@@ -70,5 +70,5 @@ fn a_hundred_new_certificates_disturb_no_transfer_and_the_next_handshake_on_ever
         .into_iter()
         .filter(|line| line.get("ended").is_some())
         .collect();
-    assert!(ended.is_empty(), "the download was disturbed: {ended:?}");
+    assert!(ended.is_empty(), "the download was interrupted: {ended:?}");
 }

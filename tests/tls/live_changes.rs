@@ -1,5 +1,5 @@
-//! Certificates, authorities and revocation lists change while transfers run: the next handshake on every node sees it,
-//! and nothing that runs does.
+//! Tests live changes to certificates, CAs and CRLs. A change applies to the next handshake on every node and does not
+//! interrupt unrelated transfers.
 
 use std::io::{Read, Write};
 use std::net::SocketAddr;
@@ -9,27 +9,28 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 
-use crate::auth::preauth::connect;
-use crate::support::account::noise;
-use crate::support::tls::{ASKED_FOR, Certified, Certifier, Secured, Visitor};
-use crate::support::{Account, Cluster, Service, address, process, shared};
-use crate::web::file_api::{cookie_of, told};
+use crate::auth::preauth::connect_from;
+use crate::support::account::random_bytes;
+use crate::support::tls::{ClientCertificate, SERVER_NAME, TestCa, TlsClient, TlsStream};
+use crate::support::{Account, Cluster, Service, address, process, shared_cluster};
+use crate::web::file_api::{curl_response, sign_in_cookie};
 
-/// Asks node `at` for a new certificate, waits until every node enforces it, and gives its fingerprint.
-pub fn renew(cluster: &Cluster, at: usize, name: &str) -> String {
+/// Generates a new self-signed certificate through `node`, waits until every node enforces it, and returns its
+/// fingerprint.
+pub fn renew(cluster: &Cluster, node: usize, name: &str) -> String {
     let path = format!("/api/v1/certificates/{name}");
-    let spec = json!({"self_signed": {"names": [ASKED_FOR], "days": 30}});
+    let spec = json!({"self_signed": {"names": [SERVER_NAME], "days": 30}});
     cluster
-        .api(at)
+        .api(node)
         .put(&format!("{path}?wait=enforced&timeout=10s"), &spec)
-        .enforced();
-    let shown = cluster.api(at).get(&path).ok().json();
-    let text = shown["spec"]["fingerprint"].as_str().unwrap().to_owned();
+        .assert_enforced();
+    let object = cluster.api(node).get(&path).assert_ok().json();
+    let text = object["spec"]["fingerprint"].as_str().unwrap().to_owned();
     text.trim_start_matches("SHA256:").replace(':', "").to_lowercase()
 }
 
-/// A service of this kind with these settings of TLS.
-pub fn service<'a>(cluster: &'a Cluster, kind: &str, tls: &Value) -> Service<'a> {
+/// Creates a service of the given kind with the given TLS settings.
+pub fn create_tls_service<'a>(cluster: &'a Cluster, kind: &str, tls: &Value) -> Service<'a> {
     let mut fields = json!({"tls": tls});
     if kind == "ftps-implicit" {
         fields["ftp"] = json!({"passive_ports": "24000-24999"});
@@ -37,7 +38,7 @@ pub fn service<'a>(cluster: &'a Cluster, kind: &str, tls: &Value) -> Service<'a>
     Service::create_as(cluster, kind, &fields)
 }
 
-/// Where it is on each node.
+/// Returns the service's address on each node.
 pub fn addresses(cluster: &Cluster, service: &Service<'_>) -> Vec<SocketAddr> {
     cluster
         .nodes
@@ -47,149 +48,179 @@ pub fn addresses(cluster: &Cluster, service: &Service<'_>) -> Vec<SocketAddr> {
 }
 
 #[test]
-fn a_certificate_that_one_node_was_told_is_revoked_lets_nobody_in_anywhere_nor_resumes() {
-    let shared = shared();
+fn revoked_certificate_cannot_connect_or_resume_on_any_node() {
+    let shared = shared_cluster();
     renew(&shared, 0, "revoking");
-    revokes(&shared, "ftps-implicit", "220");
-    revokes(&shared, "https", "HTTP/1.1 200");
+    check_revocation(&shared, "ftps-implicit", "220");
+    check_revocation(&shared, "https", "HTTP/1.1 200");
 }
 
-/// Of two visitors with certificates one is revoked; a service of this kind greets the other as before.
-fn revokes(cluster: &Cluster, kind: &str, greeting: &str) {
-    let certifier = Certifier::new("Partners");
-    let (good, bad) = (certifier.certify("good", 11), certifier.certify("bad", 12));
+/// Revokes one of two client certificates, and checks that a service of this kind rejects it and still accepts the
+/// other.
+fn check_revocation(cluster: &Cluster, kind: &str, greeting: &str) {
+    let ca = TestCa::new("Partners");
+    let (good, bad) = (ca.issue("good", 11), ca.issue("bad", 12));
     let path = "/api/v1/authorities/partners-revoking?wait=enforced&timeout=10s";
-    let authority = |lists: Value| json!({"kind": "tls-client", "certificates": [certifier.pem()], "crls": lists});
-    cluster.api(0).put(path, &authority(json!([]))).enforced();
+    let authority = |crls: Value| json!({"kind": "tls-client", "certificates": [ca.pem()], "crls": crls});
+    cluster.api(0).put(path, &authority(json!([]))).assert_enforced();
     let tls = json!({"certificates": ["revoking"], "client_certificates": "required",
         "authorities": ["partners-revoking"]});
-    let service = service(cluster, kind, &tls);
+    let service = create_tls_service(cluster, kind, &tls);
     let nodes = addresses(cluster, &service);
 
-    let refused = |visitor: &Visitor, address: SocketAddr, why: &str| {
-        let told = visitor.visit(address).unwrap_err();
-        assert!(told.ends_with(why), "{told}, not {why}, at {address}");
+    let assert_rejected = |client: &TlsClient, address: SocketAddr, expected: &str| {
+        let error = client.probe(address).unwrap_err();
+        assert!(
+            error.ends_with(expected),
+            "expected {expected} at {address}, got {error}"
+        );
     };
-    refused(&Visitor::new().of(kind), nodes[0], "CertificateRequired");
-    let stranger = Certifier::new("Strangers").certify("good", 11);
-    refused(&Visitor::certified(&stranger).of(kind), nodes[0], "UnknownCA");
-    let (well, ill) = (Visitor::certified(&good).of(kind), Visitor::certified(&bad).of(kind));
-    for visitor in [&well, &ill] {
-        assert!(!visitor.visit(nodes[0]).unwrap().resumed);
+    assert_rejected(&TlsClient::new().for_service(kind), nodes[0], "CertificateRequired");
+    let untrusted = TestCa::new("Strangers").issue("good", 11);
+    assert_rejected(
+        &TlsClient::with_certificate(&untrusted).for_service(kind),
+        nodes[0],
+        "UnknownCA",
+    );
+    let (good_client, bad_client) = (
+        TlsClient::with_certificate(&good).for_service(kind),
+        TlsClient::with_certificate(&bad).for_service(kind),
+    );
+    for client in [&good_client, &bad_client] {
+        assert!(!client.probe(nodes[0]).unwrap().resumed);
         for address in &nodes {
-            assert!(visitor.visit(*address).unwrap().resumed, "not resumed at {address}");
+            assert!(
+                client.probe(*address).unwrap().resumed,
+                "the TLS session was not resumed at {address}"
+            );
         }
     }
-    let lists = json!([certifier.revoke(1, &[&bad])]);
-    cluster.api(0).put(path, &authority(lists)).enforced();
+    let crls = json!([ca.crl(1, &[&bad])]);
+    cluster.api(0).put(path, &authority(crls)).assert_enforced();
     for address in &nodes {
-        let visit = well.visit(*address).unwrap();
-        assert!(visit.greeting.starts_with(greeting), "{visit:?}");
-        refused(&ill, *address, "CertificateRevoked");
-        refused(&Visitor::certified(&bad).of(kind), *address, "CertificateRevoked");
+        let handshake = good_client.probe(*address).unwrap();
+        assert!(handshake.greeting.starts_with(greeting), "{handshake:?}");
+        assert_rejected(&bad_client, *address, "CertificateRevoked");
+        assert_rejected(
+            &TlsClient::with_certificate(&bad).for_service(kind),
+            *address,
+            "CertificateRevoked",
+        );
     }
     drop(service);
-    cluster.api(0).delete("/api/v1/authorities/partners-revoking").ok();
+    cluster
+        .api(0)
+        .delete("/api/v1/authorities/partners-revoking")
+        .assert_ok();
 }
 
 #[test]
-fn a_revoked_certificate_ends_what_its_client_has_open_over_https_and_nothing_of_others() {
+fn revocation_closes_only_that_clients_https_sessions() {
     const LONG: usize = 32 << 20;
-    let shared = shared();
+    let shared = shared_cluster();
     let cluster = &*shared;
     renew(cluster, 0, "keeping");
-    let certifier = Certifier::new("Partners");
-    let (good, bad) = (certifier.certify("good", 51), certifier.certify("bad", 52));
+    let ca = TestCa::new("Partners");
+    let (good, bad) = (ca.issue("good", 51), ca.issue("bad", 52));
     let path = "/api/v1/authorities/partners-keeping?wait=enforced&timeout=10s";
-    let authority = |lists: Value| json!({"kind": "tls-client", "certificates": [certifier.pem()], "crls": lists});
-    cluster.api(0).put(path, &authority(json!([]))).enforced();
+    let authority = |crls: Value| json!({"kind": "tls-client", "certificates": [ca.pem()], "crls": crls});
+    cluster.api(0).put(path, &authority(json!([]))).assert_enforced();
     let tls =
         json!({"certificates": ["keeping"], "client_certificates": "required", "authorities": ["partners-keeping"]});
-    let service = service(cluster, "https", &tls);
+    let service = create_tls_service(cluster, "https", &tls);
     let server = addresses(cluster, &service)[1];
-    // One whom the certificate lets in by itself, and one who shows it beside the password.
-    let mut proven = Account::new(cluster);
-    proven.spec["certificates"] = json!([{"fingerprint": bad.fingerprint()}]);
-    proven.tell(cluster, 0);
-    proven.password.clear();
-    let beside = Account::create(cluster);
-    let long = noise(85, LONG);
-    for account in [&proven, &beside] {
-        account.plant("long", &long);
+    // One account authenticates with the certificate alone. The other presents it in addition to a password.
+    let mut cert_account = Account::new(cluster);
+    cert_account.spec["certificates"] = json!([{"fingerprint": bad.fingerprint()}]);
+    cert_account.put(cluster, 0);
+    cert_account.password.clear();
+    let password_account = Account::create(cluster);
+    let long = random_bytes(85, LONG);
+    for account in [&cert_account, &password_account] {
+        account.write_file("long", &long);
     }
-    // A connection between two requests, and one with a download of which only the head was read.
-    let open = |certified: &Certified, account: &Account| {
-        let from = address::of_client();
+    // Opens an idle keep-alive connection, and a download of which only the response headers are read.
+    let open = |client_cert: &ClientCertificate, account: &Account| {
+        let from = address::allocate_client();
         ["HEAD", "GET"].map(|method| {
-            let mut stream = Visitor::certified(certified).over(connect(from, server));
-            let said = ask(&mut stream, account, method);
-            assert!(said.starts_with("HTTP/1.1 200 "), "{said}");
+            let mut stream = TlsClient::with_certificate(client_cert).wrap(connect_from(from, server));
+            let response = request_file(&mut stream, account, method);
+            assert!(response.starts_with("HTTP/1.1 200 "), "{response}");
             stream
         })
     };
-    let ill = [&proven, &beside].map(|account| (account, open(&bad, account)));
-    let [mut kept, mut slow] = open(&good, &beside);
-    let lists = json!([certifier.revoke(1, &[&bad])]);
-    cluster.api(2).put(path, &authority(lists)).enforced();
-    for (account, [mut kept, mut slow]) in ill {
-        let said = ask(&mut kept, account, "HEAD");
-        assert!(said.starts_with("HTTP/1.1 401 "), "{said}");
+    let revoked = [&cert_account, &password_account].map(|account| (account, open(&bad, account)));
+    let [mut idle, mut download] = open(&good, &password_account);
+    let crls = json!([ca.crl(1, &[&bad])]);
+    cluster.api(2).put(path, &authority(crls)).assert_enforced();
+    for (account, [mut idle, mut download]) in revoked {
+        let response = request_file(&mut idle, account, "HEAD");
+        assert!(response.starts_with("HTTP/1.1 401 "), "{response}");
         let mut rest = Vec::new();
-        // It breaks off.
-        let _ = slow.read_to_end(&mut rest);
-        assert!(rest.len() < LONG, "the download went on to its end");
+        // The read is expected to fail.
+        let _ = download.read_to_end(&mut rest);
+        assert!(rest.len() < LONG, "the download completed despite the revocation");
     }
-    let said = ask(&mut kept, &beside, "HEAD");
-    assert!(said.starts_with("HTTP/1.1 200 "), "{said}");
+    let response = request_file(&mut idle, &password_account, "HEAD");
+    assert!(response.starts_with("HTTP/1.1 200 "), "{response}");
     let mut rest = vec![0; LONG];
-    slow.read_exact(&mut rest).unwrap();
-    assert!(rest == long, "other bytes arrived");
+    download.read_exact(&mut rest).unwrap();
+    assert!(rest == long, "the downloaded content differs");
     drop(service);
-    cluster.api(0).delete("/api/v1/authorities/partners-keeping").ok();
+    cluster
+        .api(0)
+        .delete("/api/v1/authorities/partners-keeping")
+        .assert_ok();
 }
 
 #[test]
-fn who_came_over_https_before_a_certificate_was_required_begins_no_session_after() {
-    let shared = shared();
+fn requiring_certificates_blocks_logins_on_old_connections() {
+    let shared = shared_cluster();
     let cluster = &*shared;
     renew(cluster, 0, "demanding");
-    let certifier = Certifier::new("Partners");
-    let spec = json!({"kind": "tls-client", "certificates": [certifier.pem()], "crls": []});
+    let ca = TestCa::new("Partners");
+    let spec = json!({"kind": "tls-client", "certificates": [ca.pem()], "crls": []});
     let path = "/api/v1/authorities/partners-demanding?wait=enforced&timeout=10s";
-    cluster.api(0).put(path, &spec).enforced();
-    let mut service = service(cluster, "https", &json!({"certificates": ["demanding"]}));
+    cluster.api(0).put(path, &spec).assert_enforced();
+    let mut service = create_tls_service(cluster, "https", &json!({"certificates": ["demanding"]}));
     let server = addresses(cluster, &service)[1];
     let (before, after) = (Account::create(cluster), Account::create(cluster));
     for account in [&before, &after] {
-        account.plant("long", b"long");
+        account.write_file("long", b"long");
     }
-    let mut stream = Visitor::new().over(connect(address::of_client(), server));
-    let said = ask(&mut stream, &before, "HEAD");
-    assert!(said.starts_with("HTTP/1.1 200 "), "{said}");
+    let mut stream = TlsClient::new().wrap(connect_from(address::allocate_client(), server));
+    let response = request_file(&mut stream, &before, "HEAD");
+    assert!(response.starts_with("HTTP/1.1 200 "), "{response}");
     let required = json!({"tls": {"certificates": ["demanding"], "client_certificates": "required",
         "authorities": ["partners-demanding"]}});
-    service.change(&required);
-    let proof = STANDARD.encode(format!("{}:{}", after.name, after.password));
+    service.update(&required);
+    let credentials = STANDARD.encode(format!("{}:{}", after.name, after.password));
     let request = format!(
-        "HEAD /api/files/v1/tree/long HTTP/1.1\r\nHost: {ASKED_FOR}\r\nAuthorization: Basic {proof}\r\n\
+        "HEAD /api/files/v1/tree/long HTTP/1.1\r\nHost: {SERVER_NAME}\r\nAuthorization: Basic {credentials}\r\n\
          Connection: close\r\n\r\n"
     );
-    // It is refused, or the connection has ended by now: the next one is asked for a certificate.
-    let mut said = Vec::new();
+    // Either the request is rejected or the connection is already closed. A new connection must present a certificate.
+    let mut response = Vec::new();
     let _ = stream
         .write_all(request.as_bytes())
-        .and_then(|()| stream.read_to_end(&mut said));
-    let said = String::from_utf8_lossy(&said);
-    assert!(said.is_empty() || said.starts_with("HTTP/1.1 401 "), "{said}");
+        .and_then(|()| stream.read_to_end(&mut response));
+    let response = String::from_utf8_lossy(&response);
+    assert!(
+        response.is_empty() || response.starts_with("HTTP/1.1 401 "),
+        "{response}"
+    );
     drop(service);
-    cluster.api(0).delete("/api/v1/authorities/partners-demanding").ok();
+    cluster
+        .api(0)
+        .delete("/api/v1/authorities/partners-demanding")
+        .assert_ok();
 }
 
-/// Asks for the account's file `long`, and reads the head of the answer.
-fn ask(stream: &mut Secured, account: &Account, method: &str) -> String {
-    let proof = STANDARD.encode(format!("{}:{}", account.name, account.password));
+/// Requests the account's file `long` and returns the response headers.
+fn request_file(stream: &mut TlsStream, account: &Account, method: &str) -> String {
+    let credentials = STANDARD.encode(format!("{}:{}", account.name, account.password));
     let request = format!(
-        "{method} /api/files/v1/tree/long HTTP/1.1\r\nHost: {ASKED_FOR}\r\nAuthorization: Basic {proof}\r\n\r\n"
+        "{method} /api/files/v1/tree/long HTTP/1.1\r\nHost: {SERVER_NAME}\r\nAuthorization: Basic {credentials}\r\n\r\n"
     );
     stream.write_all(request.as_bytes()).unwrap();
     let mut head = Vec::new();
@@ -202,73 +233,74 @@ fn ask(stream: &mut Secured, account: &Account, method: &str) -> String {
 }
 
 #[test]
-fn client_certificates_can_be_asked_for_live_and_let_an_account_in_without_a_password() {
-    let shared = shared();
+fn enabling_client_certificates_allows_passwordless_login() {
+    let shared = shared_cluster();
     renew(&shared, 0, "asking");
-    asks(&shared, "ftps-implicit", "ftps", "");
-    asks(&shared, "https", "https", "/api/files/v1/tree");
+    check_certificate_login(&shared, "ftps-implicit", "ftps", "");
+    check_certificate_login(&shared, "https", "https", "/api/files/v1/tree");
 }
 
-/// A service of this kind begins to ask for certificates; `scheme` and `top` say where an account's files are by it.
-fn asks(cluster: &Cluster, kind: &str, scheme: &str, top: &str) {
-    let certifier = Certifier::new("Partners");
-    let certified = certifier.certify("partner", 21);
-    let spec = json!({"kind": "tls-client", "certificates": [certifier.pem()], "crls": []});
+/// Enables client certificates on a running service of this kind. `scheme` and `url_prefix` form the URL of the
+/// account's files.
+fn check_certificate_login(cluster: &Cluster, kind: &str, scheme: &str, url_prefix: &str) {
+    let ca = TestCa::new("Partners");
+    let client_cert = ca.issue("partner", 21);
+    let spec = json!({"kind": "tls-client", "certificates": [ca.pem()], "crls": []});
     let path = "/api/v1/authorities/partners-asking?wait=enforced&timeout=10s";
-    cluster.api(1).put(path, &spec).enforced();
-    let mut service = service(cluster, kind, &json!({"certificates": ["asking"]}));
+    cluster.api(1).put(path, &spec).assert_enforced();
+    let mut service = create_tls_service(cluster, kind, &json!({"certificates": ["asking"]}));
     let nodes = addresses(cluster, &service);
     let mut account = Account::new(cluster);
-    account.spec["certificates"] = json!([{"fingerprint": certified.fingerprint()}]);
-    account.tell(cluster, 0);
-    account.plant("file", b"for the partner");
+    account.spec["certificates"] = json!([{"fingerprint": client_cert.fingerprint()}]);
+    account.put(cluster, 0);
+    account.write_file("file", b"for the partner");
 
-    let folder = crate::support::folder();
-    let shown = words_of(&certified, folder.path());
-    // Who comes without the certificate fails to sign in: no other test's client pays for that.
-    let from = address::of_client().to_string();
-    let fetch = |address: SocketAddr, with: bool| {
+    let folder = crate::support::temp_dir();
+    let cert_args = curl_cert_args(&client_cert, folder.path());
+    // Use a dedicated source address, so that the failed logins do not throttle other tests.
+    let from = address::allocate_client().to_string();
+    let fetch = |address: SocketAddr, with_cert: bool| {
         let mut curl = process::command("curl");
         curl.args(["--silent", "--show-error", "--insecure", "--fail", "--max-time", "30"]);
         curl.args(["--interface", &from]);
-        if with {
-            curl.args(&shown);
+        if with_cert {
+            curl.args(&cert_args);
         }
         curl.args([
             "--user",
             &format!("{}:", account.name),
-            &format!("{scheme}://{address}{top}/file"),
+            &format!("{scheme}://{address}{url_prefix}/file"),
         ]);
         process::run(curl, b"")
     };
     for address in &nodes {
-        fetch(*address, true).refused();
+        fetch(*address, true).assert_failed();
     }
-    let asked = json!({"tls": {"certificates": ["asking"], "client_certificates": "optional",
+    let settings = json!({"tls": {"certificates": ["asking"], "client_certificates": "optional",
         "authorities": ["partners-asking"]}});
-    service.change(&asked);
+    service.update(&settings);
     for address in &nodes {
-        assert_eq!(fetch(*address, true).ok().out, "for the partner");
-        fetch(*address, false).refused();
+        assert_eq!(fetch(*address, true).assert_ok().stdout, "for the partner");
+        fetch(*address, false).assert_failed();
     }
-    let lists = json!({"kind": "tls-client", "certificates": [certifier.pem()],
-        "crls": [certifier.revoke(1, &[&certified])]});
-    cluster.api(2).put(path, &lists).enforced();
+    let spec_with_crl = json!({"kind": "tls-client", "certificates": [ca.pem()],
+        "crls": [ca.crl(1, &[&client_cert])]});
+    cluster.api(2).put(path, &spec_with_crl).assert_enforced();
     for address in &nodes {
-        fetch(*address, true).refused();
+        fetch(*address, true).assert_failed();
     }
     drop(service);
-    cluster.api(0).delete("/api/v1/authorities/partners-asking").ok();
+    cluster.api(0).delete("/api/v1/authorities/partners-asking").assert_ok();
 }
 
-/// What makes curl show a certificate, whose files come into `folder`.
-fn words_of(certified: &Certified, folder: &Path) -> Vec<String> {
-    let name = certified.fingerprint();
-    let file = |ending: &str| folder.join(format!("{name}.{ending}")).display().to_string();
+/// Writes the certificate and its key to `folder` and returns the curl arguments that present them.
+fn curl_cert_args(client_cert: &ClientCertificate, folder: &Path) -> Vec<String> {
+    let name = client_cert.fingerprint();
+    let file = |extension: &str| folder.join(format!("{name}.{extension}")).display().to_string();
     let (certificate, key) = (file("der"), file("pem"));
-    std::fs::write(&certificate, &certified.certificate).unwrap();
-    std::fs::write(&key, certified.key.serialize_pem()).unwrap();
-    let words = [
+    std::fs::write(&certificate, &client_cert.certificate).unwrap();
+    std::fs::write(&key, client_cert.key.serialize_pem()).unwrap();
+    let args = [
         "--cert-type",
         "DER",
         "--cert",
@@ -278,64 +310,71 @@ fn words_of(certified: &Certified, folder: &Path) -> Vec<String> {
         "--key",
         &key,
     ];
-    words.map(str::to_owned).to_vec()
+    args.map(str::to_owned).to_vec()
 }
 
 #[test]
-fn a_cookie_opens_nothing_without_the_certificate_that_it_began_with() {
-    let shared = shared();
+fn cookie_is_bound_to_client_certificate() {
+    let shared = shared_cluster();
     let cluster = &*shared;
     renew(cluster, 0, "baking");
-    let certifier = Certifier::new("Partners");
-    let (own, foreign) = (certifier.certify("own", 41), certifier.certify("foreign", 42));
+    let ca = TestCa::new("Partners");
+    let (own, foreign) = (ca.issue("own", 41), ca.issue("foreign", 42));
     let path = "/api/v1/authorities/partners-baking?wait=enforced&timeout=10s";
-    let authority = |lists: Value| json!({"kind": "tls-client", "certificates": [certifier.pem()], "crls": lists});
-    cluster.api(0).put(path, &authority(json!([]))).enforced();
+    let authority = |crls: Value| json!({"kind": "tls-client", "certificates": [ca.pem()], "crls": crls});
+    cluster.api(0).put(path, &authority(json!([]))).assert_enforced();
     let tls =
         json!({"certificates": ["baking"], "client_certificates": "optional", "authorities": ["partners-baking"]});
-    let service = service(cluster, "https", &tls);
-    let folder = crate::support::folder();
-    let (with_own, with_foreign) = (words_of(&own, folder.path()), words_of(&foreign, folder.path()));
-    let place = |at: usize| format!("https://{}", cluster.nodes[at].at(service.port));
-    // One whom the certificate lets in by itself, and one who shows it beside the password.
-    let mut proven = Account::new(cluster);
-    proven.spec["certificates"] = json!([{"fingerprint": own.fingerprint()}]);
-    proven.tell(cluster, 0);
-    proven.password.clear();
-    let beside = Account::create(cluster);
+    let service = create_tls_service(cluster, "https", &tls);
+    let folder = crate::support::temp_dir();
+    let (with_own, with_foreign) = (
+        curl_cert_args(&own, folder.path()),
+        curl_cert_args(&foreign, folder.path()),
+    );
+    let origin = |node: usize| format!("https://{}", cluster.nodes[node].socket_addr(service.port));
+    // One account authenticates with the certificate alone. The other presents it in addition to a password.
+    let mut cert_account = Account::new(cluster);
+    cert_account.spec["certificates"] = json!([{"fingerprint": own.fingerprint()}]);
+    cert_account.put(cluster, 0);
+    cert_account.password.clear();
+    let password_account = Account::create(cluster);
     let mut cookies = Vec::new();
-    for account in [&proven, &beside] {
-        let words: Vec<_> = with_own.iter().map(String::as_str).collect();
-        let set = cookie_of(account, &place(0), &words);
-        cookies.push(format!("Cookie: {}", set.split(';').next().unwrap()));
+    for account in [&cert_account, &password_account] {
+        let args: Vec<_> = with_own.iter().map(String::as_str).collect();
+        let set_cookie = sign_in_cookie(account, &origin(0), &args);
+        cookies.push(format!("Cookie: {}", set_cookie.split(';').next().unwrap()));
     }
-    let ask = |at: usize, cookie: &str, shown: &[String]| {
-        let mut words: Vec<_> = shown.iter().map(String::as_str).collect();
-        let files = format!("{}/files/", place(at));
-        words.extend(["-H", cookie, &files]);
-        told(&words).0
+    let get_status = |node: usize, cookie: &str, cert_args: &[String]| {
+        let mut args: Vec<_> = cert_args.iter().map(String::as_str).collect();
+        let files = format!("{}/files/", origin(node));
+        args.extend(["-H", cookie, &files]);
+        curl_response(&args).0
     };
     for cookie in &cookies {
-        for at in 0..cluster.nodes.len() {
-            assert_eq!(ask(at, cookie, &with_own), 200, "node {at}");
-            assert_eq!(ask(at, cookie, &with_foreign), 401, "node {at}, another's certificate");
-            assert_eq!(ask(at, cookie, &[]), 401, "node {at}, no certificate");
+        for node in 0..cluster.nodes.len() {
+            assert_eq!(get_status(node, cookie, &with_own), 200, "node {node}");
+            assert_eq!(
+                get_status(node, cookie, &with_foreign),
+                401,
+                "node {node}, different certificate"
+            );
+            assert_eq!(get_status(node, cookie, &[]), 401, "node {node}, no certificate");
         }
     }
-    let lists = json!([certifier.revoke(1, &[&own])]);
-    cluster.api(1).put(path, &authority(lists)).enforced();
-    for (at, cookie) in cookies.iter().enumerate() {
+    let crls = json!([ca.crl(1, &[&own])]);
+    cluster.api(1).put(path, &authority(crls)).assert_enforced();
+    for (node, cookie) in cookies.iter().enumerate() {
         let mut curl = process::command("curl");
         curl.args(["--silent", "--insecure", "--fail", "--max-time", "30"])
             .args(&with_own);
-        curl.args(["-H", cookie, &format!("{}/files/", place(at))]);
-        process::run(curl, b"").refused();
+        curl.args(["-H", cookie, &format!("{}/files/", origin(node))]);
+        process::run(curl, b"").assert_failed();
         assert_eq!(
-            ask(at, cookie, &[]),
+            get_status(node, cookie, &[]),
             401,
-            "node {at}, after the certificate was revoked"
+            "node {node}, after the certificate was revoked"
         );
     }
     drop(service);
-    cluster.api(0).delete("/api/v1/authorities/partners-baking").ok();
+    cluster.api(0).delete("/api/v1/authorities/partners-baking").assert_ok();
 }

@@ -1,12 +1,12 @@
-//! The file API over HTTP and HTTPS through every node, with curl; bytes compared.
+//! Tests the file API with curl over HTTP and HTTPS on every node, comparing the transferred bytes.
 
 use std::process::Command;
 use std::time::Duration;
 
 use serde_json::json;
 
-use crate::support::account::noise;
-use crate::support::{Account, Cluster, Service, eventually, process, shared};
+use crate::support::account::random_bytes;
+use crate::support::{Account, Cluster, Service, eventually, process, shared_cluster};
 
 const TREE: &str = "/api/files/v1/tree";
 
@@ -19,86 +19,96 @@ pub fn curl(account: &Account, arguments: &[&str]) -> Command {
     command
 }
 
-fn url(cluster: &Cluster, service: &Service<'_>, scheme: &str, at: usize, path: &str) -> String {
-    format!("{scheme}://{}:{}{TREE}{path}", cluster.nodes[at].address, service.port)
+fn url(cluster: &Cluster, service: &Service<'_>, scheme: &str, node: usize, path: &str) -> String {
+    format!(
+        "{scheme}://{}:{}{TREE}{path}",
+        cluster.nodes[node].address, service.port
+    )
 }
 
 #[test]
-fn curl_puts_and_gets_and_resumes_on_every_node_by_http_1_and_2() {
-    let shared = shared();
+fn curl_transfers_and_resumes_over_http1_and_http2() {
+    let shared = shared_cluster();
     let cluster = &*shared;
     let account = Account::create(cluster);
     let certificate = json!({"self_signed": {"names": ["files.example.org"], "days": 30}});
     let path = "/api/v1/certificates/http-test?wait=enforced&timeout=10s";
-    cluster.api(0).put(path, &certificate).enforced();
+    cluster.api(0).put(path, &certificate).assert_enforced();
     let plain = Service::create_as(cluster, "http", &json!({}));
     let secure = Service::create_as(cluster, "https", &json!({"tls": {"certificates": ["http-test"]}}));
-    let local = crate::support::folder();
+    let local = crate::support::temp_dir();
     let file = |name: &str| local.path().join(name).display().to_string();
-    let whole = noise(71, 3_000_001);
-    std::fs::write(file("whole"), &whole).unwrap();
-    std::fs::write(file("half"), &whole[..1_000_000]).unwrap();
+    let content = random_bytes(71, 3_000_001);
+    std::fs::write(file("whole"), &content).unwrap();
+    std::fs::write(file("half"), &content[..1_000_000]).unwrap();
     for (service, scheme, version) in [
         (&plain, "http", "--http1.1"),
         (&secure, "https", "--http1.1"),
         (&secure, "https", "--http2"),
     ] {
-        for at in 0..cluster.nodes.len() {
-            let name = format!("/{scheme}{version}-{at}");
-            let here = url(cluster, service, scheme, at, &name);
-            let other = url(cluster, service, scheme, (at + 1) % cluster.nodes.len(), &name);
-            let run = |arguments: &[&str]| process::run(curl(&account, &[&[version], arguments].concat()), b"").ok();
+        for node in 0..cluster.nodes.len() {
+            let name = format!("/{scheme}{version}-{node}");
+            let here = url(cluster, service, scheme, node, &name);
+            let other = url(cluster, service, scheme, (node + 1) % cluster.nodes.len(), &name);
+            let run =
+                |arguments: &[&str]| process::run(curl(&account, &[&[version], arguments].concat()), b"").assert_ok();
             run(&["--fail", "-T", &file("whole"), &here]);
             assert!(
-                std::fs::read(account.home.join(&name[1..])).unwrap() == whole,
-                "{name}: an upload"
+                std::fs::read(account.home.join(&name[1..])).unwrap() == content,
+                "{name}: the upload differs"
             );
             run(&["--fail", "-o", &file("back"), &other]);
-            assert!(std::fs::read(file("back")).unwrap() == whole, "{name}: a download");
+            assert!(
+                std::fs::read(file("back")).unwrap() == content,
+                "{name}: the download differs"
+            );
             std::fs::copy(file("half"), file("part")).unwrap();
             run(&["--fail", "-C", "-", "-o", &file("part"), &other]);
             assert!(
-                std::fs::read(file("part")).unwrap() == whole,
-                "{name}: a resumed download"
+                std::fs::read(file("part")).unwrap() == content,
+                "{name}: the resumed download differs"
             );
             let chunked = ["--fail", "-T", "-", &*here];
             process::run(
                 curl(&account, &[&[version][..], &chunked].concat()),
-                &whole[..2_000_000],
+                &content[..2_000_000],
             )
-            .ok();
+            .assert_ok();
             assert!(
-                std::fs::read(account.home.join(&name[1..])).unwrap() == whole[..2_000_000],
-                "{name}: an upload of a length that was not said"
+                std::fs::read(account.home.join(&name[1..])).unwrap() == content[..2_000_000],
+                "{name}: the upload without a declared length differs"
             );
-            let said = run(&["-o", "/dev/null", "-w", "%{http_version} %{http_code}", &here]);
+            let output = run(&["-o", "/dev/null", "-w", "%{http_version} %{http_code}", &here]);
             let expected = if version == "--http2" { "2 200" } else { "1.1 200" };
-            assert_eq!(said.out, expected);
+            assert_eq!(output.stdout, expected);
         }
     }
 }
 
 #[test]
-fn an_archive_of_a_folder_is_unpacked_by_programs_of_others() {
-    let shared = shared();
+fn folder_archive_extracts_with_unzip_and_python() {
+    let shared = shared_cluster();
     let cluster = &*shared;
     let account = Account::create(cluster);
     let service = Service::create_as(cluster, "http", &json!({}));
     std::fs::create_dir_all(account.home.join("deep/er/empty")).unwrap();
-    let large = noise(74, 9_000_001);
-    account.plant("deep/large", &large);
-    account.plant("deep/none", b"");
-    account.plant("deep/er/\u{5e9}\u{5dc}\u{5d5}\u{5dd} \u{1f600}.txt", b"peace");
+    let large = random_bytes(74, 9_000_001);
+    account.write_file("deep/large", &large);
+    account.write_file("deep/none", b"");
+    account.write_file("deep/er/\u{5e9}\u{5dc}\u{5d5}\u{5dd} \u{1f600}.txt", b"peace");
     let old = std::time::UNIX_EPOCH + Duration::from_secs(1_000_000_000);
     let file = std::fs::File::options()
         .write(true)
         .open(account.home.join("deep/none"));
     file.unwrap().set_modified(old).unwrap();
-    let local = crate::support::folder();
+    let local = crate::support::temp_dir();
     let path = |name: &str| local.path().join(name).display().to_string();
     let node = &cluster.nodes[1];
-    let url = format!("http://{}/api/files/v1/archive?path=/deep", node.at(service.port));
-    process::run(curl(&account, &["--fail", "-o", &path("zip"), &url]), b"").ok();
+    let url = format!(
+        "http://{}/api/files/v1/archive?path=/deep",
+        node.socket_addr(service.port)
+    );
+    process::run(curl(&account, &["--fail", "-o", &path("zip"), &url]), b"").assert_ok();
     for (program, arguments) in [
         ("unzip", ["-q", &*path("zip"), "-d", &*path("unzip")]),
         ("python3", ["-m", "zipfile", "-e", &*path("zip")]),
@@ -108,13 +118,13 @@ fn an_archive_of_a_folder_is_unpacked_by_programs_of_others() {
         if program == "python3" {
             command.arg(path(program));
         }
-        process::run(command, b"").ok();
+        process::run(command, b"").assert_ok();
         let mut compare = process::command("diff");
         compare
             .arg("-r")
             .arg(account.home.join("deep"))
             .arg(path(program) + "/deep");
-        process::run(compare, b"").ok();
+        process::run(compare, b"").assert_ok();
         assert!(local.path().join(program).join("deep/er/empty").is_dir(), "{program}");
     }
     let unpacked = std::fs::metadata(local.path().join("unzip/deep/none")).unwrap();
@@ -122,97 +132,101 @@ fn an_archive_of_a_folder_is_unpacked_by_programs_of_others() {
 }
 
 #[test]
-fn a_download_by_http_ends_on_every_node_when_its_account_is_disabled_anywhere() {
-    let shared = shared();
+fn disabling_account_aborts_download_on_other_node() {
+    let shared = shared_cluster();
     let cluster = &*shared;
     let mut account = Account::create(cluster);
     let service = Service::create_as(cluster, "http", &json!({}));
-    account.plant_long("big", 64 << 20);
-    let local = crate::support::folder();
-    let back = local.path().join("back");
-    let there = url(cluster, &service, "http", 0, "/big");
+    account.write_sparse_file("big", 64 << 20);
+    let local = crate::support::temp_dir();
+    let download = local.path().join("back");
+    let file_url = url(cluster, &service, "http", 0, "/big");
     let mut command = curl(&account, &["--limit-rate", "1M", "-o"]);
-    command.arg(&back).arg(&there);
+    command.arg(&download).arg(&file_url);
     let mut running = process::spawn(command).unwrap();
-    let soon = Duration::from_secs(30);
-    eventually("bytes come", soon, || {
-        let length = std::fs::metadata(&back).map_or(0, |file| file.len());
+    let timeout = Duration::from_secs(30);
+    eventually("the download starts", timeout, || {
+        let length = std::fs::metadata(&download).map_or(0, |file| file.len());
         (length > 100_000)
             .then_some(())
             .ok_or_else(|| format!("{length} bytes"))
     });
-    account.change(cluster, 2, json!({"enabled": false}));
-    let ended = eventually("the download has ended", soon, || {
-        running.try_wait().unwrap().ok_or_else(|| "it runs".to_owned())
+    account.update(cluster, 2, json!({"enabled": false}));
+    let ended = eventually("the download ends", timeout, || {
+        running.try_wait().unwrap().ok_or_else(|| "still running".to_owned())
     });
     assert!(!ended.success());
-    let refused = process::run(curl(&account, &["-o", "/dev/null", "-w", "%{http_code}", &there]), b"").ok();
-    assert_eq!(refused.out, "401");
+    let rejected = process::run(
+        curl(&account, &["-o", "/dev/null", "-w", "%{http_code}", &file_url]),
+        b"",
+    )
+    .assert_ok();
+    assert_eq!(rejected.stdout, "401");
 }
 
-/// What the server says to `curl` with these arguments: its last head and the body after it.
-pub fn told(arguments: &[&str]) -> (u16, String) {
+/// Runs `curl` with the given arguments. Returns the status code, and the response headers followed by the body.
+pub fn curl_response(arguments: &[&str]) -> (u16, String) {
     let mut command = process::command("curl");
     command
         .args(["--silent", "--show-error", "--insecure", "--max-time", "60", "-D", "-"])
         .args(arguments);
-    let said = process::run(command, b"").ok().out;
-    let status = said.split(' ').nth(1).and_then(|status| status.parse().ok());
-    (status.unwrap_or_else(|| panic!("no answer: {said}")), said)
+    let response = process::run(command, b"").assert_ok().stdout;
+    let status = response.split(' ').nth(1).and_then(|status| status.parse().ok());
+    (status.unwrap_or_else(|| panic!("no response: {response}")), response)
 }
 
-/// Signs in with the form, as a page of `origin` would; gives what the server sets as cookie.
-pub fn cookie_of(account: &Account, origin: &str, arguments: &[&str]) -> String {
+/// Submits the sign-in form as a page from `origin` would, and returns the `Set-Cookie` value.
+pub fn sign_in_cookie(account: &Account, origin: &str, arguments: &[&str]) -> String {
     let (name, password) = (
         format!("name={}", account.name),
         format!("password={}", account.password),
     );
-    let (from, place) = (format!("Origin: {origin}"), format!("{origin}/sign-in"));
+    let (origin_header, url) = (format!("Origin: {origin}"), format!("{origin}/sign-in"));
     let form = [
         "-H",
-        &from,
+        &origin_header,
         "--data-urlencode",
         &name,
         "--data-urlencode",
         &password,
-        &place,
+        &url,
     ];
-    let (status, said) = told(&[arguments, &form].concat());
-    assert_eq!(status, 303, "{said}");
-    let line = said
+    let (status, response) = curl_response(&[arguments, &form].concat());
+    assert_eq!(status, 303, "{response}");
+    let line = response
         .lines()
         .find(|line| line.to_lowercase().starts_with("set-cookie: "));
-    line.unwrap_or_else(|| panic!("no cookie: {said}"))["set-cookie: ".len()..].to_owned()
+    line.unwrap_or_else(|| panic!("no cookie: {response}"))["set-cookie: ".len()..].to_owned()
 }
 
 #[test]
-fn over_https_browsers_are_held_to_it_and_only_its_own_pages_change_anything() {
-    let shared = shared();
+fn https_sets_hsts_and_rejects_cross_origin_writes() {
+    let shared = shared_cluster();
     let account = Account::create(&shared);
     let mut service = Service::create_with_tls(&shared, "https", &json!({}));
     let port = service.port;
-    let host = |at: usize| format!("{}:{port}", shared.nodes[at].address);
+    let host = |node: usize| format!("{}:{port}", shared.nodes[node].address);
     for version in ["--http1.1", "--http2"] {
-        let set = cookie_of(&account, &format!("https://{}", host(0)), &[version]);
-        let attributes: Vec<_> = set.trim().split("; ").skip(1).collect();
-        assert!(set.starts_with("__Host-argosy="), "{set}");
+        let set_cookie = sign_in_cookie(&account, &format!("https://{}", host(0)), &[version]);
+        let attributes: Vec<_> = set_cookie.trim().split("; ").skip(1).collect();
+        assert!(set_cookie.starts_with("__Host-argosy="), "{set_cookie}");
         assert_eq!(
             attributes,
             ["Path=/", "Max-Age=43200", "HttpOnly", "SameSite=Strict", "Secure"]
         );
-        let cookie = format!("Cookie: {}", set.split(';').next().unwrap());
+        let cookie = format!("Cookie: {}", set_cookie.split(';').next().unwrap());
 
-        // Another node takes the cookie; each answer says to stay with HTTPS.
+        // Another node accepts the cookie, and the response carries the HSTS header.
         let (here, other) = (host(1), host(2));
-        let (status, said) = told(&[version, "-H", &cookie, &format!("https://{here}/files/")]);
-        assert_eq!(status, 200, "{said}");
+        let (status, response) = curl_response(&[version, "-H", &cookie, &format!("https://{here}/files/")]);
+        assert_eq!(status, 200, "{response}");
         for line in [
             "strict-transport-security: max-age=31536000",
             "cross-origin-opener-policy: same-origin",
         ] {
-            assert!(said.lines().any(|found| found.trim() == line), "{line}: {said}");
+            assert!(response.lines().any(|found| found.trim() == line), "{line}: {response}");
         }
-        let place = format!("https://{here}{TREE}/by{version}");
+        let url = format!("https://{here}{TREE}/by{version}");
         for (origin, expected) in [
             (format!("http://{here}"), 403),
             (format!("https://{other}"), 403),
@@ -221,36 +235,36 @@ fn over_https_browsers_are_held_to_it_and_only_its_own_pages_change_anything() {
             (String::new(), 403),
             (format!("https://{here}"), 201),
         ] {
-            let from = format!("Origin: {origin}");
-            let words = [
+            let origin_header = format!("Origin: {origin}");
+            let args = [
                 version,
                 "-H",
                 &cookie,
                 "-H",
-                &from,
+                &origin_header,
                 "-X",
                 "PUT",
                 "--data-binary",
                 "x",
-                &place,
+                &url,
             ];
-            let (status, said) = told(&words);
-            assert_eq!(status, expected, "{version} from `{origin}`: {said}");
+            let (status, response) = curl_response(&args);
+            assert_eq!(status, expected, "{version} from `{origin}`: {response}");
         }
-        // The name of a cookie that plain HTTP could have set opens nothing here.
-        let planted = cookie.replace("__Host-", "");
+        // A cookie without the `__Host-` prefix could have been set over plain HTTP, so it is not accepted.
+        let unprefixed = cookie.replace("__Host-", "");
         assert_eq!(
-            told(&[version, "-H", &planted, &format!("https://{here}/files/")]).0,
+            curl_response(&[version, "-H", &unprefixed, &format!("https://{here}/files/")]).0,
             401
         );
     }
-    // Every node's pages have the new name of the portal at once.
-    service.change(&json!({"http": {"portal_name": "Smith & Sons"}}));
-    for at in 0..shared.nodes.len() {
-        let place = format!("https://{}/sign-in", host(at));
-        let (status, said) = told(&[place.as_str()]);
-        assert_eq!(status, 200, "{said}");
+    // Every node shows the new portal name immediately.
+    service.update(&json!({"http": {"portal_name": "Smith & Sons"}}));
+    for node in 0..shared.nodes.len() {
+        let url = format!("https://{}/sign-in", host(node));
+        let (status, response) = curl_response(&[url.as_str()]);
+        assert_eq!(status, 200, "{response}");
         let title = "<title>Sign in - Smith &#38; Sons</title>";
-        assert!(said.contains(title), "node {at}: {said}");
+        assert!(response.contains(title), "node {node}: {response}");
     }
 }

@@ -1,5 +1,5 @@
-//! Uploads in steps over HTTP through real nodes: what one node took before it was killed, or before its client lost the
-//! connection, another goes on with.
+//! Tests resumable (tus) uploads with real nodes. An upload continues on another node after the first node is killed or
+//! the client loses its connection.
 
 use std::process::Command;
 use std::time::Duration;
@@ -8,12 +8,12 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::json;
 
-use crate::support::account::noise;
-use crate::support::{Account, Cluster, Service, among_others, client, eventually, process, shared};
+use crate::support::account::random_bytes;
+use crate::support::{Account, Cluster, Service, client, concurrent_guard, eventually, process, shared_cluster};
 
-const BYTES: &str = "Content-Type: application/offset+octet-stream";
+const CONTENT_TYPE: &str = "Content-Type: application/offset+octet-stream";
 
-/// A client of one account.
+/// A tus client for one account.
 struct Client<'a> {
     cluster: &'a Cluster,
     account: &'a Account,
@@ -21,7 +21,7 @@ struct Client<'a> {
 }
 
 impl Client<'_> {
-    fn curl(&self, at: usize, place: &str, arguments: &[&str]) -> Command {
+    fn curl(&self, node: usize, path: &str, arguments: &[&str]) -> Command {
         let mut command = process::command("curl");
         command
             .args(["--silent", "--max-time", "120", "-o", "/dev/null", "-D", "-", "--user"])
@@ -29,17 +29,17 @@ impl Client<'_> {
             .args(["-H", "Tus-Resumable: 1.0.0"])
             .args(arguments)
             .arg(format!(
-                "http://{}:{}{place}",
-                self.cluster.nodes[at].address, self.port
+                "http://{}:{}{path}",
+                self.cluster.nodes[node].address, self.port
             ));
         command
     }
 
-    /// Status and head of the answer.
-    fn ask(&self, at: usize, place: &str, arguments: &[&str]) -> (u16, String) {
-        let head = process::run(self.curl(at, place, arguments), b"")
-            .ok()
-            .out
+    /// Sends a request and returns the status code and the lower-cased response headers.
+    fn request(&self, node: usize, path: &str, arguments: &[&str]) -> (u16, String) {
+        let head = process::run(self.curl(node, path, arguments), b"")
+            .assert_ok()
+            .stdout
             .to_lowercase();
         let last = head
             .split("\r\n\r\n")
@@ -47,11 +47,11 @@ impl Client<'_> {
             .last()
             .unwrap_or_default();
         let status = last.split(' ').nth(1).and_then(|status| status.parse().ok());
-        (status.unwrap_or_else(|| panic!("no answer: {head}")), last.to_owned())
+        (status.unwrap_or_else(|| panic!("no response: {head}")), last.to_owned())
     }
 
-    fn offset(&self, at: usize, place: &str) -> Option<u64> {
-        header(&self.ask(at, place, &["--head"]).1, "upload-offset")?
+    fn offset(&self, node: usize, path: &str) -> Option<u64> {
+        header(&self.request(node, path, &["--head"]).1, "upload-offset")?
             .parse()
             .ok()
     }
@@ -65,8 +65,8 @@ fn header(head: &str, name: &str) -> Option<String> {
 }
 
 #[test]
-fn an_upload_goes_on_through_another_node_after_the_first_was_killed_in_the_middle_of_it() {
-    let _among = among_others();
+fn upload_resumes_on_other_node_after_node_is_killed() {
+    let _guard = concurrent_guard();
     let cluster = Cluster::start(3);
     let (account, other) = (Account::create(&cluster), Account::create(&cluster));
     let service = Service::create_as(&cluster, "http", &json!({}));
@@ -76,25 +76,29 @@ fn an_upload_goes_on_through_another_node_after_the_first_was_killed_in_the_midd
         port: service.port,
     };
     let (ours, theirs) = (client(&account), client(&other));
-    let whole = noise(73, 64 << 20);
-    let local = crate::support::folder();
+    let content = random_bytes(73, 64 << 20);
+    let local = crate::support::temp_dir();
     let file = |name: &str| local.path().join(name).display().to_string();
-    std::fs::write(file("whole"), &whole).unwrap();
+    std::fs::write(file("whole"), &content).unwrap();
     let metadata = format!("Upload-Metadata: path {}", STANDARD.encode("/big"));
-    let length = format!("Upload-Length: {}", whole.len());
-    let (status, head) = ours.ask(
+    let length = format!("Upload-Length: {}", content.len());
+    let (status, head) = ours.request(
         0,
         "/api/files/v1/uploads",
         &["-X", "POST", "-H", &metadata, "-H", &length],
     );
     assert_eq!(status, 201, "{head}");
-    let place = header(&head, "location").unwrap();
-    assert_eq!(theirs.ask(1, &place, &["--head"]).0, 404, "another account finds it");
+    let path = header(&head, "location").unwrap();
+    assert_eq!(
+        theirs.request(1, &path, &["--head"]).0,
+        404,
+        "another account can see the upload"
+    );
     let mut arguments = vec![
         "-X",
         "PATCH",
         "-H",
-        BYTES,
+        CONTENT_TYPE,
         "-H",
         "Upload-Offset: 0",
         "--limit-rate",
@@ -102,10 +106,10 @@ fn an_upload_goes_on_through_another_node_after_the_first_was_killed_in_the_midd
     ];
     let source = format!("@{}", file("whole"));
     arguments.extend(["--data-binary", &source]);
-    let mut running = process::spawn(ours.curl(2, &place, &arguments)).unwrap();
-    let soon = Duration::from_secs(60);
+    let mut running = process::spawn(ours.curl(2, &path, &arguments)).unwrap();
+    let timeout = Duration::from_secs(60);
     let staged = cluster.path("files").join(".argosy-staging");
-    eventually("bytes come", soon, || {
+    eventually("part of the upload is staged", timeout, || {
         let accounts = std::fs::read_dir(&staged).map_err(|error| error.to_string())?;
         let files = accounts
             .flatten()
@@ -119,42 +123,59 @@ fn an_upload_goes_on_through_another_node_after_the_first_was_killed_in_the_midd
         (bytes > 8 << 20).then_some(()).ok_or_else(|| format!("{bytes} bytes"))
     });
     assert_eq!(
-        ours.ask(1, &place, &["--head"]).0,
+        ours.request(1, &path, &["--head"]).0,
         423,
-        "another node goes on beside the first"
+        "a second node did not report the upload as locked"
     );
     cluster.nodes[2].kill();
     drop(running.wait());
-    let came = eventually("the upload goes on", soon, || {
-        ours.offset(1, &place).ok_or_else(|| "no offset".to_owned())
+    let received = eventually("another node reports the upload offset", timeout, || {
+        ours.offset(1, &path).ok_or_else(|| "no offset".to_owned())
     });
-    assert!(came > 0 && came < whole.len() as u64, "{came} bytes");
-    std::fs::write(file("rest"), &whole[usize::try_from(came).unwrap()..]).unwrap();
-    let (source, offset) = (format!("@{}", file("rest")), format!("Upload-Offset: {came}"));
-    let arguments = ["-X", "PATCH", "-H", BYTES, "-H", &offset, "--data-binary", &source];
-    let (status, head) = ours.ask(0, &place, &arguments);
+    assert!(received > 0 && received < content.len() as u64, "{received} bytes");
+    std::fs::write(file("rest"), &content[usize::try_from(received).unwrap()..]).unwrap();
+    let (source, offset) = (format!("@{}", file("rest")), format!("Upload-Offset: {received}"));
+    let arguments = [
+        "-X",
+        "PATCH",
+        "-H",
+        CONTENT_TYPE,
+        "-H",
+        &offset,
+        "--data-binary",
+        &source,
+    ];
+    let (status, head) = ours.request(0, &path, &arguments);
     assert_eq!(status, 204, "{head}");
-    assert!(std::fs::read(account.home.join("big")).unwrap() == whole, "other bytes");
-    assert_eq!(ours.ask(1, &place, &["--head"]).0, 404);
+    assert!(
+        std::fs::read(account.home.join("big")).unwrap() == content,
+        "the uploaded content differs"
+    );
+    assert_eq!(ours.request(1, &path, &["--head"]).0, 404);
 }
 
 #[test]
-fn a_client_by_others_goes_on_through_another_node_after_its_connection_was_lost() {
-    let shared = shared();
+fn tuspy_resumes_on_other_node_after_connection_loss() {
+    let shared = shared_cluster();
     let account = Account::create(&shared);
     let service = Service::create_as(&shared, "http", &json!({}));
-    let whole = noise(74, 15 << 20);
-    let urls = [0, 1].map(|at| format!("http://{}/api/files/v1/uploads", shared.nodes[at].at(service.port)));
+    let content = random_bytes(74, 15 << 20);
+    let urls = [0, 1].map(|node| {
+        format!(
+            "http://{}/api/files/v1/uploads",
+            shared.nodes[node].socket_addr(service.port)
+        )
+    });
     let arguments = json!({
         "urls": urls,
         "account": account.name,
         "password": account.password,
-        "file": account.plant_outside(&shared, "whole", &whole),
+        "file": account.write_local_file(&shared, "whole", &content),
         "path": "/by tuspy",
     });
-    process::run(client::python("tus.py", &arguments.to_string()), b"").ok();
+    process::run(client::python_command("tus.py", &arguments.to_string()), b"").assert_ok();
     assert!(
-        std::fs::read(account.home.join("by tuspy")).unwrap() == whole,
-        "other bytes"
+        std::fs::read(account.home.join("by tuspy")).unwrap() == content,
+        "the uploaded content differs"
     );
 }

@@ -1,32 +1,33 @@
-//! Nothing acknowledged is lost (promise 2): what was answered as written stands at its revision on every node, in the end.
+//! No acknowledged write is lost (guarantee 2): at the end of a run, every node has each acknowledged write at the
+//! acknowledged revision.
 
 use std::collections::BTreeMap;
 
-use super::Broken;
-use crate::oracle::{Operation, Outcome, Settled};
+use super::Violation;
+use crate::oracle::{AppliedWrites, Operation, Outcome};
 
-/// The promise.
-pub const PROMISE: &str = "no acknowledged change is lost";
+/// The guarantee that this invariant checks.
+pub const GUARANTEE: &str = "no acknowledged change is lost";
 
-/// Compares what clients were told with what each node has.
-pub fn check(operations: &[Operation], settled: &[Settled]) -> Vec<Broken> {
-    let mut broken = Vec::new();
+/// Compares the acknowledged writes with the final state of each node.
+pub fn check(operations: &[Operation], settled: &[AppliedWrites]) -> Vec<Violation> {
+    let mut violations = Vec::new();
     for node in settled {
-        let has: BTreeMap<u64, u64> = node.writes.iter().copied().collect();
+        let applied: BTreeMap<u64, u64> = node.writes.iter().copied().collect();
         for operation in operations {
             let Outcome::Written { revision } = operation.outcome else {
                 continue;
             };
-            let found = has.get(&operation.number);
+            let found = applied.get(&operation.number);
             if found != Some(&revision) {
                 let number = operation.number;
-                let what = format!(
-                    "operation {number} was acknowledged at revision {revision}; {} has it at {found:?}",
+                let message = format!(
+                    "operation {number} was acknowledged at revision {revision}, but {} has it at {found:?}",
                     node.node
                 );
-                broken.push(Broken::new("acknowledged", what).with(vec![number]));
+                violations.push(Violation::new("acknowledged", message).with_operations(vec![number]));
             }
         }
     }
-    broken
+    violations
 }

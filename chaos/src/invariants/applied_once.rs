@@ -2,23 +2,23 @@
 
 use std::collections::BTreeSet;
 
-use super::Broken;
-use crate::oracle::Settled;
+use super::Violation;
+use crate::oracle::AppliedWrites;
 
-/// The promise.
-pub const PROMISE: &str = "a retried request is applied once";
+/// The guarantee that this invariant checks.
+pub const GUARANTEE: &str = "a retried request is applied once";
 
-/// No node has one write twice.
-pub fn check(settled: &[Settled]) -> Vec<Broken> {
-    let mut broken = Vec::new();
+/// Checks that no node applied a write twice.
+pub fn check(settled: &[AppliedWrites]) -> Vec<Violation> {
+    let mut violations = Vec::new();
     for node in settled {
-        let mut once = BTreeSet::new();
+        let mut applied = BTreeSet::new();
         for (number, revision) in &node.writes {
-            if !once.insert(number) {
-                let what = format!("{} applied operation {number} again at revision {revision}", node.node);
-                broken.push(Broken::new("applied-once", what).with(vec![*number]));
+            if !applied.insert(number) {
+                let message = format!("{} applied operation {number} again at revision {revision}", node.node);
+                violations.push(Violation::new("applied-once", message).with_operations(vec![*number]));
             }
         }
     }
-    broken
+    violations
 }

@@ -1,53 +1,57 @@
-//! Whole files (promise 6): an acknowledged upload is there, complete; no name ever shows half a file.
+//! Uploads are atomic (guarantee 6): an acknowledged upload exists in full, and a partial file is never visible.
 
 use argosy_cluster::sim::HarnessError;
 
-use super::Broken;
+use super::Violation;
 
-/// The promise.
-pub const PROMISE: &str = "no acknowledged upload is lost, short or torn, and no name ever shows half a file";
+/// The guarantee that this invariant checks.
+pub const GUARANTEE: &str = "no acknowledged upload is lost, truncated or corrupt, and a partial file is never visible";
 
-/// A name in the end: what was last acknowledged (0: nothing), what was last tried, and what stands there.
-pub struct Stands {
-    /// The name.
+/// Upload history and final content of one file. Each upload to the file has a higher version number.
+pub struct FinalFileState {
+    /// File name.
     pub name: String,
-    /// The number of the last acknowledged content.
+    /// Last acknowledged version, or 0 if there is none.
     pub acknowledged: u64,
-    /// How that content came: the way, the node and the time, where they are known.
-    pub came: Option<String>,
-    /// The number of the last content that was tried.
-    pub tried: u64,
-    /// The number of the content that stands there, or why it is no whole file; `None`: nothing stands there.
+    /// Protocol, node and time of the last acknowledged upload, if known.
+    pub origin: Option<String>,
+    /// Last version that a client attempted to upload.
+    pub attempted: u64,
+    /// Version found on the storage, an error if the file is incomplete or corrupt, or `None` if it does not exist.
     pub found: Option<Result<u64, HarnessError>>,
 }
 
-/// `torn` is what was seen of half files during the run.
-pub fn check(torn: &[String], stands: &[Stands]) -> Vec<Broken> {
-    let mut broken: Vec<Broken> = torn
+/// Checks the final state of each file. `torn` describes the partial files observed during the run.
+pub fn check(torn: &[String], files: &[FinalFileState]) -> Vec<Violation> {
+    let mut violations: Vec<Violation> = torn
         .iter()
-        .map(|what| Broken::new("whole-files", what.clone()))
+        .map(|message| Violation::new("whole-files", message.clone()))
         .collect();
-    for name in stands {
-        let what = match &name.found {
-            Some(Err(wrong)) => wrong.to_string(),
-            None if name.acknowledged > 0 => format!("content {} was acknowledged and is gone", name.acknowledged),
-            Some(Ok(found)) if *found < name.acknowledged => {
+    for file in files {
+        let message = match &file.found {
+            Some(Err(error)) => error.to_string(),
+            None if file.acknowledged > 0 => {
+                format!("version {} was acknowledged but the file is missing", file.acknowledged)
+            }
+            Some(Ok(found)) if *found < file.acknowledged => {
                 format!(
-                    "content {found} stands there, {} was acknowledged later",
-                    name.acknowledged
+                    "found version {found}, but the newer version {} was acknowledged",
+                    file.acknowledged
                 )
             }
-            Some(Ok(found)) if *found > name.tried => format!("content {found} was never sent there"),
+            Some(Ok(found)) if *found > file.attempted => {
+                format!("found version {found}, which was never uploaded to this file")
+            }
             _ => continue,
         };
-        let came = name
-            .came
+        let origin = file
+            .origin
             .as_ref()
-            .map(|came| format!("; the last acknowledged came by {came}"));
-        let what = format!("{}: {what}{}", name.name, came.unwrap_or_default());
-        broken.push(Broken::new("whole-files", what));
+            .map(|origin| format!("; last acknowledged upload: {origin}"));
+        let message = format!("{}: {message}{}", file.name, origin.unwrap_or_default());
+        violations.push(Violation::new("whole-files", message));
     }
-    broken
+    violations
 }
 
 #[cfg(test)]
@@ -55,27 +59,41 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_does_not_stand_there_as_acknowledged_is_told_with_how_it_came() {
-        let came = "; the last acknowledged came by SFTP at n2";
+    fn reports_wrong_content_with_upload_origin() {
+        let origin = "; last acknowledged upload: SFTP at n2";
         for (acknowledged, found, expected) in [
             (0, None, None),
             (4, Some(Ok(4)), None),
             (4, Some(Ok(5)), None),
-            (4, None, Some("content 4 was acknowledged and is gone")),
-            (4, Some(Ok(3)), Some("content 3 stands there, 4 was acknowledged later")),
-            (4, Some(Ok(6)), Some("content 6 was never sent there")),
+            (4, None, Some("version 4 was acknowledged but the file is missing")),
+            (
+                4,
+                Some(Ok(3)),
+                Some("found version 3, but the newer version 4 was acknowledged"),
+            ),
+            (
+                4,
+                Some(Ok(6)),
+                Some("found version 6, which was never uploaded to this file"),
+            ),
             (4, Some(Err("torn".into())), Some("torn")),
         ] {
-            let stands = Stands {
+            let file = FinalFileState {
                 name: "a".to_owned(),
                 acknowledged,
-                came: Some("SFTP at n2".to_owned()),
-                tried: 5,
+                origin: Some("SFTP at n2".to_owned()),
+                attempted: 5,
                 found,
             };
-            let told: Vec<String> = check(&[], &[stands]).into_iter().map(|broken| broken.what).collect();
-            let expected: Vec<String> = expected.map(|what| format!("a: {what}{came}")).into_iter().collect();
-            assert_eq!(told, expected);
+            let messages: Vec<String> = check(&[], &[file])
+                .into_iter()
+                .map(|violation| violation.message)
+                .collect();
+            let expected: Vec<String> = expected
+                .map(|message| format!("a: {message}{origin}"))
+                .into_iter()
+                .collect();
+            assert_eq!(messages, expected);
         }
     }
 }

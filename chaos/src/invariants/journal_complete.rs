@@ -1,30 +1,30 @@
-//! Everything is recorded (promise 8): a node's journal is whole lines, numbered without a gap.
+//! Every event is recorded (guarantee 8): a node's journal consists of complete, consecutively numbered lines.
 //!
-//! A file may end in a part of a line where its node was killed; the next start removes it and gives its number anew.
+//! A file may end in a partial line if the node was killed. The next start removes that line and reuses its number.
 
-use super::Broken;
+use super::Violation;
 
-/// The promise.
-pub const PROMISE: &str = "every node's journal is whole and numbered without a gap";
+/// The guarantee that this invariant checks.
+pub const GUARANTEE: &str = "every node's journal is complete and consecutively numbered";
 
-/// Each line of a journal's files, in order: its number, or `None` for one that is not whole; and whether it ends its
-/// file.
-pub fn check(node: &str, lines: &[(Option<u64>, bool)]) -> Option<Broken> {
-    let mut before = None;
-    for (at, (number, last_of_file)) in lines.iter().enumerate() {
-        let told = |what: String| {
-            Some(Broken::new(
+/// Checks a node's journal. `lines` gives, for each line in order, its sequence number (`None` if the line is
+/// malformed) and whether it is the last line of its file.
+pub fn check(node: &str, lines: &[(Option<u64>, bool)]) -> Option<Violation> {
+    let mut previous = None;
+    for (index, (number, last_of_file)) in lines.iter().enumerate() {
+        let violation = |message: String| {
+            Some(Violation::new(
                 "recorded",
-                format!("{node}, line {at} of its journal: {what}"),
+                format!("{node}, journal line {index}: {message}"),
             ))
         };
-        match (number, before) {
+        match (number, previous) {
             (None, _) if *last_of_file => {}
-            (None, _) => return told("is not whole".to_owned()),
-            (Some(number), Some(before)) if *number != before + 1 => {
-                return told(format!("has number {number} after {before}"));
+            (None, _) => return violation("is incomplete".to_owned()),
+            (Some(number), Some(previous)) if *number != previous + 1 => {
+                return violation(format!("has number {number} after {previous}"));
             }
-            (Some(number), _) => before = Some(*number),
+            (Some(number), _) => previous = Some(*number),
         }
     }
     None
@@ -35,14 +35,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_gap_and_a_torn_line_are_found_and_a_cut_end_is_not() {
-        for (good, lines) in [
+    fn detects_gap_and_torn_line_but_allows_torn_tail() {
+        for (valid, lines) in [
             (true, vec![(Some(1), false), (Some(2), true), (Some(3), false)]),
             (true, vec![(Some(1), false), (None, true), (Some(2), false)]),
             (false, vec![(Some(1), false), (None, false), (Some(2), false)]),
             (false, vec![(Some(1), false), (Some(3), false)]),
         ] {
-            assert_eq!(check("n1", &lines).is_none(), good, "{lines:?}");
+            assert_eq!(check("n1", &lines).is_none(), valid, "{lines:?}");
         }
     }
 }

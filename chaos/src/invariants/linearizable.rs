@@ -1,35 +1,38 @@
-//! Configuration is linearizable on every node (promise 2): each register's operations could have been answered by one
-//! register, at one moment between question and answer.
+//! Configuration is linearizable on every node (guarantee 2): each operation on a register appears to take effect at a
+//! single instant between its request and its response.
 
-use super::{Broken, Judged};
-use crate::oracle::{Operation, Register, Verdict, calls_of, check as search};
+use super::{Findings, Violation};
+use crate::oracle::{Linearizability, Operation, Register, calls_by_register, check as search};
 
-/// The promise.
-pub const PROMISE: &str = "configuration is linearizable on every node";
+/// The guarantee that this invariant checks.
+pub const GUARANTEE: &str = "configuration is linearizable on every node";
 
-/// Every register for itself: together they are linearizable if each is.
-pub fn check(operations: &[Operation]) -> Judged {
-    let mut judged = Judged::default();
-    for (key, calls) in calls_of(operations) {
-        let found = search::<Register>(&calls);
-        tell(&mut judged, &key, calls.len(), found);
+/// Checks each register separately. The history is linearizable if that of every register is.
+pub fn check(operations: &[Operation]) -> Findings {
+    let mut findings = Findings::default();
+    for (key, calls) in calls_by_register(operations) {
+        let verdict = search::<Register>(&calls);
+        record_result(&mut findings, &key, calls.len(), verdict);
     }
-    judged
+    findings
 }
 
-/// What the search over so many operations of a register found.
-fn tell(judged: &mut Judged, key: &str, operations: usize, found: Verdict) {
-    match found {
-        Verdict::Linearizable => {}
-        Verdict::Broken { stuck_at, after } => {
-            let what = format!("{key}: operation {stuck_at} cannot have been answered so after {after:?}");
+/// Adds the search result for register `key` to the findings. `operations` is the number of operations searched.
+fn record_result(findings: &mut Findings, key: &str, operations: usize, verdict: Linearizability) {
+    match verdict {
+        Linearizability::Linearizable => {}
+        Linearizability::Violated { stuck_at, after } => {
+            let message = format!("{key}: operation {stuck_at} cannot be linearized after {after:?}");
             let numbers = after.into_iter().chain([stuck_at]).collect();
-            judged.broken.push(Broken::new("linearizable", what).with(numbers));
+            findings
+                .violations
+                .push(Violation::new("linearizable", message).with_operations(numbers));
         }
-        // There may be an order, and there may be none.
-        Verdict::TooHard => {
-            let what = format!("{key}: the search over {operations} operations took too much and was given up");
-            judged.doubtful.push(Broken::new("linearizable", what));
+        // A valid order may or may not exist.
+        Linearizability::Inconclusive => {
+            let message =
+                format!("{key}: the search over {operations} operations exceeded its limit and was abandoned");
+            findings.inconclusive.push(Violation::new("linearizable", message));
         }
     }
 }
@@ -39,16 +42,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_search_that_was_given_up_breaks_nothing_and_is_told() {
-        let mut judged = Judged::default();
-        tell(&mut judged, "register 1", 3, Verdict::Linearizable);
-        assert_eq!(judged, Judged::default());
-        tell(&mut judged, "register 2", 4, Verdict::TooHard);
-        assert!(judged.broken.is_empty(), "{judged:?}");
-        assert!(judged.doubtful[0].what.contains("register 2"), "{judged:?}");
+    fn abandoned_search_is_inconclusive() {
+        let mut findings = Findings::default();
+        record_result(&mut findings, "register 1", 3, Linearizability::Linearizable);
+        assert_eq!(findings, Findings::default());
+        record_result(&mut findings, "register 2", 4, Linearizability::Inconclusive);
+        assert!(findings.violations.is_empty(), "{findings:?}");
+        assert!(findings.inconclusive[0].message.contains("register 2"), "{findings:?}");
         let (stuck_at, after) = (9, vec![7, 8]);
-        tell(&mut judged, "register 3", 5, Verdict::Broken { stuck_at, after });
-        assert_eq!(judged.broken[0].operations, [7, 8, 9]);
-        assert_eq!(judged.doubtful.len(), 1, "{judged:?}");
+        record_result(
+            &mut findings,
+            "register 3",
+            5,
+            Linearizability::Violated { stuck_at, after },
+        );
+        assert_eq!(findings.violations[0].operations, [7, 8, 9]);
+        assert_eq!(findings.inconclusive.len(), 1, "{findings:?}");
     }
 }

@@ -1,47 +1,47 @@
-//! Logins go on (promises 4 and 5): a node that runs lets partners in, with a quorum or without.
+//! Logins stay available (guarantees 4 and 5): a running node accepts logins with or without a quorum.
 
 use std::time::Duration;
 
-use super::Broken;
+use super::Violation;
 
-/// The promise.
-pub const PROMISE: &str = "logins go on without a quorum";
+/// The guarantee that this invariant checks.
+pub const GUARANTEE: &str = "logins succeed without a quorum";
 
-/// One try to come in.
-pub struct Try {
-    /// The node.
+/// One login attempt.
+pub struct LoginAttempt {
+    /// Node name.
     pub node: String,
-    /// When it began.
+    /// Start of the attempt, relative to the start of the run.
     pub at: Duration,
-    /// Why it failed, if it did.
-    pub failed: Option<String>,
+    /// Error message, if the attempt failed.
+    pub error: Option<String>,
 }
 
-/// A time in which a node cannot be expected to serve.
+/// Period in which a node is not expected to serve clients.
 #[derive(Debug, Clone)]
-pub struct Down {
-    /// The node.
+pub struct Downtime {
+    /// Node name.
     pub node: String,
-    /// From when.
+    /// Start of the period.
     pub from: Duration,
-    /// Until when, its start included.
+    /// End of the period, including the node's startup time.
     pub to: Duration,
 }
 
-/// A login that fails on a node that is not down breaks the promise.
-pub fn check(tries: &[Try], down: &[Down]) -> Vec<Broken> {
-    let excused = |one: &Try| {
-        let mut at_node = down.iter().filter(|down| down.node == one.node);
-        at_node.any(|down| one.at <= down.to && one.at + Duration::from_secs(8) >= down.from)
+/// Reports every login that failed outside its node's downtime.
+pub fn check(attempts: &[LoginAttempt], downtimes: &[Downtime]) -> Vec<Violation> {
+    let excused = |attempt: &LoginAttempt| {
+        let mut node_downtimes = downtimes.iter().filter(|downtime| downtime.node == attempt.node);
+        node_downtimes.any(|downtime| attempt.at <= downtime.to && attempt.at + Duration::from_secs(8) >= downtime.from)
     };
-    let failed = tries.iter().filter(|one| !excused(one));
-    failed
-        .filter_map(|one| {
-            let reason = one.failed.as_ref()?;
-            let at = one.at.as_secs_f64();
-            Some(Broken::new(
+    let unexcused = attempts.iter().filter(|attempt| !excused(attempt));
+    unexcused
+        .filter_map(|attempt| {
+            let reason = attempt.error.as_ref()?;
+            let at = attempt.at.as_secs_f64();
+            Some(Violation::new(
                 "logins-go-on",
-                format!("{} at {at:.1} s: {reason}", one.node),
+                format!("{} at {at:.1} s: {reason}", attempt.node),
             ))
         })
         .collect()

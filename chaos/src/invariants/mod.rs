@@ -1,6 +1,4 @@
-//! What is judged: one file per invariant, each naming the promise that it guards.
-//!
-//! How what they judge is gathered is left to the levels.
+//! The invariants, one module each. A module names the guarantee that it checks; the test levels collect the data.
 
 pub mod acknowledged;
 pub mod applied_once;
@@ -19,65 +17,65 @@ pub mod revoked;
 pub mod stale_leader;
 pub mod transfers_survive;
 
-/// An invariant that does not hold.
+/// Violation of an invariant.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Broken {
-    /// Which: the name of its file, with dashes.
+pub struct Violation {
+    /// Name of the invariant, as listed in [`ALL`].
     pub invariant: &'static str,
-    /// What was seen.
-    pub what: String,
-    /// The operations that show it.
+    /// Description of what was observed.
+    pub message: String,
+    /// Numbers of the operations involved.
     pub operations: Vec<u64>,
 }
 
-impl Broken {
-    /// Without operations.
-    pub fn new(invariant: &'static str, what: impl ToString) -> Self {
+impl Violation {
+    /// Creates a violation that refers to no operations.
+    pub fn new(invariant: &'static str, message: impl ToString) -> Self {
         Self {
             invariant,
-            what: what.to_string(),
+            message: message.to_string(),
             operations: Vec::new(),
         }
     }
 
-    /// With the operations that show it.
-    pub fn with(mut self, operations: Vec<u64>) -> Self {
+    /// Attaches the numbers of the operations involved.
+    pub fn with_operations(mut self, operations: Vec<u64>) -> Self {
         self.operations = operations;
         self
     }
 }
 
-impl std::fmt::Display for Broken {
+impl std::fmt::Display for Violation {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{}: {}", self.invariant, self.what)
+        write!(f, "{}: {}", self.invariant, self.message)
     }
 }
 
-/// What an invariant says of a run: what does not hold, and what it could not judge.
+/// Result of checking a run: the violations and the inconclusive checks.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Judged {
-    /// What does not hold.
-    pub broken: Vec<Broken>,
-    /// What may hold or not, and why nobody knows.
-    pub doubtful: Vec<Broken>,
+pub struct Findings {
+    /// Confirmed violations.
+    pub violations: Vec<Violation>,
+    /// Checks that could not be decided, each with the reason.
+    pub inconclusive: Vec<Violation>,
 }
 
-/// Every invariant and its promise.
+/// Name and guarantee of every invariant.
 pub const ALL: &[(&str, &str)] = &[
-    ("acknowledged", acknowledged::PROMISE),
-    ("applied-once", applied_once::PROMISE),
-    ("back-again", recovery_time::PROMISE),
-    ("back-at-level", no_leaks::PROMISE),
-    ("goes-on", no_crash::PROMISE),
-    ("linearizable", linearizable::PROMISE),
-    ("logins-go-on", login_availability::PROMISE),
-    ("never-called-failed", no_false_failure::PROMISE),
-    ("no-needless-election", leader_stability::PROMISE),
-    ("one-leader", one_leader::PROMISE),
-    ("recorded", journal_complete::PROMISE),
-    ("revoked", revoked::PROMISE),
-    ("same-state", convergence::PROMISE),
-    ("undisturbed", transfers_survive::PROMISE),
-    ("whole-files", atomic_uploads::PROMISE),
-    ("woken-leader", stale_leader::PROMISE),
+    ("acknowledged", acknowledged::GUARANTEE),
+    ("applied-once", applied_once::GUARANTEE),
+    ("back-again", recovery_time::GUARANTEE),
+    ("back-at-level", no_leaks::GUARANTEE),
+    ("goes-on", no_crash::GUARANTEE),
+    ("linearizable", linearizable::GUARANTEE),
+    ("logins-go-on", login_availability::GUARANTEE),
+    ("never-called-failed", no_false_failure::GUARANTEE),
+    ("no-needless-election", leader_stability::GUARANTEE),
+    ("one-leader", one_leader::GUARANTEE),
+    ("recorded", journal_complete::GUARANTEE),
+    ("revoked", revoked::GUARANTEE),
+    ("same-state", convergence::GUARANTEE),
+    ("undisturbed", transfers_survive::GUARANTEE),
+    ("whole-files", atomic_uploads::GUARANTEE),
+    ("woken-leader", stale_leader::GUARANTEE),
 ];

@@ -1,14 +1,14 @@
-//! A node stops for nothing that another node does, and for no fault but its own disk.
+//! A node never stops because of another node. Only a failure of its own disk may stop it.
 
-use super::Broken;
+use super::Violation;
 
-/// The promise.
-pub const PROMISE: &str = "no node stops because of another's fault";
+/// The guarantee that this invariant checks.
+pub const GUARANTEE: &str = "no node stops because of a fault on another node";
 
-/// `reason` is why a node wants to stop.
-pub fn check(node: &str, reason: Option<&str>) -> Vec<Broken> {
+/// Reports a violation if the node has requested a shutdown, in which case `reason` is set.
+pub fn check(node: &str, reason: Option<&str>) -> Vec<Violation> {
     reason
-        .map(|reason| Broken::new("goes-on", format!("{node} wants to stop: {reason}")))
+        .map(|reason| Violation::new("goes-on", format!("{node} requested a shutdown: {reason}")))
         .into_iter()
         .collect()
 }

@@ -1,33 +1,34 @@
-//! A change whose fate is not known is answered *unknown*, never *failed* (promise 2): what was refused was not done.
+//! A change with an uncertain outcome is reported as *unknown*, never as *failed* (guarantee 2), so a rejected change
+//! is never applied.
 
 use std::collections::BTreeMap;
 
-use super::Broken;
-use crate::oracle::{Action, Operation, Outcome, Settled};
+use super::Violation;
+use crate::oracle::{Action, AppliedWrites, Operation, Outcome};
 
-/// The promise.
-pub const PROMISE: &str = "an unknown outcome is never called failed";
+/// The guarantee that this invariant checks.
+pub const GUARANTEE: &str = "an unknown outcome is never reported as a failure";
 
-/// No node has a write that was refused.
-pub fn check(operations: &[Operation], settled: &[Settled]) -> Vec<Broken> {
-    let mut broken = Vec::new();
+/// Checks that no node applied a rejected write.
+pub fn check(operations: &[Operation], settled: &[AppliedWrites]) -> Vec<Violation> {
+    let mut violations = Vec::new();
     for node in settled {
-        let has: BTreeMap<u64, u64> = node.writes.iter().copied().collect();
+        let applied: BTreeMap<u64, u64> = node.writes.iter().copied().collect();
         for operation in operations {
-            let refused = match (&operation.action, &operation.outcome) {
+            let rejection = match (&operation.action, &operation.outcome) {
                 (Action::Write { .. }, Outcome::Failed(reason)) => reason.clone(),
-                (Action::Write { .. }, Outcome::Stale { .. }) => "another revision stands there".to_owned(),
+                (Action::Write { .. }, Outcome::Stale { .. }) => "revision conflict".to_owned(),
                 _ => continue,
             };
-            if let Some(revision) = has.get(&operation.number) {
+            if let Some(revision) = applied.get(&operation.number) {
                 let number = operation.number;
-                let what = format!(
-                    "operation {number} was refused ({refused}) and stands on {} at revision {revision}",
+                let message = format!(
+                    "operation {number} was rejected ({rejection}), but {} applied it at revision {revision}",
                     node.node
                 );
-                broken.push(Broken::new("never-called-failed", what).with(vec![number]));
+                violations.push(Violation::new("never-called-failed", message).with_operations(vec![number]));
             }
         }
     }
-    broken
+    violations
 }

@@ -1,88 +1,90 @@
-//! Bounded (promise 10): after the load, memory, file handles and disk are back at their level.
+//! Resource usage is bounded (guarantee 10): after the load, memory, file handles and disk usage return to their
+//! baseline.
 //!
-//! Precisely, of the disk: a data folder holds a bounded log and what the operations of the run need, no file that was
-//! begun and not finished; the storage holds no upload that is open, and an unfinished one only where an upload failed.
+//! A data directory may contain only a bounded log and the data that the run's operations need, and no unfinished file.
+//! The storage may contain no open upload, and no more partial uploads than there were failed uploads.
 
-use super::Broken;
+use super::Violation;
 
-/// The promise.
-pub const PROMISE: &str = "memory, file handles and disk are back at their level";
+/// The guarantee that this invariant checks.
+pub const GUARANTEE: &str = "memory, file handles and disk usage return to their baseline";
 
-/// What a node uses.
+/// Resource usage of one node.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Used {
+pub struct ResourceUsage {
     /// Resident memory, in bytes.
     pub memory_bytes: u64,
-    /// Open files.
+    /// Number of open file descriptors.
     pub handles: u64,
-    /// The Raft log with its reserve, in bytes of disk.
+    /// Disk space used by the Raft log and its reserve, in bytes.
     pub log_bytes: u64,
-    /// All else in the data folder, in bytes of disk.
+    /// Disk space used by the rest of the data directory, in bytes.
     pub other_bytes: u64,
-    /// Files in the data folder that were begun and not finished.
+    /// Unfinished temporary files in the data directory.
     pub unfinished: Vec<String>,
 }
 
-/// What the storage holds besides finished files.
+/// Counts of the staged uploads left on the storage.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Staged {
-    /// Uploads of members that count as open, though every client is gone.
+pub struct StagedUploads {
+    /// Uploads that cluster members still have open although all clients have disconnected.
     pub open: u64,
-    /// Uploads that are kept to be resumed, and those of nodes that have left.
-    pub kept: u64,
+    /// Partial uploads retained for resumption, and open uploads of removed nodes.
+    pub retained: u64,
     /// Uploads that were not acknowledged.
     pub failed: u64,
 }
 
-/// How many more handles a node may have: other nodes' connections come and go, and the passive ports of FTP, eighteen in
-/// these runs, stay open for half a minute.
-const HANDLES_MORE: u64 = 42;
-/// How much more memory: twice, and what caches may take.
-const MEMORY_MORE_BYTES: u64 = 160 * 1024 * 1024;
-/// The log: the file that is written with its room, the reserve for the next, and some that no snapshot covers yet.
-const LOG_BYTES_MAX: u64 = 6 * 41 * 1024 * 1024;
-/// How much more a data folder may hold besides: two snapshots, and what applied state takes until it is packed.
-const OTHER_MORE_BYTES: u64 = 96 * 1024 * 1024;
-/// And for each operation: its history, its events.
-const OPERATION_BYTES: u64 = 8 * 1024;
+/// Allowed growth in open files. Peer connections come and go, and the passive FTP ports (18 in these runs) stay open
+/// for 30 s.
+const MAX_EXTRA_HANDLES: u64 = 42;
+/// Allowance for caches, on top of twice the initial memory usage.
+const MAX_EXTRA_MEMORY_BYTES: u64 = 160 * 1024 * 1024;
+/// Maximum log size: the preallocated current file, the reserve for the next one, and a few files not yet covered by a
+/// snapshot.
+const MAX_LOG_BYTES: u64 = 6 * 41 * 1024 * 1024;
+/// Allowed growth of the rest of the data directory: two snapshots, and applied state that has not been compacted yet.
+const MAX_EXTRA_OTHER_BYTES: u64 = 96 * 1024 * 1024;
+/// Additional disk allowance per operation, for its history entry and events.
+const BYTES_PER_OPERATION: u64 = 8 * 1024;
 
-/// Compares each node before the load with the same after so many operations.
-pub fn check(nodes: &[(String, Used, Used)], operations: u64) -> Vec<Broken> {
-    let mut broken = Vec::new();
+/// Compares each node's usage before the load with its usage after `operations` operations.
+pub fn check(nodes: &[(String, ResourceUsage, ResourceUsage)], operations: u64) -> Vec<Violation> {
+    let mut violations = Vec::new();
     for (node, before, after) in nodes {
-        let other_more = OTHER_MORE_BYTES + operations * OPERATION_BYTES;
-        for (what, found, bound) in [
-            ("open files", after.handles, before.handles + HANDLES_MORE),
+        let allowed_growth = MAX_EXTRA_OTHER_BYTES + operations * BYTES_PER_OPERATION;
+        for (resource, found, limit) in [
+            ("open files", after.handles, before.handles + MAX_EXTRA_HANDLES),
             (
                 "bytes in memory",
                 after.memory_bytes,
-                before.memory_bytes * 2 + MEMORY_MORE_BYTES,
+                before.memory_bytes * 2 + MAX_EXTRA_MEMORY_BYTES,
             ),
-            ("bytes of log", after.log_bytes, LOG_BYTES_MAX),
+            ("bytes of log", after.log_bytes, MAX_LOG_BYTES),
             (
-                "bytes in the data folder besides the log",
+                "bytes in the data directory excluding the log",
                 after.other_bytes,
-                before.other_bytes + other_more,
+                before.other_bytes + allowed_growth,
             ),
         ] {
-            if found > bound {
-                let what = format!("{node}: {found} {what} after the load, more than {bound}");
-                broken.push(Broken::new("back-at-level", what));
+            if found > limit {
+                let message = format!("{node}: {found} {resource} after the load exceed the limit of {limit}");
+                violations.push(Violation::new("back-at-level", message));
             }
         }
         if !after.unfinished.is_empty() {
-            let what = format!("{node}: begun and not finished: {}", after.unfinished.join(", "));
-            broken.push(Broken::new("back-at-level", what));
+            let message = format!("{node}: unfinished files: {}", after.unfinished.join(", "));
+            violations.push(Violation::new("back-at-level", message));
         }
     }
-    broken
+    violations
 }
 
-/// Whether the storage holds more than it has a reason for.
-pub fn check_storage(staged: Staged) -> Option<Broken> {
-    let Staged { open, kept, failed } = staged;
-    let what = format!("the storage: {open} uploads count as open, {kept} are kept, {failed} failed");
-    (open > 0 || kept > failed).then(|| Broken::new("back-at-level", what))
+/// Checks that no upload is open and that there are no more partial uploads than failed ones.
+pub fn check_storage(staged: StagedUploads) -> Option<Violation> {
+    let StagedUploads { open, retained, failed } = staged;
+    let message = format!("storage: {open} uploads are open, {retained} are retained, {failed} failed");
+    (open > 0 || retained > failed).then(|| Violation::new("back-at-level", message))
 }
 
 #[cfg(test)]
@@ -90,37 +92,37 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_thing_that_grows_is_found_by_itself() {
-        let before = Used {
+    fn detects_growth_of_each_resource() {
+        let before = ResourceUsage {
             memory_bytes: 100 << 20,
             handles: 60,
             log_bytes: 80 << 20,
             other_bytes: 1 << 20,
             unfinished: Vec::new(),
         };
-        let grown = |change: fn(&mut Used)| {
+        let count_violations = |change: fn(&mut ResourceUsage)| {
             let mut after = before.clone();
             change(&mut after);
             check(&[("n1".to_owned(), before.clone(), after)], 1_000).len()
         };
         for (expected, change) in [
-            (0, (|_| ()) as fn(&mut Used)),
-            (0, |used| used.handles += 10),
-            (1, |used| used.handles += 100),
-            (1, |used| used.memory_bytes *= 5),
-            (1, |used| used.log_bytes *= 5),
-            (0, |used| used.other_bytes += 20 << 20),
-            (1, |used| used.other_bytes += 200 << 20),
-            (1, |used| used.unfinished.push("snapshot-1.part".to_owned())),
+            (0, (|_| ()) as fn(&mut ResourceUsage)),
+            (0, |usage| usage.handles += 10),
+            (1, |usage| usage.handles += 100),
+            (1, |usage| usage.memory_bytes *= 5),
+            (1, |usage| usage.log_bytes *= 5),
+            (0, |usage| usage.other_bytes += 20 << 20),
+            (1, |usage| usage.other_bytes += 200 << 20),
+            (1, |usage| usage.unfinished.push("snapshot-1.part".to_owned())),
         ] {
-            assert_eq!(grown(change), expected);
+            assert_eq!(count_violations(change), expected);
         }
     }
 
     #[test]
-    fn an_unfinished_upload_stays_only_where_one_failed() {
-        for (open, kept, failed, good) in [(0, 0, 0, true), (0, 2, 2, true), (0, 1, 0, false), (1, 0, 5, false)] {
-            assert_eq!(check_storage(Staged { open, kept, failed }).is_none(), good);
+    fn allows_partial_uploads_only_after_failures() {
+        for (open, retained, failed, valid) in [(0, 0, 0, true), (0, 2, 2, true), (0, 1, 0, false), (1, 0, 5, false)] {
+            assert_eq!(check_storage(StagedUploads { open, retained, failed }).is_none(), valid);
         }
     }
 }

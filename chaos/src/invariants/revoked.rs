@@ -1,83 +1,96 @@
-//! Live (promise 3): a disabled account moves no byte after the bound, on any node that the leader reaches; nor does it
-//! come in anew.
+//! Changes take effect live (guarantee 3): after the time limit, a disabled account can neither transfer data nor log
+//! in on any node that the leader can reach.
 
 use std::time::Duration;
 
-use super::{Broken, Judged};
+use super::{Findings, Violation};
 
-/// The promise.
-pub const PROMISE: &str = "a disabled account moves no byte after the bound on any node that the leader reaches";
+/// The guarantee that this invariant checks.
+pub const GUARANTEE: &str =
+    "a disabled account transfers no data after the time limit on any node that the leader can reach";
 
-/// One session of an account that was disabled: on which node, and how long after the answer it still moved bytes.
+/// Session that was open when its account was disabled.
 #[derive(Debug, Clone)]
-pub struct Session {
-    /// The node.
+pub struct RevokedSession {
+    /// Node name.
     pub node: String,
-    /// The way in which it moved bytes.
-    pub way: &'static str,
-    /// Whether it uploaded; else it downloaded.
-    pub up: bool,
-    /// How long after the change was acknowledged its connection still stood.
-    pub moved_until: Duration,
-    /// Whether it ended by then, or was only looked at for so long.
+    /// Name of the transfer protocol.
+    pub protocol: &'static str,
+    /// `true` for an upload, `false` for a download.
+    pub is_upload: bool,
+    /// Time for which the connection stayed open after the change was acknowledged.
+    pub open_for: Duration,
+    /// `true` if the session ended at that point, `false` if the harness stopped observing it.
     pub ended: bool,
-    /// Whether the leader reached the node.
+    /// `true` if the leader could reach the node.
     pub reachable: bool,
 }
 
-impl Session {
-    /// Where its bytes went, and in which way.
-    pub fn course(&self) -> String {
-        format!("{} by {}", if self.up { "up" } else { "down" }, self.way)
+impl RevokedSession {
+    /// Returns the direction and protocol, such as `upload via SFTP`.
+    pub fn description(&self) -> String {
+        format!(
+            "{} via {}",
+            if self.is_upload { "upload" } else { "download" },
+            self.protocol
+        )
     }
 }
 
-/// A try of a disabled account to come in anew, after the bound, at a node that the leader reaches.
+/// Login attempt by a disabled account after the time limit, on a node that the leader can reach.
 #[derive(Debug, Clone)]
-pub struct Login {
-    /// The node.
+pub struct RevokedLogin {
+    /// Node name.
     pub node: String,
-    /// The way in which it came.
-    pub way: &'static str,
-    /// What came of it.
-    pub end: End,
+    /// Name of the protocol.
+    pub protocol: &'static str,
+    /// Outcome of the attempt.
+    pub outcome: LoginOutcome,
 }
 
-/// What came of a login.
+/// Outcome of a login attempt.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum End {
-    /// It came in.
-    LetIn,
-    /// The node said that it may not.
-    Refused,
-    /// It failed otherwise: what the client said.
-    Unclear(String),
+pub enum LoginOutcome {
+    /// The login succeeded.
+    Accepted,
+    /// The node rejected the login.
+    Rejected,
+    /// The login failed for another reason. Contains the client's error message.
+    OtherError(String),
 }
 
-/// Only a refusal shows that nobody comes in: a login that fails otherwise is not judged.
-pub fn check_logins(logins: &[Login]) -> Judged {
-    let mut judged = Judged::default();
-    for Login { node, way, end } in logins {
-        let (found, what) = match end {
-            End::Refused => continue,
-            End::LetIn => (&mut judged.broken, "was let in".to_owned()),
-            End::Unclear(said) => (&mut judged.doubtful, format!("was neither let in nor refused: {said}")),
+/// Checks that every login was rejected. Any other failure proves nothing and is reported as inconclusive.
+pub fn check_logins(logins: &[RevokedLogin]) -> Findings {
+    let mut findings = Findings::default();
+    for RevokedLogin {
+        node,
+        protocol,
+        outcome,
+    } in logins
+    {
+        let (list, message) = match outcome {
+            LoginOutcome::Rejected => continue,
+            LoginOutcome::Accepted => (&mut findings.violations, "was accepted".to_owned()),
+            LoginOutcome::OtherError(error) => (
+                &mut findings.inconclusive,
+                format!("was neither accepted nor rejected: {error}"),
+            ),
         };
-        let what = format!("at {node} a disabled account that came by {way} {what}");
-        found.push(Broken::new("revoked", what));
+        let message = format!("{node}: {protocol} login of a disabled account {message}");
+        list.push(Violation::new("revoked", message));
     }
-    judged
+    findings
 }
 
-/// Sessions on nodes that are cut off are told apart: they serve what they last applied.
-pub fn check(sessions: &[Session], within: Duration) -> Vec<Broken> {
+/// Checks that every session ended in time. Partitioned nodes are exempt because they serve their last applied state.
+pub fn check(sessions: &[RevokedSession], limit: Duration) -> Vec<Violation> {
     let late = sessions.iter().filter(|session| session.reachable);
-    let late = late.filter(|session| session.moved_until > within);
+    let late = late.filter(|session| session.open_for > limit);
     late.map(|session| {
-        let Session { node, moved_until, .. } = session;
-        let course = session.course();
-        let what = format!("{node} moved bytes {course} until {moved_until:?} after the account was disabled");
-        Broken::new("revoked", what)
+        let RevokedSession { node, open_for, .. } = session;
+        let description = session.description();
+        let message = format!("{node}: {description} continued for {open_for:?} after the account was disabled");
+        Violation::new("revoked", message)
     })
     .collect()
 }
@@ -87,32 +100,46 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_session_on_a_node_that_the_leader_reaches_may_not_go_on() {
-        let session = |millis, reachable| Session {
+    fn reports_late_session_only_on_reachable_node() {
+        let session = |millis, reachable| RevokedSession {
             node: "n1".to_owned(),
-            way: "SFTP",
-            up: false,
-            moved_until: Duration::from_millis(millis),
+            protocol: "SFTP",
+            is_upload: false,
+            open_for: Duration::from_millis(millis),
             ended: false,
             reachable,
         };
         let sessions = [session(100, true), session(5_000, false), session(2_000, true)];
-        let broken = check(&sessions, Duration::from_secs(1));
-        assert_eq!(broken.len(), 1, "{broken:?}");
-        assert!(broken[0].what.contains("down by SFTP until 2s"), "{broken:?}");
+        let violations = check(&sessions, Duration::from_secs(1));
+        assert_eq!(violations.len(), 1, "{violations:?}");
+        assert!(
+            violations[0].message.contains("download via SFTP continued for 2s"),
+            "{violations:?}"
+        );
     }
 
     #[test]
-    fn nobody_who_was_disabled_comes_in_anew_and_only_a_refusal_shows_it() {
-        let ends = [End::Refused, End::LetIn, End::Unclear("timed out".to_owned())];
-        let logins = ["n1", "n2", "n3"].into_iter().zip(ends).map(|(node, end)| Login {
-            node: node.to_owned(),
-            way: "SFTP",
-            end,
-        });
-        let judged = check_logins(&logins.collect::<Vec<_>>());
-        assert_eq!((judged.broken.len(), judged.doubtful.len()), (1, 1), "{judged:?}");
-        assert!(judged.broken[0].what.contains("n2"), "{judged:?}");
-        assert!(judged.doubtful[0].what.contains("timed out"), "{judged:?}");
+    fn only_rejected_login_passes() {
+        let outcomes = [
+            LoginOutcome::Rejected,
+            LoginOutcome::Accepted,
+            LoginOutcome::OtherError("timed out".to_owned()),
+        ];
+        let logins = ["n1", "n2", "n3"]
+            .into_iter()
+            .zip(outcomes)
+            .map(|(node, outcome)| RevokedLogin {
+                node: node.to_owned(),
+                protocol: "SFTP",
+                outcome,
+            });
+        let findings = check_logins(&logins.collect::<Vec<_>>());
+        assert_eq!(
+            (findings.violations.len(), findings.inconclusive.len()),
+            (1, 1),
+            "{findings:?}"
+        );
+        assert!(findings.violations[0].message.contains("n2"), "{findings:?}");
+        assert!(findings.inconclusive[0].message.contains("timed out"), "{findings:?}");
     }
 }

@@ -1,79 +1,86 @@
-//! A paused old leader changes nothing when it wakes (promise 2).
+//! A deposed leader that resumes after a pause changes nothing (guarantee 2).
 //!
-//! Precisely: all changes stand in one order. Along it no entry's term is older than that of an entry before it, on
-//! any node; a change that was asked for after another was acknowledged stands behind that; and no two stand at one
-//! place. An old leader that still applied or acknowledged anything after a newer one's first entry would break one
-//! of the three: its entry would have an older term, an earlier place, or the place of another.
+//! All changes are totally ordered, and three conditions hold: terms never decrease along that order, on any node; a
+//! change requested after another was acknowledged is ordered after it; and no two changes share a position. A stale
+//! leader that applied or acknowledged anything after a newer leader's first entry would violate one of them: its entry
+//! would have an older term, an earlier position, or the position of another entry.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::Broken;
+use super::Violation;
 use crate::oracle::{Operation, Outcome};
 
-/// The promise.
-pub const PROMISE: &str = "a paused old leader changes nothing when it wakes";
+/// The guarantee that this invariant checks.
+pub const GUARANTEE: &str = "a deposed leader that resumes after a pause changes nothing";
 
-/// The terms of applied entries, as they were seen at any node.
+/// Terms of the applied entries observed on any node, by log index.
 #[derive(Debug, Default)]
-pub struct Terms(BTreeMap<u64, u64>);
+pub struct AppliedTerms(BTreeMap<u64, u64>);
 
-impl Terms {
-    /// A node has applied the entry at `index`, which is of this term.
-    pub fn seen(&mut self, node: &str, index: u64, term: u64) -> Option<Broken> {
+impl AppliedTerms {
+    /// Records that a node applied the entry at `index` with `term`. Returns a violation if terms decrease along the
+    /// log.
+    pub fn observe(&mut self, node: &str, index: u64, term: u64) -> Option<Violation> {
         let older = self.0.range(..=index).next_back().filter(|(_, before)| **before > term);
         let newer = self.0.range(index..).next().filter(|(_, after)| **after < term);
-        let against = older.or(newer).map(|(at, other)| (*at, *other));
+        let conflict = older
+            .or(newer)
+            .map(|(other_index, other_term)| (*other_index, *other_term));
         self.0.insert(index, term);
-        let (at, other) = against?;
-        let what = format!("{node} has applied index {index} in term {term}, where index {at} is of term {other}");
-        Some(Broken::new("woken-leader", what))
+        let (other_index, other_term) = conflict?;
+        let message =
+            format!("{node} applied index {index} with term {term}, but index {other_index} has term {other_term}");
+        Some(Violation::new("woken-leader", message))
     }
 }
 
-/// Holds the acknowledged writes of all registers against one another.
-pub fn check(operations: &[Operation]) -> Vec<Broken> {
-    let written = operations.iter().filter_map(|one| match one.outcome {
-        Outcome::Written { revision } => Some((one, revision)),
+/// Checks that the revisions of the acknowledged writes to all registers are unique and consistent with real time.
+pub fn check(operations: &[Operation]) -> Vec<Violation> {
+    let written = operations.iter().filter_map(|operation| match operation.outcome {
+        Outcome::Written { revision } => Some((operation, revision)),
         _ => None,
     });
     let mut written: Vec<(&Operation, u64)> = written.collect();
-    let mut broken = shared_places(&written);
-    // In the order of the answers: the newest place that was acknowledged up to each moment.
-    written.sort_unstable_by_key(|(one, _)| one.completed);
+    let mut violations = duplicate_revisions(&written);
+    // In order of completion, collect the highest revision acknowledged up to each point in time.
+    written.sort_unstable_by_key(|(operation, _)| operation.completed);
     let mut newest: Vec<(Duration, u64, u64)> = Vec::new();
-    for (one, revision) in &written {
+    for (operation, revision) in &written {
         if newest.last().is_none_or(|(_, before, _)| before < revision) {
-            newest.push((one.completed, *revision, one.number));
+            newest.push((operation.completed, *revision, operation.number));
         }
     }
-    for (one, revision) in &written {
-        let before = newest.partition_point(|(completed, ..)| *completed < one.invoked);
+    for (operation, revision) in &written {
+        let before = newest.partition_point(|(completed, ..)| *completed < operation.invoked);
         let Some((_, other_revision, other)) = newest[..before].last() else {
             continue;
         };
         if other_revision > revision {
-            let what = format!(
-                "operation {} at {} stands at {revision}, before {other} at {other_revision}, which was acknowledged \
-                 before it was asked for",
-                one.number, one.node
+            let message = format!(
+                "operation {} on {} has revision {revision}, but operation {other}, which was acknowledged before it \
+                was requested, has the later revision {other_revision}",
+                operation.number, operation.node
             );
-            broken.push(Broken::new("woken-leader", what).with(vec![*other, one.number]));
+            violations.push(Violation::new("woken-leader", message).with_operations(vec![*other, operation.number]));
         }
     }
-    broken
+    violations
 }
 
-fn shared_places(written: &[(&Operation, u64)]) -> Vec<Broken> {
-    let mut at: BTreeMap<u64, u64> = BTreeMap::new();
-    let mut broken = Vec::new();
-    for (one, revision) in written {
-        if let Some(other) = at.insert(*revision, one.number) {
-            let what = format!("operations {other} and {} both stand at {revision}", one.number);
-            broken.push(Broken::new("woken-leader", what).with(vec![other, one.number]));
+fn duplicate_revisions(written: &[(&Operation, u64)]) -> Vec<Violation> {
+    let mut by_revision: BTreeMap<u64, u64> = BTreeMap::new();
+    let mut violations = Vec::new();
+    for (operation, revision) in written {
+        if let Some(other) = by_revision.insert(*revision, operation.number) {
+            let message = format!(
+                "operations {other} and {} both have revision {revision}",
+                operation.number
+            );
+            violations.push(Violation::new("woken-leader", message).with_operations(vec![other, operation.number]));
         }
     }
-    broken
+    violations
 }
 
 #[cfg(test)]
@@ -81,7 +88,7 @@ mod tests {
     use super::*;
     use crate::oracle::Action;
 
-    /// A write in whole seconds.
+    /// Creates an acknowledged write. Times are in seconds.
     fn write(number: u64, invoked: u64, completed: u64, revision: u64) -> Operation {
         Operation {
             number,
@@ -97,32 +104,38 @@ mod tests {
     }
 
     #[test]
-    fn one_order_that_follows_time_is_good() {
+    fn accepts_order_consistent_with_real_time() {
         assert_eq!(check(&[write(1, 1, 2, 10), write(2, 3, 4, 11)]), Vec::new());
         let overlapping = [write(1, 1, 5, 11), write(2, 2, 4, 10)];
         assert_eq!(check(&overlapping), Vec::new());
     }
 
     #[test]
-    fn a_write_that_stands_before_an_older_one_is_found() {
-        let broken = check(&[write(1, 1, 2, 10), write(2, 3, 4, 9)]);
-        assert_eq!(broken.len(), 1);
-        assert_eq!(broken[0].operations, [1, 2]);
+    fn detects_write_ordered_before_earlier_one() {
+        let violations = check(&[write(1, 1, 2, 10), write(2, 3, 4, 9)]);
+        assert_eq!(violations.len(), 1);
+        assert_eq!(violations[0].operations, [1, 2]);
     }
 
     #[test]
-    fn two_writes_at_one_place_are_found() {
-        let broken = check(&[write(1, 1, 5, 10), write(2, 1, 5, 10)]);
-        assert_eq!(broken.len(), 1, "{broken:?}");
+    fn detects_two_writes_with_same_revision() {
+        let violations = check(&[write(1, 1, 5, 10), write(2, 1, 5, 10)]);
+        assert_eq!(violations.len(), 1, "{violations:?}");
     }
 
     #[test]
-    fn terms_go_up_along_the_log() {
-        let mut terms = Terms::default();
-        assert_eq!(terms.seen("n1", 10, 1), None);
-        assert_eq!(terms.seen("n2", 20, 3), None);
-        assert_eq!(terms.seen("n3", 15, 2), None);
-        assert!(terms.seen("n3", 21, 2).is_some(), "an older leader after a newer one");
-        assert!(terms.seen("n3", 12, 4).is_some(), "a newer term before an older one");
+    fn terms_must_not_decrease_along_log() {
+        let mut terms = AppliedTerms::default();
+        assert_eq!(terms.observe("n1", 10, 1), None);
+        assert_eq!(terms.observe("n2", 20, 3), None);
+        assert_eq!(terms.observe("n3", 15, 2), None);
+        assert!(
+            terms.observe("n3", 21, 2).is_some(),
+            "an older term after a newer one was not detected"
+        );
+        assert!(
+            terms.observe("n3", 12, 4).is_some(),
+            "a newer term before an older one was not detected"
+        );
     }
 }

@@ -1,19 +1,19 @@
-//! Live (promise 3): running transfers outlive a certificate, host-key or cipher change.
+//! Changes take effect live (guarantee 3): running transfers survive a change of certificate, host key or cipher.
 
-use super::Broken;
+use super::Violation;
 
-/// The promise.
-pub const PROMISE: &str = "running transfers outlive a change of host keys and certificates";
+/// The guarantee that this invariant checks.
+pub const GUARANTEE: &str = "running transfers survive the rotation of host keys and certificates";
 
-/// How many uploads failed, and how many downloads of what had been acknowledged, in a run whose only changes were such;
-/// `said` is what their clients said.
-pub fn check(failed: u64, unread: u64, said: &[String]) -> Option<Broken> {
-    let first = said.first().map(|first| format!("; the first: {first}"));
-    let what = format!(
-        "{failed} uploads and {unread} downloads failed{}",
+/// Checks that no transfer failed in a run with only such changes. Failed downloads count only for acknowledged files.
+/// `errors` contains the clients' error messages.
+pub fn check(failed_uploads: u64, failed_downloads: u64, errors: &[String]) -> Option<Violation> {
+    let first = errors.first().map(|first| format!("; first error: {first}"));
+    let message = format!(
+        "{failed_uploads} uploads and {failed_downloads} downloads failed{}",
         first.unwrap_or_default()
     );
-    (failed + unread > 0).then(|| Broken::new("undisturbed", what))
+    (failed_uploads + failed_downloads > 0).then(|| Violation::new("undisturbed", message))
 }
 
 #[cfg(test)]
@@ -21,10 +21,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn uploads_and_downloads_count_alike() {
+    fn reports_failed_uploads_and_downloads() {
         assert_eq!(check(0, 0, &[]), None);
         assert!(check(1, 0, &[]).is_some());
-        let broken = check(0, 1, &["a, down by FTP: 550".to_owned()]);
-        assert!(broken.is_some_and(|broken| broken.what.contains("down by FTP")));
+        let violation = check(0, 1, &["a, download via FTP: 550".to_owned()]);
+        assert!(violation.is_some_and(|violation| violation.message.contains("download via FTP")));
     }
 }

@@ -1,4 +1,4 @@
-//! A node's admin API, as the first administrator asks it.
+//! Client for a node's admin API, authenticated as the initial administrator.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -8,77 +8,79 @@ use argosy_cluster::harness_error;
 use argosy_cluster::sim::HarnessError;
 use serde_json::Value;
 
-pub use super::http_client::NoAnswer;
-use super::http_client::{Server, exchange, trusting};
-use super::limits::{ANSWER_MAX, CONNECT_MAX};
+pub use super::http_client::RequestError;
+use super::http_client::{Server, send_request, tls_config};
+use super::limits::{CONNECT_TIMEOUT, RESPONSE_TIMEOUT};
 
-/// One node's admin API.
+/// Admin API client for one node.
 #[derive(Clone)]
-pub struct Api {
+pub struct AdminClient {
     server: Server,
     authorization: String,
 }
 
-/// What the node answered.
+/// Admin API response.
 #[derive(Debug, Clone)]
-pub struct Answer {
-    /// The status code.
+pub struct ApiResponse {
+    /// HTTP status code.
     pub status: u16,
-    /// The body, or `null`.
+    /// JSON body, or `null` if the body is not JSON.
     pub body: Value,
 }
 
-impl Api {
-    /// Trusts the authority in the PEM file `ca` alone.
+impl AdminClient {
+    /// Creates a client that trusts only the CA in the PEM file `ca`.
     ///
     /// # Errors
-    /// A file that cannot be used.
+    /// Fails if the file is unreadable or invalid.
     pub fn new(address: SocketAddr, ca: &Path, token: &str) -> Result<Self, HarnessError> {
         Ok(Self {
             server: Server {
                 address,
-                tls: trusting(ca)?,
-                connect_max: CONNECT_MAX,
-                within: ANSWER_MAX,
+                tls: tls_config(ca)?,
+                connect_timeout: CONNECT_TIMEOUT,
+                io_timeout: RESPONSE_TIMEOUT,
             },
             authorization: format!("Bearer {token}"),
         })
     }
 
-    /// A request, with a JSON body where there is one.
+    /// Sends a request with an optional JSON body.
     ///
     /// # Errors
-    /// No whole answer came.
-    pub fn ask(
+    /// Fails if no complete response is received.
+    pub fn request(
         &self,
         method: &str,
         path: &str,
         headers: &[(&str, &str)],
         body: Option<&Value>,
-        within: Duration,
-    ) -> Result<Answer, NoAnswer> {
+        timeout: Duration,
+    ) -> Result<ApiResponse, RequestError> {
         let server = Server {
-            within,
+            io_timeout: timeout,
             ..self.server.clone()
         };
         let headers = [&[("authorization", self.authorization.as_str())], headers].concat();
         let body = body.map(Value::to_string).unwrap_or_default();
-        let received = exchange(&server, method, path, &headers, body.as_bytes())?;
-        Ok(Answer {
-            status: received.status,
-            body: serde_json::from_slice(&received.body).unwrap_or(Value::Null),
+        let response = send_request(&server, method, path, &headers, body.as_bytes())?;
+        Ok(ApiResponse {
+            status: response.status,
+            body: serde_json::from_slice(&response.body).unwrap_or(Value::Null),
         })
     }
 
-    /// What is read, as JSON.
+    /// Sends a GET request and returns the JSON body.
     ///
     /// # Errors
-    /// No answer, or another than 200.
-    pub fn get(&self, path: &str, within: Duration) -> Result<Value, HarnessError> {
-        let answer = self.ask("GET", path, &[], None, within).map_err(HarnessError::new)?;
-        match answer.status {
-            200 => Ok(answer.body),
-            status => Err(harness_error!("GET {path}: {status} {}", answer.body)),
+    /// Fails if there is no response or the status is not 200.
+    pub fn get(&self, path: &str, timeout: Duration) -> Result<Value, HarnessError> {
+        let response = self
+            .request("GET", path, &[], None, timeout)
+            .map_err(HarnessError::new)?;
+        match response.status {
+            200 => Ok(response.body),
+            status => Err(harness_error!("GET {path}: {status} {}", response.body)),
         }
     }
 }

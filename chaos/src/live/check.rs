@@ -1,166 +1,174 @@
-//! The end of a run: all nodes come to one state, and what was gathered is put before the invariants.
-//!
-//! What holds is left to the invariants.
+//! Final phase of a run: waits for the nodes to converge and passes the collected data to the invariants.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use argosy_cluster::sim::Dice;
+use argosy_cluster::sim::SimRng;
 
 use super::cluster::Cluster;
-use super::limits::{LEVEL_MAX, SETTLE_MAX, WATCH_EVERY};
-use super::run::{Asked, Verdict};
-use super::workload::files::{Files, Shown, Transfers, whole};
-use super::workload::load::Desk;
+use super::limits::{BASELINE_TIMEOUT, CONVERGENCE_TIMEOUT, POLL_INTERVAL};
+use super::run::{RunOptions, RunResult};
+use super::workload::files::{FileResults, FileWorkload, TransferCounts, verify_content};
+use super::workload::load::LoadContext;
 use super::{records, resource_usage};
 use crate::invariants::{
-    Broken, atomic_uploads, journal_complete, linearizable, login_availability, no_leaks, recovery_time, stale_leader,
-    transfers_survive,
+    Violation, atomic_uploads, journal_complete, linearizable, login_availability, no_leaks, recovery_time,
+    stale_leader, transfers_survive,
 };
 use crate::oracle::Action;
 
-/// What is judged.
-pub struct Scene<'a> {
-    /// What was to be run.
-    pub asked: &'a Asked,
-    /// The cluster, its faults over.
+/// Inputs of the final checks.
+pub struct CheckContext<'a> {
+    /// Options of the run.
+    pub options: &'a RunOptions,
+    /// The cluster, after all faults have ended.
     pub cluster: &'a Cluster,
-    /// What administrators did.
-    pub desk: &'a Desk,
-    /// What partners did.
-    pub files: &'a Files,
-    /// Where their files lie.
+    /// Shared workload state and the history of admin API operations.
+    pub load: &'a LoadContext,
+    /// File transfer workload and its results.
+    pub files: &'a FileWorkload,
+    /// Home directory of the workload account.
     pub home: &'a Path,
-    /// What each node used before the load.
-    pub before: &'a [no_leaks::Used],
+    /// Resource usage of each node before the load.
+    pub baseline: &'a [no_leaks::ResourceUsage],
 }
 
-impl Scene<'_> {
-    /// All nodes come to one state, and every register is read once more at each.
-    pub fn settle(&self, verdict: &mut Verdict) {
-        let until = Instant::now() + SETTLE_MAX;
+impl CheckContext<'_> {
+    /// Waits for all nodes to converge, then reads every register once more on each node and checks the nodes'
+    /// histories.
+    pub fn settle(&self, result: &mut RunResult) {
+        let deadline = Instant::now() + CONVERGENCE_TIMEOUT;
         loop {
             let states: Vec<_> = (0..self.cluster.nodes.len())
-                .map(|at| {
-                    let status = self.cluster.status(at)?;
+                .map(|index| {
+                    let status = self.cluster.status(index)?;
                     Some((status["applied"].clone(), status["state_hash"].clone()))
                 })
                 .collect();
             if states.iter().all(|state| state.is_some() && *state == states[0]) {
                 break;
             }
-            if Instant::now() > until {
-                let what = format!("the nodes do not come to one state: {states:?}");
-                verdict.broken.push(Broken::new("same-state", what));
+            if Instant::now() > deadline {
+                let message = format!("the nodes did not converge: {states:?}");
+                result.violations.push(Violation::new("same-state", message));
                 break;
             }
             std::thread::sleep(Duration::from_millis(100));
         }
-        let (desk, keys) = (self.desk, self.desk.keys());
+        let (load, keys) = (self.load, self.load.keys());
         std::thread::scope(|scope| {
-            for at in 0..self.cluster.nodes.len() {
+            for index in 0..self.cluster.nodes.len() {
                 let keys = &keys;
                 scope.spawn(move || {
-                    let mut dice = Dice::new(1);
+                    let mut rng = SimRng::new(1);
                     for key in keys {
-                        desk.once(100 + at as u64, at, key, Action::Read, &mut dice);
+                        load.execute(100 + index as u64, index, key, Action::Read, &mut rng);
                     }
                 });
             }
         });
-        match records::judge(self.desk) {
-            Ok(broken) => verdict.broken.extend(broken),
-            Err(error) => verdict.broken.push(Broken::new("back-again", error)),
+        match records::check_histories(self.load) {
+            Ok(violations) => result.violations.extend(violations),
+            Err(error) => result.violations.push(Violation::new("back-again", error)),
         }
     }
 
-    /// Puts all of it before the invariants; where a fault could not be done or ended, only what holds all the same.
-    pub fn judge(&self, verdict: &mut Verdict) {
-        verdict.operations = self.desk.history.operations();
-        let registers = linearizable::check(&verdict.operations);
-        verdict.broken.extend(registers.broken);
-        verdict.doubtful.extend(registers.doubtful);
-        verdict.broken.extend(stale_leader::check(&verdict.operations));
-        let shown = self.files.shown();
-        self.judge_files(&shown, verdict);
-        if verdict.not_run.is_none() {
-            verdict.broken.extend(recovery_time::check(&verdict.back));
-            self.judge_logins(&shown, verdict);
-            self.judge_level(verdict);
-            if self.asked.nemesis.is_unnoticed() {
-                let Transfers { failed, unread, .. } = verdict.files;
-                verdict
-                    .broken
-                    .extend(transfers_survive::check(failed, unread, &shown.said));
+    /// Checks all invariants. If a fault could not be injected or reverted, checks only those that must hold
+    /// regardless.
+    pub fn check_invariants(&self, result: &mut RunResult) {
+        result.operations = self.load.history.operations();
+        let registers = linearizable::check(&result.operations);
+        result.violations.extend(registers.violations);
+        result.inconclusive.extend(registers.inconclusive);
+        result.violations.extend(stale_leader::check(&result.operations));
+        let observed = self.files.results();
+        self.check_files(&observed, result);
+        if result.not_run.is_none() {
+            result.violations.extend(recovery_time::check(&result.recovery_times));
+            self.check_logins(&observed, result);
+            self.check_resource_usage(result);
+            if self.options.nemesis.spares_transfers() {
+                let TransferCounts {
+                    failed,
+                    failed_downloads,
+                    ..
+                } = result.files;
+                result
+                    .violations
+                    .extend(transfers_survive::check(failed, failed_downloads, &observed.errors));
             }
         }
         for node in &self.cluster.nodes {
-            let said = std::fs::read_to_string(&node.log).unwrap_or_default();
-            if let Some(line) = said.lines().find(|line| line.contains("panicked at")) {
-                let what = format!("{} panicked: {line}", node.name);
-                verdict.broken.push(Broken::new("goes-on", what));
+            let log = std::fs::read_to_string(&node.log).unwrap_or_default();
+            if let Some(line) = log.lines().find(|line| line.contains("panicked at")) {
+                let message = format!("{} panicked: {line}", node.name);
+                result.violations.push(Violation::new("goes-on", message));
             }
-            let journal = resource_usage::journal(&node.data);
-            verdict.broken.extend(journal_complete::check(&node.name, &journal));
+            let journal = resource_usage::read_journal(&node.data);
+            result.violations.extend(journal_complete::check(&node.name, &journal));
         }
     }
 
-    fn judge_files(&self, shown: &Shown, verdict: &mut Verdict) {
-        verdict.files = shown.transfers;
-        let stands: Vec<_> = shown
+    fn check_files(&self, observed: &FileResults, result: &mut RunResult) {
+        result.files = observed.transfers;
+        let files: Vec<_> = observed
             .names
             .iter()
-            .map(|(name, tried)| atomic_uploads::Stands {
+            .map(|(name, uploads)| atomic_uploads::FinalFileState {
                 name: name.clone(),
-                acknowledged: tried.acknowledged,
-                came: tried.came.map(|by| by.to_string()),
-                tried: tried.tried,
-                found: std::fs::read(self.home.join(name)).ok().map(|bytes| whole(&bytes)),
+                acknowledged: uploads.acknowledged,
+                origin: uploads.transfer.map(|transfer| transfer.to_string()),
+                attempted: uploads.attempted,
+                found: std::fs::read(self.home.join(name))
+                    .ok()
+                    .map(|bytes| verify_content(&bytes)),
             })
             .collect();
-        verdict.broken.extend(atomic_uploads::check(&shown.torn, &stands));
+        result.violations.extend(atomic_uploads::check(&observed.torn, &files));
     }
 
-    fn judge_logins(&self, shown: &Shown, verdict: &mut Verdict) {
-        let came_in = shown.logins.iter().filter(|login| login.failed.is_none()).count();
-        verdict.logins = (came_in as u64, (shown.logins.len() - came_in) as u64);
-        let name = |at: usize| format!("n{}", at + 1);
-        let tries: Vec<_> = shown
+    fn check_logins(&self, observed: &FileResults, result: &mut RunResult) {
+        let succeeded = observed.logins.iter().filter(|login| login.error.is_none()).count();
+        result.logins = (succeeded as u64, (observed.logins.len() - succeeded) as u64);
+        let name = |index: usize| format!("n{}", index + 1);
+        let attempts: Vec<_> = observed
             .logins
             .iter()
-            .map(|login| login_availability::Try {
+            .map(|login| login_availability::LoginAttempt {
                 node: name(login.node),
                 at: login.at,
-                failed: login.failed.clone(),
+                error: login.error.clone(),
             })
             .collect();
-        let down: Vec<_> = verdict.struck.iter().flat_map(|struck| struck.down.clone()).collect();
-        verdict.broken.extend(login_availability::check(&tries, &down));
+        let downtimes: Vec<_> = result.faults.iter().flat_map(|fault| fault.downtimes.clone()).collect();
+        result
+            .violations
+            .extend(login_availability::check(&attempts, &downtimes));
     }
 
-    /// After the load: every client is gone.
-    fn judge_level(&self, verdict: &mut Verdict) {
-        // Of the account that was disabled each session that uploaded left its upload.
-        let left = verdict.sessions.iter().filter(|session| session.up).count();
-        let failed = verdict.files.failed + left as u64;
-        let operations = verdict.operations.len() as u64 + verdict.logins.0 * 2 + verdict.files.acknowledged * 4;
-        let until = Instant::now() + LEVEL_MAX;
-        let (levels, broken) = loop {
+    /// Checks for resource leaks after all clients have disconnected.
+    fn check_resource_usage(&self, result: &mut RunResult) {
+        // Every uploading session of the disabled account left a partial upload behind.
+        let interrupted = result.sessions.iter().filter(|session| session.is_upload).count();
+        let failed = result.files.failed + interrupted as u64;
+        let operations = result.operations.len() as u64 + result.logins.0 * 2 + result.files.acknowledged * 4;
+        let deadline = Instant::now() + BASELINE_TIMEOUT;
+        let (usage, violations) = loop {
             let names = self.cluster.nodes.iter().map(|node| node.name.clone());
-            let levels: Vec<_> = names
-                .zip(self.before.iter().cloned())
-                .zip(resource_usage::used(self.cluster))
+            let usage: Vec<_> = names
+                .zip(self.baseline.iter().cloned())
+                .zip(resource_usage::measure_nodes(self.cluster))
                 .map(|((node, before), after)| (node, before, after))
                 .collect();
-            let broken = no_leaks::check(&levels, operations);
-            if broken.is_empty() || Instant::now() > until {
-                break (levels, broken);
+            let violations = no_leaks::check(&usage, operations);
+            if violations.is_empty() || Instant::now() > deadline {
+                break (usage, violations);
             }
-            std::thread::sleep(WATCH_EVERY);
+            std::thread::sleep(POLL_INTERVAL);
         };
-        verdict.broken.extend(broken);
-        let staged = resource_usage::staged(self.cluster, failed);
-        verdict.broken.extend(no_leaks::check_storage(staged));
-        verdict.levels = levels;
+        result.violations.extend(violations);
+        let staged = resource_usage::measure_staged(self.cluster, failed);
+        result.violations.extend(no_leaks::check_storage(staged));
+        result.resource_usage = usage;
     }
 }

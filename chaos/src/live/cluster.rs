@@ -1,6 +1,6 @@
-//! A real cluster: one process a node, each with an address of its own, made as an administrator makes it.
+//! A real cluster with one process and one address per node, set up the way an administrator would.
 //!
-//! What is changed later is left to `changes`.
+//! Later configuration changes are in `changes`.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -13,28 +13,29 @@ use parking_lot::{Mutex, MutexGuard};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 
-use super::api::Api;
-use super::faults::clocks::Clocks;
+use super::api::AdminClient;
+use super::faults::clocks::FakeClocks;
 use super::faults::disk::Disk;
-use super::faults::net::Net;
+use super::faults::net::Network;
 use super::limits::{
-    ADMIN_PORT, ANSWER_MAX, CHANGE_MAX, FTP_PORT, FTPS_IMPLICIT_PORT, FTPS_PORT, HTTP_PORT, HTTPS_PORT, LEADER_MAX,
-    NODE_DISK_BYTES, SFTP_PORT, START_MAX, STATUS_MAX, STOP_MAX, STORAGE_DISK_BYTES, WATCH_EVERY,
+    ADMIN_PORT, CHANGE_TIMEOUT, ELECTION_TIMEOUT, FTP_PORT, FTPS_IMPLICIT_PORT, FTPS_PORT, HTTP_PORT, HTTPS_PORT,
+    NODE_DISK_BYTES, POLL_INTERVAL, RESPONSE_TIMEOUT, SFTP_PORT, START_TIMEOUT, STATUS_TIMEOUT, STOP_TIMEOUT,
+    STORAGE_DISK_BYTES,
 };
 use super::workload::clients::PASSWORD;
 
-/// The account that all load uses.
+/// Account used by the workload.
 pub const ACCOUNT: &str = "loader";
-/// The certificate of what is served over TLS.
+/// Name of the certificate for the TLS services.
 const CERTIFICATE: &str = "files";
 
-/// Makes the key pair of the load's account.
+/// Generates the SSH key pair of the workload account.
 ///
 /// # Errors
-/// What `ssh-keygen` said.
-pub fn make_key(file: &Path) -> Result<(), HarnessError> {
+/// Fails if `ssh-keygen` fails.
+pub fn generate_key(file: &Path) -> Result<(), HarnessError> {
     let file = file.display().to_string();
-    let words = [
+    let args = [
         "ssh-keygen",
         "-q",
         "-t",
@@ -46,52 +47,52 @@ pub fn make_key(file: &Path) -> Result<(), HarnessError> {
         "-f",
         &file,
     ];
-    super::faults::net::run(&words).map(drop)
+    super::faults::net::run_command(&args).map(drop)
 }
 
-/// A node: its folder and, while it runs, its process.
+/// A node's files and, while it is running, its process.
 #[derive(Default)]
 pub struct Node {
-    /// `n1` and so on.
+    /// Node name: `n1`, `n2` and so on.
     pub name: String,
-    /// Where it lives.
+    /// Data directory.
     pub data: PathBuf,
-    /// What it said.
+    /// File that receives the process's stdout and stderr.
     pub log: PathBuf,
     process: Mutex<Option<Child>>,
 }
 
-/// Some nodes that share a storage.
+/// A set of nodes that share one storage.
 #[derive(Default)]
 pub struct Cluster {
-    /// The network between them.
-    pub net: Net,
+    /// Network that connects the nodes.
+    pub net: Network,
     /// All nodes.
     pub nodes: Vec<Node>,
-    /// Where everything is.
+    /// Working directory of the run.
     pub folder: PathBuf,
-    /// The storage's file system and then each node's, where they are to be filled.
+    /// Dedicated file systems, if the fault needs them: first the storage's, then one per node.
     pub disks: Vec<Disk>,
-    /// The nodes' clocks, where they are to be set wrong.
-    pub clocks: Option<Clocks>,
+    /// Fake clocks, if the fault needs them.
+    pub clocks: Option<FakeClocks>,
     program: PathBuf,
     token: String,
 }
 
-/// What a cluster is made of.
+/// Options for starting a cluster.
 #[derive(Debug, Clone, Copy)]
-pub struct Plan<'a> {
-    /// The program under test.
+pub struct ClusterOptions<'a> {
+    /// Path of the binary under test.
     pub program: &'a Path,
-    /// Where everything goes.
+    /// Working directory of the run.
     pub folder: &'a Path,
-    /// How many voters.
+    /// Number of voters.
     pub nodes: usize,
-    /// Loopback addresses behind proxies, even where namespaces are allowed.
+    /// Use loopback addresses behind proxies even if network namespaces are available.
     pub loopback: bool,
-    /// Every data folder and the storage on a file system of its own.
+    /// Put the storage and each data directory on a dedicated file system.
     pub disks: bool,
-    /// Clocks that can be set wrong.
+    /// Give each node a fake clock that can be offset.
     pub clocks: bool,
 }
 
@@ -100,38 +101,38 @@ impl Node {
         self.process.lock()
     }
 
-    /// Its process id, while it runs.
+    /// Returns the process ID, if the node has been started and not killed.
     pub fn pid(&self) -> Option<u32> {
         self.process().as_ref().map(Child::id)
     }
 
-    /// Whether it ended by itself.
-    pub fn has_ended(&self) -> bool {
+    /// Returns `true` if the process exited without being killed through [`Self::kill`].
+    pub fn has_exited(&self) -> bool {
         self.process()
             .as_mut()
             .is_some_and(|child| !matches!(child.try_wait(), Ok(None)))
     }
 
-    /// How it ended, if it did.
-    pub fn status(&self) -> Option<ExitStatus> {
+    /// Returns the exit status, if the process has exited.
+    pub fn exit_status(&self) -> Option<ExitStatus> {
         self.process().as_mut()?.try_wait().ok()?
     }
 
-    /// Whether its process is stopped by a signal.
+    /// Returns `true` if the process is stopped by a signal.
     pub fn is_stopped(&self) -> bool {
         let stat = |pid| std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
         self.pid().is_some_and(|pid| stat(pid).contains(") T "))
     }
 
-    /// Sends a signal, if it runs.
+    /// Sends a signal to the process, if there is one.
     pub fn signal(&self, signal: Signal) {
         if let Some(pid) = self.pid().and_then(|pid| Pid::from_raw(pid.cast_signed())) {
-            // One that has ended meanwhile needs no signal.
+            // The process may have exited already.
             let _ = kill_process(pid, signal);
         }
     }
 
-    /// SIGKILL.
+    /// Kills the process with SIGKILL and reaps it.
     pub fn kill(&self) {
         if let Some(mut child) = self.process().take() {
             drop(child.kill());
@@ -139,20 +140,20 @@ impl Node {
         }
     }
 
-    /// SIGTERM, and waits for the end.
+    /// Sends SIGTERM and waits for the process to exit.
     ///
     /// # Errors
-    /// It did not come, and the node was killed.
+    /// Fails if the process does not exit in time, in which case it is killed.
     pub fn stop(&self) -> Result<(), HarnessError> {
         self.signal(Signal::TERM);
-        let until = Instant::now() + STOP_MAX;
-        while !self.has_ended() && Instant::now() < until {
+        let deadline = Instant::now() + STOP_TIMEOUT;
+        while !self.has_exited() && Instant::now() < deadline {
             std::thread::sleep(Duration::from_millis(20));
         }
-        let ended = self.has_ended();
+        let exited = self.has_exited();
         self.kill();
-        let told = || harness_error!("{} does not stop at SIGTERM", self.name);
-        ended.then_some(()).ok_or_else(told)
+        let timeout_error = || harness_error!("{} did not exit after SIGTERM", self.name);
+        exited.then_some(()).ok_or_else(timeout_error)
     }
 }
 
@@ -162,34 +163,34 @@ fn last_word(text: &str) -> Option<String> {
 }
 
 impl Cluster {
-    /// All voters, ready, with a storage and an account for the load.
+    /// Starts all voters, waits until they are ready, and creates the storage, account and services for the workload.
     ///
     /// # Errors
-    /// The step that failed.
-    pub fn start(plan: &Plan<'_>) -> Result<Self, HarnessError> {
-        let folder = plan.folder;
+    /// Returns the error of the first step that fails.
+    pub fn start(options: &ClusterOptions<'_>) -> Result<Self, HarnessError> {
+        let folder = options.folder;
         let mut cluster = Self {
-            net: Net::new(plan.loopback)?,
+            net: Network::new(options.loopback)?,
             nodes: Vec::new(),
             folder: folder.to_owned(),
             disks: Vec::new(),
-            clocks: plan.clocks.then(|| Clocks::new(folder)).transpose()?,
-            program: plan.program.to_owned(),
+            clocks: options.clocks.then(|| FakeClocks::new(folder)).transpose()?,
+            program: options.program.to_owned(),
             token: String::new(),
         };
         let root = folder.join("files");
         std::fs::create_dir_all(&root).map_err(|error| harness_error!("{}: {error}", folder.display()))?;
-        // Mounted before any node starts: what is mounted later is not seen in a namespace that is there already.
-        if plan.disks {
+        // Mount before any node starts: later mounts are not visible in an existing namespace.
+        if options.disks {
             cluster.disks.push(Disk::new(&root, STORAGE_DISK_BYTES)?);
         }
-        for at in 0..plan.nodes {
-            cluster.add_node(at, plan.disks)?;
+        for index in 0..options.nodes {
+            cluster.add_node(index, options.disks)?;
         }
         cluster.put("/api/v1/storages/files", &json!({"root": root, "reserve": 0}))?;
-        make_key(&cluster.key_file())?;
-        cluster.account(ACCOUNT)?;
-        cluster.new_certificate(0)?;
+        generate_key(&cluster.key_file())?;
+        cluster.create_account(ACCOUNT)?;
+        cluster.replace_certificate(0)?;
         cluster.put(
             "/api/v1/services/ftp",
             &json!({"kind": "ftp", "port": FTP_PORT, "ftp": {"passive_ports": "50000-50005"}}),
@@ -207,64 +208,73 @@ impl Cluster {
         Ok(cluster)
     }
 
-    fn add_node(&mut self, at: usize, disk: bool) -> Result<(), HarnessError> {
-        self.net.add(at)?;
-        let name = format!("n{}", at + 1);
-        let place = self.folder.join(&name);
+    fn add_node(&mut self, index: usize, disk: bool) -> Result<(), HarnessError> {
+        self.net.add_node(index)?;
+        let name = format!("n{}", index + 1);
+        let node_dir = self.folder.join(&name);
         if disk {
-            self.disks.push(Disk::new(&place, NODE_DISK_BYTES)?);
+            self.disks.push(Disk::new(&node_dir, NODE_DISK_BYTES)?);
         }
         self.nodes.push(Node {
-            data: place.join("data"),
+            data: node_dir.join("data"),
             log: self.folder.join(format!("{name}.log")),
             name,
             process: Mutex::default(),
         });
         if let Some(clocks) = &self.clocks {
-            clocks.set(&self.nodes[at].name, 0)?;
+            clocks.set_offset(&self.nodes[index].name, 0)?;
         }
-        if at == 0 {
+        if index == 0 {
             let port = SFTP_PORT.to_string();
-            let said = self.command(at, "init", &["--sftp-port", &port], "")?;
-            let token = said.lines().find_map(|line| line.trim().strip_prefix("token: "));
+            let output = self.run_setup(index, "init", &["--sftp-port", &port], "")?;
+            let token = output.lines().find_map(|line| line.trim().strip_prefix("token: "));
             self.token = token.ok_or("`argosy init` printed no token")?.trim().to_owned();
-            // A node that is removed loses its own copy.
-            std::fs::copy(self.nodes[0].data.join("cluster/ca.crt"), self.authority())
-                .map_err(|error| harness_error!("{}: {error}", self.authority().display()))?;
-            return self.serve(at);
+            // Copy the CA certificate, because a removed node loses its own copy.
+            std::fs::copy(self.nodes[0].data.join("cluster/ca.crt"), self.ca_file())
+                .map_err(|error| harness_error!("{}: {error}", self.ca_file().display()))?;
+            return self.serve(index);
         }
-        self.join(at, 0)?;
-        self.wait_voters(0, at + 1)
+        self.join(index, 0)?;
+        self.wait_voters(0, index + 1)
     }
 
-    /// Makes node `at` a member, with a token from node `through`, and starts it.
+    /// Joins node `index` to the cluster with a token from node `via`, and starts it.
     ///
     /// # Errors
-    /// The step that failed.
-    pub fn join(&self, at: usize, through: usize) -> Result<(), HarnessError> {
-        let data = self.nodes[through].data.display().to_string();
-        let said = self.plain(through, &["join-token", "create", "--data", &data], "")?;
-        let token = last_word(&said).ok_or("no join token was printed")?;
-        self.command(at, "join", &["--token-stdin"], &format!("{token}\n"))?;
-        self.serve(at)
+    /// Returns the error of the first step that fails.
+    pub fn join(&self, index: usize, via: usize) -> Result<(), HarnessError> {
+        let data = self.nodes[via].data.display().to_string();
+        let output = self.run_cli(via, &["join-token", "create", "--data", &data], "")?;
+        let token = last_word(&output).ok_or("no join token was printed")?;
+        self.run_setup(index, "join", &["--token-stdin"], &format!("{token}\n"))?;
+        self.serve(index)
     }
 
-    fn serve(&self, at: usize) -> Result<(), HarnessError> {
-        self.spawn(at, &[])?;
-        self.wait_ready(at)
+    fn serve(&self, index: usize) -> Result<(), HarnessError> {
+        self.spawn(index, &[])?;
+        self.wait_ready(index)
     }
 
-    fn authority(&self) -> PathBuf {
+    fn ca_file(&self) -> PathBuf {
         self.folder.join("ca.crt")
     }
 
-    /// `argosy init` or `join` with all that says where the node lives.
-    fn command(&self, at: usize, verb: &str, more: &[&str], input: &str) -> Result<String, HarnessError> {
-        let (node, address) = (&self.nodes[at], self.net.address(at));
-        let (data, peer) = (node.data.display().to_string(), self.net.peer(at).to_string());
+    /// Runs `argosy init` or `argosy join` with the node's name, data directory and addresses.
+    fn run_setup(
+        &self,
+        index: usize,
+        subcommand: &str,
+        extra_args: &[&str],
+        input: &str,
+    ) -> Result<String, HarnessError> {
+        let (node, address) = (&self.nodes[index], self.net.address(index));
+        let (data, peer) = (
+            node.data.display().to_string(),
+            self.net.peer_address(index).to_string(),
+        );
         let (admin, address) = (format!("{address}:{ADMIN_PORT}"), address.to_string());
-        let words = [
-            verb,
+        let args = [
+            subcommand,
             "--data",
             &data,
             "--name",
@@ -276,96 +286,96 @@ impl Cluster {
             "--admin",
             &admin,
         ];
-        self.plain(at, &[&words, more].concat(), input)
+        self.run_cli(index, &[&args, extra_args].concat(), input)
     }
 
-    /// Runs the program in the namespace of node `at`, to its end.
+    /// Runs the binary to completion in the namespace of node `index` and returns its stdout.
     ///
     /// # Errors
-    /// What it said, if it failed.
-    pub fn plain(&self, at: usize, words: &[&str], input: &str) -> Result<String, HarnessError> {
-        let told = |error: std::io::Error| harness_error!("argosy {words:?}: {error}");
+    /// Returns its stderr if it fails.
+    pub fn run_cli(&self, index: usize, args: &[&str], input: &str) -> Result<String, HarnessError> {
+        let io_error = |error: std::io::Error| harness_error!("argosy {args:?}: {error}");
         let mut child = self
             .net
-            .inside(at)
+            .node_command(index)
             .arg(&self.program)
-            .args(words)
+            .args(args)
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .stderr(Stdio::piped())
             .spawn()
-            .map_err(told)?;
+            .map_err(io_error)?;
         if let Some(mut stdin) = child.stdin.take() {
-            std::io::Write::write_all(&mut stdin, input.as_bytes()).map_err(told)?;
+            std::io::Write::write_all(&mut stdin, input.as_bytes()).map_err(io_error)?;
         }
-        let done = child.wait_with_output().map_err(told)?;
-        match done.status.success() {
-            true => Ok(String::from_utf8_lossy(&done.stdout).into_owned()),
+        let output = child.wait_with_output().map_err(io_error)?;
+        match output.status.success() {
+            true => Ok(String::from_utf8_lossy(&output.stdout).into_owned()),
             false => Err(harness_error!(
-                "argosy {words:?}: {}",
-                String::from_utf8_lossy(&done.stderr)
+                "argosy {args:?}: {}",
+                String::from_utf8_lossy(&output.stderr)
             )),
         }
     }
 
-    /// Starts node `at`; `round` stands before the program, for instance a fault injector.
+    /// Starts node `index`. `wrapper` is prepended to the command line, for example to inject faults.
     ///
     /// # Errors
-    /// What the system said.
-    pub fn spawn(&self, at: usize, round: &[&str]) -> Result<(), HarnessError> {
-        let node = &self.nodes[at];
-        let told = |error: std::io::Error| harness_error!("cannot start {}: {error}", node.name);
+    /// Fails if the log file cannot be opened or the process cannot be started.
+    pub fn spawn(&self, index: usize, wrapper: &[&str]) -> Result<(), HarnessError> {
+        let node = &self.nodes[index];
+        let io_error = |error: std::io::Error| harness_error!("cannot start {}: {error}", node.name);
         let out = File::options()
             .create(true)
             .append(true)
             .open(&node.log)
-            .map_err(told)?;
-        let mut command = self.net.inside(at);
+            .map_err(io_error)?;
+        let mut command = self.net.node_command(index);
         if let Some(clocks) = &self.clocks {
-            command.args(clocks.round(&node.name));
+            command.args(clocks.command_prefix(&node.name));
         }
         command
-            .args(round)
+            .args(wrapper)
             .arg(&self.program)
             .arg("serve")
             .arg("--data")
             .arg(&node.data);
         command
             .stdin(Stdio::null())
-            .stdout(out.try_clone().map_err(told)?)
+            .stdout(out.try_clone().map_err(io_error)?)
             .stderr(out);
-        let child = command.spawn().map_err(told)?;
+        let child = command.spawn().map_err(io_error)?;
         let pid = child.id();
         *node.process() = Some(child);
-        self.net.started(at, pid)
+        self.net.register_process(index, pid)
     }
 
-    /// Node `at`'s admin API.
+    /// Returns an admin API client for node `index`.
     ///
     /// # Errors
-    /// It has no authority yet.
-    pub fn api(&self, at: usize) -> Result<Api, HarnessError> {
-        let address = (self.net.address(at), ADMIN_PORT).into();
-        Api::new(address, &self.authority(), &self.token)
+    /// Fails if the CA certificate does not exist yet.
+    pub fn api(&self, index: usize) -> Result<AdminClient, HarnessError> {
+        let address = (self.net.address(index), ADMIN_PORT).into();
+        AdminClient::new(address, &self.ca_file(), &self.token)
     }
 
-    /// Waits until node `at` says that it is ready.
+    /// Waits until node `index` reports that it is ready.
     ///
     /// # Errors
-    /// It does not, in time.
-    pub fn wait_ready(&self, at: usize) -> Result<(), HarnessError> {
-        self.eventually(&format!("{} is ready", self.nodes[at].name), || {
-            self.api(at)?.get("/health/ready", ANSWER_MAX).map(drop)
+    /// Fails on timeout.
+    pub fn wait_ready(&self, index: usize) -> Result<(), HarnessError> {
+        self.eventually(&format!("{} is ready", self.nodes[index].name), || {
+            self.api(index)?.get("/health/ready", RESPONSE_TIMEOUT).map(drop)
         })
     }
 
-    /// Waits until node `at` knows so many voters.
+    /// Waits until node `index` reports `count` voters.
     ///
     /// # Errors
-    /// It does not, in time.
-    pub fn wait_voters(&self, at: usize, count: usize) -> Result<(), HarnessError> {
+    /// Fails on timeout.
+    pub fn wait_voters(&self, index: usize, count: usize) -> Result<(), HarnessError> {
         self.eventually(&format!("{count} voters"), || {
-            let status = self.status(at).ok_or("no status")?;
+            let status = self.status(index).ok_or("no status")?;
             let text = status.to_string();
             match text.matches("\"voter\":true").count() == count {
                 true => Ok(()),
@@ -374,79 +384,91 @@ impl Cluster {
         })
     }
 
-    fn eventually(&self, what: &str, mut done: impl FnMut() -> Result<(), HarnessError>) -> Result<(), HarnessError> {
-        let until = Instant::now() + START_MAX;
+    fn eventually(
+        &self,
+        description: &str,
+        mut condition: impl FnMut() -> Result<(), HarnessError>,
+    ) -> Result<(), HarnessError> {
+        let deadline = Instant::now() + START_TIMEOUT;
         loop {
-            match done() {
+            match condition() {
                 Ok(()) => return Ok(()),
-                Err(error) if Instant::now() > until => return Err(harness_error!("{what}: not in time: {error}")),
+                Err(error) if Instant::now() > deadline => {
+                    return Err(harness_error!("timed out waiting for `{description}`: {error}"));
+                }
                 Err(_) => std::thread::sleep(Duration::from_millis(50)),
             }
         }
     }
 
-    /// What node `at` says of itself.
-    pub fn status(&self, at: usize) -> Option<Value> {
-        self.api(at).ok()?.get("/api/v1/status", STATUS_MAX).ok()
+    /// Returns the status reported by node `index`, or `None` if the request fails.
+    pub fn status(&self, index: usize) -> Option<Value> {
+        self.api(index).ok()?.get("/api/v1/status", STATUS_TIMEOUT).ok()
     }
 
-    /// Puts an object at node 0.
+    /// Creates or replaces an object through node 0.
     ///
     /// # Errors
-    /// It was not made.
+    /// See [`Self::change`].
     pub fn put(&self, path: &str, spec: &Value) -> Result<Value, HarnessError> {
         self.change(0, "PUT", path, Some(&json!({ "spec": spec })))
     }
 
-    /// Makes a change at node `at`; asks again with one request id while it cannot be made now.
+    /// Sends a change to node `index`, retrying with the same idempotency key while the error is temporary.
     ///
     /// # Errors
-    /// It was not made, or it is not known whether it was.
-    pub fn change(&self, at: usize, method: &str, path: &str, body: Option<&Value>) -> Result<Value, HarnessError> {
+    /// Fails if the change is rejected or its outcome is still unknown at the deadline.
+    pub fn change(&self, index: usize, method: &str, path: &str, body: Option<&Value>) -> Result<Value, HarnessError> {
         let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
         let id = format!("{:032x}", now.unwrap_or_default().as_nanos());
-        let until = Instant::now() + CHANGE_MAX;
+        let deadline = Instant::now() + CHANGE_TIMEOUT;
         loop {
             let headers = [("idempotency-key", id.as_str())];
-            let asked = self.api(at)?.ask(method, path, &headers, body, CHANGE_MAX);
-            let reason = match asked {
-                Ok(answer) if (200..300).contains(&answer.status) => return Ok(answer.body),
-                Ok(answer) => {
-                    let told = format!("{method} {path} at n{}: {} {}", at + 1, answer.status, answer.body);
-                    if ![503, 504].contains(&answer.status) {
-                        return Err(told.into());
+            let result = self.api(index)?.request(method, path, &headers, body, CHANGE_TIMEOUT);
+            let reason = match result {
+                Ok(response) if (200..300).contains(&response.status) => return Ok(response.body),
+                Ok(response) => {
+                    let message = format!(
+                        "{method} {path} at n{}: {} {}",
+                        index + 1,
+                        response.status,
+                        response.body
+                    );
+                    if ![503, 504].contains(&response.status) {
+                        return Err(message.into());
                     }
-                    told
+                    message
                 }
-                Err(error) => format!("{method} {path} at n{}: {error}", at + 1),
+                Err(error) => format!("{method} {path} at n{}: {error}", index + 1),
             };
-            if Instant::now() > until {
+            if Instant::now() > deadline {
                 return Err(reason.into());
             }
-            std::thread::sleep(WATCH_EVERY);
+            std::thread::sleep(POLL_INTERVAL);
         }
     }
 
-    /// The file of the load's private key.
+    /// Returns the path of the workload account's private key.
     pub fn key_file(&self) -> PathBuf {
         self.folder.join("key")
     }
 
-    /// Makes another certificate for what is served over TLS, in place of the one before, at node `at`.
+    /// Creates or replaces the certificate of the TLS services through node `index`.
     ///
     /// # Errors
-    /// It was not made.
-    pub fn new_certificate(&self, at: usize) -> Result<(), HarnessError> {
+    /// See [`Self::change`].
+    pub fn replace_certificate(&self, index: usize) -> Result<(), HarnessError> {
         let spec = json!({"self_signed": {"names": ["files.example.org"], "days": 30}});
         let path = format!("/api/v1/certificates/{CERTIFICATE}?wait=enforced");
-        self.change(at, "PUT", &path, Some(&json!({ "spec": spec }))).map(drop)
+        self.change(index, "PUT", &path, Some(&json!({ "spec": spec })))
+            .map(drop)
     }
 
-    /// Makes an account that the load's key and password let in.
+    /// Creates an account that accepts the workload's key and password.
     ///
     /// # Errors
-    /// It was not made.
-    pub fn account(&self, name: &str) -> Result<(), HarnessError> {
+    /// Fails if the public key cannot be read or the change fails.
+    pub fn create_account(&self, name: &str) -> Result<(), HarnessError> {
         let public = self.key_file().with_extension("pub");
         let public =
             std::fs::read_to_string(&public).map_err(|error| harness_error!("{}: {error}", public.display()))?;
@@ -460,46 +482,47 @@ impl Cluster {
             .map(drop)
     }
 
-    /// The one of these nodes that leads with a quorum, in the newest term; an election is waited for.
+    /// Returns the node among `nodes` that leads with a quorum in the latest term, waiting for an election if
+    /// necessary.
     pub fn leader_among(&self, nodes: &[usize]) -> Option<usize> {
-        let until = Instant::now() + LEADER_MAX;
+        let deadline = Instant::now() + ELECTION_TIMEOUT;
         loop {
-            let leading = nodes.iter().filter_map(|at| {
-                let status = self.status(*at)?;
-                let leads = status["role"] == "leader" && status["quorum"] == true;
-                leads.then(|| (status["term"].as_u64(), *at))
+            let leading = nodes.iter().filter_map(|index| {
+                let status = self.status(*index)?;
+                let is_leader = status["role"] == "leader" && status["quorum"] == true;
+                is_leader.then(|| (status["term"].as_u64(), *index))
             });
-            let found = leading.max().map(|(_, at)| at);
-            if found.is_some() || Instant::now() > until {
+            let found = leading.max().map(|(_, index)| index);
+            if found.is_some() || Instant::now() > deadline {
                 return found;
             }
-            std::thread::sleep(WATCH_EVERY);
+            std::thread::sleep(POLL_INTERVAL);
         }
     }
 
-    /// The newest term that any node knows.
+    /// Returns the latest term that any node reports.
     pub fn term(&self) -> u64 {
-        let terms = (0..self.nodes.len()).filter_map(|at| self.status(at)?["term"].as_u64());
+        let terms = (0..self.nodes.len()).filter_map(|index| self.status(index)?["term"].as_u64());
         terms.max().unwrap_or(0)
     }
 
-    /// The node that leads, as it says itself; an election that is under way is waited for.
+    /// Returns a node that reports itself as the leader, waiting for an election if necessary.
     pub fn leader(&self) -> Option<usize> {
-        let until = Instant::now() + LEADER_MAX;
+        let deadline = Instant::now() + ELECTION_TIMEOUT;
         loop {
-            let leads = |at: &usize| self.status(*at).is_some_and(|status| status["role"] == "leader");
-            let found = (0..self.nodes.len()).find(leads);
-            if found.is_some() || Instant::now() > until {
+            let is_leader = |index: &usize| self.status(*index).is_some_and(|status| status["role"] == "leader");
+            let found = (0..self.nodes.len()).find(is_leader);
+            if found.is_some() || Instant::now() > deadline {
                 return found;
             }
-            std::thread::sleep(WATCH_EVERY);
+            std::thread::sleep(POLL_INTERVAL);
         }
     }
 }
 
 impl Drop for Cluster {
     fn drop(&mut self) {
-        // What waits for a disk that is frozen cannot be killed.
+        // A process that is blocked on a frozen file system cannot be killed.
         self.disks.iter().for_each(|disk| drop(disk.thaw()));
         self.nodes.iter().for_each(Node::kill);
     }

@@ -1,106 +1,106 @@
-//! Every bound of this room, with its unit and its reason.
+//! Ports, timeouts and limits of the live tests.
 
 use std::time::Duration;
 
-/// Every node's port for other nodes.
+/// Port for traffic between nodes.
 pub const PEER_PORT: u16 = 7401;
-/// Every node's port for the admin API.
+/// Admin API port.
 pub const ADMIN_PORT: u16 = 7443;
-/// Every node's port for SFTP.
+/// SFTP port.
 pub const SFTP_PORT: u16 = 7422;
-/// Every node's port for FTP in clear.
+/// Plain FTP port.
 pub const FTP_PORT: u16 = 7421;
-/// Every node's port for FTP with AUTH TLS.
+/// Explicit FTPS (AUTH TLS) port.
 pub const FTPS_PORT: u16 = 7420;
-/// Every node's port for FTP that begins with TLS.
+/// Implicit FTPS port.
 pub const FTPS_IMPLICIT_PORT: u16 = 7419;
-/// Every node's port for HTTP in clear.
+/// Plain HTTP port.
 pub const HTTP_PORT: u16 = 7445;
-/// Every node's port for HTTPS: files, WebDAV, uploads in steps.
+/// HTTPS port: file API, WebDAV and resumable uploads.
 pub const HTTPS_PORT: u16 = 7444;
-/// How long a node may take to be ready.
-pub const START_MAX: Duration = Duration::from_secs(40);
-/// How long a node may take to stop in order: its ports alone have 16 s.
-pub const STOP_MAX: Duration = Duration::from_secs(40);
-/// How long a client waits for one answer.
-pub const ANSWER_MAX: Duration = Duration::from_millis(1_500);
-/// How long a connection may take.
-pub const CONNECT_MAX: Duration = Duration::from_secs(1);
-/// How many changes of a node's history are read at once.
-pub const HISTORY_PAGE: u64 = 1_000;
-/// How many pages a history may have: the product keeps 10,000 changes.
-pub const HISTORY_PAGES_MAX: u64 = 100;
-/// With fewer changes of groups than this, a node's history has let go of none: it keeps 10,000 of all kinds.
-pub const HISTORY_FULL: usize = 9_000;
-/// How long a page may take.
-pub const PAGE_MAX: Duration = Duration::from_secs(10);
-/// How often a write is asked, with one request id.
-pub const TRIES_MAX: u32 = 4;
-/// How many administrators write marks without a pause when a fault strikes.
-pub const HURRIED: u64 = 6;
-/// For how long, if the fault takes long to begin.
-pub const HURRIED_MAX: Duration = Duration::from_secs(1);
-/// How long they wait for an answer: a node says itself that it does not know, after 5 s.
-pub const HURRIED_ANSWER_MAX: Duration = Duration::from_secs(8);
-/// How many operations a register gets before the next is used.
+/// Time allowed for a node to become ready.
+pub const START_TIMEOUT: Duration = Duration::from_secs(40);
+/// Time allowed for a graceful shutdown. The listeners alone may take 16 s.
+pub const STOP_TIMEOUT: Duration = Duration::from_secs(40);
+/// Time a client waits for one response.
+pub const RESPONSE_TIMEOUT: Duration = Duration::from_millis(1_500);
+/// Time allowed for establishing a connection.
+pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
+/// Number of history entries requested per page.
+pub const HISTORY_PAGE_SIZE: u64 = 1_000;
+/// Maximum number of history pages. The product retains 10,000 changes.
+pub const MAX_HISTORY_PAGES: u64 = 100;
+/// A history with fewer group changes than this has not been truncated. It retains 10,000 changes across all kinds.
+pub const HISTORY_FULL_THRESHOLD: usize = 9_000;
+/// Time allowed for fetching one history page.
+pub const HISTORY_PAGE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Maximum number of attempts per write, all with the same request ID.
+pub const MAX_WRITE_ATTEMPTS: u32 = 4;
+/// Number of clients that write marker objects back to back while a fault is being injected.
+pub const BURST_WRITERS: u64 = 6;
+/// Maximum duration of that burst, in case the fault is slow to start.
+pub const MAX_BURST_DURATION: Duration = Duration::from_secs(1);
+/// Time a burst writer waits for a response. The node itself reports an unknown outcome after 5 s.
+pub const BURST_RESPONSE_TIMEOUT: Duration = Duration::from_secs(8);
+/// Number of operations on one register before the workload moves to the next.
 pub const OPERATIONS_PER_KEY: u64 = 150;
-/// How long one client of a partner may take.
-pub const CLIENT_MAX: Duration = Duration::from_secs(30);
-/// How often an upload in steps is asked for that another node still holds, and the pause between.
-pub const LOCKED_TRIES_MAX: u32 = 10;
-/// See [`LOCKED_TRIES_MAX`].
-pub const LOCKED_PAUSE: Duration = Duration::from_millis(200);
-/// The largest uploaded file, in bytes.
-pub const FILE_BYTES_MAX: u64 = 3 * 1024 * 1024;
-/// How many names are looked at in the storage again and again: those that were tried last.
-pub const LOOKED_AT_MAX: usize = 30;
-/// Of how many failed transfers a run keeps what the client said.
-pub const SAID_MAX: usize = 20;
-/// How often the oracle looks at every node.
-pub const WATCH_EVERY: Duration = Duration::from_millis(250);
-/// How long all nodes may take to come to the same end.
-pub const SETTLE_MAX: Duration = Duration::from_secs(20);
-/// How long a disabled account's session may live on nodes that the leader reaches: the promise, and what a client and
-/// a busy machine need to notice.
-pub const REVOKED_MAX: Duration = Duration::from_millis(1_000);
-/// For longer than this the machine itself may not stand still, or promises about time are not judged.
-pub const STALL_MAX: Duration = Duration::from_millis(300);
-/// How much a proxy carries at once, in bytes: about what a packet of a virtual link holds.
-pub const PROXY_PIECE_BYTES: usize = 16 * 1024;
-/// How often a proxy looks whether a cut link works again.
-pub const PROXY_LOOK_EVERY: Duration = Duration::from_millis(5);
-/// After how long a lost packet is sent again, as the kernel's shortest.
-pub const RESEND_AFTER: Duration = Duration::from_millis(200);
-/// The file system of a node's data folder, in bytes, where it is to be filled: the log and its reserve fit well.
+/// Time allowed for one run of a file transfer client.
+pub const CLIENT_TIMEOUT: Duration = Duration::from_secs(30);
+/// Maximum number of attempts to continue a resumable upload that another node still has locked.
+pub const MAX_LOCKED_ATTEMPTS: u32 = 10;
+/// Delay between those attempts; see [`MAX_LOCKED_ATTEMPTS`].
+pub const LOCKED_RETRY_DELAY: Duration = Duration::from_millis(200);
+/// Maximum size of an uploaded file, in bytes.
+pub const MAX_FILE_BYTES: u64 = 3 * 1024 * 1024;
+/// Number of most recently uploaded files that are polled on the storage.
+pub const MAX_POLLED_FILES: usize = 30;
+/// Maximum number of client error messages retained per run.
+pub const MAX_RECORDED_ERRORS: usize = 20;
+/// Interval at which the monitor polls every node.
+pub const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// Time allowed for all nodes to converge.
+pub const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(20);
+/// Maximum lifetime of a disabled account's session on nodes that the leader can reach: the guaranteed limit, plus the
+/// time a client on a busy machine needs to notice.
+pub const MAX_REVOCATION_DELAY: Duration = Duration::from_millis(1_000);
+/// If the host stalls for longer than this, timing invariants are inconclusive.
+pub const MAX_HOST_STALL: Duration = Duration::from_millis(300);
+/// Bytes that a proxy forwards at once; roughly one packet on a virtual link.
+pub const PROXY_CHUNK_BYTES: usize = 16 * 1024;
+/// Interval at which a proxy checks whether a cut link has been restored.
+pub const PROXY_POLL_INTERVAL: Duration = Duration::from_millis(5);
+/// Delay before a lost packet is retransmitted; the kernel's minimum retransmission timeout.
+pub const RETRANSMIT_DELAY: Duration = Duration::from_millis(200);
+/// Size of a node's dedicated file system, in bytes. It leaves ample space for the log and its reserve.
 pub const NODE_DISK_BYTES: u64 = 1024 * 1024 * 1024;
-/// The file system of the storage, in bytes, where it is to be filled: larger than all that a run uploads.
+/// Size of the storage's dedicated file system, in bytes. It exceeds the total that a run uploads.
 pub const STORAGE_DISK_BYTES: u64 = 16 * 1024 * 1024 * 1024;
-/// How often a member's removal is asked for before the run is given up: one that takes long is to be asked for again.
-pub const REMOVAL_TRIES_MAX: u32 = 3;
-/// How long a change of the configuration may take at one node.
-pub const CHANGE_MAX: Duration = Duration::from_secs(10);
-/// How long a node may take to write an event with a clock that was set wrong.
-pub const CLOCK_SEEN_MAX: Duration = Duration::from_secs(10);
-/// How long strace may take to hold a process.
-pub const TRACED_MAX: Duration = Duration::from_secs(10);
-/// How long the first system call that fails is waited for: a log is written many times a second, users' files about
-/// once, and a node that starts reads its log first. On a busy machine, and traced, all of it takes its time.
-pub const FAILS_MAX: Duration = Duration::from_secs(20);
-/// How long strace may take to let go of one.
-pub const RELEASED_MAX: Duration = Duration::from_secs(2);
-/// How long a node that cannot sync its log may take to end.
-pub const ENDS_MAX: Duration = Duration::from_secs(10);
-/// How long nodes may take to be back at their level once the last session has ended.
-pub const LEVEL_MAX: Duration = Duration::from_secs(2);
-/// How long an unfinished file of a node is waited for, for it may be finished just now.
-pub const LEFT_OVER_MAX: Duration = Duration::from_secs(10);
-/// How often is looked whether a node serves again.
-pub const PROBE_EVERY: Duration = Duration::from_millis(100);
-/// How long an election may take before a fault for the leader strikes some node.
-pub const LEADER_MAX: Duration = Duration::from_secs(5);
-/// How long a node's status may take: a node asks members that don't answer for 2 s.
-pub const STATUS_MAX: Duration = Duration::from_secs(3);
-/// Of a hundred parts of the processors, so many may other work have, or promises about time are not judged.
-pub const OTHERS_MAX: u64 = 25;
-/// Over so many seconds what others had is measured.
-pub const OTHERS_SECONDS: usize = 5;
+/// Maximum number of attempts to remove a member before giving up. A slow removal has to be requested again.
+pub const MAX_REMOVAL_ATTEMPTS: u32 = 3;
+/// Time allowed for a configuration change through one node.
+pub const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Time allowed for a node to write an event that shows its clock offset.
+pub const CLOCK_OFFSET_TIMEOUT: Duration = Duration::from_secs(10);
+/// Time allowed for strace to attach to a process.
+pub const STRACE_ATTACH_TIMEOUT: Duration = Duration::from_secs(10);
+/// Time to wait for the first failed system call. The log is written many times per second, user files about once per
+/// second, and a starting node reads its log first. All of that is slower under strace on a busy machine.
+pub const INJECTED_FAILURE_TIMEOUT: Duration = Duration::from_secs(20);
+/// Time allowed for strace to detach from a process.
+pub const STRACE_DETACH_TIMEOUT: Duration = Duration::from_secs(2);
+/// Time allowed for a node to exit after it fails to sync its log.
+pub const EXIT_TIMEOUT: Duration = Duration::from_secs(10);
+/// Time allowed for resource usage to return to its baseline after the last session has ended.
+pub const BASELINE_TIMEOUT: Duration = Duration::from_secs(2);
+/// Time to wait for an unfinished file to disappear, since the node may still be writing it.
+pub const LEFTOVER_TIMEOUT: Duration = Duration::from_secs(10);
+/// Interval between probes of whether a node has recovered.
+pub const PROBE_INTERVAL: Duration = Duration::from_millis(100);
+/// Time to wait for a leader. After that, a fault aimed at the leader is applied to a random node.
+pub const ELECTION_TIMEOUT: Duration = Duration::from_secs(5);
+/// Time allowed for a status request. The node waits up to 2 s for unresponsive members.
+pub const STATUS_TIMEOUT: Duration = Duration::from_secs(3);
+/// If other processes use more than this percentage of the CPUs, timing invariants are inconclusive.
+pub const MAX_OTHER_CPU_PERCENT: u64 = 25;
+/// Window over which the CPU usage of other processes is measured, in seconds.
+pub const CPU_WINDOW_SECONDS: usize = 5;

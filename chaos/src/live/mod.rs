@@ -1,4 +1,4 @@
-//! Real processes, real clients, a real network: what simulation cannot show.
+//! Tests with real processes, clients and networking, which cover what the simulation cannot.
 
 mod api;
 mod check;
@@ -16,8 +16,8 @@ mod resource_usage;
 mod run;
 mod workload;
 
-pub use faults::disk::sweep;
+pub use faults::disk::unmount_leftovers;
 pub use faults::nemesis::Nemesis;
 pub use faults::netns::other_harnesses;
-pub use index::Index;
-pub use run::{Asked, Verdict, run};
+pub use index::RunIndex;
+pub use run::{RunOptions, RunResult, run};

@@ -1,6 +1,4 @@
-//! What each node's own history says was done, in the end, against what administrators were told.
-//!
-//! What that means for a promise is left to the invariants.
+//! Compares each node's change history at the end of a run with the responses that the clients received.
 
 use std::collections::BTreeMap;
 
@@ -8,67 +6,70 @@ use argosy_cluster::harness_error;
 use argosy_cluster::sim::HarnessError;
 use serde_json::Value;
 
-use super::api::Api;
-use super::limits::{HISTORY_FULL, HISTORY_PAGE, HISTORY_PAGES_MAX, PAGE_MAX};
-use super::workload::load::Desk;
-use crate::invariants::{Broken, acknowledged, applied_once, no_false_failure};
-use crate::oracle::{Operation, Outcome, Settled};
+use super::api::AdminClient;
+use super::limits::{HISTORY_FULL_THRESHOLD, HISTORY_PAGE_SIZE, HISTORY_PAGE_TIMEOUT, MAX_HISTORY_PAGES};
+use super::workload::load::LoadContext;
+use crate::invariants::{Violation, acknowledged, applied_once, no_false_failure};
+use crate::oracle::{AppliedWrites, Operation, Outcome};
 
-const MARK: &str = "mark-";
+const MARKER_PREFIX: &str = "mark-";
 
-/// The name of the object that operation `number` alone writes.
-pub fn mark_name(number: u64) -> String {
-    format!("{MARK}{number}")
+/// Returns the name of the marker object that only operation `number` writes.
+pub fn marker_name(number: u64) -> String {
+    format!("{MARKER_PREFIX}{number}")
 }
 
-/// The name of a register.
+/// Returns the object name of a register.
 pub fn register_name(number: u64) -> String {
     format!("register-{number}")
 }
 
-/// A change: its revision, and the name of the object.
-type Row = (u64, String);
+/// Revision and object name of a change.
+type HistoryRow = (u64, String);
 
-/// Reads all nodes' histories and judges them.
+/// Fetches and checks the history of every node.
 ///
 /// # Errors
-/// A history that could not be read.
-pub fn judge(desk: &Desk) -> Result<Vec<Broken>, HarnessError> {
-    let operations = desk.history.operations();
-    let mut broken = Vec::new();
-    for (at, api) in desk.apis.iter().enumerate() {
-        let node = format!("n{}", at + 1);
-        let rows = rows(api).map_err(|error| harness_error!("the history of {node}: {error}"))?;
-        broken.extend(held_against(&operations, &node, &rows, HISTORY_FULL));
+/// Fails if a history cannot be read.
+pub fn check_histories(load: &LoadContext) -> Result<Vec<Violation>, HarnessError> {
+    let operations = load.history.operations();
+    let mut violations = Vec::new();
+    for (index, api) in load.apis.iter().enumerate() {
+        let node = format!("n{}", index + 1);
+        let rows = fetch_rows(api).map_err(|error| harness_error!("failed to read the history of {node}: {error}"))?;
+        violations.extend(check_history(&operations, &node, &rows, HISTORY_FULL_THRESHOLD));
     }
-    Ok(broken)
+    Ok(violations)
 }
 
-/// A history that is `full` lets go of its oldest changes: what is older than all that it has is not judged then.
-fn held_against(operations: &[Operation], node: &str, rows: &[Row], full: usize) -> Vec<Broken> {
+/// Checks one node's history. A history with at least `full_threshold` rows may have dropped its oldest changes, so
+/// writes older than its first row are then skipped.
+fn check_history(operations: &[Operation], node: &str, rows: &[HistoryRow], full_threshold: usize) -> Vec<Violation> {
     let oldest = rows.iter().map(|(revision, _)| *revision).min();
-    let oldest = oldest.filter(|_| rows.len() >= full).unwrap_or(0);
-    let kept = |one: &&Operation| !matches!(one.outcome, Outcome::Written { revision } if revision < oldest);
-    let operations: Vec<Operation> = operations.iter().filter(kept).cloned().collect();
-    let settled = [settled(&operations, node, rows)];
-    let mut broken = acknowledged::check(&operations, &settled);
-    broken.extend(applied_once::check(&settled));
-    broken.extend(no_false_failure::check(&operations, &settled));
-    broken
+    let oldest = oldest.filter(|_| rows.len() >= full_threshold).unwrap_or(0);
+    let is_retained =
+        |operation: &&Operation| !matches!(operation.outcome, Outcome::Written { revision } if revision < oldest);
+    let operations: Vec<Operation> = operations.iter().filter(is_retained).cloned().collect();
+    let settled = [applied_writes(&operations, node, rows)];
+    let mut violations = acknowledged::check(&operations, &settled);
+    violations.extend(applied_once::check(&settled));
+    violations.extend(no_false_failure::check(&operations, &settled));
+    violations
 }
 
-/// Which operations these are: a mark says so itself; a register's change is the one that was acknowledged there.
-fn settled(operations: &[Operation], node: &str, rows: &[Row]) -> Settled {
-    let written = operations.iter().filter_map(|one| match one.outcome {
-        Outcome::Written { revision } => Some(((revision, one.key.as_str()), one.number)),
+/// Maps history rows to operations. A marker's name contains the operation number; a register change is matched to the
+/// write acknowledged at that revision.
+fn applied_writes(operations: &[Operation], node: &str, rows: &[HistoryRow]) -> AppliedWrites {
+    let written = operations.iter().filter_map(|operation| match operation.outcome {
+        Outcome::Written { revision } => Some(((revision, operation.key.as_str()), operation.number)),
         _ => None,
     });
     let written: BTreeMap<(u64, &str), u64> = written.collect();
-    let number = |(revision, name): &Row| match name.strip_prefix(MARK) {
+    let number = |(revision, name): &HistoryRow| match name.strip_prefix(MARKER_PREFIX) {
         Some(number) => number.parse().ok(),
         None => written.get(&(*revision, name.as_str())).copied(),
     };
-    Settled {
+    AppliedWrites {
         node: node.to_owned(),
         writes: rows
             .iter()
@@ -77,24 +78,26 @@ fn settled(operations: &[Operation], node: &str, rows: &[Row]) -> Settled {
     }
 }
 
-/// All changes of groups that this node still knows.
-fn rows(api: &Api) -> Result<Vec<Row>, HarnessError> {
+/// Fetches all group changes that the node still retains.
+fn fetch_rows(api: &AdminClient) -> Result<Vec<HistoryRow>, HarnessError> {
     let mut rows = Vec::new();
     let mut after = String::new();
-    for _ in 0..HISTORY_PAGES_MAX {
-        let path = format!("/api/v1/history?kind=group&limit={HISTORY_PAGE}{after}");
-        let page = api.get(&path, PAGE_MAX)?;
-        let entries = page["entries"].as_array().ok_or("there are no entries")?;
-        rows.extend(entries.iter().filter_map(row));
+    for _ in 0..MAX_HISTORY_PAGES {
+        let path = format!("/api/v1/history?kind=group&limit={HISTORY_PAGE_SIZE}{after}");
+        let page = api.get(&path, HISTORY_PAGE_TIMEOUT)?;
+        let entries = page["entries"]
+            .as_array()
+            .ok_or("the response has no `entries` array")?;
+        rows.extend(entries.iter().filter_map(parse_row));
         match page["next"].as_str() {
             Some(next) => after = format!("&after={next}"),
             None => return Ok(rows),
         }
     }
-    Err(harness_error!("it has more than {HISTORY_PAGES_MAX} pages"))
+    Err(harness_error!("the history has more than {MAX_HISTORY_PAGES} pages"))
 }
 
-fn row(entry: &Value) -> Option<Row> {
+fn parse_row(entry: &Value) -> Option<HistoryRow> {
     Some((entry["revision"].as_u64()?, entry["name"].as_str()?.to_owned()))
 }
 
@@ -121,28 +124,28 @@ mod tests {
 
     #[track_caller]
     fn check(rows: &[(u64, &str)], expected: &[&str]) {
-        check_of(HISTORY_FULL, rows, expected);
+        check_with_threshold(HISTORY_FULL_THRESHOLD, rows, expected);
     }
 
     #[track_caller]
-    fn check_of(full: usize, rows: &[(u64, &str)], expected: &[&str]) {
+    fn check_with_threshold(full_threshold: usize, rows: &[(u64, &str)], expected: &[&str]) {
         let operations = [
             write(1, "mark-1", Outcome::Written { revision: 10 }),
             write(2, "register-0", Outcome::Written { revision: 11 }),
             write(3, "mark-3", Outcome::Unknown(String::new())),
             write(4, "mark-4", Outcome::Failed("refused".to_owned())),
         ];
-        let rows: Vec<Row> = rows
+        let rows: Vec<HistoryRow> = rows
             .iter()
             .map(|(revision, name)| (*revision, (*name).to_owned()))
             .collect();
-        let broken = held_against(&operations, "n1", &rows, full);
-        let found: Vec<_> = broken.iter().map(|broken| broken.invariant).collect();
-        assert_eq!(found, expected, "{broken:?}");
+        let violations = check_history(&operations, "n1", &rows, full_threshold);
+        let found: Vec<_> = violations.iter().map(|violation| violation.invariant).collect();
+        assert_eq!(found, expected, "{violations:?}");
     }
 
     #[test]
-    fn what_was_answered_stands_there_once() {
+    fn detects_lost_duplicate_and_rejected_writes() {
         check(&[(10, "mark-1"), (11, "register-0")], &[]);
         check(&[(10, "mark-1"), (11, "register-0"), (12, "mark-3")], &[]);
         check(&[(9, "register-7"), (11, "register-0")], &["acknowledged"]);
@@ -158,8 +161,8 @@ mod tests {
     }
 
     #[test]
-    fn only_a_full_history_may_have_let_go_of_its_oldest_changes() {
-        check_of(1, &[(11, "register-0")], &[]);
+    fn only_full_history_may_drop_oldest_changes() {
+        check_with_threshold(1, &[(11, "register-0")], &[]);
         check(&[(11, "register-0")], &["acknowledged"]);
     }
 }

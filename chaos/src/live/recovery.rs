@@ -1,75 +1,84 @@
-//! How long every node takes to serve again once a fault has ended: changes and reads, the admin API, logins.
-//!
-//! What is in time is left to the invariant.
+//! Measures how long each node takes to serve writes, reads, the admin API and logins again after a fault has ended.
 
 use std::time::Duration;
 
 use super::cluster::{ACCOUNT, Cluster};
-use super::limits::{ANSWER_MAX, PROBE_EVERY};
-use super::workload::clients::Way;
-use super::workload::files::Files;
-use super::workload::load::Desk;
+use super::limits::{PROBE_INTERVAL, RESPONSE_TIMEOUT};
+use super::workload::clients::Protocol;
+use super::workload::files::FileWorkload;
+use super::workload::load::LoadContext;
 use crate::invariants::recovery_time;
 use crate::oracle::Outcome;
 
-/// What is looked for, and how long it took; `None`: it did not come.
-pub type Took = (String, Option<Duration>);
+/// Name of a probe and the time until it succeeded, or `None` if it never did.
+pub type RecoveryTime = (String, Option<Duration>);
 
-/// Looks at every node until each has served in every way, or it takes by far too long.
-pub fn back_after(cluster: &Cluster, desk: &Desk, files: &Files, ended: Duration) -> Vec<Took> {
-    let until = ended + recovery_time::WITHIN * 3;
-    let mut all = Vec::new();
+/// Probes every service of every node until it responds or three times the allowed recovery time has passed.
+pub fn measure_recovery(
+    cluster: &Cluster,
+    load: &LoadContext,
+    files: &FileWorkload,
+    fault_end: Duration,
+) -> Vec<RecoveryTime> {
+    let deadline = fault_end + recovery_time::MAX_RECOVERY_TIME * 3;
+    let mut results = Vec::new();
     std::thread::scope(|scope| {
         let mut probes = Vec::new();
-        for (at, node) in cluster.nodes.iter().enumerate() {
-            let probe = move |done: &mut dyn FnMut() -> bool| {
-                while desk.begun.elapsed() < until {
-                    if done() {
-                        return Some(desk.begun.elapsed().saturating_sub(ended));
+        for (index, node) in cluster.nodes.iter().enumerate() {
+            let probe = move |succeeds: &mut dyn FnMut() -> bool| {
+                while load.started.elapsed() < deadline {
+                    if succeeds() {
+                        return Some(load.started.elapsed().saturating_sub(fault_end));
                     }
-                    std::thread::sleep(PROBE_EVERY);
+                    std::thread::sleep(PROBE_INTERVAL);
                 }
                 None
             };
-            let api = cluster.api(at);
+            let api = cluster.api(index);
             let ready = move || {
                 api.as_ref()
-                    .is_ok_and(|api| api.get("/health/ready", ANSWER_MAX).is_ok())
+                    .is_ok_and(|api| api.get("/health/ready", RESPONSE_TIMEOUT).is_ok())
             };
-            probes.push((format!("{}: changes and reads", node.name), {
+            probes.push((format!("{}: writes and reads", node.name), {
                 let name = &node.name;
-                scope.spawn(move || probe(&mut || has_served(desk, name, ended)))
+                scope.spawn(move || probe(&mut || has_served(load, name, fault_end)))
             }));
-            probes.push((format!("{}: the admin API", node.name), {
+            probes.push((format!("{}: admin API", node.name), {
                 scope.spawn(move || probe(&mut || ready()))
             }));
-            for way in Way::PORTS {
-                probes.push((format!("{}: {}", node.name, way.word()), {
-                    // Clients that start in vain, ten a second for each port, would keep a small machine's nodes from starting.
+            for protocol in Protocol::ONE_PER_PORT {
+                probes.push((format!("{}: {}", node.name, protocol.name()), {
+                    // Check that the port is open first. Starting ten clients per second and port in vain would starve
+                    // the starting nodes on a small machine.
                     let clients = files.clients();
                     scope.spawn(move || {
-                        probe(&mut || clients.is_open(way, at) && clients.come_in(way, at, ACCOUNT).is_ok())
+                        probe(&mut || {
+                            clients.is_open(protocol, index) && clients.log_in(protocol, index, ACCOUNT).is_ok()
+                        })
                     })
                 }));
             }
         }
-        all.extend(
+        results.extend(
             probes
                 .into_iter()
-                .map(|(what, probe)| (what, probe.join().ok().flatten())),
+                .map(|(name, probe)| (name, probe.join().ok().flatten())),
         );
     });
-    all
+    results
 }
 
-/// Whether this node has served a change and a read that were asked for since then.
-fn has_served(desk: &Desk, node: &str, since: Duration) -> bool {
-    let operations = desk.history.operations();
-    let late = operations.iter().rev().take_while(|one| one.completed >= since);
+/// Returns `true` if the node has served both a write and a read that were requested at or after `since`.
+fn has_served(load: &LoadContext, node: &str, since: Duration) -> bool {
+    let operations = load.history.operations();
+    let recent = operations
+        .iter()
+        .rev()
+        .take_while(|operation| operation.completed >= since);
     let (mut written, mut read) = (false, false);
-    for one in late.filter(|one| one.node == node && one.invoked >= since) {
-        written |= matches!(one.outcome, Outcome::Written { .. });
-        read |= matches!(one.outcome, Outcome::Read(_));
+    for operation in recent.filter(|operation| operation.node == node && operation.invoked >= since) {
+        written |= matches!(operation.outcome, Outcome::Written { .. });
+        read |= matches!(operation.outcome, Outcome::Read(_));
     }
     written && read
 }

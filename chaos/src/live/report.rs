@@ -1,99 +1,97 @@
-//! The report of a live run that a person can read: one HTML file without scripts.
-//!
-//! What is judged is left to the invariants.
+//! Renders the report of a live run as a single HTML file without scripts.
 
 use argosy_cluster::harness_error;
 use argosy_cluster::sim::HarnessError;
 
-use super::run::{Asked, Verdict};
-use super::workload::files::Transfers;
+use super::run::{RunOptions, RunResult};
+use super::workload::files::TransferCounts;
 use crate::html::{self, escape};
-use crate::invariants::no_leaks::Used;
-use crate::timeline::{Story, seconds, told};
+use crate::invariants::no_leaks::ResourceUsage;
+use crate::timeline::{Timeline, format_seconds, render_violations};
 
-/// Writes `report.html` into the run's folder.
+/// Writes `report.html` to the run's directory.
 ///
 /// # Errors
-/// A folder that cannot be written.
-pub fn write(asked: &Asked, verdict: &Verdict) -> Result<(), HarnessError> {
-    let file = asked.folder.join("report.html");
-    std::fs::write(&file, page(asked, verdict)).map_err(|error| harness_error!("{}: {error}", file.display()))
+/// Fails if the file cannot be written.
+pub fn write(options: &RunOptions, result: &RunResult) -> Result<(), HarnessError> {
+    let file = options.folder.join("report.html");
+    std::fs::write(&file, page(options, result)).map_err(|error| harness_error!("{}: {error}", file.display()))
 }
 
-fn page(asked: &Asked, verdict: &Verdict) -> String {
-    let title = format!("{}, seed {}", asked.nemesis.name(), asked.seed);
-    let (word, class) = (verdict.word().told(), verdict.word().class());
-    let story = story(asked, verdict);
-    let Transfers {
+fn page(options: &RunOptions, result: &RunResult) -> String {
+    let title = format!("{}, seed {}", options.nemesis.name(), options.seed);
+    let (verdict, class) = (result.verdict().as_str(), result.verdict().css_class());
+    let timeline = build_timeline(options, result);
+    let TransferCounts {
         acknowledged,
         failed,
-        whole,
-        unread,
-    } = verdict.files;
+        verified,
+        failed_downloads,
+    } = result.files;
     let body = format!(
-        "<h1>{title}: <span class={class}>promises {word}</span></h1>\n<p>{} nodes, {}, {} operations of administrators; \
-         uploads: {acknowledged} acknowledged, {failed} failed, {whole} read back whole, {unread} not read back; logins: \
-         {} came in, {} did not. The machine stood still for up to {}, and other work had up to {} % of it.</p>\n\
-         {}{}{}{}{}{}{}{}",
-        asked.nodes,
-        seconds(verdict.lasted),
-        verdict.operations.len(),
-        verdict.logins.0,
-        verdict.logins.1,
-        seconds(verdict.machine.stalled),
-        verdict.machine.others,
-        verdict.not_run.as_deref().map_or_else(String::new, not_run),
-        told(&verdict.operations, &verdict.broken, "broken", ""),
-        told(&verdict.operations, &verdict.doubtful, "doubtful", "Not judged: "),
-        story.time_line(),
-        faults(verdict),
-        story.outcomes(),
-        back(verdict),
-        sessions(verdict),
+        "<h1>{title}: <span class={class}>invariants {verdict}</span></h1>\n<p>{} nodes, {}, {} admin operations. \
+        Uploads: {acknowledged} acknowledged, {failed} failed, {verified} read back intact, {failed_downloads} not read back. \
+        Logins: {} succeeded, {} failed. Longest host stall: {}. Peak CPU usage of other processes: {} %.</p>\n\
+        {}{}{}{}{}{}{}{}",
+        options.nodes,
+        format_seconds(result.duration),
+        result.operations.len(),
+        result.logins.0,
+        result.logins.1,
+        format_seconds(result.host_load.longest_stall),
+        result.host_load.other_cpu_percent,
+        result.not_run.as_deref().map_or_else(String::new, render_not_run),
+        render_violations(&result.operations, &result.violations, "broken", ""),
+        render_violations(&result.operations, &result.inconclusive, "doubtful", "Inconclusive: "),
+        timeline.render_chart(),
+        render_faults(result),
+        timeline.render_outcomes(),
+        render_recovery(result),
+        render_sessions(result),
     );
-    html::page(&format!("{title}: {word}"), &body)
+    html::page(&format!("{title}: {verdict}"), &body)
 }
 
-fn story<'a>(asked: &Asked, verdict: &'a Verdict) -> Story<'a> {
-    let faults = verdict.struck.iter().map(|struck| {
-        let what = format!("{} {}", asked.nemesis.name(), names(&struck.nodes));
-        (struck.from, struck.to, what)
+fn build_timeline<'a>(options: &RunOptions, result: &'a RunResult) -> Timeline<'a> {
+    let faults = result.faults.iter().map(|fault| {
+        let label = format!("{} {}", options.nemesis.name(), node_names(&fault.nodes));
+        (fault.from, fault.to, label)
     });
-    let leaders = verdict.leaders.iter().map(|(at, node)| (*at, names(&[*node])));
-    Story {
-        lasted: verdict.lasted,
+    let leaders = result.leaders.iter().map(|(at, node)| (*at, node_names(&[*node])));
+    Timeline {
+        duration: result.duration,
         faults: faults.collect(),
         leaders: leaders.collect(),
-        operations: &verdict.operations,
+        operations: &result.operations,
     }
 }
 
-/// What these nodes are called.
-fn names(nodes: &[usize]) -> String {
-    let names: Vec<String> = nodes.iter().map(|at| format!("n{}", at + 1)).collect();
+/// Returns the names of the given nodes, separated by spaces.
+fn node_names(nodes: &[usize]) -> String {
+    let names: Vec<String> = nodes.iter().map(|index| format!("n{}", index + 1)).collect();
     names.join(" ")
 }
 
-fn not_run(reason: &str) -> String {
+fn render_not_run(reason: &str) -> String {
     format!(
-        "<h2 class=doubtful>Could not be run to its end: {}</h2>\n",
+        "<h2 class=doubtful>The run could not be completed: {}</h2>\n",
         escape(reason)
     )
 }
 
-fn faults(verdict: &Verdict) -> String {
-    let rows: String = verdict
-        .struck
+fn render_faults(result: &RunResult) -> String {
+    let rows: String = result
+        .faults
         .iter()
-        .map(|struck| {
-            let (from, to) = (seconds(struck.from), seconds(struck.to));
-            // After the last one it is looked when each node is back, and not for how long nothing was written.
-            let gap = if struck.gap.is_zero() {
+        .map(|fault| {
+            let (from, to) = (format_seconds(fault.from), format_seconds(fault.to));
+            // After the last fault, the recovery time is measured instead of the write gap.
+            let gap = if fault.write_gap.is_zero() {
                 "not measured".to_owned()
             } else {
-                seconds(struck.gap)
+                format_seconds(fault.write_gap)
             };
-            format!("<tr><td>{from}<td>{to}<td>{}<td>{gap}\n", names(&struck.nodes))
+            format!("<tr><td>{from}<td>{to}<td>{}<td>{gap}\n", node_names(&fault.nodes))
         })
         .collect();
     format!(
@@ -101,51 +99,56 @@ fn faults(verdict: &Verdict) -> String {
     )
 }
 
-fn back(verdict: &Verdict) -> String {
-    let rows: String = verdict
-        .back
+fn render_recovery(result: &RunResult) -> String {
+    let rows: String = result
+        .recovery_times
         .iter()
-        .map(|(what, took)| format!("<tr><td>{what}<td>{}\n", took.map_or("not at all".to_owned(), seconds)))
+        .map(|(label, elapsed)| {
+            format!(
+                "<tr><td>{label}<td>{}\n",
+                elapsed.map_or("did not recover".to_owned(), format_seconds)
+            )
+        })
         .collect();
-    let levels: String = verdict.levels.iter().map(level).collect();
+    let usage_rows: String = result.resource_usage.iter().map(render_usage_row).collect();
     format!(
-        "<h2>After the last fault</h2><table>{rows}</table>\n<h2>What nodes use</h2><table><tr><th>node<th>memory, \
-         MiB<th>open files<th>log, MiB<th>all else in the data folder, MiB\n{levels}</table>\n"
+        "<h2>Recovery after the last fault</h2><table>{rows}</table>\n<h2>Resource usage</h2><table><tr><th>node\
+        <th>memory, MiB<th>open files<th>log, MiB<th>rest of the data directory, MiB\n{usage_rows}</table>\n"
     )
 }
 
-/// How long sessions of a disabled account went on. Those on nodes that were cut off stand apart: such a node serves what
-/// it last applied.
-fn sessions(verdict: &Verdict) -> String {
-    let mut text = "<h2>Sessions of an account that was disabled</h2>\n".to_owned();
+/// Renders how long the sessions of a disabled account stayed open. Partitioned nodes are listed separately because
+/// they serve their last applied state.
+fn render_sessions(result: &RunResult) -> String {
+    let mut text = "<h2>Sessions of a disabled account</h2>\n".to_owned();
     for (reachable, title) in [
-        (true, "On nodes that the leader reached"),
-        (false, "On nodes that were cut off, which serve what they last applied"),
+        (true, "On nodes that the leader could reach"),
+        (false, "On partitioned nodes, which serve their last applied state"),
     ] {
-        let of_kind = verdict.sessions.iter().filter(|one| one.reachable == reachable);
-        let rows = of_kind.map(|session| {
-            let until = seconds(session.moved_until);
-            let until = if session.ended {
-                until
+        let matching = result.sessions.iter().filter(|session| session.reachable == reachable);
+        let rows = matching.map(|session| {
+            let open_for = format_seconds(session.open_for);
+            let open_for = if session.ended {
+                open_for
             } else {
-                format!("still after {until}")
+                format!("still open after {open_for}")
             };
-            vec![session.node.clone(), session.course(), until]
+            vec![session.node.clone(), session.description(), open_for]
         });
         let rows: Vec<_> = rows.collect();
         if !rows.is_empty() {
             text += &format!(
                 "<h3>{title}</h3>\n{}",
-                html::table(&["node", "way", "moved bytes"], rows)
+                html::table(&["node", "transfer", "open for"], rows)
             );
         }
     }
     text
 }
 
-/// What a node used before the load, and after it.
-fn level((node, before, after): &(String, Used, Used)) -> String {
-    let mebibytes = |one: u64, other: u64| format!("{} → {}", one >> 20, other >> 20);
+/// Renders a table row with a node's resource usage before and after the load.
+fn render_usage_row((node, before, after): &(String, ResourceUsage, ResourceUsage)) -> String {
+    let mebibytes = |before: u64, after: u64| format!("{} → {}", before >> 20, after >> 20);
     format!(
         "<tr><td>{node}<td>{}<td>{} → {}<td>{}<td>{}\n",
         mebibytes(before.memory_bytes, after.memory_bytes),
@@ -162,54 +165,54 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::invariants::Broken;
-    use crate::invariants::revoked::Session;
+    use crate::invariants::Violation;
+    use crate::invariants::revoked::RevokedSession;
     use crate::live::Nemesis;
-    use crate::live::faults::fault_loop::Struck;
+    use crate::live::faults::fault_loop::FaultRecord;
 
-    fn shown(verdict: &Verdict) -> String {
-        let asked = Asked {
+    fn render(result: &RunResult) -> String {
+        let options = RunOptions {
             nemesis: Nemesis::PartitionLeader,
             seed: 1,
-            lasts: Duration::from_secs(1),
+            duration: Duration::from_secs(1),
             nodes: 3,
             loopback: false,
             program: PathBuf::new(),
             folder: PathBuf::new(),
         };
-        page(&asked, verdict)
+        page(&options, result)
     }
 
     #[test]
-    fn what_was_not_judged_is_shown_and_not_called_kept() {
-        let late = || vec![Broken::new("revoked", "late".to_owned())];
-        let mut verdict = Verdict::default();
-        assert!(shown(&verdict).contains("<span class=kept>promises kept"));
-        verdict.doubtful = late();
-        let page = shown(&verdict);
-        assert!(page.contains("<span class=doubtful>promises not all judged"), "{page}");
+    fn inconclusive_run_is_not_shown_as_passed() {
+        let late = || vec![Violation::new("revoked", "late".to_owned())];
+        let mut result = RunResult::default();
+        assert!(render(&result).contains("<span class=kept>invariants passed"));
+        result.inconclusive = late();
+        let page = render(&result);
+        assert!(page.contains("<span class=doubtful>invariants inconclusive"), "{page}");
         assert!(page.contains("revoked: late"), "{page}");
-        verdict.not_run = Some("no strace".to_owned());
-        let page = shown(&verdict);
-        assert!(page.contains("<span class=doubtful>promises not judged"), "{page}");
-        assert!(page.contains("to its end: no strace"), "{page}");
-        verdict.broken = late();
-        assert!(shown(&verdict).contains("<span class=broken>promises broken"));
+        result.not_run = Some("no strace".to_owned());
+        let page = render(&result);
+        assert!(page.contains("<span class=doubtful>invariants not checked"), "{page}");
+        assert!(page.contains("could not be completed: no strace"), "{page}");
+        result.violations = late();
+        assert!(render(&result).contains("<span class=broken>invariants violated"));
     }
 
     #[test]
-    fn a_gap_that_was_not_measured_is_not_shown_as_none() {
-        let struck = |millis| Struck {
+    fn unmeasured_gap_is_not_shown_as_zero() {
+        let fault = |millis| FaultRecord {
             from: Duration::from_secs(3),
             to: Duration::from_secs(5),
             nodes: vec![1],
-            down: Vec::new(),
-            gap: Duration::from_millis(millis),
-            met: None,
+            downtimes: Vec::new(),
+            write_gap: Duration::from_millis(millis),
+            link_hits: None,
         };
-        let page = shown(&Verdict {
-            struck: vec![struck(1_200), struck(0)],
-            ..Verdict::default()
+        let page = render(&RunResult {
+            faults: vec![fault(1_200), fault(0)],
+            ..RunResult::default()
         });
         for text in ["<td>n2<td>1.20 s", "<td>n2<td>not measured"] {
             assert!(page.contains(text), "{text}: {page}");
@@ -217,24 +220,24 @@ mod tests {
     }
 
     #[test]
-    fn sessions_on_nodes_that_were_cut_off_stand_apart() {
-        let session = |node: &str, reachable| Session {
+    fn lists_sessions_on_partitioned_nodes_separately() {
+        let session = |node: &str, reachable| RevokedSession {
             node: node.to_owned(),
-            way: "SFTP",
-            up: reachable,
-            moved_until: Duration::from_secs(5),
+            protocol: "SFTP",
+            is_upload: reachable,
+            open_for: Duration::from_secs(5),
             ended: reachable,
             reachable,
         };
         let sessions = vec![session("n1", false), session("n2", true)];
-        let page = shown(&Verdict {
+        let page = render(&RunResult {
             sessions,
-            ..Verdict::default()
+            ..RunResult::default()
         });
-        let (reached, cut_off) = page.split_once("On nodes that were cut off").unwrap_or_default();
-        assert!(reached.contains("<td>n2<td>up by SFTP<td>5.00 s"), "{page}");
+        let (reached, partitioned) = page.split_once("On partitioned nodes").unwrap_or_default();
+        assert!(reached.contains("<td>n2<td>upload via SFTP<td>5.00 s"), "{page}");
         assert!(
-            cut_off.contains("<td>n1<td>down by SFTP<td>still after 5.00 s"),
+            partitioned.contains("<td>n1<td>download via SFTP<td>still open after 5.00 s"),
             "{page}"
         );
     }

@@ -1,6 +1,5 @@
-//! What nodes and the storage use and keep: memory, handles, disk, journals. Measured where no load runs.
-//!
-//! How much is too much is left to the invariant.
+//! Measures memory, file handles and disk usage of the nodes and the storage, and reads the journals. The measurements
+//! are taken while there is no load.
 
 use std::fs::DirEntry;
 use std::os::unix::fs::MetadataExt;
@@ -8,82 +7,82 @@ use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use super::cluster::Cluster;
-use super::limits::{LEFT_OVER_MAX, WATCH_EVERY};
-use crate::invariants::no_leaks::{Staged, Used, check_storage};
+use super::limits::{LEFTOVER_TIMEOUT, POLL_INTERVAL};
+use crate::invariants::no_leaks::{ResourceUsage, StagedUploads, check_storage};
 
-/// Where the storage keeps uploads that are not finished.
-const STAGING: &str = ".argosy-staging";
-/// How the name of a staged file begins whose upload is made in steps; no folder has these hashes.
-const STEPS: &str = "00000000000000000000000000000001";
-/// Ends of names of files that are not finished.
-const UNFINISHED: [&str; 4] = ["part", "tmp", "new", "partial"];
+/// Directory in the storage that contains the staged uploads.
+const STAGING_DIR: &str = ".argosy-staging";
+/// File name prefix of a staged resumable upload. No real folder has these hashes.
+const RESUMABLE_PREFIX: &str = "00000000000000000000000000000001";
+/// File extensions of unfinished files.
+const UNFINISHED_EXTENSIONS: [&str; 4] = ["part", "tmp", "new", "partial"];
 
-/// What each node uses now. What is being finished just now is waited for.
-pub fn used(cluster: &Cluster) -> Vec<Used> {
-    let until = Instant::now() + LEFT_OVER_MAX;
+/// Returns the current resource usage of each node, after waiting for unfinished files to be completed.
+pub fn measure_nodes(cluster: &Cluster) -> Vec<ResourceUsage> {
+    let deadline = Instant::now() + LEFTOVER_TIMEOUT;
     loop {
-        let used: Vec<Used> = cluster
+        let usage: Vec<ResourceUsage> = cluster
             .nodes
             .iter()
-            .map(|node| used_by(node.pid().unwrap_or(0), &node.data))
+            .map(|node| measure_node(node.pid().unwrap_or(0), &node.data))
             .collect();
-        if used.iter().all(|used| used.unfinished.is_empty()) || Instant::now() > until {
-            return used;
+        if usage.iter().all(|usage| usage.unfinished.is_empty()) || Instant::now() > deadline {
+            return usage;
         }
-        std::thread::sleep(WATCH_EVERY);
+        std::thread::sleep(POLL_INTERVAL);
     }
 }
 
-fn used_by(pid: u32, data: &Path) -> Used {
+fn measure_node(pid: u32, data: &Path) -> ResourceUsage {
     let status = std::fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
     let memory = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));
     let kib = memory.and_then(|text| text.split_whitespace().next()?.parse::<u64>().ok());
     let handles = std::fs::read_dir(format!("/proc/{pid}/fd")).map_or(0, Iterator::count);
-    let mut used = Used {
+    let mut usage = ResourceUsage {
         memory_bytes: kib.unwrap_or(0) * 1024,
         handles: handles as u64,
-        ..Used::default()
+        ..ResourceUsage::default()
     };
-    count(data, data, &mut used);
-    used
+    add_disk_usage(data, data, &mut usage);
+    usage
 }
 
-fn count(root: &Path, folder: &Path, used: &mut Used) {
-    // A folder that goes away meanwhile holds nothing.
+fn add_disk_usage(root: &Path, folder: &Path, usage: &mut ResourceUsage) {
+    // A directory that is deleted concurrently counts as empty.
     for entry in std::fs::read_dir(folder).into_iter().flatten().flatten() {
         let path = entry.path();
         let Ok(metadata) = entry.metadata() else { continue };
         if metadata.is_dir() {
-            count(root, &path, used);
+            add_disk_usage(root, &path, usage);
             continue;
         }
-        let within = path.strip_prefix(root).unwrap_or(&path);
+        let relative_path = path.strip_prefix(root).unwrap_or(&path);
         let bytes = metadata.blocks() * 512;
-        match is_log(within) {
-            true => used.log_bytes += bytes,
-            false => used.other_bytes += bytes,
+        match is_log(relative_path) {
+            true => usage.log_bytes += bytes,
+            false => usage.other_bytes += bytes,
         }
-        if is_unfinished(within) {
-            used.unfinished.push(within.display().to_string());
+        if is_unfinished(relative_path) {
+            usage.unfinished.push(relative_path.display().to_string());
         }
     }
 }
 
-fn is_log(within: &Path) -> bool {
-    within.starts_with("cluster/log") || within.starts_with("cluster/reserve")
+fn is_log(relative_path: &Path) -> bool {
+    relative_path.starts_with("cluster/log") || relative_path.starts_with("cluster/reserve")
 }
 
-fn is_unfinished(within: &Path) -> bool {
-    let end = within.extension().and_then(|end| end.to_str());
-    end.is_some_and(|end| UNFINISHED.contains(&end))
+fn is_unfinished(relative_path: &Path) -> bool {
+    let extension = relative_path.extension().and_then(|extension| extension.to_str());
+    extension.is_some_and(|extension| UNFINISHED_EXTENSIONS.contains(&extension))
 }
 
-/// The lines of a node's journal, as `recorded` judges them.
-pub fn journal(data: &Path) -> Vec<(Option<u64>, bool)> {
+/// Reads a node's journal in the form that `journal_complete::check` expects.
+pub fn read_journal(data: &Path) -> Vec<(Option<u64>, bool)> {
     let entries = std::fs::read_dir(data.join("events")).into_iter().flatten().flatten();
     let mut files: Vec<_> = entries.map(|entry| entry.path()).collect();
     files.sort();
-    let mut found = Vec::new();
+    let mut parsed = Vec::new();
     for file in files {
         let text = std::fs::read(&file).unwrap_or_default();
         let mut lines = text
@@ -91,88 +90,91 @@ pub fn journal(data: &Path) -> Vec<(Option<u64>, bool)> {
             .filter(|line| !line.is_empty())
             .peekable();
         while let Some(line) = lines.next() {
-            found.push((number_of(line), lines.peek().is_none()));
+            parsed.push((sequence_number(line), lines.peek().is_none()));
         }
     }
-    found
+    parsed
 }
 
-fn number_of(line: &[u8]) -> Option<u64> {
+fn sequence_number(line: &[u8]) -> Option<u64> {
     let value: serde_json::Value = serde_json::from_slice(line).ok()?;
     value["id"].as_str()?.rsplit('-').next()?.parse().ok()
 }
 
-/// What the storage keeps besides finished files. So many uploads `failed`. What is let go just now is waited for.
-pub fn staged(cluster: &Cluster, failed: u64) -> Staged {
+/// Counts the staged uploads on the storage, after waiting for uploads that are still being released. `failed` is the
+/// number of failed uploads.
+pub fn measure_staged(cluster: &Cluster, failed: u64) -> StagedUploads {
     let status = cluster.status(0).unwrap_or_default();
     let nodes = status["nodes"].as_array().cloned().unwrap_or_default();
     let members: Vec<u64> = nodes.iter().filter_map(|node| node["id"].as_u64()).collect();
-    let folder = staging(cluster);
-    let until = Instant::now() + LEFT_OVER_MAX;
+    let folder = staging_dir(cluster);
+    let deadline = Instant::now() + LEFTOVER_TIMEOUT;
     loop {
-        let staged = staged_in(&folder, &members, failed);
-        if check_storage(staged).is_none() || Instant::now() > until {
+        let staged = count_staged(&folder, &members, failed);
+        if check_storage(staged).is_none() || Instant::now() > deadline {
             return staged;
         }
-        std::thread::sleep(WATCH_EVERY);
+        std::thread::sleep(POLL_INTERVAL);
     }
 }
 
-fn staging(cluster: &Cluster) -> PathBuf {
-    cluster.folder.join("files").join(STAGING)
+fn staging_dir(cluster: &Cluster) -> PathBuf {
+    cluster.folder.join("files").join(STAGING_DIR)
 }
 
-/// Whether an upload to this name is open on some node, and bytes of it have come.
-pub fn has_begun(cluster: &Cluster, name: &str) -> bool {
-    begun_in(&staging(cluster), name)
+/// Returns `true` if an upload to `name` is open on any node and has received data.
+pub fn upload_has_started(cluster: &Cluster, name: &str) -> bool {
+    upload_started_in(&staging_dir(cluster), name)
 }
 
-fn begun_in(folder: &Path, name: &str) -> bool {
-    let end = format!("-a-{name}");
-    let mut files = files_in(folder).filter(|file| file.file_name().to_string_lossy().ends_with(&end));
-    files.any(|file| file.metadata().is_ok_and(|found| found.len() > 0))
+fn upload_started_in(folder: &Path, name: &str) -> bool {
+    let suffix = format!("-a-{name}");
+    let mut files = staged_files(folder).filter(|file| file.file_name().to_string_lossy().ends_with(&suffix));
+    files.any(|file| file.metadata().is_ok_and(|metadata| metadata.len() > 0))
 }
 
-/// What lies in the staging folder: each account has a folder of its own there.
-fn files_in(folder: &Path) -> impl Iterator<Item = DirEntry> {
+/// Iterates over the staged files. The staging directory has one subdirectory per account.
+fn staged_files(folder: &Path) -> impl Iterator<Item = DirEntry> {
     let accounts = std::fs::read_dir(folder).into_iter().flatten().flatten();
     accounts.flat_map(|account| std::fs::read_dir(account.path()).into_iter().flatten().flatten())
 }
 
-fn staged_in(folder: &Path, members: &[u64], failed: u64) -> Staged {
-    let mut staged = Staged {
+fn count_staged(folder: &Path, members: &[u64], failed: u64) -> StagedUploads {
+    let mut staged = StagedUploads {
         failed,
-        ..Staged::default()
+        ..StagedUploads::default()
     };
-    for file in files_in(folder) {
-        match of_name(&file.file_name().to_string_lossy()) {
-            Found::Open(node) if members.contains(&node) => staged.open += 1,
-            Found::Open(_) | Found::Kept => staged.kept += 1,
-            Found::BytesOfSteps => {}
+    for file in staged_files(folder) {
+        match classify(&file.file_name().to_string_lossy()) {
+            StagedFileKind::Open(node) if members.contains(&node) => staged.open += 1,
+            StagedFileKind::Open(_) | StagedFileKind::Retained => staged.retained += 1,
+            StagedFileKind::ResumableData => {}
         }
     }
     staged
 }
 
-/// What a name in the staging folder stands for.
+/// Kind of a file in the staging directory.
 #[derive(Debug, PartialEq, Eq)]
-enum Found {
-    /// An upload that this node holds open.
+enum StagedFileKind {
+    /// Upload that is open on the node with this ID.
     Open(u64),
-    /// One that is kept to be resumed: by its file, or, where it is made in steps, by its record `upload-ID`.
-    Kept,
-    /// The bytes that are kept of an upload in steps, which its record counts already.
-    BytesOfSteps,
+    /// Partial upload retained for resumption: its data file or, for a resumable upload, its `upload-ID` record.
+    Retained,
+    /// Retained data of a resumable upload, which is already counted through its record.
+    ResumableData,
 }
 
-fn of_name(name: &str) -> Found {
+fn classify(name: &str) -> StagedFileKind {
     let mut parts = name.split('-');
     let (target, node, state) = (parts.next(), parts.nth(1), parts.nth(1));
     let node = node.and_then(|node| u64::from_str_radix(node, 16).ok());
     match (node, state) {
-        (Some(node), Some("a")) => Found::Open(node),
-        (Some(_), Some("k")) if target.is_some_and(|target| target.starts_with(STEPS)) => Found::BytesOfSteps,
-        _ => Found::Kept,
+        (Some(node), Some("a")) => StagedFileKind::Open(node),
+        (Some(_), Some("k")) if target.is_some_and(|target| target.starts_with(RESUMABLE_PREFIX)) => {
+            StagedFileKind::ResumableData
+        }
+        _ => StagedFileKind::Retained,
     }
 }
 
@@ -181,7 +183,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_tell_what_a_file_is_for() {
+    fn classifies_log_and_unfinished_files() {
         for (name, log, unfinished) in [
             ("cluster/log/r-000.wal", true, false),
             ("cluster/reserve", true, false),
@@ -196,10 +198,10 @@ mod tests {
         }
     }
 
-    /// A staged file's name: for a target in a real folder, or for an upload in steps.
-    fn staged_name(steps: bool, state: &str) -> String {
-        let folder = if steps {
-            STEPS
+    /// Builds the name of a staged file, either for a target in a real folder or for a resumable upload.
+    fn staged_name(resumable: bool, state: &str) -> String {
+        let folder = if resumable {
+            RESUMABLE_PREFIX
         } else {
             "00000000000000aa00000000000000bb"
         };
@@ -208,20 +210,20 @@ mod tests {
     }
 
     #[test]
-    fn a_staged_upload_names_who_holds_it() {
+    fn staged_name_gives_owner_and_state() {
         for (name, expected) in [
-            (staged_name(false, "a"), Found::Open(11)),
-            (staged_name(false, "k"), Found::Kept),
-            (staged_name(true, "a"), Found::Open(11)),
-            (staged_name(true, "k"), Found::BytesOfSteps),
-            (format!("upload-{}", "2".repeat(32)), Found::Kept),
+            (staged_name(false, "a"), StagedFileKind::Open(11)),
+            (staged_name(false, "k"), StagedFileKind::Retained),
+            (staged_name(true, "a"), StagedFileKind::Open(11)),
+            (staged_name(true, "k"), StagedFileKind::ResumableData),
+            (format!("upload-{}", "2".repeat(32)), StagedFileKind::Retained),
         ] {
-            assert_eq!(of_name(&name), expected, "{name}");
+            assert_eq!(classify(&name), expected, "{name}");
         }
     }
 
     #[test]
-    fn uploads_are_found_in_the_folders_of_their_accounts() {
+    fn finds_uploads_in_account_directories() {
         let folder = std::env::temp_dir().join(format!("argosy-chaos-staged-{}", std::process::id()));
         let account = folder.join("0123456789abcdef");
         std::fs::create_dir_all(&account).unwrap();
@@ -234,15 +236,21 @@ mod tests {
         ] {
             std::fs::write(account.join(name), "").unwrap();
         }
-        let (of_member, of_others) = (staged_in(&folder, &[11], 5), staged_in(&folder, &[12], 5));
-        assert!(!begun_in(&folder, "some-name"), "no byte has come");
+        let (as_member, as_non_member) = (count_staged(&folder, &[11], 5), count_staged(&folder, &[12], 5));
+        assert!(
+            !upload_started_in(&folder, "some-name"),
+            "an empty upload must not count as started"
+        );
         std::fs::write(account.join(staged_name(false, "k")), "kept").unwrap();
-        assert!(!begun_in(&folder, "some-name"), "it is not open any more");
+        assert!(
+            !upload_started_in(&folder, "some-name"),
+            "a closed upload must not count as started"
+        );
         std::fs::write(account.join(staged_name(false, "a")), "open").unwrap();
-        assert!(begun_in(&folder, "some-name"));
-        assert!(!begun_in(&folder, "other-name"));
+        assert!(upload_started_in(&folder, "some-name"));
+        assert!(!upload_started_in(&folder, "other-name"));
         std::fs::remove_dir_all(&folder).unwrap();
-        assert_eq!((of_member.open, of_member.kept, of_member.failed), (1, 2, 5));
-        assert_eq!((of_others.open, of_others.kept), (0, 3));
+        assert_eq!((as_member.open, as_member.retained, as_member.failed), (1, 2, 5));
+        assert_eq!((as_non_member.open, as_non_member.retained), (0, 3));
     }
 }

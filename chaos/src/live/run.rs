@@ -1,4 +1,5 @@
-//! One run against a real cluster: load, a nemesis again and again, then everything well again, then the verdict.
+//! One run against a real cluster: applies load, injects a fault repeatedly, lets the cluster recover and checks the
+//! invariants.
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -7,295 +8,312 @@ use std::time::Duration;
 use argosy_cluster::sim::HarnessError;
 use parking_lot::Mutex;
 
-use super::check::Scene;
-use super::cluster::{ACCOUNT, Cluster, Plan};
-use super::faults::fault_loop::{self, Faults, Struck};
+use super::check::CheckContext;
+use super::cluster::{ACCOUNT, Cluster, ClusterOptions};
+use super::faults::fault_loop::{self, FaultLoopResult, FaultRecord};
 use super::faults::nemesis::Nemesis;
-use super::limits::REVOKED_MAX;
-use super::monitor::{self, Machine, Watched};
-use super::recovery::Took;
-use super::workload::files::{Files, Transfers};
-use super::workload::load::Desk;
-use super::workload::revoke::{self, Leaver};
+use super::limits::MAX_REVOCATION_DELAY;
+use super::monitor::{self, HostLoad, NodeObservations};
+use super::recovery::RecoveryTime;
+use super::workload::files::{FileWorkload, TransferCounts};
+use super::workload::load::LoadContext;
+use super::workload::revoke::{self, RevocationTarget};
 use super::{report, resource_usage};
-use crate::Word;
-use crate::invariants::{Broken, no_leaks, revoked};
+use crate::RunVerdict;
+use crate::invariants::{Violation, no_leaks, revoked};
 use crate::oracle::{Operation, Outcome};
 
-/// The account that is disabled once the faults are over.
-const LEAVER: &str = "leaver";
-/// The promises about time: a busy machine proves nothing about them.
-const TIMED: [&str; 4] = ["back-again", "logins-go-on", "revoked", "no-needless-election"];
+/// Account that is disabled after the faults have ended.
+const REVOKED_ACCOUNT: &str = "leaver";
+/// Invariants that depend on timing and are inconclusive on a busy host.
+const TIMING_INVARIANTS: [&str; 4] = ["back-again", "logins-go-on", "revoked", "no-needless-election"];
 
-/// What to run.
+/// Options of a live run.
 #[derive(Debug, Clone)]
-pub struct Asked {
-    /// The fault.
+pub struct RunOptions {
+    /// Fault to inject.
     pub nemesis: Nemesis,
-    /// Derives the choices; a real cluster takes its own time all the same.
+    /// Seed for the random choices. The timing of a real cluster still varies between runs.
     pub seed: u64,
-    /// How long the load and the faults go on.
-    pub lasts: Duration,
-    /// How many nodes.
+    /// Duration of the load and the faults.
+    pub duration: Duration,
+    /// Number of nodes.
     pub nodes: usize,
-    /// Loopback addresses behind proxies, even where namespaces are allowed.
+    /// Use loopback addresses behind proxies even if network namespaces are available.
     pub loopback: bool,
-    /// The program under test.
+    /// Path of the binary under test.
     pub program: PathBuf,
-    /// Where everything goes; the report too.
+    /// Working directory, which also receives the report.
     pub folder: PathBuf,
 }
 
-/// What a run showed.
+/// Results of a live run.
 #[derive(Debug, Default)]
-pub struct Verdict {
-    /// Every operation.
+pub struct RunResult {
+    /// All admin API operations.
     pub operations: Vec<Operation>,
-    /// Every fault.
-    pub struck: Vec<Struck>,
-    /// Who led: when, and which node.
+    /// All injected faults.
+    pub faults: Vec<FaultRecord>,
+    /// Time and node index of each leader change.
     pub leaders: Vec<(Duration, usize)>,
-    /// How transfers went.
-    pub files: Transfers,
-    /// Logins that came in, and that did not.
+    /// File transfer counters.
+    pub files: TransferCounts,
+    /// Numbers of successful and failed logins.
     pub logins: (u64, u64),
-    /// Sessions of an account that was disabled.
-    pub sessions: Vec<revoked::Session>,
-    /// How long each node took to be back after the last fault, for each way to serve.
-    pub back: Vec<Took>,
-    /// What each node used before the load and after it.
-    pub levels: Vec<(String, no_leaks::Used, no_leaks::Used)>,
-    /// What is broken.
-    pub broken: Vec<Broken>,
-    /// What could not be judged, and why.
-    pub doubtful: Vec<Broken>,
-    /// Why it could not be run to its end, or shows nothing, if so.
+    /// Sessions of disabled accounts.
+    pub sessions: Vec<revoked::RevokedSession>,
+    /// Recovery time of each service on each node after the last fault.
+    pub recovery_times: Vec<RecoveryTime>,
+    /// Resource usage of each node before and after the load.
+    pub resource_usage: Vec<(String, no_leaks::ResourceUsage, no_leaks::ResourceUsage)>,
+    /// Invariant violations.
+    pub violations: Vec<Violation>,
+    /// Checks that could not be decided, each with the reason.
+    pub inconclusive: Vec<Violation>,
+    /// Reason why the run could not be completed or proves nothing, if any.
     pub not_run: Option<String>,
-    /// What the machine let the run have.
-    pub machine: Machine,
-    /// How long it took.
-    pub lasted: Duration,
+    /// CPU contention on the host.
+    pub host_load: HostLoad,
+    /// Actual duration of the run.
+    pub duration: Duration,
 }
 
-impl Verdict {
-    /// Takes out of what is broken what this machine cannot judge.
-    fn doubt(&mut self, watched: &Watched) {
-        if !self.machine.is_quiet() {
-            let all = std::mem::take(&mut self.broken).into_iter();
-            let (timed, broken): (Vec<_>, Vec<_>) = all.partition(|one| TIMED.contains(&one.invariant));
-            self.broken = broken;
-            self.doubtful.extend(timed.into_iter().map(|one| Broken {
-                what: format!("{}, on a busy machine", one.what),
-                ..one
+impl RunResult {
+    /// Reclassifies timing violations as inconclusive if the host was busy, and records nodes that were stopped
+    /// externally.
+    fn account_for_interference(&mut self, observations: &NodeObservations) {
+        if !self.host_load.is_quiet() {
+            let all = std::mem::take(&mut self.violations).into_iter();
+            let (timed, violations): (Vec<_>, Vec<_>) =
+                all.partition(|violation| TIMING_INVARIANTS.contains(&violation.invariant));
+            self.violations = violations;
+            self.inconclusive.extend(timed.into_iter().map(|violation| Violation {
+                message: format!("{}, on a busy machine", violation.message),
+                ..violation
             }));
         }
-        for (node, at) in &watched.stopped {
+        for (node, at) in &observations.stopped {
             let at = at.as_secs_f64();
-            let what = format!("{node} was stopped by a signal at {at:.1} s, not by this run");
-            self.doubtful.push(Broken::new("goes-on", what));
+            let message = format!("{node} was stopped at {at:.1} s by a signal from outside the harness");
+            self.inconclusive.push(Violation::new("goes-on", message));
         }
     }
 
-    /// How far the promises were kept.
-    pub fn word(&self) -> Word {
-        match Word::of(&self.broken, &self.doubtful) {
-            Word::Broken => Word::Broken,
-            _ if self.not_run.is_some() => Word::NotRun,
-            word => word,
+    /// Returns the overall verdict.
+    pub fn verdict(&self) -> RunVerdict {
+        match RunVerdict::from_findings(&self.violations, &self.inconclusive) {
+            RunVerdict::Violated => RunVerdict::Violated,
+            _ if self.not_run.is_some() => RunVerdict::NotRun,
+            verdict => verdict,
         }
     }
 
-    /// The longest time without an acknowledged write in each fault, in order; the last fault has none.
-    pub fn gaps(&self) -> Vec<Duration> {
-        let gaps = self.struck.iter().map(|struck| struck.gap);
+    /// Returns the longest time without an acknowledged write for each fault, sorted. It is not measured for the last
+    /// fault.
+    pub fn write_gaps(&self) -> Vec<Duration> {
+        let gaps = self.faults.iter().map(|fault| fault.write_gap);
         let mut gaps: Vec<Duration> = gaps.filter(|gap| !gap.is_zero()).collect();
         gaps.sort_unstable();
         gaps
     }
 
-    fn count(&self, of: fn(&Outcome) -> bool) -> u64 {
-        self.operations.iter().filter(|one| of(&one.outcome)).count() as u64
+    fn count(&self, predicate: fn(&Outcome) -> bool) -> u64 {
+        self.operations
+            .iter()
+            .filter(|operation| predicate(&operation.outcome))
+            .count() as u64
     }
 
-    /// Writes that were acknowledged.
+    /// Returns the number of acknowledged writes.
     pub fn acknowledged(&self) -> u64 {
         self.count(|outcome| matches!(outcome, Outcome::Written { .. }))
     }
 
-    /// How often something acknowledged was gone or not whole.
+    /// Returns the number of violations that mean acknowledged data was lost or corrupt.
     pub fn lost(&self) -> u64 {
-        let lost = |one: &&Broken| ["acknowledged", "whole-files"].contains(&one.invariant);
-        self.broken.iter().filter(lost).count() as u64
+        let lost = |violation: &&Violation| ["acknowledged", "whole-files"].contains(&violation.invariant);
+        self.violations.iter().filter(lost).count() as u64
     }
 
-    /// The figures in one line.
+    /// Returns a one-line summary.
     pub fn summary(&self) -> String {
-        let [half, worst] = half_and_worst(&self.gaps()).map(|gap| gap.as_secs_f64());
+        let [median, max] = median_and_max(&self.write_gaps()).map(|gap| gap.as_secs_f64());
         format!(
-            "  {} operations, {} writes acknowledged, {} unknown, {} refused; {} uploads acknowledged, {} failed, {} not \
-             read back; {} logins, {} failed; {} faults, longest write gap {half:.2} s median, {worst:.2} s worst; the machine \
-             stood still for up to {:.2} s, and other work had up to {} % of it; {} promises broken, {} not judged",
+            "  {} operations, {} writes acknowledged, {} unknown, {} rejected; {} uploads acknowledged, {} failed, {} not \
+            read back; {} logins, {} failed; {} faults, write gap {median:.2} s median, {max:.2} s max; longest host \
+            stall {:.2} s, other processes used up to {} % CPU; {} violations, {} inconclusive",
             self.operations.len(),
             self.acknowledged(),
             self.count(|outcome| matches!(outcome, Outcome::Unknown(_))),
             self.count(|outcome| matches!(outcome, Outcome::Failed(_))),
             self.files.acknowledged,
             self.files.failed,
-            self.files.unread,
+            self.files.failed_downloads,
             self.logins.0,
             self.logins.1,
-            self.struck.len(),
-            self.machine.stalled.as_secs_f64(),
-            self.machine.others,
-            self.broken.len(),
-            self.doubtful.len(),
+            self.faults.len(),
+            self.host_load.longest_stall.as_secs_f64(),
+            self.host_load.other_cpu_percent,
+            self.violations.len(),
+            self.inconclusive.len(),
         )
     }
 }
 
-/// The median and the worst of durations that are in order.
-pub fn half_and_worst(sorted: &[Duration]) -> [Duration; 2] {
-    let at = |at: usize| sorted.get(at).copied().unwrap_or_default();
+/// Returns the median and the maximum of a sorted list of durations.
+pub fn median_and_max(sorted: &[Duration]) -> [Duration; 2] {
+    let at = |index: usize| sorted.get(index).copied().unwrap_or_default();
     [at(sorted.len() / 2), at(sorted.len().saturating_sub(1))]
 }
 
-/// Runs it, and writes the report.
+/// Executes a run and writes its report.
 ///
 /// # Errors
-/// What kept it from beginning; a broken promise is in the verdict, and what kept it from going on.
-pub fn run(asked: &Asked) -> Result<Verdict, HarnessError> {
-    let cluster = Cluster::start(&Plan {
-        program: &asked.program,
-        folder: &asked.folder,
-        nodes: asked.nodes,
-        loopback: asked.loopback || asked.nemesis.needs_proxies(),
-        disks: asked.nemesis.needs_disks(),
-        clocks: asked.nemesis.needs_clocks(),
+/// Fails if the run cannot be started or the report cannot be written. Violations and errors that abort the run later
+/// are part of the result.
+pub fn run(options: &RunOptions) -> Result<RunResult, HarnessError> {
+    let cluster = Cluster::start(&ClusterOptions {
+        program: &options.program,
+        folder: &options.folder,
+        nodes: options.nodes,
+        loopback: options.loopback || options.nemesis.needs_proxies(),
+        disks: options.nemesis.needs_disks(),
+        clocks: options.nemesis.needs_clocks(),
     })?;
-    let apis = (0..asked.nodes).map(|at| cluster.api(at)).collect::<Result<_, _>>()?;
-    let addresses = (0..asked.nodes).map(|at| cluster.net.address(at)).collect();
-    let files = Files::new(addresses, asked.folder.clone(), cluster.key_file());
-    let desk = Desk::new(apis);
-    let home = asked.folder.join("files").join(ACCOUNT);
-    let before = resource_usage::used(&cluster);
-    let mut verdict = Verdict::default();
-    let (faults, mut watched) = under_load(asked, &cluster, (&desk, &files), &home, &mut verdict);
-    (verdict.struck, verdict.back) = (faults.struck, faults.back);
-    verdict.broken.extend(faults.broken);
-    (verdict.sessions, verdict.not_run) = (faults.sessions, faults.not_run);
-    let scene = Scene {
-        asked,
+    let apis = (0..options.nodes)
+        .map(|index| cluster.api(index))
+        .collect::<Result<_, _>>()?;
+    let addresses = (0..options.nodes).map(|index| cluster.net.address(index)).collect();
+    let files = FileWorkload::new(addresses, options.folder.clone(), cluster.key_file());
+    let load = LoadContext::new(apis);
+    let home = options.folder.join("files").join(ACCOUNT);
+    let baseline = resource_usage::measure_nodes(&cluster);
+    let mut result = RunResult::default();
+    let (faults, mut observations) = run_under_load(options, &cluster, (&load, &files), &home, &mut result);
+    (result.faults, result.recovery_times) = (faults.records, faults.recovery_times);
+    result.violations.extend(faults.violations);
+    (result.sessions, result.not_run) = (faults.sessions, faults.not_run);
+    let context = CheckContext {
+        options,
         cluster: &cluster,
-        desk: &desk,
+        load: &load,
         files: &files,
         home: &home,
-        before: &before,
+        baseline: &baseline,
     };
-    if verdict.not_run.is_none() {
-        scene.settle(&mut verdict);
-        disable(&scene, &mut verdict);
+    if result.not_run.is_none() {
+        context.settle(&mut result);
+        check_revocation(&context, &mut result);
     }
-    verdict.broken.extend(revoked::check(&verdict.sessions, REVOKED_MAX));
-    scene.judge(&mut verdict);
-    verdict.broken.append(&mut watched.broken);
-    verdict.leaders.append(&mut watched.led);
-    verdict.doubt(&watched);
-    // Calls did fail on threads of the storage: that they were an upload's is not certain.
-    if asked.nemesis == Nemesis::EioFiles && verdict.files.failed == 0 && verdict.not_run.is_none() {
-        verdict.not_run = Some("no upload met a failing call".to_owned());
+    result
+        .violations
+        .extend(revoked::check(&result.sessions, MAX_REVOCATION_DELAY));
+    context.check_invariants(&mut result);
+    result.violations.append(&mut observations.violations);
+    result.leaders.append(&mut observations.leader_changes);
+    result.account_for_interference(&observations);
+    // System calls did fail on the storage threads, but only a failed upload proves that one of them hit an upload.
+    if options.nemesis == Nemesis::EioFiles && result.files.failed == 0 && result.not_run.is_none() {
+        result.not_run = Some("no upload was affected by a failed system call".to_owned());
     }
-    verdict.lasted = desk.begun.elapsed();
-    report::write(asked, &verdict)?;
-    Ok(verdict)
+    result.duration = load.started.elapsed();
+    report::write(options, &result)?;
+    Ok(result)
 }
 
-/// The faults are over and every node is reached: an account is disabled, and after the bound it comes anew. Whether
-/// the machine is busy counts here too.
-fn disable(scene: &Scene<'_>, verdict: &mut Verdict) {
-    let (over, machine) = (AtomicBool::new(false), Mutex::new(std::mem::take(&mut verdict.machine)));
-    let done: Result<_, HarnessError> = std::thread::scope(|scope| {
-        let _until = Until(&over);
-        scope.spawn(|| monitor::feel(scene.cluster, &over, &machine));
-        let leaver = Leaver::come(scene.cluster, scene.files, LEAVER)?;
-        let sessions = leaver.disable(scene.cluster, 0, |_| true)?;
-        std::thread::sleep(REVOKED_MAX);
-        Ok((sessions, revoke::come_anew(scene.cluster, scene.files, LEAVER)))
+/// Disables an account after the faults have ended and all nodes are reachable, then tries to log in again after the
+/// time limit. The host load is measured during this phase too.
+fn check_revocation(context: &CheckContext<'_>, result: &mut RunResult) {
+    let (stop, host_load) = (
+        AtomicBool::new(false),
+        Mutex::new(std::mem::take(&mut result.host_load)),
+    );
+    let outcome: Result<_, HarnessError> = std::thread::scope(|scope| {
+        let _stop_guard = StopOnDrop(&stop);
+        scope.spawn(|| monitor::monitor_host(context.cluster, &stop, &host_load));
+        let revoked_account = RevocationTarget::start(context.cluster, context.files, REVOKED_ACCOUNT)?;
+        let sessions = revoked_account.disable(context.cluster, 0, |_| true)?;
+        std::thread::sleep(MAX_REVOCATION_DELAY);
+        Ok((
+            sessions,
+            revoke::try_relogin(context.cluster, context.files, REVOKED_ACCOUNT),
+        ))
     });
-    verdict.machine = machine.into_inner();
-    match done {
+    result.host_load = host_load.into_inner();
+    match outcome {
         Ok((sessions, logins)) => {
-            verdict.sessions.extend(sessions);
-            let judged = revoked::check_logins(&logins);
-            verdict.broken.extend(judged.broken);
-            verdict.doubtful.extend(judged.doubtful);
+            result.sessions.extend(sessions);
+            let findings = revoked::check_logins(&logins);
+            result.violations.extend(findings.violations);
+            result.inconclusive.extend(findings.inconclusive);
         }
-        Err(error) => verdict.broken.push(Broken::new(
+        Err(error) => result.violations.push(Violation::new(
             "back-again",
-            format!("an account could not be disabled after the faults: {error}"),
+            format!("failed to disable an account after the faults: {error}"),
         )),
     }
 }
 
-/// Ends what goes on beside it, also where it ends by a panic: the scope waits for all its threads.
-struct Until<'a>(&'a AtomicBool);
+/// Sets the stop flag when dropped, including on panic. Otherwise the scope would wait for its threads forever.
+struct StopOnDrop<'a>(&'a AtomicBool);
 
-impl Drop for Until<'_> {
+impl Drop for StopOnDrop<'_> {
     fn drop(&mut self) {
         self.0.store(true, Ordering::Relaxed);
     }
 }
 
-/// All load, the oracle's eye, and the faults, until the last one is over.
-fn under_load(
-    asked: &Asked,
+/// Runs the workloads, the monitors and the fault loop until the last fault has ended.
+fn run_under_load(
+    options: &RunOptions,
     cluster: &Cluster,
-    (desk, files): (&Desk, &Files),
+    (load, files): (&LoadContext, &FileWorkload),
     home: &Path,
-    verdict: &mut Verdict,
-) -> (Faults, Watched) {
-    let watched = Mutex::new(Watched::default());
-    let machine = Mutex::new(Machine::default());
+    result: &mut RunResult,
+) -> (FaultLoopResult, NodeObservations) {
+    let observations = Mutex::new(NodeObservations::default());
+    let host_load = Mutex::new(HostLoad::default());
     let faults = std::thread::scope(|scope| {
-        let _until = Until(&desk.over);
+        let _stop_guard = StopOnDrop(&load.stop);
         for process in 0..6 {
-            scope.spawn(move || desk.administer(process, asked.seed));
+            scope.spawn(move || load.run_admin_client(process, options.seed));
         }
         for process in 1..=2 {
-            scope.spawn(move || files.transfer(desk, process, asked.seed));
+            scope.spawn(move || files.run_transfers(load, process, options.seed));
         }
-        scope.spawn(|| files.come_in(desk));
-        scope.spawn(|| files.look(desk, home));
-        scope.spawn(|| monitor::watch(cluster, desk, asked.nemesis.pauses(), &watched));
-        scope.spawn(|| monitor::feel(cluster, &desk.over, &machine));
-        let scene = fault_loop::Scene {
-            asked,
+        scope.spawn(|| files.run_logins(load));
+        scope.spawn(|| files.watch_storage(load, home));
+        scope.spawn(|| monitor::monitor_nodes(cluster, load, options.nemesis.pauses_nodes(), &observations));
+        scope.spawn(|| monitor::monitor_host(cluster, &load.stop, &host_load));
+        let fault_loop = fault_loop::FaultLoop {
+            options,
             cluster,
-            desk,
+            load,
             files,
         };
-        scene.strike()
+        fault_loop.run()
     });
-    verdict.machine = machine.into_inner();
-    (faults, watched.into_inner())
+    result.host_load = host_load.into_inner();
+    (faults, observations.into_inner())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::live::limits::STALL_MAX;
+    use crate::live::limits::MAX_HOST_STALL;
 
     #[test]
-    fn a_busy_machine_takes_nothing_from_what_could_not_be_judged_before() {
-        let told = |invariant| Broken::new(invariant, "late".to_owned());
-        let mut verdict = Verdict {
-            broken: vec![told("revoked"), told("whole-files")],
-            doubtful: vec![told("linearizable")],
-            ..Verdict::default()
+    fn busy_host_preserves_earlier_inconclusive_checks() {
+        let violation = |invariant| Violation::new(invariant, "late".to_owned());
+        let mut result = RunResult {
+            violations: vec![violation("revoked"), violation("whole-files")],
+            inconclusive: vec![violation("linearizable")],
+            ..RunResult::default()
         };
-        verdict.machine.stalled = STALL_MAX * 2;
-        verdict.doubt(&Watched::default());
-        assert_eq!(verdict.broken, [told("whole-files")]);
-        let told: Vec<String> = verdict.doubtful.iter().map(Broken::to_string).collect();
-        assert_eq!(told, ["linearizable: late", "revoked: late, on a busy machine"]);
+        result.host_load.longest_stall = MAX_HOST_STALL * 2;
+        result.account_for_interference(&NodeObservations::default());
+        assert_eq!(result.violations, [violation("whole-files")]);
+        let messages: Vec<String> = result.inconclusive.iter().map(Violation::to_string).collect();
+        assert_eq!(messages, ["linearizable: late", "revoked: late, on a busy machine"]);
     }
 }

@@ -1,4 +1,4 @@
-//! What clients asked, when, of which node, and what they were told.
+//! The history of client operations, with their timing, target node and outcome.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -7,68 +7,68 @@ use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
 
-/// A register's content as a client saw it.
+/// The content of a register as read by a client.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub struct Seen {
-    /// The number of the operation that wrote it: each write has a value of its own.
+pub struct RegisterValue {
+    /// Number of the operation that wrote it, so every write has a unique value.
     pub value: u64,
-    /// At which revision it was written.
+    /// Revision of the write.
     pub revision: u64,
 }
 
-/// What was asked.
+/// The request of an operation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Action {
     /// A linearizable read.
     Read,
-    /// A write of the operation's own number.
+    /// A write whose value is the operation's number.
     Write {
-        /// Only if this revision stands there; 0: only if nothing does; `None`: whatever stands there.
+        /// Required current revision, where 0 requires an empty register. `None` makes the write unconditional.
         expected: Option<u64>,
     },
 }
 
-/// What was answered, in the end.
+/// The final outcome of an operation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Outcome {
-    /// What stood there.
-    Read(Option<Seen>),
-    /// It is written, at this revision.
+    /// The read returned this content, or `None` for an empty register.
+    Read(Option<RegisterValue>),
+    /// The write succeeded.
     Written {
-        /// The revision.
+        /// Revision of the write.
         revision: u64,
     },
-    /// The expected revision was not the one that stands there: this is (0: nothing).
+    /// A conditional write failed because the current revision differs from the expected one.
     Stale {
-        /// The revision that stands there; `None` where the answer does not say.
-        stands: Option<u64>,
+        /// The current revision (0 for an empty register), or `None` if the response does not include it.
+        current: Option<u64>,
     },
-    /// Refused, nothing was changed.
+    /// The operation failed and changed nothing.
     Failed(String),
-    /// It may or may not have been done.
+    /// The operation may or may not have taken effect.
     Unknown(String),
 }
 
-/// One operation.
+/// One client operation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Operation {
-    /// Its number, unique in the run, from 1 on; also the value that it writes.
+    /// Unique number within the run, starting at 1. A write also uses it as its value.
     pub number: u64,
-    /// Who asked: one asks one thing after the other.
+    /// ID of the client. Each client issues one operation at a time.
     pub process: u64,
-    /// The node that was asked last.
+    /// Node that received the last attempt.
     pub node: String,
-    /// The register.
+    /// Name of the register.
     pub key: String,
-    /// What was asked.
+    /// The request.
     pub action: Action,
-    /// When, since the start of the run.
+    /// Invocation time, relative to the start of the run.
     pub invoked: Duration,
-    /// When it was answered.
+    /// Completion time, relative to the start of the run.
     pub completed: Duration,
-    /// What was answered.
+    /// The final outcome.
     pub outcome: Outcome,
-    /// How often it was asked, with one request id.
+    /// Number of attempts, all with the same request ID.
     pub tries: u32,
 }
 
@@ -84,67 +84,73 @@ impl fmt::Display for Operation {
     }
 }
 
-/// What a node says, in the end, of what was done: number and revision of each write, in order.
+/// The writes that a node has applied by the end of a run.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Settled {
-    /// The node.
+pub struct AppliedWrites {
+    /// Name of the node.
     pub node: String,
-    /// Every write that was applied.
+    /// Operation number and revision of every applied write, in order.
     pub writes: Vec<(u64, u64)>,
 }
 
-/// All operations of a run. Clones are the same history.
+/// All operations of a run. Clones share the same history.
 #[derive(Debug, Clone, Default)]
-pub struct History(Arc<Mutex<Kept>>);
+pub struct History(Arc<Mutex<HistoryInner>>);
 
 #[derive(Debug, Default)]
-struct Kept {
-    numbers: u64,
+struct HistoryInner {
+    last_number: u64,
     operations: Vec<Operation>,
-    /// Asked, and not answered yet.
-    open: BTreeMap<u64, Operation>,
+    /// Operations that have been invoked but have not completed.
+    in_flight: BTreeMap<u64, Operation>,
 }
 
 impl History {
-    fn lock(&self) -> MutexGuard<'_, Kept> {
+    fn lock(&self) -> MutexGuard<'_, HistoryInner> {
         self.0.lock()
     }
 
-    /// A number for the next operation.
-    pub fn number(&self) -> u64 {
-        let mut kept = self.lock();
-        kept.numbers += 1;
-        kept.numbers
+    /// Allocates the next operation number.
+    pub fn next_number(&self) -> u64 {
+        let mut inner = self.lock();
+        inner.last_number += 1;
+        inner.last_number
     }
 
-    /// Writes an operation down that is asked now: until it has ended, nobody knows its outcome.
-    pub fn begun(&self, operation: Operation) {
-        self.lock().open.insert(operation.number, operation);
+    /// Records the invocation of an operation. Its outcome is unknown until it completes.
+    pub fn record_invocation(&self, operation: Operation) {
+        self.lock().in_flight.insert(operation.number, operation);
     }
 
-    /// Writes an operation down that has ended.
-    pub fn ended(&self, operation: Operation) {
-        let mut kept = self.lock();
-        kept.open.remove(&operation.number);
-        kept.operations.push(operation);
+    /// Records a completed operation.
+    pub fn record_completion(&self, operation: Operation) {
+        let mut inner = self.lock();
+        inner.in_flight.remove(&operation.number);
+        inner.operations.push(operation);
     }
 
-    /// All that have ended so far, and those that are under way: another may have seen what they did already.
-    pub fn with_open(&self) -> Vec<Operation> {
-        let kept = self.lock();
-        kept.operations.iter().chain(kept.open.values()).cloned().collect()
+    /// Returns all completed and in-flight operations. Another client may already have observed the effect of an
+    /// in-flight operation.
+    pub fn operations_with_in_flight(&self) -> Vec<Operation> {
+        let inner = self.lock();
+        inner
+            .operations
+            .iter()
+            .chain(inner.in_flight.values())
+            .cloned()
+            .collect()
     }
 
-    /// All that have ended so far.
+    /// Returns all completed operations.
     pub fn operations(&self) -> Vec<Operation> {
         self.lock().operations.clone()
     }
 
-    /// How many writes are acknowledged so far.
+    /// Returns the number of acknowledged writes.
     pub fn acknowledged(&self) -> usize {
-        let kept = self.lock();
-        let written = kept.operations.iter();
-        written
+        let inner = self.lock();
+        let operations = inner.operations.iter();
+        operations
             .filter(|operation| matches!(operation.outcome, Outcome::Written { .. }))
             .count()
     }

@@ -1,197 +1,197 @@
-//! Whether a history is linearizable: the search of Wing and Gong, with Lowe's memory of what was tried before.
-//!
-//! What the operations mean is left to the [`Model`].
+//! Linearizability checker: the Wing and Gong search with Lowe's memoization. A [`Model`] defines the semantics of the
+//! operations.
 
 use std::collections::HashSet;
 use std::hash::Hash;
 
-/// How many steps of the search are made before it is given up.
-const STEPS_MAX: u64 = 20_000_000;
-/// How much it keeps in mind of what it tried before it is given up, in bytes, about. Simulation searches on two
-/// threads unless told otherwise: 1 GiB in all.
-const TRIED_BYTES_MAX: usize = 512 * 1024 * 1024;
+/// Maximum number of search steps before the check is abandoned.
+const MAX_STEPS: u64 = 20_000_000;
+/// Approximate maximum size of the memoization set, in bytes, before the check is abandoned. Simulation uses two
+/// threads by default, so the total is 1 GiB.
+const MAX_VISITED_BYTES: usize = 512 * 1024 * 1024;
 
-/// What one object does, one operation after the other.
+/// The sequential specification of an object.
 pub trait Model {
-    /// What it holds.
+    /// State of the object.
     type State: Clone + Eq + Hash;
-    /// What was asked, and what was answered.
+    /// A request together with its response.
     type Step;
 
-    /// What it holds at first.
-    fn begin() -> Self::State;
-    /// What it holds after this step; `None` where it could not have answered so.
+    /// Returns the initial state.
+    fn initial_state() -> Self::State;
+    /// Returns the state after `step`, or `None` if the response is impossible in `state`.
     fn step(state: &Self::State, step: &Self::Step) -> Option<Self::State>;
 }
 
 /// One operation on one object.
 #[derive(Debug, Clone)]
 pub struct Call<S> {
-    /// Its number, for the verdict.
+    /// Operation number, for reporting.
     pub number: u64,
-    /// What was asked and answered.
+    /// The request and its response.
     pub step: S,
-    /// When it was asked.
+    /// Invocation time.
     pub from: u64,
-    /// When it was answered. `None`: never; it may be done at any time from then on, or not at all.
+    /// Completion time. `None` means that there was no response, so the operation may take effect at any later time, or
+    /// never.
     pub to: Option<u64>,
 }
 
-/// What the search found.
+/// Result of a linearizability check.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Verdict {
-    /// There is an order in which one object would have answered so.
+pub enum Linearizability {
+    /// A valid sequential order exists.
     Linearizable,
-    /// There is none.
-    Broken {
-        /// The operation that could not be placed in the longest order that was found.
+    /// No valid sequential order exists.
+    Violated {
+        /// The operation that could not be appended to the longest valid order found.
         stuck_at: u64,
-        /// That order's end: the operations last placed.
+        /// The last operations of that order.
         after: Vec<u64>,
     },
-    /// It was given up.
-    TooHard,
+    /// The search exceeded its step or memory limit.
+    Inconclusive,
 }
 
 const HEAD: usize = 0;
 
-/// Calls and returns in the order of time, as a list from which operations are lifted and put back.
+/// Call and return events in time order, as a doubly linked list from which operations can be removed and restored.
 struct Events {
-    /// Which call an event belongs to; the head belongs to none.
+    /// Index of the call that each event belongs to. The list head belongs to none.
     call: Vec<usize>,
-    returns: Vec<bool>,
-    /// The call's return event.
-    end: Vec<Option<usize>>,
+    is_return: Vec<bool>,
+    /// Index of each call's return event.
+    return_event: Vec<Option<usize>>,
     next: Vec<usize>,
-    before: Vec<usize>,
+    prev: Vec<usize>,
 }
 
 impl Events {
     fn new<S>(calls: &[Call<S>]) -> Self {
         let mut order: Vec<(u64, bool, usize)> = Vec::new();
-        for (at, call) in calls.iter().enumerate() {
-            order.push((call.from, false, at));
-            order.extend(call.to.map(|to| (to, true, at)));
+        for (index, call) in calls.iter().enumerate() {
+            order.push((call.from, false, index));
+            order.extend(call.to.map(|to| (to, true, index)));
         }
-        // At one moment, calls come before returns: they overlap.
+        // At equal times, calls sort before returns, so the operations overlap.
         order.sort_unstable();
         let count = order.len() + 1;
         let mut events = Self {
             call: vec![0; count],
-            returns: vec![false; count],
-            end: vec![None; calls.len()],
-            next: (0..count).map(|at| (at + 1) % count).collect(),
-            before: (0..count).map(|at| (at + count - 1) % count).collect(),
+            is_return: vec![false; count],
+            return_event: vec![None; calls.len()],
+            next: (0..count).map(|index| (index + 1) % count).collect(),
+            prev: (0..count).map(|index| (index + count - 1) % count).collect(),
         };
-        for (at, (_, returns, call)) in order.into_iter().enumerate() {
-            events.call[at + 1] = call;
-            events.returns[at + 1] = returns;
-            if returns {
-                events.end[call] = Some(at + 1);
+        for (index, (_, is_return, call)) in order.into_iter().enumerate() {
+            events.call[index + 1] = call;
+            events.is_return[index + 1] = is_return;
+            if is_return {
+                events.return_event[call] = Some(index + 1);
             }
         }
         events
     }
 
-    fn unlink(&mut self, at: usize) {
-        let (before, next) = (self.before[at], self.next[at]);
-        self.next[before] = next;
-        self.before[next] = before;
+    fn unlink(&mut self, index: usize) {
+        let (prev, next) = (self.prev[index], self.next[index]);
+        self.next[prev] = next;
+        self.prev[next] = prev;
     }
 
-    fn link(&mut self, at: usize) {
-        let (before, next) = (self.before[at], self.next[at]);
-        self.next[before] = at;
-        self.before[next] = at;
+    fn link(&mut self, index: usize) {
+        let (prev, next) = (self.prev[index], self.next[index]);
+        self.next[prev] = index;
+        self.prev[next] = index;
     }
 
-    /// Takes the call at this event out, with its return.
-    fn lift(&mut self, at: usize) {
-        self.unlink(at);
-        if let Some(end) = self.end[self.call[at]] {
-            self.unlink(end);
+    /// Removes the call event at `index` and its return event.
+    fn lift(&mut self, index: usize) {
+        self.unlink(index);
+        if let Some(return_event) = self.return_event[self.call[index]] {
+            self.unlink(return_event);
         }
     }
 
-    /// The reverse of [`lift`](Self::lift), in the reverse order.
-    fn put_back(&mut self, at: usize) {
-        if let Some(end) = self.end[self.call[at]] {
-            self.link(end);
+    /// Undoes [`lift`](Self::lift). Must be called in reverse order of removal.
+    fn unlift(&mut self, index: usize) {
+        if let Some(return_event) = self.return_event[self.call[index]] {
+            self.link(return_event);
         }
-        self.link(at);
+        self.link(index);
     }
 }
 
-/// Whether one object of this model could have answered so.
-pub fn check<M: Model>(calls: &[Call<M::Step>]) -> Verdict {
-    search::<M>(calls, TRIED_BYTES_MAX)
+/// Checks whether `calls` are linearizable with respect to model `M`.
+pub fn check<M: Model>(calls: &[Call<M::Step>]) -> Linearizability {
+    search::<M>(calls, MAX_VISITED_BYTES)
 }
 
-fn search<M: Model>(calls: &[Call<M::Step>], tried_bytes_max: usize) -> Verdict {
+fn search<M: Model>(calls: &[Call<M::Step>], max_visited_bytes: usize) -> Linearizability {
     let mut events = Events::new(calls);
-    let mut left = calls.iter().filter(|call| call.to.is_some()).count();
-    let mut placed = vec![0_u64; calls.len().div_ceil(64)];
-    let mut tried: HashSet<(Vec<u64>, M::State)> = HashSet::new();
-    // A set that grows has up to twice the places that it needs.
-    let tried_max = tried_bytes_max / (2 * size_of::<(Vec<u64>, M::State)>() + size_of_val(placed.as_slice()));
+    let mut remaining = calls.iter().filter(|call| call.to.is_some()).count();
+    let mut linearized = vec![0_u64; calls.len().div_ceil(64)];
+    let mut visited: HashSet<(Vec<u64>, M::State)> = HashSet::new();
+    // A growing hash set allocates up to twice the capacity that it needs.
+    let max_visited = max_visited_bytes / (2 * size_of::<(Vec<u64>, M::State)>() + size_of_val(linearized.as_slice()));
     let mut path: Vec<(usize, M::State)> = Vec::new();
     let mut best: (usize, u64, Vec<u64>) = (0, 0, Vec::new());
-    let mut state = M::begin();
-    let mut at = events.next[HEAD];
-    for _ in 0..STEPS_MAX {
-        if left == 0 {
-            return Verdict::Linearizable;
+    let mut state = M::initial_state();
+    let mut cursor = events.next[HEAD];
+    for _ in 0..MAX_STEPS {
+        if remaining == 0 {
+            return Linearizability::Linearizable;
         }
-        if tried.len() > tried_max {
+        if visited.len() > max_visited {
             break;
         }
-        let call = events.call[at];
-        if at != HEAD && !events.returns[at] {
-            if let Some(after) = M::step(&state, &calls[call].step) {
-                placed[call / 64] |= 1 << (call % 64);
-                if tried.insert((placed.clone(), after.clone())) {
-                    path.push((at, std::mem::replace(&mut state, after)));
-                    left -= usize::from(events.end[call].is_some());
-                    events.lift(at);
-                    at = events.next[HEAD];
+        let call = events.call[cursor];
+        if cursor != HEAD && !events.is_return[cursor] {
+            if let Some(next_state) = M::step(&state, &calls[call].step) {
+                linearized[call / 64] |= 1 << (call % 64);
+                if visited.insert((linearized.clone(), next_state.clone())) {
+                    path.push((cursor, std::mem::replace(&mut state, next_state)));
+                    remaining -= usize::from(events.return_event[call].is_some());
+                    events.lift(cursor);
+                    cursor = events.next[HEAD];
                     continue;
                 }
-                placed[call / 64] &= !(1 << (call % 64));
+                linearized[call / 64] &= !(1 << (call % 64));
             }
-            at = events.next[at];
+            cursor = events.next[cursor];
             continue;
         }
-        // This one returned and is not placed: something before it was placed wrongly.
+        // Reached the return of a call that is not linearized yet, so an earlier choice was wrong. Backtrack.
         if path.len() >= best.0 {
-            let numbers = path.iter().map(|(at, _)| calls[events.call[*at]].number);
+            let numbers = path.iter().map(|(index, _)| calls[events.call[*index]].number);
             let mut numbers: Vec<u64> = numbers.collect();
             numbers.drain(..numbers.len().saturating_sub(8));
             best = (path.len(), calls[call].number, numbers);
         }
-        let Some((last, before)) = path.pop() else {
-            return Verdict::Broken {
+        let Some((last, previous_state)) = path.pop() else {
+            return Linearizability::Violated {
                 stuck_at: best.1,
                 after: best.2,
             };
         };
         let call = events.call[last];
-        state = before;
-        placed[call / 64] &= !(1 << (call % 64));
-        left += usize::from(events.end[call].is_some());
-        events.put_back(last);
-        at = events.next[last];
+        state = previous_state;
+        linearized[call / 64] &= !(1 << (call % 64));
+        remaining += usize::from(events.return_event[call].is_some());
+        events.unlift(last);
+        cursor = events.next[last];
     }
-    Verdict::TooHard
+    Linearizability::Inconclusive
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::oracle::{Register, RegisterStep, Seen};
+    use crate::oracle::{Register, RegisterStep, RegisterValue};
 
     #[test]
-    fn a_search_that_has_too_much_to_keep_in_mind_is_given_up() {
-        // Any of the writes may have been done, in any order; none of them explains the read.
+    fn search_is_inconclusive_at_memory_limit() {
+        // Any subset of the writes may have taken effect in any order, but none of them explains the read.
         let write = |number| Call {
             number,
             step: RegisterStep::Write {
@@ -204,13 +204,16 @@ mod tests {
         };
         let read = Call {
             number: 99,
-            step: RegisterStep::Read(Some(Seen { value: 99, revision: 1 })),
+            step: RegisterStep::Read(Some(RegisterValue { value: 99, revision: 1 })),
             from: 1,
             to: Some(2),
         };
         let calls: Vec<_> = (1..=10).map(write).chain([read]).collect();
-        let all = search::<Register>(&calls, TRIED_BYTES_MAX);
-        assert!(matches!(all, Verdict::Broken { stuck_at: 99, .. }), "{all:?}");
-        assert_eq!(search::<Register>(&calls, 64 * 1024), Verdict::TooHard);
+        let result = search::<Register>(&calls, MAX_VISITED_BYTES);
+        assert!(
+            matches!(result, Linearizability::Violated { stuck_at: 99, .. }),
+            "{result:?}"
+        );
+        assert_eq!(search::<Register>(&calls, 64 * 1024), Linearizability::Inconclusive);
     }
 }

@@ -1,16 +1,14 @@
-//! The oracle that both levels share: a history of operations, and the question whether it is linearizable.
-//!
-//! What a verdict means for a promise is left to the invariants.
+//! The oracle shared by simulated and live runs: an operation history and a linearizability checker.
 
 mod history;
 mod linear;
 mod register;
 mod slots;
 
-pub use history::{Action, History, Operation, Outcome, Seen, Settled};
-pub use linear::{Call, Model, Verdict, check};
-pub use register::{Register, RegisterStep, calls_of};
-pub use slots::{Slots, Taken};
+pub use history::{Action, AppliedWrites, History, Operation, Outcome, RegisterValue};
+pub use linear::{Call, Linearizability, Model, check};
+pub use register::{Register, RegisterStep, calls_by_register};
+pub use slots::{RegisterPool, SelectedRegister};
 
 #[cfg(test)]
 mod tests;

@@ -1,53 +1,53 @@
-//! A register with a revision: read, write, and write if this revision stands there.
+//! Model of a versioned register with read, write and compare-and-set on the revision.
 
 use std::collections::BTreeMap;
 
-use super::history::{Action, Operation, Outcome, Seen};
+use super::history::{Action, Operation, Outcome, RegisterValue};
 use super::linear::{Call, Model};
 
-/// The model of one register.
+/// The sequential model of one register.
 pub struct Register;
 
-/// One operation on a register, and its answer.
+/// An operation on a register, together with its response.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum RegisterStep {
-    /// This stood there.
-    Read(Option<Seen>),
-    /// This was written.
+    /// A read that returned this content.
+    Read(Option<RegisterValue>),
+    /// A write that took effect.
     Write {
-        /// What.
+        /// The value written.
         value: u64,
-        /// Only over this revision; 0: only where nothing stands.
+        /// Required current revision, where 0 requires an empty register.
         expected: Option<u64>,
-        /// Which revision it made, where that is known.
+        /// The resulting revision, if known.
         revision: Option<u64>,
     },
-    /// Not the expected revision stood there.
+    /// A conditional write that failed because of a revision mismatch.
     Stale {
-        /// The one that was expected.
+        /// The expected revision.
         expected: u64,
-        /// The one that stood there, where that is known; 0: nothing.
-        stands: Option<u64>,
+        /// The current revision, if known. 0 means that the register was empty.
+        current: Option<u64>,
     },
 }
 
-/// What stands in a register: the value, and the revision where anyone has seen it.
+/// Content of a register: the value, and the revision if any client has observed it.
 type Content = Option<(u64, Option<u64>)>;
 
 impl Model for Register {
     type State = Content;
     type Step = RegisterStep;
 
-    fn begin() -> Content {
+    fn initial_state() -> Content {
         None
     }
 
     fn step(state: &Content, step: &RegisterStep) -> Option<Content> {
         match (step, state) {
             (RegisterStep::Read(None), None) => Some(None),
-            (RegisterStep::Read(Some(seen)), Some((value, revision))) => {
-                let same = seen.value == *value && revision.is_none_or(|revision| revision == seen.revision);
-                same.then_some(Some((*value, Some(seen.revision))))
+            (RegisterStep::Read(Some(observed)), Some((value, revision))) => {
+                let same = observed.value == *value && revision.is_none_or(|revision| revision == observed.revision);
+                same.then_some(Some((*value, Some(observed.revision))))
             }
             (RegisterStep::Read(_), _) => None,
             (
@@ -58,48 +58,50 @@ impl Model for Register {
                 },
                 before,
             ) => {
-                let may = expected.is_none_or(|expected| stands_there(before, expected));
-                let older = before.and_then(|(_, before)| before).unwrap_or(0);
-                let later = revision.is_none_or(|revision| revision > older);
-                (may && later).then_some(Some((*value, *revision)))
+                let precondition_met = expected.is_none_or(|expected| has_revision(before, expected));
+                let previous_revision = before.and_then(|(_, before)| before).unwrap_or(0);
+                let is_newer = revision.is_none_or(|revision| revision > previous_revision);
+                (precondition_met && is_newer).then_some(Some((*value, *revision)))
             }
-            (RegisterStep::Stale { expected, .. }, before) if stands_there(before, *expected) => None,
-            (RegisterStep::Stale { stands: None, .. }, before) => Some(*before),
-            (RegisterStep::Stale { stands: Some(0), .. }, before) => before.is_none().then_some(None),
+            (RegisterStep::Stale { expected, .. }, before) if has_revision(before, *expected) => None,
+            (RegisterStep::Stale { current: None, .. }, before) => Some(*before),
+            (RegisterStep::Stale { current: Some(0), .. }, before) => before.is_none().then_some(None),
             (
                 RegisterStep::Stale {
-                    stands: Some(stands), ..
+                    current: Some(current), ..
                 },
                 Some((value, revision)),
             ) => {
-                let same = revision.is_none_or(|revision| revision == *stands);
-                same.then_some(Some((*value, Some(*stands))))
+                let same = revision.is_none_or(|revision| revision == *current);
+                same.then_some(Some((*value, Some(*current))))
             }
             (RegisterStep::Stale { .. }, None) => None,
         }
     }
 }
 
-/// Whether this revision stands there. One that nobody has seen cannot have been expected by anyone.
-fn stands_there(content: &Content, expected: u64) -> bool {
+/// Returns `true` if the register is at revision `expected`. A revision that no client has observed cannot match,
+/// because no client could expect it.
+fn has_revision(content: &Content, expected: u64) -> bool {
     match content {
         None => expected == 0,
         Some((_, revision)) => *revision == Some(expected),
     }
 }
 
-/// The calls on each register. What failed did nothing and is left out; it is held against those who saw it.
-pub fn calls_of(operations: &[Operation]) -> BTreeMap<String, Vec<Call<RegisterStep>>> {
-    let mut seen_at: BTreeMap<u64, u64> = BTreeMap::new();
+/// Groups operations into calls by register. Failed operations had no effect and are omitted, so reading a value from a
+/// failed write is a violation.
+pub fn calls_by_register(operations: &[Operation]) -> BTreeMap<String, Vec<Call<RegisterStep>>> {
+    let mut observed_revisions: BTreeMap<u64, u64> = BTreeMap::new();
     for operation in operations {
-        if let Outcome::Read(Some(seen)) = &operation.outcome {
-            seen_at.insert(seen.value, seen.revision);
+        if let Outcome::Read(Some(observed)) = &operation.outcome {
+            observed_revisions.insert(observed.value, observed.revision);
         }
     }
     let mut calls: BTreeMap<String, Vec<Call<RegisterStep>>> = BTreeMap::new();
     for operation in operations {
-        let (step, ends) = match (&operation.action, &operation.outcome) {
-            (Action::Read, Outcome::Read(seen)) => (RegisterStep::Read(*seen), true),
+        let (step, completed) = match (&operation.action, &operation.outcome) {
+            (Action::Read, Outcome::Read(observed)) => (RegisterStep::Read(*observed), true),
             (Action::Write { expected }, Outcome::Written { revision }) => {
                 (write(operation.number, *expected, Some(*revision)), true)
             }
@@ -107,13 +109,13 @@ pub fn calls_of(operations: &[Operation]) -> BTreeMap<String, Vec<Call<RegisterS
                 Action::Write {
                     expected: Some(expected),
                 },
-                Outcome::Stale { stands },
+                Outcome::Stale { current },
             ) => {
-                let (expected, stands) = (*expected, *stands);
-                (RegisterStep::Stale { expected, stands }, true)
+                let (expected, current) = (*expected, *current);
+                (RegisterStep::Stale { expected, current }, true)
             }
             (Action::Write { expected }, Outcome::Unknown(_)) => {
-                let revision = seen_at.get(&operation.number).copied();
+                let revision = observed_revisions.get(&operation.number).copied();
                 (write(operation.number, *expected, revision), false)
             }
             _ => continue,
@@ -123,7 +125,7 @@ pub fn calls_of(operations: &[Operation]) -> BTreeMap<String, Vec<Call<RegisterS
             number: operation.number,
             step,
             from: nanos(operation.invoked),
-            to: ends.then(|| nanos(operation.completed)),
+            to: completed.then(|| nanos(operation.completed)),
         });
     }
     calls

@@ -1,88 +1,87 @@
-//! The registers that clients work on: few at once, so that they meet; each left behind after so many operations, since
-//! unknown outcomes make every search longer.
-//!
-//! What is done to them is left to the levels.
+//! Selects the registers that clients operate on. Only a few are active at a time, so that clients contend. Each is
+//! retired after a fixed number of operations, because unknown outcomes slow down the linearizability check.
 
 use std::sync::Arc;
 
-use argosy_cluster::sim::Dice;
+use argosy_cluster::sim::SimRng;
 use parking_lot::{Mutex, MutexGuard};
 
-/// How many registers are in use at once.
+/// Number of registers that are active at a time.
 const SLOTS: usize = 3;
 
-/// The registers in use, and what was last seen in each. Clones are the same.
+/// The active registers and the latest revision observed in each. Clones share the same state.
 #[derive(Clone)]
-pub struct Slots {
-    operations_max: u64,
-    all: Arc<Mutex<[Slot; SLOTS]>>,
+pub struct RegisterPool {
+    max_operations: u64,
+    slots: Arc<Mutex<[Slot; SLOTS]>>,
 }
 
 #[derive(Clone, Copy, Default)]
 struct Slot {
     generation: u64,
     operations: u64,
-    seen: u64,
+    last_revision: u64,
 }
 
-/// A register to work on.
+/// A register selected for an operation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Taken {
-    /// Its number.
+pub struct SelectedRegister {
+    /// Register number.
     pub register: u64,
-    /// The revision last seen in it; 0: none.
-    pub seen: u64,
+    /// Latest revision observed in the register, or 0 if there is none.
+    pub last_revision: u64,
 }
 
-impl Slots {
-    /// Each register gets so many operations at most.
-    pub fn new(operations_max: u64) -> Self {
+impl RegisterPool {
+    /// Creates a pool that retires each register after `max_operations` operations.
+    pub fn new(max_operations: u64) -> Self {
         Self {
-            operations_max,
-            all: Arc::default(),
+            max_operations,
+            slots: Arc::default(),
         }
     }
 
     fn lock(&self) -> MutexGuard<'_, [Slot; SLOTS]> {
-        self.all.lock()
+        self.slots.lock()
     }
 
-    /// One of the registers in use.
-    pub fn take(&self, dice: &mut Dice) -> Taken {
-        let at = usize::try_from(dice.below(SLOTS as u64)).unwrap_or(0);
+    /// Picks a random active register.
+    pub fn pick(&self, rng: &mut SimRng) -> SelectedRegister {
+        let index = usize::try_from(rng.below(SLOTS as u64)).unwrap_or(0);
         let mut slots = self.lock();
-        let slot = &mut slots[at];
+        let slot = &mut slots[index];
         slot.operations += 1;
-        if slot.operations > self.operations_max {
+        if slot.operations > self.max_operations {
             *slot = Slot {
                 generation: slot.generation + 1,
                 ..Slot::default()
             };
         }
-        Taken {
-            register: number(at, slot.generation),
-            seen: slot.seen,
+        SelectedRegister {
+            register: register_number(index, slot.generation),
+            last_revision: slot.last_revision,
         }
     }
 
-    /// This revision was seen in a register; one that was left behind is forgotten.
-    pub fn saw(&self, register: u64, revision: u64) {
-        for (at, slot) in self.lock().iter_mut().enumerate() {
-            if number(at, slot.generation) == register {
-                slot.seen = slot.seen.max(revision);
+    /// Records a revision observed in a register. Retired registers are ignored.
+    pub fn observe(&self, register: u64, revision: u64) {
+        for (index, slot) in self.lock().iter_mut().enumerate() {
+            if register_number(index, slot.generation) == register {
+                slot.last_revision = slot.last_revision.max(revision);
             }
         }
     }
 
-    /// All registers that were used.
+    /// Returns all registers used so far.
     pub fn used(&self) -> Vec<u64> {
         let slots = *self.lock();
-        let each = slots.iter().enumerate();
-        each.flat_map(|(at, slot)| (0..=slot.generation).map(move |generation| number(at, generation)))
+        let indexed = slots.iter().enumerate();
+        indexed
+            .flat_map(|(index, slot)| (0..=slot.generation).map(move |generation| register_number(index, generation)))
             .collect()
     }
 }
 
-fn number(at: usize, generation: u64) -> u64 {
-    generation * SLOTS as u64 + at as u64
+fn register_number(index: usize, generation: u64) -> u64 {
+    generation * SLOTS as u64 + index as u64
 }

@@ -1,10 +1,13 @@
-//! The oracle is judged itself: by histories made by hand, and by brute force.
+//! Tests the oracle against handwritten histories and a brute-force search.
 
 use std::time::Duration;
 
 use proptest::prelude::*;
 
-use super::{Action, Call, History, Model, Operation, Outcome, Register, RegisterStep, Seen, Verdict, calls_of, check};
+use super::{
+    Action, Call, History, Linearizability, Model, Operation, Outcome, Register, RegisterStep, RegisterValue,
+    calls_by_register, check,
+};
 
 type Step = RegisterStep;
 
@@ -21,7 +24,7 @@ fn write(value: u64, expected: Option<u64>) -> Step {
     }
 }
 
-fn unseen(value: u64) -> Step {
+fn unknown_write(value: u64) -> Step {
     Step::Write {
         value,
         expected: None,
@@ -30,29 +33,29 @@ fn unseen(value: u64) -> Step {
 }
 
 fn read(value: u64) -> Step {
-    Step::Read((value > 0).then_some(Seen {
+    Step::Read((value > 0).then_some(RegisterValue {
         value,
         revision: value * 10,
     }))
 }
 
-fn stale(expected: u64, stands: u64) -> Step {
+fn stale(expected: u64, current: u64) -> Step {
     Step::Stale {
         expected,
-        stands: Some(stands),
+        current: Some(current),
     }
 }
 
 #[track_caller]
-fn judge(good: bool, calls: &[Call<Step>]) {
+fn assert_linearizable(expected: bool, calls: &[Call<Step>]) {
     let verdict = check::<Register>(calls);
-    assert_eq!(verdict == Verdict::Linearizable, good, "{verdict:?}");
+    assert_eq!(verdict == Linearizability::Linearizable, expected, "{verdict:?}");
 }
 
 #[test]
-fn good_histories_are_accepted() {
-    judge(true, &[]);
-    judge(
+fn accepts_linearizable_histories() {
+    assert_linearizable(true, &[]);
+    assert_linearizable(
         true,
         &[
             call(1, 0, 1, read(0)),
@@ -60,8 +63,8 @@ fn good_histories_are_accepted() {
             call(3, 4, 5, read(1)),
         ],
     );
-    // A read that overlaps a write sees either.
-    judge(
+    // A read that overlaps a write may return the old or the new value.
+    assert_linearizable(
         true,
         &[
             call(1, 0, 9, write(1, None)),
@@ -69,24 +72,24 @@ fn good_histories_are_accepted() {
             call(3, 3, 4, read(1)),
         ],
     );
-    // A write of unknown outcome may be seen late, or never.
-    judge(
+    // A write with an unknown outcome may take effect late, or never.
+    assert_linearizable(
         true,
         &[
-            call(1, 0, None, unseen(1)),
+            call(1, 0, None, unknown_write(1)),
             call(2, 5, 6, read(0)),
             call(3, 7, 8, read(1)),
         ],
     );
-    judge(
+    assert_linearizable(
         true,
         &[
-            call(1, 0, None, unseen(1)),
+            call(1, 0, None, unknown_write(1)),
             call(2, 5, 6, write(2, Some(0))),
             call(3, 7, 8, read(2)),
         ],
     );
-    judge(
+    assert_linearizable(
         true,
         &[
             call(1, 0, 1, write(1, Some(0))),
@@ -97,11 +100,11 @@ fn good_histories_are_accepted() {
 }
 
 #[test]
-fn bad_histories_are_refused() {
+fn rejects_non_linearizable_histories() {
     // A stale read.
-    judge(false, &[call(1, 0, 1, write(1, None)), call(2, 2, 3, read(0))]);
-    // A value comes back after a newer one was read.
-    judge(
+    assert_linearizable(false, &[call(1, 0, 1, write(1, None)), call(2, 2, 3, read(0))]);
+    // An old value reappears after a newer one was read.
+    assert_linearizable(
         false,
         &[
             call(1, 0, 1, write(1, None)),
@@ -110,29 +113,29 @@ fn bad_histories_are_refused() {
             call(4, 6, 7, read(1)),
         ],
     );
-    // Two conditional writes over one revision.
-    judge(
+    // Two conditional writes succeed on the same revision.
+    assert_linearizable(
         false,
         &[call(1, 0, 5, write(1, Some(0))), call(2, 0, 5, write(2, Some(0)))],
     );
-    // A value that nobody wrote.
-    judge(false, &[call(1, 0, 1, read(7))]);
-    // A write of unknown outcome is seen before it was asked for.
-    judge(false, &[call(1, 0, 1, read(1)), call(2, 2, None, unseen(1))]);
-    // It was seen, and then it was not.
-    judge(
+    // A read returns a value that was never written.
+    assert_linearizable(false, &[call(1, 0, 1, read(7))]);
+    // A write with an unknown outcome is observed before its invocation.
+    assert_linearizable(false, &[call(1, 0, 1, read(1)), call(2, 2, None, unknown_write(1))]);
+    // A write is observed and then disappears.
+    assert_linearizable(
         false,
         &[
-            call(1, 0, None, unseen(1)),
+            call(1, 0, None, unknown_write(1)),
             call(2, 2, 3, read(1)),
             call(3, 4, 5, read(0)),
         ],
     );
-    judge(false, &[call(1, 0, 1, write(1, None)), call(2, 2, 3, stale(10, 10))]);
+    assert_linearizable(false, &[call(1, 0, 1, write(1, None)), call(2, 2, 3, stale(10, 10))]);
 }
 
 #[test]
-fn what_failed_must_not_be_seen() {
+fn failed_write_must_not_be_observed() {
     let operation = |number, action, outcome| Operation {
         number,
         process: 1,
@@ -144,35 +147,35 @@ fn what_failed_must_not_be_seen() {
         outcome,
         tries: 1,
     };
-    let refused = Outcome::Failed("no quorum".to_owned());
-    let seen = Outcome::Read(Some(Seen { value: 1, revision: 4 }));
+    let failed = Outcome::Failed("no quorum".to_owned());
+    let observed = Outcome::Read(Some(RegisterValue { value: 1, revision: 4 }));
     let operations = [
-        operation(1, Action::Write { expected: None }, refused),
-        operation(3, Action::Read, seen),
+        operation(1, Action::Write { expected: None }, failed),
+        operation(3, Action::Read, observed),
     ];
-    let calls = calls_of(&operations);
+    let calls = calls_by_register(&operations);
     assert!(matches!(
         check::<Register>(&calls["register"]),
-        Verdict::Broken { stuck_at: 3, .. }
+        Linearizability::Violated { stuck_at: 3, .. }
     ));
 }
 
-/// Every order that time allows, one after the other.
-fn brute_force(calls: &[Call<Step>], placed: &mut Vec<usize>, state: &<Register as Model>::State) -> bool {
-    let left: Vec<usize> = (0..calls.len()).filter(|at| !placed.contains(at)).collect();
-    if left.iter().all(|at| calls[*at].to.is_none()) {
+/// Tries every order that is consistent with real time.
+fn brute_force(calls: &[Call<Step>], linearized: &mut Vec<usize>, state: &<Register as Model>::State) -> bool {
+    let remaining: Vec<usize> = (0..calls.len()).filter(|index| !linearized.contains(index)).collect();
+    if remaining.iter().all(|index| calls[*index].to.is_none()) {
         return true;
     }
-    left.iter().any(|at| {
-        let first = left
+    remaining.iter().any(|index| {
+        let can_be_next = remaining
             .iter()
-            .all(|other| calls[*other].to.is_none_or(|to| to >= calls[*at].from) || other == at);
-        let Some(after) = Register::step(state, &calls[*at].step).filter(|_| first) else {
+            .all(|other| calls[*other].to.is_none_or(|to| to >= calls[*index].from) || other == index);
+        let Some(after) = Register::step(state, &calls[*index].step).filter(|_| can_be_next) else {
             return false;
         };
-        placed.push(*at);
-        let found = brute_force(calls, placed, &after);
-        placed.pop();
+        linearized.push(*index);
+        let found = brute_force(calls, linearized, &after);
+        linearized.pop();
         found
     })
 }
@@ -185,31 +188,31 @@ fn any_call() -> impl Strategy<Value = (u64, Option<u64>, Step)> {
             prop_oneof![Just(None), (0..4_u64).prop_map(|value| Some(value * 10))]
         )
             .prop_map(|(value, expected)| write(value, expected)),
-        (1..4_u64).prop_map(unseen),
-        (0..4_u64, 0..4_u64).prop_map(|(expected, stands)| stale(expected * 10, stands * 10)),
+        (1..4_u64).prop_map(unknown_write),
+        (0..4_u64, 0..4_u64).prop_map(|(expected, current)| stale(expected * 10, current * 10)),
     ];
-    (0..12_u64, 1..8_u64, step).prop_map(|(from, takes, step)| {
-        let ends = !matches!(step, Step::Write { revision: None, .. });
-        (from, ends.then_some(from + takes), step)
+    (0..12_u64, 1..8_u64, step).prop_map(|(from, duration, step)| {
+        let completed = !matches!(step, Step::Write { revision: None, .. });
+        (from, completed.then_some(from + duration), step)
     })
 }
 
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(4_000))]
     #[test]
-    fn the_search_finds_what_brute_force_finds(calls in proptest::collection::vec(any_call(), 0..7)) {
+    fn search_agrees_with_brute_force(calls in proptest::collection::vec(any_call(), 0..7)) {
         let calls: Vec<_> = calls
             .into_iter()
             .enumerate()
-            .map(|(at, (from, to, step))| call(at as u64 + 1, from, to, step))
+            .map(|(index, (from, to, step))| call(index as u64 + 1, from, to, step))
             .collect();
-        let expected = brute_force(&calls, &mut Vec::new(), &Register::begin());
-        prop_assert_eq!(check::<Register>(&calls) == Verdict::Linearizable, expected);
+        let expected = brute_force(&calls, &mut Vec::new(), &Register::initial_state());
+        prop_assert_eq!(check::<Register>(&calls) == Linearizability::Linearizable, expected);
     }
 }
 
 #[test]
-fn a_write_that_is_under_way_when_the_run_ends_may_have_been_seen() {
+fn in_flight_write_may_be_observed() {
     let write = Operation {
         number: 1,
         process: 1,
@@ -218,7 +221,7 @@ fn a_write_that_is_under_way_when_the_run_ends_may_have_been_seen() {
         action: Action::Write { expected: None },
         invoked: Duration::from_millis(1),
         completed: Duration::from_millis(1),
-        outcome: Outcome::Unknown("the run ended before the answer".to_owned()),
+        outcome: Outcome::Unknown("still in flight at the end of the run".to_owned()),
         tries: 0,
     };
     let read = Operation {
@@ -226,16 +229,16 @@ fn a_write_that_is_under_way_when_the_run_ends_may_have_been_seen() {
         process: 2,
         action: Action::Read,
         completed: Duration::from_millis(2),
-        outcome: Outcome::Read(Some(Seen { value: 1, revision: 7 })),
+        outcome: Outcome::Read(Some(RegisterValue { value: 1, revision: 7 })),
         ..write.clone()
     };
     let history = History::default();
-    history.begun(write.clone());
-    history.ended(read.clone());
+    history.record_invocation(write.clone());
+    history.record_completion(read.clone());
     assert_eq!(history.operations(), std::slice::from_ref(&read));
-    assert_eq!(history.with_open(), [read.clone(), write.clone()]);
-    let calls = calls_of(&history.with_open());
-    assert_eq!(check::<Register>(&calls["register 1"]), Verdict::Linearizable);
-    history.ended(write.clone());
-    assert_eq!(history.with_open(), [read, write]);
+    assert_eq!(history.operations_with_in_flight(), [read.clone(), write.clone()]);
+    let calls = calls_by_register(&history.operations_with_in_flight());
+    assert_eq!(check::<Register>(&calls["register 1"]), Linearizability::Linearizable);
+    history.record_completion(write.clone());
+    assert_eq!(history.operations_with_in_flight(), [read, write]);
 }

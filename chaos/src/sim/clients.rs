@@ -1,63 +1,67 @@
-//! Clients of a simulated cluster: each asks one thing after the other, of any node, and writes down what it was told.
+//! Clients of a simulated cluster. Each sends one operation at a time to a random node and records the outcome.
 
 use std::time::Duration;
 
-use argosy_cluster::sim::{Dice, World, now, sleep};
+use argosy_cluster::sim::{SimCluster, SimRng, now, sleep};
 use argosy_cluster::{ProposeError, RequestId};
 
-use super::limits::{TRIES_MAX, TRY_MAX};
-use super::machine::{Done, Picture, Put, Registers};
-use crate::oracle::{Action, History, Operation, Outcome, Seen, Slots};
+use super::limits::{ATTEMPT_TIMEOUT, MAX_ATTEMPTS};
+use super::machine::{Put, PutOutcome, Registers, RegistersView};
+use crate::oracle::{Action, History, Operation, Outcome, RegisterPool, RegisterValue};
 
-/// One client.
+/// A simulated client.
 pub struct Client {
-    /// The cluster.
-    pub world: World,
-    /// Where all is written down.
+    /// The simulated cluster.
+    pub cluster: SimCluster,
+    /// History in which operations are recorded.
     pub history: History,
-    /// What it shares with the others.
-    pub slots: Slots,
-    /// Its own choices.
-    pub dice: Dice,
-    /// Its number.
+    /// Registers shared with the other clients.
+    pub registers: RegisterPool,
+    /// Source of this client's random choices.
+    pub rng: SimRng,
+    /// Client ID.
     pub process: u64,
-    /// The pause between two operations, at most.
-    pub pause: Duration,
+    /// Maximum pause between two operations.
+    pub max_pause: Duration,
 }
 
 impl Client {
-    /// Works until the run ends.
-    pub async fn work(mut self) {
+    /// Issues operations until the run ends.
+    pub async fn run(mut self) {
         loop {
-            let pause = u64::try_from(self.pause.as_micros()).unwrap_or(u64::MAX);
-            sleep(Duration::from_micros(5_000 + self.dice.below(pause))).await;
-            let taken = self.slots.take(&mut self.dice);
-            let action = match self.dice.below(10) {
+            let pause = u64::try_from(self.max_pause.as_micros()).unwrap_or(u64::MAX);
+            sleep(Duration::from_micros(5_000 + self.rng.below(pause))).await;
+            let selected = self.registers.pick(&mut self.rng);
+            let action = match self.rng.below(10) {
                 0..4 => Action::Read,
                 4..7 => Action::Write { expected: None },
                 _ => Action::Write {
-                    expected: Some(taken.seen),
+                    expected: Some(selected.last_revision),
                 },
             };
-            self.once(taken.register, action).await;
+            self.execute(selected.register, action).await;
         }
     }
 
-    fn any_node(&mut self) -> u64 {
-        self.dice.pick(&self.world.ids()).copied().unwrap_or(0)
+    fn random_node(&mut self) -> u64 {
+        self.rng.pick(&self.cluster.ids()).copied().unwrap_or(0)
     }
 
-    /// The form of the next command: any that all nodes understand. A retry keeps it.
-    fn level(&mut self) -> u32 {
-        let asked = self.any_node();
-        let agreed = self.world.sight(asked).map_or(1, |sight| sight.feature_level.max(1));
-        1 + u32::try_from(self.dice.below(u64::from(agreed))).unwrap_or(0)
+    /// Picks a random feature level for the next command, up to the level that all nodes support. Retries keep the same
+    /// level.
+    fn random_feature_level(&mut self) -> u32 {
+        let node = self.random_node();
+        let agreed = self
+            .cluster
+            .status(node)
+            .map_or(1, |status| status.feature_level.max(1));
+        1 + u32::try_from(self.rng.below(u64::from(agreed))).unwrap_or(0)
     }
 
-    async fn once(&mut self, key: u64, action: Action) {
-        let number = self.history.number();
+    async fn execute(&mut self, key: u64, action: Action) {
+        let number = self.history.next_number();
         let invoked = now();
-        let asked = Operation {
+        let pending = Operation {
             number,
             process: self.process,
             node: String::new(),
@@ -65,76 +69,83 @@ impl Client {
             action,
             invoked,
             completed: invoked,
-            outcome: Outcome::Unknown("the run ended before the answer".to_owned()),
+            outcome: Outcome::Unknown("still in flight at the end of the run".to_owned()),
             tries: 0,
         };
-        self.history.begun(asked.clone());
+        self.history.record_invocation(pending.clone());
         let (node, outcome, tries) = match action {
             Action::Read => self.read(key).await,
             Action::Write { expected } => self.write(number, key, expected).await,
         };
         match &outcome {
-            Outcome::Read(Some(Seen { revision, .. }))
+            Outcome::Read(Some(RegisterValue { revision, .. }))
             | Outcome::Written { revision }
-            | Outcome::Stale { stands: Some(revision) } => self.slots.saw(key, *revision),
+            | Outcome::Stale {
+                current: Some(revision),
+            } => self.registers.observe(key, *revision),
             _ => {}
         }
-        self.history.ended(Operation {
+        self.history.record_completion(Operation {
             node: format!("node {node}"),
             completed: now(),
             outcome,
             tries,
-            ..asked
+            ..pending
         });
     }
 
     async fn read(&mut self, key: u64) -> (u64, Outcome, u32) {
-        let via = self.any_node();
-        let outcome = match self.world.read::<Picture>(via, TRY_MAX).await {
+        let via = self.random_node();
+        let outcome = match self.cluster.read::<RegistersView>(via, ATTEMPT_TIMEOUT).await {
             Ok(view) => Outcome::Read(view.registers.get(&key).copied()),
             Err(error) => Outcome::Failed(error.to_string()),
         };
         (via, outcome, 1)
     }
 
-    /// Asks until it knows, with one request id. Once an answer was unknown, no later refusal makes that undone.
+    /// Retries with the same request ID until the outcome is known. After an attempt with an unknown outcome, a later
+    /// retryable error does not prove that the write failed.
     async fn write(&mut self, number: u64, key: u64, expected: Option<u64>) -> (u64, Outcome, u32) {
         let request = RequestId((u128::from(number) << 32).to_be_bytes());
         let mut unknown = None;
-        let mut refused = String::new();
+        let mut last_error = String::new();
         let mut via = 0;
-        let level = self.level();
+        let level = self.random_feature_level();
         let put = Put {
             number,
             key,
             expected,
             level,
         };
-        for tries in 1..=TRIES_MAX {
-            via = self.any_node();
-            match self.world.propose::<Registers<2>>(via, request, &put, TRY_MAX).await {
-                Ok(done) => {
-                    let outcome = match done.outcome {
-                        Done::Written => Outcome::Written {
-                            revision: done.revision,
+        for tries in 1..=MAX_ATTEMPTS {
+            via = self.random_node();
+            match self
+                .cluster
+                .propose::<Registers<2>>(via, request, &put, ATTEMPT_TIMEOUT)
+                .await
+            {
+                Ok(applied) => {
+                    let outcome = match applied.outcome {
+                        PutOutcome::Written => Outcome::Written {
+                            revision: applied.revision,
                         },
-                        Done::Stale(stands) => Outcome::Stale { stands: Some(stands) },
+                        PutOutcome::Stale(current) => Outcome::Stale { current: Some(current) },
                     };
                     return (via, outcome, tries);
                 }
-                Err(ProposeError::Unavailable { reason }) => refused = reason,
-                // Refused for good, whatever an earlier try was told: then it may not stand there.
+                Err(ProposeError::Unavailable { reason }) => last_error = reason,
+                // A permanent rejection. Whatever earlier attempts returned, the write must not have been applied.
                 Err(error @ ProposeError::RequestReused { .. }) => {
                     return (via, Outcome::Failed(error.to_string()), tries);
                 }
                 Err(error) => drop(unknown.get_or_insert(error.to_string())),
             }
-            sleep(Duration::from_millis(10 + self.dice.below(150))).await;
+            sleep(Duration::from_millis(10 + self.rng.below(150))).await;
         }
         let outcome = match unknown {
             Some(reason) => Outcome::Unknown(reason),
-            None => Outcome::Failed(refused),
+            None => Outcome::Failed(last_error),
         };
-        (via, outcome, TRIES_MAX)
+        (via, outcome, MAX_ATTEMPTS)
     }
 }

@@ -1,61 +1,59 @@
-//! The faults of a simulated run: each begins, lasts, and is ended by healing everything.
-//!
-//! When they come, and what is judged, is left to `run`.
+//! Faults for simulated runs. Each fault is injected, lasts for a while, and ends when the whole cluster is healed.
 
 use std::time::Duration;
 
 use argosy_cluster::sim::HarnessError;
-use argosy_cluster::sim::{Dice, World, now, sleep};
+use argosy_cluster::sim::{SimCluster, SimRng, now, sleep};
 
-use super::limits::{MEMBERSHIP_MAX, SYNC_TAKES};
+use super::limits::{MEMBERSHIP_TIMEOUT, SYNC_LATENCY};
 use super::machine::Registers;
 
-/// A fault, with whom it strikes where that matters.
+/// A kind of fault, including its target where relevant.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Fault {
-    /// The power of the leader fails.
+    /// The leader loses power.
     LeaderLosesPower,
     /// The leader's process is killed.
     LeaderKilled,
-    /// The power of some node fails.
+    /// A random node loses power.
     NodeLosesPower,
-    /// The power of all nodes fails.
+    /// All nodes lose power.
     AllLosePower,
-    /// The leader stands still, and wakes.
+    /// The leader is paused and later resumed.
     LeaderPaused,
-    /// Some node stands still, and wakes.
+    /// A random node is paused and later resumed.
     NodePaused,
-    /// The leader is cut off.
+    /// The leader is isolated from all other nodes.
     LeaderCutOff,
-    /// Some node is cut off.
+    /// A random node is isolated from all other nodes.
     NodeCutOff,
-    /// The leader is not heard; it hears.
+    /// Messages from the leader are dropped, but it still receives messages.
     LeaderMute,
-    /// The leader does not hear; it is heard.
+    /// Messages to the leader are dropped, but it can still send messages.
     LeaderDeaf,
-    /// A majority and a minority, with the leader in the minority.
+    /// The cluster is partitioned into a majority and a minority that contains the leader.
     Halves,
-    /// Each node reaches its neighbours only.
+    /// Each node can reach only its neighbours in a ring.
     Ring,
-    /// Messages are lost.
+    /// Random messages are dropped.
     Loss,
-    /// Messages come late, after later ones.
+    /// Random messages are delayed, so that they arrive out of order.
     Reorder,
-    /// Messages take longer.
+    /// Message latency increases.
     Delay,
-    /// The disk of some node is slow.
+    /// A random node's disk syncs slowly.
     SlowDisk,
-    /// The leader's disk stands still.
+    /// The leader's disk stalls.
     StalledDisk,
-    /// The storage of all nodes stands still.
+    /// The storage stalls on all nodes.
     StalledStorage,
     /// Clocks run at different rates.
     ClockSkew,
-    /// The leadership is handed over.
+    /// Leadership is transferred to a random node.
     HandOver,
-    /// A node is removed and another joins in its place.
+    /// A node is removed and a new one joins.
     Replacement,
-    /// All nodes write snapshots, under load.
+    /// All nodes take snapshots under load.
     Snapshots,
 }
 
@@ -86,159 +84,161 @@ impl Fault {
         Self::Snapshots,
     ];
 
-    /// Whether the leader must stay while this lasts, if it is the only fault.
-    pub fn spares_the_leader(self) -> bool {
+    /// Returns `true` if this fault alone must not cause a leader change.
+    pub fn preserves_leader(self) -> bool {
         matches!(self, Self::StalledStorage | Self::Snapshots)
     }
 
-    /// The word for it.
+    /// Returns the variant name in kebab case.
     pub fn name(self) -> String {
         let name = format!("{self:?}");
-        let mut words = String::new();
-        for (at, letter) in name.chars().enumerate() {
-            if letter.is_uppercase() && at > 0 {
-                words.push('-');
+        let mut kebab = String::new();
+        for (index, letter) in name.chars().enumerate() {
+            if letter.is_uppercase() && index > 0 {
+                kebab.push('-');
             }
-            words.push(letter.to_ascii_lowercase());
+            kebab.push(letter.to_ascii_lowercase());
         }
-        words
+        kebab
     }
 }
 
-/// Begins a fault.
-pub async fn begin(fault: Fault, world: &World, dice: &mut Dice, next_id: &mut u64) {
-    let all = world.ids();
-    let any = dice.pick(&all).copied().unwrap_or(1);
-    let leader = world.leader().unwrap_or(any);
+/// Injects a fault.
+pub async fn inject(fault: Fault, cluster: &SimCluster, rng: &mut SimRng, next_id: &mut u64) {
+    let all = cluster.ids();
+    let random_node = rng.pick(&all).copied().unwrap_or(1);
+    let leader = cluster.leader().unwrap_or(random_node);
     let others: Vec<u64> = all.iter().copied().filter(|id| *id != leader).collect();
     match fault {
-        Fault::LeaderLosesPower => world.crash(leader, true),
-        Fault::LeaderKilled => world.crash(leader, false),
-        Fault::NodeLosesPower => world.crash(any, true),
-        Fault::AllLosePower => all.iter().for_each(|id| world.crash(*id, true)),
-        Fault::LeaderPaused => world.pause(leader),
-        Fault::NodePaused => world.pause(any),
-        Fault::LeaderCutOff => world.net.cut_off(leader),
-        Fault::NodeCutOff => world.net.cut_off(any),
-        Fault::LeaderMute => others.iter().for_each(|id| world.net.cut_way(leader, *id)),
-        Fault::LeaderDeaf => others.iter().for_each(|id| world.net.cut_way(*id, leader)),
+        Fault::LeaderLosesPower => cluster.crash(leader, true),
+        Fault::LeaderKilled => cluster.crash(leader, false),
+        Fault::NodeLosesPower => cluster.crash(random_node, true),
+        Fault::AllLosePower => all.iter().for_each(|id| cluster.crash(*id, true)),
+        Fault::LeaderPaused => cluster.pause(leader),
+        Fault::NodePaused => cluster.pause(random_node),
+        Fault::LeaderCutOff => cluster.net.isolate(leader),
+        Fault::NodeCutOff => cluster.net.isolate(random_node),
+        Fault::LeaderMute => others.iter().for_each(|id| cluster.net.cut_one_way(leader, *id)),
+        Fault::LeaderDeaf => others.iter().for_each(|id| cluster.net.cut_one_way(*id, leader)),
         Fault::Halves => {
-            let with = others.iter().take(all.len().div_ceil(2).saturating_sub(2));
-            let minority: Vec<u64> = with.copied().chain([leader]).collect();
-            cut_between(world, |one, other| minority.contains(&one) != minority.contains(&other));
+            let followers = others.iter().take(all.len().div_ceil(2).saturating_sub(2));
+            let minority: Vec<u64> = followers.copied().chain([leader]).collect();
+            cut_links(cluster, |from, to| minority.contains(&from) != minority.contains(&to));
         }
         Fault::Ring => {
-            let place = |id| all.iter().position(|one| *one == id).unwrap_or(0);
+            let position = |id| all.iter().position(|node| *node == id).unwrap_or(0);
             let count = all.len();
-            cut_between(world, |one, other| {
-                let apart = place(one).abs_diff(place(other));
-                // Three in a ring all know one another: there, one link is cut.
+            cut_links(cluster, |from, to| {
+                let distance = position(from).abs_diff(position(to));
+                // A ring of three nodes is fully connected, so cut one link instead.
                 if count > 3 {
-                    apart != 1 && apart != count - 1
+                    distance != 1 && distance != count - 1
                 } else {
-                    apart == 2
+                    distance == 2
                 }
             });
         }
-        Fault::Loss => world.net.lose_percent(5 + dice.below(30)),
-        Fault::Reorder => world.net.late_percent(10 + dice.below(40)),
-        Fault::Delay => world.net.set_jitter(Duration::from_millis(20 + dice.below(200))),
-        Fault::SlowDisk => each_disk(world, any, |disk| {
-            disk.set_sync_takes(Duration::from_millis(50 + 250 * (any % 2)));
+        Fault::Loss => cluster.net.set_loss_percent(5 + rng.below(30)),
+        Fault::Reorder => cluster.net.set_delay_percent(10 + rng.below(40)),
+        Fault::Delay => cluster.net.set_jitter(Duration::from_millis(20 + rng.below(200))),
+        Fault::SlowDisk => with_disk(cluster, random_node, |disk| {
+            disk.set_sync_latency(Duration::from_millis(50 + 250 * (random_node % 2)));
         }),
-        Fault::StalledDisk => each_disk(world, leader, |disk| disk.set_stalled(true)),
+        Fault::StalledDisk => with_disk(cluster, leader, |disk| disk.set_stalled(true)),
         Fault::StalledStorage => {
             for id in all {
-                each_disk(world, id, |disk| disk.set_storage_stalled(true));
-                drop(world.snapshot(id).await);
+                with_disk(cluster, id, |disk| disk.set_storage_stalled(true));
+                drop(cluster.snapshot(id).await);
             }
         }
         Fault::ClockSkew => all
             .iter()
-            .for_each(|id| world.set_clock_rate(*id, 850 + dice.below(300))),
-        Fault::HandOver => drop(world.transfer_leadership(leader, any).await),
+            .for_each(|id| cluster.set_clock_rate(*id, 850 + rng.below(300))),
+        Fault::HandOver => drop(cluster.transfer_leadership(leader, random_node).await),
         Fault::Replacement => {
-            let gone = dice.pick(&others).copied().unwrap_or(any);
+            let removed = rng.pick(&others).copied().unwrap_or(random_node);
             *next_id += 1;
-            replace(world, leader, gone, *next_id).await;
+            replace(cluster, leader, removed, *next_id).await;
         }
         Fault::Snapshots => {
             for id in all {
-                drop(world.snapshot(id).await);
+                drop(cluster.snapshot(id).await);
             }
         }
     }
 }
 
-fn each_disk(world: &World, id: u64, change: impl Fn(&argosy_cluster::sim::Disk)) {
-    if let Some(disk) = world.disk(id) {
+fn with_disk(cluster: &SimCluster, id: u64, change: impl Fn(&argosy_cluster::sim::SimDisk)) {
+    if let Some(disk) = cluster.disk(id) {
         change(&disk);
     }
 }
 
-fn cut_between(world: &World, apart: impl Fn(u64, u64) -> bool) {
-    for one in world.ids() {
-        for other in world.ids() {
-            if apart(one, other) {
-                world.net.cut_way(one, other);
+fn cut_links(cluster: &SimCluster, should_cut: impl Fn(u64, u64) -> bool) {
+    for from in cluster.ids() {
+        for to in cluster.ids() {
+            if should_cut(from, to) {
+                cluster.net.cut_one_way(from, to);
             }
         }
     }
 }
 
-/// Ends all faults; every node runs again.
+/// Clears all faults and restarts stopped nodes.
 ///
 /// # Errors
-/// A node that does not start.
-pub async fn heal(world: &World) -> Result<(), HarnessError> {
-    world.net.heal();
-    for id in world.ids() {
-        world.resume(id);
-        world.set_clock_rate(id, 1_000);
-        each_disk(world, id, |disk| {
+/// Fails if a node does not start.
+pub async fn heal(cluster: &SimCluster) -> Result<(), HarnessError> {
+    cluster.net.heal();
+    for id in cluster.ids() {
+        cluster.resume(id);
+        cluster.set_clock_rate(id, 1_000);
+        with_disk(cluster, id, |disk| {
             disk.set_stalled(false);
             disk.set_storage_stalled(false);
-            disk.set_sync_takes(SYNC_TAKES);
+            disk.set_sync_latency(SYNC_LATENCY);
         });
-        if !world.is_up(id) {
-            world.start(id).await?;
+        if !cluster.is_up(id) {
+            cluster.start(id).await?;
         }
     }
     Ok(())
 }
 
-/// A member leaves for good and a new node, with a new id, joins and votes.
-async fn replace(world: &World, leader: u64, gone: u64, new: u64) {
-    let until = now() + MEMBERSHIP_MAX;
-    let mut at = leader;
-    while world.remove(at, gone).await.is_err() && now() < until {
+/// Permanently removes a member, and adds a node with a new ID as a voter.
+async fn replace(cluster: &SimCluster, leader: u64, removed: u64, new_id: u64) {
+    let deadline = now() + MEMBERSHIP_TIMEOUT;
+    let mut via = leader;
+    while cluster.remove(via, removed).await.is_err() && now() < deadline {
         sleep(Duration::from_millis(100)).await;
-        at = world.leaders().last().copied().unwrap_or(at);
+        via = cluster.leaders().last().copied().unwrap_or(via);
     }
-    let left = world.sight(at).is_some_and(|sight| !sight.members.contains(&gone));
-    if !left {
+    let is_removed = cluster
+        .status(via)
+        .is_some_and(|status| !status.members.contains(&removed));
+    if !is_removed {
         return;
     }
-    world.forget(gone);
-    world.add_node::<Registers<2>>(new);
-    drop(world.start(new).await);
-    finish_joining(world, new).await;
+    cluster.destroy_node(removed);
+    cluster.add_node::<Registers<2>>(new_id);
+    drop(cluster.start(new_id).await);
+    finish_joining(cluster, new_id).await;
 }
 
-/// Brings a node into the membership, whatever was done of it before.
-pub async fn finish_joining(world: &World, new: u64) {
-    let until = now() + MEMBERSHIP_MAX;
-    while now() < until {
-        if let Some(at) = world.leaders().last().copied()
-            && let Some(sight) = world.sight(at)
+/// Makes a node a voter, resuming from whichever step of joining it has reached.
+pub async fn finish_joining(cluster: &SimCluster, new_id: u64) {
+    let deadline = now() + MEMBERSHIP_TIMEOUT;
+    while now() < deadline {
+        if let Some(via) = cluster.leaders().last().copied()
+            && let Some(status) = cluster.status(via)
         {
-            if sight.voters.contains(&new) {
+            if status.voters.contains(&new_id) {
                 return;
             }
-            if !sight.members.contains(&new) {
-                drop(world.add_learner(at, new).await);
+            if !status.members.contains(&new_id) {
+                drop(cluster.add_learner(via, new_id).await);
             } else {
-                drop(world.promote(at, new).await);
+                drop(cluster.promote(via, new_id).await);
             }
         }
         sleep(Duration::from_millis(100)).await;

@@ -1,29 +1,29 @@
-//! Every bound of this room, with its unit and its reason.
+//! Limits and intervals of the simulation.
 
 use std::time::Duration;
 
-/// The leader is heard as often as in the product, whose time-outs are what is proven.
-pub use argosy_cluster::limits::HEARTBEAT;
+/// The production heartbeat interval, because the simulation must validate the production timeouts.
+pub use argosy_cluster::limits::HEARTBEAT_INTERVAL;
 
-/// Small, so that snapshots and purges happen all the time.
-pub const SNAPSHOT_EVERY: u64 = 150;
-/// How many entries stay behind a snapshot.
-pub const KEEP_BEHIND: u64 = 20;
-/// How often nodes compare their states.
-pub const COMPARE_EVERY: Duration = Duration::from_millis(200);
-/// How long a sync takes on a healthy disk.
-pub const SYNC_TAKES: Duration = Duration::from_millis(2);
-/// How long a client waits for one answer.
-pub const TRY_MAX: Duration = Duration::from_millis(700);
-/// How often it asks, with the same request id.
-pub const TRIES_MAX: u32 = 6;
-/// How many operations a register gets before the next is used: unknown outcomes make each search longer.
+/// Number of log entries between snapshots. It is small so that snapshots and log purges are frequent.
+pub const SNAPSHOT_INTERVAL: u64 = 150;
+/// Number of log entries retained before a snapshot's index.
+pub const TRAILING_LOGS: u64 = 20;
+/// Interval at which nodes compare their state.
+pub const STATE_CHECK_INTERVAL: Duration = Duration::from_millis(200);
+/// Sync latency of a healthy disk.
+pub const SYNC_LATENCY: Duration = Duration::from_millis(2);
+/// Timeout of one client attempt.
+pub const ATTEMPT_TIMEOUT: Duration = Duration::from_millis(700);
+/// Maximum number of attempts with the same request ID.
+pub const MAX_ATTEMPTS: u32 = 6;
+/// Number of operations after which a register is retired. Unknown outcomes slow down the linearizability check.
 pub const OPERATIONS_PER_KEY: u64 = 120;
-/// How often the oracle looks at the nodes.
-pub const WATCH_EVERY: Duration = Duration::from_millis(25);
-/// How long a change of the membership may take, between faults.
-pub const MEMBERSHIP_MAX: Duration = Duration::from_secs(10);
-/// How long nodes may take to have the same state, once all is well.
-pub const SETTLE_MAX: Duration = Duration::from_secs(10);
-/// The longest pause between two operations of a client with which it is seen in time that every node serves.
-pub const LIVELY_PAUSE: Duration = Duration::from_millis(150);
+/// Interval at which the monitor polls the nodes.
+pub const MONITOR_INTERVAL: Duration = Duration::from_millis(25);
+/// Maximum duration of a membership change between faults.
+pub const MEMBERSHIP_TIMEOUT: Duration = Duration::from_secs(10);
+/// Maximum time for the nodes to converge after all faults are cleared.
+pub const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Longest client pause that still detects in time that every node is serving.
+pub const MAX_LIVENESS_PAUSE: Duration = Duration::from_millis(150);

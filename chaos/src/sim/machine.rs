@@ -1,100 +1,99 @@
-//! The machine that is replicated in simulation: registers, and a list of all that was done. In two releases.
-//!
-//! Who writes what is left to `clients`.
+//! The state machine replicated in simulation: registers and a list of all writes. It exists in two releases, for
+//! upgrade tests.
 
 use argosy_cluster::{Applied, ApplyContext, Change, CodecError, RestoreError, StateMachine, StoredRow};
 use imbl::{OrdMap, Vector};
 
-use crate::oracle::Seen;
+use crate::oracle::RegisterValue;
 
-/// How many rows are kept on disk only.
-pub const HISTORY_KEPT: u64 = 50;
+/// Number of disk-only history rows to retain.
+pub const HISTORY_ROWS: u64 = 50;
 
-/// A write.
+/// A command that writes a register.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Put {
-    /// The operation's number: the value.
+    /// Operation number, which is also the value written.
     pub number: u64,
-    /// The register.
+    /// Register number.
     pub key: u64,
-    /// The revision that must stand there; 0: nothing may stand there.
+    /// Required current revision, where 0 requires an empty register.
     pub expected: Option<u64>,
-    /// The feature level whose form of the command this is.
+    /// Feature level of the command's encoding.
     pub level: u32,
 }
 
-/// What became of it.
+/// Outcome of a [`Put`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Done {
-    /// It stands there.
+pub enum PutOutcome {
+    /// The value was written.
     Written,
-    /// This revision stands there (0: nothing).
+    /// The precondition failed. Contains the current revision, or 0 for an empty register.
     Stale(u64),
 }
 
-/// The state as it is read.
+/// A readable snapshot of the state.
 #[derive(Debug, Clone, Default)]
-pub struct Picture {
-    /// What stands in each register.
-    pub registers: OrdMap<u64, Seen>,
-    /// All writes, in order: number and revision.
+pub struct RegistersView {
+    /// Content of each register.
+    pub registers: OrdMap<u64, RegisterValue>,
+    /// Operation number and revision of every write, in order.
     pub writes: Vector<(u64, u64)>,
 }
 
-/// The machine as the release that supports `LEVEL` has it.
+/// The state machine of the release that supports feature levels up to `LEVEL`.
 #[derive(Debug, Default)]
 pub struct Registers<const LEVEL: u32> {
-    now: Picture,
+    state: RegistersView,
 }
 
-const REGISTER: u8 = b'k';
-const WRITE: u8 = b'w';
-const KEPT: u8 = b'h';
+const REGISTER_PREFIX: u8 = b'k';
+const WRITE_PREFIX: u8 = b'w';
+const HISTORY_PREFIX: u8 = b'h';
 
-fn numbers<const N: usize>(what: &'static str, bytes: &[u8]) -> Result<[u64; N], CodecError> {
-    let wrong = || CodecError {
-        what,
-        reason: format!("{} bytes instead of {}", bytes.len(), N * 8),
+fn decode_numbers<const N: usize>(item: &'static str, bytes: &[u8]) -> Result<[u64; N], CodecError> {
+    let length_error = || CodecError {
+        item,
+        reason: format!("got {} bytes, expected {}", bytes.len(), N * 8),
     };
-    let mut found = [0; N];
+    let mut decoded = [0; N];
     if bytes.len() != N * 8 {
-        return Err(wrong());
+        return Err(length_error());
     }
-    for (number, chunk) in found.iter_mut().zip(bytes.chunks_exact(8)) {
-        *number = u64::from_be_bytes(chunk.try_into().map_err(|_| wrong())?);
+    for (number, chunk) in decoded.iter_mut().zip(bytes.chunks_exact(8)) {
+        *number = u64::from_be_bytes(chunk.try_into().map_err(|_| length_error())?);
     }
-    Ok(found)
+    Ok(decoded)
 }
 
-fn bytes(numbers: &[u64]) -> Vec<u8> {
+fn encode_numbers(numbers: &[u64]) -> Vec<u8> {
     numbers.iter().flat_map(|number| number.to_be_bytes()).collect()
 }
 
 fn row(kind: u8, key: u64, value: &[u64]) -> Change {
     Change {
         key: [&[kind], key.to_be_bytes().as_slice()].concat(),
-        value: Some(bytes(value).into()),
+        value: Some(encode_numbers(value).into()),
     }
 }
 
 impl<const LEVEL: u32> StateMachine for Registers<LEVEL> {
     type Command = Put;
-    type Outcome = Done;
-    type View = Picture;
+    type Outcome = PutOutcome;
+    type View = RegistersView;
 
-    const FEATURE_LEVEL_MAX: u32 = LEVEL;
+    const MAX_FEATURE_LEVEL: u32 = LEVEL;
 
     fn encode_command(put: &Put) -> Vec<u8> {
         let expected = put.expected.map_or(u64::MAX, |expected| expected);
-        bytes(&[u64::from(put.level), put.number, put.key, expected])
+        encode_numbers(&[u64::from(put.level), put.number, put.key, expected])
     }
 
     fn decode_command(bytes: &[u8]) -> Result<Put, CodecError> {
-        let [level, number, key, expected] = numbers("put", bytes)?;
+        let [level, number, key, expected] = decode_numbers("put", bytes)?;
         if level > u64::from(LEVEL) {
             return Err(CodecError {
-                what: "put",
-                reason: format!("its form is of level {level}, this release knows {LEVEL}"),
+                item: "put",
+                reason: format!("command requires feature level {level}, but this release supports {LEVEL}"),
             });
         }
         Ok(Put {
@@ -105,80 +104,80 @@ impl<const LEVEL: u32> StateMachine for Registers<LEVEL> {
         })
     }
 
-    fn encode_outcome(done: &Done) -> Vec<u8> {
-        match done {
-            Done::Written => bytes(&[u64::MAX]),
-            Done::Stale(stands) => bytes(&[*stands]),
+    fn encode_outcome(outcome: &PutOutcome) -> Vec<u8> {
+        match outcome {
+            PutOutcome::Written => encode_numbers(&[u64::MAX]),
+            PutOutcome::Stale(current) => encode_numbers(&[*current]),
         }
     }
 
-    fn decode_outcome(bytes: &[u8]) -> Result<Done, CodecError> {
-        let [number] = numbers("what became of a put", bytes)?;
+    fn decode_outcome(bytes: &[u8]) -> Result<PutOutcome, CodecError> {
+        let [number] = decode_numbers("put outcome", bytes)?;
         Ok(if number == u64::MAX {
-            Done::Written
+            PutOutcome::Written
         } else {
-            Done::Stale(number)
+            PutOutcome::Stale(number)
         })
     }
 
-    fn kept_on_disk(key: &[u8]) -> bool {
-        key.first() == Some(&KEPT)
+    fn is_disk_only(key: &[u8]) -> bool {
+        key.first() == Some(&HISTORY_PREFIX)
     }
 
     fn restore(rows: &mut dyn Iterator<Item = StoredRow<'_>>) -> Result<Self, RestoreError> {
-        let mut now = Picture::default();
+        let mut state = RegistersView::default();
         for (key, value) in rows {
             match key.first() {
-                Some(&REGISTER) => {
-                    let [key] = numbers("register", &key[1..])?;
-                    let [value, revision] = numbers("register row", value)?;
-                    now.registers.insert(key, Seen { value, revision });
+                Some(&REGISTER_PREFIX) => {
+                    let [key] = decode_numbers("register", &key[1..])?;
+                    let [value, revision] = decode_numbers("register row", value)?;
+                    state.registers.insert(key, RegisterValue { value, revision });
                 }
-                Some(&WRITE) => {
-                    let [number, revision] = numbers("write row", value)?;
-                    now.writes.push_back((number, revision));
+                Some(&WRITE_PREFIX) => {
+                    let [number, revision] = decode_numbers("write row", value)?;
+                    state.writes.push_back((number, revision));
                 }
                 _ => {}
             }
         }
-        Ok(Self { now })
+        Ok(Self { state })
     }
 
-    fn apply(&mut self, context: ApplyContext, put: &Put) -> Applied<Done> {
-        let stands = self.now.registers.get(&put.key).map_or(0, |seen| seen.revision);
-        if put.expected.is_some_and(|expected| expected != stands) {
+    fn apply(&mut self, context: ApplyContext, put: &Put) -> Applied<PutOutcome> {
+        let current = self.state.registers.get(&put.key).map_or(0, |content| content.revision);
+        if put.expected.is_some_and(|expected| expected != current) {
             return Applied {
-                outcome: Done::Stale(stands),
+                outcome: PutOutcome::Stale(current),
                 changes: Vec::new(),
             };
         }
-        let (revision, place) = (context.revision, self.now.writes.len() as u64);
-        let seen = Seen {
+        let (revision, position) = (context.revision, self.state.writes.len() as u64);
+        let content = RegisterValue {
             value: put.number,
             revision,
         };
-        self.now.registers.insert(put.key, seen);
-        self.now.writes.push_back((put.number, revision));
+        self.state.registers.insert(put.key, content);
+        self.state.writes.push_back((put.number, revision));
         let mut changes = vec![
-            row(REGISTER, put.key, &[put.number, revision]),
-            row(WRITE, place, &[put.number, revision]),
-            row(KEPT, place, &[put.number]),
+            row(REGISTER_PREFIX, put.key, &[put.number, revision]),
+            row(WRITE_PREFIX, position, &[put.number, revision]),
+            row(HISTORY_PREFIX, position, &[put.number]),
             Change {
-                key: row(KEPT, place.wrapping_sub(HISTORY_KEPT), &[]).key,
+                key: row(HISTORY_PREFIX, position.wrapping_sub(HISTORY_ROWS), &[]).key,
                 value: None,
             },
         ];
         if context.feature_level >= 2 {
-            // What the newer release does differently, once all agree.
-            changes.push(row(b'n', put.key, &[place, put.key]));
+            // Behavior of the newer release, enabled once the cluster's feature level is raised.
+            changes.push(row(b'n', put.key, &[position, put.key]));
         }
         Applied {
-            outcome: Done::Written,
+            outcome: PutOutcome::Written,
             changes,
         }
     }
 
-    fn view(&self, _revision: u64) -> Picture {
-        self.now.clone()
+    fn view(&self, _revision: u64) -> RegistersView {
+        self.state.clone()
     }
 }

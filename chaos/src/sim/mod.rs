@@ -1,4 +1,5 @@
-//! The real cluster crate on simulated time: one seed derives a whole run, so that each failure can be replayed.
+//! Deterministic simulation of the real cluster crate. One seed determines a whole run, so every failure can be
+//! replayed.
 
 mod clients;
 mod faults;
@@ -9,6 +10,6 @@ mod run;
 mod search;
 
 pub use faults::Fault;
-pub use report::{Course, page};
+pub use report::{RunTrace, page};
 pub use run::{Plan, Report, Scenario, run};
-pub use search::{Asked, Found, search};
+pub use search::{SearchConfig, SearchResult, search};

@@ -1,93 +1,101 @@
-//! The sum of many seeds as a page that a person can read, and how single ones went.
+//! Renders an HTML report with the totals of many seeds and the timelines of individual runs.
 
 use std::time::Duration;
 
-use super::{Fault, Found};
+use super::{Fault, SearchResult};
 use crate::html;
-use crate::invariants::Broken;
+use crate::invariants::Violation;
 use crate::oracle::Operation;
-use crate::timeline::{Story, seconds, told};
+use crate::timeline::{Timeline, format_seconds, render_violations};
 
-/// How a run went.
+/// The recorded events of one run.
 #[derive(Debug, Default)]
-pub struct Course {
-    /// The simulated time.
-    pub lasted: Duration,
-    /// Each fault: from when, and until when all was healed.
-    pub struck: Vec<(Duration, Duration, Fault)>,
-    /// New leaders: when, and which node.
-    pub led: Vec<(Duration, u64)>,
-    /// What was asked and answered.
+pub struct RunTrace {
+    /// Simulated duration.
+    pub duration: Duration,
+    /// Each fault, with the times at which it was injected and healed.
+    pub faults: Vec<(Duration, Duration, Fault)>,
+    /// Time and node ID of each leader change.
+    pub leader_changes: Vec<(Duration, u64)>,
+    /// All client operations.
     pub operations: Vec<Operation>,
 }
 
-impl Course {
-    fn shown(&self) -> String {
-        let faults = self.struck.iter().map(|(from, to, fault)| (*from, *to, fault.name()));
-        let leaders = self.led.iter().map(|(at, id)| (*at, format!("node {id}")));
-        let story = Story {
-            lasted: self.lasted,
+impl RunTrace {
+    fn to_html(&self) -> String {
+        let faults = self.faults.iter().map(|(from, to, fault)| (*from, *to, fault.name()));
+        let leaders = self.leader_changes.iter().map(|(at, id)| (*at, format!("node {id}")));
+        let timeline = Timeline {
+            duration: self.duration,
             faults: faults.collect(),
             leaders: leaders.collect(),
             operations: &self.operations,
         };
-        let rows = self.struck.iter();
-        let rows = rows.map(|(from, to, fault)| vec![seconds(*from), seconds(*to), fault.name()]);
+        let rows = self.faults.iter();
+        let rows = rows.map(|(from, to, fault)| vec![format_seconds(*from), format_seconds(*to), fault.name()]);
         let faults = html::table(&["from", "to", "fault"], rows);
-        format!("{}<h2>Faults</h2>{faults}{}", story.time_line(), story.outcomes())
+        format!(
+            "{}<h2>Faults</h2>{faults}{}",
+            timeline.render_chart(),
+            timeline.render_outcomes()
+        )
     }
 }
 
-/// The page; `replay` gives the command that runs a seed again.
-pub fn page(found: &Found, replay: impl Fn(u64) -> String) -> String {
-    let (word, class) = (found.word().told(), found.word().class());
-    let total = &found.total;
-    let figures = [
-        ("seeds", found.seeds),
-        ("seeds that failed", found.failures.len() as u64),
-        ("seeds that were not judged in all", found.doubtful.len() as u64),
-        ("simulated seconds", total.lasted.as_secs()),
-        ("seconds in truth", found.took.as_secs()),
+/// Renders the report. `replay` returns the command that reruns a seed.
+pub fn page(result: &SearchResult, replay: impl Fn(u64) -> String) -> String {
+    let (label, class) = (result.verdict().as_str(), result.verdict().css_class());
+    let total = &result.total;
+    let totals = [
+        ("seeds", result.seeds),
+        ("failed seeds", result.failures.len() as u64),
+        ("inconclusive seeds", result.inconclusive.len() as u64),
+        ("simulated seconds", total.duration.as_secs()),
+        ("wall-clock seconds", result.elapsed.as_secs()),
         ("operations", total.operations),
         ("writes acknowledged", total.acknowledged),
         ("unknown", total.unknown),
-        ("refused", total.refused),
+        ("rejected", total.rejected),
         ("terms", total.terms),
     ];
-    let figures = figures.map(|(what, count)| vec![what.to_owned(), count.to_string()]);
-    let gaps = found
+    let totals = totals.map(|(label, count)| vec![label.to_owned(), count.to_string()]);
+    let gaps = result
         .gaps_by_fault()
         .into_iter()
-        .map(|(fault, [half, worst], times)| vec![fault, times.to_string(), seconds(half), seconds(worst)]);
+        .map(|(fault, [median, worst], runs)| {
+            vec![fault, runs.to_string(), format_seconds(median), format_seconds(worst)]
+        });
     let mut body = format!(
-        "<h1>Simulated seeds: <span class={class}>promises {word}</span></h1>\n{}<h2>Longest time without an \
-         acknowledged write</h2>\n{}",
-        html::table(&["", ""], figures),
+        "<h1>Simulated seeds: <span class={class}>invariants {label}</span></h1>\n{}<h2>Longest time without an \
+        acknowledged write</h2>\n{}",
+        html::table(&["", ""], totals),
         html::table(&["fault", "runs", "median", "worst"], gaps),
     );
-    for (title, seeds) in [("Broken", &found.failures), ("Not judged", &found.doubtful)] {
+    for (title, seeds) in [("Violations", &result.failures), ("Inconclusive", &result.inconclusive)] {
         if seeds.is_empty() {
             continue;
         }
-        let rows = seeds.iter().flat_map(|(seed, told)| {
-            let cells = move |what: &Broken| vec![seed.to_string(), html::escape(&what.to_string())];
-            told.iter().map(cells)
+        let rows = seeds.iter().flat_map(|(seed, findings)| {
+            let cells = move |finding: &Violation| vec![seed.to_string(), html::escape(&finding.to_string())];
+            findings.iter().map(cells)
         });
-        body += &format!("<h2>{title}</h2>\n{}", html::table(&["seed", "what"], rows));
+        body += &format!("<h2>{title}</h2>\n{}", html::table(&["seed", "details"], rows));
         for (seed, _) in seeds {
             body += &format!("<pre>{}</pre>\n", html::escape(&replay(*seed)));
         }
     }
-    for (seed, course) in &found.courses {
-        let told = |seeds: &[(u64, Vec<Broken>)], class, before| {
-            let of_seed = seeds.iter().find(|(one, _)| one == seed);
-            of_seed.map_or_else(String::new, |(_, all)| told(&course.operations, all, class, before))
+    for (seed, trace) in &result.traces {
+        let render_findings = |seeds: &[(u64, Vec<Violation>)], class, prefix| {
+            let entry = seeds.iter().find(|(entry_seed, _)| entry_seed == seed);
+            entry.map_or_else(String::new, |(_, findings)| {
+                render_violations(&trace.operations, findings, class, prefix)
+            })
         };
         body += &format!(
             "<h1>Seed {seed}</h1>\n{}{}{}",
-            told(&found.failures, "broken", ""),
-            told(&found.doubtful, "doubtful", "Not judged: "),
-            course.shown(),
+            render_findings(&result.failures, "broken", ""),
+            render_findings(&result.inconclusive, "doubtful", "Inconclusive: "),
+            trace.to_html(),
         );
     }
     html::page("Simulated seeds", &body)
@@ -101,7 +109,7 @@ mod tests {
     use crate::oracle::{Action, Outcome};
 
     #[test]
-    fn a_seed_that_failed_has_a_time_line_and_the_operations_that_show_why() {
+    fn failed_seed_shows_timeline_and_operations() {
         let at = Duration::from_secs;
         let operation = Operation {
             number: 3,
@@ -114,19 +122,19 @@ mod tests {
             outcome: Outcome::Read(None),
             tries: 1,
         };
-        let course = Course {
-            lasted: at(60),
-            struck: vec![(at(1), at(4), Fault::LeaderKilled)],
-            led: vec![(at(2), 7)],
+        let trace = RunTrace {
+            duration: at(60),
+            faults: vec![(at(1), at(4), Fault::LeaderKilled)],
+            leader_changes: vec![(at(2), 7)],
             operations: vec![operation],
         };
-        let broken = Broken::new("linearizable", "stuck".to_owned()).with(vec![3]);
-        let found = Found {
-            failures: vec![(17, vec![broken])],
-            courses: BTreeMap::from([(17, course)]),
-            ..Found::default()
+        let violation = Violation::new("linearizable", "stuck".to_owned()).with_operations(vec![3]);
+        let result = SearchResult {
+            failures: vec![(17, vec![violation])],
+            traces: BTreeMap::from([(17, trace)]),
+            ..SearchResult::default()
         };
-        let page = page(&found, |_| String::new());
+        let page = page(&result, |_| String::new());
         for text in [
             "<h2 class=broken>linearizable: stuck",
             "<td>3<td>node 2<td>register 5<td>1.00 s<td>2.00 s<td>read",
@@ -138,18 +146,20 @@ mod tests {
     }
 
     #[test]
-    fn a_seed_that_failed_stands_there_with_its_command() {
-        let mut found = Found::default();
-        assert!(page(&found, |_| String::new()).contains("promises kept"));
-        let told = |invariant, what: &str| vec![Broken::new(invariant, what.to_owned())];
-        found.doubtful.push((4, told("linearizable", "given up")));
-        let not_all = page(&found, |seed| format!("sim --seed {seed}"));
-        for text in ["promises not all judged", "linearizable: given up", "--seed 4"] {
-            assert!(not_all.contains(text), "{text}: {not_all}");
+    fn failed_seed_is_listed_with_replay_command() {
+        let mut result = SearchResult::default();
+        assert!(page(&result, |_| String::new()).contains("invariants passed"));
+        let findings = |invariant, message: &str| vec![Violation::new(invariant, message.to_owned())];
+        result
+            .inconclusive
+            .push((4, findings("linearizable", "search abandoned")));
+        let inconclusive_page = page(&result, |seed| format!("sim --seed {seed}"));
+        for text in ["invariants inconclusive", "linearizable: search abandoned", "--seed 4"] {
+            assert!(inconclusive_page.contains(text), "{text}: {inconclusive_page}");
         }
-        found.failures.push((17, told("acknowledged", "gone")));
-        let page = page(&found, |seed| format!("sim --seed {seed}"));
-        for text in ["promises broken", "<td>17<td>acknowledged: gone", "sim --seed 17"] {
+        result.failures.push((17, findings("acknowledged", "gone")));
+        let page = page(&result, |seed| format!("sim --seed {seed}"));
+        for text in ["invariants violated", "<td>17<td>acknowledged: gone", "sim --seed 17"] {
             assert!(page.contains(text), "{text}: {page}");
         }
     }

@@ -1,99 +1,99 @@
-//! One simulated run: a safety phase with faults, then a liveness phase without. One seed derives all of it.
+//! One simulated run: a safety phase with faults, then a liveness phase without. The seed determines the whole run.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use argosy_cluster::harness_error;
-use argosy_cluster::sim::{self, Dice, HarnessError, Setup, World, now, sleep};
+use argosy_cluster::sim::{self, HarnessError, SimCluster, SimConfig, SimRng, now, sleep};
 use parking_lot::Mutex;
 
 use super::clients::Client;
 use super::faults::{self, Fault};
 use super::limits::*;
-use super::machine::{Picture, Registers};
-use super::report::Course;
+use super::machine::{Registers, RegistersView};
+use super::report::RunTrace;
 use crate::invariants::{
-    Broken, acknowledged, applied_once, convergence, leader_stability, linearizable, no_crash, no_false_failure,
+    Violation, acknowledged, applied_once, convergence, leader_stability, linearizable, no_crash, no_false_failure,
     one_leader, recovery_time, stale_leader,
 };
-use crate::oracle::{History, Outcome, Settled, Slots};
+use crate::oracle::{AppliedWrites, History, Outcome, RegisterPool};
 
-/// What a run is made of.
+/// Parameters of a run.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Plan {
-    /// Derives every choice.
+    /// Seed for all random choices.
     pub seed: u64,
-    /// How many nodes.
+    /// Number of nodes.
     pub nodes: u64,
-    /// How many clients.
+    /// Number of clients.
     pub clients: u64,
-    /// The pause between two operations of a client, at most.
-    pub pause: Duration,
-    /// How long the faults go on, and how long one way between datacenters takes.
-    pub faults_last: Duration,
-    /// One way between two datacenters; each node is in one of its own.
-    pub far: Duration,
-    /// Which faults may come.
+    /// Maximum pause between two operations of a client.
+    pub max_pause: Duration,
+    /// Duration of the fault phase.
+    pub fault_phase: Duration,
+    /// One-way latency between datacenters. Each node is in its own datacenter.
+    pub wan_latency: Duration,
+    /// Faults to choose from.
     pub faults: Vec<Fault>,
-    /// The last node is a release older, until the middle of the run.
-    pub older: bool,
-    /// Prints each fault as it begins.
+    /// Whether the last node runs the older release until the middle of the run.
+    pub mixed_versions: bool,
+    /// Whether to print each fault when it is injected.
     pub trace: bool,
 }
 
 impl Plan {
-    /// A simulated minute, as the seed has it.
+    /// Returns a plan for one simulated minute, with parameters derived from `seed`.
     pub fn minute(seed: u64) -> Self {
-        let mut dice = Dice::new(seed ^ 0xa5a5);
+        let mut rng = SimRng::new(seed ^ 0xa5a5);
         Self {
             seed,
-            nodes: if dice.below(4) == 0 { 5 } else { 3 },
+            nodes: if rng.below(4) == 0 { 5 } else { 3 },
             clients: 4,
-            pause: Duration::from_millis(60 + dice.below(60)),
-            faults_last: Duration::from_secs(50),
-            far: Duration::from_millis(if dice.below(5) == 0 { 40 } else { 0 }),
+            max_pause: Duration::from_millis(60 + rng.below(60)),
+            fault_phase: Duration::from_secs(50),
+            wan_latency: Duration::from_millis(if rng.below(5) == 0 { 40 } else { 0 }),
             faults: Fault::ALL.to_vec(),
-            older: dice.below(4) == 0,
+            mixed_versions: rng.below(4) == 0,
             trace: false,
         }
     }
 }
 
-/// A named run.
+/// A named simulation scenario.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub enum Scenario {
-    /// A minute of faults, as the seed has it.
+    /// One minute of random faults.
     Minute,
-    /// An hour without faults: three nodes in three datacenters, 40 ms apart each way.
+    /// One hour without faults, on three nodes in three datacenters with 40 ms one-way latency.
     FarHour,
-    /// The same with five nodes.
+    /// Like `far-hour`, but with five nodes.
     FarHourFive,
-    /// Half a minute without faults and 40 ms each way: heartbeats were given up at 75 ms, so that a leader without load
-    /// took itself as cut off.
+    /// Thirty seconds without faults at 40 ms one-way latency. Regression test: heartbeats used to time out after 75
+    /// ms, so an idle leader considered itself isolated.
     FarLeaderKeepsItsQuorum,
-    /// A minute in which storages stand still, and nothing else.
+    /// One minute with stalled storage as the only fault.
     StalledStorage,
 }
 
 impl Scenario {
-    /// What this seed makes of it.
+    /// Returns the plan of this scenario for `seed`.
     pub fn plan(self, seed: u64) -> Plan {
-        let quiet = |nodes, seconds| Plan {
+        let fault_free = |nodes, seconds| Plan {
             nodes,
             clients: 2,
-            pause: Duration::from_millis(1_500),
-            faults_last: Duration::from_secs(seconds),
-            far: Duration::from_millis(40),
+            max_pause: Duration::from_millis(1_500),
+            fault_phase: Duration::from_secs(seconds),
+            wan_latency: Duration::from_millis(40),
             faults: Vec::new(),
-            older: false,
+            mixed_versions: false,
             ..Plan::minute(seed)
         };
         match self {
             Self::Minute => Plan::minute(seed),
-            Self::FarHour => quiet(3, 3_600),
-            Self::FarHourFive => quiet(5, 3_600),
-            Self::FarLeaderKeepsItsQuorum => quiet(3, 30),
+            Self::FarHour => fault_free(3, 3_600),
+            Self::FarHourFive => fault_free(5, 3_600),
+            Self::FarLeaderKeepsItsQuorum => fault_free(3, 30),
             Self::StalledStorage => Plan {
                 faults: vec![Fault::StalledStorage],
                 ..Plan::minute(seed)
@@ -102,360 +102,395 @@ impl Scenario {
     }
 }
 
-/// What a run showed.
+/// Statistics of a run.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Report {
-    /// How many operations ended.
+    /// Number of operations.
     pub operations: u64,
-    /// How many writes were acknowledged.
+    /// Number of acknowledged writes.
     pub acknowledged: u64,
-    /// How many have an unknown outcome.
+    /// Number of operations with an unknown outcome.
     pub unknown: u64,
-    /// How many were refused.
-    pub refused: u64,
-    /// How many terms had a leader.
+    /// Number of rejected operations.
+    pub rejected: u64,
+    /// Number of terms that had a leader.
     pub terms: u64,
-    /// How many nodes wrote a snapshot.
+    /// Number of nodes that took a snapshot.
     pub snapshots: u64,
-    /// The longest time without an acknowledged write, by fault.
+    /// Longest time without an acknowledged write, by fault.
     pub gaps: BTreeMap<Fault, Duration>,
-    /// The simulated time.
-    pub lasted: Duration,
-    /// What could not be judged, and why.
-    pub doubtful: Vec<Broken>,
+    /// Simulated duration.
+    pub duration: Duration,
+    /// Inconclusive checks, with their reasons.
+    pub inconclusive: Vec<Violation>,
 }
 
 #[derive(Default)]
-struct Watched {
-    leaders: one_leader::Leaders,
-    states: convergence::States,
-    terms: stale_leader::Terms,
+struct MonitorState {
+    leaders: one_leader::ObservedLeaders,
+    states: convergence::StateHashes,
+    terms: stale_leader::AppliedTerms,
     snapshots: BTreeMap<u64, u64>,
-    led: Vec<(Duration, u64)>,
-    broken: Vec<Broken>,
+    leader_changes: Vec<(Duration, u64)>,
+    violations: Vec<Violation>,
 }
 
 struct Run {
     plan: Plan,
-    world: World,
-    dice: Dice,
+    cluster: SimCluster,
+    rng: SimRng,
     history: History,
-    watched: Arc<Mutex<Watched>>,
+    monitor: Arc<Mutex<MonitorState>>,
     next_id: u64,
     gaps: BTreeMap<Fault, Duration>,
-    struck: Vec<(Duration, Duration, Fault)>,
-    broken: Vec<Broken>,
+    injected_faults: Vec<(Duration, Duration, Fault)>,
+    violations: Vec<Violation>,
     trace: bool,
 }
 
-/// Runs a plan to its end, and tells how it went. An error has every invariant that was broken; a run that could not go on
-/// names itself `run`.
-pub fn run(plan: &Plan) -> (Result<Report, Vec<Broken>>, Course) {
+/// Runs a plan to completion, and returns its result and its trace.
+///
+/// The error lists every invariant violation. An aborted run is reported as a violation named `run`.
+pub fn run(plan: &Plan) -> (Result<Report, Vec<Violation>>, RunTrace) {
     let plan = plan.clone();
-    match sim::run(plan.seed, async move { Ok(Run::new(plan).go().await) }) {
-        Ok(done) => done,
-        Err(stopped) => (Err(vec![Broken::new("run", stopped)]), Course::default()),
+    match sim::run(plan.seed, async move { Ok(Run::new(plan).execute().await) }) {
+        Ok(result) => result,
+        Err(error) => (Err(vec![Violation::new("run", error)]), RunTrace::default()),
     }
 }
 
 impl Run {
     fn new(plan: Plan) -> Self {
-        let setup = Setup {
-            heartbeat: HEARTBEAT,
-            snapshot_every: SNAPSHOT_EVERY,
-            keep_behind_snapshot: KEEP_BEHIND,
-            compare_every: COMPARE_EVERY,
-            sync_takes: SYNC_TAKES,
-            disks_lie: false,
+        let setup = SimConfig {
+            heartbeat: HEARTBEAT_INTERVAL,
+            snapshot_interval: SNAPSHOT_INTERVAL,
+            trailing_logs: TRAILING_LOGS,
+            state_check_interval: STATE_CHECK_INTERVAL,
+            sync_latency: SYNC_LATENCY,
+            ack_before_sync: false,
         };
         Self {
-            world: World::new(plan.seed, setup),
-            dice: Dice::new(plan.seed.wrapping_mul(31)),
+            cluster: SimCluster::new(plan.seed, setup),
+            rng: SimRng::new(plan.seed.wrapping_mul(31)),
             history: History::default(),
-            watched: Arc::default(),
+            monitor: Arc::default(),
             next_id: plan.nodes,
             gaps: BTreeMap::new(),
-            struck: Vec::new(),
-            broken: Vec::new(),
+            injected_faults: Vec::new(),
+            violations: Vec::new(),
             trace: plan.trace,
             plan,
         }
     }
 
-    async fn go(mut self) -> (Result<Report, Vec<Broken>>, Course) {
-        if let Err(stopped) = self.phases().await {
-            self.broken.push(Broken::new("run", stopped));
+    async fn execute(mut self) -> (Result<Report, Vec<Violation>>, RunTrace) {
+        if let Err(error) = self.run_phases().await {
+            self.violations.push(Violation::new("run", error));
         }
-        let operations = self.history.with_open();
+        let operations = self.history.operations_with_in_flight();
         let registers = linearizable::check(&operations);
-        self.broken.extend(registers.broken);
-        self.broken.extend(stale_leader::check(&operations));
-        let mut watched = self.watched.lock();
-        self.broken.append(&mut watched.broken);
+        self.violations.extend(registers.violations);
+        self.violations.extend(stale_leader::check(&operations));
+        let mut monitor = self.monitor.lock();
+        self.violations.append(&mut monitor.violations);
         if self.trace {
-            let shown = self.broken.iter().flat_map(|broken| broken.operations.clone());
-            let shown: BTreeSet<u64> = shown.collect();
-            let shown = operations.iter().filter(|one| shown.contains(&one.number));
-            shown.for_each(|operation| println!("{operation}"));
+            let relevant = self
+                .violations
+                .iter()
+                .flat_map(|violation| violation.operations.clone());
+            let relevant: BTreeSet<u64> = relevant.collect();
+            let relevant = operations
+                .iter()
+                .filter(|operation| relevant.contains(&operation.number));
+            relevant.for_each(|operation| println!("{operation}"));
         }
-        let count = |of: fn(&Outcome) -> bool| operations.iter().filter(|one| of(&one.outcome)).count() as u64;
+        let count = |predicate: fn(&Outcome) -> bool| {
+            operations
+                .iter()
+                .filter(|operation| predicate(&operation.outcome))
+                .count() as u64
+        };
         let report = Report {
             operations: operations.len() as u64,
             acknowledged: count(|outcome| matches!(outcome, Outcome::Written { .. })),
             unknown: count(|outcome| matches!(outcome, Outcome::Unknown(_))),
-            refused: count(|outcome| matches!(outcome, Outcome::Failed(_))),
-            terms: watched.leaders.terms(),
-            snapshots: watched.snapshots.len() as u64,
+            rejected: count(|outcome| matches!(outcome, Outcome::Failed(_))),
+            terms: monitor.leaders.term_count(),
+            snapshots: monitor.snapshots.len() as u64,
             gaps: self.gaps,
-            lasted: now(),
-            doubtful: registers.doubtful,
+            duration: now(),
+            inconclusive: registers.inconclusive,
         };
-        let course = Course {
-            lasted: report.lasted,
-            struck: self.struck,
-            led: std::mem::take(&mut watched.led),
+        let run_trace = RunTrace {
+            duration: report.duration,
+            faults: self.injected_faults,
+            leader_changes: std::mem::take(&mut monitor.leader_changes),
             operations,
         };
-        let done = if self.broken.is_empty() {
+        let result = if self.violations.is_empty() {
             Ok(report)
         } else {
-            Err(self.broken)
+            Err(self.violations)
         };
-        (done, course)
+        (result, run_trace)
     }
 
-    async fn phases(&mut self) -> Result<(), HarnessError> {
-        self.form().await?;
-        let slots = Slots::new(OPERATIONS_PER_KEY);
-        self.clients_come(0, self.plan.pause, &slots);
-        sim::spawn(watch(self.world.clone(), self.watched.clone()));
-        let until = now() + self.plan.faults_last;
-        let quiet_term = self.plan.faults.is_empty().then(|| self.newest_term());
-        let mut upgrade_at = self.plan.older.then(|| now() + self.plan.faults_last / 2);
-        while now() < until {
+    async fn run_phases(&mut self) -> Result<(), HarnessError> {
+        self.form_cluster().await?;
+        let registers = RegisterPool::new(OPERATIONS_PER_KEY);
+        self.spawn_clients(0, self.plan.max_pause, &registers);
+        sim::spawn(monitor_nodes(self.cluster.clone(), self.monitor.clone()));
+        let deadline = now() + self.plan.fault_phase;
+        let initial_term = self.plan.faults.is_empty().then(|| self.newest_term());
+        let mut upgrade_at = self.plan.mixed_versions.then(|| now() + self.plan.fault_phase / 2);
+        while now() < deadline {
             if upgrade_at.take_if(|at| now() >= *at).is_some() {
                 self.upgrade().await?;
             }
-            self.one_fault().await?;
+            self.run_one_fault().await?;
         }
-        if let Some(term) = quiet_term {
-            let broken = leader_stability::check("a run without faults", term, self.newest_term());
-            self.broken.extend(broken);
+        if let Some(term) = initial_term {
+            let violations = leader_stability::check("a run without faults", term, self.newest_term());
+            self.violations.extend(violations);
         }
-        if self.plan.pause > LIVELY_PAUSE {
-            // Few clients would say too late that a node serves, since they ask another one.
-            self.clients_come(self.plan.clients, LIVELY_PAUSE, &slots);
+        if self.plan.max_pause > MAX_LIVENESS_PAUSE {
+            // Slow clients would take too long to reach every node, which would overstate the recovery time.
+            self.spawn_clients(self.plan.clients, MAX_LIVENESS_PAUSE, &registers);
         }
-        self.liveness().await?;
-        self.settle().await
+        self.check_liveness().await?;
+        self.check_final_state().await
     }
 
-    /// As many clients as the plan has, numbered from `first`.
-    fn clients_come(&self, first: u64, pause: Duration, slots: &Slots) {
+    /// Spawns as many clients as the plan specifies, with IDs starting at `first`.
+    fn spawn_clients(&self, first: u64, max_pause: Duration, registers: &RegisterPool) {
         for process in first..first + self.plan.clients {
             let client = Client {
-                world: self.world.clone(),
+                cluster: self.cluster.clone(),
                 history: self.history.clone(),
-                slots: slots.clone(),
-                dice: Dice::new(self.plan.seed ^ ((process + 1) << 40)),
+                registers: registers.clone(),
+                rng: SimRng::new(self.plan.seed ^ ((process + 1) << 40)),
                 process,
-                pause,
+                max_pause,
             };
-            sim::spawn(client.work());
+            sim::spawn(client.run());
         }
     }
 
-    /// The first node founds the cluster, the others join it.
-    async fn form(&self) -> Result<(), HarnessError> {
+    /// Bootstraps the cluster on the first node and joins the others.
+    async fn form_cluster(&self) -> Result<(), HarnessError> {
         for id in 1..=self.plan.nodes {
-            self.world.net.place(id, id);
-            match self.plan.older && id == self.plan.nodes {
-                true => self.world.add_node::<Registers<1>>(id),
-                false => self.world.add_node::<Registers<2>>(id),
+            self.cluster.net.set_datacenter(id, id);
+            match self.plan.mixed_versions && id == self.plan.nodes {
+                true => self.cluster.add_node::<Registers<1>>(id),
+                false => self.cluster.add_node::<Registers<2>>(id),
             }
-            self.world.start(id).await?;
+            self.cluster.start(id).await?;
         }
-        self.world
-            .found(1)
+        self.cluster
+            .bootstrap(1)
             .await
-            .map_err(|error| harness_error!("founding: {error}"))?;
+            .map_err(|error| harness_error!("failed to bootstrap the cluster: {error}"))?;
         for id in 2..=self.plan.nodes {
-            faults::finish_joining(&self.world, id).await;
+            faults::finish_joining(&self.cluster, id).await;
         }
-        self.world.net.set_far(self.plan.far);
-        if !self.plan.older {
-            let raised = self.world.raise_feature_level(1, 2).await;
-            raised.map_err(|error| harness_error!("raising the feature level: {error}"))?;
+        self.cluster.net.set_wan_latency(self.plan.wan_latency);
+        if !self.plan.mixed_versions {
+            let raised = self.cluster.raise_feature_level(1, 2).await;
+            raised.map_err(|error| harness_error!("failed to raise the feature level: {error}"))?;
         }
         Ok(())
     }
 
-    /// The last older node gets the newer release; then the feature level goes up.
+    /// Upgrades the node that runs the older release, then raises the feature level.
     async fn upgrade(&mut self) -> Result<(), HarnessError> {
-        let older = self.plan.nodes;
-        if self.world.ids().contains(&older) {
-            self.world.crash(older, false);
-            self.world.install::<Registers<2>>(older);
+        let old_node = self.plan.nodes;
+        if self.cluster.ids().contains(&old_node) {
+            self.cluster.crash(old_node, false);
+            self.cluster.install::<Registers<2>>(old_node);
             sleep(Duration::from_millis(200)).await;
-            self.world.start(older).await?;
+            self.cluster.start(old_node).await?;
         }
         for _ in 0..50 {
-            if let Some(leader) = self.world.leaders().last()
-                && self.world.raise_feature_level(*leader, 2).await.is_ok()
+            if let Some(leader) = self.cluster.leaders().last()
+                && self.cluster.raise_feature_level(*leader, 2).await.is_ok()
             {
                 return Ok(());
             }
             sleep(Duration::from_millis(100)).await;
         }
-        Err(harness_error!("the feature level could not be raised"))
+        Err(harness_error!("failed to raise the feature level after the upgrade"))
     }
 
     fn newest_term(&self) -> u64 {
-        let ids = self.world.ids().into_iter();
-        ids.filter_map(|id| self.world.sight(id))
-            .map(|sight| sight.term)
+        let ids = self.cluster.ids().into_iter();
+        ids.filter_map(|id| self.cluster.status(id))
+            .map(|status| status.term)
             .max()
             .unwrap_or(0)
     }
 
-    /// One fault, some time, and its end.
-    async fn one_fault(&mut self) -> Result<(), HarnessError> {
-        let Some(fault) = self.dice.pick(&self.plan.faults).copied() else {
+    /// Injects one random fault, waits, and heals the cluster.
+    async fn run_one_fault(&mut self) -> Result<(), HarnessError> {
+        let Some(fault) = self.rng.pick(&self.plan.faults).copied() else {
             sleep(Duration::from_secs(1)).await;
-            let leader = self.world.leader().and_then(|id| self.world.sight(id));
-            if leader.is_none_or(|sight| !sight.quorum) && self.broken.len() < 5 {
-                let what = format!("no leader with a quorum at {:?} without any fault", now());
-                self.broken.push(Broken::new("no-needless-election", what));
+            let leader = self.cluster.leader().and_then(|id| self.cluster.status(id));
+            if leader.is_none_or(|status| !status.quorum) && self.violations.len() < 5 {
+                let message = format!("no leader with a quorum at {:?} although no fault was injected", now());
+                self.violations.push(Violation::new("no-needless-election", message));
             }
             return Ok(());
         };
-        let (term, before) = (self.newest_term(), now());
-        let quiet = fault.spares_the_leader() && self.world.leaders().len() == 1;
+        let (term, started) = (self.newest_term(), now());
+        let expect_stable_leader = fault.preserves_leader() && self.cluster.leaders().len() == 1;
         if self.trace {
             println!("{:8.3} s: {} (term {term})", now().as_secs_f64(), fault.name());
         }
-        faults::begin(fault, &self.world, &mut self.dice, &mut self.next_id).await;
-        sleep(Duration::from_millis(100 + self.dice.below(2_500))).await;
-        if quiet {
-            let broken = leader_stability::check(&fault.name(), term, self.newest_term());
-            self.broken.extend(broken);
-            self.broken
-                .extend(leader_stability::check_gap(&fault.name(), self.gap_since(before)));
+        faults::inject(fault, &self.cluster, &mut self.rng, &mut self.next_id).await;
+        sleep(Duration::from_millis(100 + self.rng.below(2_500))).await;
+        if expect_stable_leader {
+            let violations = leader_stability::check(&fault.name(), term, self.newest_term());
+            self.violations.extend(violations);
+            self.violations
+                .extend(leader_stability::check_gap(&fault.name(), self.gap_since(started)));
         }
-        faults::heal(&self.world).await?;
-        self.struck.push((before, now(), fault));
-        sleep(Duration::from_millis(500 + self.dice.below(1_500))).await;
-        let gap = self.gap_since(before);
+        faults::heal(&self.cluster).await?;
+        self.injected_faults.push((started, now(), fault));
+        sleep(Duration::from_millis(500 + self.rng.below(1_500))).await;
+        let gap = self.gap_since(started);
         let longest = self.gaps.entry(fault).or_default();
         *longest = gap.max(*longest);
         Ok(())
     }
 
-    /// The longest time without an acknowledged write since then.
+    /// Returns the longest time without an acknowledged write since `from`.
     fn gap_since(&self, from: Duration) -> Duration {
         let operations = self.history.operations();
-        let written = operations.iter().rev().take_while(|one| one.completed >= from);
-        let mut at: Vec<Duration> = written
-            .filter(|one| matches!(one.outcome, Outcome::Written { .. }))
-            .map(|one| one.completed)
+        let written = operations
+            .iter()
+            .rev()
+            .take_while(|operation| operation.completed >= from);
+        let mut times: Vec<Duration> = written
+            .filter(|operation| matches!(operation.outcome, Outcome::Written { .. }))
+            .map(|operation| operation.completed)
             .collect();
-        at.extend([from, now()]);
-        at.sort_unstable();
-        at.windows(2).map(|pair| pair[1] - pair[0]).max().unwrap_or_default()
+        times.extend([from, now()]);
+        times.sort_unstable();
+        times.windows(2).map(|pair| pair[1] - pair[0]).max().unwrap_or_default()
     }
 
-    /// Faults are off: every node serves and writes are done, soon.
-    async fn liveness(&mut self) -> Result<(), HarnessError> {
-        faults::heal(&self.world).await?;
-        let ended = now();
-        let mut took: BTreeMap<u64, Duration> = BTreeMap::new();
-        let mut written = None;
-        let nodes = self.world.ids();
-        while (took.len() < nodes.len() || written.is_none()) && now() < ended + recovery_time::WITHIN * 3 {
+    /// Clears all faults, and checks that every node serves requests and that writes succeed in time.
+    async fn check_liveness(&mut self) -> Result<(), HarnessError> {
+        faults::heal(&self.cluster).await?;
+        let healed_at = now();
+        let mut recovery_times: BTreeMap<u64, Duration> = BTreeMap::new();
+        let mut first_write = None;
+        let nodes = self.cluster.ids();
+        while (recovery_times.len() < nodes.len() || first_write.is_none())
+            && now() < healed_at + recovery_time::MAX_RECOVERY_TIME * 3
+        {
             sleep(Duration::from_millis(20)).await;
             let operations = self.history.operations();
-            let late = operations.iter().rev().take(20).filter(|one| one.invoked >= ended);
-            for operation in late {
-                let writes = matches!(operation.outcome, Outcome::Written { .. });
-                if writes && written.is_none() {
-                    written = Some(operation.completed - ended);
+            let recent = operations
+                .iter()
+                .rev()
+                .take(20)
+                .filter(|operation| operation.invoked >= healed_at);
+            for operation in recent {
+                let is_write = matches!(operation.outcome, Outcome::Written { .. });
+                if is_write && first_write.is_none() {
+                    first_write = Some(operation.completed - healed_at);
                 }
-                let served = writes || matches!(operation.outcome, Outcome::Read(_));
+                let served = is_write || matches!(operation.outcome, Outcome::Read(_));
                 let node = nodes.iter().find(|id| operation.node == format!("node {id}"));
                 if let Some(node) = node.filter(|_| served) {
-                    took.entry(*node).or_insert(operation.completed - ended);
+                    recovery_times.entry(*node).or_insert(operation.completed - healed_at);
                 }
             }
         }
         let nodes = nodes
             .iter()
-            .map(|id| (format!("node {id} serves"), took.get(id).copied()));
-        let took: Vec<_> = nodes.chain([("writes are done".to_owned(), written)]).collect();
-        self.broken.extend(recovery_time::check(&took));
+            .map(|id| (format!("node {id}"), recovery_times.get(id).copied()));
+        let recovery_times: Vec<_> = nodes.chain([("writes".to_owned(), first_write)]).collect();
+        self.violations.extend(recovery_time::check(&recovery_times));
         Ok(())
     }
 
-    /// All nodes come to the same state, which holds what was acknowledged.
-    async fn settle(&mut self) -> Result<(), HarnessError> {
-        let leader = self.world.leaders().last().copied();
-        let members = leader.and_then(|id| self.world.sight(id)).map(|sight| sight.members);
-        let members = members.ok_or("there is no leader in the end")?;
+    /// Waits for all nodes to converge, and checks that their state contains every acknowledged write.
+    async fn check_final_state(&mut self) -> Result<(), HarnessError> {
+        let leader = self.cluster.leaders().last().copied();
+        let members = leader
+            .and_then(|id| self.cluster.status(id))
+            .map(|status| status.members);
+        let members = members.ok_or("no leader at the end of the run")?;
         let operations = self.history.operations();
-        let upto = operations.iter().filter_map(|one| match one.outcome {
+        let last_revision = operations.iter().filter_map(|operation| match operation.outcome {
             Outcome::Written { revision } => Some(revision),
             _ => None,
         });
-        let upto = upto.max().unwrap_or(0);
-        let until = now() + SETTLE_MAX;
-        let behind = |world: &World, id: u64| world.sight(id).is_none_or(|sight| sight.applied < upto || sight.aside);
-        while members.iter().any(|id| behind(&self.world, *id)) {
-            if now() > until {
-                return Err(harness_error!("not all nodes have applied revision {upto} in time"));
+        let last_revision = last_revision.max().unwrap_or(0);
+        let deadline = now() + CONVERGENCE_TIMEOUT;
+        let is_lagging = |cluster: &SimCluster, id: u64| {
+            cluster
+                .status(id)
+                .is_none_or(|status| status.applied < last_revision || status.repairing)
+        };
+        while members.iter().any(|id| is_lagging(&self.cluster, *id)) {
+            if now() > deadline {
+                return Err(harness_error!(
+                    "timed out waiting for all nodes to apply revision {last_revision}"
+                ));
             }
             sleep(Duration::from_millis(20)).await;
         }
-        let settled: Vec<Settled> = members.iter().filter_map(|id| settled(&self.world, *id)).collect();
-        // A write that ended while the nodes were read is judged by none of them.
-        self.broken.extend(acknowledged::check(&operations, &settled));
-        self.broken.extend(applied_once::check(&settled));
-        self.broken.extend(no_false_failure::check(&operations, &settled));
+        let applied: Vec<AppliedWrites> = members
+            .iter()
+            .filter_map(|id| applied_writes(&self.cluster, *id))
+            .collect();
+        // Writes that completed after `operations` was copied are not covered by these checks.
+        self.violations.extend(acknowledged::check(&operations, &applied));
+        self.violations.extend(applied_once::check(&applied));
+        self.violations.extend(no_false_failure::check(&operations, &applied));
         Ok(())
     }
 }
 
-fn settled(world: &World, id: u64) -> Option<Settled> {
-    let view = world.local_view::<Picture>(id)?;
-    Some(Settled {
+fn applied_writes(cluster: &SimCluster, id: u64) -> Option<AppliedWrites> {
+    let view = cluster.local_view::<RegistersView>(id)?;
+    Some(AppliedWrites {
         node: format!("node {id}"),
         writes: view.writes.iter().copied().collect(),
     })
 }
 
-/// The oracle's eye on the nodes.
-async fn watch(world: World, watched: Arc<Mutex<Watched>>) {
+/// Polls the nodes and checks the invariants on their status.
+async fn monitor_nodes(cluster: SimCluster, monitor: Arc<Mutex<MonitorState>>) {
     loop {
-        watched.lock().leaders.begin_round();
-        for id in world.ids() {
-            let Some(sight) = world.sight(id) else { continue };
+        monitor.lock().leaders.start_round();
+        for id in cluster.ids() {
+            let Some(status) = cluster.status(id) else { continue };
             let node = format!("node {id}");
-            let mut watched = watched.lock();
-            let watched = &mut *watched;
-            if sight.leads {
-                if sight.term > watched.leaders.newest() {
-                    watched.led.push((now(), id));
+            let mut monitor = monitor.lock();
+            let monitor = &mut *monitor;
+            if status.is_leader {
+                if status.term > monitor.leaders.latest_term() {
+                    monitor.leader_changes.push((now(), id));
                 }
-                watched.broken.extend(watched.leaders.seen(sight.term, id));
+                monitor.violations.extend(monitor.leaders.observe(status.term, id));
             }
-            let hash = u128::from_be_bytes(sight.state_hash);
-            watched.broken.extend(watched.states.seen(&node, sight.applied, hash));
-            let term = watched.terms.seen(&node, sight.applied, sight.applied_term);
-            watched.broken.extend(term);
-            watched.broken.extend(no_crash::check(&node, sight.fatal.as_deref()));
-            watched.broken.truncate(20);
-            if sight.snapshot > 0 {
-                watched.snapshots.insert(id, sight.snapshot);
+            let hash = u128::from_be_bytes(status.state_hash);
+            monitor
+                .violations
+                .extend(monitor.states.observe(&node, status.applied, hash));
+            let term = monitor.terms.observe(&node, status.applied, status.applied_term);
+            monitor.violations.extend(term);
+            monitor
+                .violations
+                .extend(no_crash::check(&node, status.fatal.as_deref()));
+            monitor.violations.truncate(20);
+            if status.snapshot > 0 {
+                monitor.snapshots.insert(id, status.snapshot);
             }
         }
-        sleep(WATCH_EVERY).await;
+        sleep(MONITOR_INTERVAL).await;
     }
 }

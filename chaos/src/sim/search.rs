@@ -1,4 +1,4 @@
-//! Many seeds on several threads, with progress and a sum.
+//! Runs many seeds on several threads, reports progress and aggregates the results.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -6,147 +6,147 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
-use super::{Course, Fault, Plan, Report, run};
-use crate::Word;
-use crate::invariants::Broken;
+use super::{Fault, Plan, Report, RunTrace, run};
+use crate::RunVerdict;
+use crate::invariants::Violation;
 
-/// Which seeds are run, and how.
-pub struct Asked {
-    /// The first seed.
-    pub first: u64,
-    /// How many.
+/// Configuration of a seed search.
+pub struct SearchConfig {
+    /// First seed.
+    pub first_seed: u64,
+    /// Number of seeds.
     pub seeds: u64,
-    /// On how many threads.
+    /// Number of threads.
     pub threads: usize,
-    /// After how many failures the search ends.
-    pub failures_max: usize,
-    /// What each seed makes.
+    /// Number of failed seeds after which the search stops.
+    pub max_failures: usize,
+    /// Builds the plan for a seed.
     pub plan: Box<dyn Fn(u64) -> Plan + Sync>,
-    /// Runs first on each thread, for instance to plant a bug.
+    /// Runs once at the start of each thread, for example to inject a bug.
     pub prepare: Box<dyn Fn() + Sync>,
-    /// Whether progress is printed.
+    /// Whether to print progress.
     pub progress: bool,
 }
 
-/// What the search found.
+/// Result of a seed search.
 #[derive(Debug, Default)]
-pub struct Found {
-    /// How many seeds were run.
+pub struct SearchResult {
+    /// Number of seeds that were run.
     pub seeds: u64,
-    /// The sum of their reports.
+    /// Sum of the reports of the seeds that did not fail.
     pub total: Report,
-    /// The gaps of each fault, one per run in which it came.
+    /// Longest write gaps by fault, with one entry for each run in which the fault occurred.
     pub gaps: BTreeMap<Fault, Vec<Duration>>,
-    /// Every seed that failed, and why.
-    pub failures: Vec<(u64, Vec<Broken>)>,
-    /// Every other seed of which not all could be judged, and why.
-    pub doubtful: Vec<(u64, Vec<Broken>)>,
-    /// How those went that failed or were not judged in all, and one that was run alone.
-    pub courses: BTreeMap<u64, Course>,
-    /// How long it took in truth.
-    pub took: Duration,
+    /// Failed seeds and their violations.
+    pub failures: Vec<(u64, Vec<Violation>)>,
+    /// Seeds that did not fail but had inconclusive checks, with the reasons.
+    pub inconclusive: Vec<(u64, Vec<Violation>)>,
+    /// Traces of failed and inconclusive seeds. If only one seed was run, its trace is always included.
+    pub traces: BTreeMap<u64, RunTrace>,
+    /// Wall-clock duration of the search.
+    pub elapsed: Duration,
 }
 
-impl Found {
-    fn add(&mut self, seed: u64, done: Result<Report, Vec<Broken>>) {
+impl SearchResult {
+    fn add(&mut self, seed: u64, result: Result<Report, Vec<Violation>>) {
         self.seeds += 1;
-        let report = match done {
+        let report = match result {
             Ok(report) => report,
-            Err(broken) => return self.failures.push((seed, broken)),
+            Err(violations) => return self.failures.push((seed, violations)),
         };
         self.total.operations += report.operations;
         self.total.acknowledged += report.acknowledged;
         self.total.unknown += report.unknown;
-        self.total.refused += report.refused;
+        self.total.rejected += report.rejected;
         self.total.terms += report.terms;
         self.total.snapshots += report.snapshots;
-        self.total.lasted += report.lasted;
+        self.total.duration += report.duration;
         for (fault, gap) in report.gaps {
             self.gaps.entry(fault).or_default().push(gap);
         }
-        if !report.doubtful.is_empty() {
-            self.doubtful.push((seed, report.doubtful));
+        if !report.inconclusive.is_empty() {
+            self.inconclusive.push((seed, report.inconclusive));
         }
     }
 
-    /// How far the promises were kept.
-    pub fn word(&self) -> Word {
-        Word::of(&self.failures, &self.doubtful)
+    /// Returns the overall verdict.
+    pub fn verdict(&self) -> RunVerdict {
+        RunVerdict::from_findings(&self.failures, &self.inconclusive)
     }
 
-    /// The longest time without an acknowledged write by fault: median, worst, and in how many runs it came.
+    /// Returns, for each fault, its name, the median and worst write gap, and the number of runs in which it occurred.
     pub fn gaps_by_fault(&self) -> Vec<(String, [Duration; 2], usize)> {
         let sorted = self.gaps.iter().map(|(fault, gaps)| {
             let mut gaps = gaps.clone();
             gaps.sort_unstable();
-            let half_and_worst = [gaps[gaps.len() / 2], gaps[gaps.len() - 1]];
-            (fault.name(), half_and_worst, gaps.len())
+            let median_and_worst = [gaps[gaps.len() / 2], gaps[gaps.len() - 1]];
+            (fault.name(), median_and_worst, gaps.len())
         });
         sorted.collect()
     }
 
-    /// The sum in words.
+    /// Returns a text summary.
     pub fn summary(&self) -> String {
         let total = &self.total;
         let mut text = format!(
-            "{} seeds in {:.0} s: {:.0} simulated s, {} operations, {} writes acknowledged, {} unknown, {} refused, {} \
-             terms; {} seeds failed, {} were not judged in all\n",
+            "{} seeds in {:.0} s: {:.0} simulated s, {} operations, {} writes acknowledged, {} unknown, {} rejected, {} \
+            terms; {} seeds failed, {} inconclusive\n",
             self.seeds,
-            self.took.as_secs_f64(),
-            total.lasted.as_secs_f64(),
+            self.elapsed.as_secs_f64(),
+            total.duration.as_secs_f64(),
             total.operations,
             total.acknowledged,
             total.unknown,
-            total.refused,
+            total.rejected,
             total.terms,
             self.failures.len(),
-            self.doubtful.len(),
+            self.inconclusive.len(),
         );
-        text.push_str("longest gap without an acknowledged write, by fault (median, worst, times):\n");
-        for (fault, half_and_worst, times) in self.gaps_by_fault() {
-            let [median, worst] = half_and_worst.map(|gap| gap.as_secs_f64());
-            text.push_str(&format!("  {fault:18} {median:5.2} s {worst:5.2} s {times:6}\n"));
+        text.push_str("longest gap without an acknowledged write, by fault (median, worst, runs):\n");
+        for (fault, median_and_worst, runs) in self.gaps_by_fault() {
+            let [median, worst] = median_and_worst.map(|gap| gap.as_secs_f64());
+            text.push_str(&format!("  {fault:18} {median:5.2} s {worst:5.2} s {runs:6}\n"));
         }
         text
     }
 }
 
-/// Runs the seeds.
-pub fn search(asked: &Asked) -> Found {
-    let begun = Instant::now();
-    let next = AtomicU64::new(asked.first);
-    let found = Mutex::new(Found::default());
-    let lock = || found.lock();
+/// Runs the configured seeds.
+pub fn search(config: &SearchConfig) -> SearchResult {
+    let started = Instant::now();
+    let next = AtomicU64::new(config.first_seed);
+    let results = Mutex::new(SearchResult::default());
+    let lock = || results.lock();
     std::thread::scope(|scope| {
-        for _ in 0..asked.threads.max(1) {
+        for _ in 0..config.threads.max(1) {
             scope.spawn(|| {
-                (asked.prepare)();
+                (config.prepare)();
                 loop {
                     let seed = next.fetch_add(1, Ordering::Relaxed);
-                    if seed >= asked.first + asked.seeds || lock().failures.len() >= asked.failures_max {
+                    if seed >= config.first_seed + config.seeds || lock().failures.len() >= config.max_failures {
                         return;
                     }
-                    let (done, course) = run(&(asked.plan)(seed));
-                    let plain = done.as_ref().is_ok_and(|report| report.doubtful.is_empty());
-                    let mut found = lock();
-                    if !plain || asked.seeds == 1 {
-                        found.courses.insert(seed, course);
+                    let (result, trace) = run(&(config.plan)(seed));
+                    let passed = result.as_ref().is_ok_and(|report| report.inconclusive.is_empty());
+                    let mut results = lock();
+                    if !passed || config.seeds == 1 {
+                        results.traces.insert(seed, trace);
                     }
-                    found.add(seed, done);
-                    if asked.progress && found.seeds.is_multiple_of(50) {
-                        let (seeds, failed) = (found.seeds, found.failures.len());
-                        let took = begun.elapsed().as_secs_f64();
-                        println!("{seeds} of {} seeds in {took:.0} s, {failed} failed", asked.seeds);
+                    results.add(seed, result);
+                    if config.progress && results.seeds.is_multiple_of(50) {
+                        let (seeds, failed) = (results.seeds, results.failures.len());
+                        let elapsed = started.elapsed().as_secs_f64();
+                        println!("{seeds} of {} seeds in {elapsed:.0} s, {failed} failed", config.seeds);
                     }
                 }
             });
         }
     });
-    let mut found = found.into_inner();
-    found.took = begun.elapsed();
-    found.failures.sort_by_key(|(seed, _)| *seed);
-    found.doubtful.sort_by_key(|(seed, _)| *seed);
-    found
+    let mut results = results.into_inner();
+    results.elapsed = started.elapsed();
+    results.failures.sort_by_key(|(seed, _)| *seed);
+    results.inconclusive.sort_by_key(|(seed, _)| *seed);
+    results
 }
 
 #[cfg(test)]
@@ -154,20 +154,23 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_seed_that_was_not_judged_in_all_has_not_failed_and_is_not_called_kept() {
-        let mut found = Found::default();
-        found.add(1, Ok(Report::default()));
-        assert_eq!(found.word(), Word::Kept);
-        let given_up = || vec![Broken::new("linearizable", "given up".to_owned())];
-        let doubtful = given_up();
+    fn inconclusive_seed_neither_fails_nor_passes() {
+        let mut results = SearchResult::default();
+        results.add(1, Ok(Report::default()));
+        assert_eq!(results.verdict(), RunVerdict::Passed);
+        let abandoned = || vec![Violation::new("linearizable", "search abandoned".to_owned())];
+        let inconclusive = abandoned();
         let report = Report {
-            doubtful,
+            inconclusive,
             ..Report::default()
         };
-        found.add(2, Ok(report));
-        assert_eq!((found.word(), found.failures.len()), (Word::NotAllJudged, 0));
-        assert_eq!(found.doubtful, [(2, given_up())]);
-        found.add(3, Err(given_up()));
-        assert_eq!(found.word(), Word::Broken);
+        results.add(2, Ok(report));
+        assert_eq!(
+            (results.verdict(), results.failures.len()),
+            (RunVerdict::Inconclusive, 0)
+        );
+        assert_eq!(results.inconclusive, [(2, abandoned())]);
+        results.add(3, Err(abandoned()));
+        assert_eq!(results.verdict(), RunVerdict::Violated);
     }
 }

@@ -1,85 +1,83 @@
-//! What applying one entry answered, as the state machine gives it and as it travels back to a forwarding node.
+//! The result of applying a log entry, and its encoding for the reply to a forwarding node.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::{Blob, open, pack, unpack};
+use super::{Blob, pack, split_frame, unpack};
 use crate::CodecError;
 
-const KIND_ANSWER: u8 = 1;
+const KIND_APPLY_RESULT: u8 = 1;
 
-/// The answer to one log entry.
+/// Result of applying one log entry.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ApplyResult {
-    /// Blank and membership entries.
+    /// Result of a blank or membership entry.
     Nothing,
-    /// The machine's outcome; on a retry the first one.
+    /// Outcome of an application command. A retry returns the original outcome.
     App {
-        /// The log index that the command was first applied at.
+        /// Log index at which the command was first applied.
         revision: u64,
-        /// The machine's encoded outcome.
+        /// The outcome, as encoded by the state machine.
         outcome: Blob,
     },
-    /// The request id was used before with another body; nothing was changed.
+    /// The request ID was already used with a different body. Nothing was changed.
     Reused,
-    /// A cluster command was applied, or had been before.
+    /// A cluster command was applied, now or earlier.
     Done {
-        /// Its log index.
+        /// Log index of the command.
         revision: u64,
     },
-    /// A node may join under this id.
+    /// A joining node was admitted.
     Admitted {
-        /// The id, never given out before (or before only to the same certificate request).
+        /// Allocated node ID. It is new, unless the same certificate signing request was admitted before.
         node: u64,
     },
-    /// A cluster command was refused; nothing was changed.
-    Refused(Refusal),
+    /// A cluster command was rejected. Nothing was changed.
+    Rejected(CommandRejection),
 }
 
-/// Why a cluster command was refused.
+/// The reason why a cluster command was rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Refusal {
-    /// No such join token, or its secret part is wrong.
+pub enum CommandRejection {
+    /// The join token does not exist, or its secret is wrong.
     TokenUnknown,
-    /// The token has let a node in already.
+    /// The join token has already been used.
     TokenUsed,
-    /// The token has ended.
+    /// The join token has expired.
     TokenExpired,
     /// Another member has this name.
     NameTaken,
-    /// The cluster was founded before.
-    AlreadyFounded,
-    /// The value would go back.
-    GoesBack,
-    /// No node with this id was admitted.
+    /// The cluster has already been bootstrapped.
+    AlreadyBootstrapped,
+    /// The command would decrease a value that may only increase.
+    StaleValue,
+    /// No node with this ID was admitted.
     NodeUnknown,
 }
 
-impl std::fmt::Display for Refusal {
+impl std::fmt::Display for CommandRejection {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(match self {
-            Self::TokenUnknown => {
-                "this cluster has issued no such join token; make a new one with `argosy token create`"
-            }
-            Self::TokenUsed => "the join token was used before; make a new one with `argosy token create`",
-            Self::TokenExpired => "the join token has expired; make a new one with `argosy token create`",
-            Self::NameTaken => "another member has this name; choose another or remove that member first",
-            Self::AlreadyFounded => "the cluster exists already",
-            Self::GoesBack => "the value is older than the one in force",
-            Self::NodeUnknown => "no member with this id is known",
+            Self::TokenUnknown => "unknown join token; create a new one with `argosy join-token create`",
+            Self::TokenUsed => "the join token was already used; create a new one with `argosy join-token create`",
+            Self::TokenExpired => "the join token has expired; create a new one with `argosy join-token create`",
+            Self::NameTaken => "another member has this name; choose a different name or remove that member first",
+            Self::AlreadyBootstrapped => "the cluster already exists",
+            Self::StaleValue => "the value is older than the current one",
+            Self::NodeUnknown => "no member has this ID",
         })
     }
 }
 
 impl ApplyResult {
-    /// The form that travels back to the node that forwarded a proposal.
+    /// Encodes the result for the node that forwarded the proposal.
     pub fn encode(&self) -> Bytes {
-        pack(KIND_ANSWER, self)
+        pack(KIND_APPLY_RESULT, self)
     }
 
-    /// The reverse of [`encode`](Self::encode).
+    /// Decodes the output of [`encode`](Self::encode).
     pub fn decode(bytes: &Bytes) -> Result<Self, CodecError> {
-        let (_, body) = open("answer", bytes)?;
-        unpack("answer", &body)
+        let (_, body) = split_frame("apply result", bytes)?;
+        unpack("apply result", &body)
     }
 }

@@ -1,10 +1,10 @@
-//! Bytes inside a stored struct, written in one piece instead of one by one.
+//! A byte string that serde encodes as a whole instead of element by element.
 
 use bytes::Bytes;
 use serde::de::{Deserializer, Error, SeqAccess, Visitor};
 use serde::{Deserialize, Serialize, Serializer};
 
-/// Opaque bytes; cloning shares them.
+/// Opaque bytes. Clones share the same buffer.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Blob(pub Bytes);
 

@@ -1,7 +1,7 @@
-//! The versioned bytes that stand in the log: one format byte, one kind byte, then the content.
+//! Versioned encoding of log entries: a format byte, a kind byte and the payload.
 //!
-//! Answers and messages between nodes are in `apply_result` and `wire`; turning openraft's types into these is left to
-//! `raft::convert`. Nothing here knows openraft, and no library's own form of a command is ever stored.
+//! Apply results are defined in `apply_result` and messages between nodes in `wire`. `raft::convert` converts to and
+//! from openraft's types. This module does not depend on openraft, and third-party types are never stored directly.
 
 mod apply_result;
 mod blob;
@@ -13,50 +13,50 @@ use aws_lc_rs::digest::{SHA256, digest};
 use bytes::{BufMut, Bytes, BytesMut};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
-pub use apply_result::{ApplyResult, Refusal};
+pub use apply_result::{ApplyResult, CommandRejection};
 pub use blob::Blob;
 
 use crate::{CodecError, RequestId};
 
-/// The format version that this build writes.
+/// Format version that this build writes.
 pub const FORMAT: u8 = 1;
 
 const KIND_BLANK: u8 = 0;
 const KIND_MEMBERSHIP: u8 = 1;
 const KIND_APP: u8 = 2;
-const KIND_FOUND: u8 = 10;
+const KIND_BOOTSTRAP: u8 = 10;
 const KIND_ISSUE_JOIN_TOKEN: u8 = 11;
 const KIND_ADMIT_NODE: u8 = 12;
 const KIND_SET_DATA_KEY: u8 = 13;
 const KIND_SET_FEATURE_LEVEL: u8 = 14;
 const KIND_FORGET_NODE: u8 = 15;
 
-/// What one log entry says.
+/// Payload of a log entry.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Envelope {
-    /// Nothing: a new leader writes one to commit what came before.
+    /// A no-op, which a new leader appends to commit the entries of earlier terms.
     Blank,
-    /// Who votes and who learns.
+    /// A new set of voters and learners.
     Membership(MembershipV1),
-    /// A command of the replicated machine.
+    /// A command for the application's state machine.
     App(AppCommand),
-    /// A command of the cluster itself.
+    /// An internal cluster command.
     Cluster(ClusterCommand),
 }
 
-/// A command of the replicated machine, with the id that makes a retry safe.
+/// A command for the application's state machine, with the request ID that makes retries safe.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AppCommand {
-    /// The request's id.
+    /// ID of the request.
     pub request: RequestId,
-    /// SHA-256 of what was asked, by default of `command`: the same id with another body is refused.
+    /// SHA-256 of the original request, by default of `command`. Reusing the ID with a different hash is rejected.
     pub body_hash: [u8; 32],
-    /// The machine's own encoding of the command.
+    /// The command, as encoded by the state machine.
     pub command: Bytes,
 }
 
 impl AppCommand {
-    /// Wraps the machine's encoded command.
+    /// Wraps a command encoded by the state machine.
     pub fn new(request: RequestId, command: Bytes) -> Self {
         Self {
             request,
@@ -66,109 +66,109 @@ impl AppCommand {
     }
 }
 
-/// A command of the cluster itself. Times and secrets' hashes are fixed by the proposer.
+/// An internal cluster command. The proposer supplies all timestamps and secret hashes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ClusterCommand {
-    /// The first command of a new cluster: its first node, feature level and data key.
-    Found {
-        /// The founder's name.
+    /// The first command of a new cluster. Sets the first node, the feature level and the data key.
+    Bootstrap {
+        /// Name of the first node.
         name: String,
-        /// The founder's node id.
+        /// ID of the first node.
         node: u64,
-        /// The feature level that the cluster starts with.
+        /// Initial feature level.
         feature_level: u32,
-        /// The first data key's id.
+        /// ID of the first data key.
         data_key_id: u32,
     },
-    /// Makes a one-time join token valid.
+    /// Registers a single-use join token.
     IssueJoinToken {
-        /// The token's public part.
+        /// Public ID of the token.
         token: [u8; 16],
-        /// SHA-256 of its secret part.
+        /// SHA-256 of the token's secret.
         secret_hash: [u8; 32],
-        /// When it ends, Unix milliseconds.
+        /// Expiry time, in Unix milliseconds.
         expires_ms: u64,
     },
-    /// Uses a join token: gives out a node id that was never given out before.
+    /// Redeems a join token and allocates a node ID that has never been used.
     AdmitNode(AdmitNode),
-    /// Names the data key that new secrets are sealed with.
+    /// Activates the data key that seals new secrets.
     SetDataKey {
-        /// The key's id; never goes back.
+        /// ID of the key. Never decreases.
         key_id: u32,
     },
-    /// Raises the feature level that all voters support.
+    /// Raises the feature level to one that all voters support.
     SetFeatureLevel {
-        /// The new level; never goes back.
+        /// New feature level. Never decreases.
         level: u32,
     },
-    /// Frees the name of a node that has left; its id stays used.
+    /// Releases the name of a removed node. Its ID is never reused.
     ForgetNode {
-        /// The node's id.
+        /// ID of the node.
         node: u64,
     },
 }
 
-/// What a joining node and its sponsor say.
+/// Command that admits a joining node, built by the member that handles the join request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AdmitNode {
-    /// The token's public part.
+    /// Public ID of the token.
     pub token: [u8; 16],
-    /// SHA-256 of the secret part that the joiner showed.
+    /// SHA-256 of the secret that the joining node presented.
     pub secret_hash: [u8; 32],
-    /// The sponsor's clock, Unix milliseconds.
+    /// Current time on the proposing member, in Unix milliseconds.
     pub now_ms: u64,
-    /// The name that the joiner wants.
+    /// Requested node name.
     pub name: String,
-    /// Where other nodes will reach it.
+    /// Address at which other nodes will reach the new node.
     pub peer_address: String,
-    /// SHA-256 of its certificate request: the same request shown again gets the same id.
+    /// SHA-256 of the certificate signing request. Repeating the same request yields the same node ID.
     pub request_hash: [u8; 32],
 }
 
-/// A membership, voters and learners, as it is stored.
+/// Stored form of a membership configuration, with voters and learners.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MembershipV1 {
-    /// One set of voters, or two while a change is under way (joint consensus).
+    /// One set of voters, or two during a membership change (joint consensus).
     pub voters: Vec<BTreeSet<u64>>,
-    /// Every member, voter or learner.
+    /// All members, both voters and learners.
     pub nodes: BTreeMap<u64, NodeV1>,
 }
 
-/// A member, as it is stored.
+/// Stored form of a member.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeV1 {
-    /// Its name.
+    /// Node name.
     pub name: String,
-    /// Its address for other nodes, `ip:port`.
+    /// Address for connections from other nodes, as `ip:port`.
     pub peer_address: String,
-    /// SHA-256 of its certificate.
+    /// SHA-256 of the node's certificate.
     pub fingerprint: [u8; 32],
 }
 
-/// A position in the log, as it is stored. Ordered as Raft orders: term, leader, index.
+/// Stored form of a log ID. Ordered as in Raft: by term, leader and index.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct LogIdV1 {
-    /// The term of the leader that wrote the entry.
+    /// Term of the leader that created the entry.
     pub term: u64,
-    /// That leader.
+    /// ID of that leader.
     pub node: u64,
-    /// The index, from 0.
+    /// Log index, starting at 0.
     pub index: u64,
 }
 
-/// A vote, as it is stored.
+/// Stored form of a vote.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct VoteV1 {
-    /// The term.
+    /// Raft term.
     pub term: u64,
-    /// The candidate or leader.
+    /// ID of the candidate or leader.
     pub node: u64,
-    /// A quorum has granted it: this is a leader's vote.
+    /// Set if a quorum has granted the vote, which makes the node the leader.
     pub committed: bool,
 }
 
 impl Envelope {
-    /// The stored form.
+    /// Encodes the envelope for storage.
     pub fn encode(&self) -> Bytes {
         match self {
             Self::Blank => frame(KIND_BLANK, &[]),
@@ -185,16 +185,17 @@ impl Envelope {
         }
     }
 
-    /// The reverse of [`encode`](Self::encode). An unknown format or kind is an error that says to update this node.
+    /// Decodes the output of [`encode`](Self::encode). For an unknown format or kind, the error advises upgrading this
+    /// node.
     pub fn decode(bytes: &Bytes) -> Result<Self, CodecError> {
-        let (kind, body) = open("log entry", bytes)?;
+        let (kind, body) = split_frame("log entry", bytes)?;
         Ok(match kind {
             KIND_BLANK => Self::Blank,
             KIND_MEMBERSHIP => Self::Membership(unpack("membership", &body)?),
             KIND_APP => {
                 let (Some(request), Some(hash)) = (body.first_chunk::<16>(), body[16.min(body.len())..].first_chunk())
                 else {
-                    return Err(broken("command", "it is shorter than its header"));
+                    return Err(malformed_error("command", "truncated header"));
                 };
                 Self::App(AppCommand {
                     request: RequestId(*request),
@@ -206,15 +207,15 @@ impl Envelope {
         })
     }
 
-    /// Whether these bytes are a command of the replicated machine.
+    /// Returns `true` if `bytes` is a command for the application's state machine.
     pub fn is_app(bytes: &Bytes) -> bool {
         bytes.get(1) == Some(&KIND_APP)
     }
 
-    /// Whether these bytes are a blank or a membership entry, which Raft itself must understand; everything else is
-    /// only opened when it is applied. `None`: a command.
+    /// Decodes blank and membership entries, which Raft itself must interpret. Returns `None` for commands, which are
+    /// decoded only when they are applied.
     pub fn decode_for_raft(bytes: &Bytes) -> Result<Option<Self>, CodecError> {
-        match open("log entry", bytes)?.0 {
+        match split_frame("log entry", bytes)?.0 {
             KIND_BLANK | KIND_MEMBERSHIP => Self::decode(bytes).map(Some),
             _ => Ok(None),
         }
@@ -224,12 +225,12 @@ impl Envelope {
 impl ClusterCommand {
     fn encode(&self) -> Bytes {
         match self {
-            Self::Found {
+            Self::Bootstrap {
                 name,
                 node,
                 feature_level,
                 data_key_id,
-            } => pack(KIND_FOUND, &(name, node, feature_level, data_key_id)),
+            } => pack(KIND_BOOTSTRAP, &(name, node, feature_level, data_key_id)),
             Self::IssueJoinToken {
                 token,
                 secret_hash,
@@ -243,11 +244,11 @@ impl ClusterCommand {
     }
 
     fn decode(kind: u8, body: &[u8]) -> Result<Self, CodecError> {
-        const WHAT: &str = "cluster command";
+        const ITEM: &str = "cluster command";
         Ok(match kind {
-            KIND_FOUND => {
-                let (name, node, feature_level, data_key_id) = unpack(WHAT, body)?;
-                Self::Found {
+            KIND_BOOTSTRAP => {
+                let (name, node, feature_level, data_key_id) = unpack(ITEM, body)?;
+                Self::Bootstrap {
                     name,
                     node,
                     feature_level,
@@ -255,36 +256,36 @@ impl ClusterCommand {
                 }
             }
             KIND_ISSUE_JOIN_TOKEN => {
-                let (token, secret_hash, expires_ms) = unpack(WHAT, body)?;
+                let (token, secret_hash, expires_ms) = unpack(ITEM, body)?;
                 Self::IssueJoinToken {
                     token,
                     secret_hash,
                     expires_ms,
                 }
             }
-            KIND_ADMIT_NODE => Self::AdmitNode(unpack(WHAT, body)?),
+            KIND_ADMIT_NODE => Self::AdmitNode(unpack(ITEM, body)?),
             KIND_SET_DATA_KEY => Self::SetDataKey {
-                key_id: unpack(WHAT, body)?,
+                key_id: unpack(ITEM, body)?,
             },
             KIND_SET_FEATURE_LEVEL => Self::SetFeatureLevel {
-                level: unpack(WHAT, body)?,
+                level: unpack(ITEM, body)?,
             },
             KIND_FORGET_NODE => Self::ForgetNode {
-                node: unpack(WHAT, body)?,
+                node: unpack(ITEM, body)?,
             },
-            unknown => return Err(newer("log entry", "kind", unknown)),
+            unknown => return Err(newer_release_error("log entry", "kind", unknown)),
         })
     }
 }
 
-/// SHA-256.
+/// Returns the SHA-256 digest of `bytes`.
 pub fn sha256(bytes: &[u8]) -> [u8; 32] {
     let mut out = [0; 32];
     out.copy_from_slice(digest(&SHA256, bytes).as_ref());
     out
 }
 
-/// `FORMAT`, kind, body.
+/// Prefixes `body` with `FORMAT` and `kind`.
 fn frame(kind: u8, body: &[u8]) -> Bytes {
     let mut out = BytesMut::with_capacity(2 + body.len());
     out.put_slice(&[FORMAT, kind]);
@@ -292,48 +293,49 @@ fn frame(kind: u8, body: &[u8]) -> Bytes {
     out.freeze()
 }
 
-/// Frames a stored struct. Writing plain data into memory has no way to fail; an empty body would be refused by `unpack`.
+/// Serializes and frames a struct. Serializing plain data to memory cannot fail; if it did, `unpack` would reject the
+/// empty body.
 fn pack<T: Serialize + ?Sized>(kind: u8, body: &T) -> Bytes {
     frame(kind, &postcard::to_stdvec(body).unwrap_or_default())
 }
 
-/// Splits a frame into kind and body; refuses a format that this build does not know.
-fn open(what: &'static str, bytes: &Bytes) -> Result<(u8, Bytes), CodecError> {
+/// Splits a frame into kind and body. Fails if the format version is unknown.
+fn split_frame(item: &'static str, bytes: &Bytes) -> Result<(u8, Bytes), CodecError> {
     match bytes.get(..2) {
         Some(&[FORMAT, kind]) => Ok((kind, bytes.slice(2..))),
-        Some(&[format, _]) => Err(newer(what, "format version", format)),
-        _ => Err(broken(what, "it is shorter than its header")),
+        Some(&[format, _]) => Err(newer_release_error(item, "format version", format)),
+        _ => Err(malformed_error(item, "truncated header")),
     }
 }
 
-/// Opens a stored struct; bytes that are left over are an error.
-pub fn unpack<T: DeserializeOwned>(what: &'static str, body: &[u8]) -> Result<T, CodecError> {
+/// Deserializes a struct. Trailing bytes are an error.
+pub fn unpack<T: DeserializeOwned>(item: &'static str, body: &[u8]) -> Result<T, CodecError> {
     match postcard::take_from_bytes(body) {
         Ok((value, [])) => Ok(value),
-        Ok((_, rest)) => Err(broken(what, &format!("{} bytes are left over", rest.len()))),
-        Err(error) => Err(broken(what, &error.to_string())),
+        Ok((_, rest)) => Err(malformed_error(item, &format!("{} trailing bytes", rest.len()))),
+        Err(error) => Err(malformed_error(item, &error.to_string())),
     }
 }
 
-/// Why stored or sent bytes were written by a newer release, if they were.
-pub fn newer_format(what: &'static str, bytes: &[u8]) -> Option<CodecError> {
+/// Returns an error if `bytes` has the format version of a newer release.
+pub fn newer_format_error(item: &'static str, bytes: &[u8]) -> Option<CodecError> {
     let format = bytes.first().filter(|format| **format > FORMAT)?;
-    Some(newer(what, "format version", *format))
+    Some(newer_release_error(item, "format version", *format))
 }
 
-fn broken(what: &'static str, reason: &str) -> CodecError {
+fn malformed_error(item: &'static str, reason: &str) -> CodecError {
     CodecError {
-        what,
+        item,
         reason: reason.to_owned(),
     }
 }
 
-fn newer(what: &'static str, field: &str, found: u8) -> CodecError {
+fn newer_release_error(item: &'static str, field: &str, found: u8) -> CodecError {
     CodecError {
-        what,
+        item,
         reason: format!(
-            "{field} {found} is not known to this build (it writes format {FORMAT}); a newer release wrote it: \
-             install that release on this node and start it again"
+            "{field} {found} is not supported by this build, which writes format {FORMAT}; the data was \
+                 written by a newer release, so install that release on this node and restart it"
         ),
     }
 }

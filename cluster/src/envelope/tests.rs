@@ -1,8 +1,8 @@
-//! The codec: what is written is read, what was frozen stays readable, what is unknown is refused with advice.
+//! Codec tests: round trips, compatibility with released formats, and errors for unknown formats.
 
 use proptest::prelude::*;
 
-use super::wire::{AppendV1, EntryV1, Framed, SnapshotHeadV1};
+use super::wire::{AppendV1, EntryV1, Framed, SnapshotHeaderV1};
 use super::*;
 
 fn membership() -> MembershipV1 {
@@ -17,13 +17,13 @@ fn membership() -> MembershipV1 {
     }
 }
 
-/// One envelope of each kind, in the order of `FROZEN`.
+/// Returns one envelope of each kind, in the order of `FROZEN`.
 fn one_of_each() -> Vec<Envelope> {
     vec![
         Envelope::Blank,
         Envelope::Membership(membership()),
         Envelope::App(AppCommand::new(RequestId([7; 16]), Bytes::from_static(b"command"))),
-        Envelope::Cluster(ClusterCommand::Found {
+        Envelope::Cluster(ClusterCommand::Bootstrap {
             name: "north".to_owned(),
             node: 1,
             feature_level: 1,
@@ -48,20 +48,20 @@ fn one_of_each() -> Vec<Envelope> {
     ]
 }
 
-fn hexadecimal(bytes: &[u8]) -> String {
+fn to_hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// The stored bytes of release 0.1, one envelope of each kind per line. These lines never change: a new form gets a
-/// new kind or format version, and lines of its own.
+/// Encodings from release 0.1, one envelope kind per line. Never change these lines: a new encoding needs a new kind or
+/// format version and its own lines.
 const FROZEN: &str = include_str!("frozen_0_1.txt");
 
 #[test]
-fn stored_bytes_of_release_0_1_are_still_written_and_read() {
+fn encoding_matches_release_0_1() {
     let frozen: Vec<&str> = FROZEN.lines().collect();
     let written: Vec<String> = one_of_each()
         .iter()
-        .map(|envelope| hexadecimal(&envelope.encode()))
+        .map(|envelope| to_hex(&envelope.encode()))
         .collect();
     assert_eq!(written, frozen);
     for envelope in one_of_each() {
@@ -70,7 +70,7 @@ fn stored_bytes_of_release_0_1_are_still_written_and_read() {
 }
 
 #[test]
-fn an_unknown_kind_or_format_is_refused_with_advice() {
+fn unknown_kind_or_format_advises_upgrade() {
     for bytes in [[FORMAT, 200].as_slice(), &[FORMAT + 1, KIND_APP]] {
         let error = Envelope::decode(&Bytes::copy_from_slice(bytes)).unwrap_err();
         assert!(error.reason.contains("install that release"), "{error}");
@@ -78,18 +78,18 @@ fn an_unknown_kind_or_format_is_refused_with_advice() {
 }
 
 #[test]
-fn an_unknown_command_is_kept_unopened_and_an_unknown_format_is_not() {
+fn decode_for_raft_skips_unknown_kind_rejects_unknown_format() {
     assert_eq!(Envelope::decode_for_raft(&Bytes::from_static(&[FORMAT, 200])), Ok(None));
     assert!(Envelope::decode_for_raft(&Bytes::from_static(&[FORMAT + 1, 200])).is_err());
 }
 
 #[test]
-fn a_message_of_another_kind_is_refused() {
-    let head = SnapshotHeadV1 {
+fn rejects_message_of_wrong_kind() {
+    let header = SnapshotHeaderV1 {
         vote: VoteV1::default(),
     };
-    assert!(AppendV1::decode(&head.encode()).is_err());
-    assert_eq!(SnapshotHeadV1::decode(&head.encode()), Ok(head));
+    assert!(AppendV1::decode(&header.encode()).is_err());
+    assert_eq!(SnapshotHeaderV1::decode(&header.encode()), Ok(header));
 }
 
 fn any_command() -> impl Strategy<Value = Envelope> {
@@ -122,12 +122,12 @@ fn any_command() -> impl Strategy<Value = Envelope> {
 
 proptest! {
     #[test]
-    fn every_envelope_is_read_as_it_was_written(envelope in any_command()) {
+    fn envelope_round_trips(envelope in any_command()) {
         prop_assert_eq!(Envelope::decode(&envelope.encode()), Ok(envelope));
     }
 
     #[test]
-    fn no_bytes_make_the_decoder_panic(bytes in any::<Vec<u8>>()) {
+    fn decoding_arbitrary_bytes_never_panics(bytes in any::<Vec<u8>>()) {
         let bytes = Bytes::from(bytes);
         let _ = Envelope::decode(&bytes);
         let _ = AppendV1::decode(&bytes);
@@ -135,7 +135,7 @@ proptest! {
     }
 
     #[test]
-    fn entries_on_the_wire_keep_their_envelopes(bodies in prop::collection::vec(any::<Vec<u8>>(), 0..5)) {
+    fn append_request_round_trips(bodies in prop::collection::vec(any::<Vec<u8>>(), 0..5)) {
         let entries = bodies.into_iter().enumerate().map(|(index, body)| EntryV1 {
             log_id: LogIdV1 { term: 3, node: 2, index: index as u64 },
             envelope: Blob(body.into()),

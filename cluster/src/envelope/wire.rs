@@ -1,199 +1,199 @@
-//! The messages of consensus between nodes, in our own form. The transport carries their bytes and never opens them.
+//! Wire format of the Raft messages between nodes. The transport treats them as opaque bytes.
 
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::{Blob, LogIdV1, MembershipV1, VoteV1, open, pack, unpack};
+use super::{Blob, LogIdV1, MembershipV1, VoteV1, pack, split_frame, unpack};
 use crate::{CodecError, NodeId};
 
-/// A stored or sent struct with its own kind byte.
+/// A struct that is stored or sent with its own kind byte.
 pub trait Framed: Serialize + DeserializeOwned {
-    /// The kind byte; never used for another struct.
+    /// Kind byte, which is never reused for another struct.
     const KIND: u8;
-    /// The name in errors.
+    /// Name used in error messages.
     const NAME: &'static str;
 
-    /// The bytes to store or send.
+    /// Encodes the struct for storage or transmission.
     fn encode(&self) -> Bytes {
         pack(Self::KIND, self)
     }
 
-    /// Whether these bytes are such a struct, in whatever format.
-    fn is_in(bytes: &Bytes) -> bool {
+    /// Returns `true` if `bytes` has this struct's kind, regardless of the format version.
+    fn matches_kind(bytes: &Bytes) -> bool {
         bytes.get(1) == Some(&Self::KIND)
     }
 
-    /// The reverse of [`encode`](Self::encode); another kind or an unknown format is an error.
+    /// Decodes the output of [`encode`](Self::encode). Fails on a different kind or an unknown format.
     fn decode(bytes: &Bytes) -> Result<Self, CodecError> {
-        match open(Self::NAME, bytes)? {
+        match split_frame(Self::NAME, bytes)? {
             (kind, body) if kind == Self::KIND => unpack(Self::NAME, &body),
             (kind, _) => Err(CodecError {
-                what: Self::NAME,
-                reason: format!("kind {kind} came instead of {}", Self::KIND),
+                item: Self::NAME,
+                reason: format!("unexpected kind {kind}, expected {}", Self::KIND),
             }),
         }
     }
 }
 
-/// One log entry on its way: its position and its envelope, unopened.
+/// A log entry in transit, with its envelope still encoded.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EntryV1 {
-    /// The position.
+    /// Position in the log.
     pub log_id: LogIdV1,
-    /// The envelope.
+    /// Encoded envelope.
     pub envelope: Blob,
 }
 
-/// A leader's entries, or its heartbeat when there are none.
+/// AppendEntries request. Without entries, it is a heartbeat.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AppendV1 {
     /// The leader's vote.
     pub vote: VoteV1,
-    /// What comes right before the entries.
+    /// ID of the entry that immediately precedes `entries`.
     pub previous: Option<LogIdV1>,
-    /// The entries.
+    /// Entries to append.
     pub entries: Vec<EntryV1>,
-    /// What the leader knows as committed.
+    /// Last entry that the leader knows to be committed.
     pub committed: Option<LogIdV1>,
 }
 
-/// The follower's answer to entries.
+/// A follower's reply to an AppendEntries request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AppendReplyV1 {
-    /// All are on disk.
+    /// All entries are on disk.
     Success,
-    /// Those up to here are on disk.
+    /// The entries up to this log ID are on disk.
     Partial(Option<LogIdV1>),
-    /// What comes before the entries is not in the log.
+    /// The follower's log does not contain the preceding entry.
     Conflict,
-    /// A newer leader or candidate is known.
+    /// The follower knows a newer leader or candidate.
     HigherVote(VoteV1),
 }
 
-/// A candidate asks for a vote, or asks whether it would get it.
+/// RequestVote or pre-vote request from a candidate.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct VoteAskV1 {
-    /// The vote asked for.
+pub struct VoteRequestV1 {
+    /// The requested vote.
     pub vote: VoteV1,
-    /// The end of the candidate's log.
+    /// Last entry in the candidate's log.
     pub last: Option<LogIdV1>,
-    /// The leader itself asked the candidate to take over.
+    /// Set if the election is part of a leadership transfer.
     pub transfer: bool,
 }
 
-/// The answer to a candidate.
+/// Reply to a vote request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VoteReplyV1 {
-    /// The vote in force at the answering node.
+    /// Current vote of the responding node.
     pub vote: VoteV1,
-    /// Granted.
+    /// Set if the vote was granted.
     pub granted: bool,
-    /// The end of the answering node's log.
+    /// Last entry in the responding node's log.
     pub last: Option<LogIdV1>,
 }
 
-/// The leader hands its office over.
+/// Leadership transfer request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TransferV1 {
     /// The leader's vote.
     pub from: VoteV1,
-    /// Who shall lead.
+    /// ID of the node that is to become leader.
     pub to: u64,
-    /// What the new leader must have on disk first.
+    /// Last entry that the new leader must have on disk before it takes over.
     pub last: Option<LogIdV1>,
 }
 
-/// The answer to a hand-over.
+/// Reply to a leadership transfer request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum TransferReplyV1 {
-    /// Accepted.
+    /// The transfer was accepted.
     Accepted,
     /// The vote has changed.
     VoteChanged {
-        /// What the leader thought.
+        /// Vote that the leader expected.
         expected: VoteV1,
-        /// What is.
+        /// Current vote of the responding node.
         actual: VoteV1,
     },
-    /// The log is not on disk up to there yet.
+    /// The log has not been flushed up to the required entry yet.
     LogNotFlushed {
-        /// What the leader thought.
+        /// Entry that the leader required.
         expected: Option<LogIdV1>,
-        /// What is.
+        /// Last entry that has been flushed.
         actual: Option<LogIdV1>,
     },
 }
 
-/// What goes before the bytes of a snapshot.
+/// Header that precedes the data of a snapshot.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct SnapshotHeadV1 {
+pub struct SnapshotHeaderV1 {
     /// The leader's vote.
     pub vote: VoteV1,
 }
 
-/// The answer to a snapshot.
+/// Reply to a snapshot.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SnapshotReplyV1 {
-    /// The vote in force at the answering node.
+    /// Current vote of the responding node.
     pub vote: VoteV1,
 }
 
-/// What a node tells of its state, to be compared.
+/// A node's state hashes, which its peers compare to detect divergence.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StateReportV1 {
-    /// Log indexes that all nodes come by, and the state hash there.
+    /// Log index and state hash of each checkpoint. All nodes use the same checkpoint indexes.
     pub checkpoints: Vec<(u64, [u8; 16])>,
-    /// Where it stands, and the state hash there.
-    pub now: Option<(u64, [u8; 16])>,
-    /// It is being mended.
-    pub aside: bool,
-    /// Its disk is nearly full.
+    /// Last applied log index and the state hash at that index.
+    pub current: Option<(u64, [u8; 16])>,
+    /// Set while the node's state is being repaired.
+    pub repairing: bool,
+    /// Set if the node's disk is nearly full.
     pub low_space: bool,
 }
 
-/// A node whose state differs from the majority's asks one of the majority for its state.
+/// Request from a diverged node for the state of a node in the majority.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct MendAskV1 {
-    /// Who asks.
+pub struct RepairRequestV1 {
+    /// The requesting node.
     pub node: NodeId,
-    /// Where the difference was found.
+    /// Log index at which the divergence was detected.
     pub index: u64,
-    /// The state hash there that a majority has.
+    /// The majority's state hash at that index.
     pub hash: [u8; 16],
-    /// The state must contain all entries up to here.
+    /// The state must include all entries up to this index.
     pub applied: u64,
 }
 
-/// The answer to it, after the state was sent.
+/// Reply to a repair request, sent after the state has been transferred.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum MendReplyV1 {
-    /// It was sent and taken.
+pub enum RepairReplyV1 {
+    /// The state was sent and accepted.
     Sent,
-    /// Why not.
-    Refused(String),
+    /// The request was rejected for the given reason.
+    Rejected(String),
 }
 
-/// What goes before the bytes of a state that a node has asked for.
+/// Header that precedes the state sent for a repair.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct MendHeadV1 {}
+pub struct RepairHeaderV1 {}
 
-/// What a stored state (a snapshot, or the applied state on disk) says about itself, apart from its rows.
+/// Metadata of a stored state: a snapshot or the applied state on disk.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct StateHeadV1 {
-    /// The last entry that it contains.
+pub struct StateHeaderV1 {
+    /// Last log entry that the state includes.
     pub last: Option<LogIdV1>,
-    /// Where its membership stands in the log.
+    /// Log ID of the membership entry.
     pub membership_at: Option<LogIdV1>,
-    /// The membership.
+    /// Membership configuration.
     pub membership: MembershipV1,
-    /// How many rows it has.
+    /// Number of rows.
     pub rows: u64,
-    /// The state hash of those rows.
+    /// State hash of the rows.
     pub state_hash: [u8; 16],
 }
 
-/// Gives structs their kind bytes.
+/// Implements [`Framed`] for each type, with the given kind byte and name.
 macro_rules! framed {
     ($($kind:literal $name:literal $type:ty),+ $(,)?) => {
         $(impl $crate::envelope::wire::Framed for $type {
@@ -206,17 +206,17 @@ macro_rules! framed {
 framed! {
     40 "append" AppendV1,
     41 "append reply" AppendReplyV1,
-    42 "vote request" VoteAskV1,
+    42 "vote request" VoteRequestV1,
     43 "vote reply" VoteReplyV1,
-    44 "hand-over" TransferV1,
-    45 "hand-over reply" TransferReplyV1,
-    46 "snapshot head" SnapshotHeadV1,
+    44 "leadership transfer" TransferV1,
+    45 "leadership transfer reply" TransferReplyV1,
+    46 "snapshot header" SnapshotHeaderV1,
     47 "snapshot reply" SnapshotReplyV1,
-    48 "state head" StateHeadV1,
+    48 "state header" StateHeaderV1,
     49 "state report" StateReportV1,
-    50 "request for a state" MendAskV1,
-    51 "answer to a request for a state" MendReplyV1,
-    52 "head of a state" MendHeadV1,
+    50 "repair request" RepairRequestV1,
+    51 "repair reply" RepairReplyV1,
+    52 "repair header" RepairHeaderV1,
 }
 
 pub(crate) use framed;

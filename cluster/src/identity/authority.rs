@@ -1,7 +1,7 @@
-//! Certificates: the cluster's authority, nodes' keys and requests, and the node that a certificate names.
+//! The cluster CA, node keys, certificate signing requests (CSRs) and node certificates.
 //!
-//! A certificate says who a peer is; whether it is still a member is looked up elsewhere at each connection. So
-//! certificates have no end date worth watching: being removed from the membership is what ends them.
+//! A certificate only identifies a peer; its membership is checked separately on every connection. Certificates
+//! therefore effectively never expire, and removing a node from the membership revokes its access.
 
 use rcgen::{
     BasicConstraints, CertificateParams, CertificateSigningRequestParams, DistinguishedName, DnType,
@@ -20,152 +20,152 @@ use crate::{NodeError, NodeId};
 pub(crate) enum NodeCertificateError {
     #[error("not a certificate: {0}")]
     Parse(#[source] x509_parser::nom::Err<x509_parser::error::X509Error>),
-    #[error("its alternative name is unreadable: {0}")]
+    #[error("invalid subject alternative name: {0}")]
     InvalidName(#[source] x509_parser::error::X509Error),
-    #[error("it has no alternative name")]
+    #[error("the certificate has no subject alternative name")]
     NoName,
-    #[error("its name {0:?} is not that of a cluster's node")]
+    #[error("subject alternative name {0:?} does not identify a cluster node")]
     NotNodeName(String),
-    #[error("it has {0} alternative names, expected one DNS name")]
+    #[error("expected one DNS name, found {0} subject alternative names")]
     NameCount(usize),
-    #[error("the peer showed no certificate")]
+    #[error("the peer presented no certificate")]
     Missing,
-    #[error("its certificate is of cluster {named}, not of {cluster}")]
-    OtherCluster { named: ClusterId, cluster: ClusterId },
+    #[error("the certificate belongs to cluster {found}, not {expected}")]
+    OtherCluster { found: ClusterId, expected: ClusterId },
 }
 
-/// The first and the last year in which certificates are valid: wide, so that a wrong clock locks nobody out. A machine
-/// that has lost its time begins in 1970.
+/// First and last year of the validity period. The range is wide so that a wrong clock cannot lock a node out; a
+/// machine whose clock was reset starts in 1970.
 const VALID_YEARS: (i32, i32) = (1970, 2200);
 
 /// A node's private key (PKCS #8, ECDSA P-256).
 pub(crate) struct NodeKey {
-    pair: KeyPair,
+    key_pair: KeyPair,
 }
 
 impl NodeKey {
-    /// A new key from the system's generator.
+    /// Generates a key using the system RNG.
     pub(crate) fn generate() -> Result<Self, NodeError> {
-        let pair = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(|e| failed("make the node's key", e))?;
-        Ok(Self { pair })
+        let key_pair =
+            KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(|e| rcgen_error("generate the node key", e))?;
+        Ok(Self { key_pair })
     }
 
-    /// The key's secret form.
+    /// Returns the private key as PKCS #8 DER.
     pub(crate) fn to_pkcs8(&self) -> Zeroizing<Vec<u8>> {
-        Zeroizing::new(self.pair.serialize_der())
+        Zeroizing::new(self.key_pair.serialize_der())
     }
 
-    /// A request for a certificate; the key itself stays here.
-    pub(crate) fn request(&self) -> Result<Vec<u8>, NodeError> {
-        let request = CertificateParams::default()
-            .serialize_request(&self.pair)
-            .map_err(|e| failed("make the certificate request", e))?;
-        Ok(request.der().to_vec())
+    /// Creates a DER-encoded CSR, which does not contain the private key.
+    pub(crate) fn create_csr(&self) -> Result<Vec<u8>, NodeError> {
+        let csr = CertificateParams::default()
+            .serialize_request(&self.key_pair)
+            .map_err(|e| rcgen_error("create the certificate signing request", e))?;
+        Ok(csr.der().to_vec())
     }
 }
 
-/// The cluster's authority: it signs nodes' certificates. Only voters hold its key.
+/// The cluster CA, which signs node certificates. Only voters have its private key.
 ///
-/// Its key is Ed25519, whose signatures are deterministic: the same request signed again, by another voter even,
-/// gives the same certificate, so that a joiner whose answer was lost may ask again.
-pub(crate) struct Authority {
+/// The key is Ed25519, whose signatures are deterministic. Signing the same CSR again, even on another voter, produces
+/// the same certificate, so a joining node can safely retry after a lost response.
+pub(crate) struct CertificateAuthority {
     certificate: CertificateDer<'static>,
-    pair: KeyPair,
+    key_pair: KeyPair,
 }
 
-impl Authority {
-    /// Makes the authority of a new cluster.
+impl CertificateAuthority {
+    /// Generates the CA of a new cluster.
     pub(crate) fn generate(cluster: ClusterId) -> Result<Self, NodeError> {
-        let pair = KeyPair::generate_for(&PKCS_ED25519).map_err(|e| failed("make the authority's key", e))?;
-        let mut params = params_named(format!("Argosy cluster {cluster}"));
+        let key_pair = KeyPair::generate_for(&PKCS_ED25519).map_err(|e| rcgen_error("generate the CA key", e))?;
+        let mut params = params_for_subject(format!("Argosy cluster {cluster}"));
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::DigitalSignature];
         let certificate = params
-            .self_signed(&pair)
-            .map_err(|e| failed("make the authority's certificate", e))?;
+            .self_signed(&key_pair)
+            .map_err(|e| rcgen_error("create the CA certificate", e))?;
         Ok(Self {
             certificate: certificate.der().clone(),
-            pair,
+            key_pair,
         })
     }
 
-    /// The authority from its stored key.
+    /// Restores the CA from its certificate and stored key.
     pub(crate) fn restore(certificate: CertificateDer<'static>, pkcs8: &[u8]) -> Result<Self, NodeError> {
-        let pair = KeyPair::from_pkcs8_der_and_sign_algo(&PrivatePkcs8KeyDer::from(pkcs8), &PKCS_ED25519)
-            .map_err(|e| failed("read the authority's key", e))?;
-        Ok(Self { certificate, pair })
+        let key_pair = KeyPair::from_pkcs8_der_and_sign_algo(&PrivatePkcs8KeyDer::from(pkcs8), &PKCS_ED25519)
+            .map_err(|e| rcgen_error("read the CA key", e))?;
+        Ok(Self { certificate, key_pair })
     }
 
-    /// Its certificate.
     pub(crate) fn certificate(&self) -> &CertificateDer<'static> {
         &self.certificate
     }
 
-    /// Its key's secret form.
+    /// Returns the private key as PKCS #8 DER.
     pub(crate) fn to_pkcs8(&self) -> Zeroizing<Vec<u8>> {
-        Zeroizing::new(self.pair.serialize_der())
+        Zeroizing::new(self.key_pair.serialize_der())
     }
 
-    /// A certificate and a fresh key for a server that is no peer: it names hosts and addresses, never a node, so
-    /// that it opens nothing between nodes.
+    /// Issues a certificate and a new key for a client-facing server. The certificate names hosts and addresses but
+    /// never a node, so it cannot authenticate a peer connection.
     pub(crate) fn issue_server(
         &self,
         names: Vec<String>,
     ) -> Result<(CertificateDer<'static>, PrivatePkcs8KeyDer<'static>), NodeError> {
-        let pair = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(|e| failed("make a server's key", e))?;
-        let mut params = params_named("Argosy server".to_owned());
+        let key_pair =
+            KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(|e| rcgen_error("generate the server key", e))?;
+        let mut params = params_for_subject("Argosy server".to_owned());
         params.subject_alt_names = CertificateParams::new(names)
-            .map_err(|e| failed("name the server's certificate", e))?
+            .map_err(|e| rcgen_error("set the names of the server certificate", e))?
             .subject_alt_names;
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
         params.use_authority_key_identifier_extension = true;
-        let issuer = Issuer::from_ca_cert_der(&self.certificate, &self.pair)
-            .map_err(|e| failed("read the authority's certificate", e))?;
+        let issuer = Issuer::from_ca_cert_der(&self.certificate, &self.key_pair)
+            .map_err(|e| rcgen_error("read the CA certificate", e))?;
         let certificate = params
-            .signed_by(&pair, &issuer)
-            .map_err(|e| failed("sign the server's certificate", e))?;
+            .signed_by(&key_pair, &issuer)
+            .map_err(|e| rcgen_error("sign the server certificate", e))?;
         Ok((
             certificate.der().clone(),
-            PrivatePkcs8KeyDer::from(pair.serialize_der()),
+            PrivatePkcs8KeyDer::from(key_pair.serialize_der()),
         ))
     }
 }
 
-/// Signs `request` as the certificate of `node`. Only the request's public key counts; what else it asks for is
-/// not looked at.
-pub(crate) fn sign_request(
-    authority: &Authority,
+/// Issues the certificate of `node` from a CSR. Only the public key is used; all other contents of the CSR are ignored.
+pub(crate) fn sign_csr(
+    ca: &CertificateAuthority,
     cluster: ClusterId,
     node: NodeId,
-    request: &[u8],
+    csr: &[u8],
 ) -> Result<CertificateDer<'static>, NodeError> {
-    if request.len() > limits::REQUEST_BYTES_MAX {
+    if csr.len() > limits::MAX_CSR_BYTES {
         return Err(NodeError(format!(
-            "the certificate request has {} bytes, more than {}",
-            request.len(),
-            limits::REQUEST_BYTES_MAX
+            "the certificate signing request of {} bytes exceeds the limit of {} bytes",
+            csr.len(),
+            limits::MAX_CSR_BYTES
         )));
     }
-    let request = CertificateSigningRequestParams::from_der(&CertificateSigningRequestDer::from(request))
-        .map_err(|e| failed("read the certificate request", e))?;
+    let csr = CertificateSigningRequestParams::from_der(&CertificateSigningRequestDer::from(csr))
+        .map_err(|e| rcgen_error("parse the certificate signing request", e))?;
     let name = dns_name(cluster, node);
-    let mut params = params_named(name.clone());
+    let mut params = params_for_subject(name.clone());
     params.subject_alt_names = CertificateParams::new(vec![name])
-        .map_err(|e| failed("name the node's certificate", e))?
+        .map_err(|e| rcgen_error("set the name of the node certificate", e))?
         .subject_alt_names;
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
     params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
     params.use_authority_key_identifier_extension = true;
-    let issuer = Issuer::from_ca_cert_der(&authority.certificate, &authority.pair)
-        .map_err(|e| failed("read the authority's certificate", e))?;
+    let issuer = Issuer::from_ca_cert_der(&ca.certificate, &ca.key_pair)
+        .map_err(|e| rcgen_error("read the CA certificate", e))?;
     let certificate = params
-        .signed_by(&request.public_key, &issuer)
-        .map_err(|e| failed("sign the node's certificate", e))?;
+        .signed_by(&csr.public_key, &issuer)
+        .map_err(|e| rcgen_error("sign the node certificate", e))?;
     Ok(certificate.der().clone())
 }
 
-/// The cluster and the node that a certificate names, or why it names none. Says nothing about who signed it.
+/// Returns the cluster and node that a certificate identifies. Does not verify the signature.
 pub(crate) fn node_of_certificate(
     certificate: &CertificateDer<'_>,
 ) -> Result<(ClusterId, NodeId), NodeCertificateError> {
@@ -182,7 +182,7 @@ pub(crate) fn node_of_certificate(
     }
 }
 
-/// The TLS name of a node.
+/// Returns the TLS server name of a node.
 pub(crate) fn server_name(
     cluster: ClusterId,
     node: NodeId,
@@ -200,7 +200,7 @@ fn parse_dns_name(name: &str) -> Option<(ClusterId, NodeId)> {
     (dns_name(found.0, found.1) == name).then_some(found)
 }
 
-fn params_named(name: String) -> CertificateParams {
+fn params_for_subject(name: String) -> CertificateParams {
     let mut params = CertificateParams::default();
     params.distinguished_name = DistinguishedName::new();
     params.distinguished_name.push(DnType::CommonName, name);
@@ -209,8 +209,8 @@ fn params_named(name: String) -> CertificateParams {
     params
 }
 
-fn failed(what: &str, error: rcgen::Error) -> NodeError {
-    NodeError(format!("cannot {what}: {error}"))
+fn rcgen_error(action: &str, error: rcgen::Error) -> NodeError {
+    NodeError(format!("failed to {action}: {error}"))
 }
 
 #[cfg(test)]
@@ -220,53 +220,53 @@ mod tests {
     const CLUSTER: ClusterId = ClusterId([7; 16]);
 
     #[test]
-    fn a_signed_certificate_names_its_cluster_and_node() {
-        let authority = Authority::generate(CLUSTER).unwrap();
-        let request = NodeKey::generate().unwrap().request().unwrap();
-        let certificate = sign_request(&authority, CLUSTER, NodeId(42), &request).unwrap();
+    fn certificate_identifies_cluster_and_node() {
+        let ca = CertificateAuthority::generate(CLUSTER).unwrap();
+        let csr = NodeKey::generate().unwrap().create_csr().unwrap();
+        let certificate = sign_csr(&ca, CLUSTER, NodeId(42), &csr).unwrap();
         assert_eq!(node_of_certificate(&certificate).unwrap(), (CLUSTER, NodeId(42)));
     }
 
     #[test]
-    fn certificates_are_valid_on_a_machine_that_has_lost_its_time() {
-        let authority = Authority::generate(CLUSTER).unwrap();
-        let request = NodeKey::generate().unwrap().request().unwrap();
-        let node = sign_request(&authority, CLUSTER, NodeId(1), &request).unwrap();
-        for certificate in [&node, authority.certificate()] {
+    fn certificates_are_valid_from_unix_epoch() {
+        let ca = CertificateAuthority::generate(CLUSTER).unwrap();
+        let csr = NodeKey::generate().unwrap().create_csr().unwrap();
+        let node = sign_csr(&ca, CLUSTER, NodeId(1), &csr).unwrap();
+        for certificate in [&node, ca.certificate()] {
             let (_, parsed) = X509Certificate::from_der(certificate).unwrap();
             assert_eq!(parsed.validity().not_before.timestamp(), 0);
         }
     }
 
     #[test]
-    fn a_restored_authority_signs_as_before() {
-        let made = Authority::generate(CLUSTER).unwrap();
-        let restored = Authority::restore(made.certificate().clone(), &made.to_pkcs8()).unwrap();
-        let request = NodeKey::generate().unwrap().request().unwrap();
-        assert!(sign_request(&restored, CLUSTER, NodeId(1), &request).is_ok());
+    fn restored_ca_can_sign() {
+        let original = CertificateAuthority::generate(CLUSTER).unwrap();
+        let restored = CertificateAuthority::restore(original.certificate().clone(), &original.to_pkcs8()).unwrap();
+        let csr = NodeKey::generate().unwrap().create_csr().unwrap();
+        assert!(sign_csr(&restored, CLUSTER, NodeId(1), &csr).is_ok());
     }
 
     #[test]
-    fn the_same_request_signed_again_gives_the_same_certificate() {
-        let made = Authority::generate(CLUSTER).unwrap();
-        let other = Authority::restore(made.certificate().clone(), &made.to_pkcs8()).unwrap();
-        let request = NodeKey::generate().unwrap().request().unwrap();
-        let first = sign_request(&made, CLUSTER, NodeId(1), &request).unwrap();
-        assert_eq!(sign_request(&other, CLUSTER, NodeId(1), &request).unwrap(), first);
+    fn signing_is_deterministic() {
+        let original = CertificateAuthority::generate(CLUSTER).unwrap();
+        let other = CertificateAuthority::restore(original.certificate().clone(), &original.to_pkcs8()).unwrap();
+        let csr = NodeKey::generate().unwrap().create_csr().unwrap();
+        let first = sign_csr(&original, CLUSTER, NodeId(1), &csr).unwrap();
+        assert_eq!(sign_csr(&other, CLUSTER, NodeId(1), &csr).unwrap(), first);
     }
 
     #[test]
-    fn a_damaged_request_is_refused() {
-        let authority = Authority::generate(CLUSTER).unwrap();
-        let mut request = NodeKey::generate().unwrap().request().unwrap();
-        let last = request.len() - 1;
-        request[last] ^= 1;
-        assert!(sign_request(&authority, CLUSTER, NodeId(1), &request).is_err());
-        assert!(sign_request(&authority, CLUSTER, NodeId(1), &vec![0; limits::REQUEST_BYTES_MAX + 1]).is_err());
+    fn rejects_corrupt_or_oversized_csr() {
+        let ca = CertificateAuthority::generate(CLUSTER).unwrap();
+        let mut csr = NodeKey::generate().unwrap().create_csr().unwrap();
+        let last = csr.len() - 1;
+        csr[last] ^= 1;
+        assert!(sign_csr(&ca, CLUSTER, NodeId(1), &csr).is_err());
+        assert!(sign_csr(&ca, CLUSTER, NodeId(1), &vec![0; limits::MAX_CSR_BYTES + 1]).is_err());
     }
 
     #[test]
-    fn only_the_exact_form_of_a_name_is_a_node() {
+    fn accepts_only_canonical_node_names() {
         let check = |name: String, expected: Option<(ClusterId, NodeId)>| {
             assert_eq!(parse_dns_name(&name), expected, "{name}");
         };

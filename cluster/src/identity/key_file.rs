@@ -1,8 +1,8 @@
-//! This node's secrets: in memory, and in the one secret file `node.key`, in the clear or sealed under a passphrase.
+//! This node's secrets, held in memory and stored in `node.key`, either unencrypted or sealed with a passphrase.
 //!
-//! What the keys are used for is left to `authority`, `keyring` and `transport`.
+//! The keys are used by `authority`, `keyring` and `transport`.
 //!
-//! The file: `ARGOKEY`, its form (1: in the clear, 2: sealed), the secrets in that form, CRC-32C of them.
+//! File format: the magic `ARGOKEY`, a format byte (1: unencrypted, 2: sealed), the body, and a CRC-32C of the body.
 
 use std::collections::BTreeMap;
 use std::fs::{File, TryLockError};
@@ -13,31 +13,31 @@ use rustls_pki_types::{CertificateDer, PrivatePkcs8KeyDer};
 use serde::{Deserialize, Serialize};
 use zeroize::{Zeroize, Zeroizing};
 
-use super::folder::{IDENTITY_FILE, read_bounded, write_whole};
+use super::data_dir::{IDENTITY_FILE, read_bounded, write_atomically};
 use super::keyring::DataKey;
-use super::seal::{Passphrase, Seal};
-use super::{Authority, KeyRing, limits};
+use super::seal::{Passphrase, SealingKey};
+use super::{CertificateAuthority, KeyRing, limits};
 use crate::NodeError;
 
 pub(super) const SECRET_FILE: &str = "node.key";
 const MAGIC: &[u8; 7] = b"ARGOKEY";
-const CLEAR: u8 = 1;
+const PLAINTEXT: u8 = 1;
 const SEALED: u8 = 2;
 
-/// The secret file's content, version 1.
+/// Contents of the key file, version 1.
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub(crate) struct SecretsV1 {
     node_key: Vec<u8>,
-    authority_key: Option<Vec<u8>>,
+    ca_key: Option<Vec<u8>>,
     data_keys: BTreeMap<u32, [u8; 32]>,
 }
 
 impl SecretsV1 {
-    /// What a node begins with.
-    pub(crate) fn new(node_key: &[u8], authority_key: Option<&[u8]>, data_key: Option<(u32, &DataKey)>) -> Self {
+    /// Creates the initial secrets of a node.
+    pub(crate) fn new(node_key: &[u8], ca_key: Option<&[u8]>, data_key: Option<(u32, &DataKey)>) -> Self {
         Self {
             node_key: node_key.to_vec(),
-            authority_key: authority_key.map(<[u8]>::to_vec),
+            ca_key: ca_key.map(<[u8]>::to_vec),
             data_keys: data_key.map(|(id, key)| (id, **key)).into_iter().collect(),
         }
     }
@@ -46,191 +46,193 @@ impl SecretsV1 {
 impl Drop for SecretsV1 {
     fn drop(&mut self) {
         self.node_key.zeroize();
-        self.authority_key.zeroize();
+        self.ca_key.zeroize();
         self.data_keys.values_mut().for_each(Zeroize::zeroize);
     }
 }
 
-/// This node's secrets: on disk in `node.key`, and in memory.
-pub(crate) struct Vault {
-    folder: PathBuf,
+/// This node's secrets, stored in `node.key` and cached in memory.
+pub(crate) struct KeyStore {
+    dir: PathBuf,
     secrets: Mutex<SecretsV1>,
-    /// Held over a change. The secrets stay readable meanwhile: consensus asks for them, and must not wait for a disk.
-    changing: Mutex<()>,
+    /// Serializes updates. It is separate from `secrets` because Raft reads the secrets and must not wait for disk I/O.
+    update_lock: Mutex<()>,
     ring: KeyRing,
-    /// Everything that is written later is sealed as what was read.
-    seal: Option<Seal>,
-    held: File,
+    /// Key that the file was sealed with. Later writes use the same key.
+    seal: Option<SealingKey>,
+    lock_file: File,
 }
 
-impl Vault {
-    /// Reads the secrets of a folder made by [`Identity::create`](super::Identity::create), and holds the folder: no
-    /// other process opens them meanwhile. A sealed file takes a while: call it off the async threads.
-    pub(crate) fn open(folder: &Path, passphrase: Option<&Passphrase>) -> Result<Self, NodeError> {
-        let held = hold(folder)?;
-        let (secrets, seal) = read(folder, passphrase)?;
+impl KeyStore {
+    /// Reads the secrets from a directory created by [`Identity::create`](super::Identity::create) and locks it against
+    /// other processes.
+    ///
+    /// Unsealing is slow, so do not call this on an async runtime thread.
+    pub(crate) fn open(dir: &Path, passphrase: Option<&Passphrase>) -> Result<Self, NodeError> {
+        let lock_file = lock_dir(dir)?;
+        let (secrets, seal) = read(dir, passphrase)?;
         let ring = KeyRing::new(secrets.data_keys.iter().map(|(id, key)| (*id, Zeroizing::new(*key))));
         Ok(Self {
-            folder: folder.to_owned(),
+            dir: dir.to_owned(),
             secrets: Mutex::new(secrets),
-            changing: Mutex::new(()),
+            update_lock: Mutex::new(()),
             ring,
             seal,
-            held,
+            lock_file,
         })
     }
 
-    /// Lets others open the secrets: the node has stopped, though somebody still has a handle to it.
+    /// Releases the directory lock once the node has stopped, even if handles to it still exist.
     pub(crate) fn release(&self) {
-        if let Err(error) = self.held.unlock() {
-            tracing::warn!(%error, "the node's folder stays locked until this process ends");
+        if let Err(error) = self.lock_file.unlock() {
+            tracing::warn!(%error, "failed to unlock the data directory; it stays locked until the process exits");
         }
     }
 
-    /// Whether the file is sealed.
+    /// Returns `true` if the key file is sealed with a passphrase.
     pub(crate) fn is_sealed(&self) -> bool {
         self.seal.is_some()
     }
 
-    /// The data keys.
+    /// Returns the data keys.
     pub(crate) fn ring(&self) -> &KeyRing {
         &self.ring
     }
 
-    /// The node's private key, for TLS.
+    /// Returns the node's private TLS key.
     pub(crate) fn node_key(&self) -> PrivatePkcs8KeyDer<'static> {
         PrivatePkcs8KeyDer::from(self.lock().node_key.clone())
     }
 
-    /// The authority's private key, where this node holds it.
-    pub(crate) fn authority_key(&self) -> Option<Zeroizing<Vec<u8>>> {
-        self.lock().authority_key.clone().map(Zeroizing::new)
+    /// Returns the private key of the CA, if this node has it.
+    pub(crate) fn ca_key(&self) -> Option<Zeroizing<Vec<u8>>> {
+        self.lock().ca_key.clone().map(Zeroizing::new)
     }
 
-    /// The authority itself, where this node holds its key.
-    pub(crate) fn authority(&self, certificate: &CertificateDer<'static>) -> Result<Option<Authority>, NodeError> {
-        self.authority_key()
-            .map(|key| Authority::restore(certificate.clone(), &key))
+    /// Returns the CA, if this node has its private key.
+    pub(crate) fn ca(&self, certificate: &CertificateDer<'static>) -> Result<Option<CertificateAuthority>, NodeError> {
+        self.ca_key()
+            .map(|key| CertificateAuthority::restore(certificate.clone(), &key))
             .transpose()
     }
 
-    /// Keeps a data key: synced to disk first, then usable. Blocks for an fsync.
+    /// Stores a data key durably and then makes it available. Blocks on an fsync.
     pub(crate) fn add_data_key(&self, id: u32, key: &DataKey) -> Result<(), NodeError> {
-        let _changing = self.changing.lock();
+        let _guard = self.update_lock.lock();
         let mut secrets = self.lock().clone();
         if secrets.data_keys.contains_key(&id) {
             return Ok(());
         }
-        if secrets.data_keys.len() >= limits::DATA_KEYS_MAX {
+        if secrets.data_keys.len() >= limits::MAX_DATA_KEYS {
             return Err(NodeError(format!(
-                "this node already keeps {} data keys, the most it can",
-                limits::DATA_KEYS_MAX
+                "this node already has the maximum of {} data keys",
+                limits::MAX_DATA_KEYS
             )));
         }
         secrets.data_keys.insert(id, **key);
-        write(&self.folder, &secrets, self.seal.as_ref())?;
+        write(&self.dir, &secrets, self.seal.as_ref())?;
         *self.lock() = secrets;
         self.ring.add(id, key.clone());
         Ok(())
     }
 
-    /// Keeps the authority's key. Blocks for an fsync.
-    pub(crate) fn set_authority_key(&self, key: &[u8]) -> Result<(), NodeError> {
-        let _changing = self.changing.lock();
+    /// Stores the private key of the CA. Blocks on an fsync.
+    pub(crate) fn set_ca_key(&self, key: &[u8]) -> Result<(), NodeError> {
+        let _guard = self.update_lock.lock();
         let mut secrets = self.lock().clone();
-        if secrets.authority_key.as_deref() == Some(key) {
+        if secrets.ca_key.as_deref() == Some(key) {
             return Ok(());
         }
-        secrets.authority_key.zeroize();
-        secrets.authority_key = Some(key.to_vec());
-        write(&self.folder, &secrets, self.seal.as_ref())?;
+        secrets.ca_key.zeroize();
+        secrets.ca_key = Some(key.to_vec());
+        write(&self.dir, &secrets, self.seal.as_ref())?;
         *self.lock() = secrets;
         Ok(())
     }
 
     fn lock(&self) -> parking_lot::MutexGuard<'_, SecretsV1> {
-        // A panic while it was held cannot leave a half-written value: every change is one assignment.
+        // A panic under the lock cannot leave a partial update, because every update is a single assignment.
         self.secrets.lock()
     }
 }
 
-/// Writes the secrets of a stopped node anew: sealed under `next`, or in the clear.
-pub(crate) fn reseal(folder: &Path, present: Option<&Passphrase>, next: Option<&Passphrase>) -> Result<(), NodeError> {
-    let _held = hold(folder)?;
-    let (secrets, _) = read(folder, present)?;
-    let seal = next.map(Seal::new).transpose()?;
-    write(folder, &secrets, seal.as_ref())
+/// Rewrites the key file of a stopped node, sealed with `new` or unencrypted if it is `None`.
+pub(crate) fn reseal(dir: &Path, current: Option<&Passphrase>, new: Option<&Passphrase>) -> Result<(), NodeError> {
+    let _lock_file = lock_dir(dir)?;
+    let (secrets, _) = read(dir, current)?;
+    let seal = new.map(SealingKey::new).transpose()?;
+    write(dir, &secrets, seal.as_ref())
 }
 
-/// Writes the secret file whole.
-pub(super) fn write(folder: &Path, secrets: &SecretsV1, seal: Option<&Seal>) -> Result<(), NodeError> {
-    let path = folder.join(SECRET_FILE);
-    let failed = |why: String| NodeError(format!("cannot write the node's secrets {}: {why}", path.display()));
-    let clear = postcard::to_stdvec(secrets).map(Zeroizing::new);
-    let clear = clear.map_err(|e| failed(e.to_string()))?;
-    let (form, body) = match seal {
-        None => (CLEAR, clear),
+/// Writes the key file atomically.
+pub(super) fn write(dir: &Path, secrets: &SecretsV1, seal: Option<&SealingKey>) -> Result<(), NodeError> {
+    let path = dir.join(SECRET_FILE);
+    let to_error = |reason: String| NodeError(format!("failed to write key file {}: {reason}", path.display()));
+    let plaintext = postcard::to_stdvec(secrets).map(Zeroizing::new);
+    let plaintext = plaintext.map_err(|e| to_error(e.to_string()))?;
+    let (format, body) = match seal {
+        None => (PLAINTEXT, plaintext),
         Some(seal) => (
             SEALED,
-            Zeroizing::new(seal.close(&clear).map_err(|e| failed(e.to_string()))?),
+            Zeroizing::new(seal.encrypt(&plaintext).map_err(|e| to_error(e.to_string()))?),
         ),
     };
     let mut bytes = Zeroizing::new(Vec::with_capacity(MAGIC.len() + 1 + body.len() + 4));
     bytes.extend_from_slice(MAGIC);
-    bytes.push(form);
+    bytes.push(format);
     bytes.extend_from_slice(&body);
     bytes.extend_from_slice(&crc32c::crc32c(&body).to_be_bytes());
-    write_whole(&path, &bytes, 0o600)
+    write_atomically(&path, &bytes, 0o600)
 }
 
-fn read(folder: &Path, passphrase: Option<&Passphrase>) -> Result<(SecretsV1, Option<Seal>), NodeError> {
-    let path = folder.join(SECRET_FILE);
-    let failed = |why: String| NodeError(format!("cannot read the node's secrets {}: {why}", path.display()));
-    let bytes = read_bounded(&path, limits::SECRET_FILE_BYTES_MAX).map_err(|e| failed(e.to_string()))?;
+fn read(dir: &Path, passphrase: Option<&Passphrase>) -> Result<(SecretsV1, Option<SealingKey>), NodeError> {
+    let path = dir.join(SECRET_FILE);
+    let to_error = |reason: String| NodeError(format!("failed to read key file {}: {reason}", path.display()));
+    let bytes = read_bounded(&path, limits::MAX_SECRET_FILE_BYTES).map_err(|e| to_error(e.to_string()))?;
     let bytes = Zeroizing::new(bytes);
-    let (form, body) = bytes
+    let (format, body) = bytes
         .strip_prefix(MAGIC)
         .and_then(<[u8]>::split_first)
-        .ok_or_else(|| failed("it is no node's key file".into()))?;
-    if ![CLEAR, SEALED].contains(form) {
-        let why = format!("its form {form} is unknown to this build; a newer release may have written it");
-        return Err(failed(why));
+        .ok_or_else(|| to_error("not a node key file".into()))?;
+    if ![PLAINTEXT, SEALED].contains(format) {
+        let reason = format!("unsupported format {format}; the file may have been written by a newer release");
+        return Err(to_error(reason));
     }
-    let (body, sum) = body
+    let (body, checksum) = body
         .split_last_chunk::<4>()
-        .ok_or_else(|| failed("it is cut off".into()))?;
-    if crc32c::crc32c(body) != u32::from_be_bytes(*sum) {
-        return Err(failed(
-            "its checksum is wrong; bring the file back from a backup, or join anew".into(),
+        .ok_or_else(|| to_error("the file is truncated".into()))?;
+    if crc32c::crc32c(body) != u32::from_be_bytes(*checksum) {
+        return Err(to_error(
+            "checksum mismatch; restore the file from a backup or rejoin the cluster".into(),
         ));
     }
-    let decode = |body: &[u8]| postcard::from_bytes(body).map_err(|e| failed(e.to_string()));
-    if *form == CLEAR {
+    let decode = |body: &[u8]| postcard::from_bytes(body).map_err(|e| to_error(e.to_string()));
+    if *format == PLAINTEXT {
         return Ok((decode(body)?, None));
     }
     let passphrase = passphrase.ok_or_else(|| {
-        failed(
-            "it is sealed, and no passphrase was given. Hand it over as the systemd credential `argosy-node-key`, or \
-             by --passphrase-file, --unlock-prompt or --unlock-stdin"
+        to_error(
+            "the file is sealed and no passphrase was given; provide it as the systemd credential \
+                 `argosy-node-key` or with --passphrase-file, --unlock-prompt or --unlock-stdin"
                 .into(),
         )
     })?;
-    let (seal, clear) = Seal::open(passphrase, body).map_err(|e| failed(e.to_string()))?;
-    Ok((decode(&clear)?, Some(seal)))
+    let (seal, plaintext) = SealingKey::decrypt(passphrase, body).map_err(|e| to_error(e.to_string()))?;
+    Ok((decode(&plaintext)?, Some(seal)))
 }
 
-/// Keeps other processes from the secrets for as long as the result lives. The identity is the one file that is never
-/// replaced, so that everybody locks the same.
-fn hold(folder: &Path) -> Result<File, NodeError> {
-    let path = folder.join(IDENTITY_FILE);
-    let failed = |why: String| NodeError(format!("cannot lock {}: {why}", path.display()));
-    let file = File::open(&path).map_err(|e| failed(e.to_string()))?;
+/// Locks the directory against other processes until the returned file is dropped. The lock is taken on the identity
+/// file, the only file that is never replaced, so that all processes lock the same inode.
+fn lock_dir(dir: &Path) -> Result<File, NodeError> {
+    let path = dir.join(IDENTITY_FILE);
+    let to_error = |reason: String| NodeError(format!("failed to lock {}: {reason}", path.display()));
+    let file = File::open(&path).map_err(|e| to_error(e.to_string()))?;
     match file.try_lock() {
         Ok(()) => Ok(file),
-        Err(TryLockError::WouldBlock) => Err(failed(
-            "another process runs this node, or changes its key; stop it first".into(),
+        Err(TryLockError::WouldBlock) => Err(to_error(
+            "another process is running this node or changing its key file; stop it first".into(),
         )),
-        Err(TryLockError::Error(error)) => Err(failed(error.to_string())),
+        Err(TryLockError::Error(error)) => Err(to_error(error.to_string())),
     }
 }
 
@@ -239,94 +241,94 @@ mod tests {
     use std::fs;
     use std::os::unix::fs::PermissionsExt;
 
-    use super::super::folder::tests::made;
+    use super::super::data_dir::tests::create_test_node;
     use super::*;
 
     fn passphrase(text: &str) -> Passphrase {
         Passphrase::new(Zeroizing::new(text.as_bytes().to_vec())).unwrap()
     }
 
-    /// Whether any file in `folder` holds these bytes.
-    fn found(folder: &Path, secret: &[u8]) -> bool {
-        let files = fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
+    /// Returns `true` if any file in `dir` contains `secret`.
+    fn dir_contains(dir: &Path, secret: &[u8]) -> bool {
+        let files = fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path());
         files
             .map(|file| fs::read(file).unwrap())
             .any(|bytes| bytes.windows(secret.len()).any(|window| window == secret))
     }
 
     #[test]
-    fn added_keys_are_there_after_a_restart() {
-        let folder = tempfile::tempdir().unwrap();
-        made(folder.path());
-        let vault = Vault::open(folder.path(), None).unwrap();
-        vault.add_data_key(77, &Zeroizing::new([6; 32])).unwrap();
-        vault.set_authority_key(b"another").unwrap();
-        drop(vault);
-        let vault = Vault::open(folder.path(), None).unwrap();
-        assert_eq!(vault.ring().ids(), [1, 77]);
-        assert_eq!(vault.authority_key().unwrap().as_slice(), b"another");
+    fn added_keys_survive_restart() {
+        let dir = tempfile::tempdir().unwrap();
+        create_test_node(dir.path());
+        let key_store = KeyStore::open(dir.path(), None).unwrap();
+        key_store.add_data_key(77, &Zeroizing::new([6; 32])).unwrap();
+        key_store.set_ca_key(b"another").unwrap();
+        drop(key_store);
+        let key_store = KeyStore::open(dir.path(), None).unwrap();
+        assert_eq!(key_store.ring().ids(), [1, 77]);
+        assert_eq!(key_store.ca_key().unwrap().as_slice(), b"another");
     }
 
     #[test]
-    fn a_sealed_file_holds_no_secret_that_can_be_found_and_stays_sealed_when_keys_are_added() {
-        let folder = tempfile::tempdir().unwrap();
-        let folder = folder.path();
-        made(folder);
-        let node_key = Vault::open(folder, None).unwrap().node_key();
-        assert!(found(folder, node_key.secret_pkcs8_der()) && found(folder, &[5; 32]));
-        reseal(folder, None, Some(&passphrase("right"))).unwrap();
-        let vault = Vault::open(folder, Some(&passphrase("right"))).unwrap();
-        assert!(vault.is_sealed());
-        assert_eq!(vault.node_key(), node_key);
-        vault.add_data_key(2, &Zeroizing::new([6; 32])).unwrap();
-        vault.set_authority_key(b"another authority's key").unwrap();
-        drop(vault);
+    fn sealed_file_leaks_no_secrets_after_adding_keys() {
+        let dir = tempfile::tempdir().unwrap();
+        let dir = dir.path();
+        create_test_node(dir);
+        let node_key = KeyStore::open(dir, None).unwrap().node_key();
+        assert!(dir_contains(dir, node_key.secret_pkcs8_der()) && dir_contains(dir, &[5; 32]));
+        reseal(dir, None, Some(&passphrase("right"))).unwrap();
+        let key_store = KeyStore::open(dir, Some(&passphrase("right"))).unwrap();
+        assert!(key_store.is_sealed());
+        assert_eq!(key_store.node_key(), node_key);
+        key_store.add_data_key(2, &Zeroizing::new([6; 32])).unwrap();
+        key_store.set_ca_key(b"another authority's key").unwrap();
+        drop(key_store);
         for secret in [
             node_key.secret_pkcs8_der(),
             &[5; 32],
             &[6; 32],
             b"another authority's key",
         ] {
-            assert!(!found(folder, secret), "{secret:?}");
+            assert!(!dir_contains(dir, secret), "{secret:?}");
         }
-        let mode = fs::metadata(folder.join(SECRET_FILE)).unwrap().permissions().mode();
+        let mode = fs::metadata(dir.join(SECRET_FILE)).unwrap().permissions().mode();
         assert_eq!(mode & 0o777, 0o600);
-        let vault = Vault::open(folder, Some(&passphrase("right"))).unwrap();
-        assert_eq!(vault.ring().ids(), [1, 2]);
+        let key_store = KeyStore::open(dir, Some(&passphrase("right"))).unwrap();
+        assert_eq!(key_store.ring().ids(), [1, 2]);
     }
 
     #[test]
-    fn a_missing_or_wrong_passphrase_opens_and_changes_nothing() {
-        let folder = tempfile::tempdir().unwrap();
-        let folder = folder.path();
-        made(folder);
-        reseal(folder, None, Some(&passphrase("right"))).unwrap();
-        let before = fs::read(folder.join(SECRET_FILE)).unwrap();
-        for (given, word) in [
+    fn missing_or_wrong_passphrase_changes_nothing() {
+        let dir = tempfile::tempdir().unwrap();
+        let dir = dir.path();
+        create_test_node(dir);
+        reseal(dir, None, Some(&passphrase("right"))).unwrap();
+        let before = fs::read(dir.join(SECRET_FILE)).unwrap();
+        for (attempt, expected) in [
             (None, "--passphrase-file"),
-            (Some(passphrase("wrong")), "not the passphrase"),
+            (Some(passphrase("wrong")), "incorrect passphrase"),
         ] {
-            let error = Vault::open(folder, given.as_ref()).err().unwrap().to_string();
-            assert!(error.contains(word), "{error}");
-            let error = reseal(folder, given.as_ref(), None).unwrap_err().to_string();
-            assert!(error.contains(word), "{error}");
+            let error = KeyStore::open(dir, attempt.as_ref()).err().unwrap().to_string();
+            assert!(error.contains(expected), "{error}");
+            let error = reseal(dir, attempt.as_ref(), None).unwrap_err().to_string();
+            assert!(error.contains(expected), "{error}");
         }
-        assert_eq!(fs::read(folder.join(SECRET_FILE)).unwrap(), before);
-        // Another one takes its place, and then none.
-        reseal(folder, Some(&passphrase("right")), Some(&passphrase("next"))).unwrap();
-        assert!(Vault::open(folder, Some(&passphrase("right"))).is_err());
-        reseal(folder, Some(&passphrase("next")), None).unwrap();
-        assert_eq!(Vault::open(folder, None).unwrap().ring().ids(), [1]);
+        assert_eq!(fs::read(dir.join(SECRET_FILE)).unwrap(), before);
+        // Change the passphrase, then remove it.
+        reseal(dir, Some(&passphrase("right")), Some(&passphrase("next"))).unwrap();
+        assert!(KeyStore::open(dir, Some(&passphrase("right"))).is_err());
+        reseal(dir, Some(&passphrase("next")), None).unwrap();
+        assert_eq!(KeyStore::open(dir, None).unwrap().ring().ids(), [1]);
     }
 
     #[test]
-    fn the_secrets_of_a_running_node_are_not_sealed_anew_behind_its_back() {
-        let folder = tempfile::tempdir().unwrap();
-        made(folder.path());
-        let running = Vault::open(folder.path(), None).unwrap();
-        let error = reseal(folder.path(), None, Some(&passphrase("p"))).unwrap_err();
+    fn reseal_fails_while_node_is_running() {
+        let dir = tempfile::tempdir().unwrap();
+        create_test_node(dir.path());
+        let running = KeyStore::open(dir.path(), None).unwrap();
+        let error = reseal(dir.path(), None, Some(&passphrase("p"))).unwrap_err();
         assert!(error.to_string().contains("stop it first"), "{error}");
         running.release();
-        reseal(folder.path(), None, Some(&passphrase("p"))).unwrap();
+        reseal(dir.path(), None, Some(&passphrase("p"))).unwrap();
     }
 }

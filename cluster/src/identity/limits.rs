@@ -1,30 +1,31 @@
-//! Every bound of this room, with its unit and its reason.
+//! Limits of the `identity` module, with their units and rationale.
 
-/// The longest node name, in bytes: it fits a DNS label.
-pub const NODE_NAME_BYTES_MAX: usize = 63;
-/// The longest join token, in characters: eight IPv6 addresses need about 400.
-pub const TOKEN_CHARS_MAX: usize = 1024;
-/// How many addresses a join token names.
-pub const TOKEN_ADDRESSES_MAX: usize = 8;
-/// The largest identity file or certificate that is read, in bytes.
-pub const IDENTITY_FILE_BYTES_MAX: u64 = 64 * 1024;
-/// The largest secret file that is read, in bytes: two keys and thousands of data keys.
-pub const SECRET_FILE_BYTES_MAX: u64 = 1024 * 1024;
-/// How many data keys a node keeps: one is made at each removal of a node.
-pub const DATA_KEYS_MAX: usize = 4096;
-/// How many members a joiner remembers as its first contacts.
-pub const KNOWN_PEERS_MAX: usize = 64;
-/// The largest certificate signing request, in bytes.
-pub const REQUEST_BYTES_MAX: usize = 4096;
-/// The longest passphrase of a key file, in bytes: a file of random bytes is one, too.
-pub const PASSPHRASE_BYTES_MAX: usize = 64 * 1024;
-/// Memory that a key is derived with, in KiB. With the passes: what RFC 9106 recommends where memory is scarce.
+/// Maximum length of a node name, in bytes. Matches the length of a DNS label.
+pub const MAX_NODE_NAME_BYTES: usize = 63;
+/// Maximum length of a join token, in characters. A token with eight IPv6 addresses needs about 400.
+pub const MAX_TOKEN_CHARS: usize = 1024;
+/// Maximum number of addresses in a join token.
+pub const MAX_TOKEN_ADDRESSES: usize = 8;
+/// Maximum size of an identity or certificate file, in bytes.
+pub const MAX_IDENTITY_FILE_BYTES: u64 = 64 * 1024;
+/// Maximum size of the key file, in bytes. Enough for two private keys and thousands of data keys.
+pub const MAX_SECRET_FILE_BYTES: u64 = 1024 * 1024;
+/// Maximum number of data keys on a node. Each node removal adds one.
+pub const MAX_DATA_KEYS: usize = 4096;
+/// Maximum number of members that a joining node stores as initial contacts.
+pub const MAX_KNOWN_PEERS: usize = 64;
+/// Maximum size of a certificate signing request, in bytes.
+pub const MAX_CSR_BYTES: usize = 4096;
+/// Maximum length of a key file passphrase, in bytes. A file of random bytes can serve as a passphrase.
+pub const MAX_PASSPHRASE_BYTES: usize = 64 * 1024;
+/// Argon2 memory cost, in KiB. Together with the number of passes, it follows the recommendation of RFC 9106 for
+/// memory-constrained environments.
 pub const SEAL_MEMORY_KIB: u32 = 64 * 1024;
-/// Passes over that memory.
+/// Number of Argon2 passes.
 pub const SEAL_PASSES: u32 = 3;
-/// Lanes of that memory; they are worked on by one thread.
+/// Number of Argon2 lanes. All lanes are computed on one thread.
 pub const SEAL_LANES: u32 = 4;
-/// The most memory that a key file may ask for, in KiB: a later release may want more than this one.
-pub const SEAL_MEMORY_KIB_MAX: u32 = 1024 * 1024;
-/// The most passes that a key file may ask for.
-pub const SEAL_PASSES_MAX: u32 = 64;
+/// Maximum memory cost that a key file may specify, in KiB. Leaves headroom for later releases.
+pub const MAX_SEAL_MEMORY_KIB: u32 = 1024 * 1024;
+/// Maximum number of passes that a key file may specify.
+pub const MAX_SEAL_PASSES: u32 = 64;

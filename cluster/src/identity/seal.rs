@@ -1,9 +1,9 @@
-//! The seal of a node's key file: a passphrase becomes a key by argon2id, and that key closes and opens the file's body.
+//! Encrypts the body of a node's key file with a key derived from a passphrase using Argon2id.
 //!
-//! Where the passphrase comes from is left to the product, the file itself to `key_file`.
+//! The application supplies the passphrase, and `key_file` reads and writes the file.
 //!
-//! The sealed form: memory in KiB, passes and lanes of argon2id (4 bytes each, big endian), salt (16 bytes), nonce (12
-//! bytes, random), ciphertext and tag of AES-256-GCM. What stands before the nonce is authenticated.
+//! Sealed format: Argon2id memory in KiB, passes and lanes (4 bytes each, big endian), salt (16 bytes), random nonce
+//! (12 bytes), AES-256-GCM ciphertext and tag. The header before the nonce is authenticated.
 
 use std::fmt;
 
@@ -17,40 +17,40 @@ use crate::NodeError;
 /// A failure to encrypt or decrypt the key file with a passphrase.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum SealError {
-    #[error("it is cut off")]
+    #[error("the file is truncated")]
     Truncated,
-    #[error("this is not the passphrase that it was sealed under")]
+    #[error("incorrect passphrase")]
     WrongPassphrase,
-    #[error("the cipher failed")]
+    #[error("encryption failed")]
     Encrypt,
-    #[error("the cipher refused its key")]
+    #[error("invalid encryption key")]
     InvalidKey,
     #[error(
-        "it asks for {memory} KiB and {passes} passes to derive its key, over the limits of {} and {}",
-        limits::SEAL_MEMORY_KIB_MAX,
-        limits::SEAL_PASSES_MAX
+        "key derivation with {memory} KiB and {passes} passes exceeds the limits of {} KiB and {} passes",
+        limits::MAX_SEAL_MEMORY_KIB,
+        limits::MAX_SEAL_PASSES
     )]
     TooCostly { memory: u32, passes: u32 },
-    #[error("no key can be derived from the passphrase: {0}")]
+    #[error("failed to derive a key from the passphrase: {0}")]
     Derive(#[from] argon2::Error),
 }
 
 const SALT_BYTES: usize = 16;
-const HEAD_BYTES: usize = 12 + SALT_BYTES;
+const HEADER_BYTES: usize = 12 + SALT_BYTES;
 const NONCE_BYTES: usize = 12;
 
-/// What a node's key file is sealed under: words that a person remembers, or a file's bytes.
+/// Passphrase that seals a node's key file: either text or the contents of a file.
 #[derive(Clone)]
 pub struct Passphrase(Zeroizing<Vec<u8>>);
 
 impl Passphrase {
-    /// Refuses an empty one, and one that is longer than anybody means.
+    /// Creates a passphrase. Fails if `bytes` is empty or unreasonably long.
     pub fn new(bytes: Zeroizing<Vec<u8>>) -> Result<Self, NodeError> {
         match bytes.len() {
             0 => Err(NodeError("the passphrase is empty".into())),
-            length if length > limits::PASSPHRASE_BYTES_MAX => Err(NodeError(format!(
-                "the passphrase has {length} bytes, over the limit of {}",
-                limits::PASSPHRASE_BYTES_MAX
+            length if length > limits::MAX_PASSPHRASE_BYTES => Err(NodeError(format!(
+                "the passphrase of {length} bytes exceeds the limit of {} bytes",
+                limits::MAX_PASSPHRASE_BYTES
             ))),
             _ => Ok(Self(bytes)),
         }
@@ -63,48 +63,47 @@ impl fmt::Debug for Passphrase {
     }
 }
 
-/// A passphrase at work: the key that was derived from it, and how.
-pub(crate) struct Seal {
-    head: [u8; HEAD_BYTES],
+/// A key derived from a passphrase, together with its derivation parameters.
+pub(crate) struct SealingKey {
+    header: [u8; HEADER_BYTES],
     key: Zeroizing<[u8; 32]>,
 }
 
-impl Seal {
-    /// A new seal under `passphrase`, with a salt of its own. Takes a while: call it off the async threads.
+impl SealingKey {
+    /// Derives a key from `passphrase` with a new salt. This is slow, so do not call it on an async runtime thread.
     pub(crate) fn new(passphrase: &Passphrase) -> Result<Self, NodeError> {
-        let mut head = [0; HEAD_BYTES];
+        let mut header = [0; HEADER_BYTES];
         let costs = [limits::SEAL_MEMORY_KIB, limits::SEAL_PASSES, limits::SEAL_LANES];
-        for (place, cost) in head.chunks_exact_mut(4).zip(costs) {
-            place.copy_from_slice(&cost.to_be_bytes());
+        for (field, cost) in header.chunks_exact_mut(4).zip(costs) {
+            field.copy_from_slice(&cost.to_be_bytes());
         }
-        head[12..].copy_from_slice(&random::<SALT_BYTES>()?);
-        Self::derive(head, passphrase).map_err(|error| NodeError(error.to_string()))
+        header[12..].copy_from_slice(&random::<SALT_BYTES>()?);
+        Self::derive(header, passphrase).map_err(|error| NodeError(error.to_string()))
     }
 
-    /// Opens what [`close`](Self::close) made; gives the seal too, so that the same one closes what comes after.
-    pub(crate) fn open(passphrase: &Passphrase, sealed: &[u8]) -> Result<(Self, Zeroizing<Vec<u8>>), SealError> {
-        let (head, rest) = sealed.split_first_chunk::<HEAD_BYTES>().ok_or(SealError::Truncated)?;
+    /// Decrypts the output of [`encrypt`](Self::encrypt). Also returns the derived key for use in later writes.
+    pub(crate) fn decrypt(passphrase: &Passphrase, sealed: &[u8]) -> Result<(Self, Zeroizing<Vec<u8>>), SealError> {
+        let (header, rest) = sealed.split_first_chunk::<HEADER_BYTES>().ok_or(SealError::Truncated)?;
         let (nonce, body) = rest.split_first_chunk::<NONCE_BYTES>().ok_or(SealError::Truncated)?;
-        let seal = Self::derive(*head, passphrase)?;
+        let seal = Self::derive(*header, passphrase)?;
         let mut body = Zeroizing::new(body.to_vec());
-        let opened = seal
+        let decrypted = seal
             .cipher()?
-            .open_in_place(Nonce::from(nonce), Aad::from(head), &mut body);
-        // The file's checksum was right, so it is not damaged.
-        let length = opened.map_err(|_| SealError::WrongPassphrase)?.len();
+            .open_in_place(Nonce::from(nonce), Aad::from(header), &mut body);
+        // The file's checksum was valid, so a failure means a wrong passphrase rather than corruption.
+        let length = decrypted.map_err(|_| SealError::WrongPassphrase)?.len();
         body.truncate(length);
         Ok((seal, body))
     }
 
-    /// Seals `secret`.
-    pub(crate) fn close(&self, secret: &[u8]) -> Result<Vec<u8>, SealError> {
+    pub(crate) fn encrypt(&self, secret: &[u8]) -> Result<Vec<u8>, SealError> {
         let mut body = Zeroizing::new(secret.to_vec());
         let nonce = self
             .cipher()?
-            .seal_in_place_append_tag(Aad::from(&self.head), &mut *body)
+            .seal_in_place_append_tag(Aad::from(&self.header), &mut *body)
             .map_err(|_| SealError::Encrypt)?;
-        let mut sealed = Vec::with_capacity(HEAD_BYTES + NONCE_BYTES + body.len());
-        sealed.extend_from_slice(&self.head);
+        let mut sealed = Vec::with_capacity(HEADER_BYTES + NONCE_BYTES + body.len());
+        sealed.extend_from_slice(&self.header);
         sealed.extend_from_slice(nonce.as_ref());
         sealed.extend_from_slice(&body);
         Ok(sealed)
@@ -114,10 +113,17 @@ impl Seal {
         RandomizedNonceKey::new(&AES_256_GCM, &self.key[..]).map_err(|_| SealError::InvalidKey)
     }
 
-    fn derive(head: [u8; HEAD_BYTES], passphrase: &Passphrase) -> Result<Self, SealError> {
-        let cost = |at: usize| u32::from_be_bytes([head[at], head[at + 1], head[at + 2], head[at + 3]]);
+    fn derive(header: [u8; HEADER_BYTES], passphrase: &Passphrase) -> Result<Self, SealError> {
+        let cost = |offset: usize| {
+            u32::from_be_bytes([
+                header[offset],
+                header[offset + 1],
+                header[offset + 2],
+                header[offset + 3],
+            ])
+        };
         let (memory, passes, lanes) = (cost(0), cost(4), cost(8));
-        if memory > limits::SEAL_MEMORY_KIB_MAX || passes > limits::SEAL_PASSES_MAX {
+        if memory > limits::MAX_SEAL_MEMORY_KIB || passes > limits::MAX_SEAL_PASSES {
             return Err(SealError::TooCostly { memory, passes });
         }
 
@@ -125,10 +131,10 @@ impl Seal {
         let mut key = Zeroizing::new([0_u8; 32]);
         Argon2::new(Algorithm::Argon2id, Version::V0x13, params).hash_password_into(
             &passphrase.0,
-            &head[12..],
+            &header[12..],
             key.as_mut(),
         )?;
-        Ok(Self { head, key })
+        Ok(Self { header, key })
     }
 }
 
@@ -141,35 +147,45 @@ mod tests {
     }
 
     #[test]
-    fn what_is_sealed_opens_under_its_passphrase_alone_and_never_looks_the_same() {
-        let seal = Seal::new(&passphrase("right")).unwrap();
-        let sealed = seal.close(b"secret").unwrap();
-        assert_ne!(sealed, seal.close(b"secret").unwrap());
-        let (again, opened) = Seal::open(&passphrase("right"), &sealed).unwrap();
-        assert_eq!(opened.as_slice(), b"secret");
-        let closed = again.close(b"more").unwrap();
-        assert_eq!(Seal::open(&passphrase("right"), &closed).unwrap().1.as_slice(), b"more");
-        let refused = Seal::open(&passphrase("wrong"), &sealed).err().unwrap();
-        assert!(refused.to_string().contains("not the passphrase"), "{refused}");
+    fn encryption_is_randomized_and_requires_passphrase() {
+        let seal = SealingKey::new(&passphrase("right")).unwrap();
+        let sealed = seal.encrypt(b"secret").unwrap();
+        assert_ne!(sealed, seal.encrypt(b"secret").unwrap());
+        let (rederived, decrypted) = SealingKey::decrypt(&passphrase("right"), &sealed).unwrap();
+        assert_eq!(decrypted.as_slice(), b"secret");
+        let resealed = rederived.encrypt(b"more").unwrap();
+        assert_eq!(
+            SealingKey::decrypt(&passphrase("right"), &resealed)
+                .unwrap()
+                .1
+                .as_slice(),
+            b"more"
+        );
+        let error = SealingKey::decrypt(&passphrase("wrong"), &sealed).err().unwrap();
+        assert!(error.to_string().contains("incorrect passphrase"), "{error}");
     }
 
     #[test]
-    fn a_cut_or_absurd_head_is_refused_before_any_work() {
-        let sealed = Seal::new(&passphrase("p")).unwrap().close(b"secret").unwrap();
-        let refused = |sealed: &[u8]| Seal::open(&passphrase("p"), sealed).err().unwrap();
-        assert!(refused(&sealed[..20]).to_string().contains("cut off"));
-        assert!(refused(&sealed[..HEAD_BYTES + 3]).to_string().contains("cut off"));
-        for at in [0, 4] {
-            let mut greedy = sealed.clone();
-            greedy[at] = 0xff;
-            assert!(refused(&greedy).to_string().contains("over the limits"));
+    fn rejects_truncated_or_too_costly_header() {
+        let sealed = SealingKey::new(&passphrase("p")).unwrap().encrypt(b"secret").unwrap();
+        let decrypt_error = |sealed: &[u8]| SealingKey::decrypt(&passphrase("p"), sealed).err().unwrap();
+        assert!(decrypt_error(&sealed[..20]).to_string().contains("truncated"));
+        assert!(
+            decrypt_error(&sealed[..HEADER_BYTES + 3])
+                .to_string()
+                .contains("truncated")
+        );
+        for offset in [0, 4] {
+            let mut too_costly = sealed.clone();
+            too_costly[offset] = 0xff;
+            assert!(decrypt_error(&too_costly).to_string().contains("exceeds the limits"));
         }
     }
 
     #[test]
-    fn a_passphrase_is_bounded_and_never_shown() {
+    fn passphrase_is_length_checked_and_redacted() {
         assert!(Passphrase::new(Zeroizing::default()).is_err());
-        assert!(Passphrase::new(Zeroizing::new(vec![1; limits::PASSPHRASE_BYTES_MAX + 1])).is_err());
+        assert!(Passphrase::new(Zeroizing::new(vec![1; limits::MAX_PASSPHRASE_BYTES + 1])).is_err());
         assert_eq!(format!("{:?}", passphrase("secret")), "Passphrase(..)");
     }
 }

@@ -1,6 +1,6 @@
-//! Join tokens: what a new node is given so that it can find the cluster, know it, and be let in once.
+//! Join tokens, which let a new node locate the cluster, authenticate it and join it once.
 //!
-//! Whether a token is still good is the replicated state's word; only a hash of the secret is kept there.
+//! The replicated state determines whether a token is still valid. It stores only a hash of the secret.
 
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
@@ -18,15 +18,15 @@ const VERSION: u8 = 1;
 /// A parsed join token.
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) struct JoinToken {
-    /// The cluster that it opens.
+    /// Cluster that issued the token.
     pub(crate) cluster: ClusterId,
-    /// SHA-256 of the authority's certificate: the joiner trusts no other.
-    pub(crate) authority: [u8; 32],
-    /// Names the token; not secret.
+    /// SHA-256 of the CA certificate. The joining node trusts only this CA.
+    pub(crate) ca_fingerprint: [u8; 32],
+    /// Public ID of the token.
     pub(crate) id: [u8; 16],
-    /// Proves that the holder was given it.
+    /// Secret that authenticates the joining node.
     pub(crate) secret: Zeroizing<[u8; 32]>,
-    /// Members to ask, in this order.
+    /// Addresses of the members to contact, in order.
     pub(crate) addresses: Vec<SocketAddr>,
 }
 
@@ -40,21 +40,21 @@ impl fmt::Debug for JoinToken {
     }
 }
 
-/// What the cluster keeps of a token's secret.
+/// Returns the hash that the cluster stores in place of a token's secret.
 pub(crate) fn secret_hash(secret: &[u8; 32]) -> [u8; 32] {
     sha256(secret)
 }
 
 impl JoinToken {
-    /// The text that is printed and pasted.
-    pub(crate) fn print(&self) -> Zeroizing<String> {
+    /// Encodes the token as text for the administrator to copy.
+    pub(crate) fn encode(&self) -> Zeroizing<String> {
         let mut bytes = Zeroizing::new(Vec::with_capacity(128));
         bytes.push(VERSION);
         bytes.extend_from_slice(&self.cluster.0);
-        bytes.extend_from_slice(&self.authority);
+        bytes.extend_from_slice(&self.ca_fingerprint);
         bytes.extend_from_slice(&self.id);
         bytes.extend_from_slice(&self.secret[..]);
-        let addresses = &self.addresses[..self.addresses.len().min(limits::TOKEN_ADDRESSES_MAX)];
+        let addresses = &self.addresses[..self.addresses.len().min(limits::MAX_TOKEN_ADDRESSES)];
         bytes.push(u8::try_from(addresses.len()).unwrap_or(0));
         for address in addresses {
             match address.ip() {
@@ -69,51 +69,53 @@ impl JoinToken {
             }
             bytes.extend_from_slice(&address.port().to_be_bytes());
         }
-        let sum = crc32c::crc32c(&bytes);
-        bytes.extend_from_slice(&sum.to_be_bytes());
+        let checksum = crc32c::crc32c(&bytes);
+        bytes.extend_from_slice(&checksum.to_be_bytes());
         Zeroizing::new(format!("{PREFIX}{}", URL_SAFE_NO_PAD.encode(&bytes[..])))
     }
 
-    /// Parses what a person pasted; surrounding white space is forgiven. The text is never part of the error.
+    /// Parses a token, ignoring surrounding whitespace. Errors never include the input.
     pub(crate) fn parse(text: &str) -> Result<Self, NodeError> {
-        let refused = |why: &str| NodeError(format!("this is not a join token: {why}"));
+        let invalid = |reason: &str| NodeError(format!("not a join token: {reason}"));
         let text = text.trim();
-        if text.len() > limits::TOKEN_CHARS_MAX {
-            return Err(refused("it is too long"));
+        if text.len() > limits::MAX_TOKEN_CHARS {
+            return Err(invalid("the text is too long"));
         }
         let encoded = text
             .strip_prefix(PREFIX)
-            .ok_or_else(|| refused("it does not begin with \"argosy-join-\""))?;
+            .ok_or_else(|| invalid("missing prefix \"argosy-join-\""))?;
         let bytes = URL_SAFE_NO_PAD
             .decode(encoded)
             .map(Zeroizing::new)
-            .map_err(|_| refused("a character was changed or lost; copy it again, whole"))?;
-        let (body, sum) = bytes
+            .map_err(|_| invalid("a character is wrong or missing; copy the complete token again"))?;
+        let (body, checksum) = bytes
             .split_last_chunk::<4>()
-            .ok_or_else(|| refused("it is cut off; copy it again, whole"))?;
+            .ok_or_else(|| invalid("the text is truncated; copy the complete token again"))?;
         if body.first().is_some_and(|version| *version != VERSION) {
-            return Err(refused(
-                "it was made by a newer release; install that release here first",
+            return Err(invalid(
+                "unsupported version from a newer release; install that release on this machine first",
             ));
         }
-        if crc32c::crc32c(body) != u32::from_be_bytes(*sum) {
-            return Err(refused("a character was changed or lost; copy it again, whole"));
+        if crc32c::crc32c(body) != u32::from_be_bytes(*checksum) {
+            return Err(invalid(
+                "a character is wrong or missing; copy the complete token again",
+            ));
         }
-        Self::read(&mut Reader(&body[1..])).ok_or_else(|| refused("its content is malformed; make a new one"))
+        Self::read(&mut Reader(&body[1..])).ok_or_else(|| invalid("malformed contents; create a new token"))
     }
 
     fn read(reader: &mut Reader<'_>) -> Option<Self> {
         let cluster = ClusterId(reader.take()?);
-        let (authority, id) = (reader.take()?, reader.take()?);
+        let (ca_fingerprint, id) = (reader.take()?, reader.take()?);
         let secret = Zeroizing::new(reader.take()?);
         let [count] = reader.take()?;
-        if !(1..=limits::TOKEN_ADDRESSES_MAX).contains(&usize::from(count)) {
+        if !(1..=limits::MAX_TOKEN_ADDRESSES).contains(&usize::from(count)) {
             return None;
         }
         let addresses = (0..count).map(|_| reader.address()).collect::<Option<Vec<_>>>()?;
         reader.0.is_empty().then_some(Self {
             cluster,
-            authority,
+            ca_fingerprint,
             id,
             secret,
             addresses,
@@ -125,9 +127,9 @@ struct Reader<'a>(&'a [u8]);
 
 impl Reader<'_> {
     fn take<const N: usize>(&mut self) -> Option<[u8; N]> {
-        let (head, rest) = self.0.split_first_chunk::<N>()?;
+        let (bytes, rest) = self.0.split_first_chunk::<N>()?;
         self.0 = rest;
-        Some(*head)
+        Some(*bytes)
     }
 
     fn address(&mut self) -> Option<SocketAddr> {
@@ -147,7 +149,7 @@ mod tests {
     fn token() -> JoinToken {
         JoinToken {
             cluster: ClusterId([1; 16]),
-            authority: [2; 32],
+            ca_fingerprint: [2; 32],
             id: [3; 16],
             secret: Zeroizing::new([0x5a; 32]),
             addresses: vec!["10.0.0.1:7400".parse().unwrap(), "[fd00::1]:7401".parse().unwrap()],
@@ -155,28 +157,28 @@ mod tests {
     }
 
     #[test]
-    fn a_printed_token_parses_to_itself() {
+    fn token_round_trips() {
         let token = token();
         assert_eq!(
-            JoinToken::parse(&format!(" {}\n", token.print().as_str())).unwrap(),
+            JoinToken::parse(&format!(" {}\n", token.encode().as_str())).unwrap(),
             token
         );
     }
 
     #[test]
-    fn a_changed_cut_or_foreign_token_is_refused() {
-        let good = token().print();
+    fn rejects_modified_truncated_or_malformed_token() {
+        let valid = token().encode();
         let check = |text: &str| assert!(JoinToken::parse(text).is_err(), "{text}");
         check("");
         check("argosy-join-");
         check("join me");
         check(&"argosy-join-A".repeat(200));
-        for length in 0..good.len() {
-            check(&good[..length]);
+        for length in 0..valid.len() {
+            check(&valid[..length]);
         }
-        for at in PREFIX.len()..good.len() {
-            let mut changed = good.as_bytes().to_vec();
-            changed[at] = if changed[at] == b'A' { b'B' } else { b'A' };
+        for index in PREFIX.len()..valid.len() {
+            let mut changed = valid.as_bytes().to_vec();
+            changed[index] = if changed[index] == b'A' { b'B' } else { b'A' };
             check(std::str::from_utf8(&changed).unwrap());
         }
         check(
@@ -184,27 +186,27 @@ mod tests {
                 addresses: vec![],
                 ..token()
             }
-            .print(),
+            .encode(),
         );
     }
 
     #[test]
-    fn no_more_than_eight_addresses_are_printed() {
+    fn encodes_at_most_eight_addresses() {
         let many = JoinToken {
             addresses: vec!["10.0.0.1:1".parse().unwrap(); 20],
             ..token()
         };
         assert_eq!(
-            JoinToken::parse(&many.print()).unwrap().addresses.len(),
-            limits::TOKEN_ADDRESSES_MAX
+            JoinToken::parse(&many.encode()).unwrap().addresses.len(),
+            limits::MAX_TOKEN_ADDRESSES
         );
     }
 
     #[test]
-    fn neither_debug_nor_errors_show_the_secret() {
-        let shown = format!("{:?}", token());
-        assert!(!shown.contains("5a5a") && !shown.contains("90, 90"), "{shown}");
-        let mut text = token().print().to_string();
+    fn debug_and_errors_omit_secret() {
+        let debug = format!("{:?}", token());
+        assert!(!debug.contains("5a5a") && !debug.contains("90, 90"), "{debug}");
+        let mut text = token().encode().to_string();
         text.pop();
         let error = JoinToken::parse(&text).unwrap_err().to_string();
         assert!(!error.contains(&text[20..60]), "{error}");

@@ -1,6 +1,6 @@
-//! Finds the leader, and finds out quickly when there can be none.
+//! Locates the leader, failing fast if there is no quorum.
 //!
-//! What is asked of the leader is left to `forward`, `read` and `membership`.
+//! Used by `forward`, `read` and `membership`.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use futures_util::stream::FuturesUnordered;
 use tokio::time::Instant;
 
 use super::lifecycle::Node;
-use super::messages::HelloV1;
+use super::messages::PingReplyV1;
 use super::{limits, serve};
 use crate::envelope::wire::Framed;
 use crate::raft::Role;
@@ -25,56 +25,60 @@ pub(super) enum NoLeaderError {
     Failed(String),
     #[error("this node has stopped")]
     Stopped,
-    #[error("this node does not know the cluster yet")]
+    #[error("this node does not know the cluster membership yet")]
     UnknownCluster,
-    #[error("no leader was found in time")]
+    #[error("timed out waiting for a leader")]
     Timeout,
-    #[error("no quorum: {answering} of {voters} voters answer")]
-    NoQuorum { answering: usize, voters: usize },
-    #[error("no quorum: no majority has answered this leader for one election timeout")]
+    #[error("no quorum: {reachable} of {voters} voters are reachable")]
+    NoQuorum { reachable: usize, voters: usize },
+    #[error("no quorum: the leader has not heard from a majority within the election timeout")]
     Unconfirmed,
 }
 
-/// What is known about where the leader is, from one attempt to the next.
+/// State of a search for the leader, carried over between attempts.
 #[derive(Default)]
-pub(super) struct Search {
-    /// A node that another one named as the leader.
+pub(super) struct LeaderSearch {
+    /// Node that a peer reported as the leader.
     pub(super) hint: Option<NodeId>,
-    /// The last node that was asked as the leader and could not be reached, or said that it does not lead.
+    /// Node that was last tried and was unreachable or not the leader.
     pub(super) avoid: Option<NodeId>,
 }
 
 impl<M: StateMachine> Node<M> {
-    /// The node to ask as the leader. Waits for an election that is under way as long as a majority of the voters
-    /// can be reached; otherwise says at once that there is no quorum.
-    pub(super) async fn find_leader(&self, search: &mut Search, deadline: Instant) -> Result<NodeId, NoLeaderError> {
+    /// Returns the presumed leader. Waits for an election while a majority of the voters is reachable, and otherwise
+    /// fails immediately.
+    pub(super) async fn find_leader(
+        &self,
+        search: &mut LeaderSearch,
+        deadline: Instant,
+    ) -> Result<NodeId, NoLeaderError> {
         if let Some(hint) = search.hint.take().filter(|hint| Some(*hint) != search.avoid) {
             return Ok(hint);
         }
         let started = Instant::now();
-        let mut probed: Option<Instant> = None;
+        let mut last_probe: Option<Instant> = None;
         loop {
             if let Some(reason) = self.core.fatal().reason() {
                 return Err(NoLeaderError::Failed(reason.to_string()));
             }
-            let metrics = self.core.glance();
+            let metrics = self.core.status();
             if metrics.role == Role::Stopped {
                 return Err(NoLeaderError::Stopped);
             }
-            // A leader that is not heard any more is asked for a sign of life first, as all others are: a connection to
-            // one that is cut off takes far longer to fail.
-            let is_heard = metrics.quorum || metrics.role == Role::Leader;
+            // If contact with the leader was lost, ping it first like every other voter. Connecting to a partitioned
+            // leader would take much longer to fail.
+            let in_contact = metrics.quorum || metrics.role == Role::Leader;
             let leader = metrics.leader.filter(|leader| Some(*leader) != search.avoid);
-            if let Some(leader) = leader.filter(|_| is_heard) {
+            if let Some(leader) = leader.filter(|_| in_contact) {
                 return Ok(leader);
             }
             if metrics.voters.is_empty() {
-                // It has just started, or has joined and not yet heard of the cluster.
-                if started.elapsed() >= limits::UNKNOWN_CLUSTER_MAX {
+                // The node has just started, or has joined and not yet received the membership.
+                if started.elapsed() >= limits::UNKNOWN_CLUSTER_TIMEOUT {
                     return Err(NoLeaderError::UnknownCluster);
                 }
-            } else if probed.is_none_or(|at| at.elapsed() >= limits::HELLO_MAX) {
-                probed = Some(Instant::now());
+            } else if last_probe.is_none_or(|probed_at| probed_at.elapsed() >= limits::PING_TIMEOUT) {
+                last_probe = Some(Instant::now());
                 let voters = metrics.voters.iter().copied().collect();
                 let found = self.probe(&voters).await?;
                 if let Some(leader) = found {
@@ -85,47 +89,48 @@ impl<M: StateMachine> Node<M> {
             if Instant::now() >= deadline {
                 return Err(NoLeaderError::Timeout);
             }
-            tokio::time::sleep(limits::LEADER_POLL).await;
+            tokio::time::sleep(limits::LEADER_POLL_INTERVAL).await;
         }
     }
 
-    /// Asks all voters for a sign of life. An error says that there is no majority of them; otherwise the leader,
-    /// if one that answers is known.
+    /// Pings all voters and returns the leader if one is known and reachable. Fails if a majority is unreachable.
     async fn probe(&self, voters: &BTreeSet<NodeId>) -> Result<Option<NodeId>, NoLeaderError> {
         let majority = voters.len() / 2 + 1;
-        let mut answering = BTreeSet::from_iter(voters.contains(&self.id).then_some(self.id));
-        let mut named = BTreeSet::from_iter(self.core.metrics().leader);
-        let mut asked: FuturesUnordered<_> = voters
+        let mut reachable = BTreeSet::from_iter(voters.contains(&self.id).then_some(self.id));
+        let mut reported_leaders = BTreeSet::from_iter(self.core.metrics().leader);
+        let mut pings: FuturesUnordered<_> = voters
             .iter()
             .filter(|voter| **voter != self.id)
-            .map(|voter| async move { (*voter, self.hello(*voter, limits::HELLO_MAX).await) })
+            .map(|voter| async move { (*voter, self.ping(*voter, limits::PING_TIMEOUT).await) })
             .collect();
-        while let Some((voter, hello)) = asked.next().await {
-            let Ok(hello) = hello else { continue };
-            answering.insert(voter);
-            named.extend(hello.leader);
-            if answering.len() >= majority
-                && let Some(leader) = named.intersection(&answering).next()
+        while let Some((voter, ping)) = pings.next().await {
+            let Ok(ping) = ping else { continue };
+            reachable.insert(voter);
+            reported_leaders.extend(ping.leader);
+            if reachable.len() >= majority
+                && let Some(leader) = reported_leaders.intersection(&reachable).next()
             {
                 return Ok(Some(*leader));
             }
         }
-        if answering.len() < majority {
+        if reachable.len() < majority {
             return Err(NoLeaderError::NoQuorum {
-                answering: answering.len(),
+                reachable: reachable.len(),
                 voters: voters.len(),
             });
         }
         Ok(None)
     }
 
-    /// Asks a member for a sign of life, on the connection that consensus keeps open between all members: to make one
-    /// takes three round trips, over a slow line nearly all of [`limits::HELLO_MAX`], and who is late counts as gone.
-    pub(super) async fn hello(&self, node: NodeId, deadline: Duration) -> Result<HelloV1, CallError> {
-        let answer = self
+    /// Pings a member over the Raft connection, which stays open between all members.
+    ///
+    /// Opening a new connection takes three round trips. On a slow link that would use nearly all of
+    /// [`limits::PING_TIMEOUT`], and a late member counts as unreachable.
+    pub(super) async fn ping(&self, node: NodeId, timeout: Duration) -> Result<PingReplyV1, CallError> {
+        let response = self
             .client
-            .call(node, Lane::Consensus, serve::HELLO, Bytes::new(), deadline)
+            .call(node, Lane::Consensus, serve::PING, Bytes::new(), timeout)
             .await?;
-        HelloV1::decode(&answer).map_err(|e| CallError::Broken(e.to_string()))
+        PingReplyV1::decode(&response).map_err(|e| CallError::Broken(e.to_string()))
     }
 }

@@ -1,6 +1,6 @@
-//! Proposals: here on the leader, forwarded from anywhere else, retried under the same request id.
+//! Submits proposals, directly on the leader or by forwarding, and retries them with the same request ID.
 //!
-//! Who leads is found by `find_leader`; what applies is decided by `raft`.
+//! `find_leader` locates the leader, and `raft` commits and applies the proposals.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,32 +9,32 @@ use bytes::Bytes;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
-use super::find_leader::{NoLeaderError, Search};
+use super::find_leader::{LeaderSearch, NoLeaderError};
 use super::lifecycle::Node;
 use super::limits;
 use super::messages::ForwardReplyV1;
 use crate::envelope::{AppCommand, ApplyResult, Blob, ClusterCommand, Envelope};
 use crate::injected_bugs::{self, Bug};
-use crate::limits::{COMMAND_BYTES_MAX, RETRY_MAX};
+use crate::limits::{MAX_COMMAND_BYTES, RETRY_TIMEOUT};
 use crate::raft::{CoreError, Role};
 use crate::transport::Lane;
 use crate::{Committed, NodeId, ProposeError, RequestId, StateMachine};
 
-/// Why a command has no answer.
+/// A failure to obtain the result of a command.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(super) enum SubmitError {
-    /// Nothing was appended anywhere.
-    #[error("refused, nothing was changed: {0}")]
+    /// Nothing was appended to any log.
+    #[error("rejected and nothing was changed: {0}")]
     Unavailable(String),
-    /// It may or may not be applied.
-    #[error("it is not known whether it was done: {0}")]
+    /// The command may or may not have been applied.
+    #[error("the outcome is unknown: {0}")]
     Unknown(String),
 }
 
-/// What became of one attempt.
+/// Result of one attempt to submit a proposal.
 pub(super) enum Attempt {
     Replied(ForwardReplyV1),
-    /// It never left this node.
+    /// The proposal was not sent.
     NotSent(String),
 }
 
@@ -46,46 +46,47 @@ impl<M: StateMachine> Node<M> {
         request: RequestId,
         body_hash: Option<[u8; 32]>,
         command: &M::Command,
-        deadline: Duration,
+        timeout: Duration,
     ) -> Result<Committed<M::Outcome>, ProposeError> {
         let command = Bytes::from(M::encode_command(command));
-        if command.len() > COMMAND_BYTES_MAX {
+        if command.len() > MAX_COMMAND_BYTES {
             return Err(ProposeError::TooLarge { bytes: command.len() });
         }
-        let deadline = Instant::now() + deadline.min(RETRY_MAX);
+        let deadline = Instant::now() + timeout.min(RETRY_TIMEOUT);
         let unknown = |reason: String| ProposeError::OutcomeUnknown { request, reason };
         let mut command = AppCommand::new(request, command);
         command.body_hash = body_hash.unwrap_or(command.body_hash);
         let envelope = Envelope::App(command);
-        let answer = self.submit(envelope, deadline).await.map_err(|error| match error {
+        let result = self.submit(envelope, deadline).await.map_err(|error| match error {
             SubmitError::Unavailable(reason) => ProposeError::Unavailable { reason },
             SubmitError::Unknown(reason) => unknown(reason),
         })?;
-        match answer {
+        match result {
             ApplyResult::App { revision, outcome } => {
-                let outcome = M::decode_outcome(&outcome.0).map_err(|e| unknown(format!("it was applied, but {e}")))?;
-                // It is committed in any case; here it is only seen a little later.
+                let outcome = M::decode_outcome(&outcome.0)
+                    .map_err(|e| unknown(format!("the command was applied, but its outcome is unreadable: {e}")))?;
+                // The command is committed either way. A timeout only means that it becomes visible here later.
                 let _ = self.wait_applied(revision, deadline).await;
                 Ok(Committed { revision, outcome })
             }
             ApplyResult::Reused => Err(ProposeError::RequestReused { request }),
-            other => Err(unknown(format!("the cluster answered with {other:?} to a command"))),
+            other => Err(unknown(format!("unexpected result {other:?} for a command"))),
         }
     }
 
-    /// Submits a command of the cluster's own. Those are made so that a repetition does no harm.
-    pub(super) async fn submit_own(
+    /// Submits an internal cluster command. These commands are idempotent.
+    pub(super) async fn submit_cluster_command(
         self: &Arc<Self>,
         command: ClusterCommand,
-        within: Duration,
+        timeout: Duration,
     ) -> Result<ApplyResult, SubmitError> {
-        self.submit(Envelope::Cluster(command), Instant::now() + within).await
+        self.submit(Envelope::Cluster(command), Instant::now() + timeout).await
     }
 
     async fn submit(self: &Arc<Self>, envelope: Envelope, deadline: Instant) -> Result<ApplyResult, SubmitError> {
         let bytes = envelope.encode();
-        let mut search = Search::default();
-        // Once something may have been appended, no later refusal can make that undone.
+        let mut search = LeaderSearch::default();
+        // Once an attempt may have been appended, the outcome stays unknown even if later attempts are rejected.
         let mut uncertain: Option<String> = None;
         loop {
             let attempt = match self.find_leader(&mut search, deadline).await {
@@ -97,12 +98,12 @@ impl<M: StateMachine> Node<M> {
                 Err(error) => Attempt::NotSent(error.to_string()),
             };
             let reason = match attempt {
-                Attempt::Replied(ForwardReplyV1::Answer(answer)) => {
-                    return ApplyResult::decode(&answer.0).map_err(|e| SubmitError::Unknown(e.to_string()));
+                Attempt::Replied(ForwardReplyV1::Applied(result)) => {
+                    return ApplyResult::decode(&result.0).map_err(|e| SubmitError::Unknown(e.to_string()));
                 }
                 Attempt::Replied(ForwardReplyV1::NotLeader(hint)) => {
                     search.hint = hint;
-                    "no leader was found in time".to_owned()
+                    "timed out waiting for a leader".to_owned()
                 }
                 Attempt::Replied(ForwardReplyV1::Unavailable(reason)) => match uncertain {
                     None => return Err(SubmitError::Unavailable(reason)),
@@ -111,7 +112,9 @@ impl<M: StateMachine> Node<M> {
                         reason
                     }
                 },
-                Attempt::Replied(ForwardReplyV1::Unknown(reason)) if injected_bugs::is(Bug::UnknownCalledFailed) => {
+                Attempt::Replied(ForwardReplyV1::Unknown(reason))
+                    if injected_bugs::is_active(Bug::UnknownReportedAsFailed) =>
+                {
                     return Err(SubmitError::Unavailable(reason));
                 }
                 Attempt::Replied(ForwardReplyV1::Unknown(reason)) => {
@@ -126,38 +129,38 @@ impl<M: StateMachine> Node<M> {
                     None => SubmitError::Unavailable(reason),
                 });
             }
-            tokio::time::sleep(limits::LEADER_POLL).await;
+            tokio::time::sleep(limits::LEADER_POLL_INTERVAL).await;
         }
     }
 
     async fn attempt(self: &Arc<Self>, leader: NodeId, bytes: &Bytes, deadline: Instant) -> Attempt {
-        let until = deadline.min(Instant::now() + limits::FORWARD_MAX);
+        let attempt_deadline = deadline.min(Instant::now() + limits::FORWARD_TIMEOUT);
         if leader == self.id {
-            let late = || ForwardReplyV1::Unknown("it was not committed in time".into());
+            let timed_out = || ForwardReplyV1::Unknown("timed out waiting for the commit".into());
             return Attempt::Replied(
-                timeout_at(until, self.propose_here(bytes.clone()))
+                timeout_at(attempt_deadline, self.propose_as_leader(bytes.clone()))
                     .await
-                    .unwrap_or_else(|_| late()),
+                    .unwrap_or_else(|_| timed_out()),
             );
         }
-        let (forward, replied) = oneshot::channel();
-        self.forward(leader, bytes.clone(), forward);
-        match timeout_at(until, replied).await {
+        let (sender, receiver) = oneshot::channel();
+        self.forward(leader, bytes.clone(), sender);
+        match timeout_at(attempt_deadline, receiver).await {
             Ok(Ok(attempt)) => attempt,
-            Ok(Err(_)) => Attempt::Replied(ForwardReplyV1::Unknown("the forwarding was given up".into())),
-            Err(_) => Attempt::Replied(ForwardReplyV1::Unknown(format!("node {leader}: no answer in time"))),
+            Ok(Err(_)) => Attempt::Replied(ForwardReplyV1::Unknown("forwarding was aborted".into())),
+            Err(_) => Attempt::Replied(ForwardReplyV1::Unknown(format!("node {leader}: request timed out"))),
         }
     }
 
-    /// Proposes as the leader; also what a forwarded proposal gets.
-    pub(super) async fn propose_here(&self, envelope: Bytes) -> ForwardReplyV1 {
-        if let Err(reason) = self.check_quorum_here()
-            && !injected_bugs::is(Bug::WokenLeaderAnswers)
+    /// Proposes a local or forwarded command on this node, which must be the leader.
+    pub(super) async fn propose_as_leader(&self, envelope: Bytes) -> ForwardReplyV1 {
+        if let Err(reason) = self.check_leader_quorum()
+            && !injected_bugs::is_active(Bug::StaleLeaderAcks)
         {
             return ForwardReplyV1::Unavailable(reason.to_string());
         }
         match self.core.propose(envelope).await {
-            Ok(answer) => ForwardReplyV1::Answer(Blob(answer.encode())),
+            Ok(result) => ForwardReplyV1::Applied(Blob(result.encode())),
             Err(CoreError::NotLeader { leader }) => ForwardReplyV1::NotLeader(leader),
             Err(
                 CoreError::Unavailable { reason } | CoreError::Membership { reason } | CoreError::Message { reason },
@@ -166,21 +169,22 @@ impl<M: StateMachine> Node<M> {
         }
     }
 
-    /// On the leader: refuses what could not be committed anyway, before anything is appended. Consensus itself
-    /// knows after one election timeout without a quorum; a connection that ended is known at once.
-    pub(super) fn check_quorum_here(&self) -> Result<(), NoLeaderError> {
-        let metrics = self.core.glance();
+    /// Fails if this node is a leader without a quorum, so that a proposal is rejected before it is appended.
+    ///
+    /// Raft detects a lost quorum only after an election timeout, whereas closed connections are visible immediately.
+    pub(super) fn check_leader_quorum(&self) -> Result<(), NoLeaderError> {
+        let metrics = self.core.status();
         if metrics.role != Role::Leader {
             return Ok(());
         }
-        let answering = metrics
+        let reachable = metrics
             .voters
             .iter()
             .filter(|voter| !self.client.is_down(**voter, Lane::Consensus))
             .count();
-        if answering < metrics.voters.len() / 2 + 1 {
+        if reachable < metrics.voters.len() / 2 + 1 {
             return Err(NoLeaderError::NoQuorum {
-                answering,
+                reachable,
                 voters: metrics.voters.len(),
             });
         }

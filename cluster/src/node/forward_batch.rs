@@ -1,6 +1,6 @@
-//! Carries forwarded proposals to the leader, those that come while others are under way together in one message.
+//! Forwards proposals to the leader, batching those that arrive while earlier messages are in flight.
 //!
-//! Retries, deadlines and what an answer means are left to `forward`.
+//! `forward` handles retries and deadlines and interprets the replies.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -12,105 +12,108 @@ use tokio::sync::oneshot;
 
 use super::forward::Attempt;
 use super::lifecycle::Node;
-use super::messages::{ForwardRepliesV1, ForwardReplyV1, ForwardsV1};
+use super::messages::{ForwardBatchV1, ForwardRepliesV1, ForwardReplyV1};
 use super::{limits, serve};
 use crate::envelope::Blob;
 use crate::envelope::wire::Framed;
-use crate::transport::{CallError, Lane, NOT_A_MEMBER, Refusal};
+use crate::transport::{CallError, Lane, NOT_A_MEMBER, StatusError};
 use crate::{NodeId, StateMachine};
 
-/// Proposals on their way, by leader.
-pub(super) type Forwards = BTreeMap<NodeId, Queue>;
+/// Proposals being forwarded, by leader.
+pub(super) type ForwardQueues = BTreeMap<NodeId, ForwardQueue>;
 
-/// Proposals to one leader.
+/// Proposals queued for one leader.
 #[derive(Default)]
-pub(super) struct Queue {
-    waiting: VecDeque<Forward>,
-    /// How many messages are under way.
-    under_way: usize,
+pub(super) struct ForwardQueue {
+    waiting: VecDeque<QueuedProposal>,
+    /// Number of messages in flight.
+    in_flight: usize,
 }
 
-struct Forward {
+struct QueuedProposal {
     envelope: Bytes,
     done: oneshot::Sender<Attempt>,
 }
 
-impl Queue {
-    /// What goes into the next message.
-    fn next(&mut self) -> Vec<Forward> {
-        let mut taken = Vec::new();
+impl ForwardQueue {
+    /// Takes the proposals for the next message.
+    fn next_batch(&mut self) -> Vec<QueuedProposal> {
+        let mut batch = Vec::new();
         let mut bytes = 0;
         while let Some(forward) = self.waiting.front() {
             bytes += forward.envelope.len();
-            if taken.len() >= limits::FORWARDS_TOGETHER_MAX || (bytes > limits::FORWARD_BYTES && !taken.is_empty()) {
+            if batch.len() >= limits::MAX_FORWARD_BATCH || (bytes > limits::MAX_FORWARD_BYTES && !batch.is_empty()) {
                 break;
             }
             let Some(forward) = self.waiting.pop_front() else { break };
-            // Who does not wait any more is not served.
+            // Skip proposals whose caller is no longer waiting.
             if !forward.done.is_closed() {
-                taken.push(forward);
+                batch.push(forward);
             }
         }
-        taken
+        batch
     }
 }
 
 impl<M: StateMachine> Node<M> {
-    /// Sends a proposal to the leader; the outcome comes through `done`. How many wait is bounded by their askers: each
-    /// waits for its own.
+    /// Sends a proposal to the leader and reports the result through `done`. The queue is bounded by the number of
+    /// callers, because each waits for its own proposal.
     pub(super) fn forward(self: &Arc<Self>, leader: NodeId, envelope: Bytes, done: oneshot::Sender<Attempt>) {
         let mut forwards = self.forwards();
         let queue = forwards.entry(leader).or_default();
-        queue.waiting.push_back(Forward { envelope, done });
-        if queue.under_way >= limits::FORWARDS_UNDER_WAY_MAX {
+        queue.waiting.push_back(QueuedProposal { envelope, done });
+        if queue.in_flight >= limits::MAX_FORWARDS_IN_FLIGHT {
             return;
         }
-        queue.under_way += 1;
-        let first = queue.next();
+        queue.in_flight += 1;
+        let first = queue.next_batch();
         drop(forwards);
-        let carrier = Carrier {
+        let sender = BatchSender {
             node: self.clone(),
             leader,
         };
-        self.runtime.spawn(carrier.carry(first));
+        self.runtime.spawn(sender.run(first));
     }
 
-    fn forwards(&self) -> MutexGuard<'_, Forwards> {
+    fn forwards(&self) -> MutexGuard<'_, ForwardQueues> {
         self.forwards.lock()
     }
 
-    /// Proposes what another member forwarded; answers in the same order.
-    pub(super) async fn propose_forwarded(&self, body: &Bytes) -> Result<ForwardRepliesV1, Refusal> {
-        let forwards = ForwardsV1::decode(body).map_err(|e| Refusal::new(400, e.to_string()))?;
-        if forwards.0.len() > limits::FORWARDS_TOGETHER_MAX {
-            return Err(Refusal::new(413, "too many proposals in one message"));
+    /// Proposes the commands that another member forwarded and returns the replies in the same order.
+    pub(super) async fn propose_forwarded(&self, body: &Bytes) -> Result<ForwardRepliesV1, StatusError> {
+        let forwards = ForwardBatchV1::decode(body).map_err(|e| StatusError::new(400, e.to_string()))?;
+        if forwards.0.len() > limits::MAX_FORWARD_BATCH {
+            return Err(StatusError::new(413, "too many proposals in one message"));
         }
         for envelope in &forwards.0 {
             serve::check_forwarded(&envelope.0)?;
         }
-        let proposed = forwards.0.into_iter().map(|envelope| self.propose_here(envelope.0));
+        let proposed = forwards
+            .0
+            .into_iter()
+            .map(|envelope| self.propose_as_leader(envelope.0));
         Ok(ForwardRepliesV1(join_all(proposed).await))
     }
 }
 
-/// Carries one message after the other until nothing waits.
-struct Carrier<M: StateMachine> {
+/// Task that sends batches until the queue is empty.
+struct BatchSender<M: StateMachine> {
     node: Arc<Node<M>>,
     leader: NodeId,
 }
 
-impl<M: StateMachine> Carrier<M> {
-    async fn carry(self, mut batch: Vec<Forward>) {
+impl<M: StateMachine> BatchSender<M> {
+    async fn run(self, mut batch: Vec<QueuedProposal>) {
         loop {
             self.send(batch).await;
             let mut forwards = self.node.forwards();
             let Some(queue) = forwards.get_mut(&self.leader) else {
                 return;
             };
-            batch = queue.next();
+            batch = queue.next_batch();
             if batch.is_empty() {
-                queue.under_way -= 1;
-                if queue.under_way == 0 {
+                queue.in_flight -= 1;
+                if queue.in_flight == 0 {
                     forwards.remove(&self.leader);
                 }
                 return;
@@ -118,38 +121,43 @@ impl<M: StateMachine> Carrier<M> {
         }
     }
 
-    async fn send(&self, batch: Vec<Forward>) {
+    async fn send(&self, batch: Vec<QueuedProposal>) {
         let envelopes = batch.iter().map(|forward| Blob(forward.envelope.clone())).collect();
-        let message = ForwardsV1(envelopes).encode();
-        let call = self
-            .node
-            .client
-            .call(self.leader, Lane::Peer, serve::PROPOSE, message, limits::FORWARD_MAX);
-        let unknown = |why: String| Attempt::Replied(ForwardReplyV1::Unknown(why));
-        match call.await.map(|answer| ForwardRepliesV1::decode(&answer)) {
+        let message = ForwardBatchV1(envelopes).encode();
+        let call = self.node.client.call(
+            self.leader,
+            Lane::Peer,
+            serve::PROPOSE,
+            message,
+            limits::FORWARD_TIMEOUT,
+        );
+        let unknown = |reason: String| Attempt::Replied(ForwardReplyV1::Unknown(reason));
+        match call.await.map(|response| ForwardRepliesV1::decode(&response)) {
             Ok(Ok(replies)) if replies.0.len() == batch.len() => {
                 for (forward, reply) in batch.into_iter().zip(replies.0) {
                     drop(forward.done.send(Attempt::Replied(reply)));
                 }
             }
-            Ok(Ok(_)) => tell_all(batch, || unknown("answers are missing".into())),
-            Ok(Err(error)) => tell_all(batch, || unknown(error.to_string())),
+            Ok(Ok(_)) => complete_all(batch, || {
+                unknown("the number of replies does not match the number of proposals".into())
+            }),
+            Ok(Err(error)) => complete_all(batch, || unknown(error.to_string())),
             Err(
                 CallError::NotSent(reason)
-                | CallError::Refused {
+                | CallError::Rejected {
                     status: NOT_A_MEMBER,
-                    text: reason,
+                    message: reason,
                 },
-            ) => tell_all(batch, || Attempt::NotSent(reason.clone())),
+            ) => complete_all(batch, || Attempt::NotSent(reason.clone())),
             Err(error) => {
-                let why = format!("node {}: {error}", self.leader);
-                tell_all(batch, || unknown(why.clone()));
+                let reason = format!("node {}: {error}", self.leader);
+                complete_all(batch, || unknown(reason.clone()));
             }
         }
     }
 }
 
-fn tell_all(batch: Vec<Forward>, attempt: impl Fn() -> Attempt) {
+fn complete_all(batch: Vec<QueuedProposal>, attempt: impl Fn() -> Attempt) {
     for forward in batch {
         drop(forward.done.send(attempt()));
     }

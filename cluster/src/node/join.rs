@@ -1,6 +1,6 @@
-//! Letting machines in: tokens, the leader's decision, and the joiner's side of it.
+//! Joining a cluster: issuing tokens, admission on the leader, and the joining node's side.
 //!
-//! Whether a token is good is decided by the replicated state; becoming a voter is left to `reconcile`.
+//! The replicated state validates tokens, and `membership` promotes the new learner to a voter.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -11,40 +11,40 @@ use rustls_pki_types::CertificateDer;
 use tokio::time::{Instant, timeout};
 use zeroize::Zeroizing;
 
-use super::find_leader::Search;
+use super::find_leader::LeaderSearch;
 use super::lifecycle::Node;
-use super::messages::{JoinAskV1, JoinReplyV1};
+use super::messages::{JoinReplyV1, JoinRequestV1};
 use super::{JoinOptions, limits, serve};
 use crate::envelope::wire::Framed;
 use crate::envelope::{AdmitNode, ApplyResult, Blob, ClusterCommand};
 use crate::error::NodeError;
 use crate::identity::{
-    Identity, JoinToken, NodeKey, Seal, SecretsV1, check_empty, check_node_name, fingerprint, node_of_certificate,
-    random, sha256, sign_request, token_secret_hash,
+    Identity, JoinToken, NodeKey, SealingKey, SecretsV1, check_empty, check_node_name, fingerprint,
+    node_of_certificate, random, sha256, sign_csr, token_secret_hash,
 };
 use crate::raft::{CoreError, NodeRecord};
-use crate::transport::{CallError, Lane, Refusal, join_request};
+use crate::transport::{CallError, Lane, StatusError, join_request};
 use crate::{NodeId, StateMachine};
 
-/// The asked node does not lead.
+/// Status returned by a node that is not the leader.
 const NOT_LEADER: u16 = 421;
-/// The answer is no, and asking again will not change it.
-const REFUSED: u16 = 409;
+/// Status of a permanent rejection, which must not be retried.
+const REJECTED: u16 = 409;
 
 impl<M: StateMachine> Node<M> {
     /// See [`Cluster::create_join_token`](crate::Cluster::create_join_token).
-    pub(super) async fn create_join_token(self: &Arc<Self>, valid: Duration) -> Result<String, NodeError> {
-        if valid.is_zero() || valid > limits::TOKEN_VALID_MAX {
+    pub(super) async fn create_join_token(self: &Arc<Self>, ttl: Duration) -> Result<String, NodeError> {
+        if ttl.is_zero() || ttl > limits::MAX_TOKEN_TTL {
             return Err(NodeError(format!(
-                "a join token is valid for at most {} days, and for some time",
-                limits::TOKEN_VALID_MAX.as_secs() / 86_400
+                "the lifetime of a join token must be greater than zero and at most {} days",
+                limits::MAX_TOKEN_TTL.as_secs() / 86_400
             )));
         }
         let mut addresses = vec![self.identity.peer_address];
         addresses.extend(self.peers.borrow().values().map(|peer| peer.address));
         let token = JoinToken {
             cluster: self.identity.cluster,
-            authority: fingerprint(&self.identity.authority),
+            ca_fingerprint: fingerprint(&self.identity.ca_certificate),
             id: random()?,
             secret: Zeroizing::new(random()?),
             addresses,
@@ -52,156 +52,153 @@ impl<M: StateMachine> Node<M> {
         let command = ClusterCommand::IssueJoinToken {
             token: token.id,
             secret_hash: token_secret_hash(&token.secret),
-            expires_ms: now_ms().saturating_add(u64::try_from(valid.as_millis()).unwrap_or(u64::MAX)),
+            expires_ms: now_ms().saturating_add(u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX)),
         };
-        match self.submit_own(command, limits::TOKEN_MAX).await {
-            Ok(ApplyResult::Done { .. }) => Ok(token.print().to_string()),
+        match self.submit_cluster_command(command, limits::TOKEN_ISSUE_TIMEOUT).await {
+            Ok(ApplyResult::Done { .. }) => Ok(token.encode().to_string()),
             Ok(other) => Err(NodeError(format!(
-                "cannot issue a join token: the cluster answered {other:?}"
+                "failed to issue a join token: unexpected result {other:?}"
             ))),
-            Err(error) => Err(NodeError(format!("cannot issue a join token: {error}"))),
+            Err(error) => Err(NodeError(format!("failed to issue a join token: {error}"))),
         }
     }
 
-    /// Brings a join request to the leader, wherever that is.
-    pub(super) async fn admit(self: &Arc<Self>, ask: JoinAskV1) -> Result<Bytes, Refusal> {
-        check_node_name(&ask.name).map_err(|e| Refusal::new(REFUSED, e.to_string()))?;
-        check_peer_address(ask.peer_address).map_err(|e| Refusal::new(REFUSED, e.to_string()))?;
-        self.check_token(&ask).await?;
-        // One at a time through this node: the work is rare.
-        let Ok(_turn) = self.admitting.try_acquire() else {
-            return Err(Refusal::new(503, "other machines are being let in; try again shortly"));
+    /// Routes a join request to the leader.
+    pub(super) async fn admit(self: &Arc<Self>, request: JoinRequestV1) -> Result<Bytes, StatusError> {
+        check_node_name(&request.name).map_err(|e| StatusError::new(REJECTED, e.to_string()))?;
+        check_peer_address(request.peer_address).map_err(|e| StatusError::new(REJECTED, e.to_string()))?;
+        self.check_token(&request).await?;
+        // Joins are rare, so each node handles only one at a time.
+        let Ok(_guard) = self.admission_slot.try_acquire() else {
+            return Err(StatusError::new(503, "another node is joining; try again shortly"));
         };
-        let deadline = Instant::now() + limits::MEMBERSHIP_MAX;
-        let mut search = Search::default();
+        let deadline = Instant::now() + limits::MEMBERSHIP_TIMEOUT;
+        let mut search = LeaderSearch::default();
         loop {
             let leader = self.find_leader(&mut search, deadline).await;
-            let leader = leader.map_err(|reason| Refusal::new(503, reason.to_string()))?;
+            let leader = leader.map_err(|reason| StatusError::new(503, reason.to_string()))?;
             search.avoid = Some(leader);
-            let refusal = if leader == self.id {
-                match self.admit_here(&ask).await {
+            let rejection = if leader == self.id {
+                match self.admit_as_leader(&request).await {
                     Ok(reply) => return Ok(reply.encode()),
-                    Err(refusal) => refusal,
+                    Err(rejection) => rejection,
                 }
             } else {
-                let within = deadline.saturating_duration_since(Instant::now());
+                let remaining = deadline.saturating_duration_since(Instant::now());
                 match self
                     .client
-                    .call(leader, Lane::Peer, serve::JOIN, ask.encode(), within)
+                    .call(leader, Lane::Peer, serve::JOIN, request.encode(), remaining)
                     .await
                 {
                     Ok(reply) => return Ok(reply),
-                    Err(CallError::Refused { status, text }) => Refusal { status, text },
-                    Err(error) => Refusal::new(503, error.to_string()),
+                    Err(CallError::Rejected { status, message: text }) => StatusError { status, message: text },
+                    Err(error) => StatusError::new(503, error.to_string()),
                 }
             };
-            if refusal.status == REFUSED || refusal.status == 400 || Instant::now() >= deadline {
-                return Err(refusal);
+            if rejection.status == REJECTED || rejection.status == 400 || Instant::now() >= deadline {
+                return Err(rejection);
             }
-            if refusal.status != NOT_LEADER {
+            if rejection.status != NOT_LEADER {
                 search.avoid = None;
             }
-            tokio::time::sleep(limits::LEADER_POLL).await;
+            tokio::time::sleep(limits::LEADER_POLL_INTERVAL).await;
         }
     }
 
-    /// Refuses a token that does not exist, so that it takes no place from one that does. A new one may not have come here
-    /// yet: that is certain once all is applied that is committed now, and who has to wait for that waits for its turn.
-    async fn check_token(&self, ask: &JoinAskV1) -> Result<(), Refusal> {
-        if self.knows_token(ask) {
+    /// Rejects an unknown token, so that it cannot take the admission slot from a valid one.
+    ///
+    /// A new token may not have been applied on this node yet, so a linearizable read precedes the rejection. These
+    /// reads run one at a time.
+    async fn check_token(&self, request: &JoinRequestV1) -> Result<(), StatusError> {
+        if self.knows_token(request) {
             return Ok(());
         }
-        let late = |_| {
-            Refusal::new(
-                503,
-                "many machines ask with tokens that are not known here; try again shortly",
-            )
-        };
-        let _turn = timeout(limits::MEMBERSHIP_MAX, self.looking_up.lock())
+        let timed_out = |_| StatusError::new(503, "too many join requests with unknown tokens; try again shortly");
+        let _guard = timeout(limits::MEMBERSHIP_TIMEOUT, self.token_lookup_lock.lock())
             .await
-            .map_err(late)?;
-        if !self.knows_token(ask) {
-            let applied = self.linearize(limits::TOKEN_LOOK_UP_MAX).await;
-            applied.map_err(|error| Refusal::new(503, error.reason))?;
+            .map_err(timed_out)?;
+        if !self.knows_token(request) {
+            let applied = self.linearize(limits::TOKEN_LOOKUP_TIMEOUT).await;
+            applied.map_err(|error| StatusError::new(503, error.reason))?;
         }
-        if self.knows_token(ask) {
+        if self.knows_token(request) {
             return Ok(());
         }
-        Err(token_unknown())
+        Err(unknown_token_error())
     }
 
-    fn knows_token(&self, ask: &JoinAskV1) -> bool {
-        let secret_hash = token_secret_hash(&ask.secret);
-        self.core.cluster_rows().join_token_is_known(&ask.token, &secret_hash)
+    fn knows_token(&self, request: &JoinRequestV1) -> bool {
+        let secret_hash = token_secret_hash(&request.secret);
+        self.core
+            .cluster_rows()
+            .join_token_is_known(&request.token, &secret_hash)
     }
 
-    /// Lets a machine in, if this node leads. Once begun it is brought to its end, whether or not the asker waits.
-    pub(super) async fn admit_here(self: &Arc<Self>, ask: &JoinAskV1) -> Result<JoinReplyV1, Refusal> {
-        let (node, ask) = (self.clone(), ask.clone());
-        let admitting = tokio::spawn(async move {
-            let late = |_| Refusal::new(503, "it took too long; try again");
-            timeout(limits::MEMBERSHIP_MAX, node.make_member(&ask))
+    /// Admits a node if this node is the leader. Runs in its own task, so it completes even if the caller disconnects.
+    pub(super) async fn admit_as_leader(self: &Arc<Self>, request: &JoinRequestV1) -> Result<JoinReplyV1, StatusError> {
+        let (node, request) = (self.clone(), request.clone());
+        let task = tokio::spawn(async move {
+            let timed_out = |_| StatusError::new(503, "admission timed out; try again");
+            timeout(limits::MEMBERSHIP_TIMEOUT, node.add_member(&request))
                 .await
-                .map_err(late)
+                .map_err(timed_out)
                 .flatten()
         });
-        admitting
-            .await
-            .map_err(|e| Refusal::new(503, format!("it was given up: {e}")))
+        task.await
+            .map_err(|e| StatusError::new(503, format!("admission was aborted: {e}")))
             .flatten()
     }
 
-    /// Token, node id, certificate, learner.
-    async fn make_member(&self, ask: &JoinAskV1) -> Result<JoinReplyV1, Refusal> {
-        let _change = self.changing.lock().await;
+    /// Redeems the token, allocates a node ID, signs the certificate and adds the node as a learner.
+    async fn add_member(&self, request: &JoinRequestV1) -> Result<JoinReplyV1, StatusError> {
+        let _guard = self.membership_lock.lock().await;
         let metrics = self.core.metrics();
         if metrics.leader != Some(self.id) {
-            return Err(Refusal::new(NOT_LEADER, "this node does not lead"));
+            return Err(StatusError::new(NOT_LEADER, "this node is not the leader"));
         }
-        if metrics.members.len() >= limits::MEMBERS_MAX {
-            return Err(Refusal::new(
-                REFUSED,
-                format!("the cluster has {} members already", metrics.members.len()),
+        if metrics.members.len() >= limits::MAX_MEMBERS {
+            return Err(StatusError::new(
+                REJECTED,
+                format!("the cluster already has {} members", metrics.members.len()),
             ));
         }
-        let authority = self
-            .vault
-            .authority(&self.identity.authority)
-            .map_err(|e| Refusal::new(500, e.to_string()))?;
-        let authority =
-            authority.ok_or_else(|| Refusal::new(503, "the leader does not hold the authority's key yet"))?;
+        let ca = self
+            .key_store
+            .ca(&self.identity.ca_certificate)
+            .map_err(|e| StatusError::new(500, e.to_string()))?;
+        let ca = ca.ok_or_else(|| StatusError::new(503, "the leader does not have the CA key yet"))?;
         let command = AdmitNode {
-            token: ask.token,
-            secret_hash: token_secret_hash(&ask.secret),
+            token: request.token,
+            secret_hash: token_secret_hash(&request.secret),
             now_ms: now_ms(),
-            name: ask.name.clone(),
-            peer_address: ask.peer_address.to_string(),
-            request_hash: sha256(&ask.request.0),
+            name: request.name.clone(),
+            peer_address: request.peer_address.to_string(),
+            request_hash: sha256(&request.csr.0),
         };
-        // Only who shows a token that exists makes the leader write to its log.
-        if !self.knows_token(ask) {
-            return Err(token_unknown());
+        // Only a request with a known token may cause a write to the log.
+        if !self.knows_token(request) {
+            return Err(unknown_token_error());
         }
         let node = match self.core.propose_cluster(ClusterCommand::AdmitNode(command)).await {
             Ok(ApplyResult::Admitted { node }) => NodeId(node),
-            Ok(ApplyResult::Refused(why)) => return Err(Refusal::new(REFUSED, why.to_string())),
-            Ok(other) => return Err(Refusal::new(500, format!("the cluster answered {other:?}"))),
-            Err(error) => return Err(core_refusal(error)),
+            Ok(ApplyResult::Rejected(reason)) => return Err(StatusError::new(REJECTED, reason.to_string())),
+            Ok(other) => return Err(StatusError::new(500, format!("unexpected result {other:?}"))),
+            Err(error) => return Err(map_core_error(error)),
         };
-        let certificate = sign_request(&authority, self.identity.cluster, node, &ask.request.0)
-            .map_err(|e| Refusal::new(REFUSED, e.to_string()))?;
+        let certificate = sign_csr(&ca, self.identity.cluster, node, &request.csr.0)
+            .map_err(|e| StatusError::new(REJECTED, e.to_string()))?;
         let record = NodeRecord {
-            name: ask.name.clone(),
-            peer_address: ask.peer_address,
+            name: request.name.clone(),
+            peer_address: request.peer_address,
             fingerprint: fingerprint(&certificate),
         };
-        self.core.add_learner(node, record).await.map_err(core_refusal)?;
+        self.core.add_learner(node, record).await.map_err(map_core_error)?;
         self.refresh_peers();
-        tracing::info!(%node, name = ask.name, address = %ask.peer_address, "a node was admitted");
+        tracing::info!(%node, name = request.name, address = %request.peer_address, "node admitted");
         Ok(JoinReplyV1 {
             node,
             certificate: Blob(certificate.to_vec().into()),
-            authority: Blob(self.identity.authority.to_vec().into()),
+            ca_certificate: Blob(self.identity.ca_certificate.to_vec().into()),
             members: self
                 .known_peers()
                 .into_iter()
@@ -211,42 +208,42 @@ impl<M: StateMachine> Node<M> {
     }
 }
 
-/// Other nodes must be able to call the address.
+/// Checks that `address` is one that other nodes can connect to.
 pub(super) fn check_peer_address(address: SocketAddr) -> Result<(), NodeError> {
     if address.port() != 0 && !address.ip().is_unspecified() {
         return Ok(());
     }
     Err(NodeError(format!(
-        "{address} is no address that other nodes can reach: name this machine's own, with a port"
+        "other nodes cannot connect to {address}; specify this machine's IP address and a port"
     )))
 }
 
 /// See [`Cluster::join`](crate::Cluster::join).
 pub(super) async fn join(options: &JoinOptions) -> Result<NodeId, NodeError> {
     let token = JoinToken::parse(&options.token)?;
-    check_empty(&options.folder)?;
+    check_empty(&options.dir)?;
     check_node_name(&options.name)?;
     check_peer_address(options.peer_address)?;
     let key = NodeKey::generate()?;
     let passphrase = options.passphrase.clone();
-    // Before the cluster is asked: what can fail is tried first.
-    let seal = super::keys::blocking(move || passphrase.as_ref().map(Seal::new).transpose()).await?;
-    let ask = JoinAskV1 {
+    // Do everything that can fail locally before contacting the cluster.
+    let seal = super::keys::run_blocking(move || passphrase.as_ref().map(SealingKey::new).transpose()).await?;
+    let request = JoinRequestV1 {
         token: token.id,
         secret: *token.secret,
         name: options.name.clone(),
         peer_address: options.peer_address,
-        request: Blob(key.request()?.into()),
+        csr: Blob(key.create_csr()?.into()),
     };
-    let reply = ask_to_join(&token, &ask).await?;
-    let failed = |why: &str| NodeError(format!("the cluster's answer to the join request is wrong: {why}"));
+    let reply = request_join(&token, &request).await?;
+    let to_error = |reason: &str| NodeError(format!("invalid response to the join request: {reason}"));
     let certificate = CertificateDer::from(reply.certificate.0.to_vec());
-    let authority = CertificateDer::from(reply.authority.0.to_vec());
-    if fingerprint(&authority) != token.authority {
-        return Err(failed("it names another authority than the token"));
+    let ca_certificate = CertificateDer::from(reply.ca_certificate.0.to_vec());
+    if fingerprint(&ca_certificate) != token.ca_fingerprint {
+        return Err(to_error("the CA does not match the token"));
     }
-    if node_of_certificate(&certificate).map_err(|e| failed(&e.to_string()))? != (token.cluster, reply.node) {
-        return Err(failed("the certificate is not this node's"));
+    if node_of_certificate(&certificate).map_err(|e| to_error(&e.to_string()))? != (token.cluster, reply.node) {
+        return Err(to_error("the certificate was issued for a different node"));
     }
     let identity = Identity {
         cluster: token.cluster,
@@ -255,58 +252,72 @@ pub(super) async fn join(options: &JoinOptions) -> Result<NodeId, NodeError> {
         peer_address: options.peer_address,
         peers: reply.members,
         certificate,
-        authority,
+        ca_certificate,
     };
-    let folder = options.folder.clone();
+    let dir = options.dir.clone();
     let secrets = SecretsV1::new(&key.to_pkcs8(), None, None);
-    super::keys::blocking(move || identity.create(&folder, &secrets, seal.as_ref(), None)).await?;
+    super::keys::run_blocking(move || identity.create(&dir, &secrets, seal.as_ref(), None)).await?;
     Ok(reply.node)
 }
 
-/// Tries the token's addresses in turn. The request stays the same, so that a lost answer costs nothing.
-async fn ask_to_join(token: &JoinToken, ask: &JoinAskV1) -> Result<JoinReplyV1, NodeError> {
-    let mut last = String::new();
-    for round in 0..limits::JOIN_ROUNDS_MAX {
+/// Tries each address in the token. Every attempt sends the same request, so a lost response is harmless.
+async fn request_join(token: &JoinToken, request: &JoinRequestV1) -> Result<JoinReplyV1, NodeError> {
+    let mut last_error = String::new();
+    for round in 0..limits::MAX_JOIN_ROUNDS {
         if round > 0 {
-            tokio::time::sleep(limits::JOIN_PAUSE).await;
+            tokio::time::sleep(limits::JOIN_RETRY_DELAY).await;
         }
         for address in &token.addresses {
-            match ask_one(*address, token, ask).await {
+            match request_join_at(*address, token, request).await {
                 Ok(reply) => return Ok(reply),
-                Err(CallError::Refused { status: REFUSED, text }) => {
-                    return Err(NodeError(format!("the cluster does not let this machine join: {text}")));
+                Err(CallError::Rejected {
+                    status: REJECTED,
+                    message: text,
+                }) => {
+                    return Err(NodeError(format!("the cluster rejected the join request: {text}")));
                 }
-                Err(error) => last = error.to_string(),
+                Err(error) => last_error = error.to_string(),
             }
         }
     }
     Err(NodeError(format!(
-        "none of the token's {} addresses let this machine join; the last one: {last}. Is the cluster up, and can this \
-         machine reach it?",
+        "none of the token's {} addresses accepted the join request (last error: {last_error}); check that \
+             the cluster is running and reachable from this machine",
         token.addresses.len()
     )))
 }
 
-async fn ask_one(address: SocketAddr, token: &JoinToken, ask: &JoinAskV1) -> Result<JoinReplyV1, CallError> {
-    let body = ask.encode();
-    let answer = join_request(address, token.cluster, token.authority, body, limits::JOIN_ADDRESS_MAX).await?;
-    JoinReplyV1::decode(&answer).map_err(|e| CallError::Broken(format!("{address}: {e}")))
+async fn request_join_at(
+    address: SocketAddr,
+    token: &JoinToken,
+    request: &JoinRequestV1,
+) -> Result<JoinReplyV1, CallError> {
+    let body = request.encode();
+    let response = join_request(
+        address,
+        token.cluster,
+        token.ca_fingerprint,
+        body,
+        limits::JOIN_REQUEST_TIMEOUT,
+    )
+    .await?;
+    JoinReplyV1::decode(&response).map_err(|e| CallError::Broken(format!("{address}: {e}")))
 }
 
-fn token_unknown() -> Refusal {
-    Refusal::new(REFUSED, crate::envelope::Refusal::TokenUnknown.to_string())
+fn unknown_token_error() -> StatusError {
+    StatusError::new(REJECTED, crate::envelope::CommandRejection::TokenUnknown.to_string())
 }
 
-fn core_refusal(error: CoreError) -> Refusal {
+fn map_core_error(error: CoreError) -> StatusError {
     let status = if matches!(error, CoreError::NotLeader { .. }) {
         NOT_LEADER
     } else {
         503
     };
-    Refusal::new(status, error.to_string())
+    StatusError::new(status, error.to_string())
 }
 
 fn now_ms() -> u64 {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
+    let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    u64::try_from(since_epoch.as_millis()).unwrap_or(u64::MAX)
 }

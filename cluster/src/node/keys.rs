@@ -1,6 +1,6 @@
-//! The data keys between nodes: pulled by who lacks one, pushed before a new one comes into force.
+//! Distributes data keys. A node pulls the keys that it lacks, and the leader pushes a new key before activating it.
 //!
-//! Sealing itself is in `identity::keyring`; when a new key is made is decided in `membership`.
+//! Sealing is implemented in `identity::keyring`. `membership` decides when to generate a new key.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -14,303 +14,313 @@ use tokio::time::Instant;
 use zeroize::Zeroizing;
 
 use super::lifecycle::Node;
-use super::messages::{KeyOfferV1, KeysAskV1, KeysReplyV1};
+use super::messages::{KeyOfferV1, KeysReplyV1, KeysRequestV1};
 use super::{limits, serve};
 use crate::envelope::wire::Framed;
 use crate::error::NodeError;
 use crate::identity::{DataKey, UnsealError};
-use crate::transport::{CallError, Lane, NOT_A_MEMBER, REMOVED, Refusal};
+use crate::transport::{CallError, Lane, NOT_A_MEMBER, REMOVED_PREFIX, StatusError};
 use crate::{NodeId, StateMachine};
 
-/// The asked node holds another key of that id.
+/// Status returned by a node that has a different key with the same ID.
 const ID_TAKEN: u16 = 409;
 
 impl<M: StateMachine> Node<M> {
     /// See [`Cluster::unseal`](crate::Cluster::unseal).
     pub(super) async fn unseal(&self, context: &[u8], sealed: &[u8]) -> Result<Zeroizing<Vec<u8>>, NodeError> {
-        let deadline = Instant::now() + limits::UNSEAL_MAX;
+        let deadline = Instant::now() + limits::UNSEAL_TIMEOUT;
         loop {
-            let why = match self.vault.ring().unseal(context, sealed) {
+            let reason = match self.key_store.ring().unseal(context, sealed) {
                 Ok(secret) => return Ok(secret),
-                Err(UnsealError::Refused(why)) => return Err(NodeError(format!("cannot open a sealed secret: {why}"))),
+                Err(UnsealError::Invalid(reason)) => {
+                    return Err(NodeError(format!("failed to unseal a secret: {reason}")));
+                }
                 Err(UnsealError::KeyMissing(id)) => format!("no reachable member has data key {id:08x}"),
             };
-            let pulled = self.pull_keys().await;
+            let report = self.pull_keys().await;
             if Instant::now() >= deadline {
-                let last = pulled.last;
+                let last_error = report.last_error;
                 return Err(NodeError(format!(
-                    "cannot open a sealed secret: {why} ({last}); try again shortly"
+                    "failed to unseal a secret: {reason} ({last_error}); try again shortly"
                 )));
             }
-            tokio::time::sleep(limits::LEADER_POLL).await;
+            tokio::time::sleep(limits::LEADER_POLL_INTERVAL).await;
         }
     }
 
-    /// Whether this node lacks a key that it should have by what it knows.
+    /// Returns `true` if this node lacks a key that it should have according to its applied state.
     pub(super) fn lacks_keys(&self) -> bool {
         let metrics = self.core.metrics();
-        let lacks_data_key = metrics.data_key_id != 0 && self.vault.ring().secret(metrics.data_key_id).is_none();
-        let lacks_authority = metrics.voters.contains(&self.id) && self.vault.authority_key().is_none();
-        // A node that has just joined knows no key and no members' news: it asks until it does.
-        lacks_data_key || lacks_authority || self.vault.ring().ids().is_empty()
+        let lacks_data_key = metrics.data_key_id != 0 && self.key_store.ring().secret(metrics.data_key_id).is_none();
+        let lacks_ca_key = metrics.voters.contains(&self.id) && self.key_store.ca_key().is_none();
+        // A node that has just joined has neither keys nor replicated state, so it keeps pulling until it has a key.
+        lacks_data_key || lacks_ca_key || self.key_store.ring().ids().is_empty()
     }
 
-    /// Asks all members for the keys that this node lacks and for the members that they know, until nothing lacks.
-    pub(super) async fn pull_keys(&self) -> Pulled {
-        let ask = KeysAskV1 {
-            held: self.vault.ring().ids(),
-            authority: self.vault.authority_key().is_none(),
+    /// Requests missing keys and the member list from all peers. Stops as soon as no key is missing.
+    pub(super) async fn pull_keys(&self) -> PullReport {
+        let request = KeysRequestV1 {
+            known_ids: self.key_store.ring().ids(),
+            needs_ca_key: self.key_store.ca_key().is_none(),
         };
-        let ask = ask.encode();
-        let others: Vec<NodeId> = self
+        let request = request.encode();
+        let peers: Vec<NodeId> = self
             .peers
             .borrow()
             .keys()
             .copied()
             .filter(|node| *node != self.id)
             .collect();
-        let mut pulled = Pulled {
-            asked: others.len(),
-            dismissed: 0,
+        let mut report = PullReport {
+            queried: peers.len(),
+            rejected: 0,
             removed: false,
-            last: "no other member is known".into(),
+            last_error: "no other members are known".into(),
         };
-        let mut asked: FuturesUnordered<_> = others
+        let mut requests: FuturesUnordered<_> = peers
             .into_iter()
             .map(|node| {
-                let ask = ask.clone();
+                let request = request.clone();
                 async move {
                     (
                         node,
                         self.client
-                            .call(node, Lane::Peer, serve::KEYS, ask, limits::KEYS_MAX)
+                            .call(node, Lane::Peer, serve::KEYS, request, limits::KEYS_TIMEOUT)
                             .await,
                     )
                 }
             })
             .collect();
-        while let Some((node, answer)) = asked.next().await {
-            match answer.and_then(|bytes| KeysReplyV1::decode(&bytes).map_err(|e| CallError::Broken(e.to_string()))) {
+        while let Some((node, response)) = requests.next().await {
+            match response.and_then(|bytes| KeysReplyV1::decode(&bytes).map_err(|e| CallError::Broken(e.to_string()))) {
                 Ok(reply) => {
-                    if let Err(error) = self.keep_keys(reply).await {
-                        pulled.last = error.to_string();
+                    if let Err(error) = self.store_keys(reply).await {
+                        report.last_error = error.to_string();
                     } else if !self.lacks_keys() {
                         break;
                     } else {
-                        pulled.last = format!("node {node} does not have them either");
+                        report.last_error = format!("node {node} does not have the keys either");
                     }
                 }
                 Err(error) => {
-                    if let CallError::Refused {
+                    if let CallError::Rejected {
                         status: NOT_A_MEMBER,
-                        text,
+                        message: text,
                     } = &error
                     {
-                        pulled.dismissed += 1;
-                        pulled.removed |= text.starts_with(REMOVED);
+                        report.rejected += 1;
+                        report.removed |= text.starts_with(REMOVED_PREFIX);
                     }
-                    pulled.last = format!("node {node}: {error}");
+                    report.last_error = format!("node {node}: {error}");
                 }
             }
         }
-        pulled
+        report
     }
 
-    async fn keep_keys(&self, mut reply: KeysReplyV1) -> Result<(), NodeError> {
+    async fn store_keys(&self, mut reply: KeysReplyV1) -> Result<(), NodeError> {
         self.learn_members(&reply.members);
         let keys: Vec<(u32, DataKey)> = reply.keys.iter().map(|(id, key)| (*id, Zeroizing::new(*key))).collect();
-        let authority = reply.authority.take().map(Zeroizing::new);
-        let vault = self.vault.clone();
-        blocking(move || {
+        let ca_key = reply.ca_key.take().map(Zeroizing::new);
+        let key_store = self.key_store.clone();
+        run_blocking(move || {
             for (id, key) in &keys {
-                vault.add_data_key(*id, key)?;
+                key_store.add_data_key(*id, key)?;
             }
-            authority.map_or(Ok(()), |key| vault.set_authority_key(&key))
+            ca_key.map_or(Ok(()), |key| key_store.set_ca_key(&key))
         })
         .await
     }
 
-    /// Answers a member that asks for keys: those in force or older, never one that is only being handed out.
-    pub(super) fn answer_keys(&self, from: NodeId, body: &Bytes) -> Result<Bytes, Refusal> {
-        let ask = KeysAskV1::decode(body).map_err(|e| Refusal::new(400, e.to_string()))?;
-        // The newest key may have been made because the asker has left, and the table of peers follows the membership a
-        // moment later. So the membership is looked at here, after the key.
+    /// Handles a member's request for keys. Returns the active key and older ones, never a key that is still being
+    /// distributed.
+    pub(super) fn handle_keys_request(&self, from: NodeId, body: &Bytes) -> Result<Bytes, StatusError> {
+        let request = KeysRequestV1::decode(body).map_err(|e| StatusError::new(400, e.to_string()))?;
+        // The active key may have been generated because the requester was removed, and the peer table lags slightly
+        // behind the membership. Check the membership here, after reading the key ID.
         let newest = self.core.cluster_rows().data_key_id();
         let metrics = self.core.metrics();
         let is_member = metrics.members.contains_key(&from);
-        let ring = self.vault.ring();
-        let wanted = ring
+        let ring = self.key_store.ring();
+        let missing_ids = ring
             .ids()
             .into_iter()
-            .filter(|id| is_member && *id <= newest && !ask.held.contains(id));
-        let keys = wanted.filter_map(|id| ring.secret(id).map(|key| (id, **key))).collect();
-        let authority = (ask.authority && metrics.voters.contains(&from))
-            .then(|| self.vault.authority_key())
+            .filter(|id| is_member && *id <= newest && !request.known_ids.contains(id));
+        let keys = missing_ids
+            .filter_map(|id| ring.secret(id).map(|key| (id, **key)))
+            .collect();
+        let ca_key = (request.needs_ca_key && metrics.voters.contains(&from))
+            .then(|| self.key_store.ca_key())
             .flatten();
         let reply = KeysReplyV1 {
             keys,
-            authority: authority.map(|key| key.to_vec()),
+            ca_key: ca_key.map(|key| key.to_vec()),
             members: self.known_peers(),
         };
         Ok(reply.encode())
     }
 
-    /// Keeps a key that is about to come into force. Refused where the id is taken by another key.
-    pub(super) async fn take_offer(&self, body: &Bytes) -> Result<Bytes, Refusal> {
-        let offer = KeyOfferV1::decode(body).map_err(|e| Refusal::new(400, e.to_string()))?;
+    /// Stores a key that is about to be activated. Fails if a different key has the same ID.
+    pub(super) async fn handle_key_offer(&self, body: &Bytes) -> Result<Bytes, StatusError> {
+        let offer = KeyOfferV1::decode(body).map_err(|e| StatusError::new(400, e.to_string()))?;
         if self
-            .vault
+            .key_store
             .ring()
             .secret(offer.id)
-            .is_some_and(|held| **held != offer.key)
+            .is_some_and(|existing| **existing != offer.key)
         {
-            return Err(Refusal::new(
+            return Err(StatusError::new(
                 ID_TAKEN,
-                format!("another data key has the id {:08x}", offer.id),
+                format!("a different data key already has ID {:08x}", offer.id),
             ));
         }
-        let (vault, id, key) = (self.vault.clone(), offer.id, Zeroizing::new(offer.key));
-        blocking(move || vault.add_data_key(id, &key))
+        let (key_store, id, key) = (self.key_store.clone(), offer.id, Zeroizing::new(offer.key));
+        run_blocking(move || key_store.add_data_key(id, &key))
             .await
-            .map_err(|e| Refusal::new(500, e.to_string()))?;
+            .map_err(|e| StatusError::new(500, e.to_string()))?;
         Ok(Bytes::new())
     }
 
-    /// Hands a key to one member; tries again while it cannot be reached.
-    async fn offer_key(&self, holder: NodeId, offer: &Bytes, within: Duration) -> Result<Bytes, CallError> {
-        let until = Instant::now() + within;
+    /// Sends a key to one member, retrying while it is unreachable.
+    async fn offer_key(&self, holder: NodeId, offer: &Bytes, timeout: Duration) -> Result<Bytes, CallError> {
+        let deadline = Instant::now() + timeout;
         loop {
             match self
                 .client
-                .call(holder, Lane::Peer, serve::KEY, offer.clone(), within)
+                .call(holder, Lane::Peer, serve::KEY_OFFER, offer.clone(), timeout)
                 .await
             {
-                Err(CallError::NotSent(_)) if Instant::now() < until => tokio::time::sleep(limits::LEADER_POLL).await,
-                answer => return answer,
+                Err(CallError::NotSent(_)) if Instant::now() < deadline => {
+                    tokio::time::sleep(limits::LEADER_POLL_INTERVAL).await
+                }
+                response => return response,
             }
         }
     }
 
-    /// A data key that nobody but `holders` knows: the one that too few took the last time, so that a removal that
-    /// fails again and again does not fill the vaults, or a new one.
+    /// Returns a data key that no node outside `holders` knows.
+    ///
+    /// Reuses the key of the last failed distribution if possible, so that repeatedly failing removals do not fill the
+    /// key stores. Otherwise generates a new key.
     fn next_key(&self, holders: &[NodeId]) -> Result<(u32, DataKey), NodeError> {
         let newest = self.core.metrics().data_key_id;
-        let untaken = self.untaken_key().take();
-        let again = untaken.filter(|(id, offered)| *id > newest && offered.iter().all(|node| holders.contains(node)));
-        match again.and_then(|(id, _)| Some((id, self.vault.ring().secret(id)?))) {
+        let pending = self.pending_key().take();
+        let reusable =
+            pending.filter(|(id, offered)| *id > newest && offered.iter().all(|node| holders.contains(node)));
+        match reusable.and_then(|(id, _)| Some((id, self.key_store.ring().secret(id)?))) {
             Some((id, key)) => Ok((id, Zeroizing::new(**key))),
             None => {
-                let held = self.vault.ring().ids().last().copied().unwrap_or_default();
-                crate::identity::new_data_key(newest.max(held))
+                let highest_stored = self.key_store.ring().ids().last().copied().unwrap_or_default();
+                crate::identity::new_data_key(newest.max(highest_stored))
             }
         }
     }
 
-    fn untaken_key(&self) -> MutexGuard<'_, Option<(u32, Vec<NodeId>)>> {
-        self.untaken_key.lock()
+    fn pending_key(&self) -> MutexGuard<'_, Option<(u32, Vec<NodeId>)>> {
+        self.pending_key.lock()
     }
 
-    /// Makes a data key and hands it to the voters in `holders`; returns its id once a majority of them, this node
-    /// among them, keeps it on disk. It is not in force yet.
-    pub(super) async fn spread_new_key(&self, holders: &[NodeId], within: Duration) -> Result<u32, NodeError> {
+    /// Sends a new data key to the voters in `holders` and returns its ID once this node and a majority of them have
+    /// stored it durably. Does not activate the key.
+    pub(super) async fn distribute_new_key(&self, holders: &[NodeId], timeout: Duration) -> Result<u32, NodeError> {
         let (id, key) = self.next_key(holders)?;
         let offer = KeyOfferV1 { id, key: *key }.encode();
-        let vault = self.vault.clone();
-        blocking(move || vault.add_data_key(id, &key)).await?;
-        let mut kept = usize::from(holders.contains(&self.id));
+        let key_store = self.key_store.clone();
+        run_blocking(move || key_store.add_data_key(id, &key)).await?;
+        let mut stored = usize::from(holders.contains(&self.id));
         let majority = holders.len() / 2 + 1;
         let mut offered: FuturesUnordered<_> = holders
             .iter()
             .filter(|holder| **holder != self.id)
-            .map(|holder| self.offer_key(*holder, &offer, within))
+            .map(|holder| self.offer_key(*holder, &offer, timeout))
             .collect();
-        let (mut is_free, mut reasons) = (true, Vec::new());
-        while let Some(answer) = offered.next().await {
-            match answer {
-                Ok(_) => kept += 1,
+        let (mut id_is_free, mut reasons) = (true, Vec::new());
+        while let Some(response) = offered.next().await {
+            match response {
+                Ok(_) => stored += 1,
                 Err(error) => {
-                    is_free &= !matches!(error, CallError::Refused { status: ID_TAKEN, .. });
+                    id_is_free &= !matches!(error, CallError::Rejected { status: ID_TAKEN, .. });
                     reasons.push(error.to_string());
                 }
             }
         }
-        if kept >= majority {
+        if stored >= majority {
             return Ok(id);
         }
-        if is_free {
-            *self.untaken_key() = Some((id, holders.to_vec()));
+        if id_is_free {
+            *self.pending_key() = Some((id, holders.to_vec()));
         }
         Err(NodeError(format!(
-            "only {kept} of {} voters took the new data key: {}",
+            "only {stored} of {} voters stored the new data key: {}",
             holders.len(),
             reasons.join("; ")
         )))
     }
 }
 
-/// What asking all members came to.
-pub(super) struct Pulled {
-    /// How many were asked.
-    asked: usize,
-    /// How many said that this node is not a member.
-    dismissed: usize,
-    /// One of them is certain that this node was removed.
+/// Summary of the responses to a key pull.
+pub(super) struct PullReport {
+    /// Number of peers queried.
+    queried: usize,
+    /// Number of peers that rejected this node as a non-member.
+    rejected: usize,
+    /// Set if a peer confirmed that this node was removed.
     removed: bool,
-    /// The last answer that was no help.
-    last: String,
+    /// Description of the last failure.
+    last_error: String,
 }
 
-impl Pulled {
-    /// Whether this node seems to be removed. One member that is certain is enough: the others may be gone for good, and
-    /// answer nothing. But whoever hears a leader is a member, whatever others say: until it has caught up it still asks
-    /// those that were removed while it was off, and they may be in wrong hands.
-    fn dismisses(&self, hears_leader: bool) -> bool {
-        !hears_leader && (self.removed || self.dismissed > self.asked / 2)
+impl PullReport {
+    /// Returns `true` if this node appears to have been removed.
+    ///
+    /// One peer that confirms the removal is enough, because the others may be permanently gone. However, a node in
+    /// contact with a leader is a member regardless of the responses: until it catches up, it still queries nodes that
+    /// were removed while it was offline, and those may be compromised.
+    fn indicates_removal(&self, has_leader_contact: bool) -> bool {
+        !has_leader_contact && (self.removed || self.rejected > self.queried / 2)
     }
 }
 
-/// Runs what waits for the disk off the async threads.
-pub(super) async fn blocking<T: Send + 'static>(
+/// Runs disk I/O on a blocking thread.
+pub(super) async fn run_blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, NodeError> + Send + 'static,
 ) -> Result<T, NodeError> {
-    let done = tokio::task::spawn_blocking(work).await;
-    done.unwrap_or_else(|e| Err(NodeError(format!("work on the disk was given up: {e}"))))
+    let result = tokio::task::spawn_blocking(work).await;
+    result.unwrap_or_else(|e| Err(NodeError(format!("disk I/O task was aborted: {e}"))))
 }
 
-/// Sees to it that this node has its keys, and that it knows whom to hear: a node that hears no leader may have missed
-/// who is a member now, or that it is none any more.
-pub(super) async fn keep_pulling<M: StateMachine>(node: Arc<Node<M>>) {
-    let mut told = false;
-    let mut dismissed_since: Option<Instant> = None;
+/// Pulls keys while any are missing. Also pulls while there is no contact with a leader, because this node may have
+/// missed a membership change or its own removal.
+pub(super) async fn key_pull_loop<M: StateMachine>(node: Arc<Node<M>>) {
+    let mut logged = false;
+    let mut rejected_since: Option<Instant> = None;
     loop {
         let lacking = node.lacks_keys();
-        if (lacking || node.hears_no_leader()) && node.core.fatal().reason().is_none() {
-            let pulled = node.pull_keys().await;
+        if (lacking || node.is_leaderless()) && node.core.fatal().reason().is_none() {
+            let report = node.pull_keys().await;
             if lacking && !node.lacks_keys() {
-                told = false;
-                tracing::info!("this node has the keys of the cluster");
-            } else if lacking && !told {
-                told = true;
-                tracing::info!(
-                    last = pulled.last,
-                    "this node lacks keys of the cluster and keeps asking"
-                );
+                logged = false;
+                tracing::info!("received the cluster keys");
+            } else if lacking && !logged {
+                logged = true;
+                tracing::info!(last_error = report.last_error, "cluster keys are missing; retrying");
             }
-            let dismissed = pulled.dismisses(node.core.metrics().quorum);
-            let since = dismissed.then(|| *dismissed_since.get_or_insert_with(Instant::now));
-            dismissed_since = since;
-            if since.is_some_and(|since| since.elapsed() >= limits::DISMISSED_AFTER) {
+            let rejected = report.indicates_removal(node.core.metrics().quorum);
+            let since = rejected.then(|| *rejected_since.get_or_insert_with(Instant::now));
+            rejected_since = since;
+            if since.is_some_and(|since| since.elapsed() >= limits::REMOVAL_DETECTION_DELAY) {
                 node.removed.store(true, Ordering::Relaxed);
                 node.core.fatal().raise(format!(
-                    "this node is not a member of the cluster any more: {} of the {} members that it knows refuse it \
-                     ({}); it was removed. To use this machine again, join with a new token and an empty folder",
-                    pulled.dismissed, pulled.asked, pulled.last
+                    "this node is not a member of the cluster: {} of the {} members that it knows reject it \
+                         ({}), so it was removed; to reuse this machine, join with a new token and an empty data \
+                         directory",
+                    report.rejected, report.queried, report.last_error
                 ));
             }
         } else {
-            dismissed_since = None;
+            rejected_since = None;
         }
-        tokio::time::sleep(limits::RECONCILE_EVERY).await;
+        tokio::time::sleep(limits::RECONCILE_INTERVAL).await;
     }
 }
 
@@ -319,23 +329,27 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_node_that_hears_its_leader_is_removed_by_nobodys_word() {
-        for (asked, dismissed, removed, expected) in [
+    fn node_with_leader_contact_ignores_removal_reports() {
+        for (queried, rejected, removed, expected) in [
             (0, 0, false, false),
             (2, 0, false, false),
             (2, 1, false, false),
             (2, 2, false, true),
             (4, 1, true, true),
         ] {
-            let last = String::new();
-            let pulled = Pulled {
-                asked,
-                dismissed,
+            let last_error = String::new();
+            let report = PullReport {
+                queried,
+                rejected,
                 removed,
-                last,
+                last_error,
             };
-            assert_eq!(pulled.dismisses(false), expected, "{dismissed} of {asked}, {removed}");
-            assert!(!pulled.dismisses(true), "{dismissed} of {asked}, {removed}");
+            assert_eq!(
+                report.indicates_removal(false),
+                expected,
+                "{rejected} of {queried}, {removed}"
+            );
+            assert!(!report.indicates_removal(true), "{rejected} of {queried}, {removed}");
         }
     }
 }

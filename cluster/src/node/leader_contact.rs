@@ -1,6 +1,7 @@
-//! How long ago a leader that a quorum had confirmed was last heard, in boot time, kept across restarts and reboots.
+//! Tracks the time since the last contact with a leader that had a quorum.
 //!
-//! What is refused once that is too long is left to the product.
+//! The time is measured in boot time and persists across restarts and reboots. The application decides what to reject
+//! once it grows too long.
 
 use std::fs;
 use std::io::{self, Write};
@@ -16,45 +17,45 @@ use crate::envelope::wire::{Framed, framed};
 
 const FILE: &str = "confirmed";
 
-/// What stands on disk.
+/// On-disk record of the last leader contact.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-struct ConfirmedV1 {
-    /// The kernel's id of the boot in which this was written.
-    boot: String,
-    /// Boot time at which a confirmed leader was last heard, in milliseconds; negative: before that boot.
-    heard_ms: i64,
-    /// Boot time of the writing, in milliseconds.
+struct LeaderContactV1 {
+    /// Kernel boot ID at the time of writing.
+    boot_id: String,
+    /// Boot time of the last contact, in milliseconds. Negative if the contact preceded that boot.
+    contact_ms: i64,
+    /// Boot time at which the record was written, in milliseconds.
     written_ms: i64,
-    /// Wall time at which a confirmed leader was last heard, Unix milliseconds.
-    heard_wall_ms: i64,
+    /// Wall-clock time of the last contact, in Unix milliseconds.
+    contact_wall_ms: i64,
 }
 
 framed! {
-    90 "time of the last confirmation" ConfirmedV1,
+    90 "leader contact record" LeaderContactV1,
 }
 
-/// The moment of the last confirmation.
+/// Time of the last contact with a leader that had a quorum.
 #[derive(Debug)]
-pub(super) struct Confirmed {
+pub(super) struct LeaderContact {
     path: PathBuf,
-    boot: String,
-    heard_ms: Mutex<i64>,
+    boot_id: String,
+    contact_ms: Mutex<i64>,
 }
 
-/// The clocks of this machine.
+/// A reading of this machine's clocks.
 #[derive(Debug, Clone)]
-struct Now {
-    boot: String,
+struct ClockReading {
+    boot_id: String,
     since_boot_ms: i64,
     wall_ms: i64,
 }
 
-impl Now {
+impl ClockReading {
     fn read() -> Self {
-        let boot = fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default();
+        let boot_id = fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default();
         let wall = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         Self {
-            boot: boot.trim().to_owned(),
+            boot_id: boot_id.trim().to_owned(),
             since_boot_ms: since_boot_ms(),
             wall_ms: i64::try_from(wall.as_millis()).unwrap_or(i64::MAX),
         }
@@ -66,63 +67,66 @@ fn since_boot_ms() -> i64 {
     now.tv_sec.saturating_mul(1_000).saturating_add(now.tv_nsec / 1_000_000)
 }
 
-impl Confirmed {
-    /// Reads what is known from before. Nothing known, or nothing readable: it counts from now.
-    pub(super) fn open(folder: &Path) -> Self {
-        let (path, now) = (folder.join(FILE), Now::read());
+impl LeaderContact {
+    /// Loads the stored record. If it is missing or unreadable, the last contact is taken to be now.
+    pub(super) fn open(dir: &Path) -> Self {
+        let (path, now) = (dir.join(FILE), ClockReading::read());
         let stored = fs::read(&path)
             .ok()
-            .and_then(|bytes| ConfirmedV1::decode(&Bytes::from(bytes)).ok());
+            .and_then(|bytes| LeaderContactV1::decode(&Bytes::from(bytes)).ok());
         Self {
-            heard_ms: Mutex::new(stored.map_or(now.since_boot_ms, |stored| heard_before(&stored, &now))),
-            boot: now.boot,
+            contact_ms: Mutex::new(stored.map_or(now.since_boot_ms, |stored| restore_contact_ms(&stored, &now))),
+            boot_id: now.boot_id,
             path,
         }
     }
 
-    /// A leader that a quorum has confirmed is heard now, or is this node.
-    pub(super) fn now(&self) {
-        *self.heard_ms.lock() = since_boot_ms();
+    /// Records that this node has just heard from, or is itself, a leader with a quorum.
+    pub(super) fn record(&self) {
+        *self.contact_ms.lock() = since_boot_ms();
     }
 
-    /// How long ago that was.
+    /// Returns the time since the last contact.
     pub(super) fn age(&self) -> Duration {
-        let heard = *self.heard_ms.lock();
-        Duration::from_millis(u64::try_from(since_boot_ms().saturating_sub(heard)).unwrap_or(0))
+        let contact_ms = *self.contact_ms.lock();
+        Duration::from_millis(u64::try_from(since_boot_ms().saturating_sub(contact_ms)).unwrap_or(0))
     }
 
-    /// Writes it down, durably. Blocks.
+    /// Writes the record durably. Blocks.
     pub(super) fn save(&self) -> io::Result<()> {
-        let heard_ms = *self.heard_ms.lock();
-        let now = Now::read();
-        let stored = ConfirmedV1 {
-            boot: self.boot.clone(),
-            heard_ms,
+        let contact_ms = *self.contact_ms.lock();
+        let now = ClockReading::read();
+        let stored = LeaderContactV1 {
+            boot_id: self.boot_id.clone(),
+            contact_ms,
             written_ms: now.since_boot_ms,
-            heard_wall_ms: now.wall_ms.saturating_sub(now.since_boot_ms.saturating_sub(heard_ms)),
+            contact_wall_ms: now.wall_ms.saturating_sub(now.since_boot_ms.saturating_sub(contact_ms)),
         };
-        let unfinished = self.path.with_extension("part");
-        let mut file = fs::File::create(&unfinished)?;
+        let temp_path = self.path.with_extension("part");
+        let mut file = fs::File::create(&temp_path)?;
         file.write_all(&stored.encode())?;
         file.sync_all()?;
-        fs::rename(unfinished, &self.path)
+        fs::rename(temp_path, &self.path)
     }
 }
 
-/// When a confirmed leader was last heard, in the boot time of `now`. After a reboot: at least as long ago as was
-/// written down, plus the time since the boot; longer, if the wall clock says so. A wall clock that is set back
-/// shortens nothing, one that is set forward fails on the safe side.
-fn heard_before(stored: &ConfirmedV1, now: &Now) -> i64 {
-    if stored.boot == now.boot {
-        return stored.heard_ms.min(now.since_boot_ms);
+/// Converts the stored contact time to the boot time of `now`.
+///
+/// After a reboot, the age is the stored age plus the time since boot, or the age according to the wall clock if that
+/// is greater. Setting the wall clock back therefore cannot reduce the age, and setting it forward errs on the safe
+/// side.
+fn restore_contact_ms(stored: &LeaderContactV1, now: &ClockReading) -> i64 {
+    if stored.boot_id == now.boot_id {
+        return stored.contact_ms.min(now.since_boot_ms);
     }
-    let by_boots = stored
+    let age_by_boot_time = stored
         .written_ms
-        .saturating_sub(stored.heard_ms)
+        .saturating_sub(stored.contact_ms)
         .max(0)
         .saturating_add(now.since_boot_ms);
-    let by_wall = now.wall_ms.saturating_sub(stored.heard_wall_ms);
-    now.since_boot_ms.saturating_sub(by_boots.max(by_wall))
+    let age_by_wall_clock = now.wall_ms.saturating_sub(stored.contact_wall_ms);
+    now.since_boot_ms
+        .saturating_sub(age_by_boot_time.max(age_by_wall_clock))
 }
 
 #[cfg(test)]
@@ -130,40 +134,40 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_reboot_or_a_changed_wall_clock_does_not_make_the_last_confirmation_younger() {
-        let stored = ConfirmedV1 {
-            boot: "one".to_owned(),
-            heard_ms: 50_000,
+    fn reboot_or_clock_change_never_reduces_age() {
+        let stored = LeaderContactV1 {
+            boot_id: "one".to_owned(),
+            contact_ms: 50_000,
             written_ms: 70_000,
-            heard_wall_ms: 1_000_000,
+            contact_wall_ms: 1_000_000,
         };
-        let check = |boot: &str, since_boot_ms: i64, wall_ms: i64, age_ms: i64| {
-            let now = Now {
-                boot: boot.to_owned(),
+        let check = |boot_id: &str, since_boot_ms: i64, wall_ms: i64, age_ms: i64| {
+            let now = ClockReading {
+                boot_id: boot_id.to_owned(),
                 since_boot_ms,
                 wall_ms,
             };
-            assert_eq!(since_boot_ms - heard_before(&stored, &now), age_ms, "{now:?}");
+            assert_eq!(since_boot_ms - restore_contact_ms(&stored, &now), age_ms, "{now:?}");
         };
         check("one", 80_000, 1_030_000, 30_000);
         check("one", 80_000, 0, 30_000);
-        // Rebooted: 20 s were written down, and 10 s have passed since; the wall clock knows of the time between.
+        // After a reboot: a stored age of 20 s plus 10 s since boot. Only the wall clock covers the downtime.
         check("two", 10_000, 1_100_000, 100_000);
         check("two", 10_000, 0, 30_000);
     }
 
     #[test]
-    fn what_was_saved_is_found_again_and_nothing_counts_from_now() {
-        let folder = tempfile::tempdir().unwrap();
-        let confirmed = Confirmed::open(folder.path());
-        assert!(confirmed.age() < Duration::from_secs(5));
-        *confirmed.heard_ms.lock() -= 3_600_000;
-        confirmed.save().unwrap();
-        let again = Confirmed::open(folder.path());
-        assert!(again.age() >= Duration::from_secs(3_600));
-        again.now();
-        assert!(again.age() < Duration::from_secs(5));
-        fs::write(folder.path().join(FILE), b"not readable").unwrap();
-        assert!(Confirmed::open(folder.path()).age() < Duration::from_secs(5));
+    fn restores_saved_contact_and_defaults_to_now() {
+        let dir = tempfile::tempdir().unwrap();
+        let contact = LeaderContact::open(dir.path());
+        assert!(contact.age() < Duration::from_secs(5));
+        *contact.contact_ms.lock() -= 3_600_000;
+        contact.save().unwrap();
+        let reopened = LeaderContact::open(dir.path());
+        assert!(reopened.age() >= Duration::from_secs(3_600));
+        reopened.record();
+        assert!(reopened.age() < Duration::from_secs(5));
+        fs::write(dir.path().join(FILE), b"not readable").unwrap();
+        assert!(LeaderContact::open(dir.path()).age() < Duration::from_secs(5));
     }
 }

@@ -1,6 +1,6 @@
-//! A running node: what it is made of, how it starts and how it stops.
+//! Shared state of a running node, and its startup and shutdown.
 //!
-//! What it does is in the other files of this folder.
+//! The sibling modules implement the node's operations.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -13,86 +13,87 @@ use tokio::runtime::{Handle, Runtime};
 use tokio::sync::{Semaphore, watch};
 use tokio::time::Instant;
 
-use super::forward_batch::Forwards;
+use super::forward_batch::ForwardQueues;
 use super::join::check_peer_address;
-use super::leader_contact::Confirmed;
-use super::orphans::LeftOvers;
-use super::raft_transport::Link;
-use super::serve::{Door, Product};
+use super::leader_contact::LeaderContact;
+use super::orphans::OrphanTracker;
+use super::raft_transport::RaftTransport;
+use super::serve::{AppDispatcher, RpcServer};
 use super::{InitOptions, PeerService, StartOptions, keys, limits, membership};
 use crate::error::NodeError;
 use crate::identity::{
-    Authority, ClusterId, Identity, KnownPeer, NodeKey, Seal, SecretsV1, Vault, check_empty, check_node_name,
-    fingerprint, new_data_key, random, sign_request,
+    CertificateAuthority, ClusterId, Identity, KeyStore, KnownPeer, NodeKey, SealingKey, SecretsV1, check_empty,
+    check_node_name, fingerprint, new_data_key, random, sign_csr,
 };
 use crate::raft::log::LogStats;
-use crate::raft::{Core, CoreConfig, DiskReserve, Fatal, NodeRecord, Role, on_disk};
-use crate::transport::{Client, Credentials, Listening, Peer, PeerTable, listen};
+use crate::raft::{Core, CoreConfig, DiskReserve, FatalLatch, NodeRecord, Role, on_disk};
+use crate::transport::{Client, Peer, PeerListener, PeerTable, TlsCredentials, listen};
 use crate::{NodeId, StateMachine, store};
 
-/// Stands in the folder from `init` until the first start has founded the cluster. Without it a node with an empty
-/// log never founds anything: a lost log must not make a second cluster.
-const FOUNDING_FILE: &str = "founding";
+/// Marker file that exists from `init` until the first start has bootstrapped the cluster. A node with an empty log
+/// bootstraps only if it exists, so that a lost log cannot create a second cluster.
+const BOOTSTRAP_MARKER_FILE: &str = "founding";
 
-/// The consensus of the product.
+/// The Raft core on the production runtime.
 pub(super) type NodeCore<M> = Core<TokioRuntime, M>;
 
-/// Everything that the node's parts share.
+/// State shared by all tasks of a node.
 pub(super) struct Node<M: StateMachine> {
     pub(super) id: NodeId,
     pub(super) identity: Identity,
-    pub(super) vault: Arc<Vault>,
+    pub(super) key_store: Arc<KeyStore>,
     pub(super) core: NodeCore<M>,
     pub(super) client: Arc<Client>,
-    pub(super) product: Product,
-    /// Who is heard and called.
+    pub(super) app: AppDispatcher,
+    /// Peers that this node accepts connections from and connects to.
     pub(super) peers: watch::Sender<Arc<PeerTable>>,
-    /// The applied revision, for whoever waits with tokio's own channel.
+    /// The applied revision, as a tokio watch channel.
     pub(super) revisions: watch::Sender<u64>,
-    /// The longest election timeout.
-    pub(super) election_max: Duration,
-    /// Held during a change of the membership.
-    pub(super) changing: tokio::sync::Mutex<()>,
-    /// Held while a machine that wants to join is served.
-    pub(super) admitting: Semaphore,
-    /// Held while it is made certain that a token does not exist.
-    pub(super) looking_up: tokio::sync::Mutex<()>,
-    /// While this node leads: nodes whose removal or admission was not brought to its end.
-    pub(super) left_overs: Mutex<LeftOvers>,
-    /// The last data key that too few voters took, and to whom it was offered.
-    pub(super) untaken_key: Mutex<Option<(u32, Vec<NodeId>)>>,
-    /// It must stop because it was removed.
+    /// Upper bound of the election timeout.
+    pub(super) max_election_timeout: Duration,
+    /// Held during a membership change.
+    pub(super) membership_lock: tokio::sync::Mutex<()>,
+    /// Held while a join request is being handled.
+    pub(super) admission_slot: Semaphore,
+    /// Held during the linearizable read that confirms that a join token does not exist.
+    pub(super) token_lookup_lock: tokio::sync::Mutex<()>,
+    /// Nodes whose admission or removal is incomplete. Tracked only on the leader.
+    pub(super) orphans: Mutex<OrphanTracker>,
+    /// ID of the last data key that too few voters stored, and the nodes that it was offered to.
+    pub(super) pending_key: Mutex<Option<(u32, Vec<NodeId>)>>,
+    /// Set if the node must stop because it was removed.
     pub(super) removed: AtomicBool,
-    /// It stops now or soon, and is not to lead.
+    /// Set if the node is stopping or about to stop, and must not be chosen as the next leader.
     pub(super) stopping: AtomicBool,
-    /// Proposals on their way to the leader.
-    pub(super) forwards: Mutex<Forwards>,
-    /// The runtime of consensus.
+    /// Proposals being forwarded to the leader.
+    pub(super) forwards: Mutex<ForwardQueues>,
+    /// Handle to the Raft runtime.
     pub(super) runtime: Handle,
     log_stats: LogStats,
-    /// Members that others told of while this node hears no leader.
-    learned: Mutex<Vec<KnownPeer>>,
-    /// Whether this node leads and has heard a quorum lately.
-    confirmed: Arc<AtomicBool>,
-    /// When a leader was last heard that has heard a quorum.
-    confirmed_heard: Mutex<Option<Instant>>,
-    /// The same, across restarts.
-    pub(super) confirmed_before: Confirmed,
+    /// Members reported by peers while this node has no contact with a leader.
+    learned_peers: Mutex<Vec<KnownPeer>>,
+    /// Set while this node is the leader and has recently heard from a quorum.
+    leads_with_quorum: Arc<AtomicBool>,
+    /// Time of the last message from a leader with a quorum.
+    last_leader_message: Mutex<Option<Instant>>,
+    /// Time of the last contact with such a leader, persisted across restarts.
+    pub(super) leader_contact: LeaderContact,
 }
 
-/// A started node; ends with the last handle.
-pub(super) struct Running<M: StateMachine> {
+/// A started node, which terminates when the last handle is dropped.
+pub(super) struct RunningNode<M: StateMachine> {
     pub(super) node: Arc<Node<M>>,
-    ends: Mutex<Option<Ends>>,
+    resources: Mutex<Option<NodeResources>>,
 }
 
-/// What a stop takes apart.
-struct Ends {
-    listening: Listening,
+/// Resources that are shut down when the node stops.
+struct NodeResources {
+    listener: PeerListener,
     runtime: ConsensusRuntime,
 }
 
-/// The runtime of consensus. Dropping a `Runtime` inside another one panics, so this one is let go in the background.
+/// The Raft runtime. Dropping a `Runtime` inside another runtime panics, so this wrapper shuts it down in the
+/// background.
 struct ConsensusRuntime(Option<Runtime>);
 
 impl Drop for ConsensusRuntime {
@@ -107,9 +108,9 @@ impl Drop for ConsensusRuntime {
 pub(super) fn init(options: &InitOptions) -> Result<(), NodeError> {
     check_node_name(&options.name)?;
     check_peer_address(options.peer_address)?;
-    check_empty(&options.folder)?;
+    check_empty(&options.dir)?;
     let (cluster, node) = (ClusterId(random()?), NodeId(1));
-    let authority = Authority::generate(cluster)?;
+    let ca = CertificateAuthority::generate(cluster)?;
     let key = NodeKey::generate()?;
     let (data_key_id, data_key) = new_data_key(0)?;
     let identity = Identity {
@@ -118,16 +119,16 @@ pub(super) fn init(options: &InitOptions) -> Result<(), NodeError> {
         name: options.name.clone(),
         peer_address: options.peer_address,
         peers: Vec::new(),
-        certificate: sign_request(&authority, cluster, node, &key.request()?)?,
-        authority: authority.certificate().clone(),
+        certificate: sign_csr(&ca, cluster, node, &key.create_csr()?)?,
+        ca_certificate: ca.certificate().clone(),
     };
-    let authority_key = authority.to_pkcs8();
-    let secrets = SecretsV1::new(&key.to_pkcs8(), Some(&authority_key), Some((data_key_id, &data_key)));
-    let seal = options.passphrase.as_ref().map(Seal::new).transpose()?;
-    identity.create(&options.folder, &secrets, seal.as_ref(), Some(FOUNDING_FILE))
+    let ca_key = ca.to_pkcs8();
+    let secrets = SecretsV1::new(&key.to_pkcs8(), Some(&ca_key), Some((data_key_id, &data_key)));
+    let seal = options.passphrase.as_ref().map(SealingKey::new).transpose()?;
+    identity.create(&options.dir, &secrets, seal.as_ref(), Some(BOOTSTRAP_MARKER_FILE))
 }
 
-impl<M: StateMachine> Running<M> {
+impl<M: StateMachine> RunningNode<M> {
     /// See [`Cluster::start`](crate::Cluster::start).
     pub(super) async fn start(options: StartOptions, service: Arc<dyn PeerService>) -> Result<Self, NodeError> {
         let runtime = tokio::runtime::Builder::new_multi_thread()
@@ -136,120 +137,120 @@ impl<M: StateMachine> Running<M> {
             .enable_all()
             .build()
             .map(|runtime| ConsensusRuntime(Some(runtime)))
-            .map_err(|e| NodeError(format!("cannot start the threads of consensus: {e}")))?;
-        let product = Product::new(service, Handle::current());
+            .map_err(|e| NodeError(format!("failed to start the Raft runtime: {e}")))?;
+        let app = AppDispatcher::new(service, Handle::current());
         let handle = runtime.handle()?;
-        let starting = handle.spawn(Self::assemble(options, product));
-        let started = starting
+        let task = handle.spawn(Self::assemble(options, app));
+        let started = task
             .await
-            .map_err(|e| NodeError(format!("the start of the node was given up: {e}")))?;
-        let (node, listening) = started?;
+            .map_err(|e| NodeError(format!("node startup was aborted: {e}")))?;
+        let (node, listener) = started?;
         Ok(Self {
             node,
-            ends: Mutex::new(Some(Ends { listening, runtime })),
+            resources: Mutex::new(Some(NodeResources { listener, runtime })),
         })
     }
 
-    /// Runs on the consensus runtime.
-    async fn assemble(options: StartOptions, product: Product) -> Result<(Arc<Node<M>>, Listening), NodeError> {
-        let identity = Identity::load(&options.folder)?;
-        let (folder, passphrase) = (options.folder.clone(), options.passphrase.clone());
-        let vault = keys::blocking(move || Vault::open(&folder, passphrase.as_ref())).await?;
-        if options.passphrase.is_some() && !vault.is_sealed() {
-            tracing::warn!("a passphrase was given, but node.key is not sealed: `argosy node-key seal` does it");
+    /// Builds the node and spawns its tasks. Runs on the Raft runtime.
+    async fn assemble(options: StartOptions, app: AppDispatcher) -> Result<(Arc<Node<M>>, PeerListener), NodeError> {
+        let identity = Identity::load(&options.dir)?;
+        let (dir, passphrase) = (options.dir.clone(), options.passphrase.clone());
+        let key_store = keys::run_blocking(move || KeyStore::open(&dir, passphrase.as_ref())).await?;
+        if options.passphrase.is_some() && !key_store.is_sealed() {
+            tracing::warn!("a passphrase was given, but node.key is not sealed; run `argosy node-key seal` to seal it");
         }
-        let vault = Arc::new(vault);
-        let credentials = Credentials {
+        let key_store = Arc::new(key_store);
+        let credentials = TlsCredentials {
             cluster: identity.cluster,
             certificate: identity.certificate.clone(),
-            authority: identity.authority.clone(),
-            key: vault.node_key(),
+            authority: identity.ca_certificate.clone(),
+            key: key_store.node_key(),
         };
         let (peers, table) = watch::channel(Arc::new(peer_table(&identity.peers)));
         let client = Arc::new(Client::new(&credentials, table.clone())?);
-        let confirmed = Arc::new(AtomicBool::new(false));
-        let fatal = Fatal::default();
-        let (folder, alarm) = (options.folder.clone(), fatal.clone());
-        let storage = keys::blocking(move || store::open(&folder, on_disk::<M>, &alarm)).await?;
+        let leads_with_quorum = Arc::new(AtomicBool::new(false));
+        let fatal = FatalLatch::default();
+        let (dir, store_fatal) = (options.dir.clone(), fatal.clone());
+        let storage = keys::run_blocking(move || store::open(&dir, on_disk::<M>, &store_fatal)).await?;
         let log_stats = storage.log.stats();
-        let storage_room = storage.room;
+        let disk_reserve = storage.reserve;
         let config = CoreConfig {
             node: identity.node,
             heartbeat: options.heartbeat,
-            snapshot_every: options.snapshot_every,
-            keep_behind_snapshot: options.snapshot_every.min(limits::KEEP_BEHIND_SNAPSHOT_MAX),
-            compare_every: limits::COMPARE_EVERY,
+            snapshot_interval: options.snapshot_interval,
+            trailing_logs: options.snapshot_interval.min(limits::MAX_ENTRIES_BEHIND_SNAPSHOT),
+            state_check_interval: limits::STATE_CHECK_INTERVAL,
         };
-        let election_max = config.election_max();
-        let link = Link::new(client.clone(), confirmed.clone());
-        let core = NodeCore::<M>::start(config, link, storage.log, storage.state, fatal).await;
-        let core = core.map_err(|e| NodeError(format!("cannot start the consensus of this node: {e}")))?;
+        let max_election_timeout = config.max_election_timeout();
+        let transport = RaftTransport::new(client.clone(), leads_with_quorum.clone());
+        let core = NodeCore::<M>::start(config, transport, storage.log, storage.state, fatal).await;
+        let core = core.map_err(|e| NodeError(format!("failed to start Raft: {e}")))?;
         let node = Arc::new(Node {
             id: identity.node,
-            vault,
+            key_store,
             client,
-            product,
+            app,
             peers,
             revisions: watch::Sender::new(core.applied()),
             core,
-            election_max,
-            changing: tokio::sync::Mutex::new(()),
-            admitting: Semaphore::new(1),
-            looking_up: tokio::sync::Mutex::new(()),
-            left_overs: Mutex::default(),
-            untaken_key: Mutex::default(),
+            max_election_timeout,
+            membership_lock: tokio::sync::Mutex::new(()),
+            admission_slot: Semaphore::new(1),
+            token_lookup_lock: tokio::sync::Mutex::new(()),
+            orphans: Mutex::default(),
+            pending_key: Mutex::default(),
             removed: AtomicBool::new(false),
             stopping: AtomicBool::new(false),
             forwards: Mutex::default(),
             runtime: Handle::current(),
             log_stats,
-            learned: Mutex::default(),
-            confirmed,
-            confirmed_heard: Mutex::default(),
-            confirmed_before: Confirmed::open(&options.folder),
+            learned_peers: Mutex::default(),
+            leads_with_quorum,
+            last_leader_message: Mutex::default(),
+            leader_contact: LeaderContact::open(&options.dir),
             identity,
         });
         node.refresh_peers();
-        let door = Arc::new(Door(node.clone()));
-        let listening = listen(options.peer_listen, &credentials, table, door).await?;
-        node.found_once(&options.folder).await?;
-        node.keep("tells of new revisions", follow_revisions(node.clone()));
-        node.keep("keeps the table of peers", keep_current(node.clone()));
-        node.keep("fetches keys", keys::keep_pulling(node.clone()));
-        node.keep("keeps the membership", membership::keep_reconciling(node.clone()));
-        node.keep("looks after the disk", keep_disk(node.clone(), storage_room));
+        let rpc_server = Arc::new(RpcServer(node.clone()));
+        let listener = listen(options.peer_listen, &credentials, table, rpc_server).await?;
+        node.bootstrap_if_needed(&options.dir).await?;
+        node.spawn_critical("revision publisher", relay_revisions(node.clone()));
+        node.spawn_critical("peer table refresh", peer_refresh_loop(node.clone()));
+        node.spawn_critical("key pull", keys::key_pull_loop(node.clone()));
+        node.spawn_critical("membership reconciler", membership::reconcile_loop(node.clone()));
+        node.spawn_critical("disk monitor", disk_monitor_loop(node.clone(), disk_reserve));
         tracing::info!(
             node = %node.id,
             cluster = %node.identity.cluster,
             name = node.identity.name,
-            address = %listening.address(),
-            "this node takes part in the cluster"
+            address = %listener.address(),
+            "cluster node started"
         );
-        Ok((node, listening))
+        Ok((node, listener))
     }
 
     /// See [`Cluster::stop`](crate::Cluster::stop).
     pub(super) async fn stop(&self) {
-        let Some(ends) = self.ends.lock().take() else {
+        let Some(resources) = self.resources.lock().take() else {
             return;
         };
-        membership::hand_over_before_stop(&self.node, limits::HAND_OVER_MAX).await;
-        ends.listening.close().await;
-        if tokio::time::timeout(limits::STOP_MAX, self.node.core.stop())
+        membership::step_down(&self.node, limits::LEADER_TRANSFER_TIMEOUT).await;
+        resources.listener.close().await;
+        if tokio::time::timeout(limits::STOP_TIMEOUT, self.node.core.stop())
             .await
             .is_err()
         {
-            tracing::warn!("consensus did not end in time; the next start rebuilds what was not stored");
+            tracing::warn!("timed out stopping Raft; unsaved state will be rebuilt on the next start");
         }
-        // Waits for the runtime's threads off the async ones, so that files and locks are free on return.
-        let mut runtime = ends.runtime;
-        let ending = move || {
+        // Wait for the runtime's threads on a blocking thread, so that all files and locks are released on return.
+        let mut runtime = resources.runtime;
+        let shutdown = move || {
             if let Some(runtime) = runtime.0.take() {
-                runtime.shutdown_timeout(limits::STOP_MAX);
+                runtime.shutdown_timeout(limits::STOP_TIMEOUT);
             }
         };
-        let _ = tokio::task::spawn_blocking(ending).await;
-        self.node.vault.release();
+        let _ = tokio::task::spawn_blocking(shutdown).await;
+        self.node.key_store.release();
     }
 }
 
@@ -258,71 +259,72 @@ impl ConsensusRuntime {
         let runtime = self
             .0
             .as_ref()
-            .ok_or_else(|| NodeError("the threads of consensus have ended".into()))?;
+            .ok_or_else(|| NodeError("the Raft runtime has shut down".into()))?;
         Ok(runtime.handle().clone())
     }
 }
 
 impl<M: StateMachine> Node<M> {
-    /// Runs what must never end. Should it all the same (it panicked), the node stops: half a node would look healthy.
-    pub(super) fn keep(&self, what: &'static str, work: impl Future<Output = ()> + Send + 'static) {
+    /// Spawns a task that must run for the node's lifetime. If it returns or panics, the node stops, because a partly
+    /// working node would still appear healthy.
+    pub(super) fn spawn_critical(&self, name: &'static str, task: impl Future<Output = ()> + Send + 'static) {
         let fatal = self.core.fatal().clone();
         tokio::spawn(async move {
-            let ended = tokio::spawn(work).await;
-            // Cancelled: the runtime itself ends.
-            if ended.as_ref().is_ok() || ended.is_err_and(|error| error.is_panic()) {
+            let result = tokio::spawn(task).await;
+            // Cancellation is not a failure: it means that the runtime is shutting down.
+            if result.as_ref().is_ok() || result.is_err_and(|error| error.is_panic()) {
                 fatal.raise(format!(
-                    "the part of this node that {what} has ended by a fault of the program: see the journal for the \
-                     panic, report it, and start the node again"
+                    "background task \"{name}\" terminated unexpectedly; this is a bug, so report the panic \
+                         in the system log and restart the node"
                 ));
             }
         });
     }
 
-    /// Founds the cluster, if this is its first node's first start.
-    async fn found_once(&self, folder: &Path) -> Result<(), NodeError> {
-        let marker: PathBuf = folder.join(FOUNDING_FILE);
+    /// Bootstraps the cluster if this is the first start of its first node.
+    async fn bootstrap_if_needed(&self, dir: &Path) -> Result<(), NodeError> {
+        let marker: PathBuf = dir.join(BOOTSTRAP_MARKER_FILE);
         if !marker.exists() {
             return Ok(());
         }
-        let data_key = self.vault.ring().ids().first().copied().unwrap_or_default();
+        let data_key = self.key_store.ring().ids().first().copied().unwrap_or_default();
         let record = NodeRecord {
             name: self.identity.name.clone(),
             peer_address: self.identity.peer_address,
             fingerprint: fingerprint(&self.identity.certificate),
         };
-        let founding = self.core.found(record, M::FEATURE_LEVEL_MAX, data_key);
-        founding
+        let bootstrap = self.core.bootstrap(record, M::MAX_FEATURE_LEVEL, data_key);
+        bootstrap
             .await
-            .map_err(|e| NodeError(format!("cannot found the cluster: {e}; start the node again")))?;
+            .map_err(|e| NodeError(format!("failed to bootstrap the cluster: {e}; restart the node")))?;
         std::fs::remove_file(&marker)
-            .and_then(|()| std::fs::File::open(folder)?.sync_all())
-            .map_err(|e| NodeError(format!("cannot remove {}: {e}", marker.display())))
+            .and_then(|()| std::fs::File::open(dir)?.sync_all())
+            .map_err(|e| NodeError(format!("failed to remove {}: {e}", marker.display())))
     }
 
-    /// Brings the table of peers up to date with the membership.
+    /// Updates the peer table from the membership.
     pub(super) fn refresh_peers(&self) {
-        // First: of two who refresh at a time the later one has the newer membership.
-        let mut learned = self.learned.lock();
+        // Lock first, so that the later of two concurrent refreshes sees the newer membership.
+        let mut learned_peers = self.learned_peers.lock();
         let metrics = self.core.metrics();
         let mut table: PeerTable = metrics
             .members
             .iter()
-            .map(|(id, record)| (*id, peer_of(record)))
+            .map(|(id, record)| (*id, to_peer(record)))
             .collect();
-        let member = table.contains_key(&self.id);
-        if !member {
-            // Not yet told of its own membership: the members that were named when it joined.
+        let is_member = table.contains_key(&self.id);
+        if !is_member {
+            // The membership does not include this node yet, so use the members from the join response.
             for (id, peer) in peer_table(&self.identity.peers) {
                 table.entry(id).or_insert(peer);
             }
         }
-        if member && metrics.quorum {
-            learned.clear();
+        if is_member && metrics.quorum {
+            learned_peers.clear();
         }
         let rows = self.core.cluster_rows();
-        for (id, peer) in peer_table(&learned) {
-            // Who was away during a removal still names the removed node.
+        for (id, peer) in peer_table(&learned_peers) {
+            // A peer that was offline during a removal still reports the removed node.
             if !rows.was_removed(id) {
                 table.entry(id).or_insert(peer);
             }
@@ -335,20 +337,21 @@ impl<M: StateMachine> Node<M> {
             }
             changed
         });
-        let leads = metrics.role == Role::Leader && metrics.quorum;
-        self.confirmed.store(leads, Ordering::Relaxed);
-        if leads {
-            self.confirmed_before.now();
+        let is_confirmed_leader = metrics.role == Role::Leader && metrics.quorum;
+        self.leads_with_quorum.store(is_confirmed_leader, Ordering::Relaxed);
+        if is_confirmed_leader {
+            self.leader_contact.record();
         }
     }
 
-    /// Members that another member named. They count while this node hears no leader: one of them may lead.
+    /// Records the members that a peer reported. They are treated as peers while this node has no contact with a
+    /// leader, because one of them may be the leader.
     pub(super) fn learn_members(&self, members: &[KnownPeer]) {
-        *self.learned.lock() = members.to_vec();
+        *self.learned_peers.lock() = members.to_vec();
         self.refresh_peers();
     }
 
-    /// The members as this node knows them, for others.
+    /// Returns the current members, for reporting to other nodes.
     pub(super) fn known_peers(&self) -> Vec<KnownPeer> {
         let metrics = self.core.metrics();
         let known = metrics.members.iter().map(|(id, record)| KnownPeer {
@@ -359,31 +362,31 @@ impl<M: StateMachine> Node<M> {
         known.collect()
     }
 
-    /// A leader that has heard a quorum has spoken.
-    pub(super) fn confirmed_leader_was_heard(&self) {
-        *self.confirmed_heard.lock() = Some(Instant::now());
-        self.confirmed_before.now();
+    /// Records a message from a leader with a quorum.
+    pub(super) fn record_leader_contact(&self) {
+        *self.last_leader_message.lock() = Some(Instant::now());
+        self.leader_contact.record();
     }
 
-    /// Whether that was within one election timeout.
-    pub(super) fn heard_confirmed_lately(&self) -> bool {
-        let heard = *self.confirmed_heard.lock();
-        heard.is_some_and(|heard| heard.elapsed() < self.election_max)
+    /// Returns `true` if a leader with a quorum sent a message within the last election timeout.
+    pub(super) fn has_recent_leader_contact(&self) -> bool {
+        let last_message = *self.last_leader_message.lock();
+        last_message.is_some_and(|last_message| last_message.elapsed() < self.max_election_timeout)
     }
 
-    /// Whether neither this node leads nor another one is heard.
-    pub(super) fn hears_no_leader(&self) -> bool {
+    /// Returns `true` if this node is neither the leader nor in contact with one.
+    pub(super) fn is_leaderless(&self) -> bool {
         let metrics = self.core.metrics();
         metrics.role != Role::Leader && !metrics.quorum
     }
 
-    /// Fsyncs of the log so far, and the seconds that they took.
+    /// Returns the number of log fsyncs and their total duration in seconds.
     pub(super) fn log_fsyncs(&self) -> (u64, f64) {
         self.log_stats.fsyncs()
     }
 }
 
-fn peer_of(record: &NodeRecord) -> Peer {
+fn to_peer(record: &NodeRecord) -> Peer {
     Peer {
         address: record.peer_address,
         fingerprint: record.fingerprint,
@@ -398,49 +401,49 @@ fn peer_table(known: &[KnownPeer]) -> PeerTable {
     known.iter().map(|known| (known.node, peer(known))).collect()
 }
 
-/// Hands each published revision on to tokio's channel.
-async fn follow_revisions<M: StateMachine>(node: Arc<Node<M>>) {
-    let mut seen = node.core.applied();
+/// Relays each published revision to the tokio watch channel.
+async fn relay_revisions<M: StateMachine>(node: Arc<Node<M>>) {
+    let mut latest = node.core.applied();
     loop {
-        node.revisions.send_replace(seen);
-        let before = seen;
-        seen = node.core.revision().until(|revision| revision != before).await;
+        node.revisions.send_replace(latest);
+        let previous = latest;
+        latest = node.core.revision().wait_for(|revision| revision != previous).await;
     }
 }
 
-/// Looks after the room on the disk, and writes down when a confirmed leader was last heard.
-async fn keep_disk<M: StateMachine>(node: Arc<Node<M>>, room: Arc<DiskReserve>) {
-    let mut looks = 0_u64;
+/// Periodically checks the free disk space and persists the time of the last leader contact.
+async fn disk_monitor_loop<M: StateMachine>(node: Arc<Node<M>>, reserve: Arc<DiskReserve>) {
+    let mut checks = 0_u64;
     loop {
-        let (looking, saving, due) = (
-            room.clone(),
+        let (task_reserve, task_node, save_due) = (
+            reserve.clone(),
             node.clone(),
-            looks.is_multiple_of(limits::CONFIRMED_SAVE_LOOKS),
+            checks.is_multiple_of(limits::DISK_CHECKS_PER_CONTACT_SAVE),
         );
-        let looked = tokio::task::spawn_blocking(move || {
-            if due && let Err(error) = saving.confirmed_before.save() {
-                tracing::warn!(%error, "cannot write down when a confirmed leader was last heard");
+        let task = tokio::task::spawn_blocking(move || {
+            if save_due && let Err(error) = task_node.leader_contact.save() {
+                tracing::warn!(%error, "failed to save the time of the last leader contact");
             }
-            looking.look()
+            task_reserve.check_space()
         });
-        match looked.await {
+        match task.await {
             Ok(Ok(low)) => node.core.set_low_space(low),
-            Ok(Err(error)) => tracing::warn!(%error, "cannot look at the room on the disk"),
+            Ok(Err(error)) => tracing::warn!(%error, "failed to check the free disk space"),
             Err(error) => match error.try_into_panic() {
-                // So does this, and the node stops.
+                // Propagate the panic, which stops the node.
                 Ok(panic) => std::panic::resume_unwind(panic),
-                Err(_) => tracing::debug!("the runtime ends"),
+                Err(_) => tracing::debug!("the runtime is shutting down"),
             },
         }
-        looks += 1;
-        tokio::time::sleep(limits::DISK_LOOK_EVERY).await;
+        checks += 1;
+        tokio::time::sleep(limits::DISK_CHECK_INTERVAL).await;
     }
 }
 
-/// Keeps what is derived from the consensus current: the table of peers, and what followers are told.
-async fn keep_current<M: StateMachine>(node: Arc<Node<M>>) {
+/// Periodically refreshes the state derived from Raft: the peer table and the quorum flag sent to followers.
+async fn peer_refresh_loop<M: StateMachine>(node: Arc<Node<M>>) {
     loop {
         node.refresh_peers();
-        tokio::time::sleep(limits::REFRESH_EVERY).await;
+        tokio::time::sleep(limits::PEER_REFRESH_INTERVAL).await;
     }
 }

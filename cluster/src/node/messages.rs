@@ -1,6 +1,6 @@
-//! What nodes say to each other beside consensus: forwarded proposals, reads, joining, keys.
+//! Non-Raft messages between nodes: forwarded proposals, reads, joins, keys and membership changes.
 //!
-//! Each message has the envelope's format version and a kind of its own.
+//! Each message uses the envelope's format version and has its own kind byte.
 
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroize;
@@ -10,116 +10,113 @@ use crate::envelope::Blob;
 use crate::envelope::wire::framed;
 use crate::identity::KnownPeer;
 
-/// The answer to a forwarded proposal.
+/// Reply to a forwarded proposal.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum ForwardReplyV1 {
-    /// Applied; the encoded [`ApplyResult`](crate::envelope::ApplyResult).
-    Answer(Blob),
-    /// The asked node does not lead; nothing was appended.
+    /// The command was applied. Contains the encoded [`ApplyResult`](crate::envelope::ApplyResult).
+    Applied(Blob),
+    /// The node is not the leader. Nothing was appended.
     NotLeader(Option<NodeId>),
-    /// Refused before anything was appended.
+    /// The command was rejected before anything was appended.
     Unavailable(String),
-    /// It may or may not be applied.
+    /// The command may or may not have been applied.
     Unknown(String),
 }
 
 /// Forwarded proposals, as encoded envelopes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct ForwardsV1(pub(crate) Vec<Blob>);
+pub(crate) struct ForwardBatchV1(pub(crate) Vec<Blob>);
 
-/// The answers to them, in the same order.
+/// Replies to a batch of forwarded proposals, in the same order.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ForwardRepliesV1(pub(crate) Vec<ForwardReplyV1>);
 
-/// The answer to the question up to where the log is committed now.
+/// Reply to a ReadIndex request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum ReadReplyV1 {
-    /// What was committed when the question came.
+    /// Commit index at the time the request arrived.
     Index(u64),
-    /// The asked node does not lead.
+    /// The node is not the leader.
     NotLeader(Option<NodeId>),
-    /// It cannot be confirmed now.
+    /// The leader cannot confirm its leadership at the moment.
     Unavailable(String),
 }
 
-/// A sign of life.
+/// Reply to a ping.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct HelloV1 {
-    /// The leader that the asked node knows.
+pub(crate) struct PingReplyV1 {
+    /// Leader known to the responding node.
     pub(crate) leader: Option<NodeId>,
-    /// The highest feature level of its build.
-    pub(crate) feature_level_max: u32,
-    /// Whether it holds the data key that is in force as it knows it.
+    /// Highest feature level that the node's build supports.
+    pub(crate) max_feature_level: u32,
+    /// ID of the newest data key that the node has.
     pub(crate) data_key: Option<u32>,
 }
 
-/// What a machine that wants to join says. Sent over TLS pinned to the token's authority.
+/// Request to join the cluster. Sent over TLS, pinned to the CA in the token.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct JoinAskV1 {
-    /// The token's public part.
+pub(crate) struct JoinRequestV1 {
+    /// Public ID of the token.
     pub(crate) token: [u8; 16],
-    /// The token's secret part.
+    /// Secret of the token.
     pub(crate) secret: [u8; 32],
-    /// The name that it wants.
+    /// Requested node name.
     pub(crate) name: String,
-    /// Where other nodes will reach it.
+    /// Address at which other nodes will reach the new node.
     pub(crate) peer_address: std::net::SocketAddr,
-    /// Its certificate request.
-    pub(crate) request: Blob,
+    /// Certificate signing request.
+    pub(crate) csr: Blob,
 }
 
-impl Drop for JoinAskV1 {
+impl Drop for JoinRequestV1 {
     fn drop(&mut self) {
         self.secret.zeroize();
     }
 }
 
-/// The answer to a joiner that was let in.
+/// Reply to an accepted join request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct JoinReplyV1 {
-    /// Its node id.
+    /// ID allocated to the new node.
     pub(crate) node: NodeId,
-    /// Its certificate.
+    /// Certificate of the new node.
     pub(crate) certificate: Blob,
-    /// The authority's certificate.
-    pub(crate) authority: Blob,
-    /// The members, so that it knows whom to believe when it starts.
+    pub(crate) ca_certificate: Blob,
+    /// Current members, which the new node trusts when it first starts.
     pub(crate) members: Vec<KnownPeer>,
 }
 
-/// A member asks for the data keys that it lacks.
+/// A member's request for the keys that it lacks.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct KeysAskV1 {
-    /// The keys that it holds.
-    pub(crate) held: Vec<u32>,
-    /// Whether it lacks the authority's key, which only a voter is given.
-    pub(crate) authority: bool,
+pub(crate) struct KeysRequestV1 {
+    /// IDs of the data keys that the member already has.
+    pub(crate) known_ids: Vec<u32>,
+    /// Set if the member lacks the CA key, which only voters receive.
+    pub(crate) needs_ca_key: bool,
 }
 
-/// Keys for a member.
+/// Reply to a request for keys.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct KeysReplyV1 {
-    /// Data keys by id.
+    /// Data keys by ID.
     pub(crate) keys: Vec<(u32, [u8; 32])>,
-    /// The authority's key, for a voter that asked.
-    pub(crate) authority: Option<Vec<u8>>,
-    /// The members as the answering node knows them: news for a node that has just joined.
+    /// Private key of the CA, if a voter requested it.
+    pub(crate) ca_key: Option<Vec<u8>>,
+    /// Members known to the responding node, which a newly joined node may not know yet.
     pub(crate) members: Vec<KnownPeer>,
 }
 
 impl Drop for KeysReplyV1 {
     fn drop(&mut self) {
         self.keys.iter_mut().for_each(|(_, key)| key.zeroize());
-        self.authority.zeroize();
+        self.ca_key.zeroize();
     }
 }
 
-/// A new data key, before it is in force.
+/// A new data key that is not active yet.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct KeyOfferV1 {
-    /// Its id.
     pub(crate) id: u32,
-    /// Its secret.
     pub(crate) key: [u8; 32],
 }
 
@@ -129,36 +126,36 @@ impl Drop for KeyOfferV1 {
     }
 }
 
-/// A change of the membership that only the leader can make.
+/// Request for a membership change, which only the leader can make.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum MembershipAskV1 {
-    /// Removes a member for good.
+pub(crate) enum MembershipRequestV1 {
+    /// Permanently removes a member.
     Remove(NodeId),
-    /// Hands the leadership to this node, or to any voter that is up to date.
+    /// Transfers leadership to the given node, or to any up-to-date voter.
     Transfer(Option<NodeId>),
 }
 
-/// The answer to [`MembershipAskV1`].
+/// Reply to a [`MembershipRequestV1`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum MembershipReplyV1 {
-    /// Done.
+    /// The change is complete.
     Done,
-    /// The asked node does not lead; nothing was changed by it.
+    /// The node is not the leader and changed nothing.
     NotLeader(Option<NodeId>),
-    /// Not done, or not known to be done: the text says which.
+    /// The change failed or its outcome is unknown. The message says which.
     Failed(String),
 }
 
 framed! {
-    80 "forwarded proposals" ForwardsV1,
-    91 "answers to forwarded proposals" ForwardRepliesV1,
+    80 "forwarded proposals" ForwardBatchV1,
+    91 "forward replies" ForwardRepliesV1,
     81 "read reply" ReadReplyV1,
-    82 "hello" HelloV1,
-    83 "join request" JoinAskV1,
+    82 "ping reply" PingReplyV1,
+    83 "join request" JoinRequestV1,
     84 "join reply" JoinReplyV1,
-    85 "keys request" KeysAskV1,
+    85 "keys request" KeysRequestV1,
     86 "keys reply" KeysReplyV1,
     87 "key offer" KeyOfferV1,
-    88 "membership request" MembershipAskV1,
+    88 "membership request" MembershipRequestV1,
     89 "membership reply" MembershipReplyV1,
 }

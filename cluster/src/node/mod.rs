@@ -1,6 +1,6 @@
-//! The running node: what the rest of the product holds of the cluster.
+//! The running node and [`Cluster`], the application's handle to it.
 //!
-//! Consensus itself is in `raft`, bytes between nodes in `transport`, secrets in `identity`.
+//! Consensus is implemented in `raft`, networking in `transport` and secrets in `identity`.
 
 mod find_leader;
 mod forward;
@@ -39,43 +39,44 @@ use crate::identity::Passphrase;
 use crate::node_id::NodeId;
 use crate::{Committed, ProposeError, ReadError, RequestId, StateMachine};
 
-/// What the membership knows of a node.
+/// A node in the cluster membership.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Member {
-    /// The name its administrator gave it, unique in the cluster.
+    /// Name chosen by the administrator, unique within the cluster.
     pub name: String,
-    /// Where other nodes reach it (TCP, mutual TLS).
+    /// Address at which other nodes reach this member (TCP, mutual TLS).
     pub peer_address: SocketAddr,
-    /// SHA-256 of its certificate (DER); a peer that shows another certificate is refused.
+    /// SHA-256 of the member's DER certificate. A peer that presents a different certificate is rejected.
     pub fingerprint: [u8; 32],
-    /// Its vote is settled: any majority of such members decides. Others learn, or a change is under way.
+    /// Set if the member is a voter in every voter set of the committed membership. Any majority of these members is a
+    /// quorum. Unset for learners and for members whose role is being changed.
     pub voter: bool,
 }
 
-/// How to start a node whose data folder was made by [`Cluster::init`] or [`Cluster::join`].
+/// Options for starting a node whose data directory was created by [`Cluster::init`] or [`Cluster::join`].
 #[derive(Debug, Clone)]
 pub struct StartOptions {
-    /// The cluster's part of the data folder (identity, log, state, snapshots).
-    pub folder: PathBuf,
-    /// Where to listen for other nodes.
+    /// Cluster subdirectory of the data directory, containing the identity, log, state and snapshots.
+    pub dir: PathBuf,
+    /// Address to listen on for connections from other nodes.
     pub peer_listen: SocketAddr,
-    /// Heartbeat every this often; an election after 3 to 6 times as long. Default
-    /// [`limits::HEARTBEAT`](crate::limits::HEARTBEAT).
+    /// Heartbeat interval. The election timeout is 3 to 6 times as long. Defaults to
+    /// [`limits::HEARTBEAT_INTERVAL`](crate::limits::HEARTBEAT_INTERVAL).
     pub heartbeat: Duration,
-    /// How many log entries between snapshots; a large state waits for a multiple. Default 5,000.
-    pub snapshot_every: u64,
-    /// What the node's key file is sealed under, if it is.
+    /// Number of log entries between snapshots. A large state uses a multiple of this. Defaults to 5,000.
+    pub snapshot_interval: u64,
+    /// Passphrase of the key file, if it is sealed.
     pub passphrase: Option<Passphrase>,
 }
 
 impl StartOptions {
-    /// The defaults, for a folder and an address.
-    pub fn new(folder: PathBuf, peer_listen: SocketAddr) -> Self {
+    /// Creates default options for the given directory and listen address.
+    pub fn new(dir: PathBuf, peer_listen: SocketAddr) -> Self {
         Self {
-            folder,
+            dir,
             peer_listen,
-            heartbeat: crate::limits::HEARTBEAT,
-            snapshot_every: 5_000,
+            heartbeat: crate::limits::HEARTBEAT_INTERVAL,
+            snapshot_interval: 5_000,
             passphrase: None,
         }
     }
@@ -84,9 +85,9 @@ impl StartOptions {
 /// An application's error from a [`PeerService`]. Its message is sent to the calling node.
 pub type PeerServiceError = Box<dyn std::error::Error + Send + Sync>;
 
-/// Answers what other nodes ask of this one, outside the log (sessions, enforced revisions).
+/// Handles application RPCs from other nodes that bypass the log, such as queries for sessions and enforced revisions.
 pub trait PeerService: Send + Sync + 'static {
-    /// Answers `request` on `route` from member `from`; an error text is shown to the asker.
+    /// Handles `request` on `route` from member `from`. An error message is returned to the caller.
     fn call<'a>(
         &'a self,
         from: NodeId,
@@ -94,113 +95,118 @@ pub trait PeerService: Send + Sync + 'static {
         request: Bytes,
     ) -> Pin<Box<dyn Future<Output = Result<Bytes, PeerServiceError>> + Send + 'a>>;
 
-    /// Whether the answer to a question on `route` may wait for something to happen: no other question waits for it.
+    /// Returns `true` if requests on `route` may block waiting for an event. Such requests have a separate concurrency
+    /// limit, so they never delay others.
     fn may_wait(&self, _route: &str) -> bool {
         false
     }
 
-    /// A machine that asked this node to let it into the cluster is refused; called before it is told.
-    fn join_refused(&self, _refused: RefusedJoin) {}
+    /// Called when this node rejects a join request, before the response is sent.
+    fn on_join_rejected(&self, _rejected: RejectedJoin) {}
 }
 
-/// Who was not let into the cluster.
+/// A rejected join request.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct RefusedJoin {
-    /// From where it asked.
+pub struct RejectedJoin {
+    /// Source address of the request.
     pub from: SocketAddr,
-    /// What it called itself; empty where its question could not be read.
+    /// Requested node name. Empty if the request could not be decoded.
     pub name: String,
-    /// Why it was refused.
+    /// Reason for the rejection.
     pub reason: String,
 }
 
-/// Why a question to another node was not answered.
+/// A failed call to another node.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum PeerError {
-    /// No connection, or none in time.
+    /// The connection failed or timed out.
     #[error("unreachable: {0}")]
     Unreachable(String),
-    /// It answered with an error.
+    /// The peer returned an error.
     #[error("rejected: {0}")]
-    Refused(String),
+    Rejected(String),
 }
 
-/// One of the machine's rows, as the machine wrote it.
+/// A row as written by the state machine.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Row {
-    /// Its key.
+    /// Row key.
     pub key: Vec<u8>,
-    /// Its value.
+    /// Row value.
     pub value: Vec<u8>,
 }
 
-/// Which rows to read.
+/// Selects the rows to read.
 #[derive(Debug, Clone, Default)]
-pub struct RowsAsk {
-    /// Only rows whose key begins so.
+pub struct RowQuery {
+    /// Key prefix that all returned rows must have.
     pub prefix: Vec<u8>,
-    /// Begin at this key, itself included; `None`: at the first, or at the last in reverse.
+    /// Key to start at, inclusive. `None` starts at the first row, or at the last row if `reverse` is set.
     pub from: Option<Vec<u8>>,
-    /// At most so many, and at most [`limits::ROWS_READ_MAX`](crate::limits::ROWS_READ_MAX).
+    /// Maximum number of rows, capped at [`limits::MAX_READ_ROWS`](crate::limits::MAX_READ_ROWS).
     pub limit: usize,
-    /// From the highest key down.
+    /// Returns rows in descending key order.
     pub reverse: bool,
 }
 
-/// What this node knows of the consensus at this moment.
+/// Current Raft status as seen by this node.
 #[derive(Debug, Clone, Serialize)]
 pub struct ClusterStatus {
-    /// The cluster's id, made at `init`, 128 bits as hexadecimal digits.
+    /// Cluster ID generated by `init`: 128 bits in hexadecimal.
     pub cluster: String,
-    /// This node.
+    /// ID of this node.
     pub node: NodeId,
     /// `leader`, `follower`, `candidate`, `learner` or `stopped`.
     pub role: &'static str,
-    /// The leader that this node knows, if any.
+    /// Current leader, if known.
     pub leader: Option<NodeId>,
-    /// The Raft term.
+    /// Current Raft term.
     pub term: u64,
-    /// The last log index that is known as committed.
+    /// Highest log index known to be committed.
     pub committed: u64,
-    /// The last log index that is applied here.
+    /// Highest log index applied on this node.
     pub applied: u64,
-    /// The last log index in this node's log.
+    /// Highest index in this node's log.
     pub last_log: u64,
-    /// Whether a quorum was heard within one election timeout, as the leader sees it or as its heartbeats say.
+    /// Set if the leader has heard from a quorum within one election timeout. Followers learn this from its heartbeats.
     pub quorum: bool,
-    /// On the leader: the log index that each member holds.
+    /// Highest log index replicated to each member. Available only on the leader.
     pub replicated: BTreeMap<NodeId, u64>,
     /// All members.
     pub members: BTreeMap<NodeId, Member>,
-    /// The agreed feature level.
+    /// Active feature level.
     pub feature_level: u32,
-    /// The state hash at `applied`, hexadecimal.
+    /// State hash at `applied`, in hexadecimal.
     pub state_hash: String,
-    /// Log fsyncs so far and the seconds that they took in all.
+    /// Total number of log fsyncs.
     pub log_fsyncs: u64,
-    /// See `log_fsyncs`.
+    /// Total time spent in log fsyncs, in seconds.
     pub log_fsync_seconds: f64,
-    /// How this node stands with the others and with its disk.
-    pub standing: NodeHealth,
+    /// Health of this node.
+    pub health: NodeHealth,
 }
 
-/// How a node stands with the others and with its disk: what a person must look at, or a balancer know.
+/// Conditions of a node that matter to an operator or a load balancer.
 #[derive(Debug, Clone, Default, Serialize)]
 pub struct NodeHealth {
-    /// Why this node must not be sent clients, if so: its state differs from the majority's and is being mended.
+    /// Reason why this node must not receive clients, if any: its state has diverged from the majority or is being
+    /// repaired.
     pub not_ready: Option<String>,
-    /// The nodes' states differ and no majority has the same: changes stop until a person has looked.
+    /// Set if the nodes' states have diverged and no majority agrees. Changes are rejected until an operator
+    /// intervenes.
     pub no_majority: bool,
-    /// The data folder of this node is nearly full.
+    /// Set if the data directory of this node is nearly full.
     pub low_space: bool,
-    /// How long ago a leader that a quorum had confirmed was heard, in seconds.
-    pub confirmed_age_seconds: f64,
+    /// Time since the last contact with a leader that had a quorum, in seconds.
+    pub leader_last_contact_seconds: f64,
 }
 
-/// A running node of a cluster that replicates `M`. Clones are handles to the same node, which ends abruptly with
-/// the last of them unless [`stop`](Self::stop) was called before.
+/// Handle to a running node of a cluster that replicates `M`.
+///
+/// Clones refer to the same node. Dropping the last one stops the node abruptly unless [`stop`](Self::stop) was called
+/// first.
 pub struct Cluster<M: StateMachine> {
-    running: Arc<lifecycle::Running<M>>,
+    running: Arc<lifecycle::RunningNode<M>>,
 }
 
 impl<M: StateMachine> Clone for Cluster<M> {
@@ -211,216 +217,229 @@ impl<M: StateMachine> Clone for Cluster<M> {
     }
 }
 
-/// What `init` needs.
+/// Options for [`Cluster::init`].
 #[derive(Debug, Clone)]
 pub struct InitOptions {
-    /// The cluster's part of the data folder; must not exist or be empty.
-    pub folder: PathBuf,
-    /// This node's name.
+    /// Cluster subdirectory of the data directory. Must be missing or empty.
+    pub dir: PathBuf,
+    /// Name of this node.
     pub name: String,
-    /// Where other nodes will reach this one.
+    /// Address at which other nodes will reach this node.
     pub peer_address: SocketAddr,
-    /// What to seal the node's key file under; `None`: it is kept in the clear.
+    /// Passphrase to seal the key file with. If `None`, the file is stored unencrypted.
     pub passphrase: Option<Passphrase>,
 }
 
-/// What `join` needs.
+/// Options for [`Cluster::join`].
 #[derive(Debug, Clone)]
 pub struct JoinOptions {
-    /// The cluster's part of the data folder; must not exist or be empty.
-    pub folder: PathBuf,
-    /// This node's name.
+    /// Cluster subdirectory of the data directory. Must be missing or empty.
+    pub dir: PathBuf,
+    /// Name of this node.
     pub name: String,
-    /// Where other nodes will reach this one.
+    /// Address at which other nodes will reach this node.
     pub peer_address: SocketAddr,
-    /// The token as printed by `token create`: cluster id, CA fingerprint, addresses, one-time secret.
+    /// Token printed by `join-token create`. Contains the cluster ID, CA fingerprint, addresses and a single-use
+    /// secret.
     pub token: String,
-    /// What to seal the node's key file under; `None`: it is kept in the clear.
+    /// Passphrase to seal the key file with. If `None`, the file is stored unencrypted.
     pub passphrase: Option<Passphrase>,
 }
 
 impl<M: StateMachine> Cluster<M> {
-    /// Makes the folder of a new cluster's first node: authority, certificate, data key. The first start makes the
-    /// log with this node as its only voter. Does not leave anything running.
+    /// Initializes the data directory of a new cluster's first node with a CA, a certificate and a data key.
+    ///
+    /// Does not start the node. The first start creates the log with this node as the only voter.
     pub fn init(options: &InitOptions) -> Result<(), NodeError> {
         lifecycle::init(options)
     }
 
-    /// Makes the folder of a node that joins: makes the key here, asks a member named in the token (whose authority
-    /// is pinned by the token) for a certificate and a node id. The node is a learner from then on, and a voter once
-    /// it was started with [`start`](Self::start) and has caught up.
+    /// Joins an existing cluster and initializes the data directory.
+    ///
+    /// Generates the private key locally and requests a certificate and node ID from a member listed in the token,
+    /// which also pins the CA. The node joins as a learner and becomes a voter once it has been started with
+    /// [`start`](Self::start) and has caught up.
     pub async fn join(options: &JoinOptions) -> Result<NodeId, NodeError> {
         join::join(options).await
     }
 
-    /// Seals the key file of a stopped node under another passphrase, or keeps it in the clear from now on. Whatever
-    /// fails, the file is whole: as it was, or as it was to be.
-    pub fn reseal(folder: &Path, present: Option<&Passphrase>, next: Option<&Passphrase>) -> Result<(), NodeError> {
-        crate::identity::reseal(folder, present, next)
+    /// Reseals the key file of a stopped node with a new passphrase, or stores it unencrypted if `new` is `None`. The
+    /// file is replaced atomically.
+    pub fn reseal(dir: &Path, current: Option<&Passphrase>, new: Option<&Passphrase>) -> Result<(), NodeError> {
+        crate::identity::reseal(dir, current, new)
     }
 
-    /// Starts the node: recovers its state, opens the peer listener, takes part. Must be called inside a tokio
-    /// runtime; consensus runs on a runtime of its own.
+    /// Starts the node: recovers its state, opens the peer listener and begins participating in Raft.
+    ///
+    /// Must be called within a tokio runtime. Raft runs on a dedicated runtime.
     pub async fn start(options: StartOptions, service: Arc<dyn PeerService>) -> Result<Self, NodeError> {
-        let running = Arc::new(lifecycle::Running::start(options, service).await?);
+        let running = Arc::new(lifecycle::RunningNode::start(options, service).await?);
         Ok(Self { running })
     }
 
-    /// Hands the leadership over if this node leads, and goes on taking part: for one that will [stop](Self::stop) soon.
+    /// Transfers leadership if this node is the leader, without leaving the cluster. Intended for a node that is about
+    /// to [stop](Self::stop).
     pub async fn step_down(&self) {
-        membership::hand_over_before_stop(self.node(), limits::HAND_OVER_MAX).await;
+        membership::step_down(self.node(), limits::LEADER_TRANSFER_TIMEOUT).await;
     }
 
-    /// Stops taking part: hands the leadership over if this node leads, flushes applied state and marks a clean stop.
+    /// Stops the node: transfers leadership if it is the leader, flushes the applied state and records a clean
+    /// shutdown.
     pub async fn stop(&self) {
         self.running.stop().await;
     }
 
-    /// Resolves when the node had to stop by itself (failed log fsync, unknown command), with the reason.
+    /// Waits until the node stops on a fatal error, such as a failed log fsync or an unknown command, and returns the
+    /// reason.
     pub async fn failed(&self) -> String {
         self.node().core.fatal().raised().await
     }
 
-    /// Whether it [had to stop](Self::failed) because it was removed from the cluster: nothing else is wrong with it.
+    /// Returns `true` if the node [stopped](Self::failed) only because it was removed from the cluster.
     pub fn was_removed(&self) -> bool {
         self.node().removed.load(Ordering::Relaxed)
     }
 
-    /// Proposes a command from any node; forwards to the leader. Answers once this node has applied it too.
+    /// Proposes a command, forwarding it to the leader if necessary. Returns once this node has also applied it.
     pub async fn propose(
         &self,
         request: RequestId,
         command: M::Command,
-        deadline: Duration,
+        timeout: Duration,
     ) -> Result<Committed<M::Outcome>, ProposeError> {
-        self.node().propose(request, None, &command, deadline).await
+        self.node().propose(request, None, &command, timeout).await
     }
 
-    /// [`propose`](Self::propose) for a request that may be repeated from outside: `body_hash` is SHA-256 of what was
-    /// asked, so that a repetition is recognised though its command was built anew, with another time and other salts.
+    /// Like [`propose`](Self::propose), for a request that an external client may repeat.
+    ///
+    /// `body_hash` is the SHA-256 of the client's request. It identifies a retry even though the command was rebuilt
+    /// with a different timestamp and different salts.
     pub async fn propose_request(
         &self,
         request: RequestId,
         body_hash: [u8; 32],
         command: M::Command,
-        deadline: Duration,
+        timeout: Duration,
     ) -> Result<Committed<M::Outcome>, ProposeError> {
-        self.node().propose(request, Some(body_hash), &command, deadline).await
+        self.node().propose(request, Some(body_hash), &command, timeout).await
     }
 
-    /// The state as this node has applied it. Never blocks, never fails.
+    /// Returns the state as applied on this node. Never blocks.
     pub fn view(&self) -> Arc<M::View> {
         self.node().core.view()
     }
 
-    /// The applied revision; changes each time a new view is published.
+    /// Subscribes to the applied revision, which changes whenever a new view is published.
     pub fn revisions(&self) -> tokio::sync::watch::Receiver<u64> {
         self.node().revisions.subscribe()
     }
 
     /// Waits until this node has applied everything that was committed when the call was made (ReadIndex).
-    pub async fn linearize(&self, deadline: Duration) -> Result<u64, ReadError> {
-        self.node().linearize(deadline).await
+    pub async fn linearize(&self, timeout: Duration) -> Result<u64, ReadError> {
+        self.node().linearize(timeout).await
     }
 
     /// Waits until this node has applied at least `revision`.
-    pub async fn applied(&self, revision: u64, deadline: Duration) -> Result<(), ReadError> {
+    pub async fn applied(&self, revision: u64, timeout: Duration) -> Result<(), ReadError> {
         self.node()
-            .wait_applied(revision, tokio::time::Instant::now() + deadline)
+            .wait_applied(revision, tokio::time::Instant::now() + timeout)
             .await
     }
 
-    /// Reads rows of the machine as this node has applied them, those that are [kept on
-    /// disk](StateMachine::kept_on_disk) included, all in one picture of the state. Runs off the async threads. What
-    /// is answered is bounded in rows and in bytes, so that fewer rows than the limit do not mean the end: go on after
-    /// the last one until nothing comes.
-    pub async fn rows(&self, ask: RowsAsk) -> Result<Vec<Row>, ReadError> {
-        self.node().rows(ask).await
+    /// Reads state machine rows, including [disk-only](StateMachine::is_disk_only) ones, from a consistent snapshot of
+    /// this node's applied state. Runs on a blocking thread.
+    ///
+    /// The result is limited in both rows and bytes, so fewer rows than requested do not indicate the end. Continue
+    /// after the last row until the result is empty.
+    pub async fn rows(&self, query: RowQuery) -> Result<Vec<Row>, ReadError> {
+        self.node().rows(query).await
     }
 
-    /// The consensus as this node sees it.
+    /// Returns the Raft status as seen by this node.
     pub fn status(&self) -> ClusterStatus {
         self.node().status()
     }
 
-    /// How long ago this node has last heard a leader that a quorum had confirmed, or was one. In boot time, which goes
-    /// on while the machine sleeps; kept on disk, so that neither a restart nor a reboot makes it shorter.
-    pub fn confirmed_age(&self) -> Duration {
-        self.node().confirmed_before.age()
+    /// Returns the time since this node last heard from, or was itself, a leader with a quorum.
+    ///
+    /// Measured in boot time, which advances during suspend. The value is persisted, so neither a restart nor a reboot
+    /// reduces it.
+    pub fn leader_contact_age(&self) -> Duration {
+        self.node().leader_contact.age()
     }
 
-    /// This node's id.
+    /// Returns the ID of this node.
     pub fn id(&self) -> NodeId {
         self.node().id
     }
 
-    /// Asks another member (or this node itself) outside the log.
-    pub async fn call(
-        &self,
-        node: NodeId,
-        route: &str,
-        request: Bytes,
-        deadline: Duration,
-    ) -> Result<Bytes, PeerError> {
-        self.node().call_product(node, route, request, deadline).await
+    /// Calls the [`PeerService`] of a member, which may be this node. Bypasses the log.
+    pub async fn call(&self, node: NodeId, route: &str, request: Bytes, timeout: Duration) -> Result<Bytes, PeerError> {
+        self.node().call_app(node, route, request, timeout).await
     }
 
-    /// Issues a one-time join token that ends after `valid`; committed before it is returned.
-    pub async fn create_join_token(&self, valid: Duration) -> Result<String, NodeError> {
-        self.node().create_join_token(valid).await
+    /// Issues a single-use join token that expires after `ttl`. The token is committed before it is returned.
+    pub async fn create_join_token(&self, ttl: Duration) -> Result<String, NodeError> {
+        self.node().create_join_token(ttl).await
     }
 
-    /// All nodes that hold a name, as this node has applied it: the members, and those whose removal or admission was
-    /// begun and not ended. [`remove_node`](Self::remove_node) takes any of them; the leader ends what was left
-    /// half-done by itself, some time later.
+    /// Returns all nodes that hold a name in this node's applied state: the members, and nodes whose admission or
+    /// removal is incomplete.
+    ///
+    /// [`remove_node`](Self::remove_node) accepts any of them. The leader eventually cleans up incomplete changes
+    /// automatically.
     pub fn known_nodes(&self) -> BTreeMap<NodeId, String> {
         self.node().core.cluster_rows().nodes()
     }
 
-    /// Removes a member for good: it is no longer heard, its id is never used again, and a new data key is made.
-    /// The caller must then reseal what it has sealed (see [`seal`](Self::seal)).
+    /// Permanently removes a member. Its connections are rejected, its ID is never reused, and a new data key is
+    /// generated.
+    ///
+    /// The caller must then reseal its secrets (see [`seal`](Self::seal)).
     pub async fn remove_node(&self, node: NodeId) -> Result<(), NodeError> {
         self.node()
-            .change_membership(messages::MembershipAskV1::Remove(node))
+            .change_membership(messages::MembershipRequestV1::Remove(node))
             .await
     }
 
-    /// Hands the leadership to `node`, or to any voter that is up to date.
+    /// Transfers leadership to `node`, or to any up-to-date voter if it is `None`.
     pub async fn transfer_leadership(&self, node: Option<NodeId>) -> Result<(), NodeError> {
         self.node()
-            .change_membership(messages::MembershipAskV1::Transfer(node))
+            .change_membership(messages::MembershipRequestV1::Transfer(node))
             .await
     }
 
-    /// Seals a secret with the newest data key, bound to `context` (the row it will stand in). The result names the
-    /// key's id in its first 4 bytes (big endian).
+    /// Seals a secret with the active data key, bound to `context` (the row that will store it). The first 4 bytes of
+    /// the result are the key ID, big endian.
     pub fn seal(&self, context: &[u8], secret: &[u8]) -> Result<Vec<u8>, NodeError> {
-        self.node().vault.ring().seal(self.data_key_id(), context, secret)
+        self.node().key_store.ring().seal(self.data_key_id(), context, secret)
     }
 
-    /// A secret that every member derives for `context` from the newest data key, and that changes with it; `None`:
-    /// this node does not hold that key yet.
+    /// Derives a secret from the active data key and `context`. All members derive the same secret, and it changes with
+    /// the key. Returns `None` if this node does not have the key yet.
     pub fn derive(&self, context: &[u8]) -> Option<zeroize::Zeroizing<[u8; 32]>> {
-        self.node().vault.ring().derive(self.data_key_id(), context)
+        self.node().key_store.ring().derive(self.data_key_id(), context)
     }
 
-    /// Opens what any member sealed; fetches a missing data key from other members.
+    /// Unseals a secret sealed by any member. Fetches the data key from other members if it is missing.
     pub async fn unseal(&self, context: &[u8], sealed: &[u8]) -> Result<zeroize::Zeroizing<Vec<u8>>, NodeError> {
         self.node().unseal(context, sealed).await
     }
 
-    /// TLS settings for a server of this node, with a fresh certificate of the cluster's authority for `names` (DNS
-    /// names and IP addresses). Without ALPN. Fails until this node holds the authority's key, as every voter does.
+    /// Returns a TLS server configuration, without ALPN, with a new certificate from the cluster CA for `names` (DNS
+    /// names and IP addresses).
+    ///
+    /// Fails until this node has the CA key, which every voter receives.
     pub fn server_tls(&self, names: Vec<String>) -> Result<Arc<rustls::ServerConfig>, NodeError> {
         self.node().server_tls(names)
     }
 
-    /// What all nodes understand, as far as this node has applied it: [`status`](Self::status) tells it too, at a cost.
+    /// Returns the active feature level in this node's applied state. Cheaper than [`status`](Self::status).
     pub fn feature_level(&self) -> u32 {
         self.node().core.cluster_rows().feature_level()
     }
 
-    /// The id of the newest data key.
+    /// Returns the ID of the active data key.
     pub fn data_key_id(&self) -> u32 {
         self.node().core.cluster_rows().data_key_id()
     }

@@ -1,5 +1,7 @@
-//! Nodes that have a name and are no members: what a leader that died half-way through a removal or an admission
-//! leaves behind. Here is how long this leader has seen each of them; what is done then is in `membership`.
+//! Tracks orphans: nodes that hold a name but are not members, because a leader failed during their removal or
+//! admission.
+//!
+//! This module records how long the current leader has observed each orphan. `membership` removes them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,20 +10,21 @@ use tokio::time::Instant;
 use super::limits;
 use crate::NodeId;
 
-/// The left-over nodes and since when this node, leading, has seen them so.
+/// Orphaned nodes and the time at which this leader first observed each of them.
 #[derive(Debug, Default)]
-pub(super) struct LeftOvers(BTreeMap<NodeId, Instant>);
+pub(super) struct OrphanTracker(BTreeMap<NodeId, Instant>);
 
-impl LeftOvers {
-    /// Looks again at `now`: `left` are all that are left over. Gives one that has been so for
-    /// [`LEFT_OVER_MAX`](limits::LEFT_OVER_MAX); it is given again after another such time, should it still be there.
-    pub(super) fn look(&mut self, now: Instant, left: &BTreeSet<NodeId>) -> Option<NodeId> {
-        self.0.retain(|node, _| left.contains(node));
-        for node in left {
+impl OrphanTracker {
+    /// Updates the tracker with the current `orphans` and returns one that has been orphaned for at least
+    /// [`ORPHAN_TIMEOUT`](limits::ORPHAN_TIMEOUT). If it remains orphaned, it is returned again after the same period.
+    pub(super) fn next_expired(&mut self, now: Instant, orphans: &BTreeSet<NodeId>) -> Option<NodeId> {
+        self.0.retain(|node, _| orphans.contains(node));
+        for node in orphans {
             self.0.entry(*node).or_insert(now);
         }
-        let mut seen = self.0.iter_mut();
-        let (node, since) = seen.find(|(_, since)| now.saturating_duration_since(**since) >= limits::LEFT_OVER_MAX)?;
+        let mut entries = self.0.iter_mut();
+        let (node, since) =
+            entries.find(|(_, since)| now.saturating_duration_since(**since) >= limits::ORPHAN_TIMEOUT)?;
         *since = now;
         Some(*node)
     }
@@ -33,12 +36,12 @@ mod tests {
     use std::time::Duration;
 
     #[test]
-    fn a_node_is_left_over_once_it_has_been_so_for_long_without_a_break() {
-        let mut left_overs = LeftOvers::default();
+    fn orphan_expires_after_uninterrupted_timeout() {
+        let mut tracker = OrphanTracker::default();
         let start = Instant::now();
-        let mut check = |seconds: u64, left: &[u64], expected: Option<u64>| {
-            let left = left.iter().copied().map(NodeId).collect();
-            let found = left_overs.look(start + Duration::from_secs(seconds), &left);
+        let mut check = |seconds: u64, orphans: &[u64], expected: Option<u64>| {
+            let orphans = orphans.iter().copied().map(NodeId).collect();
+            let found = tracker.next_expired(start + Duration::from_secs(seconds), &orphans);
             assert_eq!(found, expected.map(NodeId), "after {seconds} s");
         };
         check(0, &[2], None);

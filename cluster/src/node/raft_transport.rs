@@ -1,6 +1,6 @@
-//! Carries the messages of consensus over the transport: which lane, which path, how long to wait.
+//! Sends Raft messages over the transport, choosing the lane, path and timeout for each.
 //!
-//! What the bytes say is left to `raft`, connections to `transport`.
+//! `raft` encodes the messages, and `transport` manages the connections.
 
 use std::io;
 use std::sync::Arc;
@@ -11,33 +11,36 @@ use bytes::Bytes;
 use futures_util::Stream;
 
 use super::{limits, replication};
-use crate::raft::{self, Appends, PeerTransport, Replies, Rpc, SnapshotData};
+use crate::raft::{self, AppendStream, PeerTransport, ReplyStream, Rpc, SnapshotData};
 use crate::transport::{CallError, Client, Lane, NOT_A_MEMBER};
 
-/// Where a leader's messages go that has heard a quorum within one election timeout.
+/// Path prefix for messages from a leader that has heard from a quorum within one election timeout.
 pub(super) const RAFT_CONFIRMED: &str = "/raft-confirmed/";
-/// Where all other messages of consensus go.
+/// Path prefix for all other Raft messages.
 pub(super) const RAFT: &str = "/raft/";
-/// Where a leader's entries go, one after the other.
+/// Path of the AppendEntries stream.
 pub(super) const APPENDS: &str = "/converse/appends";
-/// Where snapshots go.
+/// Path for snapshot uploads.
 pub(super) const SNAPSHOT: &str = "/stream/snapshot";
 
-/// The way of consensus to the other nodes.
+/// Production implementation of [`PeerTransport`].
 #[derive(Clone)]
-pub(super) struct Link {
+pub(super) struct RaftTransport {
     client: Arc<Client>,
-    /// Whether this node leads and has heard a quorum lately; its followers are told with each message.
-    confirmed: Arc<AtomicBool>,
+    /// Set while this node is the leader and has recently heard from a quorum. Sent to followers with every append.
+    leads_with_quorum: Arc<AtomicBool>,
 }
 
-impl Link {
-    pub(super) fn new(client: Arc<Client>, confirmed: Arc<AtomicBool>) -> Self {
-        Self { client, confirmed }
+impl RaftTransport {
+    pub(super) fn new(client: Arc<Client>, leads_with_quorum: Arc<AtomicBool>) -> Self {
+        Self {
+            client,
+            leads_with_quorum,
+        }
     }
 }
 
-impl PeerTransport for Link {
+impl PeerTransport for RaftTransport {
     async fn call(
         &self,
         peer: &raft::Peer,
@@ -45,54 +48,58 @@ impl PeerTransport for Link {
         body: Bytes,
         timeout: Duration,
     ) -> Result<Bytes, raft::CallError> {
-        let confirmed = rpc == Rpc::Append && self.confirmed.load(Ordering::Relaxed);
-        let path = format!("{}{}", if confirmed { RAFT_CONFIRMED } else { RAFT }, rpc.name());
+        let leads_with_quorum = rpc == Rpc::Append && self.leads_with_quorum.load(Ordering::Relaxed);
+        let path = format!(
+            "{}{}",
+            if leads_with_quorum { RAFT_CONFIRMED } else { RAFT },
+            rpc.name()
+        );
         self.client
             .call(peer.id, Lane::Consensus, &path, body, timeout)
             .await
             .map_err(raft_error)
     }
 
-    fn appends(&self, peer: &raft::Peer, appends: Appends, timeout: Duration) -> Replies {
-        let (client, confirmed, node) = (self.client.clone(), self.confirmed.clone(), peer.id);
-        let confirmed = move || confirmed.load(Ordering::Relaxed);
-        replication::ask(client, node, (appends, confirmed), timeout)
+    fn stream_appends(&self, peer: &raft::Peer, appends: AppendStream, timeout: Duration) -> ReplyStream {
+        let (client, leads_with_quorum, node) = (self.client.clone(), self.leads_with_quorum.clone(), peer.id);
+        let leads_with_quorum = move || leads_with_quorum.load(Ordering::Relaxed);
+        replication::send_appends(client, node, (appends, leads_with_quorum), timeout)
     }
 
     async fn send_snapshot(
         &self,
         peer: &raft::Peer,
-        head: Bytes,
+        header: Bytes,
         data: SnapshotData,
         timeout: Duration,
     ) -> Result<Bytes, raft::CallError> {
         self.client
-            .upload(peer.id, Lane::Snapshot, SNAPSHOT, &head, pieces(data), timeout)
+            .upload(peer.id, Lane::Snapshot, SNAPSHOT, &header, chunks(data), timeout)
             .await
             .map_err(raft_error)
     }
 }
 
-/// The snapshot in pieces, read off the async threads as the peer takes them.
-fn pieces(data: SnapshotData) -> impl Stream<Item = io::Result<Bytes>> + Send + 'static {
+/// Streams the snapshot in chunks, which are read on a blocking thread as the peer consumes them.
+fn chunks(data: SnapshotData) -> impl Stream<Item = io::Result<Bytes>> + Send + 'static {
     futures_util::stream::try_unfold(0_u64, move |offset| {
         let data = data.clone();
         async move {
-            let read = move || data.chunk(offset, limits::SNAPSHOT_CHUNK_BYTES);
-            let piece = tokio::task::spawn_blocking(read).await.map_err(io::Error::other)??;
-            let next = offset + piece.len() as u64;
-            Ok((!piece.is_empty()).then_some((piece, next)))
+            let read = move || data.read_chunk(offset, limits::SNAPSHOT_CHUNK_BYTES);
+            let chunk = tokio::task::spawn_blocking(read).await.map_err(io::Error::other)??;
+            let next = offset + chunk.len() as u64;
+            Ok((!chunk.is_empty()).then_some((chunk, next)))
         }
     })
 }
 
 pub(super) fn raft_error(error: CallError) -> raft::CallError {
     match error {
-        CallError::NotSent(why) => raft::CallError::Unreachable(why),
-        CallError::Refused {
+        CallError::NotSent(reason) => raft::CallError::Unreachable(reason),
+        CallError::Rejected {
             status: NOT_A_MEMBER,
-            text,
+            message: text,
         } => raft::CallError::Unreachable(text),
-        CallError::Broken(_) | CallError::Refused { .. } => raft::CallError::Broken(error.to_string()),
+        CallError::Broken(_) | CallError::Rejected { .. } => raft::CallError::Broken(error.to_string()),
     }
 }

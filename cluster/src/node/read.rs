@@ -1,6 +1,6 @@
-//! Reads: what is committed now, waiting until it is applied here, and the node's own status.
+//! Linearizable reads, waiting for a revision to be applied, and node status.
 //!
-//! The view itself is read straight from `raft`.
+//! Views are read directly from `raft`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -8,12 +8,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::time::{Instant, timeout_at};
 
-use super::find_leader::Search;
+use super::find_leader::LeaderSearch;
 use super::lifecycle::Node;
 use super::messages::ReadReplyV1;
 use super::{ClusterStatus, Member, NodeHealth, limits, serve};
 use crate::envelope::wire::Framed;
-use crate::raft::{CoreError, Metrics, Role, Verdict};
+use crate::raft::{CoreError, Metrics, Role, StateVerdict};
 use crate::transport::Lane;
 use crate::{NodeId, ReadError, StateMachine};
 
@@ -32,9 +32,9 @@ enum ReadIndexError {
 
 impl<M: StateMachine> Node<M> {
     /// See [`Cluster::linearize`](crate::Cluster::linearize).
-    pub(super) async fn linearize(&self, deadline: Duration) -> Result<u64, ReadError> {
-        let deadline = Instant::now() + deadline;
-        let mut search = Search::default();
+    pub(super) async fn linearize(&self, timeout: Duration) -> Result<u64, ReadError> {
+        let deadline = Instant::now() + timeout;
+        let mut search = LeaderSearch::default();
         loop {
             let leader = self
                 .find_leader(&mut search, deadline)
@@ -50,7 +50,7 @@ impl<M: StateMachine> Node<M> {
                 }
                 Ok(ReadReplyV1::NotLeader(hint)) => {
                     search.hint = hint;
-                    "the leader is changing".to_owned()
+                    "a leader change is in progress".to_owned()
                 }
                 Ok(ReadReplyV1::Unavailable(reason)) => return Err(ReadError { reason }),
                 Err(reason) => reason.to_string(),
@@ -58,29 +58,29 @@ impl<M: StateMachine> Node<M> {
             if Instant::now() >= deadline {
                 return Err(ReadError { reason });
             }
-            tokio::time::sleep(limits::LEADER_POLL).await;
+            tokio::time::sleep(limits::LEADER_POLL_INTERVAL).await;
         }
     }
 
     async fn read_index(&self, leader: NodeId, deadline: Instant) -> Result<ReadReplyV1, ReadIndexError> {
         if leader == self.id {
-            let late = || ReadReplyV1::Unavailable("no quorum confirmed the leader in time".into());
-            return Ok(timeout_at(deadline, self.read_index_here())
+            let timed_out = || ReadReplyV1::Unavailable("timed out waiting for a quorum to confirm the leader".into());
+            return Ok(timeout_at(deadline, self.read_index_as_leader())
                 .await
-                .unwrap_or_else(|_| late()));
+                .unwrap_or_else(|_| timed_out()));
         }
-        let within = deadline.saturating_duration_since(Instant::now());
-        let answer = self
+        let remaining = deadline.saturating_duration_since(Instant::now());
+        let response = self
             .client
-            .call(leader, Lane::Peer, serve::READ, Bytes::new(), within)
+            .call(leader, Lane::Peer, serve::READ, Bytes::new(), remaining)
             .await;
-        let answer = answer.map_err(|error| ReadIndexError::Call { leader, error })?;
-        Ok(ReadReplyV1::decode(&answer)?)
+        let response = response.map_err(|error| ReadIndexError::Call { leader, error })?;
+        Ok(ReadReplyV1::decode(&response)?)
     }
 
-    /// What is committed now, confirmed by a quorum, if this node leads.
-    pub(super) async fn read_index_here(&self) -> ReadReplyV1 {
-        if let Err(reason) = self.check_quorum_here() {
+    /// Returns the commit index, confirmed by a quorum, if this node is the leader.
+    pub(super) async fn read_index_as_leader(&self) -> ReadReplyV1 {
+        if let Err(reason) = self.check_leader_quorum() {
             return ReadReplyV1::Unavailable(reason.to_string());
         }
         match self.core.read_index().await {
@@ -101,21 +101,21 @@ impl<M: StateMachine> Node<M> {
         }
         let applied = self.core.applied();
         Err(ReadError {
-            reason: format!("this node has applied revision {applied} and not yet {revision}"),
+            reason: format!("this node has applied revision {applied} but not yet {revision}"),
         })
     }
 
-    fn standing(&self, metrics: &Metrics) -> NodeHealth {
+    fn health(&self, metrics: &Metrics) -> NodeHealth {
         let not_ready = match &metrics.verdict {
-            _ if metrics.aside => Some("the state of this node differs from the majority's and is being mended"),
-            Verdict::Minority(_) => Some("the state of this node differs from the majority's"),
-            Verdict::Agreed | Verdict::NoMajority { .. } => None,
+            _ if metrics.repairing => Some("this node's state differs from the majority's and is being repaired"),
+            StateVerdict::Minority(_) => Some("this node's state differs from the majority's"),
+            StateVerdict::Agreed | StateVerdict::NoMajority { .. } => None,
         };
         NodeHealth {
             not_ready: not_ready.map(str::to_owned),
-            no_majority: matches!(metrics.verdict, Verdict::NoMajority { .. }),
+            no_majority: matches!(metrics.verdict, StateVerdict::NoMajority { .. }),
             low_space: metrics.low_space,
-            confirmed_age_seconds: self.confirmed_before.age().as_secs_f64(),
+            leader_last_contact_seconds: self.leader_contact.age().as_secs_f64(),
         }
     }
 
@@ -126,7 +126,7 @@ impl<M: StateMachine> Node<M> {
         let quorum = match metrics.role {
             Role::Leader => metrics.quorum,
             Role::Stopped => false,
-            _ => metrics.quorum && self.heard_confirmed_lately(),
+            _ => metrics.quorum && self.has_recent_leader_contact(),
         };
         let members = metrics.members.iter().map(|(id, record)| {
             let member = Member {
@@ -153,7 +153,7 @@ impl<M: StateMachine> Node<M> {
             state_hash: hex::encode(metrics.state_hash),
             log_fsyncs,
             log_fsync_seconds,
-            standing: self.standing(&metrics),
+            health: self.health(&metrics),
         }
     }
 }

@@ -1,8 +1,7 @@
-//! Replication over the transport: one long conversation with each member, in which appends go out and answers come
-//! back.
+//! Log replication over one long-lived bidirectional stream per member, carrying appends and their replies.
 //!
-//! What an append says is left to `raft`, connections to `transport`. Each message begins with a byte that says
-//! whether its leader has heard a quorum within one election timeout.
+//! `raft` encodes the appends, and `transport` manages the connections. Each request starts with a byte that indicates
+//! whether the leader has heard from a quorum within one election timeout.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -17,120 +16,125 @@ use tokio::time::{Instant, timeout};
 use super::lifecycle::Node;
 use super::limits;
 use super::raft_transport::{APPENDS, raft_error};
-use crate::limits::APPEND_MAX;
-use crate::raft::{Appends, CallError, CoreError, Replies, Rpc};
-use crate::transport::{Client, Lane, Messages, Outgoings};
+use crate::limits::APPEND_TIMEOUT;
+use crate::raft::{AppendStream, CallError, CoreError, ReplyStream, Rpc};
+use crate::transport::{Client, IncomingMessages, Lane, OutgoingMessages};
 use crate::{NodeId, StateMachine};
 
-/// Since when each append is under way.
+/// Send times of the appends that are awaiting a reply.
 #[derive(Clone, Default)]
-struct UnderWay(Arc<Mutex<VecDeque<Instant>>>);
+struct InFlight(Arc<Mutex<VecDeque<Instant>>>);
 
-impl UnderWay {
+impl InFlight {
     fn lock(&self) -> MutexGuard<'_, VecDeque<Instant>> {
         self.0.lock()
     }
 }
 
-/// Carries `appends` to `node` and gives the answers; see [`PeerTransport::appends`](crate::raft::PeerTransport).
-pub(super) fn ask(
+/// Streams `appends` to `node` and returns the replies. See
+/// [`PeerTransport::stream_appends`](crate::raft::PeerTransport).
+pub(super) fn send_appends(
     client: Arc<Client>,
     node: NodeId,
-    (appends, confirmed): (Appends, impl Fn() -> bool + Send + 'static),
-    connect_max: Duration,
-) -> Replies {
-    let under_way = UnderWay::default();
-    let sent = under_way.clone();
+    (appends, leads_with_quorum): (AppendStream, impl Fn() -> bool + Send + 'static),
+    connect_timeout: Duration,
+) -> ReplyStream {
+    let in_flight = InFlight::default();
+    let sent = in_flight.clone();
     let messages = appends.map(move |append| {
         sent.lock().push_back(Instant::now());
         let mut message = BytesMut::with_capacity(1 + append.len());
-        message.put_u8(u8::from(confirmed()));
+        message.put_u8(u8::from(leads_with_quorum()));
         message.put_slice(&append);
         message.freeze()
     });
-    // What is to be sent waits where a member could not be reached lately, so it must be asked for first.
-    let begin = async move {
+    // The append stream applies the backoff for a recently unreachable member, so wait for its first item before
+    // connecting.
+    let connect = async move {
         let mut messages = messages.boxed();
         let first = messages.next().await?;
         let messages = futures_util::stream::iter([first]).chain(messages);
         let lane = (node, Lane::Consensus);
-        let begun = client.converse(lane, APPENDS, messages, connect_max, APPEND_MAX).await;
-        Some(begun.map_err(raft_error))
+        let connected = client
+            .open_duplex(lane, APPENDS, messages, connect_timeout, APPEND_TIMEOUT)
+            .await;
+        Some(connected.map_err(raft_error))
     };
-    let replies = futures_util::stream::once(begin).flat_map(move |begun| match begun {
+    let replies = futures_util::stream::once(connect).flat_map(move |connected| match connected {
         None => futures_util::stream::empty().boxed(),
         Some(Err(error)) => futures_util::stream::iter([Err(error)]).boxed(),
-        Some(Ok(messages)) => read(messages, under_way.clone()),
+        Some(Ok(messages)) => read_replies(messages, in_flight.clone()),
     });
     replies.boxed()
 }
 
-/// The answers as they come; an append that waits too long for its own breaks the conversation.
-fn read(messages: Messages, under_way: UnderWay) -> Replies {
-    let next = |state: Option<(Messages, UnderWay)>| async move {
-        let (mut messages, under_way) = state?;
+/// Yields the replies as they arrive. Fails the stream if an append times out.
+fn read_replies(messages: IncomingMessages, in_flight: InFlight) -> ReplyStream {
+    let next = |state: Option<(IncomingMessages, InFlight)>| async move {
+        let (mut messages, in_flight) = state?;
         loop {
-            let why = match timeout(limits::APPEND_LOOK_EVERY, messages.next()).await {
+            let reason = match timeout(limits::APPEND_CHECK_INTERVAL, messages.next()).await {
                 Ok(Ok(Some(reply))) => {
-                    under_way.lock().pop_front();
-                    return Some((Ok(reply), Some((messages, under_way))));
+                    in_flight.lock().pop_front();
+                    return Some((Ok(reply), Some((messages, in_flight))));
                 }
-                Ok(Ok(None)) if under_way.lock().is_empty() => return None,
-                Ok(Ok(None)) => "the conversation was ended".to_owned(),
-                Ok(Err(why)) => why.to_string(),
+                Ok(Ok(None)) if in_flight.lock().is_empty() => return None,
+                Ok(Ok(None)) => "the replication stream was closed".to_owned(),
+                Ok(Err(reason)) => reason.to_string(),
                 Err(_) => {
-                    let oldest = under_way.lock().front().copied();
-                    if oldest.is_none_or(|since| since.elapsed() < APPEND_MAX) {
+                    let oldest = in_flight.lock().front().copied();
+                    if oldest.is_none_or(|since| since.elapsed() < APPEND_TIMEOUT) {
                         continue;
                     }
-                    "no answer in time".to_owned()
+                    "timed out waiting for a reply".to_owned()
                 }
             };
-            return Some((Err(CallError::Broken(why)), None));
+            return Some((Err(CallError::Broken(reason)), None));
         }
     };
-    unfold(Some((messages, under_way)), next).boxed()
+    unfold(Some((messages, in_flight)), next).boxed()
 }
 
-/// Answers the appends of a leader, in order. Several are taken in at once: they share what they wait for.
-pub(super) fn answer<M: StateMachine>(node: Arc<Node<M>>, messages: Messages) -> Outgoings {
-    let listener = Listener {
+/// Handles a leader's appends and replies in order. Several appends are processed concurrently so that they can share
+/// waits such as an fsync.
+pub(super) fn serve_appends<M: StateMachine>(node: Arc<Node<M>>, messages: IncomingMessages) -> OutgoingMessages {
+    let receiver = AppendReceiver {
         node,
         messages,
-        handled: FuturesOrdered::new(),
-        ended: false,
+        pending: FuturesOrdered::new(),
+        closed: false,
     };
-    unfold(Some(listener), |listener| async move {
-        let mut listener = listener?;
-        let reply = listener.next().await?;
-        Some((reply, Some(listener)))
+    unfold(Some(receiver), |receiver| async move {
+        let mut receiver = receiver?;
+        let reply = receiver.next().await?;
+        Some((reply, Some(receiver)))
     })
     .boxed()
 }
 
-struct Listener<M: StateMachine> {
+struct AppendReceiver<M: StateMachine> {
     node: Arc<Node<M>>,
-    messages: Messages,
-    handled: FuturesOrdered<futures_util::future::BoxFuture<'static, Result<Bytes, CoreError>>>,
-    ended: bool,
+    messages: IncomingMessages,
+    pending: FuturesOrdered<futures_util::future::BoxFuture<'static, Result<Bytes, CoreError>>>,
+    closed: bool,
 }
 
-impl<M: StateMachine> Listener<M> {
-    /// The next answer; `None` ends the conversation.
+impl<M: StateMachine> AppendReceiver<M> {
+    /// Returns the next reply, or `None` to close the stream.
     async fn next(&mut self) -> Option<Bytes> {
         loop {
-            let room = !self.ended && self.handled.len() < limits::APPENDS_HANDLED_MAX;
+            let has_capacity = !self.closed && self.pending.len() < limits::MAX_CONCURRENT_APPENDS;
             tokio::select! {
-                Some(reply) = self.handled.next() => {
+                Some(reply) = self.pending.next() => {
                     return reply
-                        .inspect_err(|error| tracing::debug!(%error, "an append is not answered"))
+                        .inspect_err(|error| tracing::debug!(%error, "failed to handle an append"))
                         .ok();
                 }
-                message = self.messages.next(), if room => match message {
-                    Ok(Some(message)) => self.take(message),
-                    Ok(None) => self.ended = true,
+                message = self.messages.next(), if has_capacity => match message {
+                    Ok(Some(message)) => self.accept(message),
+                    Ok(None) => self.closed = true,
                     Err(error) => {
-                        tracing::debug!(%error, "a leader's conversation ended");
+                        tracing::debug!(%error, "replication stream from the leader failed");
                         return None;
                     }
                 },
@@ -139,14 +143,14 @@ impl<M: StateMachine> Listener<M> {
         }
     }
 
-    fn take(&mut self, mut message: Bytes) {
-        let confirmed = message.first() == Some(&1);
+    fn accept(&mut self, mut message: Bytes) {
+        let leads_with_quorum = message.first() == Some(&1);
         message.advance(message.len().min(1));
-        if confirmed {
-            self.node.confirmed_leader_was_heard();
+        if leads_with_quorum {
+            self.node.record_leader_contact();
         }
         let node = self.node.clone();
-        self.handled
+        self.pending
             .push_back(Box::pin(async move { node.core.handle(Rpc::Append, message).await }));
     }
 }
@@ -157,29 +161,31 @@ mod tests {
     use tokio::sync::{mpsc, watch};
 
     use super::*;
-    use crate::identity::{Authority, ClusterId, NodeKey, sign_request};
-    use crate::transport::{Credentials, PeerTable};
+    use crate::identity::{CertificateAuthority, ClusterId, NodeKey, sign_csr};
+    use crate::transport::{PeerTable, TlsCredentials};
 
-    /// Were it not so, an unreachable member would be tried again and again without the pause that stands before what
-    /// is to be sent.
+    /// Otherwise an unreachable member would be retried in a tight loop, bypassing the backoff in the append stream.
     #[tokio::test]
-    async fn a_member_is_not_tried_before_there_is_something_to_send() {
+    async fn does_not_connect_before_first_append() {
         let cluster = ClusterId([4; 16]);
-        let authority = Authority::generate(cluster).unwrap();
+        let ca = CertificateAuthority::generate(cluster).unwrap();
         let key = NodeKey::generate().unwrap();
-        let credentials = Credentials {
+        let credentials = TlsCredentials {
             cluster,
-            certificate: sign_request(&authority, cluster, NodeId(1), &key.request().unwrap()).unwrap(),
-            authority: authority.certificate().clone(),
+            certificate: sign_csr(&ca, cluster, NodeId(1), &key.create_csr().unwrap()).unwrap(),
+            authority: ca.certificate().clone(),
             key: key.to_pkcs8().to_vec().into(),
         };
         let (_peers, table) = watch::channel(Arc::new(PeerTable::new()));
         let client = Arc::new(Client::new(&credentials, table).unwrap());
-        let (say, said) = mpsc::channel::<Bytes>(1);
-        let appends = unfold(said, |mut said| async move { Some((said.recv().await?, said)) }).boxed();
-        let mut replies = ask(client, NodeId(2), (appends, || false), Duration::from_secs(60));
+        let (sender, receiver) = mpsc::channel::<Bytes>(1);
+        let appends = unfold(receiver, |mut receiver| async move {
+            Some((receiver.recv().await?, receiver))
+        })
+        .boxed();
+        let mut replies = send_appends(client, NodeId(2), (appends, || false), Duration::from_secs(60));
         assert!(replies.next().now_or_never().is_none());
-        say.send(Bytes::from_static(b"entries")).await.unwrap();
+        sender.send(Bytes::from_static(b"entries")).await.unwrap();
         assert!(matches!(replies.next().await, Some(Err(CallError::Unreachable(_)))));
         assert!(replies.next().await.is_none());
     }

@@ -1,96 +1,95 @@
-//! Reading the machine's stored rows by key: bounded, and off the async threads.
-//!
-//! What the rows mean is left to the machine.
+//! Reads ranges of state machine rows by key. Reads are size-limited and run on a blocking thread.
 
 use std::io;
 use std::ops::{Bound, Range};
 use std::sync::Arc;
 
 use super::lifecycle::Node;
-use super::{Row, RowsAsk};
-use crate::limits::{ROWS_READ_BYTES_MAX, ROWS_READ_MAX};
-use crate::raft::{AppliedStore, MACHINE_ROWS, OnDisk, Rows, on_disk, stub};
+use super::{Row, RowQuery};
+use crate::limits::{MAX_READ_BYTES, MAX_READ_ROWS};
+use crate::raft::{AppliedStore, MACHINE_ROWS, OnDiskPredicate, Rows, on_disk, stub};
 use crate::{ReadError, StateMachine};
 
 impl<M: StateMachine> Node<M> {
     /// See [`Cluster::rows`](crate::Cluster::rows).
-    pub(super) async fn rows(&self, ask: RowsAsk) -> Result<Vec<Row>, ReadError> {
+    pub(super) async fn rows(&self, query: RowQuery) -> Result<Vec<Row>, ReadError> {
         let (rows, store) = (self.core.rows(), self.core.applied_store());
-        let reading = tokio::task::spawn_blocking(move || read(&rows, &ask, on_disk::<M>, &*store));
-        let failed = |error: &dyn std::fmt::Display| ReadError {
-            reason: format!("rows cannot be read from the disk of this node: {error}"),
+        let task = tokio::task::spawn_blocking(move || read(&rows, &query, on_disk::<M>, &*store));
+        let to_error = |error: &dyn std::fmt::Display| ReadError {
+            reason: format!("failed to read rows from this node's disk: {error}"),
         };
-        let read = reading.await.map_err(|error| failed(&error))?;
-        read.map_err(|error| failed(&error))
+        let result = task.await.map_err(|error| to_error(&error))?;
+        result.map_err(|error| to_error(&error))
     }
 }
 
-fn read(rows: &Rows, ask: &RowsAsk, on_disk: OnDisk, store: &dyn AppliedStore) -> io::Result<Vec<Row>> {
-    let Range { start, end } = range(ask);
+fn read(rows: &Rows, query: &RowQuery, on_disk: OnDiskPredicate, store: &dyn AppliedStore) -> io::Result<Vec<Row>> {
+    let Range { start, end } = range(query);
     if start >= end {
         return Ok(Vec::new());
     }
     let bounds: (Bound<&[u8]>, Bound<&[u8]>) = (Bound::Included(&start), Bound::Excluded(&end));
-    let found = rows.range::<_, [u8]>(bounds);
-    let value = |key: &[u8], stands: &Arc<[u8]>| {
+    let entries = rows.range::<_, [u8]>(bounds);
+    let value = |key: &[u8], in_memory: &Arc<[u8]>| {
         if !on_disk(key) {
-            return Ok(Some(stands.clone()));
+            return Ok(Some(in_memory.clone()));
         }
-        // A row that was removed since this picture of the state was made is left out.
+        // Skip a row that was removed after this snapshot of the state was taken.
         let value = store.value(key)?;
-        Ok(value.filter(|value| **stands == stub(key, value)))
+        Ok(value.filter(|value| **in_memory == stub(key, value)))
     };
-    if ask.reverse {
-        take(found.rev(), ask.limit, value)
+    if query.reverse {
+        collect_rows(entries.rev(), query.limit, value)
     } else {
-        take(found, ask.limit, value)
+        collect_rows(entries, query.limit, value)
     }
 }
 
-fn take<'a>(
-    found: impl Iterator<Item = (&'a Arc<[u8]>, &'a Arc<[u8]>)>,
+fn collect_rows<'a>(
+    entries: impl Iterator<Item = (&'a Arc<[u8]>, &'a Arc<[u8]>)>,
     limit: usize,
     value: impl Fn(&[u8], &Arc<[u8]>) -> io::Result<Option<Arc<[u8]>>>,
 ) -> io::Result<Vec<Row>> {
-    let mut taken = Vec::new();
+    let mut rows = Vec::new();
     let mut bytes = 0;
-    for (key, stands) in found {
-        if taken.len() >= limit.min(ROWS_READ_MAX) {
+    for (key, in_memory) in entries {
+        if rows.len() >= limit.min(MAX_READ_ROWS) {
             break;
         }
-        let Some(value) = value(key, stands)? else { continue };
+        let Some(value) = value(key, in_memory)? else { continue };
         bytes += key.len() + value.len();
-        if bytes > ROWS_READ_BYTES_MAX && !taken.is_empty() {
+        if bytes > MAX_READ_BYTES && !rows.is_empty() {
             break;
         }
-        taken.push(Row {
+        rows.push(Row {
             key: key[1..].to_vec(),
             value: value.to_vec(),
         });
     }
-    Ok(taken)
+    Ok(rows)
 }
 
-/// The stored keys that are asked for.
-fn range(ask: &RowsAsk) -> Range<Vec<u8>> {
+/// Returns the range of stored keys that `query` selects.
+fn range(query: &RowQuery) -> Range<Vec<u8>> {
     let stored = |key: &[u8]| [&[MACHINE_ROWS], key].concat();
-    let mut start = stored(&ask.prefix);
-    let mut end = after_all(&start);
-    match &ask.from {
+    let mut start = stored(&query.prefix);
+    let mut end = prefix_end(&start);
+    match &query.from {
         None => {}
-        Some(from) if ask.reverse => {
-            // The smallest key after `from` itself.
-            let mut beyond = stored(from);
-            beyond.push(0);
-            end = end.min(beyond);
+        Some(from) if query.reverse => {
+            // The smallest key greater than `from`.
+            let mut successor = stored(from);
+            successor.push(0);
+            end = end.min(successor);
         }
         Some(from) => start = start.max(stored(from)),
     }
     start..end
 }
 
-/// The smallest key after all that begin with `prefix`. The machine's own first byte is not 255, so there is one.
-fn after_all(prefix: &[u8]) -> Vec<u8> {
+/// Returns the smallest key greater than all keys that start with `prefix`. Such a key exists because the first byte of
+/// state machine rows is not 255.
+fn prefix_end(prefix: &[u8]) -> Vec<u8> {
     let mut end = prefix.to_vec();
     while end.last() == Some(&u8::MAX) {
         end.pop();
@@ -124,22 +123,22 @@ mod tests {
     }
 
     fn check(prefix: &[u8], from: Option<&[u8]>, limit: usize, reverse: bool, expected: &[&[u8]]) {
-        let ask = RowsAsk {
+        let query = RowQuery {
             prefix: prefix.to_vec(),
             from: from.map(<[u8]>::to_vec),
             limit,
             reverse,
         };
-        let found: Vec<_> = read(&sample(), &ask, |_| false, &MemoryStore::new(|_| false))
+        let found: Vec<_> = read(&sample(), &query, |_| false, &MemoryStore::new(|_| false))
             .unwrap()
             .into_iter()
             .map(|row| row.key)
             .collect();
-        assert_eq!(found, expected, "{ask:?}");
+        assert_eq!(found, expected, "{query:?}");
     }
 
     #[test]
-    fn rows_are_read_by_prefix_from_a_key_in_both_directions() {
+    fn reads_by_prefix_and_start_key_in_both_directions() {
         let all: [&[u8]; 5] = [b"h\x01", b"h\x02", b"h\x02\x00", b"h\x03", b"h\xff\xff"];
         check(b"h", None, 10, false, &all);
         check(b"h", None, 2, false, &all[..2]);

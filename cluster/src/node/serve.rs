@@ -1,6 +1,6 @@
-//! What other nodes ask of this one: each route and who answers it.
+//! Routes requests from other nodes to their handlers.
 //!
-//! Who may ask at all is decided in `transport`; the answers themselves are made elsewhere.
+//! `transport` has already authenticated and authorized the caller.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -13,45 +13,48 @@ use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
 use super::lifecycle::Node;
-use super::messages::{HelloV1, JoinAskV1, MembershipAskV1};
-use super::{PeerError, PeerService, RefusedJoin, limits, raft_transport, replication};
+use super::messages::{JoinRequestV1, MembershipRequestV1, PingReplyV1};
+use super::{PeerError, PeerService, RejectedJoin, limits, raft_transport, replication};
 use crate::envelope::wire::Framed;
 use crate::envelope::{ClusterCommand, Envelope};
 use crate::raft::{CoreError, Rpc};
-use crate::transport::{Answering, CallError, Incoming, Lane, Messages, NOT_A_MEMBER, Outgoings, Refusal, Service};
+use crate::transport::{
+    CallError, IncomingMessages, IncomingUpload, Lane, NOT_A_MEMBER, OutgoingMessages, ResponseFuture, Service,
+    StatusError,
+};
 use crate::{NodeId, StateMachine};
 
-/// A sign of life.
-pub(super) const HELLO: &str = "/node/hello";
-/// The same, of one that may be handed the leadership.
-pub(super) const HEIR: &str = "/node/heir";
-/// A forwarded proposal.
+/// Liveness check.
+pub(super) const PING: &str = "/node/hello";
+/// Liveness check that also fails if the node cannot take over leadership.
+pub(super) const SUCCESSOR: &str = "/node/heir";
+/// Forwarded proposals.
 pub(super) const PROPOSE: &str = "/node/propose";
-/// ReadIndex.
+/// ReadIndex request.
 pub(super) const READ: &str = "/node/read";
-/// A member lacks keys.
+/// Request for missing keys.
 pub(super) const KEYS: &str = "/node/keys";
-/// A new data key.
-pub(super) const KEY: &str = "/node/key";
-/// A forwarded join request.
+/// Offer of a new data key.
+pub(super) const KEY_OFFER: &str = "/node/key";
+/// Forwarded join request.
 pub(super) const JOIN: &str = "/node/join";
-/// A change that only the leader makes.
+/// Membership change, handled by the leader.
 pub(super) const MEMBERSHIP: &str = "/node/membership";
-/// The status with which a node of another release answers a question that it does not know.
+/// Status for an unknown route, which a node running a different release may return.
 pub(super) const NO_SUCH_ROUTE: u16 = 404;
-/// The product's own routes.
-pub(super) const PRODUCT: &str = "/product/";
+/// Prefix of the application's routes.
+pub(super) const APP_PREFIX: &str = "/product/";
 
-/// Answers the product's own questions on the product's runtime, so that they never hold up consensus.
-pub(super) struct Product {
+/// Runs application RPCs on the application's runtime, so that they never delay Raft.
+pub(super) struct AppDispatcher {
     service: Arc<dyn PeerService>,
     runtime: Handle,
     permits: Semaphore,
-    /// For questions whose answers may wait.
-    waiting: Semaphore,
+    /// Separate permits for requests that may block.
+    blocking_permits: Semaphore,
 }
 
-/// Ends a task that nobody waits for any more.
+/// Aborts a task when its caller is no longer waiting.
 struct AbortOnDrop(tokio::task::AbortHandle);
 
 impl Drop for AbortOnDrop {
@@ -60,79 +63,88 @@ impl Drop for AbortOnDrop {
     }
 }
 
-impl Product {
+impl AppDispatcher {
     pub(super) fn new(service: Arc<dyn PeerService>, runtime: Handle) -> Self {
         Self {
             service,
             runtime,
-            permits: Semaphore::new(limits::PEER_CALLS_MAX),
-            waiting: Semaphore::new(limits::PEER_CALLS_MAX),
+            permits: Semaphore::new(limits::MAX_PEER_CALLS),
+            blocking_permits: Semaphore::new(limits::MAX_PEER_CALLS),
         }
     }
 
-    /// Asks the product of this node.
-    pub(super) async fn call(&self, from: NodeId, route: &str, request: Bytes) -> Result<Bytes, Refusal> {
+    /// Calls this node's [`PeerService`].
+    pub(super) async fn call(&self, from: NodeId, route: &str, request: Bytes) -> Result<Bytes, StatusError> {
         let permits = match self.service.may_wait(route) {
-            true => &self.waiting,
+            true => &self.blocking_permits,
             false => &self.permits,
         };
-        let _permit = permits.acquire().await.map_err(|e| Refusal::new(503, e.to_string()))?;
+        let _permit = permits
+            .acquire()
+            .await
+            .map_err(|e| StatusError::new(503, e.to_string()))?;
         let (service, route) = (self.service.clone(), route.to_owned());
         let task = self
             .runtime
             .spawn(async move { service.call(from, &route, request).await });
         let _guard = AbortOnDrop(task.abort_handle());
-        let answer = task
+        let response = task
             .await
-            .map_err(|e| Refusal::new(500, format!("the answer was given up: {e}")))?;
-        answer.map_err(|text| Refusal::new(422, text.to_string()))
+            .map_err(|e| StatusError::new(500, format!("the request handler was aborted: {e}")))?;
+        response.map_err(|error| StatusError::new(422, error.to_string()))
     }
 
-    /// Tells the product of this node, and waits until it has heard.
-    async fn join_refused(&self, refused: RefusedJoin) {
+    /// Notifies the application of a rejected join request and waits for the callback to return.
+    async fn notify_join_rejected(&self, rejected: RejectedJoin) {
         let service = self.service.clone();
-        let _ = self.runtime.spawn(async move { service.join_refused(refused) }).await;
+        let _ = self
+            .runtime
+            .spawn(async move { service.on_join_rejected(rejected) })
+            .await;
     }
 }
 
-/// The transport's door to a node.
-pub(super) struct Door<M: StateMachine>(pub(super) Arc<Node<M>>);
+/// Adapts a node to the transport's [`Service`] trait.
+pub(super) struct RpcServer<M: StateMachine>(pub(super) Arc<Node<M>>);
 
-impl<M: StateMachine> Service for Door<M> {
-    fn call<'a>(&'a self, from: NodeId, path: &'a str, body: Bytes) -> Answering<'a> {
-        Box::pin(self.0.answer(from, path, body))
+impl<M: StateMachine> Service for RpcServer<M> {
+    fn call<'a>(&'a self, from: NodeId, path: &'a str, body: Bytes) -> ResponseFuture<'a> {
+        Box::pin(self.0.dispatch(from, path, body))
     }
 
-    fn stream<'a>(&'a self, _from: NodeId, path: &'a str, head: Bytes, body: Incoming) -> Answering<'a> {
+    fn stream<'a>(&'a self, _from: NodeId, path: &'a str, header: Bytes, body: IncomingUpload) -> ResponseFuture<'a> {
         Box::pin(async move {
             if path != raft_transport::SNAPSHOT {
                 return Err(no_such_route(path));
             }
-            self.0.take_snapshot(head, body).await
+            self.0.receive_snapshot(header, body).await
         })
     }
 
-    fn converse(&self, _from: NodeId, path: &str, messages: Messages) -> Result<Outgoings, Refusal> {
+    fn duplex(&self, _from: NodeId, path: &str, messages: IncomingMessages) -> Result<OutgoingMessages, StatusError> {
         match path {
-            raft_transport::APPENDS => Ok(replication::answer(self.0.clone(), messages)),
+            raft_transport::APPENDS => Ok(replication::serve_appends(self.0.clone(), messages)),
             _ => Err(no_such_route(path)),
         }
     }
 
-    fn join<'a>(&'a self, from: SocketAddr, body: Bytes) -> Answering<'a> {
+    fn join<'a>(&'a self, from: SocketAddr, body: Bytes) -> ResponseFuture<'a> {
         Box::pin(async move {
-            let (name, answer) = match JoinAskV1::decode(&body) {
-                Err(error) => (String::new(), Err(Refusal::new(400, error.to_string()))),
-                Ok(ask) => {
-                    tracing::debug!(%from, name = ask.name, "a machine asks to join");
-                    (ask.name.clone(), self.0.admit(ask).await)
+            let (name, response) = match JoinRequestV1::decode(&body) {
+                Err(error) => (String::new(), Err(StatusError::new(400, error.to_string()))),
+                Ok(request) => {
+                    tracing::debug!(%from, name = request.name, "received join request");
+                    (request.name.clone(), self.0.admit(request).await)
                 }
             };
-            if let Err(Refusal { text, .. }) = &answer {
+            if let Err(StatusError { message: text, .. }) = &response {
                 let reason = text.clone();
-                self.0.product.join_refused(RefusedJoin { from, name, reason }).await;
+                self.0
+                    .app
+                    .notify_join_rejected(RejectedJoin { from, name, reason })
+                    .await;
             }
-            answer
+            response
         })
     }
 
@@ -142,125 +154,129 @@ impl<M: StateMachine> Service for Door<M> {
 }
 
 impl<M: StateMachine> Node<M> {
-    async fn answer(self: &Arc<Self>, from: NodeId, path: &str, body: Bytes) -> Result<Bytes, Refusal> {
+    async fn dispatch(self: &Arc<Self>, from: NodeId, path: &str, body: Bytes) -> Result<Bytes, StatusError> {
         if let Some(rpc) = path.strip_prefix(raft_transport::RAFT_CONFIRMED) {
-            self.confirmed_leader_was_heard();
-            return self.answer_raft(rpc, body).await;
+            self.record_leader_contact();
+            return self.handle_raft_rpc(rpc, body).await;
         }
         if let Some(rpc) = path.strip_prefix(raft_transport::RAFT) {
-            return self.answer_raft(rpc, body).await;
+            return self.handle_raft_rpc(rpc, body).await;
         }
-        if let Some(route) = path.strip_prefix(PRODUCT) {
-            return self.product.call(from, route, body).await;
+        if let Some(route) = path.strip_prefix(APP_PREFIX) {
+            return self.app.call(from, route, body).await;
         }
         match path {
-            HEIR if self.stopping.load(Ordering::Relaxed) => Err(Refusal::new(503, "this node stops too")),
-            HELLO | HEIR => self.say_hello().map(|hello| hello.encode()),
+            SUCCESSOR if self.stopping.load(Ordering::Relaxed) => {
+                Err(StatusError::new(503, "this node is also stopping"))
+            }
+            PING | SUCCESSOR => self.handle_ping().map(|ping| ping.encode()),
             PROPOSE => Ok(self.propose_forwarded(&body).await?.encode()),
-            READ => Ok(self.read_index_here().await.encode()),
-            KEYS => self.answer_keys(from, &body),
-            KEY => self.take_offer(&body).await,
+            READ => Ok(self.read_index_as_leader().await.encode()),
+            KEYS => self.handle_keys_request(from, &body),
+            KEY_OFFER => self.handle_key_offer(&body).await,
             JOIN => {
-                let ask = JoinAskV1::decode(&body).map_err(|e| Refusal::new(400, e.to_string()))?;
-                self.admit_here(&ask).await.map(|reply| reply.encode())
+                let request = JoinRequestV1::decode(&body).map_err(|e| StatusError::new(400, e.to_string()))?;
+                self.admit_as_leader(&request).await.map(|reply| reply.encode())
             }
             MEMBERSHIP => {
-                let ask = MembershipAskV1::decode(&body).map_err(|e| Refusal::new(400, e.to_string()))?;
-                Ok(self.change_membership_here(ask).await.encode())
+                let request = MembershipRequestV1::decode(&body).map_err(|e| StatusError::new(400, e.to_string()))?;
+                Ok(self.change_membership_as_leader(request).await.encode())
             }
             _ => Err(no_such_route(path)),
         }
     }
 
-    /// A node that must stop gives no sign of life, though its port is open for a while yet: it agrees to nothing any
-    /// more, and whoever counted on it would lose the quorum.
-    fn say_hello(&self) -> Result<HelloV1, Refusal> {
+    /// Builds the reply to a ping.
+    ///
+    /// Fails after a fatal error, even though the port stays open for a while. The node no longer acknowledges
+    /// anything, so a leader that counted on it could lose its quorum.
+    fn handle_ping(&self) -> Result<PingReplyV1, StatusError> {
         if let Some(reason) = self.core.fatal().reason() {
-            return Err(Refusal::new(503, format!("this node has stopped: {reason}")));
+            return Err(StatusError::new(503, format!("this node has stopped: {reason}")));
         }
         let metrics = self.core.metrics();
-        Ok(HelloV1 {
+        Ok(PingReplyV1 {
             leader: metrics.leader,
-            feature_level_max: M::FEATURE_LEVEL_MAX,
-            data_key: self.vault.ring().ids().last().copied(),
+            max_feature_level: M::MAX_FEATURE_LEVEL,
+            data_key: self.key_store.ring().ids().last().copied(),
         })
     }
 
-    async fn answer_raft(&self, rpc: &str, body: Bytes) -> Result<Bytes, Refusal> {
+    async fn handle_raft_rpc(&self, rpc: &str, body: Bytes) -> Result<Bytes, StatusError> {
         let rpc = Rpc::from_name(rpc).ok_or_else(|| no_such_route(rpc))?;
-        self.core.handle(rpc, body).await.map_err(raft_refusal)
+        self.core.handle(rpc, body).await.map_err(map_core_error)
     }
 
-    async fn take_snapshot(&self, head: Bytes, mut body: Incoming) -> Result<Bytes, Refusal> {
-        let mut sink = self.core.begin_snapshot().map_err(raft_refusal)?;
-        while let Some(piece) = body.next().await? {
-            // Short writes into the page cache; only `finish` waits for the disk.
-            sink.write(&piece)
-                .map_err(|e| Refusal::new(500, format!("cannot keep the snapshot: {e}")))?;
+    async fn receive_snapshot(&self, header: Bytes, mut body: IncomingUpload) -> Result<Bytes, StatusError> {
+        let mut sink = self.core.create_snapshot_sink().map_err(map_core_error)?;
+        while let Some(chunk) = body.next().await? {
+            // These short writes go to the page cache. Only `finish` waits for the disk.
+            sink.write(&chunk)
+                .map_err(|e| StatusError::new(500, format!("failed to store the snapshot: {e}")))?;
         }
         let finished = tokio::task::spawn_blocking(move || sink.finish()).await;
         let data = finished
             .map_err(std::io::Error::other)
             .flatten()
-            .map_err(|e| Refusal::new(500, format!("cannot keep the snapshot: {e}")))?;
-        self.core.receive_snapshot(head, data).await.map_err(raft_refusal)
+            .map_err(|e| StatusError::new(500, format!("failed to store the snapshot: {e}")))?;
+        self.core.receive_snapshot(header, data).await.map_err(map_core_error)
     }
 }
 
 impl<M: StateMachine> Node<M> {
     /// See [`Cluster::call`](crate::Cluster::call).
-    pub(super) async fn call_product(
+    pub(super) async fn call_app(
         &self,
         node: NodeId,
         route: &str,
         request: Bytes,
-        deadline: Duration,
+        max_wait: Duration,
     ) -> Result<Bytes, PeerError> {
-        let answer = if node == self.id {
-            let late = |_| PeerError::Unreachable("this node itself did not answer in time".into());
-            let answer = timeout(deadline, self.product.call(self.id, route, request))
+        let response = if node == self.id {
+            let timed_out = |_| PeerError::Unreachable("the local request timed out".into());
+            let response = timeout(max_wait, self.app.call(self.id, route, request))
                 .await
-                .map_err(late)?;
-            answer.map_err(|Refusal { status, text }| CallError::Refused { status, text })
+                .map_err(timed_out)?;
+            response.map_err(|StatusError { status, message: text }| CallError::Rejected { status, message: text })
         } else {
             self.client
-                .call(node, Lane::Peer, &format!("{PRODUCT}{route}"), request, deadline)
+                .call(node, Lane::Peer, &format!("{APP_PREFIX}{route}"), request, max_wait)
                 .await
         };
-        answer.map_err(|error| match error {
-            CallError::Refused {
+        response.map_err(|error| match error {
+            CallError::Rejected {
                 status: NOT_A_MEMBER,
-                text,
+                message: text,
             } => PeerError::Unreachable(format!(
-                "it refuses this node ({text}); if it was off while all others were replaced, stop it, remove it and \
-                 join it anew"
+                "the peer rejects this node ({text}); if the peer was offline while all other members were \
+                     replaced, stop it, remove it and rejoin it"
             )),
-            CallError::Refused { text, .. } => PeerError::Refused(text),
+            CallError::Rejected { message: text, .. } => PeerError::Rejected(text),
             CallError::NotSent(_) | CallError::Broken(_) => PeerError::Unreachable(error.to_string()),
         })
     }
 }
 
-/// Members forward the machine's commands and new join tokens; the rest of the cluster's own commands are made by
-/// the leader itself.
-pub(super) fn check_forwarded(body: &Bytes) -> Result<(), Refusal> {
-    match Envelope::decode(body).map_err(|e| Refusal::new(400, e.to_string()))? {
+/// Checks that a forwarded command is an application command or a new join token. All other cluster commands originate
+/// on the leader.
+pub(super) fn check_forwarded(body: &Bytes) -> Result<(), StatusError> {
+    match Envelope::decode(body).map_err(|e| StatusError::new(400, e.to_string()))? {
         Envelope::App(_) | Envelope::Cluster(ClusterCommand::IssueJoinToken { .. }) => Ok(()),
-        _ => Err(Refusal::new(400, "this kind of command is not forwarded")),
+        _ => Err(StatusError::new(400, "this kind of command cannot be forwarded")),
     }
 }
 
-fn no_such_route(path: &str) -> Refusal {
-    Refusal::new(
+fn no_such_route(path: &str) -> StatusError {
+    StatusError::new(
         NO_SUCH_ROUTE,
-        format!("there is no {path:?} here; another release may have it"),
+        format!("unknown route {path:?}; the nodes may be running different releases"),
     )
 }
 
-fn raft_refusal(error: CoreError) -> Refusal {
+fn map_core_error(error: CoreError) -> StatusError {
     let status = match error {
         CoreError::Message { .. } => 400,
         _ => 503,
     };
-    Refusal::new(status, error.to_string())
+    StatusError::new(status, error.to_string())
 }

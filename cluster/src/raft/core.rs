@@ -1,6 +1,6 @@
-//! The running consensus of one node: what `node` asks of it, and what other nodes ask through `node`.
+//! The running Raft instance of one node. Serves local calls from `node` and the peer RPCs that `node` receives.
 //!
-//! Forwarding, retries and callers' deadlines are left to `node`.
+//! Forwarding, retries and caller deadlines are handled in `node`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,35 +16,36 @@ use openraft::type_config::TypeConfigExt;
 use openraft::{AsyncRuntime, Raft, ReadPolicy};
 use parking_lot::Mutex;
 
-use super::fatal::Fatal;
-use super::index_watch::Signal;
-use super::network::{Network, PeerTransport, Reach, Rpc};
-use super::snapshot::{SnapshotData, SnapshotReader, SnapshotSink, Snapshots};
+use super::fatal::FatalLatch;
+use super::index_watch::IndexWatch;
+use super::network::{DynPeerTransport, Network, PeerTransport, Rpc};
+use super::snapshot::{SnapshotData, SnapshotReader, SnapshotSink, SnapshotStore};
 use super::state::applied_store::AppliedStore;
-use super::state::machine::{Machine, Published, Recovered, snapshot_of};
-use super::state::repair::Standing;
+use super::state::machine::{Machine, PublishedState, RecoveredState, to_raft_snapshot};
+use super::state::repair::LocalHealth;
 use super::types::{NodeRecord, TypeConfig};
 use super::{ClusterRows, CoreConfig, CoreError, Role, Rows, convert, setup};
 use crate::envelope::wire::{
-    AppendV1, Framed, MendAskV1, MendHeadV1, MendReplyV1, SnapshotHeadV1, SnapshotReplyV1, TransferV1, VoteAskV1,
+    AppendV1, Framed, RepairHeaderV1, RepairReplyV1, RepairRequestV1, SnapshotHeaderV1, SnapshotReplyV1, TransferV1,
+    VoteRequestV1,
 };
-use crate::envelope::{ApplyResult, Blob, ClusterCommand, Envelope, newer_format};
+use crate::envelope::{ApplyResult, Blob, ClusterCommand, Envelope, newer_format_error};
 use crate::injected_bugs::{self, Bug};
-use crate::limits::{FOUND_MAX, READ_INDEX_MAX};
+use crate::limits::{BOOTSTRAP_TIMEOUT, READ_INDEX_TIMEOUT};
 use crate::store::format;
 use crate::{NodeId, StateMachine};
 
-/// What the core starts from, apart from the log.
+/// The storage that [`Core::start`] needs in addition to the log.
 pub struct StateParts {
-    /// State found at start.
-    pub recovered: Recovered,
-    /// Where applied state is kept.
+    /// State recovered at startup.
+    pub recovered: RecoveredState,
+    /// Store for the applied state.
     pub applied: Arc<dyn AppliedStore>,
-    /// Where snapshots are kept.
-    pub snapshots: Arc<dyn Snapshots>,
+    /// Store for snapshots.
+    pub snapshots: Arc<dyn SnapshotStore>,
 }
 
-/// A running node's consensus. Clones are handles to the same.
+/// Handle to the Raft instance of a node. Clones share the same instance.
 pub struct Core<RT: AsyncRuntime, M: StateMachine> {
     pub(super) inner: Arc<Inner<RT, M>>,
 }
@@ -60,26 +61,27 @@ impl<RT: AsyncRuntime, M: StateMachine> Clone for Core<RT, M> {
 pub(super) struct Inner<RT: AsyncRuntime, M: StateMachine> {
     pub(super) raft: Raft<TypeConfig<RT>, Machine<M>>,
     pub(super) config: CoreConfig,
-    pub(super) published: Arc<Published<M>>,
-    pub(super) snapshots: Arc<dyn Snapshots>,
+    pub(super) published: Arc<PublishedState<M>>,
+    pub(super) snapshots: Arc<dyn SnapshotStore>,
     applied: Arc<dyn AppliedStore>,
-    pub(super) fatal: Fatal,
+    pub(super) fatal: FatalLatch,
     stopping: AtomicBool,
-    pub(super) leader_heard: Mutex<Option<RT::Instant>>,
-    pub(super) standing: Mutex<Standing>,
-    /// The way to the others, beside openraft's.
-    pub(super) reach: Box<dyn Reach>,
+    pub(super) last_leader_contact: Mutex<Option<RT::Instant>>,
+    pub(super) health: Mutex<LocalHealth>,
+    /// Transport for the RPCs that do not go through openraft (state reports and repair).
+    pub(super) peer_transport: Box<dyn DynPeerTransport>,
 }
 
 impl<RT: AsyncRuntime, M: StateMachine> Core<RT, M> {
-    /// Starts to take part. Must be called on the runtime `RT`, which all its tasks run on. Everything that makes
-    /// the node unable to go on raises `fatal`.
+    /// Starts the Raft instance. Must be called on the runtime `RT`, which runs all of its tasks.
+    ///
+    /// Any unrecoverable error after the start raises `fatal`.
     pub async fn start<T, LS>(
         config: CoreConfig,
         transport: T,
         log: LS,
         state: StateParts,
-        fatal: Fatal,
+        fatal: FatalLatch,
     ) -> Result<Self, CoreError>
     where
         T: PeerTransport,
@@ -95,7 +97,7 @@ impl<RT: AsyncRuntime, M: StateMachine> Core<RT, M> {
         )
         .map_err(|error| stopped(error.to_string()))?;
         let published = machine.published();
-        let reach = Box::new(transport.clone());
+        let peer_transport = Box::new(transport.clone());
         let network = Network::<RT, T>::new(transport);
         let raft = Raft::new(config.node.0, Arc::new(raft_config), network, log, machine)
             .await
@@ -109,30 +111,34 @@ impl<RT: AsyncRuntime, M: StateMachine> Core<RT, M> {
                 applied: state.applied,
                 fatal,
                 stopping: AtomicBool::new(false),
-                leader_heard: Mutex::new(None),
-                standing: Mutex::default(),
-                reach,
+                last_leader_contact: Mutex::new(None),
+                health: Mutex::default(),
+                peer_transport,
             }),
         };
-        drop(TypeConfig::<RT>::spawn(core.clone().watch_for_end()));
-        drop(TypeConfig::<RT>::spawn(core.clone().watch_state()));
+        drop(TypeConfig::<RT>::spawn(core.clone().watch_for_failure()));
+        drop(TypeConfig::<RT>::spawn(core.clone().run_state_checks()));
         Ok(core)
     }
 
-    /// Raises the latch when consensus ends and nobody asked it to.
-    async fn watch_for_end(self) {
+    /// Raises the fatal latch if Raft stops without a shutdown request.
+    async fn watch_for_failure(self) {
         let mut metrics = self.inner.raft.server_metrics();
         loop {
             let state = self.inner.raft.metrics().borrow_watched().running_state.clone();
-            let ended = match state {
+            let failure = match state {
                 Err(error) => Some(error.to_string()),
-                Ok(()) => metrics.changed().await.is_err().then(|| "it ended".to_owned()),
+                Ok(()) => metrics
+                    .changed()
+                    .await
+                    .is_err()
+                    .then(|| "the Raft task exited".to_owned()),
             };
-            if let Some(reason) = ended {
+            if let Some(reason) = failure {
                 if !self.inner.stopping.load(Ordering::SeqCst) {
                     self.inner.fatal.raise(format!(
-                        "the consensus of this node has stopped: {reason}; nothing acknowledged is lost: find the \
-                         reason above in the journal, mend it, then start the node again"
+                        "consensus has stopped on this node: {reason}; no acknowledged change was lost. Find \
+                             the cause in the preceding log messages, fix it and restart the node"
                     ));
                 }
                 return;
@@ -140,9 +146,10 @@ impl<RT: AsyncRuntime, M: StateMachine> Core<RT, M> {
         }
     }
 
-    /// Makes this node the first and only voter of a new cluster, and commits the first settings. To be called at
-    /// each start of the founder until it has succeeded once; harmless afterwards.
-    pub async fn found(&self, record: NodeRecord, feature_level: u32, data_key_id: u32) -> Result<(), CoreError> {
+    /// Bootstraps a new cluster with this node as its only voter and commits the initial settings.
+    ///
+    /// The first node must call this on every start until it has succeeded once. Later calls have no effect.
+    pub async fn bootstrap(&self, record: NodeRecord, feature_level: u32, data_key_id: u32) -> Result<(), CoreError> {
         let node = self.inner.config.node.0;
         let initialized = self
             .inner
@@ -160,17 +167,19 @@ impl<RT: AsyncRuntime, M: StateMachine> Core<RT, M> {
                 });
             }
         }
-        let found = ClusterCommand::Found {
+        let command = ClusterCommand::Bootstrap {
             name: record.name,
             node,
             feature_level,
             data_key_id,
         };
-        let until = TypeConfig::<RT>::now() + FOUND_MAX;
+        let deadline = TypeConfig::<RT>::now() + BOOTSTRAP_TIMEOUT;
         loop {
-            match self.propose_cluster(found.clone()).await {
+            match self.propose_cluster(command.clone()).await {
                 Ok(_) => return Ok(()),
-                Err(CoreError::NotLeader { .. } | CoreError::Unavailable { .. }) if TypeConfig::<RT>::now() < until => {
+                Err(CoreError::NotLeader { .. } | CoreError::Unavailable { .. })
+                    if TypeConfig::<RT>::now() < deadline =>
+                {
                     TypeConfig::<RT>::sleep(self.inner.config.heartbeat).await;
                 }
                 Err(error) => return Err(error),
@@ -178,22 +187,27 @@ impl<RT: AsyncRuntime, M: StateMachine> Core<RT, M> {
         }
     }
 
-    /// Proposes an encoded [`Envelope`] here; only the leader can. Resolves once it is applied and published here.
-    /// Dropping the future does not take the proposal back.
+    /// Proposes an encoded [`Envelope`] and waits until this node has applied and published it. Only the leader accepts
+    /// proposals.
     ///
-    /// A leader that has not heard a quorum for one longest election timeout refuses before it appends.
+    /// A leader that has not reached a quorum within the maximum election timeout rejects the proposal before appending
+    /// it.
     ///
-    /// While the nodes' states differ, or where there is no room on the disks, the machine's commands are refused; the
-    /// cluster's own go on, as they are the way out.
+    /// Application commands are rejected while node states have diverged or disk space is low. Cluster commands are
+    /// still accepted, because they are needed to recover.
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future does not withdraw the proposal.
     pub async fn propose(&self, envelope: Bytes) -> Result<ApplyResult, CoreError> {
         if Envelope::is_app(&envelope)
-            && let Some(reason) = self.refusal()
+            && let Some(reason) = self.rejection_reason()
         {
             return Err(CoreError::Unavailable { reason });
         }
         #[cfg(feature = "injected-bugs")]
-        if let Some(answer) = self.answer_alone(&envelope) {
-            return Ok(answer);
+        if let Some(result) = self.result_without_quorum(&envelope) {
+            return Ok(result);
         }
         match self.inner.raft.client_write(Blob(envelope)).await {
             Ok(response) => Ok(response.data),
@@ -201,241 +215,249 @@ impl<RT: AsyncRuntime, M: StateMachine> Core<RT, M> {
         }
     }
 
-    /// Why no change can be made now, if this node leads.
-    fn refusal(&self) -> Option<String> {
-        if self.standing().is_well() {
+    /// Returns the reason why changes are currently rejected, if this node is the leader and there is one.
+    fn rejection_reason(&self) -> Option<String> {
+        if self.health().is_healthy() {
             return None;
         }
         let metrics = self.metrics();
         (metrics.role == Role::Leader)
-            .then(|| self.standing().refusal(&metrics))
+            .then(|| self.health().rejection_reason(&metrics))
             .flatten()
     }
 
-    /// Whether this node's disk is nearly full: known to the other members soon, and refused for as long as this node
-    /// leads.
+    /// Records whether this node's disk is nearly full. The other members learn of it at their next state check. While
+    /// the flag is set and this node is the leader, it rejects changes.
     pub fn set_low_space(&self, low: bool) {
-        self.standing().low_space = low;
+        self.health().low_space = low;
     }
 
     pub(super) fn is_stopping(&self) -> bool {
         self.inner.stopping.load(Ordering::SeqCst)
     }
 
-    /// Proposes a command of the cluster itself; see [`propose`](Self::propose).
+    /// Proposes a cluster command. See [`propose`](Self::propose).
     pub async fn propose_cluster(&self, command: ClusterCommand) -> Result<ApplyResult, CoreError> {
         self.propose(Envelope::Cluster(command).encode()).await
     }
 
-    /// On the leader: the index that a linearizable read must wait for, confirmed by a quorum now (ReadIndex).
-    /// Another node asks the leader for it, then waits with [`wait_applied`](Self::wait_applied).
+    /// Returns the index that a linearizable read must wait for, after confirming leadership with a quorum (ReadIndex).
+    ///
+    /// Only the leader can do this. Other nodes request the index from the leader and then call
+    /// [`wait_applied`](Self::wait_applied).
     pub async fn read_index(&self) -> Result<u64, CoreError> {
-        if injected_bugs::is(Bug::ReadWithoutQuorum) && self.glance().role == Role::Leader {
+        if injected_bugs::is_active(Bug::ReadWithoutQuorum) && self.status().role == Role::Leader {
             return Ok(self.applied());
         }
-        let reading = self.inner.raft.get_read_log_id(ReadPolicy::ReadIndex);
-        match TypeConfig::<RT>::timeout(READ_INDEX_MAX, reading).await {
+        let read_log_id = self.inner.raft.get_read_log_id(ReadPolicy::ReadIndex);
+        match TypeConfig::<RT>::timeout(READ_INDEX_TIMEOUT, read_log_id).await {
             Ok(Ok((read, _))) => Ok(read.index()),
             Ok(Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(forward)))) => {
                 Err(forward_error(&forward))
             }
             Ok(Err(RaftError::APIError(LinearizableReadError::QuorumNotEnough(error)))) => {
                 Err(CoreError::Unavailable {
-                    reason: format!("no quorum: {} voters answer", error.got.len()),
+                    reason: format!("no quorum: {} voters responded", error.got.len()),
                 })
             }
             Ok(Err(RaftError::Fatal(error))) => Err(CoreError::Stopped {
                 reason: error.to_string(),
             }),
             Err(_) => Err(CoreError::Unavailable {
-                reason: format!("no quorum answered within {READ_INDEX_MAX:?}"),
+                reason: format!("no quorum responded within {READ_INDEX_TIMEOUT:?}"),
             }),
         }
     }
 
-    /// Waits until this node has applied and published at least `index`; false when `deadline` passes first.
-    pub async fn wait_applied(&self, index: u64, deadline: Duration) -> bool {
-        let waiting = self.revision().until(|revision| revision >= index);
-        TypeConfig::<RT>::timeout(deadline, waiting).await.is_ok()
+    /// Waits until this node has applied and published at least `index`. Returns `false` if `timeout` elapses first.
+    pub async fn wait_applied(&self, index: u64, timeout: Duration) -> bool {
+        let reached = self.revision().wait_for(|revision| revision >= index);
+        TypeConfig::<RT>::timeout(timeout, reached).await.is_ok()
     }
 
-    /// The state as this node has applied it.
+    /// Returns a view of the state applied on this node.
     pub fn view(&self) -> Arc<M::View> {
         self.inner.published.view()
     }
 
-    /// The last applied and published index.
+    /// Returns the last applied and published index.
     pub fn applied(&self) -> u64 {
         self.revision().get()
     }
 
-    /// The last applied and published index: to read, or to wait on from any runtime. A view is in place before its
-    /// index is seen here.
-    pub fn revision(&self) -> &Signal {
+    /// Returns a watch on the last applied and published index, which can be awaited from any runtime.
+    ///
+    /// A view is always published before its index becomes visible here.
+    pub fn revision(&self) -> &IndexWatch {
         self.inner.published.revision()
     }
 
-    /// The cluster's own rows as this node has applied them.
+    /// Returns the cluster metadata rows applied on this node.
     pub fn cluster_rows(&self) -> ClusterRows {
-        ClusterRows::new(self.inner.published.picture().rows.clone())
+        ClusterRows::new(self.inner.published.rows().rows.clone())
     }
 
-    /// All rows as this node has applied them, with stubs for the values on disk.
+    /// Returns all rows applied on this node, with stubs in place of disk-only values.
     pub fn rows(&self) -> Rows {
-        self.inner.published.picture().rows.clone()
+        self.inner.published.rows().rows.clone()
     }
 
-    /// Where the values are that are not in memory.
+    /// Returns the store that holds the disk-only values.
     pub fn applied_store(&self) -> Arc<dyn AppliedStore> {
         self.inner.applied.clone()
     }
 
-    /// Answers a question of another node. `body` and the answer are what a [`PeerTransport`] carries.
+    /// Handles an RPC from a peer. `body` and the response are the bytes that a [`PeerTransport`] transfers.
     pub async fn handle(&self, rpc: Rpc, body: Bytes) -> Result<Bytes, CoreError> {
         let raft = &self.inner.raft;
-        let unreadable = |error: crate::CodecError| CoreError::Message {
+        let invalid_message = |error: crate::CodecError| CoreError::Message {
             reason: error.to_string(),
         };
         #[cfg(feature = "injected-bugs")]
-        if let Some(answer) = self.misbehave(rpc, &body) {
-            return answer;
+        if let Some(response) = self.injected_response(rpc, &body) {
+            return response;
         }
         match rpc {
             Rpc::Append => {
                 self.check_format("append", &body)?;
-                let request = AppendV1::decode(&body).map_err(unreadable)?;
+                let request = AppendV1::decode(&body).map_err(invalid_message)?;
                 for entry in &request.entries {
                     self.check_format("log entry", &entry.envelope.0)?;
                 }
-                let request = convert::append_in(request).map_err(unreadable)?;
-                let reply = convert::append_reply_out(&raft.append_entries(request).await.map_err(stopped_error)?);
-                if injected_bugs::is(Bug::WokenLeaderAnswers)
+                let request = convert::append_from_wire(request).map_err(invalid_message)?;
+                let reply = convert::append_reply_to_wire(&raft.append_entries(request).await.map_err(stopped_error)?);
+                if injected_bugs::is_active(Bug::StaleLeaderAcks)
                     && matches!(reply, crate::envelope::wire::AppendReplyV1::HigherVote(_))
                 {
                     return Err(CoreError::Message { reason: String::new() });
                 }
                 if !matches!(reply, crate::envelope::wire::AppendReplyV1::HigherVote(_)) {
-                    self.leader_was_heard();
+                    self.record_leader_contact();
                 }
                 Ok(reply.encode())
             }
             Rpc::Vote => {
-                let request = VoteAskV1::decode(&body).map_err(unreadable)?;
-                let reply = raft.vote(convert::vote_ask_in(&request)).await.map_err(stopped_error)?;
-                Ok(convert::vote_reply_out(&reply).encode())
-            }
-            Rpc::PreVote => {
-                let request = VoteAskV1::decode(&body).map_err(unreadable)?;
+                let request = VoteRequestV1::decode(&body).map_err(invalid_message)?;
                 let reply = raft
-                    .pre_vote(convert::vote_ask_in(&request))
+                    .vote(convert::vote_request_from_wire(&request))
                     .await
                     .map_err(stopped_error)?;
-                Ok(convert::vote_reply_out(&reply).encode())
+                Ok(convert::vote_reply_to_wire(&reply).encode())
+            }
+            Rpc::PreVote => {
+                let request = VoteRequestV1::decode(&body).map_err(invalid_message)?;
+                let reply = raft
+                    .pre_vote(convert::vote_request_from_wire(&request))
+                    .await
+                    .map_err(stopped_error)?;
+                Ok(convert::vote_reply_to_wire(&reply).encode())
             }
             Rpc::Transfer => {
-                let request = TransferV1::decode(&body).map_err(unreadable)?;
-                let reply = raft.handle_transfer_leader(convert::transfer_in(&request)).await;
+                let request = TransferV1::decode(&body).map_err(invalid_message)?;
+                let reply = raft.handle_transfer_leader(convert::transfer_from_wire(&request)).await;
                 let reply = reply.map_err(|error| CoreError::Stopped {
                     reason: error.to_string(),
                 })?;
-                Ok(convert::transfer_reply_out(&reply).encode())
+                Ok(convert::transfer_reply_to_wire(&reply).encode())
             }
             Rpc::Report => Ok(self.report().encode()),
-            Rpc::Mend => {
-                let ask = MendAskV1::decode(&body).map_err(unreadable)?;
-                Ok(self.give_state(ask).await.encode())
+            Rpc::Repair => {
+                let request = RepairRequestV1::decode(&body).map_err(invalid_message)?;
+                Ok(self.send_state(request).await.encode())
             }
         }
     }
 
-    /// A leader sends what only a newer build understands: this node cannot follow and must not be asked for ever.
-    fn check_format(&self, what: &'static str, bytes: &[u8]) -> Result<(), CoreError> {
-        let Some(newer) = newer_format(what, bytes) else {
+    /// Raises the fatal latch if `bytes` from the leader use a format that only a newer build supports. This node can
+    /// never accept them, and the leader would otherwise retry forever.
+    fn check_format(&self, kind: &'static str, bytes: &[u8]) -> Result<(), CoreError> {
+        let Some(newer) = newer_format_error(kind, bytes) else {
             return Ok(());
         };
-        Err(self.cannot_follow(&newer))
+        Err(self.raise_incompatible(&newer))
     }
 
-    fn cannot_follow(&self, why: &dyn std::fmt::Display) -> CoreError {
-        let reason = format!("this node cannot follow the leader: {why}");
+    fn raise_incompatible(&self, cause: &dyn std::fmt::Display) -> CoreError {
+        let reason = format!("this node cannot follow the leader: {cause}");
         self.inner.fatal.raise(reason.clone());
         CoreError::Message { reason }
     }
 
-    fn leader_was_heard(&self) {
-        *self.inner.leader_heard.lock() = Some(TypeConfig::<RT>::now());
+    fn record_leader_contact(&self) {
+        *self.inner.last_leader_contact.lock() = Some(TypeConfig::<RT>::now());
     }
 
-    /// Begins to receive a snapshot: the transport writes its bytes into the sink, finishes it and gives the result
-    /// to [`receive_snapshot`](Self::receive_snapshot).
-    pub fn begin_snapshot(&self) -> Result<Box<dyn SnapshotSink>, CoreError> {
+    /// Starts receiving a snapshot. The transport writes the bytes to the sink, finishes it and passes the result to
+    /// [`receive_snapshot`](Self::receive_snapshot).
+    pub fn create_snapshot_sink(&self) -> Result<Box<dyn SnapshotSink>, CoreError> {
         self.inner.snapshots.receive().map_err(|error| CoreError::Unavailable {
-            reason: format!("cannot keep a snapshot from the leader: {error}"),
+            reason: format!("failed to store a snapshot from the leader: {error}"),
         })
     }
 
-    /// Installs a snapshot that was received whole. `head` is what [`PeerTransport::send_snapshot`] was given; the
-    /// answer goes back to the sender. A snapshot that is broken is refused; one of a newer format stops this node.
+    /// Installs a fully received snapshot and returns the response for the sender. `head` is the header that was passed
+    /// to [`PeerTransport::send_snapshot`].
+    ///
+    /// A corrupt snapshot is rejected. A snapshot in a newer format stops this node.
     pub async fn receive_snapshot(&self, head: Bytes, data: SnapshotData) -> Result<Bytes, CoreError> {
-        self.check_format("snapshot's head", &head)?;
-        if MendHeadV1::is_in(&head) {
-            let (core, taking) = (self.clone(), data);
-            let taken: BoxFuture<'static, _> = Box::pin(async move { core.take_state(taking).await });
-            taken.await?;
-            return Ok(MendReplyV1::Sent.encode());
+        self.check_format("snapshot header", &head)?;
+        if RepairHeaderV1::matches_kind(&head) {
+            let (core, repair_data) = (self.clone(), data);
+            let repair: BoxFuture<'static, _> = Box::pin(async move { core.install_repair_state(repair_data).await });
+            repair.await?;
+            return Ok(RepairReplyV1::Sent.encode());
         }
-        let unreadable = |reason: String| CoreError::Message { reason };
-        let asked = SnapshotHeadV1::decode(&head).map_err(|error| unreadable(error.to_string()))?;
+        let invalid_message = |reason: String| CoreError::Message { reason };
+        let header = SnapshotHeaderV1::decode(&head).map_err(|error| invalid_message(error.to_string()))?;
         let reader = SnapshotReader::new(data.clone());
         let verified = match &data {
-            // On a thread of its own: heartbeats do not wait until a large file is read.
+            // Verify on a blocking thread so that reading a large file does not delay heartbeats.
             SnapshotData::File { .. } => RT::spawn_blocking(move || format::verify(reader)).await.flatten(),
             SnapshotData::Memory(_) => format::verify(reader),
         };
         let state = verified.map_err(|error| match error.kind() {
-            std::io::ErrorKind::Unsupported => self.cannot_follow(&error),
-            _ => unreadable(error.to_string()),
+            std::io::ErrorKind::Unsupported => self.raise_incompatible(&error),
+            _ => invalid_message(error.to_string()),
         })?;
-        let snapshot = snapshot_of(&state, data).map_err(|error| unreadable(error.to_string()))?;
-        let (raft, vote) = (self.inner.raft.clone(), convert::vote_in(&asked.vote));
-        let installing: BoxFuture<'static, _> =
-            Box::pin(async move { raft.install_full_snapshot(vote, snapshot).await });
-        let reply = installing.await;
+        let snapshot = to_raft_snapshot(&state, data).map_err(|error| invalid_message(error.to_string()))?;
+        let (raft, vote) = (self.inner.raft.clone(), convert::vote_from_wire(&header.vote));
+        let install: BoxFuture<'static, _> = Box::pin(async move { raft.install_full_snapshot(vote, snapshot).await });
+        let reply = install.await;
         let reply = reply.map_err(|error| CoreError::Stopped {
             reason: error.to_string(),
         })?;
-        self.leader_was_heard();
-        let vote = convert::vote_out(&reply.vote);
+        self.record_leader_contact();
+        let vote = convert::vote_to_wire(&reply.vote);
         Ok(SnapshotReplyV1 { vote }.encode())
     }
 
-    /// Builds a snapshot now, in the background, however little has changed since the last.
+    /// Triggers a background snapshot, regardless of how little has changed since the last one.
     #[cfg(any(test, feature = "sim"))]
     pub async fn snapshot(&self) -> Result<(), CoreError> {
         let stopped = |reason: String| CoreError::Stopped { reason };
-        let hurrying = self.on_machine(|machine| machine.hurry_snapshot());
-        hurrying.await.map_err(|error| stopped(error.to_string()))?;
-        let asked = self.inner.raft.trigger().snapshot().await;
-        asked.map_err(|error| stopped(error.to_string()))
+        let force = self.with_machine(|machine| machine.force_next_snapshot());
+        force.await.map_err(|error| stopped(error.to_string()))?;
+        let result = self.inner.raft.trigger().snapshot().await;
+        result.map_err(|error| stopped(error.to_string()))
     }
 
-    /// The latch that says this node must stop.
-    pub fn fatal(&self) -> &Fatal {
+    /// Returns the latch that is raised when this node must stop.
+    pub fn fatal(&self) -> &FatalLatch {
         &self.inner.fatal
     }
 
-    /// Ends in good order: takes no part any more, stores what was applied, marks a clean stop.
+    /// Shuts down gracefully: persists the applied state, records a clean shutdown and stops Raft.
     pub async fn stop(&self) {
         self.inner.stopping.store(true, Ordering::SeqCst);
-        let closing = self
+        let close = self
             .inner
             .raft
             .with_state_machine(|machine: &mut Machine<M>| Box::pin(async move { machine.close() }));
-        if let Err(error) = closing.await {
-            tracing::warn!(%error, "applied state was not closed; the next start rebuilds it from snapshot and log");
+        if let Err(error) = close.await {
+            tracing::warn!(%error, "failed to close the applied state; it will be rebuilt from the snapshot and log at the next start");
         }
         if let Err(error) = self.inner.raft.shutdown().await {
-            tracing::warn!(?error, "consensus did not end in good order");
+            tracing::warn!(?error, "failed to shut down Raft cleanly");
         }
     }
 }
@@ -443,7 +465,7 @@ impl<RT: AsyncRuntime, M: StateMachine> Core<RT, M> {
 fn forward_error<RT: AsyncRuntime>(forward: &ForwardToLeader<TypeConfig<RT>>) -> CoreError {
     match forward.reason {
         ForwardReason::LeaseExpired => CoreError::Unavailable {
-            reason: "no quorum: this node leads and has not heard a majority for one election timeout".to_owned(),
+            reason: "no quorum: the leader has not reached a majority within the election timeout".to_owned(),
         },
         ForwardReason::NotLeader | ForwardReason::LeadershipTransfer => CoreError::NotLeader {
             leader: forward.leader_id.map(NodeId),
@@ -457,7 +479,7 @@ pub(super) fn write_error<RT: AsyncRuntime>(
     match error {
         RaftError::APIError(ClientWriteError::ForwardToLeader(forward)) => forward_error(&forward),
         RaftError::APIError(ClientWriteError::LogEntryDiscarded(_)) => CoreError::Unknown {
-            reason: "the leader changed before it was confirmed".to_owned(),
+            reason: "the leader changed before the entry was committed".to_owned(),
         },
         RaftError::APIError(ClientWriteError::ChangeMembershipError(error)) => CoreError::Membership {
             reason: error.to_string(),

@@ -1,14 +1,15 @@
-//! Room on the disk for the Raft log: the file that is written has all its blocks from the start, and a reserve of
-//! blocks waits for the next one, so that a disk that others fill does not stop consensus.
+//! Preallocates disk space for the Raft log, so that consensus continues when other processes fill the disk.
 //!
-//! What it guarantees: once a log file is prepared, appends to it need no free space. When the next file finds none,
-//! the reserve is given up for it. While there is little room the node says so, and the leader refuses changes, so that
-//! little is appended. Between the moment that a file is begun and its preparation lie at most
-//! [`LOG_PREPARE_EVERY`](crate::limits::LOG_PREPARE_EVERY) bytes; a disk that fills in just that moment does stop the
-//! node, and the next start gives up the reserve.
+//! The active log file has all of its blocks allocated up front, so appends to it need no free space. A reserve file
+//! holds blocks for the next log file and is deleted if that file cannot be allocated otherwise. While space is low,
+//! the node reports it and the leader rejects changes, so that little is appended.
 //!
-//! A used-up quota (of a user, a group or a project) is a full disk too, though the file system has room: only who asks
-//! for blocks hears of it.
+//! At most [`LOG_PREALLOCATE_INTERVAL_BYTES`](crate::limits::LOG_PREALLOCATE_INTERVAL_BYTES) bytes are appended between
+//! the creation of a log file and its preallocation. If the disk fills up in that window, the node stops, and the next
+//! start releases the reserve.
+//!
+//! An exhausted user, group or project quota also counts as a full disk. The file system still reports free space in
+//! that case, so only an allocation detects it.
 
 use std::ffi::OsString;
 use std::fs::{self, File, OpenOptions};
@@ -19,14 +20,16 @@ use parking_lot::{Mutex, MutexGuard};
 use rustix::fs::FallocateFlags;
 use rustix::io::Errno;
 
-use crate::limits::{APPLIED_ROOM_BYTES, LOG_RESERVE_BYTES, LOG_ROOM_BYTES, SPACE_BACK_BYTES, SPACE_LOW_BYTES};
+use crate::limits::{
+    APPLIED_HEADROOM_BYTES, LOG_PREALLOCATE_BYTES, LOG_RESERVE_BYTES, SPACE_LOW_BYTES, SPACE_RECOVERED_BYTES,
+};
 
-/// How many bytes are free where a path lies.
+/// Returns the number of free bytes on the file system that contains a path.
 type FreeBytes = Box<dyn Fn(&Path) -> io::Result<u64> + Send + Sync>;
-/// Gives a file so many bytes of blocks from its beginning.
+/// Allocates the given number of bytes for a file, starting at offset 0.
 type Allocate = Box<dyn Fn(&File, FallocateFlags, u64) -> Result<(), Errno> + Send + Sync>;
 
-/// The room of one node's log.
+/// Preallocated disk space for the Raft log of one node.
 pub struct DiskReserve {
     log: PathBuf,
     reserve: PathBuf,
@@ -37,16 +40,16 @@ pub struct DiskReserve {
 
 #[derive(Default)]
 struct State {
-    /// The log file that has its room.
-    prepared: Option<OsString>,
-    /// The file system cannot reserve blocks: said once.
+    /// Name of the log file that was last preallocated.
+    preallocated: Option<OsString>,
+    /// True if the file system does not support preallocation. This is logged once.
     unsupported: bool,
-    /// Little room, as it was last seen.
+    /// True if space was low at the last check.
     low: bool,
 }
 
 impl DiskReserve {
-    /// For the log in `log`, with the reserve as the file `reserve` on the same file system.
+    /// Creates a reserve for the log directory `log`. The reserve file `reserve` must be on the same file system.
     pub fn new(log: PathBuf, reserve: PathBuf) -> Self {
         Self {
             log,
@@ -57,60 +60,65 @@ impl DiskReserve {
         }
     }
 
-    /// Before a start: on a full disk the reserve is given up, so that applied state can be stored.
-    pub fn give_way(&self) -> io::Result<()> {
+    /// Releases the reserve if the disk is full, so that the applied state can be stored. Called before the node
+    /// starts.
+    pub fn release_if_full(&self) -> io::Result<()> {
         if !self.log.exists() || !self.reserve.exists() {
             return Ok(());
         }
-        if (self.free)(&self.log)? < SPACE_LOW_BYTES || !self.has_room_for_state()? {
-            tracing::warn!(reserve = %self.reserve.display(), "the disk is nearly full: the reserve is given up");
+        if (self.free)(&self.log)? < SPACE_LOW_BYTES || !self.has_space_for_state()? {
+            tracing::warn!(reserve = %self.reserve.display(), "the disk is nearly full; releasing the reserved space");
             fs::remove_file(&self.reserve)?;
         }
         Ok(())
     }
 
-    /// Tries it with a file that goes at once.
-    fn has_room_for_state(&self) -> io::Result<bool> {
-        let trial = self.reserve.with_extension("trial");
-        let tried = self.make_file(&trial, APPLIED_ROOM_BYTES);
-        if trial.exists() {
-            fs::remove_file(&trial)?;
+    /// Checks for space for the applied state by allocating and then deleting a probe file.
+    fn has_space_for_state(&self) -> io::Result<bool> {
+        let probe = self.reserve.with_extension("trial");
+        let result = self.create_allocated_file(&probe, APPLIED_HEADROOM_BYTES);
+        if probe.exists() {
+            fs::remove_file(&probe)?;
         }
-        Ok(!tried.is_err_and(|error| Errno::from_io_error(&error).is_some_and(is_full)))
+        Ok(!result.is_err_and(|error| Errno::from_io_error(&error).is_some_and(is_full)))
     }
 
-    /// Sees to it that the newest log file has its room. Cheap when it has.
-    pub fn prepare(&self) {
+    /// Ensures that the newest log file is preallocated. This is cheap if it already is.
+    pub fn preallocate(&self) {
         let mut state = self.state();
-        if let Err(error) = self.prepare_newest(&mut state) {
-            tracing::error!(folder = %self.log.display(), %error, "the Raft log has no preallocated room");
+        if let Err(error) = self.preallocate_newest(&mut state) {
+            tracing::error!(folder = %self.log.display(), %error, "failed to preallocate space for the Raft log");
             state.low = true;
         }
     }
 
-    /// Looks at the disk: prepares the newest log file, makes the reserve anew where there is room again. Gives
-    /// whether there is little room. Blocks for a moment.
-    pub fn look(&self) -> io::Result<bool> {
-        self.prepare();
+    /// Preallocates the newest log file, recreates the reserve if there is enough space, and returns `true` if space is
+    /// low. Blocks briefly.
+    pub fn check_space(&self) -> io::Result<bool> {
+        self.preallocate();
         let free = (self.free)(&self.log)?;
         let mut reserved = self.reserve.exists();
-        if !reserved && !self.state().unsupported && free >= LOG_RESERVE_BYTES + SPACE_BACK_BYTES {
-            // Without the state: consensus asks for it at each append, and must not wait for this fsync.
-            reserved = self.make_reserve()?;
+        if !reserved && !self.state().unsupported && free >= LOG_RESERVE_BYTES + SPACE_RECOVERED_BYTES {
+            // Do not hold the state lock here. The append path takes it and must not wait for this fsync.
+            reserved = self.create_reserve()?;
         }
         let mut state = self.state();
-        let before = state.low;
-        let enough = if before { SPACE_BACK_BYTES } else { SPACE_LOW_BYTES };
-        state.low = free < enough || !(reserved || state.unsupported) || (before && state.prepared.is_none());
-        if state.low && !before {
+        let was_low = state.low;
+        let threshold = if was_low {
+            SPACE_RECOVERED_BYTES
+        } else {
+            SPACE_LOW_BYTES
+        };
+        state.low = free < threshold || !(reserved || state.unsupported) || (was_low && state.preallocated.is_none());
+        if state.low && !was_low {
             tracing::error!(
                 folder = %self.log.display(),
                 free_mib = free >> 20,
-                "the data folder is nearly full: changes are refused while this node leads; make room on its file system, \
-                 or in the quota that it counts in"
+                "the data directory is nearly full, so changes are rejected while this node is the leader; \
+                     free up space on its file system or in its quota"
             );
-        } else if before && !state.low {
-            tracing::info!(free_mib = free >> 20, "the data folder has room again");
+        } else if was_low && !state.low {
+            tracing::info!(free_mib = free >> 20, "the data directory has enough free space again");
         }
         Ok(state.low)
     }
@@ -119,64 +127,64 @@ impl DiskReserve {
         self.state.lock()
     }
 
-    fn prepare_newest(&self, state: &mut State) -> io::Result<()> {
+    fn preallocate_newest(&self, state: &mut State) -> io::Result<()> {
         let mut newest = None;
         for entry in fs::read_dir(&self.log)? {
             let name = entry?.file_name();
             let is_log = Path::new(&name).extension().is_some_and(|suffix| suffix == "wal");
-            if is_log && newest.as_ref().is_none_or(|known| *known < name) {
+            if is_log && newest.as_ref().is_none_or(|current| *current < name) {
                 newest = Some(name);
             }
         }
-        let Some(newest) = newest.filter(|newest| state.prepared.as_ref() != Some(newest)) else {
+        let Some(newest) = newest.filter(|newest| state.preallocated.as_ref() != Some(newest)) else {
             return Ok(());
         };
         let file = OpenOptions::new().write(true).open(self.log.join(&newest))?;
-        let reserve_blocks = || (self.allocate)(&file, FallocateFlags::KEEP_SIZE, LOG_ROOM_BYTES);
+        let reserve_blocks = || (self.allocate)(&file, FallocateFlags::KEEP_SIZE, LOG_PREALLOCATE_BYTES);
         let mut reserved = reserve_blocks();
         if reserved.is_err_and(is_full) && self.reserve.exists() {
-            tracing::warn!(reserve = %self.reserve.display(), "the reserve is given up for the Raft log");
+            tracing::warn!(reserve = %self.reserve.display(), "releasing the reserved space for the Raft log");
             fs::remove_file(&self.reserve)?;
             reserved = reserve_blocks();
         }
         match reserved {
             Ok(()) => {}
-            Err(Errno::OPNOTSUPP | Errno::NOSYS) => self.say_unsupported(state),
+            Err(Errno::OPNOTSUPP | Errno::NOSYS) => self.mark_unsupported(state),
             Err(error) => return Err(error.into()),
         }
-        state.prepared = Some(newest);
+        state.preallocated = Some(newest);
         Ok(())
     }
 
-    fn make_reserve(&self) -> io::Result<bool> {
-        let made = self.make_file(&self.reserve, LOG_RESERVE_BYTES);
-        let Err(error) = made.and_then(|file| file.sync_all()) else {
-            // A new log file may have needed it by now.
+    fn create_reserve(&self) -> io::Result<bool> {
+        let created = self.create_allocated_file(&self.reserve, LOG_RESERVE_BYTES);
+        let Err(error) = created.and_then(|file| file.sync_all()) else {
+            // The reserve may already have been released for a new log file.
             return Ok(self.reserve.exists());
         };
         if self.reserve.exists() {
             fs::remove_file(&self.reserve)?;
         }
         match Errno::from_io_error(&error) {
-            Some(Errno::OPNOTSUPP | Errno::NOSYS) => self.say_unsupported(&mut self.state()),
+            Some(Errno::OPNOTSUPP | Errno::NOSYS) => self.mark_unsupported(&mut self.state()),
             Some(errno) if is_full(errno) => {}
             _ => return Err(error),
         }
         Ok(false)
     }
 
-    /// Makes a file of so many bytes that has all its blocks. What a failure leaves of it stays.
-    fn make_file(&self, path: &Path, bytes: u64) -> io::Result<File> {
+    /// Creates a file with `bytes` bytes allocated. On failure, the caller must remove the partial file.
+    fn create_allocated_file(&self, path: &Path, bytes: u64) -> io::Result<File> {
         let file = File::create(path)?;
         (self.allocate)(&file, FallocateFlags::empty(), bytes)?;
         Ok(file)
     }
 
-    fn say_unsupported(&self, state: &mut State) {
+    fn mark_unsupported(&self, state: &mut State) {
         if !std::mem::replace(&mut state.unsupported, true) {
             tracing::warn!(
                 folder = %self.log.display(),
-                "this file system cannot reserve blocks: a full disk stops this node at once"
+                "the file system does not support preallocation; a full disk will stop this node immediately"
             );
         }
     }
@@ -186,7 +194,7 @@ fn allocate(file: &File, flags: FallocateFlags, bytes: u64) -> Result<(), Errno>
     rustix::fs::fallocate(file, flags, 0, bytes)
 }
 
-/// Whether there are no more blocks: in the file system, or in a quota.
+/// Returns `true` if `errno` means that the file system or a quota is out of space.
 fn is_full(errno: Errno) -> bool {
     matches!(errno, Errno::NOSPC | Errno::DQUOT)
 }
@@ -205,28 +213,28 @@ mod tests {
 
     const MIB: u64 = 1 << 20;
 
-    fn room(folder: &Path) -> (DiskReserve, Arc<AtomicU64>) {
+    fn setup(folder: &Path) -> (DiskReserve, Arc<AtomicU64>) {
         let log = folder.join("log");
         fs::create_dir(&log).unwrap();
         fs::write(log.join("r-1.wal"), b"entries").unwrap();
         let free = Arc::new(AtomicU64::new(1 << 40));
-        let mut room = DiskReserve::new(log, folder.join("reserve"));
+        let mut disk_reserve = DiskReserve::new(log, folder.join("reserve"));
         let source = free.clone();
-        room.free = Box::new(move |_| Ok(source.load(Ordering::Relaxed)));
-        (room, free)
+        disk_reserve.free = Box::new(move |_| Ok(source.load(Ordering::Relaxed)));
+        (disk_reserve, free)
     }
 
     #[test]
-    fn each_log_file_gets_its_blocks_and_keeps_its_size() {
+    fn preallocates_each_log_file_without_changing_size() {
         let folder = tempfile::tempdir().unwrap();
-        let (room, _) = room(folder.path());
+        let (disk_reserve, _) = setup(folder.path());
         for name in ["r-1.wal", "r-2.wal"] {
             let path = folder.path().join("log").join(name);
             fs::write(&path, b"entries").unwrap();
-            assert!(!room.look().unwrap());
-            let found = fs::metadata(&path).unwrap();
+            assert!(!disk_reserve.check_space().unwrap());
+            let metadata = fs::metadata(&path).unwrap();
             assert_eq!(
-                (found.len(), found.blocks() * 512 >= LOG_ROOM_BYTES),
+                (metadata.len(), metadata.blocks() * 512 >= LOG_PREALLOCATE_BYTES),
                 (7, true),
                 "{name}"
             );
@@ -236,53 +244,67 @@ mod tests {
     }
 
     #[test]
-    fn little_room_is_said_until_there_is_clearly_more() {
+    fn low_space_flag_has_hysteresis() {
         let folder = tempfile::tempdir().unwrap();
-        let (room, free) = room(folder.path());
-        for (now, expected) in [
+        let (disk_reserve, free) = setup(folder.path());
+        for (available, expected) in [
             (1 << 40, false),
             (SPACE_LOW_BYTES + MIB, false),
             (SPACE_LOW_BYTES - MIB, true),
             (SPACE_LOW_BYTES + MIB, true),
-            (SPACE_BACK_BYTES + MIB, false),
+            (SPACE_RECOVERED_BYTES + MIB, false),
         ] {
-            free.store(now, Ordering::Relaxed);
-            assert_eq!(room.look().unwrap(), expected, "{} MiB free", now / MIB);
+            free.store(available, Ordering::Relaxed);
+            assert_eq!(
+                disk_reserve.check_space().unwrap(),
+                expected,
+                "{} MiB free",
+                available / MIB
+            );
         }
-        // Without the reserve there is little room whatever is free, until it can be made again.
+        // Without the reserve, space counts as low regardless of the free bytes, until the reserve can be recreated.
         fs::remove_file(folder.path().join("reserve")).unwrap();
-        assert!(room.look().unwrap());
+        assert!(disk_reserve.check_space().unwrap());
         free.store(1 << 40, Ordering::Relaxed);
-        assert!(!room.look().unwrap());
+        assert!(!disk_reserve.check_space().unwrap());
     }
 
     #[test]
-    fn a_used_up_quota_is_a_full_disk_though_the_file_system_has_room() {
+    fn exhausted_quota_counts_as_full_disk() {
         for errno in [Errno::NOSPC, Errno::DQUOT] {
             let folder = tempfile::tempdir().unwrap();
-            let (mut room, _) = room(folder.path());
+            let (mut disk_reserve, _) = setup(folder.path());
             let reserve = folder.path().join("reserve");
             let full = Arc::new(AtomicBool::new(false));
-            let (is_used_up, held) = (full.clone(), reserve.clone());
-            // Only what the reserve held can be had then.
-            room.allocate = Box::new(move |_, _, _| {
-                let refused = is_used_up.load(Ordering::Relaxed) && held.exists();
-                if refused { Err(errno) } else { Ok(()) }
+            let (quota_exhausted, reserve_path) = (full.clone(), reserve.clone());
+            // With the quota exhausted, allocation succeeds only after the reserve is released.
+            disk_reserve.allocate = Box::new(move |_, _, _| {
+                let denied = quota_exhausted.load(Ordering::Relaxed) && reserve_path.exists();
+                if denied { Err(errno) } else { Ok(()) }
             });
-            assert!(!room.look().unwrap());
-            room.give_way().unwrap();
-            assert!(reserve.exists(), "{errno}: there is room");
+            assert!(!disk_reserve.check_space().unwrap());
+            disk_reserve.release_if_full().unwrap();
+            assert!(
+                reserve.exists(),
+                "{errno}: reserve released although space is available"
+            );
 
             full.store(true, Ordering::Relaxed);
             fs::write(folder.path().join("log/r-2.wal"), b"entries").unwrap();
-            assert!(room.look().unwrap(), "{errno}: the next log file has taken the reserve");
+            assert!(
+                disk_reserve.check_space().unwrap(),
+                "{errno}: space should be low after the next log file used the reserve"
+            );
             assert!(!reserve.exists(), "{errno}");
 
             full.store(false, Ordering::Relaxed);
-            assert!(!room.look().unwrap(), "{errno}: there is room again");
+            assert!(
+                !disk_reserve.check_space().unwrap(),
+                "{errno}: space should no longer be low"
+            );
             full.store(true, Ordering::Relaxed);
-            room.give_way().unwrap();
-            assert!(!reserve.exists(), "{errno}: a start needs it");
+            disk_reserve.release_if_full().unwrap();
+            assert!(!reserve.exists(), "{errno}: reserve not released at startup");
             let names = fs::read_dir(folder.path())
                 .unwrap()
                 .map(|entry| entry.unwrap().file_name());

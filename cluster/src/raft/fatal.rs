@@ -1,6 +1,6 @@
-//! The latch that says this node must stop, and why. The first reason stays.
+//! A latch that records why this node must stop. Only the first reason is retained.
 //!
-//! Stopping is left to `node`: it waits here and ends the process.
+//! The `node` module waits on the latch and exits the process.
 
 use std::future::poll_fn;
 use std::sync::Arc;
@@ -8,47 +8,48 @@ use std::task::{Poll, Waker};
 
 use parking_lot::{Mutex, MutexGuard};
 
-/// Shared by everything that can find out that the node must stop. Clones are the same latch.
+/// Latch shared by all components that can detect a fatal error. Clones share the same state.
 #[derive(Clone, Default)]
-pub struct Fatal(Arc<Mutex<State>>);
+pub struct FatalLatch(Arc<Mutex<State>>);
 
 #[derive(Default)]
 struct State {
     reason: Option<String>,
-    waiting: Vec<Waker>,
+    wakers: Vec<Waker>,
 }
 
-impl Fatal {
-    /// Raises the latch. `reason` says what was tried, on what, why it failed and what to do. Later reasons are only
-    /// logged.
+impl FatalLatch {
+    /// Raises the latch. If it is already raised, `reason` is only logged.
+    ///
+    /// `reason` should state the operation, its target, the cause of the failure and the remedy.
     pub fn raise(&self, reason: String) {
-        let waiting = {
+        let wakers = {
             let mut state = self.lock();
             if state.reason.is_some() {
-                tracing::debug!(%reason, "another reason to stop, after the first");
+                tracing::debug!(%reason, "additional fatal error while stopping");
                 return;
             }
-            tracing::error!(%reason, "this node must stop");
+            tracing::error!(%reason, "fatal error; this node must stop");
             state.reason = Some(reason);
-            std::mem::take(&mut state.waiting)
+            std::mem::take(&mut state.wakers)
         };
-        waiting.into_iter().for_each(Waker::wake);
+        wakers.into_iter().for_each(Waker::wake);
     }
 
-    /// The reason, if the latch is raised.
+    /// Returns the reason if the latch is raised.
     pub fn reason(&self) -> Option<String> {
         self.lock().reason.clone()
     }
 
-    /// Waits until the latch is raised.
+    /// Waits until the latch is raised and returns the reason.
     pub async fn raised(&self) -> String {
         poll_fn(|context| {
             let mut state = self.lock();
             if let Some(reason) = &state.reason {
                 return Poll::Ready(reason.clone());
             }
-            if !state.waiting.iter().any(|waker| waker.will_wake(context.waker())) {
-                state.waiting.push(context.waker().clone());
+            if !state.wakers.iter().any(|waker| waker.will_wake(context.waker())) {
+                state.wakers.push(context.waker().clone());
             }
             Poll::Pending
         })

@@ -1,5 +1,6 @@
-//! The published log index, as something to wait on. Wakes waiters in the order in which they came, on any runtime,
-//! so that a simulated run is the same each time.
+//! An awaitable value, used for the published log index.
+//!
+//! Works on any runtime and wakes waiters in FIFO order, which keeps simulation runs deterministic.
 
 use std::collections::BTreeMap;
 use std::future::poll_fn;
@@ -8,75 +9,70 @@ use std::task::{Poll, Waker};
 
 use parking_lot::{Mutex, MutexGuard};
 
-/// A number that only others' waiting makes interesting. Clones are the same number.
+/// A shared `u64` that tasks can wait on. Clones share the same value.
 #[derive(Clone, Default)]
-pub struct Signal(Arc<Mutex<State>>);
+pub struct IndexWatch(Arc<Mutex<State>>);
 
 #[derive(Default)]
 struct State {
     value: u64,
-    /// Who waits, by the order in which they came.
-    waiting: BTreeMap<u64, Waker>,
-    came: u64,
+    /// Wakers keyed by waiter ID. IDs increase in order of arrival.
+    wakers: BTreeMap<u64, Waker>,
+    last_waiter_id: u64,
 }
 
-/// Somebody's place among those who wait; whoever gives up leaves none behind.
-struct Place<'a> {
-    signal: &'a Signal,
-    number: Option<u64>,
+/// Registration of one waiter. Dropping it removes the waker, so a cancelled wait leaks nothing.
+struct WaiterGuard<'a> {
+    watch: &'a IndexWatch,
+    id: Option<u64>,
 }
 
-impl Drop for Place<'_> {
+impl Drop for WaiterGuard<'_> {
     fn drop(&mut self) {
-        // The waker itself is dropped once the lock is free: it may hold the last of a task.
-        let _waker = self
-            .number
-            .and_then(|number| self.signal.lock().waiting.remove(&number));
+        // Drop the waker only after releasing the lock, because it may hold the last reference to a task.
+        let _waker = self.id.and_then(|id| self.watch.lock().wakers.remove(&id));
     }
 }
 
-impl Signal {
-    /// Begins at `value`.
+impl IndexWatch {
+    /// Creates a watch with the initial `value`.
     pub fn new(value: u64) -> Self {
-        let signal = Self::default();
-        signal.lock().value = value;
-        signal
+        let watch = Self::default();
+        watch.lock().value = value;
+        watch
     }
 
-    /// The number now.
+    /// Returns the current value.
     pub fn get(&self) -> u64 {
         self.lock().value
     }
 
-    /// Sets it, and wakes all who wait when it differs from before.
+    /// Sets the value and wakes all waiters if it changed.
     pub fn set(&self, value: u64) {
-        let waiting = {
+        let wakers = {
             let mut state = self.lock();
             if state.value == value {
                 return;
             }
             state.value = value;
-            std::mem::take(&mut state.waiting)
+            std::mem::take(&mut state.wakers)
         };
-        waiting.into_values().for_each(Waker::wake);
+        wakers.into_values().for_each(Waker::wake);
     }
 
-    /// Waits until `enough` says so of the number, and gives that number.
-    pub async fn until(&self, enough: impl Fn(u64) -> bool) -> u64 {
-        let mut place = Place {
-            signal: self,
-            number: None,
-        };
+    /// Waits until the value satisfies `predicate` and returns that value.
+    pub async fn wait_for(&self, predicate: impl Fn(u64) -> bool) -> u64 {
+        let mut guard = WaiterGuard { watch: self, id: None };
         poll_fn(|context| {
             let mut state = self.lock();
-            if enough(state.value) {
+            if predicate(state.value) {
                 return Poll::Ready(state.value);
             }
-            state.came += 1;
-            let number = *place.number.get_or_insert(state.came);
-            let before = state.waiting.insert(number, context.waker().clone());
+            state.last_waiter_id += 1;
+            let id = *guard.id.get_or_insert(state.last_waiter_id);
+            let previous = state.wakers.insert(id, context.waker().clone());
             drop(state);
-            drop(before);
+            drop(previous);
             Poll::Pending
         })
         .await
@@ -94,12 +90,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_gives_up_waiting_is_forgotten() {
-        let signal = Signal::new(1);
-        assert_eq!(signal.until(|value| value > 0).now_or_never(), Some(1));
+    fn cancelled_wait_removes_waker() {
+        let watch = IndexWatch::new(1);
+        assert_eq!(watch.wait_for(|value| value > 0).now_or_never(), Some(1));
         for _ in 0..3 {
-            assert_eq!(signal.until(|value| value > 1).now_or_never(), None);
+            assert_eq!(watch.wait_for(|value| value > 1).now_or_never(), None);
         }
-        assert!(signal.lock().waiting.is_empty());
+        assert!(watch.lock().wakers.is_empty());
     }
 }

@@ -1,6 +1,6 @@
-//! Changes of who learns, votes and leads, as the leader makes them.
+//! Membership changes and leadership transfer. All of these operations require this node to be the leader.
 //!
-//! When and why is left to `node`.
+//! The `node` module decides when to perform them.
 
 use std::collections::BTreeSet;
 
@@ -12,42 +12,45 @@ use super::{CoreError, Role};
 use crate::{NodeId, StateMachine};
 
 impl<RT: AsyncRuntime, M: StateMachine> Core<RT, M> {
-    /// On the leader: makes `node` a learner, without waiting until it has caught up. Again is harmless.
+    /// Adds `node` as a learner without waiting for it to catch up. Idempotent.
     pub async fn add_learner(&self, node: NodeId, record: NodeRecord) -> Result<(), CoreError> {
-        let adding = self.inner.raft.add_learner(node.0, record, false).await;
-        adding.map(drop).map_err(write_error)
+        let result = self.inner.raft.add_learner(node.0, record, false).await;
+        result.map(drop).map_err(write_error)
     }
 
-    /// On the leader: gives a learner a vote. Waits until the change is committed.
+    /// Promotes a learner to a voter and waits until the change is committed.
     pub async fn promote(&self, node: NodeId) -> Result<(), CoreError> {
-        self.change(ChangeMembers::AddVoterIds(BTreeSet::from([node.0]))).await
+        self.change_membership(ChangeMembers::AddVoterIds(BTreeSet::from([node.0])))
+            .await
     }
 
-    /// On the leader: ends a change of the voters that another leader began and did not live to end. Until then both a
-    /// majority of the voters before it and one of those after it must agree.
-    pub async fn end_change(&self) -> Result<(), CoreError> {
-        self.change(ChangeMembers::AddVoterIds(BTreeSet::new())).await
+    /// Completes a membership change that a previous leader left in joint consensus. Until then, a quorum requires a
+    /// majority of both the old and the new voters.
+    pub async fn finish_joint_consensus(&self) -> Result<(), CoreError> {
+        self.change_membership(ChangeMembers::AddVoterIds(BTreeSet::new()))
+            .await
     }
 
-    /// Leaves the promotion of `node` half-way, as a leader does that ends meanwhile.
+    /// Leaves the promotion of `node` in joint consensus, as if the leader had crashed during the change.
     #[cfg(test)]
-    pub async fn promote_half_way(&self, node: NodeId) -> Result<(), CoreError> {
+    pub async fn promote_partially(&self, node: NodeId) -> Result<(), CoreError> {
         let metrics = self.metrics();
-        let after: BTreeSet<u64> = metrics.voters.iter().map(|voter| voter.0).collect();
-        let before = &after - &BTreeSet::from([node.0]);
+        let new_voters: BTreeSet<u64> = metrics.voters.iter().map(|voter| voter.0).collect();
+        let old_voters = &new_voters - &BTreeSet::from([node.0]);
         let nodes = metrics.members.iter().map(|(id, record)| (id.0, record.clone()));
         let nodes: std::collections::BTreeMap<_, _> = nodes.collect();
-        let joint = super::types::Membership::new(vec![before, after], nodes);
+        let joint = super::types::Membership::new(vec![old_voters, new_voters], nodes);
         let joint = joint.map_err(|error| CoreError::Membership {
             reason: error.to_string(),
         })?;
         let blank = openraft::entry::EntryPayload::Blank;
-        let appending = self.inner.raft.append_membership(joint, blank, []).await;
-        appending.map(drop).map_err(write_error)
+        let result = self.inner.raft.append_membership(joint, blank, []).await;
+        result.map(drop).map_err(write_error)
     }
 
-    /// On the leader: removes a voter or learner. Waits until the change is committed; a leader that removes itself
-    /// hands over soon after. Again is harmless. The last voter is not removed.
+    /// Removes a voter or learner and waits until the change is committed. Idempotent.
+    ///
+    /// A leader that removes itself steps down shortly afterwards. The last voter cannot be removed.
     pub async fn remove(&self, node: NodeId) -> Result<(), CoreError> {
         let metrics = self.metrics();
         let ids = BTreeSet::from([node.0]);
@@ -57,32 +60,33 @@ impl<RT: AsyncRuntime, M: StateMachine> Core<RT, M> {
                     reason: format!("node {node} is the only voter"),
                 });
             }
-            self.change(ChangeMembers::RemoveVoters(ids)).await
+            self.change_membership(ChangeMembers::RemoveVoters(ids)).await
         } else if metrics.members.contains_key(&node) {
-            self.change(ChangeMembers::RemoveNodes(ids)).await
+            self.change_membership(ChangeMembers::RemoveNodes(ids)).await
         } else {
             Ok(())
         }
     }
 
-    async fn change(&self, change: ChangeMembers<u64, NodeRecord>) -> Result<(), CoreError> {
-        let changing = self.inner.raft.change_membership(change, false).await;
-        changing.map(drop).map_err(write_error)
+    async fn change_membership(&self, change: ChangeMembers<u64, NodeRecord>) -> Result<(), CoreError> {
+        let result = self.inner.raft.change_membership(change, false).await;
+        result.map(drop).map_err(write_error)
     }
 
-    /// On the leader: hands the leadership to `to`, or to the voter whose log is longest. Returns once the request
-    /// is made; watch [`metrics`](Self::metrics) for the result.
+    /// Transfers leadership to `to`, or to the voter with the longest log if `to` is `None`.
+    ///
+    /// Returns once the request is submitted. Watch [`metrics`](Self::metrics) for the result.
     pub async fn transfer_leadership(&self, to: Option<NodeId>) -> Result<(), CoreError> {
         let metrics = self.metrics();
         if metrics.role != Role::Leader {
             return Err(CoreError::NotLeader { leader: metrics.leader });
         }
-        let others = metrics.replicated.iter().filter(|(id, _)| {
+        let candidates = metrics.replicated.iter().filter(|(id, _)| {
             **id != self.inner.config.node && metrics.voters.contains(id) && to.is_none_or(|to| to == **id)
         });
-        let Some((to, _)) = others.max_by_key(|(_, index)| **index) else {
+        let Some((to, _)) = candidates.max_by_key(|(_, index)| **index) else {
             return Err(CoreError::Membership {
-                reason: "there is no such other voter to lead".to_owned(),
+                reason: "no eligible voter to transfer leadership to".to_owned(),
             });
         };
         let sent = self.inner.raft.trigger().transfer_leader(to.0).await;

@@ -1,4 +1,4 @@
-//! A log in memory for simulation, with a disk's honesty: what was not synced is lost at a crash.
+//! In-memory Raft log for simulation. Like a real disk, it loses unsynced writes on a power failure.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -14,32 +14,32 @@ use openraft::{AsyncRuntime, OptionalSend};
 use parking_lot::{Mutex, MutexGuard};
 
 use super::convert;
-use super::index_watch::Signal;
+use super::index_watch::IndexWatch;
 use super::types::{LogEntry, LogId, RaftVote, TypeConfig};
 use crate::envelope::{Blob, LogIdV1, VoteV1};
 use crate::injected_bugs::{self, Bug};
 
-/// Clones are handles to the same disk, also for a node that starts again.
+/// A simulated Raft log. Clones share the same disk, so a restarted node can reuse it.
 #[derive(Clone)]
 pub struct MemoryLog {
     disk: Arc<Mutex<Disk>>,
-    /// Above zero: no sync ends.
-    stalled: Signal,
-    /// Above zero: the storage does not answer, which a log must not care about.
-    storage_stalled: Signal,
-    lies: bool,
+    /// Non-zero while syncs are stalled.
+    stalled: IndexWatch,
+    /// Non-zero while the snapshot storage is stalled, which must not affect the log.
+    storage_stalled: IndexWatch,
+    acks_before_sync: bool,
 }
 
 #[derive(Default)]
 struct Disk {
-    sync_takes: Duration,
-    now: Image,
+    sync_latency: Duration,
+    current: Image,
     synced: Image,
-    unsynced: Vec<Step>,
-    steps: u64,
+    unsynced: Vec<WriteOp>,
+    write_count: u64,
 }
 
-/// What a disk holds.
+/// Contents of the simulated disk.
 #[derive(Default, Clone)]
 struct Image {
     vote: Option<VoteV1>,
@@ -49,7 +49,7 @@ struct Image {
 }
 
 #[derive(Clone)]
-enum Step {
+enum WriteOp {
     Vote(VoteV1),
     Append(Vec<(LogIdV1, Blob)>),
     Truncate(u64),
@@ -58,74 +58,75 @@ enum Step {
 }
 
 impl Disk {
-    /// What was written last never reaches the disk.
-    fn forget_last(&mut self) {
+    /// Discards the last write, so that it never reaches the disk.
+    fn discard_last_write(&mut self) {
         if self.unsynced.pop().is_some() {
-            self.steps -= 1;
+            self.write_count -= 1;
         }
     }
 }
 
 impl Image {
-    fn take(&mut self, step: &Step) {
-        match step {
-            Step::Vote(vote) => self.vote = Some(*vote),
-            Step::Append(entries) => self
+    fn apply(&mut self, op: &WriteOp) {
+        match op {
+            WriteOp::Vote(vote) => self.vote = Some(*vote),
+            WriteOp::Append(entries) => self
                 .entries
                 .extend(entries.iter().map(|entry| (entry.0.index, entry.clone()))),
-            Step::Truncate(from) => drop(self.entries.split_off(from)),
-            Step::Purge(upto) => {
+            WriteOp::Truncate(from) => drop(self.entries.split_off(from)),
+            WriteOp::Purge(upto) => {
                 self.entries = self.entries.split_off(&(upto.index + 1));
                 self.purged = self.purged.max(Some(*upto));
             }
-            Step::Commit(upto) => self.committed = self.committed.max(Some(*upto)),
+            WriteOp::Commit(upto) => self.committed = self.committed.max(Some(*upto)),
         }
     }
 }
 
 impl MemoryLog {
-    /// An empty disk whose sync takes `sync_takes`. A disk that `lies` says "synced" before it is.
-    pub fn new(sync_takes: Duration, lies: bool) -> Self {
+    /// Creates an empty log whose syncs take `sync_latency`. With `acks_before_sync`, the disk reports a sync as
+    /// complete before the data is durable.
+    pub fn new(sync_latency: Duration, acks_before_sync: bool) -> Self {
         let disk = Disk {
-            sync_takes,
+            sync_latency,
             ..Disk::default()
         };
         Self {
             disk: Arc::new(Mutex::new(disk)),
-            stalled: Signal::default(),
-            storage_stalled: Signal::default(),
-            lies,
+            stalled: IndexWatch::default(),
+            storage_stalled: IndexWatch::default(),
+            acks_before_sync,
         }
     }
 
-    /// From now on a sync takes so long.
-    pub fn set_sync_takes(&self, sync_takes: Duration) {
-        self.lock().sync_takes = sync_takes;
+    /// Sets the duration of subsequent syncs.
+    pub fn set_sync_latency(&self, sync_latency: Duration) {
+        self.lock().sync_latency = sync_latency;
     }
 
-    /// Whether no sync ends at all.
+    /// Stalls or resumes all syncs.
     pub fn set_stalled(&self, stalled: bool) {
         self.stalled.set(u64::from(stalled));
     }
 
-    /// Whether the storage, which is not this disk, stands still.
+    /// Stalls or resumes the snapshot storage, which is separate from the log disk.
     pub fn set_storage_stalled(&self, stalled: bool) {
         self.storage_stalled.set(u64::from(stalled));
     }
 
-    /// The power fails: what was not synced is gone.
+    /// Simulates a power failure, which discards all unsynced writes.
     pub fn lose_unsynced(&self) {
         let mut disk = self.lock();
-        disk.now = disk.synced.clone();
+        disk.current = disk.synced.clone();
         disk.unsynced.clear();
     }
 
-    /// The process dies and the machine lives: what was written stays.
+    /// Simulates a process crash on a machine that stays up, which preserves unsynced writes.
     pub fn keep_unsynced(&self) {
         let mut disk = self.lock();
-        let forgotten = injected_bugs::is(Bug::ForgetVote).then(|| disk.synced.vote);
-        disk.synced = disk.now.clone();
-        disk.synced.vote = forgotten.unwrap_or(disk.synced.vote);
+        let stale_vote = injected_bugs::is_active(Bug::ForgetVote).then(|| disk.synced.vote);
+        disk.synced = disk.current.clone();
+        disk.synced.vote = stale_vote.unwrap_or(disk.synced.vote);
         disk.unsynced.clear();
     }
 
@@ -133,47 +134,48 @@ impl MemoryLog {
         self.disk.lock()
     }
 
-    /// Takes a step; gives the number that [`sync`](Self::sync) makes durable.
-    fn step(&self, step: Step) -> u64 {
+    /// Records a write and returns the sequence number to pass to [`sync`](Self::sync) to make it durable.
+    fn write(&self, op: WriteOp) -> u64 {
         let mut disk = self.lock();
-        disk.now.take(&step);
-        disk.unsynced.push(step);
-        disk.steps += 1;
-        disk.steps
+        disk.current.apply(&op);
+        disk.unsynced.push(op);
+        disk.write_count += 1;
+        disk.write_count
     }
 
     fn sync(&self, upto: u64) {
         let mut disk = self.lock();
-        let first = disk.steps - disk.unsynced.len() as u64;
-        let many = usize::try_from(upto.saturating_sub(first))
+        let first = disk.write_count - disk.unsynced.len() as u64;
+        let count = usize::try_from(upto.saturating_sub(first))
             .unwrap_or(0)
             .min(disk.unsynced.len());
-        let steps: Vec<Step> = disk.unsynced.drain(..many).collect();
-        steps.iter().for_each(|step| disk.synced.take(step));
+        let writes: Vec<WriteOp> = disk.unsynced.drain(..count).collect();
+        writes.iter().for_each(|op| disk.synced.apply(op));
     }
 
-    /// Syncs after a while; `then` runs after it, or at once when the disk lies.
-    fn sync_later<RT: AsyncRuntime>(&self, upto: u64, then: impl FnOnce() + Send + 'static) {
+    /// Syncs after the configured latency and then runs `on_synced`. With `acks_before_sync`, runs it immediately
+    /// instead.
+    fn sync_later<RT: AsyncRuntime>(&self, upto: u64, on_synced: impl FnOnce() + Send + 'static) {
         let log = self.clone();
-        let mut then = Some(then);
-        if (self.lies || injected_bugs::is(Bug::AnswerBeforeFsync))
-            && let Some(then) = then.take()
+        let mut on_synced = Some(on_synced);
+        if (self.acks_before_sync || injected_bugs::is_active(Bug::AckBeforeFsync))
+            && let Some(on_synced) = on_synced.take()
         {
-            then();
+            on_synced();
         }
         drop(TypeConfig::<RT>::spawn(async move {
-            let sync_takes = log.lock().sync_takes;
-            TypeConfig::<RT>::sleep(sync_takes).await;
-            if injected_bugs::is(Bug::AnswerBeforeFsync) {
+            let sync_latency = log.lock().sync_latency;
+            TypeConfig::<RT>::sleep(sync_latency).await;
+            if injected_bugs::is_active(Bug::AckBeforeFsync) {
                 TypeConfig::<RT>::sleep(Duration::from_millis(200)).await;
             }
-            log.stalled.until(|stalled| stalled == 0).await;
-            if injected_bugs::is(Bug::LogWaitsForStorage) {
-                log.storage_stalled.until(|stalled| stalled == 0).await;
+            log.stalled.wait_for(|stalled| stalled == 0).await;
+            if injected_bugs::is_active(Bug::LogWaitsForStorage) {
+                log.storage_stalled.wait_for(|stalled| stalled == 0).await;
             }
             log.sync(upto);
-            if let Some(then) = then {
-                then();
+            if let Some(on_synced) = on_synced {
+                on_synced();
             }
         }));
     }
@@ -191,17 +193,17 @@ impl<RT: AsyncRuntime> RaftLogReader<TypeConfig<RT>> for MemoryLog {
         };
         let disk = self.lock();
         let entries = disk
-            .now
+            .current
             .entries
             .range(from..)
             .take_while(|(index, _)| range.contains(index));
         entries
-            .map(|(_, (log_id, blob))| convert::entry_in(log_id, blob.clone()).map_err(io::Error::other))
+            .map(|(_, (log_id, blob))| convert::entry_from_wire(log_id, blob.clone()).map_err(io::Error::other))
             .collect()
     }
 
     async fn read_vote(&mut self) -> Result<Option<RaftVote>, io::Error> {
-        Ok(self.lock().now.vote.as_ref().map(convert::vote_in))
+        Ok(self.lock().current.vote.as_ref().map(convert::vote_from_wire))
     }
 }
 
@@ -211,15 +213,15 @@ impl<RT: AsyncRuntime> RaftLogStorage<TypeConfig<RT>> for MemoryLog {
     async fn get_log_state(&mut self) -> Result<LogState<TypeConfig<RT>>, io::Error> {
         let disk = self.lock();
         let last = disk
-            .now
+            .current
             .entries
             .values()
             .next_back()
             .map(|(id, _)| *id)
-            .or(disk.now.purged);
+            .or(disk.current.purged);
         Ok(LogState {
-            last_purged_log_id: disk.now.purged.as_ref().map(convert::log_id_in),
-            last_log_id: last.as_ref().map(convert::log_id_in),
+            last_purged_log_id: disk.current.purged.as_ref().map(convert::log_id_from_wire),
+            last_log_id: last.as_ref().map(convert::log_id_from_wire),
         })
     }
 
@@ -228,28 +230,28 @@ impl<RT: AsyncRuntime> RaftLogStorage<TypeConfig<RT>> for MemoryLog {
     }
 
     async fn save_vote(&mut self, vote: &RaftVote) -> Result<(), io::Error> {
-        let step = self.step(Step::Vote(convert::vote_out(vote)));
-        if injected_bugs::is(Bug::ForgetVote) {
-            self.lock().forget_last();
+        let sequence = self.write(WriteOp::Vote(convert::vote_to_wire(vote)));
+        if injected_bugs::is_active(Bug::ForgetVote) {
+            self.lock().discard_last_write();
             return Ok(());
         }
-        let (done, synced) = TypeConfig::<RT>::oneshot::<()>();
-        self.sync_later::<RT>(step, move || {
-            // Nobody waits any more when the node was killed.
-            let _ = openraft::async_runtime::OneshotSender::send(done, ());
+        let (sender, synced) = TypeConfig::<RT>::oneshot::<()>();
+        self.sync_later::<RT>(sequence, move || {
+            // The receiver is gone if the node was killed.
+            let _ = openraft::async_runtime::OneshotSender::send(sender, ());
         });
         synced.await.map_err(|_| io::Error::other("the node was killed"))
     }
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), io::Error> {
         if let Some(committed) = &committed {
-            self.step(Step::Commit(convert::log_id_out(committed)));
+            self.write(WriteOp::Commit(convert::log_id_to_wire(committed)));
         }
         Ok(())
     }
 
     async fn read_committed(&mut self) -> Result<Option<LogId>, io::Error> {
-        Ok(self.lock().now.committed.as_ref().map(convert::log_id_in))
+        Ok(self.lock().current.committed.as_ref().map(convert::log_id_from_wire))
     }
 
     async fn append<I>(&mut self, entries: I, callback: IOFlushed<TypeConfig<RT>>) -> Result<(), io::Error>
@@ -259,21 +261,21 @@ impl<RT: AsyncRuntime> RaftLogStorage<TypeConfig<RT>> for MemoryLog {
     {
         let entries = entries.into_iter();
         let entries = entries.map(|entry| {
-            let log_id = convert::log_id_out(&entry.log_id());
-            (log_id, convert::envelope_out(&entry.payload))
+            let log_id = convert::log_id_to_wire(&entry.log_id());
+            (log_id, convert::payload_to_wire(&entry.payload))
         });
-        let step = self.step(Step::Append(entries.collect()));
-        self.sync_later::<RT>(step, move || callback.io_completed(Ok(())));
+        let sequence = self.write(WriteOp::Append(entries.collect()));
+        self.sync_later::<RT>(sequence, move || callback.io_completed(Ok(())));
         Ok(())
     }
 
     async fn truncate_after(&mut self, last_log_id: Option<LogId>) -> Result<(), io::Error> {
-        self.step(Step::Truncate(last_log_id.map_or(0, |id| id.index + 1)));
+        self.write(WriteOp::Truncate(last_log_id.map_or(0, |id| id.index + 1)));
         Ok(())
     }
 
     async fn purge(&mut self, log_id: LogId) -> Result<(), io::Error> {
-        self.step(Step::Purge(convert::log_id_out(&log_id)));
+        self.write(WriteOp::Purge(convert::log_id_to_wire(&log_id)));
         Ok(())
     }
 }

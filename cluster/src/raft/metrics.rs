@@ -1,6 +1,4 @@
-//! What a node knows of the consensus at a moment, from openraft's own metrics and from what is published.
-//!
-//! What is made of it is left to `node`.
+//! Builds this node's Raft metrics from openraft's metrics and the published state.
 
 use std::collections::BTreeSet;
 
@@ -10,16 +8,16 @@ use openraft::{AsyncRuntime, Instant, ServerState};
 
 use super::core::Core;
 use super::types::TypeConfig;
-use super::{ClusterRows, Glance, Metrics, Role};
+use super::{ClusterRows, Metrics, RaftStatus, Role};
 use crate::{NodeId, StateMachine};
 
 impl<RT: AsyncRuntime, M: StateMachine> Core<RT, M> {
-    /// The part of [`metrics`](Self::metrics) that each proposal needs, without the rest.
-    pub fn glance(&self) -> Glance {
-        let watched = self.inner.raft.metrics();
-        let raft = watched.borrow_watched();
+    /// Returns the subset of [`metrics`](Self::metrics) that every proposal needs.
+    pub fn status(&self) -> RaftStatus {
+        let receiver = self.inner.raft.metrics();
+        let raft = receiver.borrow_watched();
         let role = role_of(&raft);
-        Glance {
+        RaftStatus {
             role,
             leader: raft.current_leader.map(NodeId),
             quorum: self.has_quorum(role, &raft),
@@ -28,12 +26,12 @@ impl<RT: AsyncRuntime, M: StateMachine> Core<RT, M> {
     }
 
     fn has_quorum(&self, role: Role, raft: &RaftMetrics<TypeConfig<RT>>) -> bool {
-        let lease = self.inner.config.election_max();
+        let lease = self.inner.config.max_election_timeout();
         match role {
             Role::Leader => {
                 let mut voters = raft.membership_config.membership().voter_ids();
-                let alone = voters.next() == Some(self.inner.config.node.0) && voters.next().is_none();
-                alone
+                let is_only_voter = voters.next() == Some(self.inner.config.node.0) && voters.next().is_none();
+                is_only_voter
                     || raft
                         .last_quorum_acked
                         .as_ref()
@@ -41,42 +39,42 @@ impl<RT: AsyncRuntime, M: StateMachine> Core<RT, M> {
             }
             Role::Stopped => false,
             _ => {
-                let heard = *self.inner.leader_heard.lock();
-                raft.current_leader.is_some() && heard.is_some_and(|heard| heard.elapsed() < lease)
+                let last_contact = *self.inner.last_leader_contact.lock();
+                raft.current_leader.is_some() && last_contact.is_some_and(|last_contact| last_contact.elapsed() < lease)
             }
         }
     }
 
-    /// What this node knows of the consensus now. Cheap; never waits.
+    /// Returns the current Raft metrics of this node. This is cheap and never waits.
     pub fn metrics(&self) -> Metrics {
         let raft = self.inner.raft.metrics().borrow_watched().clone();
-        let picture = self.inner.published.picture();
-        let rows = ClusterRows::new(picture.rows.clone());
+        let published = self.inner.published.rows();
+        let rows = ClusterRows::new(published.rows.clone());
         let membership = raft.membership_config.membership();
         let voters: BTreeSet<NodeId> = membership.voter_ids().map(NodeId).collect();
         let role = role_of(&raft);
         let quorum = self.has_quorum(role, &raft);
         let replicated = raft.replication.unwrap_or_default();
-        let (verdict, aside, low_space) = {
-            let standing = self.standing();
-            (standing.verdict.clone(), standing.aside, standing.low_space)
+        let (verdict, repairing, low_space) = {
+            let health = self.health();
+            (health.verdict.clone(), health.repairing, health.low_space)
         };
-        let sets = raft.committed_membership_config.membership().get_joint_config();
-        let settled = sets.iter().take(1).flatten();
+        let configs = raft.committed_membership_config.membership().get_joint_config();
+        let settled = configs.iter().take(1).flatten();
         Metrics {
             role,
             leader: raft.current_leader.map(NodeId),
             term: raft.current_term,
             committed: index(&raft.cluster_committed),
-            applied: picture.revision,
-            applied_term: picture.term,
+            applied: published.revision,
+            applied_term: published.term,
             last_log: raft.last_log_index.unwrap_or(0),
             snapshot: index(&raft.snapshot),
             purged: index(&raft.purged),
             quorum,
             replicated: replicated
                 .into_iter()
-                .map(|(id, at)| (NodeId(id), index(&at)))
+                .map(|(id, log_id)| (NodeId(id), index(&log_id)))
                 .collect(),
             members: membership
                 .nodes()
@@ -84,13 +82,13 @@ impl<RT: AsyncRuntime, M: StateMachine> Core<RT, M> {
                 .collect(),
             voters,
             settled_voters: settled
-                .filter(|id| sets.iter().all(|set| set.contains(id)))
+                .filter(|id| configs.iter().all(|set| set.contains(id)))
                 .copied()
                 .map(NodeId)
                 .collect(),
-            state_hash: picture.hash,
+            state_hash: published.hash,
             verdict,
-            aside,
+            repairing,
             low_space,
             feature_level: rows.feature_level(),
             data_key_id: rows.data_key_id(),

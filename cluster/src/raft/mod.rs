@@ -1,16 +1,16 @@
-//! Consensus: openraft behind our own types, generic over runtime, transport and log store.
+//! Raft consensus: wraps openraft in this crate's types, generic over runtime, transport and log store.
 //!
-//! `node` sees [`Core`]: propose here, read here, change the membership, answer what other nodes ask. Forwarding,
-//! retries, deadlines of callers, certificates and sockets are left to `node` and `transport`; disks to `log` and
-//! `store`.
+//! The `node` module uses [`Core`] to propose commands, read state, change the membership and handle peer RPCs.
+//! Forwarding, retries, caller deadlines, certificates and sockets are in `node` and `transport`.
+//! Disk access is in `log` and `store`.
 //!
-//! # How `node` uses it
+//! # Usage
 //!
-//! 1. `store::open` gives a [`Storage`](crate::store::Storage): log, applied state, snapshots.
-//! 2. [`Core::start`] with a [`PeerTransport`], on the consensus runtime.
-//! 3. The first node of a cluster calls [`Core::found`] until it succeeds; others wait to be called.
-//! 4. Requests from peers go to [`Core::handle`] and [`Core::receive_snapshot`]; proposals to [`Core::propose`].
-//! 5. [`Core::fatal`] is watched: once it is raised the process ends. [`Core::stop`] ends in good order.
+//! 1. Call `store::open` to get a [`Storage`](crate::store::Storage): the log, applied state and snapshots.
+//! 2. Call [`Core::start`] with a [`PeerTransport`] on the consensus runtime.
+//! 3. On the first node, call [`Core::bootstrap`] until it succeeds. Other nodes wait for the leader.
+//! 4. Pass peer requests to [`Core::handle`] and [`Core::receive_snapshot`], and proposals to [`Core::propose`].
+//! 5. Watch [`Core::fatal`] and exit the process once it is raised. [`Core::stop`] shuts down gracefully.
 
 mod convert;
 mod core;
@@ -39,110 +39,112 @@ use std::time::Duration;
 
 pub use self::core::{Core, StateParts};
 pub use disk_reserve::DiskReserve;
-pub use fatal::Fatal;
+pub use fatal::FatalLatch;
 #[cfg(any(test, feature = "sim"))]
-pub use index_watch::Signal;
-pub use network::{Appends, CallError, Peer, PeerTransport, Replies, Rpc};
-pub use state::applied_store::{AppliedStore, OnDisk, Replacement, StateSnapshot, Values, in_memory, stub};
-pub use state::machine::Recovered;
+pub use index_watch::IndexWatch;
+pub use network::{AppendStream, CallError, Peer, PeerTransport, ReplyStream, Rpc};
+pub use state::applied_store::{
+    AppliedStore, OnDiskPredicate, StateReplacement, StateSnapshot, ValueSnapshot, in_memory_value, stub,
+};
+pub use state::machine::RecoveredState;
 #[cfg(test)]
 pub use state::replica::hash_of;
 pub use state::replica::{RowChange, Rows, on_disk, row_hash};
 pub use state::rows::{ClusterRows, MACHINE as MACHINE_ROWS, is_request_row};
-pub use state::state_check::Verdict;
+pub use state::state_check::StateVerdict;
 
-pub use snapshot::{SnapshotData, SnapshotReader, SnapshotSink, Snapshots, Unfinished, Writing};
+pub use snapshot::{SnapshotData, SnapshotReader, SnapshotSink, SnapshotStore, SnapshotWriteFuture, TempSnapshotFile};
 pub use types::NodeRecord;
 #[cfg(test)]
 pub use types::TypeConfig;
 
 use crate::NodeId;
 
-/// How the consensus of one node is set up.
+/// Raft configuration of one node.
 #[derive(Debug, Clone)]
 pub struct CoreConfig {
-    /// This node.
+    /// ID of this node.
     pub node: NodeId,
-    /// The leader is heard this often. Elections start after 3 to 6 times as long.
+    /// Interval between the leader's heartbeats. The election timeout is 3 to 6 times as long.
     pub heartbeat: Duration,
-    /// How many log entries between snapshots, at least 1; a large state waits for a multiple.
-    pub snapshot_every: u64,
-    /// How many entries stay in the log behind a snapshot, for members that lag a little.
-    pub keep_behind_snapshot: u64,
-    /// How often this node compares its state with the others'.
-    pub compare_every: Duration,
+    /// Number of log entries between snapshots, at least 1. A large state uses a multiple of this value.
+    pub snapshot_interval: u64,
+    /// Number of entries retained in the log before a snapshot, so that a slightly lagging member can catch up.
+    pub trailing_logs: u64,
+    /// Interval at which this node compares its state with that of the other members.
+    pub state_check_interval: Duration,
 }
 
 impl CoreConfig {
-    /// The shortest election timeout: three heartbeats.
-    pub fn election_min(&self) -> Duration {
+    /// Returns the minimum election timeout: three heartbeat intervals.
+    pub fn min_election_timeout(&self) -> Duration {
         self.heartbeat * 3
     }
 
-    /// The longest election timeout, and the leader's lease: six heartbeats.
-    pub fn election_max(&self) -> Duration {
+    /// Returns the maximum election timeout, which is also the leader lease: six heartbeat intervals.
+    pub fn max_election_timeout(&self) -> Duration {
         self.heartbeat * 6
     }
 }
 
-/// Why the core did not do what it was asked.
+/// An error returned by a [`Core`] operation.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CoreError {
-    /// This node does not lead; nothing was appended. Ask `leader`, when one is known.
-    #[error("{}", .leader.map_or("no leader is known".to_owned(), |leader| format!("node {leader} leads, not this node")))]
+    /// This node is not the leader, so nothing was appended. Retry on `leader` if it is known.
+    #[error("{}", .leader.map_or("no leader is known".to_owned(), |leader| format!("not the leader; the leader is node {leader}")))]
     NotLeader {
-        /// The leader, as this node knows it.
+        /// The current leader, as far as this node knows.
         leader: Option<NodeId>,
     },
-    /// Refused before anything was appended: a later try is safe.
-    #[error("refused, nothing was changed: {reason}")]
+    /// The request was rejected before anything was appended. It is safe to retry.
+    #[error("request rejected, nothing was changed: {reason}")]
     Unavailable {
-        /// What is missing.
+        /// The cause of the rejection.
         reason: String,
     },
-    /// Appended, then lost sight of: it may or may not be applied.
-    #[error("it is not known whether it was applied: {reason}")]
+    /// The entry was appended, but its outcome is unknown. It may or may not be applied.
+    #[error("the outcome of the proposal is unknown: {reason}")]
     Unknown {
-        /// What broke the wait.
+        /// The event that interrupted the wait for the outcome.
         reason: String,
     },
-    /// The membership cannot be changed like that now; nothing was appended.
-    #[error("the membership was not changed: {reason}")]
+    /// The membership change is not possible at the moment. Nothing was appended.
+    #[error("failed to change the membership: {reason}")]
     Membership {
-        /// Why.
+        /// The cause of the rejection.
         reason: String,
     },
-    /// A message from another node could not be understood.
-    #[error("a message from another node cannot be understood: {reason}")]
+    /// A message from a peer is invalid.
+    #[error("invalid message from a peer: {reason}")]
     Message {
-        /// Why.
+        /// Description of the problem.
         reason: String,
     },
-    /// The core has stopped. Whether a proposal under way was applied is not known.
-    #[error("the consensus of this node has stopped: {reason}")]
+    /// Raft has stopped. The outcome of any proposal in flight is unknown.
+    #[error("consensus has stopped on this node: {reason}")]
     Stopped {
-        /// Why.
+        /// The cause of the stop.
         reason: String,
     },
 }
 
-/// What a node is in the consensus at this moment.
+/// The current Raft role of a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Role {
-    /// Decides the order.
+    /// Orders and replicates log entries.
     Leader,
-    /// Votes and follows.
+    /// Replicates the leader's log and votes in elections.
     Follower,
-    /// Asks for votes.
+    /// Requests votes to become the leader.
     Candidate,
-    /// Follows without a vote.
+    /// Replicates the leader's log but does not vote.
     Learner,
-    /// Takes no part any more.
+    /// No longer participates in consensus.
     Stopped,
 }
 
 impl Role {
-    /// The word for it in status answers.
+    /// Returns the name used in status responses.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Leader => "leader",
@@ -154,69 +156,70 @@ impl Role {
     }
 }
 
-/// Who leads and whether a quorum is heard.
+/// Leadership and quorum status: a subset of [`Metrics`].
 #[derive(Debug, Clone)]
-pub struct Glance {
-    /// What this node is.
+pub struct RaftStatus {
+    /// Role of this node.
     pub role: Role,
-    /// The leader that it knows.
+    /// The current leader, as far as this node knows.
     pub leader: Option<NodeId>,
     /// See [`Metrics::quorum`].
     pub quorum: bool,
-    /// Those who vote; see [`Metrics::voters`].
+    /// Voting members. See [`Metrics::voters`].
     pub voters: Vec<NodeId>,
 }
 
-/// What this node knows of the consensus at this moment.
+/// Point-in-time Raft metrics of this node.
 #[derive(Debug, Clone)]
 pub struct Metrics {
-    /// What it is.
+    /// Role of this node.
     pub role: Role,
-    /// The leader that it knows.
+    /// The current leader, as far as this node knows.
     pub leader: Option<NodeId>,
-    /// The term.
+    /// Current term.
     pub term: u64,
-    /// The last index known as committed.
+    /// Highest log index known to be committed.
     pub committed: u64,
-    /// The last index applied and published here.
+    /// Highest log index applied and published on this node.
     pub applied: u64,
-    /// The term of the entry there.
+    /// Term of the entry at `applied`.
     #[cfg_attr(
         not(any(test, feature = "sim")),
         expect(dead_code, reason = "for tests and debuggers")
     )]
     pub applied_term: u64,
-    /// The last index in the log here.
+    /// Index of the last entry in the local log.
     pub last_log: u64,
-    /// The last index that a snapshot here contains.
+    /// Last log index included in a local snapshot.
     #[cfg_attr(
         not(any(test, feature = "sim")),
         expect(dead_code, reason = "for tests and debuggers")
     )]
     pub snapshot: u64,
-    /// The last index that was purged from the log here.
+    /// Last index purged from the local log.
     #[cfg_attr(not(test), expect(dead_code, reason = "for tests and debuggers"))]
     pub purged: u64,
-    /// Leader: a quorum answered within one longest election timeout. Others: the leader was heard within it.
+    /// On the leader, true if a quorum responded within the maximum election timeout. On other nodes, true if the
+    /// leader made contact within that time.
     pub quorum: bool,
-    /// Leader: what each member has on disk.
+    /// Highest log index that each member has persisted. Only set on the leader.
     pub replicated: BTreeMap<NodeId, u64>,
-    /// All members.
+    /// All voters and learners.
     pub members: BTreeMap<NodeId, NodeRecord>,
-    /// Those who vote; during a change, those of the old and of the new membership.
+    /// Voting members. During joint consensus, the union of the old and new configurations.
     pub voters: BTreeSet<NodeId>,
-    /// Those whose vote is settled: in every set of the last committed membership. Any majority of them decides.
+    /// Voters that are in every configuration of the last committed membership. Any majority of them is a quorum.
     pub settled_voters: BTreeSet<NodeId>,
-    /// The state hash at `applied`.
+    /// State hash at `applied`.
     pub state_hash: [u8; 16],
-    /// What the others' states say of this one.
-    pub verdict: Verdict,
-    /// This node is being mended: it does not apply, and serves a state that is wrong.
-    pub aside: bool,
-    /// The data folder of this node is nearly full.
+    /// Result of the last comparison of this node's state with that of the other members.
+    pub verdict: StateVerdict,
+    /// True while this node's state is being repaired. The node applies no entries and serves diverged state.
+    pub repairing: bool,
+    /// True if this node's data directory is nearly full.
     pub low_space: bool,
-    /// The agreed feature level; 0 before the cluster is founded.
+    /// Feature level of the cluster, or 0 before bootstrap.
     pub feature_level: u32,
-    /// The newest data key; 0 before the cluster is founded.
+    /// ID of the newest data key, or 0 before bootstrap.
     pub data_key_id: u32,
 }

@@ -1,6 +1,6 @@
-//! The consensus side of the way to other nodes: openraft's calls turned into bytes for a [`PeerTransport`].
+//! Implements openraft's network traits by encoding RPCs as bytes for a [`PeerTransport`].
 //!
-//! Sockets, TLS, connections and reconnecting are left to the transport; it never opens the bytes.
+//! The transport handles sockets, TLS and reconnection, and treats the bytes as opaque.
 
 use std::future::Future;
 use std::marker::PhantomData;
@@ -24,39 +24,39 @@ use super::pipeline;
 use super::snapshot::{SnapshotData, SnapshotReader};
 use super::types::{NodeRecord, RaftSnapshot, RaftVote, TypeConfig};
 use crate::NodeId;
-use crate::envelope::wire::{AppendReplyV1, Framed, SnapshotHeadV1, SnapshotReplyV1, TransferReplyV1, VoteReplyV1};
-use crate::limits::{APPEND_MAX, HEARTBEAT_BYTES_MAX, SNAPSHOT_SEND_MAX};
+use crate::envelope::wire::{AppendReplyV1, Framed, SnapshotHeaderV1, SnapshotReplyV1, TransferReplyV1, VoteReplyV1};
+use crate::limits::{APPEND_TIMEOUT, MAX_HEARTBEAT_BYTES, SNAPSHOT_SEND_TIMEOUT};
 use crate::store::format;
 
-/// A question of consensus to another node.
+/// The type of a consensus RPC.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Rpc {
-    /// Entries, or a heartbeat.
+    /// AppendEntries: log entries or a heartbeat.
     Append,
-    /// A vote is asked for.
+    /// RequestVote.
     Vote,
-    /// Whether a vote would be given.
+    /// PreVote: checks whether the peer would grant a vote.
     PreVote,
-    /// The leadership is handed over.
+    /// Leadership transfer.
     Transfer,
-    /// What the node's state is.
+    /// Request for the peer's state hashes and health.
     Report,
-    /// The node's state is wanted.
-    Mend,
+    /// Request for the peer's full state, to repair the caller's state.
+    Repair,
 }
 
 impl Rpc {
-    /// Every question.
+    /// All RPC types.
     pub const ALL: [Self; 6] = [
         Self::Append,
         Self::Vote,
         Self::PreVote,
         Self::Transfer,
         Self::Report,
-        Self::Mend,
+        Self::Repair,
     ];
 
-    /// The name of its route.
+    /// Returns the route name of this RPC.
     pub fn name(self) -> &'static str {
         match self {
             Self::Append => "append",
@@ -64,48 +64,51 @@ impl Rpc {
             Self::PreVote => "pre-vote",
             Self::Transfer => "transfer",
             Self::Report => "report",
-            Self::Mend => "mend",
+            Self::Repair => "mend",
         }
     }
 
-    /// The reverse of [`name`](Self::name).
+    /// Parses a route name. This is the inverse of [`name`](Self::name).
     pub fn from_name(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|rpc| rpc.name() == name)
     }
 }
 
-/// The node to call.
+/// The target of an RPC.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Peer {
-    /// Its id.
+    /// Node ID of the peer.
     pub id: NodeId,
-    /// Its address and certificate, as the membership has them.
+    /// Address and certificate fingerprint of the peer, from the membership.
     pub record: NodeRecord,
 }
 
-/// Why a call to another node has no answer.
+/// An RPC that failed without a response.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CallError {
-    /// It cannot be reached: no connection, or it refuses us. Consensus waits a little longer before the next call.
+    /// The peer could not be reached or rejected this node. Raft backs off before the next call.
     #[error("unreachable: {0}")]
     Unreachable(String),
-    /// The call broke or took too long; it may or may not have arrived.
-    #[error("broken: {0}")]
+    /// The call was interrupted or timed out. The peer may or may not have received it.
+    #[error("call failed: {0}")]
     Broken(String),
 }
 
-/// Appends on their way to one node.
-pub type Appends = BoxStream<'static, Bytes>;
+/// Stream of encoded AppendEntries requests for one peer.
+pub type AppendStream = BoxStream<'static, Bytes>;
 
-/// Their answers, in order.
-pub type Replies = BoxStream<'static, Result<Bytes, CallError>>;
+/// Stream of encoded AppendEntries responses, in request order.
+pub type ReplyStream = BoxStream<'static, Result<Bytes, CallError>>;
 
-/// Carries bytes to other nodes and their answers back. The other side gives them to [`Core::handle`] or
+/// Sends encoded RPCs to peers and returns their responses.
+///
+/// The receiving side passes each request to [`Core::handle`] or
 /// [`Core::receive_snapshot`](super::Core::receive_snapshot).
 ///
 /// [`Core::handle`]: super::Core::handle
 pub trait PeerTransport: Clone + Send + Sync + 'static {
-    /// Asks `peer`; gives up after `timeout`. Called on the consensus runtime; must not block.
+    /// Sends an RPC to `peer` and waits up to `timeout` for the response. Runs on the consensus runtime and must not
+    /// block.
     fn call(
         &self,
         peer: &Peer,
@@ -114,22 +117,24 @@ pub trait PeerTransport: Clone + Send + Sync + 'static {
         timeout: Duration,
     ) -> impl Future<Output = Result<Bytes, CallError>> + Send;
 
-    /// Sends appends one after the other as they come, and gives the answers in the same order. Ends with the first
-    /// error, or when all were answered. The other side gives each to [`Core::handle`], in order; `timeout` is for
-    /// one that brings nothing but a sign of life. Dropping the answers stops the sending.
+    /// Sends appends in order as they become available and returns the responses in the same order.
     ///
-    /// This default sends one and waits for its answer before it sends the next.
+    /// The response stream ends after the first error or the last response. Dropping it stops the sending. The
+    /// receiving side passes each append to [`Core::handle`], in order. `timeout` is the limit for a heartbeat-sized
+    /// append.
+    ///
+    /// The default implementation waits for each response before sending the next append.
     ///
     /// [`Core::handle`]: super::Core::handle
-    fn appends(&self, peer: &Peer, appends: Appends, timeout: Duration) -> Replies {
+    fn stream_appends(&self, peer: &Peer, appends: AppendStream, timeout: Duration) -> ReplyStream {
         let (transport, peer) = (self.clone(), peer.clone());
-        let next = move |appends: Option<Appends>| {
+        let next = move |appends: Option<AppendStream>| {
             let (transport, peer) = (transport.clone(), peer.clone());
             async move {
                 let mut appends = appends?;
                 let append = appends.next().await?;
-                let patience = patience(append.len(), timeout);
-                let reply = PeerTransport::call(&transport, &peer, Rpc::Append, append, patience).await;
+                let call_timeout = timeout_for_size(append.len(), timeout);
+                let reply = PeerTransport::call(&transport, &peer, Rpc::Append, append, call_timeout).await;
                 let appends = reply.is_ok().then_some(appends);
                 Some((reply, appends))
             }
@@ -137,8 +142,8 @@ pub trait PeerTransport: Clone + Send + Sync + 'static {
         Box::pin(futures_util::stream::unfold(Some(appends), next))
     }
 
-    /// Sends a snapshot: `head`, then all bytes of `data`; answers with what the other side's
-    /// `receive_snapshot` returned. Dropping the future stops sending.
+    /// Sends `head` followed by all bytes of `data`, and returns the result of the peer's `receive_snapshot`. Dropping
+    /// the future stops the transfer.
     fn send_snapshot(
         &self,
         peer: &Peer,
@@ -148,30 +153,30 @@ pub trait PeerTransport: Clone + Send + Sync + 'static {
     ) -> impl Future<Output = Result<Bytes, CallError>> + Send;
 }
 
-/// The answer to a call, on its way.
-pub(super) type Called = BoxFuture<'static, Result<Bytes, CallError>>;
+/// Future that resolves to the response of an RPC.
+pub(super) type CallFuture = BoxFuture<'static, Result<Bytes, CallError>>;
 
-/// A [`PeerTransport`] whose type does not matter.
-pub(super) trait Reach: Send + Sync {
+/// Dyn-compatible version of [`PeerTransport`].
+pub(super) trait DynPeerTransport: Send + Sync {
     /// See [`PeerTransport::call`].
-    fn call(&self, peer: Peer, rpc: Rpc, body: Bytes, timeout: Duration) -> Called;
+    fn call(&self, peer: Peer, rpc: Rpc, body: Bytes, timeout: Duration) -> CallFuture;
     /// See [`PeerTransport::send_snapshot`].
-    fn send_snapshot(&self, peer: Peer, head: Bytes, data: SnapshotData, timeout: Duration) -> Called;
+    fn send_snapshot(&self, peer: Peer, head: Bytes, data: SnapshotData, timeout: Duration) -> CallFuture;
 }
 
-impl<T: PeerTransport> Reach for T {
-    fn call(&self, peer: Peer, rpc: Rpc, body: Bytes, timeout: Duration) -> Called {
+impl<T: PeerTransport> DynPeerTransport for T {
+    fn call(&self, peer: Peer, rpc: Rpc, body: Bytes, timeout: Duration) -> CallFuture {
         let transport = self.clone();
         Box::pin(async move { PeerTransport::call(&transport, &peer, rpc, body, timeout).await })
     }
 
-    fn send_snapshot(&self, peer: Peer, head: Bytes, data: SnapshotData, timeout: Duration) -> Called {
+    fn send_snapshot(&self, peer: Peer, head: Bytes, data: SnapshotData, timeout: Duration) -> CallFuture {
         let transport = self.clone();
         Box::pin(async move { PeerTransport::send_snapshot(&transport, &peer, head, data, timeout).await })
     }
 }
 
-/// Makes one [`Connection`] per member.
+/// Creates one [`Connection`] per member.
 pub(super) struct Network<RT, T> {
     transport: T,
     runtime: PhantomData<fn() -> RT>,
@@ -196,56 +201,59 @@ impl<RT: AsyncRuntime, T: PeerTransport> RaftNetworkFactory<TypeConfig<RT>> for 
                 id: NodeId(target),
                 record: node.clone(),
             },
-            told: false,
+            snapshot_failure_logged: false,
             runtime: PhantomData,
         }
     }
 }
 
-/// The way to one member.
+/// RPC client for one member.
 pub(super) struct Connection<RT, T> {
     transport: T,
     peer: Peer,
-    /// It was said that a snapshot was not taken.
-    told: bool,
+    /// True once a failed snapshot transfer has been logged.
+    snapshot_failure_logged: bool,
     runtime: PhantomData<fn() -> RT>,
 }
 
 impl<RT: AsyncRuntime, T: PeerTransport> Connection<RT, T> {
-    async fn ask<Q: Framed, A: Framed>(
+    async fn send_request<Q: Framed, A: Framed>(
         &self,
         rpc: Rpc,
-        question: &Q,
+        request: &Q,
         option: &RPCOption,
     ) -> Result<A, RPCError<TypeConfig<RT>>> {
-        let question = question.encode();
-        let timeout = patience(question.len(), option.hard_ttl());
-        let answer = self.transport.call(&self.peer, rpc, question, timeout).await;
-        let answer = answer.map_err(rpc_error)?;
-        A::decode(&answer).map_err(|error| RPCError::Network(NetworkError::new(&error)))
+        let request = request.encode();
+        let timeout = timeout_for_size(request.len(), option.hard_ttl());
+        let response = self.transport.call(&self.peer, rpc, request, timeout).await;
+        let response = response.map_err(rpc_error)?;
+        A::decode(&response).map_err(|error| RPCError::Network(NetworkError::new(&error)))
     }
 }
 
-/// How long a question of this size is waited for. Consensus gives a heartbeat one heartbeat's time; three quarters of it,
-/// as the library advises, would be less than the way there and back between datacenters that are 40 ms apart, and a
-/// leader without load would take itself as cut off.
-fn patience(bytes: usize, asked: Duration) -> Duration {
-    if bytes > HEARTBEAT_BYTES_MAX {
-        asked.max(APPEND_MAX)
+/// Returns the timeout for a request of `bytes` bytes.
+///
+/// For a heartbeat, openraft allows one heartbeat interval and recommends using three quarters of it. That would be
+/// shorter than the round trip between data centers that are 40 ms apart, and an idle leader would consider itself
+/// partitioned. Callers therefore pass the full interval.
+fn timeout_for_size(bytes: usize, requested: Duration) -> Duration {
+    if bytes > MAX_HEARTBEAT_BYTES {
+        requested.max(APPEND_TIMEOUT)
     } else {
-        asked
+        requested
     }
 }
 
-/// A snapshot was not taken, perhaps because this node's disk has damaged it: then it would be sent for ever.
-async fn look_for_damage<RT: AsyncRuntime>(data: SnapshotData) {
+/// Verifies a snapshot after a failed transfer and marks it as damaged if it is corrupt on the local disk. Otherwise,
+/// the leader would resend it forever.
+async fn check_for_corruption<RT: AsyncRuntime>(data: SnapshotData) {
     let SnapshotData::File { damaged, .. } = &data else {
         return;
     };
     let reader = SnapshotReader::new(data.clone());
     let verified = RT::spawn_blocking(move || format::verify(reader)).await.flatten();
     if let Err(error) = verified {
-        tracing::error!(%error, "the newest snapshot of this node was damaged on its disk; another one is written");
+        tracing::error!(%error, "the latest snapshot is corrupt on disk; writing a new one");
         damaged.store(true, Ordering::Relaxed);
     }
 }
@@ -265,23 +273,25 @@ impl<RT: AsyncRuntime, T: PeerTransport> RaftNetworkV2<TypeConfig<RT>> for Conne
         rpc: AppendEntriesRequest<TypeConfig<RT>>,
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<TypeConfig<RT>>, RPCError<TypeConfig<RT>>> {
-        // Its size is bounded where the entries are read: `limited_get_log_entries` of the log gives no more than
-        // APPEND_BYTES_MAX at once.
-        let reply: AppendReplyV1 = self.ask(Rpc::Append, &convert::append_out(&rpc), &option).await?;
-        Ok(convert::append_reply_in(&reply))
+        // The request size is limited where the entries are read: the log's `limited_get_log_entries` returns at most
+        // APPEND_BYTES_MAX at a time.
+        let reply: AppendReplyV1 = self
+            .send_request(Rpc::Append, &convert::append_to_wire(&rpc), &option)
+            .await?;
+        Ok(convert::append_reply_from_wire(&reply))
     }
 
     fn stream_append<'s, S>(
         &'s mut self,
         input: S,
         option: RPCOption,
-    ) -> BoxFuture<'s, Result<pipeline::Results<'s, RT>, RPCError<TypeConfig<RT>>>>
+    ) -> BoxFuture<'s, Result<pipeline::AppendResults<'s, RT>, RPCError<TypeConfig<RT>>>>
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig<RT>>> + openraft::OptionalSend + Unpin + 'static,
     {
-        let (appends, under_way) = pipeline::begin(input);
-        let replies = self.transport.appends(&self.peer, appends, option.hard_ttl());
-        Box::pin(async move { Ok(pipeline::results(replies, under_way)) })
+        let (appends, in_flight) = pipeline::encode_requests(input);
+        let replies = self.transport.stream_appends(&self.peer, appends, option.hard_ttl());
+        Box::pin(async move { Ok(pipeline::decode_replies(replies, in_flight)) })
     }
 
     async fn vote(
@@ -289,8 +299,10 @@ impl<RT: AsyncRuntime, T: PeerTransport> RaftNetworkV2<TypeConfig<RT>> for Conne
         rpc: VoteRequest<TypeConfig<RT>>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig<RT>>, RPCError<TypeConfig<RT>>> {
-        let reply: VoteReplyV1 = self.ask(Rpc::Vote, &convert::vote_ask_out(&rpc), &option).await?;
-        Ok(convert::vote_reply_in(&reply))
+        let reply: VoteReplyV1 = self
+            .send_request(Rpc::Vote, &convert::vote_request_to_wire(&rpc), &option)
+            .await?;
+        Ok(convert::vote_reply_from_wire(&reply))
     }
 
     async fn pre_vote(
@@ -298,8 +310,10 @@ impl<RT: AsyncRuntime, T: PeerTransport> RaftNetworkV2<TypeConfig<RT>> for Conne
         rpc: VoteRequest<TypeConfig<RT>>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig<RT>>, RPCError<TypeConfig<RT>>> {
-        let reply: VoteReplyV1 = self.ask(Rpc::PreVote, &convert::vote_ask_out(&rpc), &option).await?;
-        Ok(convert::vote_reply_in(&reply))
+        let reply: VoteReplyV1 = self
+            .send_request(Rpc::PreVote, &convert::vote_request_to_wire(&rpc), &option)
+            .await?;
+        Ok(convert::vote_reply_from_wire(&reply))
     }
 
     async fn transfer_leader(
@@ -308,9 +322,9 @@ impl<RT: AsyncRuntime, T: PeerTransport> RaftNetworkV2<TypeConfig<RT>> for Conne
         option: RPCOption,
     ) -> Result<TransferLeaderResponse<TypeConfig<RT>>, RPCError<TypeConfig<RT>>> {
         let reply: TransferReplyV1 = self
-            .ask(Rpc::Transfer, &convert::transfer_out(&request), &option)
+            .send_request(Rpc::Transfer, &convert::transfer_to_wire(&request), &option)
             .await?;
-        Ok(convert::transfer_reply_in(&reply))
+        Ok(convert::transfer_reply_from_wire(&reply))
     }
 
     async fn full_snapshot(
@@ -320,25 +334,25 @@ impl<RT: AsyncRuntime, T: PeerTransport> RaftNetworkV2<TypeConfig<RT>> for Conne
         cancel: impl Future<Output = ReplicationClosed> + Send + 'static,
         _option: RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig<RT>>, StreamingError<TypeConfig<RT>>> {
-        let head = SnapshotHeadV1 {
-            vote: convert::vote_out(&vote),
+        let head = SnapshotHeaderV1 {
+            vote: convert::vote_to_wire(&vote),
         };
         let data = snapshot.snapshot;
-        let sending = self
+        let transfer = self
             .transport
-            .send_snapshot(&self.peer, head.encode(), data.clone(), SNAPSHOT_SEND_MAX);
-        let answer = match RT::select2(cancel, sending).await {
+            .send_snapshot(&self.peer, head.encode(), data.clone(), SNAPSHOT_SEND_TIMEOUT);
+        let response = match RT::select2(cancel, transfer).await {
             openraft_rt::Select2::First(closed) => return Err(StreamingError::Closed(closed)),
-            openraft_rt::Select2::Second(answer) => answer,
+            openraft_rt::Select2::Second(response) => response,
         };
-        if let Err(CallError::Broken(why)) = &answer {
-            if !std::mem::replace(&mut self.told, true) {
-                tracing::warn!(node = %self.peer.id, %why, "a snapshot was not taken; it is sent until it is");
+        if let Err(CallError::Broken(reason)) = &response {
+            if !std::mem::replace(&mut self.snapshot_failure_logged, true) {
+                tracing::warn!(node = %self.peer.id, %reason, "failed to send a snapshot; retrying until it is accepted");
             }
-            look_for_damage::<RT>(data).await;
+            check_for_corruption::<RT>(data).await;
         }
-        let answer = answer.map_err(rpc_error)?;
-        let reply = SnapshotReplyV1::decode(&answer).map_err(|error| NetworkError::new(&error))?;
-        Ok(SnapshotResponse::new(convert::vote_in(&reply.vote)))
+        let response = response.map_err(rpc_error)?;
+        let reply = SnapshotReplyV1::decode(&response).map_err(|error| NetworkError::new(&error))?;
+        Ok(SnapshotResponse::new(convert::vote_from_wire(&reply.vote)))
     }
 }

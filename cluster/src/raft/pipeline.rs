@@ -1,7 +1,8 @@
-//! Replication as a stream: appends go to a member while those before them are still on their way to its disk.
+//! Pipelined replication: sends appends to a member before it has acknowledged the earlier ones.
 //!
-//! Few at a time: what comes meanwhile then travels together, which costs both sides less than each alone. Carrying
-//! the bytes is left to the transport; what to send and what an answer means, to openraft.
+//! Only a few appends are in flight at a time. Entries that arrive in the meantime are batched, which is cheaper for
+//! both sides than sending them one by one. The transport transfers the bytes, and openraft decides what to send and
+//! acts on the responses.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -16,25 +17,26 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Semaphore, oneshot};
 
 use super::convert;
-use super::network::{Appends, CallError, Replies, rpc_error};
+use super::network::{AppendStream, CallError, ReplyStream, rpc_error};
 use super::types::{LogId, TypeConfig};
 use crate::envelope::wire::{AppendReplyV1, Framed};
-use crate::limits::APPENDS_UNDER_WAY_MAX;
+use crate::limits::MAX_APPENDS_IN_FLIGHT;
 
-/// What openraft wants to know of each append.
-pub(super) type Results<'s, RT> = BoxStream<'s, Result<StreamAppendResult<TypeConfig<RT>>, RPCError<TypeConfig<RT>>>>;
+/// Stream of append results in the form that openraft expects.
+pub(super) type AppendResults<'s, RT> =
+    BoxStream<'s, Result<StreamAppendResult<TypeConfig<RT>>, RPCError<TypeConfig<RT>>>>;
 
-/// What was sent and is not answered yet. Dropping it ends the sending.
-pub(super) struct UnderWay {
+/// Appends that were sent but not yet acknowledged. Dropping this value ends the request stream.
+pub(super) struct InFlightAppends {
     shared: Arc<Shared>,
-    _sending: oneshot::Sender<()>,
+    _cancel_on_drop: oneshot::Sender<()>,
 }
 
 struct Shared {
-    /// What comes before each append's entries, and what is its last.
+    /// The previous and the last log ID of each append in flight.
     ranges: Mutex<VecDeque<(Option<LogId>, Option<LogId>)>>,
-    /// Places for further ones.
-    places: Semaphore,
+    /// Permits for further appends in flight.
+    permits: Semaphore,
 }
 
 impl Shared {
@@ -43,72 +45,79 @@ impl Shared {
     }
 }
 
-/// The requests as bytes, each taken from `input` only once there is a place for it.
-pub(super) fn begin<RT, S>(input: S) -> (Appends, UnderWay)
+/// Returns a stream of encoded requests. Each request is taken from `input` only once a permit is available.
+pub(super) fn encode_requests<RT, S>(input: S) -> (AppendStream, InFlightAppends)
 where
     RT: AsyncRuntime,
     S: Stream<Item = AppendEntriesRequest<TypeConfig<RT>>> + Send + Unpin + 'static,
 {
     let shared = Arc::new(Shared {
         ranges: Mutex::default(),
-        places: Semaphore::new(APPENDS_UNDER_WAY_MAX),
+        permits: Semaphore::new(MAX_APPENDS_IN_FLIGHT),
     });
-    let (sending, ended) = oneshot::channel();
+    let (cancel_on_drop, cancelled) = oneshot::channel();
     let next = |(mut input, shared): (S, Arc<Shared>)| async move {
-        shared.places.acquire().await.ok()?.forget();
+        shared.permits.acquire().await.ok()?.forget();
         let request = input.next().await?;
         let last = request.entries.last().map(|entry| entry.log_id).or(request.prev_log_id);
         shared.ranges().push_back((request.prev_log_id, last));
-        Some((convert::append_out(&request).encode(), (input, shared)))
+        Some((convert::append_to_wire(&request).encode(), (input, shared)))
     };
-    let appends = futures_util::stream::unfold((input, shared.clone()), next).take_until(ended);
-    let under_way = UnderWay {
+    let appends = futures_util::stream::unfold((input, shared.clone()), next).take_until(cancelled);
+    let in_flight = InFlightAppends {
         shared,
-        _sending: sending,
+        _cancel_on_drop: cancel_on_drop,
     };
-    (Box::pin(appends), under_way)
+    (Box::pin(appends), in_flight)
 }
 
-/// What the answers mean; ends after the first that is not a success.
-pub(super) fn results<'s, RT: AsyncRuntime>(replies: Replies, under_way: UnderWay) -> Results<'s, RT> {
-    let next = |state: Option<(Replies, UnderWay)>| async move {
-        let (mut replies, under_way) = state?;
+/// Converts replies to append results. The stream ends after the first reply that is not a full success.
+pub(super) fn decode_replies<'s, RT: AsyncRuntime>(
+    replies: ReplyStream,
+    in_flight: InFlightAppends,
+) -> AppendResults<'s, RT> {
+    let next = |state: Option<(ReplyStream, InFlightAppends)>| async move {
+        let (mut replies, in_flight) = state?;
         let reply = replies.next().await?;
-        let range = under_way.shared.ranges().pop_front();
-        under_way.shared.places.add_permits(1);
-        let (result, goes_on) = judge(reply, range);
-        Some((result, goes_on.then_some((replies, under_way))))
+        let range = in_flight.shared.ranges().pop_front();
+        in_flight.shared.permits.add_permits(1);
+        let (result, should_continue) = decode_reply(reply, range);
+        Some((result, should_continue.then_some((replies, in_flight))))
     };
-    Box::pin(futures_util::stream::unfold(Some((replies, under_way)), next))
+    Box::pin(futures_util::stream::unfold(Some((replies, in_flight)), next))
 }
 
-#[expect(clippy::type_complexity, reason = "openraft's own nesting")]
-fn judge<RT: AsyncRuntime>(
+#[expect(clippy::type_complexity, reason = "the nested result type is required by openraft")]
+fn decode_reply<RT: AsyncRuntime>(
     reply: Result<Bytes, CallError>,
     range: Option<(Option<LogId>, Option<LogId>)>,
 ) -> (
     Result<StreamAppendResult<TypeConfig<RT>>, RPCError<TypeConfig<RT>>>,
     bool,
 ) {
-    let broken = |reason: &str| RPCError::Network(NetworkError::new(&CallError::Broken(reason.to_owned())));
+    let protocol_error = |reason: &str| RPCError::Network(NetworkError::new(&CallError::Broken(reason.to_owned())));
     let reply = match reply.map(|reply| AppendReplyV1::decode(&reply)) {
         Err(error) => return (Err(rpc_error(error)), false),
         Ok(Err(error)) => return (Err(RPCError::Network(NetworkError::new(&error))), false),
         Ok(Ok(reply)) => reply,
     };
     let Some((previous, last)) = range else {
-        return (Err(broken("an answer came to what was not asked")), false);
+        return (
+            Err(protocol_error("received a reply without a matching request")),
+            false,
+        );
     };
     match (reply, previous) {
         (AppendReplyV1::Success, _) => (Ok(Ok(last)), true),
         (AppendReplyV1::Partial(upto), _) => {
-            let upto = upto.as_ref().map(convert::log_id_in);
+            let upto = upto.as_ref().map(convert::log_id_from_wire);
             (Ok(Ok(upto)), upto == last)
         }
         (AppendReplyV1::Conflict, Some(previous)) => (Ok(Err(StreamAppendError::Conflict(previous))), false),
-        (AppendReplyV1::Conflict, None) => (Err(broken("a conflict with the log's very beginning")), false),
-        (AppendReplyV1::HigherVote(vote), _) => {
-            (Ok(Err(StreamAppendError::HigherVote(convert::vote_in(&vote)))), false)
-        }
+        (AppendReplyV1::Conflict, None) => (Err(protocol_error("conflict reported at the start of the log")), false),
+        (AppendReplyV1::HigherVote(vote), _) => (
+            Ok(Err(StreamAppendError::HigherVote(convert::vote_from_wire(&vote)))),
+            false,
+        ),
     }
 }

@@ -1,6 +1,6 @@
-//! What a snapshot is to consensus: something that can be written, read by position, received and adopted.
+//! Snapshot interfaces used by Raft: writing, reading at an offset, receiving and adopting snapshots.
 //!
-//! The file format and the files are left to `store`; memory stands in for them in simulation.
+//! The `store` module implements the file format and the files. The simulation uses memory instead.
 
 use std::io;
 use std::os::unix::fs::FileExt;
@@ -12,28 +12,29 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use bytes::Bytes;
 
 use super::state::applied_store::StateSnapshot;
-use crate::envelope::wire::StateHeadV1;
+use crate::envelope::wire::StateHeaderV1;
 
-/// The bytes of one whole snapshot. Clones are handles to the same bytes; an open handle outlives the file's name.
+/// The bytes of a complete snapshot. Clones share the same bytes, and a handle stays valid after the file is unlinked.
 #[derive(Debug, Clone)]
 pub enum SnapshotData {
-    /// A file, open for reading.
+    /// A file that is open for reading.
     File {
         /// The open file.
         file: Arc<std::fs::File>,
-        /// Its length in bytes.
+        /// File length in bytes.
         bytes: u64,
-        /// While it is received and not yet adopted: its name, removed with the last handle.
-        unfinished: Option<Arc<Unfinished>>,
-        /// It was whole when it was written, and was found damaged since.
+        /// Set for a snapshot received from a peer. Removes the file when the last handle is dropped, unless it was
+        /// adopted.
+        unfinished: Option<Arc<TempSnapshotFile>>,
+        /// Set if the file was found to be corrupt after it had been written successfully.
         damaged: Arc<AtomicBool>,
     },
-    /// Memory, in simulation; empty where none could be written.
+    /// In-memory bytes, used in simulation. An empty value is a placeholder for a snapshot that failed to be written.
     Memory(Bytes),
 }
 
 impl SnapshotData {
-    /// How many bytes there are.
+    /// Returns the length in bytes.
     pub fn len(&self) -> u64 {
         match self {
             Self::File { bytes, .. } => *bytes,
@@ -41,15 +42,15 @@ impl SnapshotData {
         }
     }
 
-    /// Whether it was found damaged since it was written: another one must take its place.
+    /// Returns `true` if the snapshot was found to be corrupt and must be replaced.
     pub fn is_damaged(&self) -> bool {
         matches!(self, Self::File { damaged, .. } if damaged.load(Ordering::Relaxed))
     }
 
-    /// Up to `max` bytes from `offset`; empty at the end. Reads the disk: short, but blocking.
-    pub fn chunk(&self, offset: u64, max: usize) -> io::Result<Bytes> {
-        let left = usize::try_from(self.len().saturating_sub(offset)).unwrap_or(usize::MAX);
-        let size = left.min(max);
+    /// Reads up to `max` bytes at `offset`, or none at the end of the data. Performs a short blocking disk read.
+    pub fn read_chunk(&self, offset: u64, max: usize) -> io::Result<Bytes> {
+        let remaining = usize::try_from(self.len().saturating_sub(offset)).unwrap_or(usize::MAX);
+        let size = remaining.min(max);
         match self {
             Self::File { file, .. } => {
                 let mut buffer = vec![0; size];
@@ -64,15 +65,15 @@ impl SnapshotData {
     }
 }
 
-/// A file that is not a snapshot yet; it is removed when this is dropped, unless it was [adopted](Self::adopted).
+/// Guard for a temporary snapshot file. Removes the file on drop unless it was [adopted](Self::mark_adopted).
 #[derive(Debug)]
-pub struct Unfinished {
+pub struct TempSnapshotFile {
     path: PathBuf,
     adopted: AtomicBool,
 }
 
-impl Unfinished {
-    /// Watches over the file at `path`.
+impl TempSnapshotFile {
+    /// Creates a guard for the file at `path`.
     pub fn new(path: PathBuf) -> Self {
         Self {
             path,
@@ -80,35 +81,35 @@ impl Unfinished {
         }
     }
 
-    /// Where the file is.
+    /// Returns the path of the file.
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// The file has another name now and stays.
-    pub fn adopted(&self) {
+    /// Records that the file was renamed to its final name and must not be removed.
+    pub fn mark_adopted(&self) {
         self.adopted.store(true, Ordering::Relaxed);
     }
 }
 
-impl Drop for Unfinished {
+impl Drop for TempSnapshotFile {
     fn drop(&mut self) {
         if !*self.adopted.get_mut()
             && let Err(error) = std::fs::remove_file(&self.path)
         {
-            tracing::debug!(%error, "an unfinished snapshot stays until the next start");
+            tracing::debug!(%error, "failed to remove a temporary snapshot file; it remains until the next start");
         }
     }
 }
 
-/// Reads snapshot bytes in order.
+/// Sequential reader for snapshot data.
 pub struct SnapshotReader {
     data: SnapshotData,
     offset: u64,
 }
 
 impl SnapshotReader {
-    /// From the start.
+    /// Creates a reader positioned at the start of `data`.
     pub fn new(data: SnapshotData) -> Self {
         Self { data, offset: 0 }
     }
@@ -116,35 +117,35 @@ impl SnapshotReader {
 
 impl io::Read for SnapshotReader {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let chunk = self.data.chunk(self.offset, buffer.len())?;
+        let chunk = self.data.read_chunk(self.offset, buffer.len())?;
         buffer[..chunk.len()].copy_from_slice(&chunk);
         self.offset += chunk.len() as u64;
         Ok(chunk.len())
     }
 }
 
-/// A snapshot that is being received.
+/// Destination for a snapshot that is being received.
 pub trait SnapshotSink: Send {
-    /// Takes the next bytes, in order.
+    /// Appends the next bytes.
     fn write(&mut self, bytes: &[u8]) -> io::Result<()>;
-    /// All bytes are here: makes them durable and gives a handle. Not yet the newest snapshot; see
-    /// [`Snapshots::adopt`].
+    /// Makes the received bytes durable and returns a handle to them. The snapshot becomes the newest one only after
+    /// [`SnapshotStore::adopt`].
     fn finish(self: Box<Self>) -> io::Result<SnapshotData>;
 }
 
-/// The future of a snapshot that is being written.
-pub type Writing = Pin<Box<dyn Future<Output = io::Result<SnapshotData>> + Send>>;
+/// Future that resolves once a snapshot has been written.
+pub type SnapshotWriteFuture = Pin<Box<dyn Future<Output = io::Result<SnapshotData>> + Send>>;
 
-/// Where snapshots are kept.
-pub trait Snapshots: Send + Sync + 'static {
-    /// Writes a state and makes it durable, as the newest snapshot. Must not block the caller's thread for long.
-    fn write(&self, state: StateSnapshot) -> Writing;
-    /// Keeps a state that differs from the majority's, for whoever looks for the reason; never used again.
-    fn set_aside(&self, state: StateSnapshot) -> Writing;
-    /// The newest whole snapshot. Broken ones are skipped.
-    fn newest(&self) -> io::Result<Option<(StateHeadV1, SnapshotData)>>;
-    /// Begins to receive a snapshot from the leader.
+/// Storage for snapshots.
+pub trait SnapshotStore: Send + Sync + 'static {
+    /// Durably writes `state` as the newest snapshot. Must not block the calling thread for long.
+    fn write(&self, state: StateSnapshot) -> SnapshotWriteFuture;
+    /// Saves a state that diverged from the majority's for later diagnosis. The node never loads it again.
+    fn quarantine(&self, state: StateSnapshot) -> SnapshotWriteFuture;
+    /// Returns the newest intact snapshot, skipping corrupt ones.
+    fn newest(&self) -> io::Result<Option<(StateHeaderV1, SnapshotData)>>;
+    /// Starts receiving a snapshot from the leader.
     fn receive(&self) -> io::Result<Box<dyn SnapshotSink>>;
-    /// Makes a received snapshot the newest one; durable on return.
-    fn adopt(&self, head: &StateHeadV1, data: &SnapshotData) -> io::Result<()>;
+    /// Makes a received snapshot the newest one. The change is durable when this returns.
+    fn adopt(&self, head: &StateHeaderV1, data: &SnapshotData) -> io::Result<()>;
 }

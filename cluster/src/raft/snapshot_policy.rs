@@ -1,64 +1,68 @@
-//! When the next snapshot is due. A large state is written less often than a small one: else most of the work of a busy
-//! node would be to write again what has not changed.
+//! Decides when the next snapshot is due.
 //!
-//! Consensus asks every so many entries; whether the state can be written at all is left to `machine`.
+//! A large state is written less often than a small one. Otherwise, a busy node would spend most of its time rewriting
+//! unchanged rows. openraft requests a snapshot after a fixed number of entries, and `machine` decides whether the
+//! state can be written at all.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use crate::limits::{SNAPSHOT_AGAIN_AFTER, SNAPSHOT_ENTRIES_MAX, SNAPSHOT_LOG_BYTES_MAX, SNAPSHOT_ROWS_PER_ENTRY};
+use crate::limits::{
+    MAX_ENTRIES_SINCE_SNAPSHOT, MAX_LOG_BYTES_SINCE_SNAPSHOT, SNAPSHOT_RETRY_ENTRIES, SNAPSHOT_ROWS_PER_ENTRY,
+};
 
-/// What came from the log since the last snapshot, shared with whoever writes one.
+/// Tracks log growth since the last snapshot. Shared between the state machine and the snapshot builder.
 #[derive(Debug, Default)]
-pub(super) struct Pace {
-    /// The log index of the last one since the start; 0: the next is due at once.
-    last: AtomicU64,
-    /// Bytes of the entries since it was begun.
+pub(super) struct SnapshotSchedule {
+    /// Log index of the last snapshot since startup. 0 means that the next one is due immediately.
+    last_index: AtomicU64,
+    /// Total size in bytes of the entries since the last snapshot was started.
     bytes: AtomicU64,
-    /// After one that could not be written: the index from which on the next is tried.
-    again: AtomicU64,
+    /// Log index from which a failed snapshot may be retried.
+    retry_index: AtomicU64,
 }
 
-impl Pace {
-    /// An entry of so many bytes came.
-    pub(super) fn came(&self, bytes: usize) {
+impl SnapshotSchedule {
+    /// Records a log entry of `bytes` bytes.
+    pub(super) fn record_entry(&self, bytes: usize) {
         self.bytes.fetch_add(bytes as u64, Ordering::Relaxed);
     }
 
-    /// Whether a state of so many rows is to be written at this index.
+    /// Returns `true` if a state with `rows` rows is due for a snapshot at `revision`.
     pub(super) fn is_due(&self, revision: u64, rows: usize) -> bool {
-        let last = self.last.load(Ordering::Relaxed);
-        let enough = (rows as u64 / SNAPSHOT_ROWS_PER_ENTRY).min(SNAPSHOT_ENTRIES_MAX);
-        // How much the log holds at the start is not known.
-        last == 0
-            || revision.saturating_sub(last) >= enough
-            || self.bytes.load(Ordering::Relaxed) >= SNAPSHOT_LOG_BYTES_MAX
+        let last_index = self.last_index.load(Ordering::Relaxed);
+        let min_entries = (rows as u64 / SNAPSHOT_ROWS_PER_ENTRY).min(MAX_ENTRIES_SINCE_SNAPSHOT);
+        // The size of the log at startup is unknown, so the first snapshot is always due.
+        last_index == 0
+            || revision.saturating_sub(last_index) >= min_entries
+            || self.bytes.load(Ordering::Relaxed) >= MAX_LOG_BYTES_SINCE_SNAPSHOT
     }
 
-    /// The next one is due at once.
+    /// Makes the next snapshot due immediately.
     #[cfg(any(test, feature = "sim"))]
-    pub(super) fn hurry(&self) {
-        self.last.store(0, Ordering::Relaxed);
+    pub(super) fn force_next(&self) {
+        self.last_index.store(0, Ordering::Relaxed);
     }
 
-    /// Whether the last attempt has failed a moment ago.
-    pub(super) fn has_failed(&self, revision: u64) -> bool {
-        revision < self.again.load(Ordering::Relaxed)
+    /// Returns `true` if the last attempt failed and it is too early to retry at `revision`.
+    pub(super) fn is_backing_off(&self, revision: u64) -> bool {
+        revision < self.retry_index.load(Ordering::Relaxed)
     }
 
-    /// The state is being written as it is now.
-    pub(super) fn begun(&self) {
+    /// Records that a snapshot of the current state was started.
+    pub(super) fn record_start(&self) {
         self.bytes.store(0, Ordering::Relaxed);
     }
 
-    /// The state at `revision` was written, or came from elsewhere as a snapshot.
-    pub(super) fn written(&self, revision: u64) {
-        self.last.store(revision, Ordering::Relaxed);
+    /// Records that a snapshot at `revision` was written or installed.
+    pub(super) fn record_success(&self, revision: u64) {
+        self.last_index.store(revision, Ordering::Relaxed);
     }
 
-    /// It could not be written.
-    pub(super) fn failed(&self, revision: u64) {
-        self.last.store(0, Ordering::Relaxed);
-        self.again.store(revision + SNAPSHOT_AGAIN_AFTER, Ordering::Relaxed);
+    /// Records that the snapshot at `revision` could not be written.
+    pub(super) fn record_failure(&self, revision: u64) {
+        self.last_index.store(0, Ordering::Relaxed);
+        self.retry_index
+            .store(revision + SNAPSHOT_RETRY_ENTRIES, Ordering::Relaxed);
     }
 }
 
@@ -68,31 +72,31 @@ mod tests {
 
     const LARGE: usize = 100_000;
 
-    fn after(revision: u64) -> Pace {
-        let pace = Pace::default();
-        pace.begun();
-        pace.written(revision);
-        pace
+    fn after_snapshot_at(revision: u64) -> SnapshotSchedule {
+        let schedule = SnapshotSchedule::default();
+        schedule.record_start();
+        schedule.record_success(revision);
+        schedule
     }
 
     #[test]
-    fn the_first_after_a_start_is_due_at_once() {
-        assert!(Pace::default().is_due(1, LARGE));
+    fn first_snapshot_is_due_immediately() {
+        assert!(SnapshotSchedule::default().is_due(1, LARGE));
     }
 
     #[test]
-    fn a_large_state_waits_for_more_entries_than_a_small_one_but_not_for_ever() {
-        let enough = LARGE as u64 / SNAPSHOT_ROWS_PER_ENTRY;
-        let table = [
+    fn interval_grows_with_state_size_up_to_limit() {
+        let min_entries = LARGE as u64 / SNAPSHOT_ROWS_PER_ENTRY;
+        let cases = [
             (10, 10 * SNAPSHOT_ROWS_PER_ENTRY as usize, true),
-            (enough - 1, LARGE, false),
-            (enough, LARGE, true),
-            (SNAPSHOT_ENTRIES_MAX - 1, LARGE * 100, false),
-            (SNAPSHOT_ENTRIES_MAX, LARGE * 100, true),
+            (min_entries - 1, LARGE, false),
+            (min_entries, LARGE, true),
+            (MAX_ENTRIES_SINCE_SNAPSHOT - 1, LARGE * 100, false),
+            (MAX_ENTRIES_SINCE_SNAPSHOT, LARGE * 100, true),
         ];
-        for (entries, rows, due) in table {
+        for (entries, rows, due) in cases {
             assert_eq!(
-                after(7).is_due(7 + entries, rows),
+                after_snapshot_at(7).is_due(7 + entries, rows),
                 due,
                 "{entries} entries, {rows} rows"
             );
@@ -100,20 +104,20 @@ mod tests {
     }
 
     #[test]
-    fn much_in_the_log_does_not_wait() {
-        let pace = after(7);
-        pace.came(SNAPSHOT_LOG_BYTES_MAX as usize);
-        assert!(pace.is_due(8, LARGE));
-        pace.begun();
-        assert!(!pace.is_due(8, LARGE));
+    fn large_log_makes_snapshot_due() {
+        let schedule = after_snapshot_at(7);
+        schedule.record_entry(MAX_LOG_BYTES_SINCE_SNAPSHOT as usize);
+        assert!(schedule.is_due(8, LARGE));
+        schedule.record_start();
+        assert!(!schedule.is_due(8, LARGE));
     }
 
     #[test]
-    fn one_that_failed_is_tried_again_after_a_while() {
-        let pace = after(7);
-        pace.failed(100);
-        assert!(pace.has_failed(100 + SNAPSHOT_AGAIN_AFTER - 1));
-        assert!(!pace.has_failed(100 + SNAPSHOT_AGAIN_AFTER));
-        assert!(pace.is_due(100 + SNAPSHOT_AGAIN_AFTER, LARGE));
+    fn failed_snapshot_is_retried_after_backoff() {
+        let schedule = after_snapshot_at(7);
+        schedule.record_failure(100);
+        assert!(schedule.is_backing_off(100 + SNAPSHOT_RETRY_ENTRIES - 1));
+        assert!(!schedule.is_backing_off(100 + SNAPSHOT_RETRY_ENTRIES));
+        assert!(schedule.is_due(100 + SNAPSHOT_RETRY_ENTRIES, LARGE));
     }
 }

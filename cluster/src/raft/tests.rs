@@ -1,4 +1,4 @@
-//! One node on a real disk and a real runtime: what comes back after a clean stop, after a crash, after damage.
+//! Single-node tests on a real disk and runtime: recovery after a clean shutdown, a crash and corruption.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -15,18 +15,18 @@ use parking_lot::Mutex;
 use super::state::machine::Machine;
 use super::types::SnapshotMeta;
 use super::*;
-use crate::envelope::wire::StateHeadV1;
+use crate::envelope::wire::StateHeaderV1;
 use crate::envelope::{AppCommand, ApplyResult, Envelope};
 use crate::sim::Ledger;
 use crate::{RequestId, StateMachine, store};
 
 type TestCore = Core<TokioRuntime, Ledger>;
 
-/// Nobody else is there.
+/// Transport for a cluster without peers.
 #[derive(Clone)]
-struct Alone;
+struct NoPeers;
 
-impl PeerTransport for Alone {
+impl PeerTransport for NoPeers {
     async fn call(&self, _: &Peer, _: Rpc, _: Bytes, _: Duration) -> Result<Bytes, CallError> {
         Err(CallError::Unreachable("there is no other node".to_owned()))
     }
@@ -37,20 +37,20 @@ impl PeerTransport for Alone {
 }
 
 async fn start(folder: &Path) -> (TestCore, log::DiskLog) {
-    let fatal = Fatal::default();
+    let fatal = FatalLatch::default();
     let storage = store::open(folder, on_disk::<Ledger>, &fatal).unwrap();
     let config = CoreConfig {
         node: NodeId(1),
         heartbeat: Duration::from_millis(20),
-        snapshot_every: 10_000,
-        keep_behind_snapshot: 0,
-        compare_every: Duration::from_secs(1),
+        snapshot_interval: 10_000,
+        trailing_logs: 0,
+        state_check_interval: Duration::from_secs(1),
     };
     let log = storage.log.clone();
-    let core = TestCore::start(config, Alone, storage.log, storage.state, fatal)
+    let core = TestCore::start(config, NoPeers, storage.log, storage.state, fatal)
         .await
         .unwrap();
-    core.found(NodeRecord::default(), 1, 1).await.unwrap();
+    core.bootstrap(NodeRecord::default(), 1, 1).await.unwrap();
     (core, log)
 }
 
@@ -74,56 +74,57 @@ fn run(test: impl Future<Output = ()>) {
     TypeConfig::<TokioRuntime>::run(test);
 }
 
-/// Waits until the lock of the log is free: a task of consensus that it does not wait for when it stops has a handle.
-async fn closed(folder: &Path) {
+/// Waits until the log's lock file is released. openraft does not join all of its tasks on shutdown, and one of them
+/// holds a handle to the log.
+async fn wait_for_log_unlock(folder: &Path) {
     let lock = fs::File::options().write(true).open(folder.join("log/LOCK")).unwrap();
-    let free = async {
+    let unlocked = async {
         while lock.try_lock().is_err() {
             TypeConfig::<TokioRuntime>::sleep(Duration::from_millis(1)).await;
         }
     };
-    let waited = TypeConfig::<TokioRuntime>::timeout(Duration::from_secs(60), free).await;
+    let result = TypeConfig::<TokioRuntime>::timeout(Duration::from_secs(60), unlocked).await;
     assert!(
-        waited.is_ok(),
-        "the log is still open a minute after the node has stopped"
+        result.is_ok(),
+        "the log is still locked one minute after the node stopped"
     );
 }
 
-/// Stops in good order or, without, leaves what a crash leaves.
-async fn end(core: TestCore, log: log::DiskLog, in_good_order: bool, folder: &Path) {
+/// Stops the node. If `clean` is false, leaves the data directory as a crash would.
+async fn stop_node(core: TestCore, log: log::DiskLog, clean: bool, folder: &Path) {
     core.stop().await;
     drop((core, log));
-    closed(folder).await;
-    if !in_good_order {
+    wait_for_log_unlock(folder).await;
+    if !clean {
         fs::remove_file(folder.join("state.clean")).unwrap();
     }
 }
 
 #[test]
-fn state_is_the_same_after_a_clean_stop_and_after_a_crash() {
-    for in_good_order in [true, false] {
+fn recovers_state_after_clean_stop_and_crash() {
+    for clean in [true, false] {
         run(async {
             let folder = tempfile::tempdir().unwrap();
             let (core, log) = start(folder.path()).await;
             write_many(&core, 0..30).await;
             let before = core.metrics();
-            end(core, log, in_good_order, folder.path()).await;
+            stop_node(core, log, clean, folder.path()).await;
             assert!(!folder.path().join("state.bad-1").exists());
 
             let (core, log) = start(folder.path()).await;
             assert!(core.wait_applied(before.applied, Duration::from_secs(60)).await);
             assert_eq!(ledger(&core), (0..30).collect::<Vec<_>>());
-            assert_eq!(folder.path().join("state.bad-1").exists(), !in_good_order);
+            assert_eq!(folder.path().join("state.bad-1").exists(), !clean);
             assert!(
                 matches!(write(&core, 3).await, Ok(ApplyResult::App { revision, .. }) if revision < before.applied)
             );
-            end(core, log, true, folder.path()).await;
+            stop_node(core, log, true, folder.path()).await;
         });
     }
 }
 
 #[test]
-fn a_snapshot_and_the_log_after_it_rebuild_the_state_and_the_log_is_purged() {
+fn rebuilds_state_from_snapshot_and_purged_log() {
     run(async {
         let folder = tempfile::tempdir().unwrap();
         let (core, log) = start(folder.path()).await;
@@ -134,27 +135,27 @@ fn a_snapshot_and_the_log_after_it_rebuild_the_state_and_the_log_is_purged() {
         }
         write_many(&core, 50..60).await;
         let before = core.metrics();
-        end(core, log, false, folder.path()).await;
+        stop_node(core, log, false, folder.path()).await;
 
         let (core, log) = start(folder.path()).await;
         assert!(core.wait_applied(before.applied, Duration::from_secs(60)).await);
         assert_eq!(ledger(&core), (0..60).collect::<Vec<_>>());
-        end(core, log, false, folder.path()).await;
+        stop_node(core, log, false, folder.path()).await;
 
         for snapshot in fs::read_dir(folder.path().join("snapshots")).unwrap() {
             fs::remove_file(snapshot.unwrap().path()).unwrap();
         }
-        let refused = store::open(folder.path(), on_disk::<Ledger>, &Fatal::default())
+        let error = store::open(folder.path(), on_disk::<Ledger>, &FatalLatch::default())
             .err()
             .unwrap();
         for advice in ["join a new one", "apply the last export"] {
-            assert!(refused.0.contains(advice), "{refused}");
+            assert!(error.0.contains(advice), "{error}");
         }
     });
 }
 
 #[test]
-fn a_node_that_has_a_snapshot_and_has_lost_its_log_does_not_vote_again() {
+fn fails_to_open_with_snapshot_but_no_log() {
     run(async {
         let folder = tempfile::tempdir().unwrap();
         let (core, log) = start(folder.path()).await;
@@ -163,20 +164,20 @@ fn a_node_that_has_a_snapshot_and_has_lost_its_log_does_not_vote_again() {
         while core.metrics().snapshot == 0 {
             TypeConfig::<TokioRuntime>::sleep(Duration::from_millis(5)).await;
         }
-        end(core, log, true, folder.path()).await;
+        stop_node(core, log, true, folder.path()).await;
         fs::remove_dir_all(folder.path().join("log")).unwrap();
-        // The second time there is an empty one.
+        // The first attempt creates an empty log, which the second attempt must reject too.
         for _ in 0..2 {
-            let opened = store::open(folder.path(), on_disk::<Ledger>, &Fatal::default());
-            let refused = opened.err().unwrap();
-            assert!(refused.0.contains("is gone"), "{refused}");
-            closed(folder.path()).await;
+            let opened = store::open(folder.path(), on_disk::<Ledger>, &FatalLatch::default());
+            let error = opened.err().unwrap();
+            assert!(error.0.contains("is gone"), "{error}");
+            wait_for_log_unlock(folder.path()).await;
         }
     });
 }
 
 #[test]
-fn a_snapshot_that_is_asked_for_is_written_however_little_has_changed() {
+fn forced_snapshot_is_written_after_small_change() {
     run(async {
         let folder = tempfile::tempdir().unwrap();
         let (core, log) = start(folder.path()).await;
@@ -189,15 +190,15 @@ fn a_snapshot_that_is_asked_for_is_written_however_little_has_changed() {
                     TypeConfig::<TokioRuntime>::sleep(Duration::from_millis(5)).await;
                 }
             };
-            let waited = TypeConfig::<TokioRuntime>::timeout(Duration::from_secs(60), written).await;
-            assert!(waited.is_ok(), "no snapshot holds entry {applied}");
+            let result = TypeConfig::<TokioRuntime>::timeout(Duration::from_secs(60), written).await;
+            assert!(result.is_ok(), "no snapshot includes entry {applied}");
         }
-        end(core, log, true, folder.path()).await;
+        stop_node(core, log, true, folder.path()).await;
     });
 }
 
 #[test]
-fn a_broken_newest_snapshot_costs_nothing_though_the_log_is_purged() {
+fn falls_back_to_previous_snapshot_if_newest_is_corrupt() {
     run(async {
         let folder = tempfile::tempdir().unwrap();
         let (core, log) = start(folder.path()).await;
@@ -208,12 +209,12 @@ fn a_broken_newest_snapshot_costs_nothing_though_the_log_is_purged() {
                 TypeConfig::<TokioRuntime>::sleep(Duration::from_millis(5)).await;
             }
         }
-        // Up to the second snapshot, as the third one could be found broken.
+        // The log is purged only up to the second snapshot, in case the third one turns out to be corrupt.
         let purged = log.purged().unwrap();
         assert!((90..140).contains(&purged), "{purged}");
         write_many(&core, 150..160).await;
         let before = core.metrics();
-        end(core, log, false, folder.path()).await;
+        stop_node(core, log, false, folder.path()).await;
 
         let snapshots = fs::read_dir(folder.path().join("snapshots")).unwrap();
         let newest = snapshots.map(|file| file.unwrap().path()).max().unwrap();
@@ -224,19 +225,19 @@ fn a_broken_newest_snapshot_costs_nothing_though_the_log_is_purged() {
         let (core, log) = start(folder.path()).await;
         assert!(core.wait_applied(before.applied, Duration::from_secs(60)).await);
         assert_eq!(ledger(&core), (0..160).collect::<Vec<_>>());
-        end(core, log, true, folder.path()).await;
+        stop_node(core, log, true, folder.path()).await;
     });
 }
 
 #[test]
-fn a_failed_fsync_under_load_acknowledges_nothing_and_says_why_to_stop() {
+fn fsync_failure_is_fatal_and_not_acknowledged() {
     run(async {
         let folder = tempfile::tempdir().unwrap();
         let (core, log) = start(folder.path()).await;
         write_many(&core, 0..5).await;
         log.break_disk();
-        let answer = TypeConfig::<TokioRuntime>::timeout(Duration::from_secs(5), write(&core, 5)).await;
-        assert!(!matches!(answer, Ok(Ok(_))), "{answer:?}");
+        let result = TypeConfig::<TokioRuntime>::timeout(Duration::from_secs(5), write(&core, 5)).await;
+        assert!(!matches!(result, Ok(Ok(_))), "{result:?}");
         let reason = core.fatal().raised().await;
         assert!(reason.contains("cannot fsync the Raft log"), "{reason}");
         core.stop().await;
@@ -244,13 +245,13 @@ fn a_failed_fsync_under_load_acknowledges_nothing_and_says_why_to_stop() {
 }
 
 #[test]
-fn an_unknown_command_stops_the_node_with_advice() {
+fn unknown_command_stops_node_with_advice() {
     run(async {
         let folder = tempfile::tempdir().unwrap();
         let (core, _log) = start(folder.path()).await;
         let unknown = Bytes::from_static(&[crate::envelope::FORMAT, 250, 1, 2, 3]);
-        let answer = TypeConfig::<TokioRuntime>::timeout(Duration::from_secs(5), core.propose(unknown)).await;
-        assert!(!matches!(answer, Ok(Ok(_))), "{answer:?}");
+        let result = TypeConfig::<TokioRuntime>::timeout(Duration::from_secs(5), core.propose(unknown)).await;
+        assert!(!matches!(result, Ok(Ok(_))), "{result:?}");
         let reason = core.fatal().raised().await;
         assert!(reason.contains("install that release"), "{reason}");
         core.stop().await;
@@ -258,13 +259,13 @@ fn an_unknown_command_stops_the_node_with_advice() {
 }
 
 #[test]
-fn the_membership_of_the_first_entry_is_in_the_state_after_a_clean_stop() {
+fn initial_membership_survives_clean_stop() {
     run(async {
         let folder = tempfile::tempdir().unwrap();
         let (core, log) = start(folder.path()).await;
         write_many(&core, 0..1).await;
-        end(core, log, true, folder.path()).await;
-        let fatal = Fatal::default();
+        stop_node(core, log, true, folder.path()).await;
+        let fatal = FatalLatch::default();
         let storage = store::open(folder.path(), on_disk::<Ledger>, &fatal).unwrap();
         let voters = &storage.state.recovered.head.membership.voters;
         assert_eq!(voters.len(), 1);
@@ -272,7 +273,7 @@ fn the_membership_of_the_first_entry_is_in_the_state_after_a_clean_stop() {
 }
 
 #[test]
-fn a_leader_that_writes_a_newer_format_stops_this_node_with_advice() {
+fn append_in_newer_format_stops_node_with_advice() {
     for newer_entry in [false, true] {
         run(async {
             use crate::envelope::Blob;
@@ -301,34 +302,35 @@ fn a_leader_that_writes_a_newer_format_stops_this_node_with_advice() {
 }
 
 #[test]
-fn a_leader_that_sends_a_snapshot_of_a_newer_format_stops_this_node_with_advice() {
-    use crate::envelope::wire::{Framed, SnapshotHeadV1};
+fn snapshot_in_newer_format_stops_node_with_advice() {
+    use crate::envelope::wire::{Framed, SnapshotHeaderV1};
     use crate::sim::MemoryValues;
     let state = StateSnapshot {
-        head: StateHeadV1::default(),
+        head: StateHeaderV1::default(),
         rows: Rows::new(),
         values: Arc::new(MemoryValues(Rows::new())),
         on_disk: on_disk::<Ledger>,
     };
     let mut snapshot = Vec::new();
     store::format::write(&mut snapshot, &state).unwrap();
-    // The file begins with its magic and its format; its first block is the state's head, behind length and checksum.
+    // The file starts with the magic number and the format version. The first block holds the state header, preceded by
+    // its length and checksum.
     let (format, checksum, head) = (11, 16..20, 20..20 + state.head.encode().len());
     for (newer, stops) in [("message", true), ("file", true), ("state", true), ("nothing", false)] {
         run(async {
             let folder = tempfile::tempdir().unwrap();
             let (core, _log) = start(folder.path()).await;
-            let mut asked = SnapshotHeadV1 {
+            let mut header = SnapshotHeaderV1 {
                 vote: Default::default(),
             }
             .encode()
             .to_vec();
             let mut bytes = snapshot.clone();
             match newer {
-                "message" => asked[0] += 1,
+                "message" => header[0] += 1,
                 "file" => {
                     bytes[format] += 1;
-                    // Else it were the same form with a flipped bit.
+                    // Without this change, the file would look like the current format with a flipped bit.
                     bytes.truncate(bytes.len() - 1);
                 }
                 "state" => {
@@ -336,10 +338,10 @@ fn a_leader_that_sends_a_snapshot_of_a_newer_format_stops_this_node_with_advice(
                     let sum = crc32c::crc32c(&bytes[head.clone()]);
                     bytes[checksum.clone()].copy_from_slice(&sum.to_be_bytes());
                 }
-                // Damage is no reason to stop: the leader sends it again.
+                // Corruption is not fatal, because the leader resends the snapshot.
                 _ => bytes[head.start] += 1,
             }
-            let received = core.receive_snapshot(asked.into(), SnapshotData::Memory(bytes.into()));
+            let received = core.receive_snapshot(header.into(), SnapshotData::Memory(bytes.into()));
             assert!(received.await.is_err(), "{newer}");
             let reason = core.fatal().reason();
             assert_eq!(reason.is_some(), stops, "{newer}: {reason:?}");
@@ -350,44 +352,44 @@ fn a_leader_that_sends_a_snapshot_of_a_newer_format_stops_this_node_with_advice(
     }
 }
 
-/// Knows which thread has begun to take another state.
-struct Watched {
+/// Store wrapper that records the thread on which a state replacement was started.
+struct ThreadRecordingStore {
     store: Arc<dyn AppliedStore>,
-    begun_by: Mutex<Option<ThreadId>>,
+    replacement_thread: Mutex<Option<ThreadId>>,
 }
 
-impl AppliedStore for Watched {
+impl AppliedStore for ThreadRecordingStore {
     fn apply(&self, changes: Vec<RowChange>) {
         self.store.apply(changes);
     }
 
-    fn begin(&self) -> io::Result<Box<dyn Replacement>> {
-        *self.begun_by.lock() = Some(thread::current().id());
-        self.store.begin()
+    fn start_replacement(&self) -> io::Result<Box<dyn StateReplacement>> {
+        *self.replacement_thread.lock() = Some(thread::current().id());
+        self.store.start_replacement()
     }
 
     fn value(&self, key: &[u8]) -> io::Result<Option<Arc<[u8]>>> {
         self.store.value(key)
     }
 
-    fn freeze(&self) -> Arc<dyn Values> {
+    fn freeze(&self) -> Arc<dyn ValueSnapshot> {
         self.store.freeze()
     }
 
-    fn close(&self, head: &StateHeadV1) -> io::Result<()> {
+    fn close(&self, head: &StateHeaderV1) -> io::Result<()> {
         self.store.close(head)
     }
 }
 
 #[test]
-fn the_state_that_a_leader_sends_is_read_on_no_thread_of_consensus() {
+fn snapshot_is_loaded_off_consensus_thread() {
     run(async {
         let folder = tempfile::tempdir().unwrap();
-        let fatal = Fatal::default();
+        let fatal = FatalLatch::default();
         let parts = store::open(folder.path(), on_disk::<Ledger>, &fatal).unwrap().state;
-        let applied = Arc::new(Watched {
+        let applied = Arc::new(ThreadRecordingStore {
             store: parts.applied,
-            begun_by: Mutex::default(),
+            replacement_thread: Mutex::default(),
         });
         let mut machine =
             Machine::<Ledger>::new(parts.recovered, applied.clone(), parts.snapshots.clone(), fatal).unwrap();
@@ -395,7 +397,7 @@ fn the_state_that_a_leader_sends_is_read_on_no_thread_of_consensus() {
         let meta = SnapshotMeta::default();
         let installed = RaftStateMachine::<TypeConfig<TokioRuntime>>::install_snapshot(&mut machine, &meta, snapshot);
         installed.await.unwrap();
-        let begun_by = applied.begun_by.lock().unwrap();
-        assert_ne!(begun_by, thread::current().id());
+        let replacement_thread = applied.replacement_thread.lock().unwrap();
+        assert_ne!(replacement_thread, thread::current().id());
     });
 }

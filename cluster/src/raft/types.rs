@@ -1,6 +1,6 @@
-//! openraft's types, chosen: everything concrete but the runtime.
+//! The openraft type configuration. All types are concrete except for the runtime.
 //!
-//! No decision is made here; the stored forms are in `envelope`, the way between the two in `convert`.
+//! The stored formats are defined in `envelope`, and the conversions are in `convert`.
 
 use std::fmt::{Debug, Formatter};
 use std::marker::PhantomData;
@@ -12,14 +12,14 @@ use serde::{Deserialize, Serialize};
 
 use crate::envelope::{ApplyResult, Blob};
 
-/// What the membership keeps of a node.
+/// Node metadata stored in the membership.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeRecord {
-    /// Its name, unique in the cluster.
+    /// Node name, unique within the cluster.
     pub name: String,
-    /// Where other nodes reach it.
+    /// Address at which peers reach the node.
     pub peer_address: SocketAddr,
-    /// SHA-256 of its certificate (DER).
+    /// SHA-256 hash of the node's DER-encoded certificate.
     pub fingerprint: [u8; 32],
 }
 
@@ -33,25 +33,25 @@ impl Default for NodeRecord {
     }
 }
 
-/// openraft's type configuration on runtime `RT`. A command is an encoded [`Envelope`](crate::envelope::Envelope),
-/// opened only when it is applied.
+/// The openraft type configuration for runtime `RT`. A command is an encoded [`Envelope`](crate::envelope::Envelope)
+/// that is decoded only when it is applied.
 pub struct TypeConfig<RT>(PhantomData<fn() -> RT>);
 
-/// A leader's id: term and node.
+/// A leader ID: term and node ID.
 pub type LeaderId = leader_id_adv::LeaderId<u64, u64>;
 /// A position in the log.
 pub type LogId = openraft::LogId<LeaderId>;
-/// Voters and learners.
+/// The voters and learners of the cluster.
 pub type Membership = openraft::Membership<u64, NodeRecord>;
-/// A membership and where it stands in the log.
+/// A membership with the ID of the log entry that contains it.
 pub type StoredMembership = openraft::StoredMembership<LeaderId, u64, NodeRecord>;
 /// A log entry.
 pub type LogEntry = Entry<LeaderId, EntryPayload<Blob, u64, NodeRecord>>;
-/// A vote.
+/// A Raft vote.
 pub type RaftVote = Vote<LeaderId>;
-/// What a snapshot says of itself, as openraft has it.
+/// Snapshot metadata in openraft's representation.
 pub type SnapshotMeta = openraft::SnapshotMeta<LeaderId, u64, NodeRecord>;
-/// A snapshot with its data.
+/// A snapshot: metadata and data.
 pub type RaftSnapshot<SD> = openraft::Snapshot<LeaderId, u64, NodeRecord, SD>;
 
 impl<RT: AsyncRuntime> RaftTypeConfig for TypeConfig<RT> {
@@ -76,7 +76,7 @@ impl<RT: AsyncRuntime> RaftTypeConfig for TypeConfig<RT> {
     type ErrorSource = BoxedErrorSource;
 }
 
-// By hand, because a derive would ask the same of `RT`.
+// Implemented manually because deriving would require the same traits of `RT`.
 impl<RT> Clone for TypeConfig<RT> {
     fn clone(&self) -> Self {
         *self

@@ -1,5 +1,7 @@
-//! What clients and administrators ask of a simulated node: as in the product a follower forwards, and the caller is
-//! told *unknown* where the outcome is not known.
+//! Client and administrator requests to simulated nodes.
+//!
+//! As in production, followers forward requests to the leader, and a request that may or may not have been applied
+//! fails with an *unknown outcome* error.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,62 +10,62 @@ use bytes::Bytes;
 use openraft::AsyncRuntime;
 
 use super::HarnessError;
-use super::member::Member;
-use super::scoped::{Scope, Scoped};
-use super::world::{World, record};
+use super::cluster::{SimCluster, node_record};
+use super::member::SimMember;
+use super::scoped::{ScopedRuntime, TaskScope};
 use crate::envelope::{AppCommand, ApplyResult, ClusterCommand, Envelope};
 use crate::injected_bugs::{self, Bug};
 use crate::raft::{CallError, CoreError, Role};
 use crate::{Committed, NodeId, ProposeError, ReadError, RequestId, StateMachine};
 
-/// What a simulated node is and knows at this moment.
+/// Point-in-time status of a simulated node.
 #[derive(Debug, Clone)]
-pub struct Sight {
-    /// Whether it believes to lead.
-    pub leads: bool,
-    /// The leader that it knows.
+pub struct SimNodeStatus {
+    /// Whether the node considers itself the leader.
+    pub is_leader: bool,
+    /// ID of the leader known to the node.
     pub leader: Option<u64>,
-    /// Its term.
+    /// Current Raft term.
     pub term: u64,
-    /// The last index applied and published.
+    /// Index of the last entry that was applied and published.
     pub applied: u64,
-    /// The term of the entry there.
+    /// Term of the entry at `applied`.
     pub applied_term: u64,
-    /// The last index in its log.
+    /// Index of the last log entry.
     pub last_log: u64,
-    /// The last index that a snapshot contains.
+    /// Index of the last entry included in a snapshot.
     pub snapshot: u64,
-    /// The state hash at `applied`.
+    /// State hash at `applied`.
     pub state_hash: [u8; 16],
-    /// Whether it hears a quorum, or a leader.
+    /// Whether the node is in contact with a quorum or a leader.
     pub quorum: bool,
-    /// Whether its state differs and is being mended.
-    pub aside: bool,
-    /// Who votes, as it knows it.
+    /// Whether the node's state has diverged and is being repaired.
+    pub repairing: bool,
+    /// Voters in the node's view of the membership.
     pub voters: Vec<u64>,
-    /// All members, as it knows them.
+    /// All members in the node's view of the membership.
     pub members: Vec<u64>,
-    /// The agreed feature level.
+    /// Feature level of the cluster.
     pub feature_level: u32,
-    /// Why it wants to stop, if it does.
+    /// The fatal error that requires the node to stop, if any.
     pub fatal: Option<String>,
 }
 
-/// Why there is no answer from the node that was to answer.
-enum Unheard {
-    /// Nothing was done.
+/// A request to a simulated node that received no response.
+enum RequestError {
+    /// The request was not delivered and had no effect.
     NotSent(String),
-    /// It may have been done.
+    /// The request may have taken effect.
     Broken(String),
 }
 
-impl World {
-    /// What this node is now; `None` where it does not run.
-    pub fn sight(&self, id: u64) -> Option<Sight> {
+impl SimCluster {
+    /// Returns the status of node `id`, or `None` if it is not running.
+    pub fn status(&self, id: u64) -> Option<SimNodeStatus> {
         let member = self.net.member(id)?;
         let metrics = member.metrics();
-        Some(Sight {
-            leads: metrics.role == Role::Leader,
+        Some(SimNodeStatus {
+            is_leader: metrics.role == Role::Leader,
             leader: metrics.leader.map(|leader| leader.0),
             term: metrics.term,
             applied: metrics.applied,
@@ -72,7 +74,7 @@ impl World {
             snapshot: metrics.snapshot,
             state_hash: metrics.state_hash,
             quorum: metrics.quorum,
-            aside: metrics.aside,
+            repairing: metrics.repairing,
             voters: metrics.voters.iter().map(|voter| voter.0).collect(),
             members: metrics.members.keys().map(|member| member.0).collect(),
             feature_level: metrics.feature_level,
@@ -80,35 +82,41 @@ impl World {
         })
     }
 
-    /// What this node has applied, without asking anyone. `None` where it does not run, or has other views.
+    /// Returns the locally applied view of node `id` without contacting other nodes.
+    ///
+    /// Returns `None` if the node is not running or its view is not of type `V`.
     pub fn local_view<V: Send + Sync + 'static>(&self, id: u64) -> Option<Arc<V>> {
         self.net.member(id)?.view().downcast().ok()
     }
 
-    /// Asks `via` for a change; it forwards once. Asking again with the same request id is left to the caller.
+    /// Proposes a command through node `via`, which forwards it to the leader at most once.
+    ///
+    /// Does not retry. The caller may retry with the same request ID.
     ///
     /// # Errors
-    /// As the product's own: refused, or unknown.
+    /// Returns the same errors as production code: the proposal was rejected, or its outcome is unknown.
     pub async fn propose<M: StateMachine>(
         &self,
         via: u64,
         request: RequestId,
         command: &M::Command,
-        within: Duration,
+        timeout: Duration,
     ) -> Result<Committed<M::Outcome>, ProposeError> {
         let command = AppCommand::new(request, Bytes::from(M::encode_command(command)));
         let envelope = Envelope::App(command).encode();
         let unavailable = |reason: String| ProposeError::Unavailable { reason };
-        let unknown = |reason: String| match injected_bugs::is(Bug::UnknownCalledFailed) {
+        let unknown = |reason: String| match injected_bugs::is_active(Bug::UnknownReportedAsFailed) {
             true => ProposeError::Unavailable { reason },
             false => ProposeError::OutcomeUnknown { request, reason },
         };
-        let asked = self.at_leader(via, within, |leader| leader.propose(envelope)).await;
-        let answer = asked.map_err(|unheard| match unheard {
-            Unheard::NotSent(reason) => unavailable(reason),
-            Unheard::Broken(reason) => unknown(reason),
+        let result = self
+            .run_on_leader(via, timeout, |leader| leader.propose(envelope))
+            .await;
+        let response = result.map_err(|error| match error {
+            RequestError::NotSent(reason) => unavailable(reason),
+            RequestError::Broken(reason) => unknown(reason),
         })?;
-        match answer {
+        match response {
             Ok(ApplyResult::App { revision, outcome }) => match M::decode_outcome(&outcome.0) {
                 Ok(outcome) => Ok(Committed { revision, outcome }),
                 Err(error) => Err(unknown(error.to_string())),
@@ -120,149 +128,154 @@ impl World {
         }
     }
 
-    /// Reads linearizably at `via`: the leader confirms an index, `via` waits until it has applied that.
+    /// Performs a linearizable read on node `via`, which gets a read index from the leader and waits until it has
+    /// applied that index.
     ///
     /// # Errors
-    /// The current state cannot be confirmed.
-    pub async fn read<V: Send + Sync + 'static>(&self, via: u64, within: Duration) -> Result<Arc<V>, ReadError> {
-        let refused = |reason: String| ReadError { reason };
-        let asked = self.at_leader(via, within, |leader| leader.read_index()).await;
-        let index = match asked {
+    /// Returns an error if the node cannot confirm that its state is current.
+    pub async fn read<V: Send + Sync + 'static>(&self, via: u64, timeout: Duration) -> Result<Arc<V>, ReadError> {
+        let read_error = |reason: String| ReadError { reason };
+        let result = self.run_on_leader(via, timeout, |leader| leader.read_index()).await;
+        let index = match result {
             Ok(Ok(index)) => index,
-            Ok(Err(error)) => return Err(refused(error.to_string())),
-            Err(Unheard::NotSent(reason) | Unheard::Broken(reason)) => return Err(refused(reason)),
+            Ok(Err(error)) => return Err(read_error(error.to_string())),
+            Err(RequestError::NotSent(reason) | RequestError::Broken(reason)) => return Err(read_error(reason)),
         };
-        let here = |member: Arc<dyn Member>| async move {
-            let applied = member.wait_applied(index, within).await;
+        let read_view = |member: Arc<dyn SimMember>| async move {
+            let applied = member.wait_applied(index, timeout).await;
             (applied, member.view())
         };
-        match self.here(via, within, here).await {
-            Ok((true, view)) => view.downcast().map_err(|_| refused("another kind of view".to_owned())),
-            Ok((false, _)) => Err(refused(format!("node {via} has not yet applied {index}"))),
-            Err(Unheard::NotSent(reason) | Unheard::Broken(reason)) => Err(refused(reason)),
+        match self.run_on_node(via, timeout, read_view).await {
+            Ok((true, view)) => view
+                .downcast()
+                .map_err(|_| read_error("unexpected view type".to_owned())),
+            Ok((false, _)) => Err(read_error(format!("node {via} has not applied index {index} yet"))),
+            Err(RequestError::NotSent(reason) | RequestError::Broken(reason)) => Err(read_error(reason)),
         }
     }
 
-    /// Runs `work` as a task of node `via`, as a request of a client does: it ends with the node.
-    async fn here<T, F>(
+    /// Runs `work` as a task of node `via`, so that it is cancelled if the node crashes, like a real client request.
+    async fn run_on_node<T, F>(
         &self,
         via: u64,
-        within: Duration,
-        work: impl FnOnce(Arc<dyn Member>) -> F,
-    ) -> Result<T, Unheard>
+        timeout: Duration,
+        work: impl FnOnce(Arc<dyn SimMember>) -> F,
+    ) -> Result<T, RequestError>
     where
         T: Send + 'static,
         F: Future<Output = T> + Send + 'static,
     {
-        let Some((member, scope)) = self.net.up(via) else {
-            return Err(Unheard::NotSent(format!("node {via} is down")));
+        let Some((member, scope)) = self.net.running_node(via) else {
+            return Err(RequestError::NotSent(format!("node {via} is down")));
         };
-        run_in(&scope, within, work(member)).await
+        run_in_scope(&scope, timeout, work(member)).await
     }
 
-    async fn at_leader<T: Send + 'static>(
+    async fn run_on_leader<T: Send + 'static>(
         &self,
         via: u64,
-        within: Duration,
-        work: impl FnOnce(Arc<dyn Member>) -> futures_util::future::BoxFuture<'static, T> + Send + 'static,
-    ) -> Result<T, Unheard> {
+        timeout: Duration,
+        work: impl FnOnce(Arc<dyn SimMember>) -> futures_util::future::BoxFuture<'static, T> + Send + 'static,
+    ) -> Result<T, RequestError> {
         let link = self.net.link(via);
-        let asking = move |member: Arc<dyn Member>| async move {
-            match member.leads() {
+        let forward = move |member: Arc<dyn SimMember>| async move {
+            match member.leadership() {
                 (true, _) => Ok(work(member).await),
-                (false, Some(leader)) if leader.0 != via => match link.ask(leader.0, within, work).await {
-                    Ok(answer) => Ok(answer),
-                    Err(CallError::Unreachable(reason)) => Err(Unheard::NotSent(reason)),
-                    Err(CallError::Broken(reason)) => Err(Unheard::Broken(reason)),
+                (false, Some(leader)) if leader.0 != via => match link.round_trip(leader.0, timeout, work).await {
+                    Ok(response) => Ok(response),
+                    Err(CallError::Unreachable(reason)) => Err(RequestError::NotSent(reason)),
+                    Err(CallError::Broken(reason)) => Err(RequestError::Broken(reason)),
                 },
-                (false, _) => Err(Unheard::NotSent("no leader is known".to_owned())),
+                (false, _) => Err(RequestError::NotSent("no leader is known".to_owned())),
             }
         };
-        self.here(via, within, asking).await.flatten()
+        self.run_on_node(via, timeout, forward).await.flatten()
     }
 
-    /// Makes this node the first of a new cluster.
+    /// Bootstraps a new cluster with node `id` as its only member.
     ///
     /// # Errors
-    /// Why it is not.
-    pub async fn found(&self, id: u64) -> Result<(), HarnessError> {
-        self.change(id, |member| member.found(record(id))).await
-    }
-
-    /// On the leader `at`: makes `id` a learner.
-    ///
-    /// # Errors
-    /// Why it is not.
-    pub async fn add_learner(&self, at: u64, id: u64) -> Result<(), HarnessError> {
-        self.change(at, |member| member.add_learner(NodeId(id), record(id)))
+    /// Returns an error if the node is down, rejects the request or times out.
+    pub async fn bootstrap(&self, id: u64) -> Result<(), HarnessError> {
+        self.run_admin_request(id, |member| member.bootstrap(node_record(id)))
             .await
     }
 
-    /// On the leader `at`: gives a learner a vote.
+    /// Adds `id` as a learner. `node` must be the leader.
     ///
     /// # Errors
-    /// Why it has none.
-    pub async fn promote(&self, at: u64, id: u64) -> Result<(), HarnessError> {
-        self.change(at, |member| member.promote(NodeId(id))).await
+    /// Returns an error if `node` is down, rejects the request or times out.
+    pub async fn add_learner(&self, node: u64, id: u64) -> Result<(), HarnessError> {
+        self.run_admin_request(node, |member| member.add_learner(NodeId(id), node_record(id)))
+            .await
     }
 
-    /// On the leader `at`: removes a member.
+    /// Promotes learner `id` to voter. `node` must be the leader.
     ///
     /// # Errors
-    /// Why it is not removed.
-    pub async fn remove(&self, at: u64, id: u64) -> Result<(), HarnessError> {
-        self.change(at, |member| member.remove(NodeId(id))).await
+    /// Returns an error if `node` is down, rejects the request or times out.
+    pub async fn promote(&self, node: u64, id: u64) -> Result<(), HarnessError> {
+        self.run_admin_request(node, |member| member.promote(NodeId(id))).await
     }
 
-    /// On the leader `at`: hands the leadership over.
+    /// Removes member `id`. `node` must be the leader.
     ///
     /// # Errors
-    /// Why not.
-    pub async fn transfer_leadership(&self, at: u64, to: u64) -> Result<(), HarnessError> {
-        self.change(at, |member| member.transfer_leadership(NodeId(to))).await
+    /// Returns an error if `node` is down, rejects the request or times out.
+    pub async fn remove(&self, node: u64, id: u64) -> Result<(), HarnessError> {
+        self.run_admin_request(node, |member| member.remove(NodeId(id))).await
     }
 
-    /// Builds a snapshot at `at`.
+    /// Transfers leadership to `to`. `node` must be the leader.
     ///
     /// # Errors
-    /// Why not.
-    pub async fn snapshot(&self, at: u64) -> Result<(), HarnessError> {
-        self.change(at, |member| member.snapshot()).await
+    /// Returns an error if `node` is down, rejects the request or times out.
+    pub async fn transfer_leadership(&self, node: u64, to: u64) -> Result<(), HarnessError> {
+        self.run_admin_request(node, |member| member.transfer_leadership(NodeId(to)))
+            .await
     }
 
-    /// On the leader `at`: from now on all nodes use what this feature level brings.
+    /// Builds a snapshot on `node`.
     ///
     /// # Errors
-    /// Why not.
-    pub async fn raise_feature_level(&self, at: u64, level: u32) -> Result<(), HarnessError> {
+    /// Returns an error if `node` is down, rejects the request or times out.
+    pub async fn snapshot(&self, node: u64) -> Result<(), HarnessError> {
+        self.run_admin_request(node, |member| member.snapshot()).await
+    }
+
+    /// Raises the feature level of the cluster to `level`. `node` must be the leader.
+    ///
+    /// # Errors
+    /// Returns an error if `node` is down, rejects the request or times out.
+    pub async fn raise_feature_level(&self, node: u64, level: u32) -> Result<(), HarnessError> {
         let command = Envelope::Cluster(ClusterCommand::SetFeatureLevel { level }).encode();
-        let asked = self.change(at, |member| {
-            let proposing = member.propose(command);
-            Box::pin(async move { proposing.await.map(drop) })
+        let request = self.run_admin_request(node, |member| {
+            let proposal = member.propose(command);
+            Box::pin(async move { proposal.await.map(drop) })
         });
-        asked.await
+        request.await
     }
 
-    async fn change(
+    async fn run_admin_request(
         &self,
-        at: u64,
-        work: impl FnOnce(Arc<dyn Member>) -> futures_util::future::BoxFuture<'static, Result<(), CoreError>>,
+        node: u64,
+        work: impl FnOnce(Arc<dyn SimMember>) -> futures_util::future::BoxFuture<'static, Result<(), CoreError>>,
     ) -> Result<(), HarnessError> {
-        match self.here(at, Duration::from_secs(10), work).await {
-            Ok(done) => done.map_err(HarnessError::new),
-            Err(Unheard::NotSent(reason) | Unheard::Broken(reason)) => Err(reason.into()),
+        match self.run_on_node(node, Duration::from_secs(10), work).await {
+            Ok(result) => result.map_err(HarnessError::new),
+            Err(RequestError::NotSent(reason) | RequestError::Broken(reason)) => Err(reason.into()),
         }
     }
 }
 
-async fn run_in<T: Send + 'static>(
-    scope: &Scope,
-    within: Duration,
+async fn run_in_scope<T: Send + 'static>(
+    scope: &TaskScope,
+    timeout: Duration,
     work: impl Future<Output = T> + Send + 'static,
-) -> Result<T, Unheard> {
-    match Scoped::timeout(within, scope.spawn(work)).await {
-        Ok(Ok(done)) => Ok(done),
-        Ok(Err(_)) => Err(Unheard::Broken("the node was killed".to_owned())),
-        Err(_) => Err(Unheard::Broken("no answer in time".to_owned())),
+) -> Result<T, RequestError> {
+    match ScopedRuntime::timeout(timeout, scope.spawn(work)).await {
+        Ok(Ok(result)) => Ok(result),
+        Ok(Err(_)) => Err(RequestError::Broken("the node was killed".to_owned())),
+        Err(_) => Err(RequestError::Broken("request timed out".to_owned())),
     }
 }

@@ -1,6 +1,6 @@
-//! The clock of a simulated node: monotonic, and running a little fast or slow where a run wants it so.
+//! Per-node monotonic clocks that can run fast or slow to simulate drift.
 //!
-//! Whose clock it is, is left to `scoped`.
+//! The `scoped` module associates each task with the clock of its node.
 
 use std::ops::{Add, AddAssign, Sub, SubAssign};
 use std::time::Duration;
@@ -8,51 +8,54 @@ use std::time::Duration;
 use openraft_rt::Instant;
 use openraft_rt_sim::SimInstant;
 
-/// A clock: where it stood at a moment of true time, and its rate since.
+/// A clock, defined by its reading at the last rate change and its rate since then.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Clock {
-    since: Duration,
-    showed: Duration,
+    rate_changed_at: Duration,
+    base_reading: Duration,
     permille: u64,
 }
 
 impl Default for Clock {
     fn default() -> Self {
         Self {
-            since: Duration::ZERO,
-            showed: Duration::ZERO,
+            rate_changed_at: Duration::ZERO,
+            base_reading: Duration::ZERO,
             permille: 1_000,
         }
     }
 }
 
-fn scaled(duration: Duration, times: u64, by: u64) -> Duration {
-    if times == by {
+fn scaled(duration: Duration, numerator: u64, denominator: u64) -> Duration {
+    if numerator == denominator {
         return duration;
     }
-    let nanos = duration.as_nanos() * u128::from(times) / u128::from(by.max(1));
+    let nanos = duration.as_nanos() * u128::from(numerator) / u128::from(denominator.max(1));
     Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX))
 }
 
 impl Clock {
-    /// What it shows, as time since the start of the run.
-    fn shows(&self) -> Duration {
-        let passed = SimInstant::now().elapsed_since_start().saturating_sub(self.since);
-        self.showed + scaled(passed, self.permille, 1_000)
+    /// Returns the current reading, measured from the start of the run.
+    fn reading(&self) -> Duration {
+        let elapsed = SimInstant::now()
+            .elapsed_since_start()
+            .saturating_sub(self.rate_changed_at);
+        self.base_reading + scaled(elapsed, self.permille, 1_000)
     }
 
-    /// Goes on from what it shows now, at another rate.
-    pub(super) fn at_rate(&self, permille: u64) -> Self {
+    /// Returns a clock that continues from the current reading at `permille` thousandths of the true rate.
+    pub(super) fn with_rate(&self, permille: u64) -> Self {
         Self {
-            since: SimInstant::now().elapsed_since_start(),
-            showed: self.shows(),
+            rate_changed_at: SimInstant::now().elapsed_since_start(),
+            base_reading: self.reading(),
             permille: permille.max(1),
         }
     }
 
-    /// How long `duration` by this clock is in truth; a little more rather than less, so that a timer that fires is
-    /// never early by its own clock.
-    pub(super) fn true_time(&self, duration: Duration) -> Duration {
+    /// Converts a duration on this clock to true simulation time.
+    ///
+    /// Rounds up so that a timer never fires early according to its own clock.
+    pub(super) fn true_duration(&self, duration: Duration) -> Duration {
         if self.permille == 1_000 || duration.is_zero() {
             return duration;
         }
@@ -60,23 +63,23 @@ impl Clock {
     }
 }
 
-/// A moment by the clock of one node. Moments of several nodes cannot be compared.
+/// An instant on one node's clock. Instants from different nodes are not comparable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct LocalInstant(Duration);
 
-/// Room before the start, so that a time-out can be subtracted from any moment.
-const BEFORE: Duration = Duration::from_secs(86_400);
+/// Offset added to all instants so that subtracting a timeout does not underflow.
+const EPOCH_OFFSET: Duration = Duration::from_secs(86_400);
 
 impl LocalInstant {
-    /// How long from now on, by the same clock; zero for a moment that has passed.
-    pub(super) fn left(self) -> Duration {
+    /// Returns the time until this instant on the current node's clock, or zero if it has passed.
+    pub(super) fn remaining(self) -> Duration {
         self - Self::now()
     }
 }
 
 impl Instant for LocalInstant {
     fn now() -> Self {
-        Self(BEFORE + super::scoped::Scope::clock().shows())
+        Self(EPOCH_OFFSET + super::scoped::TaskScope::clock().reading())
     }
 }
 

@@ -1,5 +1,6 @@
-//! What survives a crash of a simulated node: its log and its snapshots. Applied state is lost each time, so each
-//! start rebuilds it from snapshot and log.
+//! Simulated disk that holds a node's log and snapshots across crashes.
+//!
+//! Applied state never survives a crash, so every start rebuilds it from the snapshot and the log.
 
 use std::io;
 use std::sync::Arc;
@@ -7,92 +8,93 @@ use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
 
-use crate::envelope::wire::StateHeadV1;
+use crate::envelope::wire::StateHeaderV1;
 use crate::raft::memory_log::MemoryLog;
 use crate::raft::{
-    AppliedStore, OnDisk, Recovered, Replacement, RowChange, Rows, Signal, SnapshotData, SnapshotReader, SnapshotSink,
-    Snapshots, StateSnapshot, Values, Writing,
+    AppliedStore, IndexWatch, OnDiskPredicate, RecoveredState, RowChange, Rows, SnapshotData, SnapshotReader,
+    SnapshotSink, SnapshotStore, SnapshotWriteFuture, StateReplacement, StateSnapshot, ValueSnapshot,
 };
 use crate::store::format;
 
-/// A node's disk.
+/// The simulated disk of one node.
 #[derive(Clone)]
-pub struct Disk {
+pub struct SimDisk {
     pub(crate) log: MemoryLog,
     pub(crate) snapshots: MemorySnapshots,
 }
 
-impl Disk {
-    pub(crate) fn new(sync_takes: Duration, lies: bool) -> Self {
+impl SimDisk {
+    pub(crate) fn new(sync_latency: Duration, ack_before_sync: bool) -> Self {
         Self {
-            log: MemoryLog::new(sync_takes, lies),
-            snapshots: MemorySnapshots::new(sync_takes),
+            log: MemoryLog::new(sync_latency, ack_before_sync),
+            snapshots: MemorySnapshots::new(sync_latency),
         }
     }
 
-    /// From now on a sync of the log takes so long.
-    pub fn set_sync_takes(&self, sync_takes: Duration) {
-        self.log.set_sync_takes(sync_takes);
+    /// Sets the latency of subsequent log syncs.
+    pub fn set_sync_latency(&self, sync_latency: Duration) {
+        self.log.set_sync_latency(sync_latency);
     }
 
-    /// Whether the log's disk stands still: no sync ends.
+    /// Stalls or resumes the log's disk. No sync completes while it is stalled.
     pub fn set_stalled(&self, stalled: bool) {
         self.log.set_stalled(stalled);
     }
 
-    /// Whether the storage stands still, which is not the log's disk: no snapshot is written.
+    /// Stalls or resumes the storage, which is separate from the log's disk. No snapshot is written while it is
+    /// stalled.
     pub fn set_storage_stalled(&self, stalled: bool) {
         self.log.set_storage_stalled(stalled);
         self.snapshots.stalled.set(u64::from(stalled));
     }
 
-    /// The power fails: what was not synced is gone.
+    /// Simulates a power failure by discarding unsynced writes.
     pub(crate) fn lose_unsynced(&self) {
         self.log.lose_unsynced();
         self.snapshots.lock().lose_unsynced();
     }
 
-    /// The process dies and the machine lives: what was written stays.
+    /// Simulates a process crash, after which unsynced writes are still present.
     pub(crate) fn keep_unsynced(&self) {
         self.log.keep_unsynced();
         self.snapshots.lock().sync();
     }
 
-    /// What a start finds.
-    pub(crate) fn recover(&self, store: &MemoryStore, on_disk: OnDisk) -> io::Result<Recovered> {
+    /// Restores the newest snapshot into `store`, as a node does at startup.
+    pub(crate) fn recover(&self, store: &MemoryStore, on_disk: OnDiskPredicate) -> io::Result<RecoveredState> {
         let Some((_, data)) = self.snapshots.newest()? else {
-            return Ok(Recovered::default());
+            return Ok(RecoveredState::default());
         };
-        let mut other = store.begin()?;
+        let mut replacement = store.start_replacement()?;
         let reader = SnapshotReader::new(data);
-        let (head, rows) = format::read(reader, on_disk, |key, value| other.put(key, value))?;
-        other.finish()?;
-        Ok(Recovered { head, rows })
+        let (head, rows) = format::read(reader, on_disk, |key, value| replacement.put(key, value))?;
+        replacement.finish()?;
+        Ok(RecoveredState { head, rows })
     }
 }
 
-/// Snapshots in memory, with a disk's honesty: the newest one is gone with the power until it is synced.
+/// In-memory snapshot store. As on a real disk, a power failure loses the newest snapshot unless it was synced.
 #[derive(Clone, Default)]
 pub(crate) struct MemorySnapshots {
-    kept: Arc<Mutex<Kept>>,
-    sync_takes: Duration,
-    /// States that differed from the majority's.
-    pub different: Arc<Mutex<Vec<StateHeadV1>>>,
-    /// Above zero: none is written.
-    stalled: Signal,
+    stored: Arc<Mutex<StoredSnapshots>>,
+    sync_latency: Duration,
+    /// Headers of quarantined states, which diverged from the majority.
+    pub quarantined: Arc<Mutex<Vec<StateHeaderV1>>>,
+    /// Blocks snapshot writes while non-zero.
+    stalled: IndexWatch,
 }
 
-/// A snapshot as it lies on the disk.
-type Snapshot = (StateHeadV1, SnapshotData);
+/// A stored snapshot.
+type Snapshot = (StateHeaderV1, SnapshotData);
 
 #[derive(Default)]
-struct Kept {
+struct StoredSnapshots {
     newest: Option<Snapshot>,
     synced: Option<Snapshot>,
 }
 
-impl Kept {
-    fn put(&mut self, head: &StateHeadV1, data: &SnapshotData) {
+impl StoredSnapshots {
+    fn put(&mut self, head: &StateHeaderV1, data: &SnapshotData) {
         self.newest = Some((head.clone(), data.clone()));
     }
 
@@ -106,61 +108,62 @@ impl Kept {
 }
 
 impl MemorySnapshots {
-    fn new(sync_takes: Duration) -> Self {
+    fn new(sync_latency: Duration) -> Self {
         Self {
-            sync_takes,
+            sync_latency,
             ..Self::default()
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, Kept> {
-        self.kept.lock()
+    fn lock(&self) -> MutexGuard<'_, StoredSnapshots> {
+        self.stored.lock()
     }
 }
 
-impl Snapshots for MemorySnapshots {
-    fn write(&self, state: StateSnapshot) -> Writing {
+impl SnapshotStore for MemorySnapshots {
+    fn write(&self, state: StateSnapshot) -> SnapshotWriteFuture {
         let disk = self.clone();
         Box::pin(async move {
-            disk.stalled.until(|stalled| stalled == 0).await;
+            disk.stalled.wait_for(|stalled| stalled == 0).await;
             let mut bytes = Vec::new();
             format::write(&mut bytes, &state)?;
             let data = SnapshotData::Memory(bytes.into());
             disk.lock().put(&state.head, &data);
-            // Nobody relies on it, and the log keeps what it holds, until this has ended.
-            if !disk.sync_takes.is_zero() {
-                super::sleep(disk.sync_takes).await;
+            // Until this future completes, nothing relies on the snapshot and the log retains the entries that it
+            // covers.
+            if !disk.sync_latency.is_zero() {
+                super::sleep(disk.sync_latency).await;
             }
             disk.lock().sync();
             Ok(data)
         })
     }
 
-    fn set_aside(&self, state: StateSnapshot) -> Writing {
-        let mut different = self.different.lock();
-        different.push(state.head);
+    fn quarantine(&self, state: StateSnapshot) -> SnapshotWriteFuture {
+        let mut quarantined = self.quarantined.lock();
+        quarantined.push(state.head);
         Box::pin(std::future::ready(Ok(SnapshotData::Memory(Default::default()))))
     }
 
-    fn newest(&self) -> io::Result<Option<(StateHeadV1, SnapshotData)>> {
+    fn newest(&self) -> io::Result<Option<(StateHeaderV1, SnapshotData)>> {
         Ok(self.lock().newest.clone())
     }
 
     fn receive(&self) -> io::Result<Box<dyn SnapshotSink>> {
-        Ok(Box::new(Receiving(Vec::new())))
+        Ok(Box::new(MemorySink(Vec::new())))
     }
 
-    fn adopt(&self, head: &StateHeadV1, data: &SnapshotData) -> io::Result<()> {
-        let mut kept = self.lock();
-        kept.put(head, data);
-        kept.sync();
+    fn adopt(&self, head: &StateHeaderV1, data: &SnapshotData) -> io::Result<()> {
+        let mut stored = self.lock();
+        stored.put(head, data);
+        stored.sync();
         Ok(())
     }
 }
 
-struct Receiving(Vec<u8>);
+struct MemorySink(Vec<u8>);
 
-impl SnapshotSink for Receiving {
+impl SnapshotSink for MemorySink {
     fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
         self.0.extend_from_slice(bytes);
         Ok(())
@@ -171,24 +174,24 @@ impl SnapshotSink for Receiving {
     }
 }
 
-/// Values in memory that do not change.
+/// Immutable in-memory values.
 pub(crate) struct MemoryValues(pub Rows);
 
-impl Values for MemoryValues {
+impl ValueSnapshot for MemoryValues {
     fn get(&self, key: &[u8]) -> io::Result<Option<Arc<[u8]>>> {
         Ok(self.0.get(key).cloned())
     }
 }
 
-/// Keeps the values that a node does not keep in memory, and nothing beyond a crash. Clones are the same store.
+/// In-memory replacement for the on-disk value store. Its contents are lost in a crash. Clones share the same store.
 #[derive(Clone)]
 pub(crate) struct MemoryStore {
     values: Arc<Mutex<Rows>>,
-    on_disk: OnDisk,
+    on_disk: OnDiskPredicate,
 }
 
 impl MemoryStore {
-    pub fn new(on_disk: OnDisk) -> Self {
+    pub fn new(on_disk: OnDiskPredicate) -> Self {
         Self {
             values: Arc::default(),
             on_disk,
@@ -211,8 +214,8 @@ impl AppliedStore for MemoryStore {
         }
     }
 
-    fn begin(&self) -> io::Result<Box<dyn Replacement>> {
-        Ok(Box::new(Other {
+    fn start_replacement(&self) -> io::Result<Box<dyn StateReplacement>> {
+        Ok(Box::new(MemoryReplacement {
             store: self.clone(),
             values: Rows::new(),
         }))
@@ -222,21 +225,21 @@ impl AppliedStore for MemoryStore {
         Ok(self.lock().get(key).cloned())
     }
 
-    fn freeze(&self) -> Arc<dyn Values> {
+    fn freeze(&self) -> Arc<dyn ValueSnapshot> {
         Arc::new(MemoryValues(self.lock().clone()))
     }
 
-    fn close(&self, _head: &StateHeadV1) -> io::Result<()> {
+    fn close(&self, _head: &StateHeaderV1) -> io::Result<()> {
         Ok(())
     }
 }
 
-struct Other {
+struct MemoryReplacement {
     store: MemoryStore,
     values: Rows,
 }
 
-impl Replacement for Other {
+impl StateReplacement for MemoryReplacement {
     fn put(&mut self, key: &[u8], value: &[u8]) -> io::Result<()> {
         if (self.store.on_disk)(key) {
             self.values.insert(Arc::from(key), Arc::from(value));
@@ -255,12 +258,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_power_takes_the_snapshot_that_was_not_synced_and_leaves_the_one_before() {
-        let disk = Disk::new(Duration::ZERO, false);
+    fn power_failure_reverts_to_last_synced_snapshot() {
+        let disk = SimDisk::new(Duration::ZERO, false);
         let put = |rows| {
-            let head = StateHeadV1 {
+            let head = StateHeaderV1 {
                 rows,
-                ..StateHeadV1::default()
+                ..StateHeaderV1::default()
             };
             disk.snapshots
                 .lock()

@@ -1,16 +1,16 @@
-//! Deterministic simulation of the consensus core: nodes on virtual time, with faults.
+//! Deterministic simulation of the consensus core, with virtual time and fault injection.
 //!
-//! For this crate's own tests, and, behind the feature `sim`, for the chaos harness. A [`World`] has nodes, a network
-//! and disks; what is written, which faults come and what is judged is left to its user. One seed derives a whole run.
+//! Used by this crate's tests and, behind the `sim` feature, by the chaos harness. A [`SimCluster`] provides nodes, a
+//! network and disks. The caller supplies the workload, the faults and the checks. The seed determines the entire run.
 
 mod client;
 mod clock;
+mod cluster;
 mod disk;
 mod member;
 mod net;
 mod rng;
 mod scoped;
-mod world;
 
 #[cfg(test)]
 mod divergence;
@@ -28,16 +28,16 @@ use std::time::Duration;
 use openraft::AsyncRuntime;
 use openraft_rt_sim::SimInstant;
 
-pub use client::Sight;
-pub use disk::Disk;
+pub use client::SimNodeStatus;
+pub use cluster::{SimCluster, SimConfig};
+pub use disk::SimDisk;
 #[cfg(test)]
 pub(crate) use disk::{MemoryStore, MemoryValues};
 #[cfg(test)]
 pub use ledger::Ledger;
-pub use net::Net;
-pub use rng::Dice;
-use scoped::{Scoped, panics};
-pub use world::{Setup, World};
+pub use net::SimNetwork;
+pub use rng::SimRng;
+use scoped::{ScopedRuntime, panics};
 
 /// A failed step of a test harness. The message goes into the report of the run.
 #[derive(Debug, Clone, Default, PartialEq, Eq, thiserror::Error)]
@@ -76,30 +76,30 @@ macro_rules! harness_error {
     };
 }
 
-/// Runs `work` on simulated time to its end.
+/// Runs `work` to completion in simulated time.
 ///
 /// # Errors
-/// What `work` says, or that one of its tasks panicked.
+/// Returns an error if `work` fails or any task panics.
 pub fn run<T>(seed: u64, work: impl Future<Output = Result<T, HarnessError>>) -> Result<T, HarnessError> {
-    let mut runtime = Scoped::with_seed(seed);
-    let done = runtime.block_on(work);
+    let mut runtime = ScopedRuntime::with_seed(seed);
+    let result = runtime.block_on(work);
     match panics().first() {
         Some(panic) => Err(crate::harness_error!("a task panicked: {panic}")),
-        None => done,
+        None => result,
     }
 }
 
-/// The simulated time since the start of the run.
+/// Returns the simulated time elapsed since the start of the run.
 pub fn now() -> Duration {
     SimInstant::try_now().map_or(Duration::ZERO, SimInstant::elapsed_since_start)
 }
 
-/// Waits on simulated time.
+/// Sleeps for `duration` of simulated time.
 pub async fn sleep(duration: Duration) {
-    Scoped::sleep(duration).await;
+    ScopedRuntime::sleep(duration).await;
 }
 
-/// Starts a task that belongs to no node.
+/// Spawns a detached task that does not belong to any node.
 pub fn spawn(work: impl Future<Output = ()> + Send + 'static) {
-    drop(Scoped::spawn(work));
+    drop(ScopedRuntime::spawn(work));
 }

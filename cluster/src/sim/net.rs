@@ -1,5 +1,4 @@
-//! The network between simulated nodes: latency, loss, reordering, cut links; messages are the same bytes as on real
-//! sockets.
+//! Simulated network with latency, loss, reordering and partitions. Messages use the same encoding as on real sockets.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -14,51 +13,51 @@ use openraft::AsyncRuntime;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::oneshot;
 
-use super::member::Member;
-use super::rng::Dice;
-use super::scoped::{Scope, Scoped};
-use crate::limits::{APPEND_MAX, APPENDS_UNDER_WAY_MAX};
-use crate::raft::{Appends, CallError, CoreError, Peer, PeerTransport, Replies, Rpc, SnapshotData};
-use crate::transport::limits::KEEP_ALIVE_MAX;
+use super::member::SimMember;
+use super::rng::SimRng;
+use super::scoped::{ScopedRuntime, TaskScope};
+use crate::limits::{APPEND_TIMEOUT, MAX_APPENDS_IN_FLIGHT};
+use crate::raft::{AppendStream, CallError, CoreError, Peer, PeerTransport, ReplyStream, Rpc, SnapshotData};
+use crate::transport::limits::KEEP_ALIVE_TIMEOUT;
 
-/// How long the sending of a snapshot may take.
-const SNAPSHOT_MAX: Duration = Duration::from_secs(2);
+/// Timeout for sending a snapshot.
+const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The network. Clones are the same network.
+/// The network between simulated nodes. Clones share the same network.
 #[derive(Clone)]
-pub struct Net(Arc<Mutex<State>>);
+pub struct SimNetwork(Arc<Mutex<State>>);
 
 struct State {
-    dice: Dice,
-    up: BTreeMap<u64, (Arc<dyn Member>, Scope)>,
-    cut: BTreeSet<u64>,
-    cut_ways: BTreeSet<(u64, u64)>,
-    places: BTreeMap<u64, u64>,
-    far: Duration,
+    rng: SimRng,
+    running: BTreeMap<u64, (Arc<dyn SimMember>, TaskScope)>,
+    isolated: BTreeSet<u64>,
+    cut_links: BTreeSet<(u64, u64)>,
+    datacenters: BTreeMap<u64, u64>,
+    wan_latency: Duration,
     jitter: Duration,
     loss_percent: u64,
-    late_percent: u64,
+    delay_percent: u64,
 }
 
-/// The shortest way between two nodes.
-const NEAR: Duration = Duration::from_micros(100);
-/// How much longer it may take on a quiet network.
-const JITTER: Duration = Duration::from_millis(3);
-/// How much longer a late message takes.
-const LATE: Duration = Duration::from_millis(120);
+/// Minimum one-way latency between two nodes.
+const BASE_LATENCY: Duration = Duration::from_micros(100);
+/// Maximum random latency added on a healthy network.
+const DEFAULT_JITTER: Duration = Duration::from_millis(3);
+/// Additional latency of a delayed message.
+const EXTRA_DELAY: Duration = Duration::from_millis(120);
 
-impl Net {
+impl SimNetwork {
     pub(super) fn new(seed: u64) -> Self {
         Self(Arc::new(Mutex::new(State {
-            dice: Dice::new(seed),
-            up: BTreeMap::new(),
-            cut: BTreeSet::new(),
-            cut_ways: BTreeSet::new(),
-            places: BTreeMap::new(),
-            far: Duration::ZERO,
-            jitter: JITTER,
+            rng: SimRng::new(seed),
+            running: BTreeMap::new(),
+            isolated: BTreeSet::new(),
+            cut_links: BTreeSet::new(),
+            datacenters: BTreeMap::new(),
+            wan_latency: Duration::ZERO,
+            jitter: DEFAULT_JITTER,
             loss_percent: 0,
-            late_percent: 0,
+            delay_percent: 0,
         })))
     }
 
@@ -66,72 +65,72 @@ impl Net {
         self.0.lock()
     }
 
-    pub(super) fn node_is_up(&self, id: u64, member: Arc<dyn Member>, scope: Scope) {
-        self.lock().up.insert(id, (member, scope));
+    pub(super) fn register(&self, id: u64, member: Arc<dyn SimMember>, scope: TaskScope) {
+        self.lock().running.insert(id, (member, scope));
     }
 
-    pub(super) fn node_is_down(&self, id: u64) -> Option<Scope> {
-        self.lock().up.remove(&id).map(|(_, scope)| scope)
+    pub(super) fn unregister(&self, id: u64) -> Option<TaskScope> {
+        self.lock().running.remove(&id).map(|(_, scope)| scope)
     }
 
-    /// The running node of this id, and its tasks.
-    pub(super) fn up(&self, id: u64) -> Option<(Arc<dyn Member>, Scope)> {
-        self.lock().up.get(&id).cloned()
+    /// Returns node `id` and its task scope if it is running.
+    pub(super) fn running_node(&self, id: u64) -> Option<(Arc<dyn SimMember>, TaskScope)> {
+        self.lock().running.get(&id).cloned()
     }
 
-    /// The running node of this id.
-    pub(crate) fn member(&self, id: u64) -> Option<Arc<dyn Member>> {
-        self.up(id).map(|(member, _)| member)
+    /// Returns node `id` if it is running.
+    pub(crate) fn member(&self, id: u64) -> Option<Arc<dyn SimMember>> {
+        self.running_node(id).map(|(member, _)| member)
     }
 
-    /// Who runs.
+    /// Returns the IDs of all running nodes.
     pub fn running(&self) -> Vec<u64> {
-        self.lock().up.keys().copied().collect()
+        self.lock().running.keys().copied().collect()
     }
 
-    /// Cuts a node off from the others, both ways.
-    pub fn cut_off(&self, id: u64) {
-        self.lock().cut.insert(id);
+    /// Drops all messages to and from node `id`.
+    pub fn isolate(&self, id: u64) {
+        self.lock().isolated.insert(id);
     }
 
-    /// Nothing comes from one to the other; the way back stays.
-    pub fn cut_way(&self, from: u64, to: u64) {
-        self.lock().cut_ways.insert((from, to));
+    /// Drops all messages from `from` to `to`. The opposite direction is unaffected.
+    pub fn cut_one_way(&self, from: u64, to: u64) {
+        self.lock().cut_links.insert((from, to));
     }
 
-    /// So many of a hundred messages are lost.
-    pub fn lose_percent(&self, percent: u64) {
+    /// Sets the percentage of messages that are lost.
+    pub fn set_loss_percent(&self, percent: u64) {
         self.lock().loss_percent = percent;
     }
 
-    /// So many of a hundred messages come late, after later ones.
-    pub fn late_percent(&self, percent: u64) {
-        self.lock().late_percent = percent;
+    /// Sets the percentage of messages that are delayed, so that later ones overtake them.
+    pub fn set_delay_percent(&self, percent: u64) {
+        self.lock().delay_percent = percent;
     }
 
-    /// Every message takes up to this much longer.
+    /// Sets the maximum random latency added to each message.
     pub fn set_jitter(&self, jitter: Duration) {
         self.lock().jitter = jitter;
     }
 
-    /// Puts a node in a datacenter.
-    pub fn place(&self, id: u64, datacenter: u64) {
-        self.lock().places.insert(id, datacenter);
+    /// Assigns node `id` to a datacenter.
+    pub fn set_datacenter(&self, id: u64, datacenter: u64) {
+        self.lock().datacenters.insert(id, datacenter);
     }
 
-    /// One way between two datacenters takes so much longer.
-    pub fn set_far(&self, far: Duration) {
-        self.lock().far = far;
+    /// Sets the additional one-way latency between datacenters.
+    pub fn set_wan_latency(&self, wan_latency: Duration) {
+        self.lock().wan_latency = wan_latency;
     }
 
-    /// All links work and are quick; datacenters stay where they are.
+    /// Clears all partitions, loss, delays and extra jitter. Datacenters and their latency are unchanged.
     pub fn heal(&self) {
         let mut state = self.lock();
-        state.cut.clear();
-        state.cut_ways.clear();
+        state.isolated.clear();
+        state.cut_links.clear();
         state.loss_percent = 0;
-        state.late_percent = 0;
-        state.jitter = JITTER;
+        state.delay_percent = 0;
+        state.jitter = DEFAULT_JITTER;
     }
 
     pub(super) fn link(&self, from: u64) -> Link {
@@ -141,127 +140,132 @@ impl Net {
         }
     }
 
-    /// How long one message takes, or `None` where it is lost.
-    fn travel(&self, from: u64, to: u64) -> Option<Duration> {
+    /// Returns the latency of one message, or `None` if the message is lost.
+    fn sample_latency(&self, from: u64, to: u64) -> Option<Duration> {
         let mut state = self.lock();
         let state = &mut *state;
         let jitter = u64::try_from(state.jitter.as_micros()).unwrap_or(u64::MAX);
-        let mut latency = NEAR + Duration::from_micros(state.dice.below(jitter));
-        if state.places.get(&from) != state.places.get(&to) {
-            latency += state.far;
+        let mut latency = BASE_LATENCY + Duration::from_micros(state.rng.below(jitter));
+        if state.datacenters.get(&from) != state.datacenters.get(&to) {
+            latency += state.wan_latency;
         }
-        let lost = state.dice.below(100) < state.loss_percent;
-        if state.late_percent > 0 && state.dice.below(100) < state.late_percent {
-            latency += LATE;
+        let lost = state.rng.below(100) < state.loss_percent;
+        if state.delay_percent > 0 && state.rng.below(100) < state.delay_percent {
+            latency += EXTRA_DELAY;
         }
-        let cut = state.cut.contains(&from) || state.cut.contains(&to) || state.cut_ways.contains(&(from, to));
+        let cut =
+            state.isolated.contains(&from) || state.isolated.contains(&to) || state.cut_links.contains(&(from, to));
         (!lost && !cut).then_some(latency)
     }
 }
 
-/// One node's way to the others.
+/// One node's transport to its peers.
 #[derive(Clone)]
 pub(super) struct Link {
-    net: Net,
+    net: SimNetwork,
     from: u64,
 }
 
 impl Link {
-    /// One way. A connection on which a message is lost is given up after a while, as one without a sign of life is.
+    /// Simulates one-way delivery. A lost message breaks the connection after the keep-alive timeout.
     async fn hop(&self, from: u64, to: u64) -> Result<(), CallError> {
-        match self.net.travel(from, to) {
+        match self.net.sample_latency(from, to) {
             Some(latency) => {
-                Scoped::sleep(latency).await;
+                ScopedRuntime::sleep(latency).await;
                 Ok(())
             }
             None => {
-                Scoped::sleep(KEEP_ALIVE_MAX).await;
-                Err(CallError::Broken("the connection gives no sign of life".to_owned()))
+                ScopedRuntime::sleep(KEEP_ALIVE_TIMEOUT).await;
+                Err(CallError::Broken("keep-alive timed out".to_owned()))
             }
         }
     }
 
-    /// There, work in the other node's scope, and back with what it said.
-    pub(super) async fn ask<T, W>(&self, to: u64, timeout: Duration, work: W) -> Result<T, CallError>
+    /// Delivers a request to node `to`, runs `work` in that node's scope and delivers the result back.
+    pub(super) async fn round_trip<T, W>(&self, to: u64, timeout: Duration, work: W) -> Result<T, CallError>
     where
         T: Send + 'static,
-        W: FnOnce(Arc<dyn Member>) -> BoxFuture<'static, T> + Send,
+        W: FnOnce(Arc<dyn SimMember>) -> BoxFuture<'static, T> + Send,
     {
-        let asking = async {
+        let exchange = async {
             self.hop(self.from, to).await?;
-            let Some((member, scope)) = self.net.up(to) else {
-                return Err(CallError::Unreachable("it is down".to_owned()));
+            let Some((member, scope)) = self.net.running_node(to) else {
+                return Err(CallError::Unreachable("the node is down".to_owned()));
             };
-            let (done, answer) = oneshot::channel();
-            let working = work(member);
-            drop(scope.spawn(async move { drop(done.send(working.await)) }));
-            let answer = answer
+            let (response_tx, response_rx) = oneshot::channel();
+            let handler = work(member);
+            drop(scope.spawn(async move { drop(response_tx.send(handler.await)) }));
+            let response = response_rx
                 .await
-                .map_err(|_| CallError::Broken("it was killed".to_owned()))?;
+                .map_err(|_| CallError::Broken("the node was killed".to_owned()))?;
             self.hop(to, self.from).await?;
-            Ok(answer)
+            Ok(response)
         };
-        let asked = Scoped::timeout(timeout, asking).await;
-        asked.unwrap_or_else(|_| Err(CallError::Broken("no answer in time".to_owned())))
+        let result = ScopedRuntime::timeout(timeout, exchange).await;
+        result.unwrap_or_else(|_| Err(CallError::Broken("request timed out".to_owned())))
     }
 }
 
-/// Where an append stands in its conversation: `before` comes when the one before it has begun to be handled.
-struct Turn {
-    before: Option<oneshot::Receiver<()>>,
-    begun: oneshot::Sender<()>,
+/// Orders an append within its stream. `previous` resolves once the receiver has started to handle the preceding
+/// append.
+struct AppendOrder {
+    previous: Option<oneshot::Receiver<()>>,
+    started: oneshot::Sender<()>,
 }
 
 impl Link {
-    /// One append of a conversation: however long each is on its way, they are handled in order, and none after one
-    /// that did not arrive.
-    async fn append(self, to: u64, append: Bytes, turn: Turn) -> Result<Bytes, CallError> {
-        let work = |member: Arc<dyn Member>| {
-            let handled = async move {
-                if let Some(before) = turn.before {
-                    let reason = "the append before it did not arrive".to_owned();
-                    before.await.map_err(|_| CoreError::Message { reason })?;
+    /// Sends one append of a stream.
+    ///
+    /// Appends are handled in order regardless of their latency. If one is lost, none of the following ones is handled.
+    async fn append(self, to: u64, append: Bytes, order: AppendOrder) -> Result<Bytes, CallError> {
+        let work = |member: Arc<dyn SimMember>| {
+            let task = async move {
+                if let Some(previous) = order.previous {
+                    let reason = "the previous append was not delivered".to_owned();
+                    previous.await.map_err(|_| CoreError::Message { reason })?;
                 }
-                let mut handling = member.handle(Rpc::Append, append);
-                let first = futures_util::poll!(&mut handling);
-                // Nobody waits where it was the last one.
-                let _ = turn.begun.send(());
-                match first {
+                let mut handler = member.handle(Rpc::Append, append);
+                let first_poll = futures_util::poll!(&mut handler);
+                // The last append has no successor, so the receiver may be gone.
+                let _ = order.started.send(());
+                match first_poll {
                     Poll::Ready(reply) => reply,
-                    Poll::Pending => handling.await,
+                    Poll::Pending => handler.await,
                 }
             };
-            handled.boxed()
+            task.boxed()
         };
-        self.ask(to, APPEND_MAX, work).await.and_then(broken)
+        self.round_trip(to, APPEND_TIMEOUT, work).await.and_then(map_core_error)
     }
 }
 
-fn broken<T>(answer: Result<T, CoreError>) -> Result<T, CallError> {
-    answer.map_err(|error| CallError::Broken(error.to_string()))
+fn map_core_error<T>(result: Result<T, CoreError>) -> Result<T, CallError> {
+    result.map_err(|error| CallError::Broken(error.to_string()))
 }
 
 impl PeerTransport for Link {
     async fn call(&self, peer: &Peer, rpc: Rpc, body: Bytes, timeout: Duration) -> Result<Bytes, CallError> {
-        let asked = self.ask(peer.id.0, timeout, |member| member.handle(rpc, body)).await;
-        asked.and_then(broken)
+        let result = self
+            .round_trip(peer.id.0, timeout, |member| member.handle(rpc, body))
+            .await;
+        result.and_then(map_core_error)
     }
 
-    fn appends(&self, peer: &Peer, appends: Appends, _timeout: Duration) -> Replies {
+    fn stream_appends(&self, peer: &Peer, appends: AppendStream, _timeout: Duration) -> ReplyStream {
         let (link, to) = (self.clone(), peer.id.0);
         let mut last = None;
-        let asked = appends.map(move |append| {
-            let (begun, begins) = oneshot::channel();
-            let before = last.replace(begins);
-            link.clone().append(to, append, Turn { before, begun })
+        let calls = appends.map(move |append| {
+            let (started, started_rx) = oneshot::channel();
+            let previous = last.replace(started_rx);
+            link.clone().append(to, append, AppendOrder { previous, started })
         });
-        let until_error = |replies: Option<Replies>| async move {
+        let until_error = |replies: Option<ReplyStream>| async move {
             let mut replies = replies?;
             let reply = replies.next().await?;
-            let goes_on = reply.is_ok();
-            Some((reply, goes_on.then_some(replies)))
+            let is_ok = reply.is_ok();
+            Some((reply, is_ok.then_some(replies)))
         };
-        let replies = asked.buffered(APPENDS_UNDER_WAY_MAX).boxed();
+        let replies = calls.buffered(MAX_APPENDS_IN_FLIGHT).boxed();
         unfold(Some(replies), until_error).boxed()
     }
 
@@ -272,9 +276,11 @@ impl PeerTransport for Link {
         data: SnapshotData,
         _timeout: Duration,
     ) -> Result<Bytes, CallError> {
-        let asked = self
-            .ask(peer.id.0, SNAPSHOT_MAX, |member| member.receive(head, data))
+        let result = self
+            .round_trip(peer.id.0, SNAPSHOT_TIMEOUT, |member| {
+                member.install_snapshot(head, data)
+            })
             .await;
-        asked.and_then(broken)
+        result.and_then(map_core_error)
     }
 }

@@ -1,17 +1,17 @@
-//! A seeded generator (splitmix64), apart from the runtime's own.
+//! Seeded random number generator, independent of the simulated runtime's.
 
-/// The generator. A clone goes on from the same place.
+/// A SplitMix64 generator. A clone produces the same sequence as the original.
 #[derive(Clone, Debug)]
-pub struct Dice(u64);
+pub struct SimRng(u64);
 
-impl Dice {
-    /// The same seed gives the same numbers.
+impl SimRng {
+    /// Creates a generator whose sequence is determined by `seed`.
     pub fn new(seed: u64) -> Self {
         Self(seed ^ 0x5eed_5eed_5eed_5eed)
     }
 
-    /// The next number.
-    pub fn roll(&mut self) -> u64 {
+    /// Returns the next random number.
+    pub fn next_u64(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut z = self.0;
         z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -19,13 +19,13 @@ impl Dice {
         z ^ (z >> 31)
     }
 
-    /// A number from 0 up to, without, `bound`; 0 for a bound of 0.
+    /// Returns a random number in `0..bound`, or 0 if `bound` is 0.
     pub fn below(&mut self, bound: u64) -> u64 {
-        self.roll() % bound.max(1)
+        self.next_u64() % bound.max(1)
     }
 
-    /// One of these; `None` of none.
-    pub fn pick<'a, T>(&mut self, among: &'a [T]) -> Option<&'a T> {
-        among.get(usize::try_from(self.below(among.len() as u64)).unwrap_or(0))
+    /// Returns a random element of `items`, or `None` if it is empty.
+    pub fn pick<'a, T>(&mut self, items: &'a [T]) -> Option<&'a T> {
+        items.get(usize::try_from(self.below(items.len() as u64)).unwrap_or(0))
     }
 }

@@ -1,44 +1,44 @@
-//! Single scenarios on the simulated cluster: what is refused without a quorum, how members come and go.
+//! Scripted scenarios on the simulated cluster, covering quorum loss, leader changes and membership changes.
 
 use std::time::Duration;
 
 use openraft::{AsyncRuntime, Instant};
 
-use super::run::{Plan, SimCore, Trial, write_once};
-use super::scoped::Scoped;
-use super::world::record;
+use super::cluster::node_record;
+use super::run::{LedgerSim, RunPlan, SimCore, write_once};
+use super::scoped::ScopedRuntime;
 use crate::NodeId;
 use crate::envelope::ApplyResult;
 use crate::raft::{CoreError, Role};
 
-pub fn scenario<F: Future<Output = ()>>(test: impl FnOnce(Trial) -> F) {
-    scenario_with(11, test);
+pub fn scenario<F: Future<Output = ()>>(test: impl FnOnce(LedgerSim) -> F) {
+    scenario_with_seed(11, test);
 }
 
-/// The same scenario takes another course with each seed.
-pub fn scenario_with<F: Future<Output = ()>>(seed: u64, test: impl FnOnce(Trial) -> F) {
-    let plan = Plan {
+/// Runs `test` on a new three-node cluster. Each seed produces a different schedule.
+pub fn scenario_with_seed<F: Future<Output = ()>>(seed: u64, test: impl FnOnce(LedgerSim) -> F) {
+    let plan = RunPlan {
         seed,
         faults: 0,
-        disks_lie: false,
-        sync_takes: Duration::from_millis(1),
+        ack_before_sync: false,
+        sync_latency: Duration::from_millis(1),
     };
-    let mut runtime = Scoped::with_seed(plan.seed);
+    let mut runtime = ScopedRuntime::with_seed(plan.seed);
     runtime.block_on(async {
-        let world = Trial::new(plan);
-        world.form().await.unwrap();
-        test(world).await;
+        let sim = LedgerSim::new(plan);
+        sim.form_cluster().await.unwrap();
+        test(sim).await;
     });
 }
 
 pub async fn sleep(millis: u64) {
-    Scoped::sleep(Duration::from_millis(millis)).await;
+    ScopedRuntime::sleep(Duration::from_millis(millis)).await;
 }
 
-pub async fn leader(world: &Trial) -> SimCore {
+pub async fn wait_for_leader(sim: &LedgerSim) -> SimCore {
     for _ in 0..200 {
-        if let Some(id) = world.leader() {
-            return world.core(id).unwrap();
+        if let Some(id) = sim.leader() {
+            return sim.core(id).unwrap();
         }
         sleep(20).await;
     }
@@ -46,17 +46,17 @@ pub async fn leader(world: &Trial) -> SimCore {
 }
 
 #[test]
-fn a_leader_that_hears_no_quorum_refuses_before_it_appends() {
-    scenario(|world| async move {
-        let core = world.core(1).unwrap();
+fn leader_without_quorum_rejects_before_appending() {
+    scenario(|sim| async move {
+        let core = sim.core(1).unwrap();
         write_once(&core, 1).await.unwrap();
         assert!(core.metrics().quorum);
-        world.net.cut_off(1);
+        sim.net.isolate(1);
         sleep(320).await;
         let before = core.metrics();
         assert!(!before.quorum);
         assert!(matches!(write_once(&core, 2).await, Err(CoreError::Unavailable { .. })));
-        assert_eq!(core.metrics().last_log, before.last_log, "nothing was appended");
+        assert_eq!(core.metrics().last_log, before.last_log, "an entry was appended");
         let read = core.read_index().await;
         assert!(
             matches!(read, Err(CoreError::Unavailable { .. } | CoreError::NotLeader { .. })),
@@ -66,16 +66,16 @@ fn a_leader_that_hears_no_quorum_refuses_before_it_appends() {
 }
 
 #[test]
-fn a_linearizable_read_on_a_follower_sees_what_was_acknowledged() {
-    scenario(|world| async move {
-        let leads = leader(&world).await;
+fn linearizable_follower_read_sees_acknowledged_writes() {
+    scenario(|sim| async move {
+        let leader = wait_for_leader(&sim).await;
         for operation in 0..20 {
-            let Ok(ApplyResult::App { revision, .. }) = write_once(&leads, operation).await else {
+            let Ok(ApplyResult::App { revision, .. }) = write_once(&leader, operation).await else {
                 panic!()
             };
-            let index = leads.read_index().await.unwrap();
+            let index = leader.read_index().await.unwrap();
             assert!(index >= revision);
-            let follower = world.core(2).unwrap();
+            let follower = sim.core(2).unwrap();
             assert!(follower.wait_applied(index, Duration::from_secs(1)).await);
             assert_eq!(follower.view().len() as u64, operation + 1);
         }
@@ -83,12 +83,12 @@ fn a_linearizable_read_on_a_follower_sees_what_was_acknowledged() {
 }
 
 #[test]
-fn a_follower_names_the_leader_and_appends_nothing() {
-    scenario(|world| async move {
+fn follower_rejects_write_with_leader_hint() {
+    scenario(|sim| async move {
         sleep(300).await;
-        let refused = write_once(&world.core(3).unwrap(), 1).await;
+        let rejected = write_once(&sim.core(3).unwrap(), 1).await;
         assert_eq!(
-            refused,
+            rejected,
             Err(CoreError::NotLeader {
                 leader: Some(NodeId(1))
             })
@@ -97,58 +97,53 @@ fn a_follower_names_the_leader_and_appends_nothing() {
 }
 
 #[test]
-fn the_leadership_is_handed_over_within_an_election_timeout() {
-    scenario(|world| async move {
-        world
-            .core(1)
-            .unwrap()
-            .transfer_leadership(Some(NodeId(3)))
-            .await
-            .unwrap();
+fn leadership_transfers_within_election_timeout() {
+    scenario(|sim| async move {
+        sim.core(1).unwrap().transfer_leadership(Some(NodeId(3))).await.unwrap();
         sleep(300).await;
-        assert_eq!(world.core(3).unwrap().metrics().role, Role::Leader);
+        assert_eq!(sim.core(3).unwrap().metrics().role, Role::Leader);
     });
 }
 
 #[test]
-fn a_node_that_was_cut_off_for_long_does_not_end_the_leaders_term_when_it_is_back() {
-    scenario(|world| async move {
-        let core = world.core(1).unwrap();
+fn rejoining_node_does_not_disrupt_leader() {
+    scenario(|sim| async move {
+        let core = sim.core(1).unwrap();
         write_once(&core, 1).await.unwrap();
         let term = core.metrics().term;
-        world.net.cut_off(3);
+        sim.net.isolate(3);
         sleep(5_000).await;
         write_once(&core, 2).await.unwrap();
-        world.net.heal();
+        sim.net.heal();
         sleep(2_000).await;
         let Ok(ApplyResult::App { revision, .. }) = write_once(&core, 3).await else {
-            panic!("the leader was unseated")
+            panic!("the leader lost its leadership")
         };
-        let back = world.core(3).unwrap();
-        assert!(back.wait_applied(revision, Duration::from_secs(1)).await);
+        let rejoined = sim.core(3).unwrap();
+        assert!(rejoined.wait_applied(revision, Duration::from_secs(1)).await);
         assert_eq!((core.metrics().role, core.metrics().term), (Role::Leader, term));
-        assert_eq!(back.metrics().term, term);
+        assert_eq!(rejoined.metrics().term, term);
     });
 }
 
 #[test]
-fn a_removed_node_is_no_member_and_the_others_go_on() {
-    scenario(|world| async move {
-        let core = world.core(1).unwrap();
+fn cluster_stays_writable_after_node_removal() {
+    scenario(|sim| async move {
+        let core = sim.core(1).unwrap();
         core.remove(NodeId(3)).await.unwrap();
         core.remove(NodeId(3)).await.unwrap();
         let metrics = core.metrics();
         assert_eq!(metrics.members.into_keys().collect::<Vec<_>>(), [NodeId(1), NodeId(2)]);
         assert_eq!(metrics.voters.into_iter().collect::<Vec<_>>(), [NodeId(1), NodeId(2)]);
         sleep(2_000).await;
-        write_once(&leader(&world).await, 1).await.unwrap();
+        write_once(&wait_for_leader(&sim).await, 1).await.unwrap();
     });
 }
 
 #[test]
-fn the_only_voter_is_not_removed() {
-    scenario(|world| async move {
-        let core = world.core(1).unwrap();
+fn rejects_removal_of_last_voter() {
+    scenario(|sim| async move {
+        let core = sim.core(1).unwrap();
         core.remove(NodeId(3)).await.unwrap();
         core.remove(NodeId(2)).await.unwrap();
         assert!(matches!(
@@ -159,32 +154,32 @@ fn the_only_voter_is_not_removed() {
 }
 
 #[test]
-fn a_leader_that_removes_itself_hands_over() {
-    scenario(|world| async move {
-        world.core(1).unwrap().remove(NodeId(1)).await.unwrap();
+fn leader_steps_down_after_removing_itself() {
+    scenario(|sim| async move {
+        sim.core(1).unwrap().remove(NodeId(1)).await.unwrap();
         sleep(1_500).await;
-        let leads = leader(&world).await;
-        let metrics = leads.metrics();
+        let leader = wait_for_leader(&sim).await;
+        let metrics = leader.metrics();
         assert_ne!(metrics.leader, Some(NodeId(1)));
-        write_once(&leads, 1).await.unwrap();
+        write_once(&leader, 1).await.unwrap();
     });
 }
 
 #[test]
-fn an_empty_node_catches_up_by_snapshot_and_has_the_same_state() {
-    scenario(|world| async move {
-        let core = world.core(1).unwrap();
+fn empty_node_catches_up_from_snapshot() {
+    scenario(|sim| async move {
+        let core = sim.core(1).unwrap();
         core.remove(NodeId(3)).await.unwrap();
-        world.replace_disk(3);
+        sim.replace_disk(3);
         for operation in 0..100 {
             write_once(&core, operation).await.unwrap();
         }
-        world.start(3).await.unwrap();
-        core.add_learner(NodeId(3), record(3)).await.unwrap();
+        sim.start(3).await.unwrap();
+        core.add_learner(NodeId(3), node_record(3)).await.unwrap();
         core.promote(NodeId(3)).await.unwrap();
-        let upto = core.applied();
-        let joined = world.core(3).unwrap();
-        assert!(joined.wait_applied(upto, Duration::from_secs(5)).await);
+        let target_index = core.applied();
+        let joined = sim.core(3).unwrap();
+        assert!(joined.wait_applied(target_index, Duration::from_secs(5)).await);
         assert!(joined.metrics().snapshot > 0);
         assert_eq!(joined.metrics().state_hash, core.metrics().state_hash);
         assert_eq!(joined.view(), core.view());
@@ -192,20 +187,20 @@ fn an_empty_node_catches_up_by_snapshot_and_has_the_same_state() {
 }
 
 #[test]
-fn writes_go_on_soon_after_the_leader_is_killed() {
-    scenario(|world| async move {
-        let core = world.core(1).unwrap();
+fn writes_resume_quickly_after_leader_crash() {
+    scenario(|sim| async move {
+        let core = sim.core(1).unwrap();
         write_once(&core, 1).await.unwrap();
         sleep(500).await;
-        world.crash(1, true);
-        let started = <<Scoped as AsyncRuntime>::Instant as Instant>::now();
-        while write_once(&leader(&world).await, 2).await.is_err() {
+        sim.crash(1, true);
+        let started = <<ScopedRuntime as AsyncRuntime>::Instant as Instant>::now();
+        while write_once(&wait_for_leader(&sim).await, 2).await.is_err() {
             sleep(10).await;
         }
         let outage = started.elapsed();
         assert!(
             outage < Duration::from_millis(900),
-            "{outage:?} at a heartbeat of 50 ms"
+            "outage of {outage:?} is too long for a 50 ms heartbeat"
         );
     });
 }

@@ -1,5 +1,7 @@
-//! openraft's simulated runtime with nodes that can be killed: every task belongs to the node that spawned it, and
-//! killing a node drops all its tasks where they stand, as a crash does.
+//! Extends openraft's simulated runtime with per-node task scopes.
+//!
+//! Every task belongs to the node that spawned it. Killing a node drops all its tasks at their current await points,
+//! which simulates a crash.
 
 use std::cell::RefCell;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
@@ -15,142 +17,142 @@ use parking_lot::{Mutex, MutexGuard};
 
 use super::clock::{Clock, LocalInstant};
 
-/// The simulated runtime, with scopes.
+/// A simulated runtime that spawns each task in the [`TaskScope`] of its parent.
 #[derive(Debug)]
-pub struct Scoped(SimRuntime);
+pub struct ScopedRuntime(SimRuntime);
 
-impl Scoped {
-    /// One seed derives a whole run.
+impl ScopedRuntime {
+    /// Creates a runtime whose schedule is determined by `seed`.
     pub fn with_seed(seed: u64) -> Self {
         PANICS.with_borrow_mut(Vec::clear);
-        CURRENT.set(None);
+        CURRENT_SCOPE.set(None);
         Self(SimRuntime::with_seed(seed))
     }
 }
 
 thread_local! {
-    static CURRENT: RefCell<Option<Scope>> = const { RefCell::new(None) };
+    static CURRENT_SCOPE: RefCell<Option<TaskScope>> = const { RefCell::new(None) };
     static PANICS: RefCell<Vec<String>> = const { RefCell::new(Vec::new()) };
 }
 
-/// What panicked in this run, in any task: a join handle that nobody looks at must not hide it.
+/// Returns the messages of all task panics in this run, including those whose join handle was never awaited.
 pub fn panics() -> Vec<String> {
     PANICS.with_borrow(Clone::clone)
 }
 
-/// The tasks of one node.
+/// The tasks and the clock of one node.
 #[derive(Clone, Default)]
-pub struct Scope(Arc<Mutex<Tasks>>);
+pub struct TaskScope(Arc<Mutex<ScopeState>>);
 
 #[derive(Default)]
-struct Tasks {
-    dead: bool,
+struct ScopeState {
+    killed: bool,
     paused: bool,
-    /// Those who wanted to go on meanwhile.
+    /// Wakers of the tasks that were polled while the scope was paused.
     waiting: Vec<Waker>,
     clock: Clock,
-    all: Vec<Weak<dyn Slot>>,
+    tasks: Vec<Weak<dyn Cancel>>,
 }
 
-trait Slot: Send + Sync {
-    fn clear(&self);
+trait Cancel: Send + Sync {
+    fn cancel(&self);
 }
 
-struct Held<F>(Mutex<Option<Pin<Box<F>>>>);
+struct TaskCell<F>(Mutex<Option<Pin<Box<F>>>>);
 
-impl<F: Send> Slot for Held<F> {
-    fn clear(&self) {
+impl<F: Send> Cancel for TaskCell<F> {
+    fn cancel(&self) {
         let future = self.0.lock().take();
         drop(future);
     }
 }
 
-impl Scope {
-    fn lock(&self) -> MutexGuard<'_, Tasks> {
+impl TaskScope {
+    fn lock(&self) -> MutexGuard<'_, ScopeState> {
         self.0.lock()
     }
 
-    /// The clock of the node whose task runs now.
+    /// Returns the clock of the node that owns the current task.
     pub(super) fn clock() -> Clock {
-        CURRENT.with_borrow(|scope| scope.as_ref().map_or_else(Clock::default, |scope| scope.lock().clock))
+        CURRENT_SCOPE.with_borrow(|scope| scope.as_ref().map_or_else(Clock::default, |scope| scope.lock().clock))
     }
 
-    /// From now on this node's clock runs at this rate, in thousandths of true time.
-    pub fn set_rate(&self, permille: u64) {
-        let mut tasks = self.lock();
-        tasks.clock = tasks.clock.at_rate(permille);
+    /// Sets the rate of this node's clock, in thousandths of the true rate.
+    pub fn set_clock_rate(&self, permille: u64) {
+        let mut state = self.lock();
+        state.clock = state.clock.with_rate(permille);
     }
 
-    /// All tasks stand still, as under SIGSTOP; time goes on.
+    /// Suspends all tasks, like SIGSTOP. Time continues to advance.
     pub fn pause(&self) {
         self.lock().paused = true;
     }
 
-    /// They go on.
+    /// Resumes the suspended tasks.
     pub fn resume(&self) {
         let waiting = {
-            let mut tasks = self.lock();
-            tasks.paused = false;
-            std::mem::take(&mut tasks.waiting)
+            let mut state = self.lock();
+            state.paused = false;
+            std::mem::take(&mut state.waiting)
         };
         waiting.into_iter().for_each(Waker::wake);
     }
 
-    /// Spawns a task of this node.
+    /// Spawns a task in this scope.
     pub fn spawn<F>(&self, future: F) -> <SimRuntime as AsyncRuntime>::JoinHandle<F::Output>
     where
         F: Future + Send + 'static,
         F::Output: Send + 'static,
     {
-        let held = Arc::new(Held(Mutex::new(Some(Box::pin(future)))));
+        let cell = Arc::new(TaskCell(Mutex::new(Some(Box::pin(future)))));
         {
-            let mut tasks = self.lock();
-            if tasks.dead {
-                held.clear();
+            let mut state = self.lock();
+            if state.killed {
+                cell.cancel();
             }
-            if tasks.all.len() == tasks.all.capacity() {
-                tasks.all.retain(|task| task.strong_count() > 0);
+            if state.tasks.len() == state.tasks.capacity() {
+                state.tasks.retain(|task| task.strong_count() > 0);
             }
-            let slot: Weak<dyn Slot> = Arc::downgrade(&held) as Weak<dyn Slot>;
-            tasks.all.push(slot);
+            let slot: Weak<dyn Cancel> = Arc::downgrade(&cell) as Weak<dyn Cancel>;
+            state.tasks.push(slot);
         }
-        SimRuntime::spawn(InScope {
+        SimRuntime::spawn(ScopedTask {
             scope: self.clone(),
-            held,
+            cell,
         })
     }
 
-    /// Drops all tasks of this node; what they would still spawn is dropped too.
+    /// Drops all tasks in this scope, as well as any that are spawned in it later.
     pub fn kill(&self) {
-        let all = {
-            let mut tasks = self.lock();
-            tasks.dead = true;
-            std::mem::take(&mut tasks.all)
+        let tasks = {
+            let mut state = self.lock();
+            state.killed = true;
+            std::mem::take(&mut state.tasks)
         };
-        for task in all.iter().filter_map(Weak::upgrade) {
-            task.clear();
+        for task in tasks.iter().filter_map(Weak::upgrade) {
+            task.cancel();
         }
     }
 }
 
-struct InScope<F> {
-    scope: Scope,
-    held: Arc<Held<F>>,
+struct ScopedTask<F> {
+    scope: TaskScope,
+    cell: Arc<TaskCell<F>>,
 }
 
-impl<F: Future> Future for InScope<F> {
+impl<F: Future> Future for ScopedTask<F> {
     type Output = F::Output;
 
     fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<F::Output> {
         {
-            let mut tasks = self.scope.lock();
-            if tasks.paused {
-                tasks.waiting.push(context.waker().clone());
+            let mut state = self.scope.lock();
+            if state.paused {
+                state.waiting.push(context.waker().clone());
                 return Poll::Pending;
             }
         }
-        let before = CURRENT.replace(Some(self.scope.clone()));
-        let mut slot = self.held.0.lock();
+        let previous_scope = CURRENT_SCOPE.replace(Some(self.scope.clone()));
+        let mut slot = self.cell.0.lock();
         let polled = catch_unwind(AssertUnwindSafe(|| match slot.as_mut() {
             Some(future) => future.as_mut().poll(context),
             None => Poll::Pending,
@@ -159,7 +161,7 @@ impl<F: Future> Future for InScope<F> {
             *slot = None;
         }
         drop(slot);
-        CURRENT.set(before);
+        CURRENT_SCOPE.set(previous_scope);
         polled.unwrap_or_else(|panic| {
             let text = panic.downcast_ref::<String>().cloned();
             let text = text.or_else(|| panic.downcast_ref::<&str>().map(|text| (*text).to_owned()));
@@ -169,7 +171,7 @@ impl<F: Future> Future for InScope<F> {
     }
 }
 
-impl AsyncRuntime for Scoped {
+impl AsyncRuntime for ScopedRuntime {
     type JoinError = <SimRuntime as AsyncRuntime>::JoinError;
     type JoinHandle<T: OptionalSend + 'static> = <SimRuntime as AsyncRuntime>::JoinHandle<T>;
     type Sleep = <SimRuntime as AsyncRuntime>::Sleep;
@@ -187,26 +189,26 @@ impl AsyncRuntime for Scoped {
         T: Future + OptionalSend + 'static,
         T::Output: OptionalSend + 'static,
     {
-        match CURRENT.with_borrow(Clone::clone) {
+        match CURRENT_SCOPE.with_borrow(Clone::clone) {
             Some(scope) => scope.spawn(future),
             None => SimRuntime::spawn(future),
         }
     }
 
     fn sleep(duration: Duration) -> Self::Sleep {
-        SimRuntime::sleep(Scope::clock().true_time(duration))
+        SimRuntime::sleep(TaskScope::clock().true_duration(duration))
     }
 
     fn sleep_until(deadline: Self::Instant) -> Self::Sleep {
-        Self::sleep(deadline.left())
+        Self::sleep(deadline.remaining())
     }
 
     fn timeout<R, F: Future<Output = R> + OptionalSend>(duration: Duration, future: F) -> Self::Timeout<R, F> {
-        SimRuntime::timeout(Scope::clock().true_time(duration), future)
+        SimRuntime::timeout(TaskScope::clock().true_duration(duration), future)
     }
 
     fn timeout_at<R, F: Future<Output = R> + OptionalSend>(deadline: Self::Instant, future: F) -> Self::Timeout<R, F> {
-        Self::timeout(deadline.left(), future)
+        Self::timeout(deadline.remaining(), future)
     }
 
     fn is_panic(error: &Self::JoinError) -> bool {

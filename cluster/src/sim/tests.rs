@@ -1,30 +1,30 @@
-//! Random runs over the ledger. A failure prints its seed and the command that replays it; `ARGOSY_SIM_SEEDS` widens the
-//! search.
+//! Randomized simulation tests. A failure prints its seed and a replay command. Set `ARGOSY_SIM_SEEDS` to run more
+//! seeds.
 
 use std::time::Duration;
 
-use super::run::{self, Plan, run};
+use super::run::{self, RunPlan, run};
 
-fn plan(seed: u64) -> Plan {
-    Plan {
+fn plan(seed: u64) -> RunPlan {
+    RunPlan {
         seed,
         faults: 5,
-        disks_lie: false,
-        sync_takes: Duration::from_millis(2),
+        ack_before_sync: false,
+        sync_latency: Duration::from_millis(2),
     }
 }
 
-fn number(name: &str) -> Option<u64> {
+fn env_u64(name: &str) -> Option<u64> {
     std::env::var(name).ok()?.parse().ok()
 }
 
 #[test]
-fn nothing_acknowledged_is_lost_whatever_fails() {
-    let seeds = match number("ARGOSY_SIM_SEED") {
+fn acknowledged_writes_survive_faults() {
+    let seeds = match env_u64("ARGOSY_SIM_SEED") {
         Some(seed) => seed..seed + 1,
-        None => 0..number("ARGOSY_SIM_SEEDS").unwrap_or(8),
+        None => 0..env_u64("ARGOSY_SIM_SEEDS").unwrap_or(8),
     };
-    let mut total = run::Report::default();
+    let mut total = run::RunReport::default();
     for seed in seeds {
         match run(plan(seed)) {
             Ok(report) => {
@@ -34,9 +34,9 @@ fn nothing_acknowledged_is_lost_whatever_fails() {
                 total.terms += report.terms;
                 total.snapshots += report.snapshots;
             }
-            Err(wrong) => panic!(
+            Err(error) => panic!(
                 "seed {seed}: {wrong}\nreplay: ARGOSY_SIM_SEED={seed} cargo test --workspace \
-                 nothing_acknowledged_is_lost_whatever_fails -- --nocapture"
+                 acknowledged_writes_survive_faults -- --nocapture"
             ),
         }
     }
@@ -44,22 +44,19 @@ fn nothing_acknowledged_is_lost_whatever_fails() {
 }
 
 #[test]
-fn the_same_seed_gives_the_same_run() {
+fn same_seed_reproduces_run() {
     assert_eq!(run(plan(7)), run(plan(7)));
 }
 
 #[test]
-fn a_disk_that_answers_before_it_syncs_is_caught() {
+fn detects_disk_that_acks_before_sync() {
     let caught = (0..60).find(|seed| {
-        let lying = Plan {
-            disks_lie: true,
-            sync_takes: Duration::from_millis(40),
+        let faulty = RunPlan {
+            ack_before_sync: true,
+            sync_latency: Duration::from_millis(40),
             ..plan(*seed)
         };
-        run(lying).is_err()
+        run(faulty).is_err()
     });
-    assert!(
-        caught.is_some(),
-        "the planted bug was not found: the simulation proves nothing"
-    );
+    assert!(caught.is_some(), "the simulation did not detect the injected bug");
 }

@@ -1,8 +1,10 @@
-//! Applied state in sled. It may lose anything: it is used at start only after a clean stop, when the state hash of
-//! its rows fits; else it is moved aside and the state is rebuilt from the newest snapshot and the log.
+//! Applied state stored in sled.
 //!
-//! Nothing waits for sled: changes are taken into layers in memory, and a thread writes them some time later, the last
-//! value of each row once. How the layers work is in `write_buffer`.
+//! The database does not have to be durable. It is used at startup only if the last shutdown was clean and its rows
+//! match the state hash. Otherwise it is quarantined, and the state is rebuilt from the newest snapshot and the log.
+//!
+//! Applying a change does not wait for sled. Changes are buffered in memory, and a background thread later writes the
+//! last value of each row. See `write_buffer`.
 
 use std::fs::{self, File};
 use std::io;
@@ -14,70 +16,75 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use rustix::fs::FallocateFlags;
 
-use super::write_buffer::{Layers, Room};
-use super::{packs, quarantine, sync_folder};
-use crate::envelope::wire::{Framed, StateHeadV1};
-use crate::limits::{APPLIED_BATCH_ROWS, APPLIED_CACHE_BYTES, APPLIED_LOCK_MAX, APPLIED_ROOM_BYTES};
-use crate::raft::{AppliedStore, Fatal, OnDisk, Recovered, Replacement, RowChange, Rows, Values, in_memory, row_hash};
+use super::write_buffer::{ReserveSpaceFn, WriteBuffer};
+use super::{packs, quarantine, sync_dir};
+use crate::envelope::wire::{Framed, StateHeaderV1};
+use crate::limits::{APPLIED_BATCH_ROWS, APPLIED_CACHE_BYTES, APPLIED_HEADROOM_BYTES, APPLIED_LOCK_TIMEOUT};
+use crate::raft::{
+    AppliedStore, FatalLatch, OnDiskPredicate, RecoveredState, RowChange, Rows, StateReplacement, ValueSnapshot,
+    in_memory_value, row_hash,
+};
 
-/// The head's key; no row has an empty key.
-const HEAD: &[u8] = b"";
-/// Names, in sled's default tree, the tree that holds the state. Its number is that of the form in which rows stand there.
-const CURRENT: &[u8] = b"current-2";
+/// Key of the state header. It cannot collide with a row because row keys are never empty.
+const HEADER_KEY: &[u8] = b"";
+/// Key in sled's default tree that stores the name of the active tree. The suffix is the version of the row layout.
+const CURRENT_TREE_KEY: &[u8] = b"current-2";
 
-/// The applied state of one node in sled.
+/// A node's applied state, stored in sled.
 pub struct SledStore {
-    layers: Arc<Layers>,
+    buffer: Arc<WriteBuffer>,
     database: sled::Db,
-    on_disk: OnDisk,
-    marker: PathBuf,
+    on_disk: OnDiskPredicate,
+    clean_marker: PathBuf,
 }
 
 impl SledStore {
-    /// Opens `folder/state`. Gives the state of the last clean stop, where it can be trusted and contains at least log
-    /// index `at_least`; else the folder is moved aside, and the store begins empty.
+    /// Opens the store in `dir/state`.
+    ///
+    /// Also returns the state saved by the last clean shutdown if it is valid and has applied at least `min_index`.
+    /// Otherwise the database is quarantined and the store starts empty.
     pub fn open(
-        folder: &Path,
-        at_least: Option<u64>,
-        on_disk: OnDisk,
-        fatal: Fatal,
-    ) -> io::Result<(Self, Option<Recovered>)> {
-        let path = folder.join("state");
-        let marker = folder.join("state.clean");
-        let clean = take_marker(folder, &marker)?;
+        dir: &Path,
+        min_index: Option<u64>,
+        on_disk: OnDiskPredicate,
+        fatal: FatalLatch,
+    ) -> io::Result<(Self, Option<RecoveredState>)> {
+        let path = dir.join("state");
+        let clean_marker = dir.join("state.clean");
+        let clean = take_clean_marker(dir, &clean_marker)?;
         if clean {
-            match guard(|| Self::load(&path, &marker, on_disk, &fatal)) {
-                Ok((store, found)) if at_least <= found.head.last.map(|last| last.index) => {
-                    return Ok((store, Some(found)));
+            match catch_panic(|| Self::load(&path, &clean_marker, on_disk, &fatal)) {
+                Ok((store, recovered)) if min_index <= recovered.head.last.map(|last| last.index) => {
+                    return Ok((store, Some(recovered)));
                 }
-                Ok(_) => tracing::info!("the applied state is older than the newest snapshot, which is used"),
+                Ok(_) => tracing::info!("applied state is older than the newest snapshot; restoring from the snapshot"),
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Err(error),
-                Err(error) => tracing::warn!(%error, "the applied state cannot be used; it is rebuilt"),
+                Err(error) => tracing::warn!(%error, "applied state is unusable; rebuilding it"),
             }
         } else if path.exists() {
-            tracing::info!("no clean stop: the applied state is rebuilt from snapshot and log");
+            tracing::info!("unclean shutdown detected; rebuilding the applied state from the snapshot and log");
         }
-        quarantine::move_aside(folder, &path)?;
-        quarantine::make_room(folder)?;
-        let store = guard(|| Self::create(&path, &marker, on_disk, &fatal))?;
+        quarantine::rotate_in(dir, &path)?;
+        quarantine::free_space_for_rebuild(dir)?;
+        let store = catch_panic(|| Self::create(&path, &clean_marker, on_disk, &fatal))?;
         Ok((store, None))
     }
 
-    fn create(path: &Path, marker: &Path, on_disk: OnDisk, fatal: &Fatal) -> io::Result<Self> {
+    fn create(path: &Path, clean_marker: &Path, on_disk: OnDiskPredicate, fatal: &FatalLatch) -> io::Result<Self> {
         let database = open_database(path)?;
-        let name = database.get(CURRENT)?.unwrap_or_else(|| b"state-0".into());
+        let name = database.get(CURRENT_TREE_KEY)?.unwrap_or_else(|| b"state-0".into());
         let tree = database.open_tree(&name)?;
         Ok(Self {
-            layers: Layers::start(tree, on_disk, room_of(path), fatal.clone())?,
+            buffer: WriteBuffer::start(tree, on_disk, space_reserver(path), fatal.clone())?,
             database,
             on_disk,
-            marker: marker.to_owned(),
+            clean_marker: clean_marker.to_owned(),
         })
     }
 
-    /// Drops what was left of states that were replaced.
-    fn drop_others(&self) -> io::Result<()> {
-        let (current, default) = (self.layers.tree().name(), (*self.database).name());
+    /// Drops the trees left over from replaced states.
+    fn drop_stale_trees(&self) -> io::Result<()> {
+        let (current, default) = (self.buffer.tree().name(), (*self.database).name());
         for name in self.database.tree_names() {
             if name != current && name != default {
                 self.database.drop_tree(name)?;
@@ -86,53 +93,59 @@ impl SledStore {
         Ok(())
     }
 
-    fn load(path: &Path, marker: &Path, on_disk: OnDisk, fatal: &Fatal) -> io::Result<(Self, Recovered)> {
-        let store = Self::create(path, marker, on_disk, fatal)?;
-        let wrong = |reason: &str| io::Error::new(io::ErrorKind::InvalidData, reason.to_owned());
+    fn load(
+        path: &Path,
+        clean_marker: &Path,
+        on_disk: OnDiskPredicate,
+        fatal: &FatalLatch,
+    ) -> io::Result<(Self, RecoveredState)> {
+        let store = Self::create(path, clean_marker, on_disk, fatal)?;
+        let invalid_data = |reason: &str| io::Error::new(io::ErrorKind::InvalidData, reason.to_owned());
         let mut head = None;
         let mut rows = Rows::new();
         let mut hash = 0_u128;
-        let tree = store.layers.tree();
-        // Record by record, each looked for anew: one walk through all would leave all of it in sled's memory.
+        let tree = store.buffer.tree();
+        // Look up each record separately. A single iterator would leave the entire tree in sled's cache.
         let mut next = tree.first()?;
         while let Some((key, value)) = next {
             next = tree.get_gt(&key)?;
-            if &*key == HEAD {
-                let stored = StateHeadV1::decode(&Bytes::copy_from_slice(&value));
-                head = Some(stored.map_err(|error| wrong(&error.to_string()))?);
+            if &*key == HEADER_KEY {
+                let stored = StateHeaderV1::decode(&Bytes::copy_from_slice(&value));
+                head = Some(stored.map_err(|error| invalid_data(&error.to_string()))?);
                 continue;
             }
-            packs::each(on_disk, &key, &value, |key, value| {
+            packs::for_each_row(on_disk, &key, &value, |key, value| {
                 hash = hash.wrapping_add(row_hash(key, value));
-                rows.insert(Arc::from(key), in_memory(on_disk, key, value));
+                rows.insert(Arc::from(key), in_memory_value(on_disk, key, value));
             })?;
-            packs::let_go(&tree, &key, value.len())?;
+            packs::trigger_eviction(&tree, &key, value.len())?;
         }
-        let head: StateHeadV1 = head.ok_or_else(|| wrong("it has no head, or an older release wrote it"))?;
+        let head: StateHeaderV1 =
+            head.ok_or_else(|| invalid_data("the state header is missing or was written by an older release"))?;
         if head.rows != rows.len() as u64 || head.state_hash != hash.to_be_bytes() {
-            return Err(wrong("its rows do not give the state hash that it names"));
+            return Err(invalid_data("the rows do not match the recorded state hash"));
         }
-        store.drop_others()?;
-        Ok((store, Recovered { head, rows }))
+        store.drop_stale_trees()?;
+        Ok((store, RecoveredState { head, rows }))
     }
 }
 
 impl AppliedStore for SledStore {
     fn apply(&self, changes: Vec<RowChange>) {
-        self.layers.add(changes);
+        self.buffer.add(changes);
     }
 
-    fn begin(&self) -> io::Result<Box<dyn Replacement>> {
-        if self.layers.failed() {
-            let reason = "the applied state could not be stored before; start the node again, which builds a new store";
+    fn start_replacement(&self) -> io::Result<Box<dyn StateReplacement>> {
+        if self.buffer.has_failed() {
+            let reason = "an earlier write of the applied state failed; restart the node to rebuild it";
             return Err(io::Error::other(reason));
         }
         let number = self.database.generate_id()?;
         let name = format!("state-{number}-new");
-        Ok(Box::new(Other {
-            tree: guard(|| Ok(self.database.open_tree(&name)?))?,
+        Ok(Box::new(SledReplacement {
+            tree: catch_panic(|| Ok(self.database.open_tree(&name)?))?,
             database: self.database.clone(),
-            layers: self.layers.clone(),
+            buffer: self.buffer.clone(),
             on_disk: self.on_disk,
             pending: Vec::new(),
             finished: false,
@@ -140,79 +153,79 @@ impl AppliedStore for SledStore {
     }
 
     fn value(&self, key: &[u8]) -> io::Result<Option<Arc<[u8]>>> {
-        self.layers.value(key)
+        self.buffer.value(key)
     }
 
-    fn freeze(&self) -> Arc<dyn Values> {
-        self.layers.freeze()
+    fn freeze(&self) -> Arc<dyn ValueSnapshot> {
+        self.buffer.freeze()
     }
 
-    fn close(&self, head: &StateHeadV1) -> io::Result<()> {
-        self.layers.finish()?;
-        guard(|| {
-            let tree = self.layers.tree();
-            tree.insert(HEAD, &*head.encode())?;
-            self.database.insert(CURRENT, tree.name())?;
+    fn close(&self, head: &StateHeaderV1) -> io::Result<()> {
+        self.buffer.finish()?;
+        catch_panic(|| {
+            let tree = self.buffer.tree();
+            tree.insert(HEADER_KEY, &*head.encode())?;
+            self.database.insert(CURRENT_TREE_KEY, tree.name())?;
             Ok(self.database.flush().map(drop)?)
         })?;
-        File::create(&self.marker)?.sync_all()?;
-        self.marker.parent().map_or(Ok(()), sync_folder)
+        File::create(&self.clean_marker)?.sync_all()?;
+        self.clean_marker.parent().map_or(Ok(()), sync_dir)
     }
 }
 
 impl Drop for SledStore {
     fn drop(&mut self) {
-        self.layers.abandon();
-        if self.layers.failed() {
-            // Where a write failed, sled waits for ever in its own drop for what will never be written. It is left to
-            // the end of the process, which is the next thing to come.
-            std::mem::forget((self.layers.tree(), self.database.clone()));
+        self.buffer.abort();
+        if self.buffer.has_failed() {
+            // After a failed write, dropping sled blocks forever waiting for that write. Leak it instead, since the
+            // process is about to exit.
+            std::mem::forget((self.buffer.tree(), self.database.clone()));
         }
     }
 }
 
-/// Another state, in a tree of its own until it is whole.
-struct Other {
+/// A replacement state, which is written to a separate tree until it is complete.
+struct SledReplacement {
     tree: sled::Tree,
     database: sled::Db,
-    layers: Arc<Layers>,
-    on_disk: OnDisk,
-    /// Rows that are not written yet.
+    buffer: Arc<WriteBuffer>,
+    on_disk: OnDiskPredicate,
+    /// Rows not yet written to `tree`.
     pending: Vec<(Vec<u8>, Vec<u8>)>,
     finished: bool,
 }
 
-impl Other {
-    fn write(&mut self) -> io::Result<()> {
+impl SledReplacement {
+    fn flush_pending(&mut self) -> io::Result<()> {
         let rows = std::mem::take(&mut self.pending);
         let rows = rows.iter().map(|(key, value)| (&**key, Some(&**value)));
-        guard(|| packs::write(&self.tree, self.on_disk, rows)).inspect_err(|error| self.layers.fail(error))
+        catch_panic(|| packs::write(&self.tree, self.on_disk, rows)).inspect_err(|error| self.buffer.fail(error))
     }
 }
 
-impl Replacement for Other {
+impl StateReplacement for SledReplacement {
     fn put(&mut self, key: &[u8], value: &[u8]) -> io::Result<()> {
         self.pending.push((key.into(), value.into()));
         if self.pending.len() >= APPLIED_BATCH_ROWS || packs::is_large(value) {
-            self.write()?;
+            self.flush_pending()?;
         }
         Ok(())
     }
 
     fn finish(mut self: Box<Self>) -> io::Result<()> {
-        self.write()?;
+        self.flush_pending()?;
         self.finished = true;
-        let old = self.layers.replace(self.tree.clone());
-        // What still reads the old one fails and is tried again: a snapshot that was being written.
+        let old = self.buffer.replace(self.tree.clone());
+        // A snapshot writer that is still reading the old tree fails and is retried.
         drop_tree(&self.database, &old);
         Ok(())
     }
 }
 
-impl Drop for Other {
+impl Drop for SledReplacement {
     fn drop(&mut self) {
-        if self.layers.failed() {
-            // As where the store is dropped: sled would wait for ever.
+        if self.buffer.has_failed() {
+            // Dropping the tree would block forever. See the `Drop` impl of `SledStore`.
             std::mem::forget(self.tree.clone());
         } else if !self.finished {
             drop_tree(&self.database, &self.tree);
@@ -221,15 +234,17 @@ impl Drop for Other {
 }
 
 fn drop_tree(database: &sled::Db, tree: &sled::Tree) {
-    if let Err(error) = guard(|| Ok(database.drop_tree(tree.name())?)) {
-        tracing::warn!(%error, "a state that is not used any more stays on disk until the next start");
+    if let Err(error) = catch_panic(|| Ok(database.drop_tree(tree.name())?)) {
+        tracing::warn!(%error, "failed to drop an unused state tree; it remains on disk until the next start");
     }
 }
 
-/// Opens sled. A store that was just closed in this process holds its lock a moment longer; another process that
-/// holds it is an error, and nothing is moved aside.
+/// Opens the sled database, retrying briefly while it is locked.
+///
+/// A store that this process has just closed releases its lock with a short delay. If another process holds the lock,
+/// this returns `WouldBlock` and the caller must not quarantine the database.
 fn open_database(path: &Path) -> io::Result<sled::Db> {
-    let until = Instant::now() + APPLIED_LOCK_MAX;
+    let deadline = Instant::now() + APPLIED_LOCK_TIMEOUT;
     loop {
         let config = sled::Config::new().path(path).flush_every_ms(Some(500));
         let opened = config.cache_capacity(APPLIED_CACHE_BYTES).open();
@@ -240,17 +255,22 @@ fn open_database(path: &Path) -> io::Result<sled::Db> {
         if !error.to_string().contains("could not acquire lock") {
             return Err(error.into());
         }
-        if Instant::now() > until {
-            let reason = format!("another process uses {}: is this node running already?", path.display());
+        if Instant::now() > deadline {
+            let reason = format!(
+                "{} is locked by another process; check whether this node is already running",
+                path.display()
+            );
             return Err(io::Error::new(io::ErrorKind::WouldBlock, reason));
         }
         std::thread::sleep(Duration::from_millis(10));
     }
 }
 
-/// Reserves blocks at the end of sled's file, so that a disk that others fill has room for what sled has taken. A file
-/// system that cannot reserve any is written to as it is.
-fn room_of(path: &Path) -> Room {
+/// Returns a function that preallocates blocks at the end of sled's file, so that writes accepted by sled succeed even
+/// if other processes fill the disk.
+///
+/// On a file system without preallocation support, writes proceed without a reservation.
+fn space_reserver(path: &Path) -> ReserveSpaceFn {
     let file = path.join("db");
     Box::new(move || {
         let reserved = File::options().write(true).open(&file).and_then(|file| {
@@ -259,22 +279,23 @@ fn room_of(path: &Path) -> Room {
                 &file,
                 FallocateFlags::KEEP_SIZE,
                 end,
-                APPLIED_ROOM_BYTES,
+                APPLIED_HEADROOM_BYTES,
             )?)
         });
-        quarantine::found_room(reserved)
+        quarantine::space_available(reserved)
     })
 }
 
-/// sled reports some corruption by a panic: here it becomes an error like the others.
-pub(super) fn guard<T>(step: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
-    catch_unwind(AssertUnwindSafe(step)).unwrap_or_else(|_| Err(io::Error::other("sled gave up (it panicked)")))
+/// Runs `operation` and converts a panic into an error, because sled panics on some kinds of corruption.
+pub(super) fn catch_panic<T>(operation: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
+    catch_unwind(AssertUnwindSafe(operation)).unwrap_or_else(|_| Err(io::Error::other("sled panicked")))
 }
 
-/// Whether the last stop was clean; from now on it is not, and that is on disk before anything is opened.
-fn take_marker(folder: &Path, marker: &Path) -> io::Result<bool> {
-    match fs::remove_file(marker) {
-        Ok(()) => sync_folder(folder).map(|()| true),
+/// Removes the clean-shutdown marker and returns whether it existed. The removal is durable before the database is
+/// opened.
+fn take_clean_marker(dir: &Path, clean_marker: &Path) -> io::Result<bool> {
+    match fs::remove_file(clean_marker) {
+        Ok(()) => sync_dir(dir).map(|()| true),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
         Err(error) => Err(error),
     }
@@ -284,15 +305,15 @@ fn take_marker(folder: &Path, marker: &Path) -> io::Result<bool> {
 mod tests {
     use super::*;
     use crate::envelope::LogIdV1;
-    use crate::limits::{APPLIED_BAD_KEPT, APPLIED_WRITE_BYTES};
+    use crate::limits::{APPLIED_WRITE_BYTES, RETAINED_BAD_APPLIED_STATES};
     use crate::raft::{StateSnapshot, hash_of};
 
     fn on_disk(key: &[u8]) -> bool {
         key.starts_with(b"mh")
     }
 
-    fn open(folder: &Path, at_least: Option<u64>) -> (SledStore, Option<Recovered>) {
-        SledStore::open(folder, at_least, on_disk, Fatal::default()).unwrap()
+    fn open(dir: &Path, min_index: Option<u64>) -> (SledStore, Option<RecoveredState>) {
+        SledStore::open(dir, min_index, on_disk, FatalLatch::default()).unwrap()
     }
 
     fn change(key: &str, value: Option<&str>) -> RowChange {
@@ -302,16 +323,16 @@ mod tests {
         }
     }
 
-    fn rows_of(rows: &[(&str, &str)]) -> Rows {
+    fn to_rows(rows: &[(&str, &str)]) -> Rows {
         let row = |(key, value): &(&str, &str)| {
             let key: Arc<[u8]> = Arc::from(key.as_bytes());
-            (key.clone(), in_memory(on_disk, &key, value.as_bytes()))
+            (key.clone(), in_memory_value(on_disk, &key, value.as_bytes()))
         };
         rows.iter().map(row).collect()
     }
 
-    fn head(index: u64, rows: &Rows) -> StateHeadV1 {
-        StateHeadV1 {
+    fn head(index: u64, rows: &Rows) -> StateHeaderV1 {
+        StateHeaderV1 {
             last: Some(LogIdV1 {
                 term: 1,
                 node: 1,
@@ -319,15 +340,15 @@ mod tests {
             }),
             rows: rows.len() as u64,
             state_hash: hash_of(rows, on_disk).to_be_bytes(),
-            ..StateHeadV1::default()
+            ..StateHeaderV1::default()
         }
     }
 
-    fn fill(store: &SledStore, index: u64) -> (StateHeadV1, Rows) {
+    fn fill(store: &SledStore, index: u64) -> (StateHeaderV1, Rows) {
         let value = index.to_string();
         let rows = [("mkey", value.as_str()), ("mh1", "a value on disk")];
         store.apply(rows.map(|(key, value)| change(key, Some(value))).into());
-        let rows = rows_of(&rows);
+        let rows = to_rows(&rows);
         (head(index, &rows), rows)
     }
 
@@ -337,45 +358,45 @@ mod tests {
     }
 
     #[test]
-    fn state_is_used_after_a_clean_stop_only() {
-        let folder = tempfile::tempdir().unwrap();
-        let (store, found) = open(folder.path(), None);
-        assert!(found.is_none());
+    fn reuses_state_only_after_clean_shutdown() {
+        let dir = tempfile::tempdir().unwrap();
+        let (store, recovered) = open(dir.path(), None);
+        assert!(recovered.is_none());
         let (head, rows) = fill(&store, 9);
         store.close(&head).unwrap();
         drop(store);
 
-        let (store, found) = open(folder.path(), Some(9));
-        let found = found.unwrap();
-        assert_eq!((&found.head, &found.rows), (&head, &rows));
+        let (store, recovered) = open(dir.path(), Some(9));
+        let recovered = recovered.unwrap();
+        assert_eq!((&recovered.head, &recovered.rows), (&head, &rows));
         assert_eq!(value(&store, "mh1").as_deref(), Some("a value on disk"));
         drop(store);
 
-        let (_store, found) = open(folder.path(), None);
-        assert!(found.is_none(), "the second stop was not clean");
-        assert!(folder.path().join("state.bad-1").exists());
+        let (_store, recovered) = open(dir.path(), None);
+        assert!(recovered.is_none(), "state was reused after an unclean shutdown");
+        assert!(dir.path().join("state.bad-1").exists());
     }
 
     #[test]
-    fn state_whose_hash_does_not_fit_or_that_is_older_than_the_snapshot_is_moved_aside() {
+    fn discards_state_with_wrong_hash_or_older_than_snapshot() {
         for key in [Some("mkey"), Some("mh1"), None] {
-            let folder = tempfile::tempdir().unwrap();
-            let (store, _) = open(folder.path(), None);
+            let dir = tempfile::tempdir().unwrap();
+            let (store, _) = open(dir.path(), None);
             let (head, _) = fill(&store, 9);
             if let Some(key) = key {
                 store.apply(vec![change(key, Some("another value"))]);
             }
             store.close(&head).unwrap();
             drop(store);
-            let (_store, found) = open(folder.path(), Some(if key.is_some() { 9 } else { 10 }));
-            assert!(found.is_none());
+            let (_store, recovered) = open(dir.path(), Some(if key.is_some() { 9 } else { 10 }));
+            assert!(recovered.is_none());
         }
     }
 
     #[test]
-    fn what_was_frozen_stays_whatever_is_applied_and_replaced_rows_are_read_anew() {
-        let folder = tempfile::tempdir().unwrap();
-        let (store, _) = open(folder.path(), None);
+    fn frozen_values_are_stable_and_replacement_is_atomic() {
+        let dir = tempfile::tempdir().unwrap();
+        let (store, _) = open(dir.path(), None);
         let (head, rows) = fill(&store, 9);
         let frozen = StateSnapshot {
             head,
@@ -388,58 +409,61 @@ mod tests {
             (value(&store, "mh1"), value(&store, "mh2").as_deref()),
             (None, Some("two"))
         );
-        // Longer than changes wait in memory.
-        std::thread::sleep(2 * crate::limits::APPLIED_WRITE_EVERY);
-        let mut seen = Vec::new();
-        let mut see = |key: &[u8], value: &[u8]| {
-            seen.push((
+        // Wait until buffered changes would normally have been written.
+        std::thread::sleep(2 * crate::limits::APPLIED_WRITE_INTERVAL);
+        let mut rows_read = Vec::new();
+        let mut collect_row = |key: &[u8], value: &[u8]| {
+            rows_read.push((
                 String::from_utf8_lossy(key).into_owned(),
                 String::from_utf8_lossy(value).into_owned(),
             ));
             Ok(())
         };
-        frozen.each(&mut see).unwrap();
+        frozen.for_each_row(&mut collect_row).unwrap();
         let expected = [("mh1", "a value on disk"), ("mkey", "9")];
-        assert_eq!(seen, expected.map(|(key, value)| (key.to_owned(), value.to_owned())));
+        assert_eq!(
+            rows_read,
+            expected.map(|(key, value)| (key.to_owned(), value.to_owned()))
+        );
         drop(frozen);
 
-        let mut other = store.begin().unwrap();
-        other.put(b"mh3", b"three").unwrap();
+        let mut replacement = store.start_replacement().unwrap();
+        replacement.put(b"mh3", b"three").unwrap();
         assert_eq!(value(&store, "mh3"), None);
-        drop(other);
-        let mut other = store.begin().unwrap();
-        other.put(b"mh4", b"four").unwrap();
-        other.finish().unwrap();
+        drop(replacement);
+        let mut replacement = store.start_replacement().unwrap();
+        replacement.put(b"mh4", b"four").unwrap();
+        replacement.finish().unwrap();
         assert_eq!(
             (value(&store, "mh2"), value(&store, "mh4").as_deref()),
             (None, Some("four"))
         );
-        let rows = rows_of(&[("mh4", "four")]);
+        let rows = to_rows(&[("mh4", "four")]);
         let head = super::tests::head(12, &rows);
         store.close(&head).unwrap();
         drop(store);
-        let (store, found) = open(folder.path(), Some(12));
-        assert_eq!(found.unwrap().rows, rows);
+        let (store, recovered) = open(dir.path(), Some(12));
+        assert_eq!(recovered.unwrap().rows, rows);
         assert_eq!(value(&store, "mh4").as_deref(), Some("four"));
     }
 
     #[test]
-    fn a_large_row_of_another_state_does_not_wait_in_memory() {
-        let folder = tempfile::tempdir().unwrap();
-        let (store, _) = open(folder.path(), None);
-        let mut other = store.begin().unwrap();
-        other.put(b"mh1", &[7; crate::limits::PACK_BYTES]).unwrap();
+    fn replacement_writes_large_row_immediately() {
+        let dir = tempfile::tempdir().unwrap();
+        let (store, _) = open(dir.path(), None);
+        let mut replacement = store.start_replacement().unwrap();
+        replacement.put(b"mh1", &[7; crate::limits::PACK_BYTES]).unwrap();
         let is_written = |name| !store.database.open_tree(name).unwrap().is_empty();
         assert!(store.database.tree_names().into_iter().any(is_written));
     }
 
     #[test]
-    fn much_may_come_while_something_is_frozen() {
-        let folder = tempfile::tempdir().unwrap();
-        let (store, _) = open(folder.path(), None);
+    fn accepts_large_writes_while_frozen() {
+        let dir = tempfile::tempdir().unwrap();
+        let (store, _) = open(dir.path(), None);
         fill(&store, 3);
         let frozen = store.freeze();
-        let (done, ended) = std::sync::mpsc::channel();
+        let (result_tx, result_rx) = std::sync::mpsc::channel();
         std::thread::spawn(move || {
             let large = "x".repeat(APPLIED_WRITE_BYTES / 4);
             for number in 0..8 {
@@ -447,25 +471,25 @@ mod tests {
             }
             drop(frozen);
             let (head, _) = fill(&store, 9);
-            done.send(store.close(&head)).unwrap();
+            result_tx.send(store.close(&head)).unwrap();
         });
-        ended.recv_timeout(Duration::from_secs(60)).unwrap().unwrap();
+        result_rx.recv_timeout(Duration::from_secs(60)).unwrap().unwrap();
     }
 
     #[test]
-    fn files_that_are_no_database_are_moved_aside_and_two_bad_copies_are_kept() {
-        let folder = tempfile::tempdir().unwrap();
+    fn quarantines_corrupt_database_and_keeps_two_copies() {
+        let dir = tempfile::tempdir().unwrap();
         for _ in 0..4 {
-            let (store, _) = open(folder.path(), None);
+            let (store, _) = open(dir.path(), None);
             let (head, _) = fill(&store, 9);
             store.close(&head).unwrap();
             drop(store);
-            fs::write(folder.path().join("state/conf"), b"no configuration of sled").unwrap();
-            fs::write(folder.path().join("state/db"), vec![0xa5; 70_000]).unwrap();
+            fs::write(dir.path().join("state/conf"), b"no configuration of sled").unwrap();
+            fs::write(dir.path().join("state/db"), vec![0xa5; 70_000]).unwrap();
         }
-        let (_store, found) = open(folder.path(), None);
-        assert!(found.is_none());
-        let bad = fs::read_dir(folder.path()).unwrap().filter(|entry| {
+        let (_store, recovered) = open(dir.path(), None);
+        assert!(recovered.is_none());
+        let quarantined = fs::read_dir(dir.path()).unwrap().filter(|entry| {
             entry
                 .as_ref()
                 .unwrap()
@@ -473,6 +497,6 @@ mod tests {
                 .to_string_lossy()
                 .starts_with("state.bad-")
         });
-        assert_eq!(bad.count(), APPLIED_BAD_KEPT);
+        assert_eq!(quarantined.count(), RETAINED_BAD_APPLIED_STATES);
     }
 }

@@ -1,14 +1,15 @@
-//! The form of a snapshot: magic, format version, head, rows in blocks, checksums. Written and read as a stream, so
-//! that memory is bounded by one block besides the rows themselves.
+//! The snapshot file format.
+//!
+//! Snapshots are written and read as streams, so at most one block is in memory in addition to the rows.
 //!
 //! ```text
 //! "ARGOSNAP"  8 bytes
-//! format      u32 big endian, now 1
-//! blocks      each: length u32, CRC-32C u32, that many bytes; the first is the head, the others rows
-//! end         length 0 (u32), then SHA-256 of everything before it
+//! version     u32 big endian, currently 1
+//! blocks      each: length u32, CRC-32C u32, payload; the first holds the header, the others hold rows
+//! end         length 0 (u32), then SHA-256 of all preceding bytes
 //! ```
 //!
-//! Files, names and fsync are left to `snapshots`.
+//! See `snapshots` for file naming and fsync.
 
 use std::io::{self, Read, Write};
 use std::sync::Arc;
@@ -16,70 +17,73 @@ use std::sync::Arc;
 use aws_lc_rs::digest::{Context, SHA256};
 use bytes::Bytes;
 
-use crate::envelope::newer_format;
-use crate::envelope::wire::{Framed, StateHeadV1};
-use crate::limits::{SNAPSHOT_BLOCK_BYTES, SNAPSHOT_BLOCK_BYTES_MAX};
-use crate::raft::{OnDisk, Rows, StateSnapshot, in_memory, row_hash};
+use crate::envelope::newer_format_error;
+use crate::envelope::wire::{Framed, StateHeaderV1};
+use crate::limits::{MAX_SNAPSHOT_BLOCK_BYTES, SNAPSHOT_BLOCK_BYTES};
+use crate::raft::{OnDiskPredicate, Rows, StateSnapshot, in_memory_value, row_hash};
 
 const MAGIC: &[u8; 8] = b"ARGOSNAP";
-const FORMAT: u32 = 1;
+const FORMAT_VERSION: u32 = 1;
 
-/// Writes a snapshot.
+/// Writes `state` to `out` in the snapshot format.
 pub fn write(out: &mut impl Write, state: &StateSnapshot) -> io::Result<()> {
-    let mut out = Hashing {
+    let mut out = HashingWriter {
         inner: out,
         context: Context::new(&SHA256),
     };
     out.write_all(MAGIC)?;
-    out.write_all(&FORMAT.to_be_bytes())?;
-    block(&mut out, &state.head.encode())?;
+    out.write_all(&FORMAT_VERSION.to_be_bytes())?;
+    write_block(&mut out, &state.head.encode())?;
     let mut pending = Vec::with_capacity(SNAPSHOT_BLOCK_BYTES);
-    state.each(|key, value| {
-        put_part(&mut pending, key)?;
-        put_part(&mut pending, value)?;
+    state.for_each_row(|key, value| {
+        put_length_prefixed(&mut pending, key)?;
+        put_length_prefixed(&mut pending, value)?;
         if pending.len() >= SNAPSHOT_BLOCK_BYTES {
-            block(&mut out, &pending)?;
+            write_block(&mut out, &pending)?;
             pending.clear();
         }
         Ok(())
     })?;
     if !pending.is_empty() {
-        block(&mut out, &pending)?;
+        write_block(&mut out, &pending)?;
     }
     out.write_all(&0_u32.to_be_bytes())?;
-    let Hashing { inner, context } = out;
+    let HashingWriter { inner, context } = out;
     inner.write_all(context.finish().as_ref())
 }
 
-/// Reads a snapshot whole; every checksum and the state hash must fit. Each row is given to `take` with its value; the
-/// result has stubs for the values that are kept on disk.
+/// Reads an entire snapshot and verifies all checksums and the state hash.
+///
+/// Calls `on_row` with the key and full value of each row. The returned rows contain stubs for values that are stored
+/// on disk only.
 pub fn read(
     input: impl Read,
-    on_disk: OnDisk,
-    mut take: impl FnMut(&[u8], &[u8]) -> io::Result<()>,
-) -> io::Result<(StateHeadV1, Rows)> {
+    on_disk: OnDiskPredicate,
+    mut on_row: impl FnMut(&[u8], &[u8]) -> io::Result<()>,
+) -> io::Result<(StateHeaderV1, Rows)> {
     let mut rows = Rows::new();
     let mut hash = 0_u128;
     let mut count = 0;
-    let head = walk(input, |key, value| {
+    let head = parse(input, |key, value| {
         hash = hash.wrapping_add(row_hash(key, value));
         count += 1;
-        rows.insert(Arc::from(key), in_memory(on_disk, key, value));
-        take(key, value)
+        rows.insert(Arc::from(key), in_memory_value(on_disk, key, value));
+        on_row(key, value)
     })?;
     if head.rows != count || count != rows.len() as u64 || head.state_hash != hash.to_be_bytes() {
-        return Err(broken("its rows do not give the state hash that it names"));
+        return Err(corrupt("the rows do not match the recorded state hash"));
     }
     Ok((head, rows))
 }
 
-/// Reads a snapshot through without keeping its rows; gives its head. One that only a newer release can read is an
-/// error of [`io::ErrorKind::Unsupported`].
-pub fn verify(input: impl Read) -> io::Result<StateHeadV1> {
-    walk(input, |_, _| Ok(()))
+/// Verifies the checksums of a snapshot without retaining its rows, and returns its header.
+///
+/// Fails with [`io::ErrorKind::Unsupported`] if the snapshot requires a newer release.
+pub fn verify(input: impl Read) -> io::Result<StateHeaderV1> {
+    parse(input, |_, _| Ok(()))
 }
 
-fn walk(input: impl Read, row: impl FnMut(&[u8], &[u8]) -> io::Result<()>) -> io::Result<StateHeadV1> {
+fn parse(input: impl Read, on_row: impl FnMut(&[u8], &[u8]) -> io::Result<()>) -> io::Result<StateHeaderV1> {
     let mut input = HashingReader {
         inner: io::BufReader::with_capacity(SNAPSHOT_BLOCK_BYTES, input),
         context: Context::new(&SHA256),
@@ -87,98 +91,102 @@ fn walk(input: impl Read, row: impl FnMut(&[u8], &[u8]) -> io::Result<()>) -> io
     let mut magic = [0; 8];
     input.read_exact(&mut magic)?;
     if &magic != MAGIC {
-        return Err(broken("it does not begin as a snapshot does"));
+        return Err(corrupt("invalid magic number"));
     }
-    let format = input.number()?;
-    if format != FORMAT {
-        // All the rest fits where the number alone was changed on the disk.
+    let version = input.read_u32()?;
+    if version != FORMAT_VERSION {
+        // Distinguish a newer format from a corrupt version field. If only that field is damaged, the rest verifies
+        // under the current version.
         input.context = Context::new(&SHA256);
         input.context.update(MAGIC);
-        input.context.update(&FORMAT.to_be_bytes());
-        return Err(if format < FORMAT || walk_blocks(input, |_, _| Ok(())).is_ok() {
-            broken("the number of its format is wrong")
-        } else {
-            newer(&format!(
-                "its format {format} is not known to this build, which knows {FORMAT}: a newer release wrote it; \
-                 install that release on this node"
-            ))
-        });
+        input.context.update(&FORMAT_VERSION.to_be_bytes());
+        return Err(
+            if version < FORMAT_VERSION || parse_blocks(input, |_, _| Ok(())).is_ok() {
+                corrupt("invalid format version")
+            } else {
+                unsupported(&format!(
+                    "format version {version} was written by a newer release (this build supports version \
+                     {FORMAT_VERSION}); install that release on this node"
+                ))
+            },
+        );
     }
-    walk_blocks(input, row)
+    parse_blocks(input, on_row)
 }
 
-/// Reads what comes after the format.
-fn walk_blocks<R: Read>(
+/// Parses everything after the version field.
+fn parse_blocks<R: Read>(
     mut input: HashingReader<R>,
-    mut row: impl FnMut(&[u8], &[u8]) -> io::Result<()>,
-) -> io::Result<StateHeadV1> {
-    let head = input.block()?.ok_or_else(|| broken("it has no head"))?;
-    if let Some(error) = newer_format("head of the state", &head) {
-        return Err(newer(&error.to_string()));
+    mut on_row: impl FnMut(&[u8], &[u8]) -> io::Result<()>,
+) -> io::Result<StateHeaderV1> {
+    let head = input
+        .read_block()?
+        .ok_or_else(|| corrupt("the state header is missing"))?;
+    if let Some(error) = newer_format_error("state header", &head) {
+        return Err(unsupported(&error.to_string()));
     }
-    let head = StateHeadV1::decode(&Bytes::from(head)).map_err(|error| broken(&error.to_string()))?;
-    while let Some(block) = input.block()? {
+    let head = StateHeaderV1::decode(&Bytes::from(head)).map_err(|error| corrupt(&error.to_string()))?;
+    while let Some(block) = input.read_block()? {
         let mut rest = block.as_slice();
         while !rest.is_empty() {
-            let key = take_part(&mut rest)?;
-            let value = take_part(&mut rest)?;
-            row(key, value)?;
+            let key = take_length_prefixed(&mut rest)?;
+            let value = take_length_prefixed(&mut rest)?;
+            on_row(key, value)?;
         }
     }
     let HashingReader { mut inner, context } = input;
     let mut checksum = [0; 32];
     inner.read_exact(&mut checksum)?;
     if checksum != context.finish().as_ref() {
-        return Err(broken("its checksum does not fit"));
+        return Err(corrupt("checksum mismatch"));
     }
     Ok(head)
 }
 
-fn put_part(out: &mut Vec<u8>, part: &[u8]) -> io::Result<()> {
-    let length = u32::try_from(part.len()).map_err(|_| broken("a row is over 4 GiB"))?;
+fn put_length_prefixed(out: &mut Vec<u8>, part: &[u8]) -> io::Result<()> {
+    let length = u32::try_from(part.len()).map_err(|_| corrupt("a row exceeds 4 GiB"))?;
     out.extend_from_slice(&length.to_be_bytes());
     out.extend_from_slice(part);
     Ok(())
 }
 
-fn take_part<'a>(rest: &mut &'a [u8]) -> io::Result<&'a [u8]> {
-    let (length, tail) = rest.split_first_chunk().ok_or_else(|| broken("a row is cut off"))?;
+fn take_length_prefixed<'a>(rest: &mut &'a [u8]) -> io::Result<&'a [u8]> {
+    let (length, tail) = rest.split_first_chunk().ok_or_else(|| corrupt("truncated row"))?;
     let length = u32::from_be_bytes(*length) as usize;
-    let (part, tail) = tail
-        .split_at_checked(length)
-        .ok_or_else(|| broken("a row is cut off"))?;
+    let (part, tail) = tail.split_at_checked(length).ok_or_else(|| corrupt("truncated row"))?;
     *rest = tail;
     Ok(part)
 }
 
-fn block(out: &mut impl Write, bytes: &[u8]) -> io::Result<()> {
-    if bytes.len() > SNAPSHOT_BLOCK_BYTES_MAX {
-        return Err(broken("a row is too large"));
+fn write_block(out: &mut impl Write, bytes: &[u8]) -> io::Result<()> {
+    if bytes.len() > MAX_SNAPSHOT_BLOCK_BYTES {
+        return Err(corrupt("a row is too large"));
     }
     out.write_all(&(bytes.len() as u32).to_be_bytes())?;
     out.write_all(&crc32c::crc32c(bytes).to_be_bytes())?;
     out.write_all(bytes)
 }
 
-fn broken(reason: &str) -> io::Error {
+fn corrupt(reason: &str) -> io::Error {
     unusable(io::ErrorKind::InvalidData, reason)
 }
 
-/// Of [`io::ErrorKind::Unsupported`], by which it is told from a broken one: another copy would not help.
-fn newer(reason: &str) -> io::Error {
+/// Returns the error for a snapshot from a newer release. Its kind, [`io::ErrorKind::Unsupported`], distinguishes it
+/// from corruption, because another copy would not help.
+fn unsupported(reason: &str) -> io::Error {
     unusable(io::ErrorKind::Unsupported, reason)
 }
 
 fn unusable(kind: io::ErrorKind, reason: &str) -> io::Error {
-    io::Error::new(kind, format!("the snapshot cannot be used: {reason}"))
+    io::Error::new(kind, format!("unusable snapshot: {reason}"))
 }
 
-struct Hashing<'a, W> {
+struct HashingWriter<'a, W> {
     inner: &'a mut W,
     context: Context,
 }
 
-impl<W: Write> Write for Hashing<'_, W> {
+impl<W: Write> Write for HashingWriter<'_, W> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let written = self.inner.write(bytes)?;
         self.context.update(&bytes[..written]);
@@ -196,26 +204,26 @@ struct HashingReader<R> {
 }
 
 impl<R: Read> HashingReader<R> {
-    fn number(&mut self) -> io::Result<u32> {
+    fn read_u32(&mut self) -> io::Result<u32> {
         let mut bytes = [0; 4];
         self.read_exact(&mut bytes)?;
         Ok(u32::from_be_bytes(bytes))
     }
 
-    /// The next block, its checksum tested; `None` at the end.
-    fn block(&mut self) -> io::Result<Option<Vec<u8>>> {
-        let length = self.number()? as usize;
+    /// Reads the next block and verifies its checksum. Returns `None` at the end marker.
+    fn read_block(&mut self) -> io::Result<Option<Vec<u8>>> {
+        let length = self.read_u32()? as usize;
         if length == 0 {
             return Ok(None);
         }
-        if length > SNAPSHOT_BLOCK_BYTES_MAX {
-            return Err(broken("a block is too large"));
+        if length > MAX_SNAPSHOT_BLOCK_BYTES {
+            return Err(corrupt("a block is too large"));
         }
-        let checksum = self.number()?;
+        let checksum = self.read_u32()?;
         let mut bytes = vec![0; length];
         self.read_exact(&mut bytes)?;
         if crc32c::crc32c(&bytes) != checksum {
-            return Err(broken("the checksum of a block does not fit"));
+            return Err(corrupt("block checksum mismatch"));
         }
         Ok(Some(bytes))
     }
@@ -242,13 +250,13 @@ mod tests {
         let (mut rows, mut values) = (Rows::new(), Rows::new());
         for n in 0_u32..5_000 {
             let (key, value) = (n.to_be_bytes(), vec![7; n as usize % 300]);
-            rows.insert(Arc::from(key.as_slice()), in_memory(on_disk, &key, &value));
+            rows.insert(Arc::from(key.as_slice()), in_memory_value(on_disk, &key, &value));
             values.insert(Arc::from(key.as_slice()), value.into());
         }
-        let head = StateHeadV1 {
+        let head = StateHeaderV1 {
             rows: rows.len() as u64,
             state_hash: crate::raft::hash_of(&rows, on_disk).to_be_bytes(),
-            ..StateHeadV1::default()
+            ..StateHeaderV1::default()
         };
         StateSnapshot {
             head,
@@ -259,23 +267,23 @@ mod tests {
     }
 
     #[test]
-    fn what_was_written_is_read_back() {
+    fn round_trips() {
         let state = sample();
         let mut bytes = Vec::new();
         write(&mut bytes, &state).unwrap();
         let mut values = Rows::new();
-        let take = |key: &[u8], value: &[u8]| {
+        let on_row = |key: &[u8], value: &[u8]| {
             values.insert(Arc::from(key), Arc::from(value));
             Ok(())
         };
-        let (head, rows) = read(bytes.as_slice(), on_disk, take).unwrap();
+        let (head, rows) = read(bytes.as_slice(), on_disk, on_row).unwrap();
         assert_eq!((head, rows), (state.head, state.rows));
         assert_eq!(values.len(), 5_000);
         assert!(values.iter().all(|(_, value)| value.iter().all(|byte| *byte == 7)));
     }
 
     #[test]
-    fn a_value_on_disk_that_is_gone_or_changed_makes_no_snapshot() {
+    fn write_fails_if_on_disk_value_is_missing_or_changed() {
         for value in [None, Some(Arc::from(b"another".as_slice()))] {
             let mut state = sample();
             let key: Arc<[u8]> = Arc::from(3_u32.to_be_bytes().as_slice());
@@ -287,27 +295,30 @@ mod tests {
     }
 
     #[test]
-    fn a_flipped_bit_anywhere_is_found() {
+    fn detects_flipped_bits() {
         let state = sample();
         let mut bytes = Vec::new();
         write(&mut bytes, &state).unwrap();
-        for at in (0..bytes.len()).step_by(997) {
-            bytes[at] ^= 0x10;
+        for offset in (0..bytes.len()).step_by(997) {
+            bytes[offset] ^= 0x10;
             assert!(
                 read(bytes.as_slice(), on_disk, |_, _| Ok(())).is_err(),
-                "bit flipped at {at}"
+                "undetected bit flip at offset {offset}"
             );
-            bytes[at] ^= 0x10;
+            bytes[offset] ^= 0x10;
         }
     }
 
     #[test]
-    fn a_snapshot_that_is_cut_off_is_refused() {
+    fn rejects_truncated_snapshot() {
         let state = sample();
         let mut bytes = Vec::new();
         write(&mut bytes, &state).unwrap();
-        for keep in [0, 7, 11, 40, bytes.len() / 2, bytes.len() - 1] {
-            assert!(read(&bytes[..keep], on_disk, |_, _| Ok(())).is_err(), "cut at {keep}");
+        for len in [0, 7, 11, 40, bytes.len() / 2, bytes.len() - 1] {
+            assert!(
+                read(&bytes[..len], on_disk, |_, _| Ok(())).is_err(),
+                "accepted a snapshot truncated to {keep}"
+            );
         }
     }
 }

@@ -1,7 +1,7 @@
-//! What a node keeps on disk apart from its log: applied state in sled, which may be lost, and snapshot files, which
-//! may not.
+//! On-disk state other than the Raft log: the applied state in sled, which can be rebuilt, and snapshot files, which
+//! must be durable.
 //!
-//! The log is in `raft::log`; what the rows mean is in `raft::replica`.
+//! See `raft::log` for the log and `raft::state::replica` for the meaning of the rows.
 
 mod applied;
 pub mod format;
@@ -17,79 +17,82 @@ use std::sync::Arc;
 
 use crate::NodeError;
 use crate::raft::log::DiskLog;
-use crate::raft::{DiskReserve, Fatal, OnDisk, StateParts};
+use crate::raft::{DiskReserve, FatalLatch, OnDiskPredicate, StateParts};
 
 pub use applied::SledStore;
-pub use snapshots::SnapshotFolder;
+pub use snapshots::SnapshotDir;
 
-/// Everything that a node keeps of the consensus, opened.
+/// The opened persistent Raft state of a node.
 pub struct Storage {
-    /// The log and the vote.
+    /// The Raft log and vote.
     pub log: DiskLog,
-    /// The room on the disk for it.
-    pub room: Arc<DiskReserve>,
-    /// State found at start, and where it is kept from now on.
+    /// Disk space reserved for the log.
+    pub reserve: Arc<DiskReserve>,
+    /// The state recovered at startup and the stores that persist it.
     pub state: StateParts,
 }
 
-/// Opens (or makes) the folders `log`, `state` and `snapshots` beneath `folder`. Applied state that cannot be trusted
-/// is moved aside and rebuilt. `on_disk` says which values stay there. Errors of the log raise `fatal` later on.
-pub fn open(folder: &Path, on_disk: OnDisk, fatal: &Fatal) -> Result<Storage, NodeError> {
-    let refused = |what: &str, error: &dyn std::fmt::Display| {
-        NodeError(format!("cannot open the {what} in {}: {error}", folder.display()))
+/// Opens or creates the `log`, `state` and `snapshots` directories under `dir`.
+///
+/// Applied state that cannot be trusted is quarantined and rebuilt. `on_disk` selects the values that are stored on
+/// disk only. Later log errors raise `fatal`.
+pub fn open(dir: &Path, on_disk: OnDiskPredicate, fatal: &FatalLatch) -> Result<Storage, NodeError> {
+    let open_error = |component: &str, error: &dyn std::fmt::Display| {
+        NodeError(format!("failed to open the {component} in {}: {error}", dir.display()))
     };
-    let room = Arc::new(DiskReserve::new(folder.join("log"), folder.join("reserve")));
-    room.give_way().map_err(|error| refused("log", &error))?;
-    let snapshots = SnapshotFolder::open(&folder.join("snapshots")).map_err(|error| refused("snapshots", &error))?;
+    let reserve = Arc::new(DiskReserve::new(dir.join("log"), dir.join("reserve")));
+    reserve.release_if_full().map_err(|error| open_error("log", &error))?;
+    let snapshots = SnapshotDir::open(&dir.join("snapshots")).map_err(|error| open_error("snapshots", &error))?;
     let newest = snapshots
         .find_newest()
-        .map_err(|error| refused("newest snapshot", &error))?;
-    let at_least = newest.and_then(|head| head.last).map(|last| last.index);
-    let opened = SledStore::open(folder, at_least, on_disk, fatal.clone());
-    let (applied, found) = opened.map_err(|error| refused("applied state", &error))?;
-    let found = match found {
-        Some(found) => found,
+        .map_err(|error| open_error("newest snapshot", &error))?;
+    let snapshot_index = newest.and_then(|head| head.last).map(|last| last.index);
+    let opened = SledStore::open(dir, snapshot_index, on_disk, fatal.clone());
+    let (applied, saved) = opened.map_err(|error| open_error("applied state", &error))?;
+    let restored = match saved {
+        Some(saved) => saved,
         None => snapshots
             .restore(&applied, on_disk)
-            .map_err(|error| refused("newest snapshot", &error))?,
+            .map_err(|error| open_error("newest snapshot", &error))?,
     };
-    let kept = snapshots.clone();
-    let log = DiskLog::open(&folder.join("log"), room.clone(), fatal.clone())
-        .map_err(|error| refused("log", &error))?
-        .keep_after(move || kept.before_newest());
-    let have = found.head.last.map(|id| id.index);
-    let lost = if have < log.purged() {
+    let snapshot_dir = snapshots.clone();
+    let log = DiskLog::open(&dir.join("log"), reserve.clone(), fatal.clone())
+        .map_err(|error| open_error("log", &error))?
+        .with_retention(move || snapshot_dir.previous_snapshot_index());
+    let recovered_index = restored.head.last.map(|id| id.index);
+    let problem = if recovered_index < log.purged() {
         Some(format!(
-            "begins after entry {}, and no whole snapshot or state holds what came before (the newest holds up to entry \
-             {})",
+            "starts after entry {}, but no intact snapshot or state covers the earlier entries (the newest \
+                 ends at entry {})",
             log.purged().unwrap_or(0),
-            have.unwrap_or(0),
+            recovered_index.unwrap_or(0),
         ))
-    } else if at_least.is_some() && !log.has_vote() {
-        // A node has a vote on disk before it has a snapshot. Without that vote it could give another in the same term.
-        Some("is gone, and with it whom this node has voted for and what it has acknowledged".to_owned())
+    } else if snapshot_index.is_some() && !log.has_vote() {
+        // A node persists a vote before its first snapshot. If that vote is lost, it could vote twice in the same term.
+        Some("is missing, along with this node's vote and the entries that it acknowledged".to_owned())
     } else {
         None
     };
-    if let Some(lost) = lost {
+    if let Some(problem) = problem {
         return Err(NodeError(format!(
-            "the log in {} {lost}: this node cannot come back by itself. Where it has other members, remove it there and \
-             join a new one: an old copy of its folder has forgotten what it agreed to since, and acknowledged changes \
-             could be lost. Where it was alone, make a new cluster and apply the last export",
-            folder.display(),
+            "the log in {} {problem}; this node cannot recover automatically. If the cluster has other \
+                 members, remove this node and join a new one. Do not restore an old copy of the data directory: \
+                 it lacks later votes and entries, so acknowledged changes could be lost. If this was the only \
+                 node, create a new cluster and apply the latest export",
+            dir.display(),
         )));
     }
     Ok(Storage {
         log,
-        room,
+        reserve,
         state: StateParts {
-            recovered: found,
+            recovered: restored,
             applied: Arc::new(applied),
             snapshots: Arc::new(snapshots),
         },
     })
 }
 
-fn sync_folder(folder: &Path) -> io::Result<()> {
-    File::open(folder)?.sync_all()
+fn sync_dir(dir: &Path) -> io::Result<()> {
+    File::open(dir)?.sync_all()
 }

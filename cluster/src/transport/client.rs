@@ -1,6 +1,7 @@
-//! The calling side: a connection per peer and lane, made when needed, mended with a growing pause.
+//! Client side of the transport. Opens one connection per peer and lane on demand, and reconnects with exponential
+//! backoff.
 //!
-//! Retrying is left to the caller, who is told whether anything left this node.
+//! Callers are responsible for retries. [`CallError`] indicates whether the request may have reached the peer.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -25,25 +26,25 @@ use tokio::time::{Instant, timeout, timeout_at};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
-use super::messages::{Messages, asking};
-use super::reachability::Reach;
-use super::stream::{Outgoing, upload, whole};
-use super::{CallError, Credentials, Lane, NOT_A_MEMBER, Peer, PeerTable, Peers, limits, tls};
+use super::messages::{IncomingMessages, request_body};
+use super::reachability::Reachability;
+use super::stream::{RequestBody, full_body, upload_body};
+use super::{CallError, Lane, NOT_A_MEMBER, Peer, PeerTable, PeerTableReceiver, TlsCredentials, limits, tls};
 use crate::identity::{ClusterId, server_name};
 use crate::{NodeError, NodeId};
 
 /// A failure to connect to another node.
 #[derive(Debug, thiserror::Error)]
 enum ConnectError {
-    #[error("node {0} could not be connected to in time")]
+    #[error("timed out connecting to node {0}")]
     Timeout(NodeId),
     #[error("node {0} is not a member")]
     NotMember(NodeId),
-    #[error("the connection attempt to node {0} was given up")]
+    #[error("the connection attempt to node {0} was cancelled")]
     Cancelled(NodeId),
-    #[error("it does not answer")]
+    #[error("connection timed out")]
     NoResponse,
-    #[error("it shows another certificate than the one it was admitted with")]
+    #[error("the peer's certificate differs from the one it joined with")]
     CertificateMismatch,
     #[error("TLS: {0}")]
     Tls(#[source] std::io::Error),
@@ -63,9 +64,9 @@ enum ConnectError {
     Certificate(#[from] crate::identity::NodeCertificateError),
 }
 
-type Sender = http2::SendRequest<Outgoing>;
+type Sender = http2::SendRequest<RequestBody>;
 
-/// Calls members of the table.
+/// Client for requests to the members in the [`PeerTable`].
 pub(crate) struct Client {
     shared: Arc<Shared>,
     slots: StdMutex<BTreeMap<(NodeId, Lane), Arc<Slot>>>,
@@ -74,37 +75,37 @@ pub(crate) struct Client {
 struct Shared {
     cluster: ClusterId,
     tls: Arc<ClientConfig>,
-    peers: Peers,
-    /// Connections live on the runtime that made the client, whoever calls.
+    peers: PeerTableReceiver,
+    /// Runtime on which the client was created. Connections run there regardless of the caller's runtime.
     runtime: Handle,
 }
 
-/// One peer, one lane.
+/// Connection state for one peer and lane.
 #[derive(Default)]
 struct Slot {
     state: Arc<Mutex<SlotState>>,
-    reach: Arc<Reach>,
+    reachability: Arc<Reachability>,
 }
 
-/// A connection, or when and why there is none.
+/// The open connection, or the last failure to establish one.
 #[derive(Default)]
 struct SlotState {
-    open: Option<(Peer, Sender)>,
-    failed: Option<Failure>,
+    connection: Option<(Peer, Sender)>,
+    last_failure: Option<Failure>,
 }
 
 struct Failure {
-    why: Arc<ConnectError>,
-    again_at: Instant,
-    pause: Duration,
+    error: Arc<ConnectError>,
+    retry_at: Instant,
+    backoff: Duration,
 }
 
 impl Client {
-    /// A client without connections; must be called inside the runtime that shall carry them.
-    pub(crate) fn new(credentials: &Credentials, peers: Peers) -> Result<Self, NodeError> {
+    /// Creates a client without connections. Must be called on the runtime that should drive them.
+    pub(crate) fn new(credentials: &TlsCredentials, peers: PeerTableReceiver) -> Result<Self, NodeError> {
         let shared = Arc::new(Shared {
             cluster: credentials.cluster,
-            tls: credentials.client()?,
+            tls: credentials.client_config()?,
             peers,
             runtime: Handle::current(),
         });
@@ -114,69 +115,70 @@ impl Client {
         })
     }
 
-    /// Sends `body` to `path` of `peer` and waits for the answer, all within `deadline`.
+    /// Sends `body` to `path` on `peer` and waits for the response. `time_limit` limits the entire call.
     pub(crate) async fn call(
         &self,
         peer: NodeId,
         lane: Lane,
         path: &str,
         body: Bytes,
-        deadline: Duration,
+        time_limit: Duration,
     ) -> Result<Bytes, CallError> {
-        if body.len() > limits::BODY_BYTES_MAX {
+        if body.len() > limits::MAX_BODY_BYTES {
             return Err(CallError::NotSent(format!(
-                "a body of {} bytes is too large to send",
+                "request body of {} bytes exceeds the size limit",
                 body.len()
             )));
         }
-        let deadline = Instant::now() + deadline;
-        let answer = self.send(peer, lane, path, whole(body.clone()), deadline).await;
-        match answer {
-            // It may have been judged when the connection was made, before the peer heard that this node is a member.
-            // Nothing was done with it.
-            Err(CallError::Refused {
+        let deadline = Instant::now() + time_limit;
+        let result = self.send(peer, lane, path, full_body(body.clone()), deadline).await;
+        match result {
+            // The peer checks membership when a connection is established, which may have been before it learned that
+            // this node joined. The request had no effect, so retry it on a new connection.
+            Err(CallError::Rejected {
                 status: NOT_A_MEMBER, ..
-            }) => self.send(peer, lane, path, whole(body), deadline).await,
-            answer => answer,
+            }) => self.send(peer, lane, path, full_body(body), deadline).await,
+            result => result,
         }
     }
 
-    /// Streams `head` and then all of `pieces` to a `/stream/` path of `peer`.
+    /// Streams `head` followed by `chunks` to a `/stream/` path on `peer`.
     pub(crate) async fn upload(
         &self,
         peer: NodeId,
         lane: Lane,
         path: &str,
         head: &[u8],
-        pieces: impl Stream<Item = io::Result<Bytes>> + Send + 'static,
-        deadline: Duration,
+        chunks: impl Stream<Item = io::Result<Bytes>> + Send + 'static,
+        time_limit: Duration,
     ) -> Result<Bytes, CallError> {
-        if head.len() > limits::STREAM_HEAD_BYTES_MAX {
+        if head.len() > limits::MAX_STREAM_HEAD_BYTES {
             return Err(CallError::NotSent(format!(
-                "a stream's head of {} bytes is too large to send",
+                "stream head of {} bytes exceeds the size limit",
                 head.len()
             )));
         }
-        self.send(peer, lane, path, upload(head, pieces), Instant::now() + deadline)
+        self.send(peer, lane, path, upload_body(head, chunks), Instant::now() + time_limit)
             .await
     }
 
-    /// As [`call`](Self::call) without the check of the body's size, for the test of the other side's.
+    /// Like [`call`](Self::call), but skips the body size check so that tests can exercise the server's limit.
     #[cfg(test)]
     pub(super) async fn call_unchecked(
         &self,
         peer: NodeId,
         path: &str,
         body: Bytes,
-        deadline: Duration,
+        time_limit: Duration,
     ) -> Result<Bytes, CallError> {
-        self.send(peer, Lane::Peer, path, whole(body), Instant::now() + deadline)
+        self.send(peer, Lane::Peer, path, full_body(body), Instant::now() + time_limit)
             .await
     }
 
-    /// Lets all who call `peer` on this lane wait, as while a connection is being made, until the result is dropped.
+    /// Blocks all calls to `peer` on `lane`, as a pending connection attempt would, until the returned guard is
+    /// dropped.
     #[cfg(test)]
-    pub(crate) async fn hold(&self, peer: NodeId, lane: Lane) -> Box<dyn Send> {
+    pub(crate) async fn block_calls(&self, peer: NodeId, lane: Lane) -> Box<dyn Send> {
         let state = self.slot(peer, lane).state.clone();
         Box::new(state.lock_owned().await)
     }
@@ -186,95 +188,109 @@ impl Client {
         peer: NodeId,
         lane: Lane,
         path: &str,
-        body: Outgoing,
+        body: RequestBody,
         deadline: Instant,
     ) -> Result<Bytes, CallError> {
         let sender = self
-            .connected(peer, lane, deadline)
+            .get_or_connect(peer, lane, deadline)
             .await
             .map_err(|error| CallError::NotSent(error.to_string()))?;
-        let answer = exchange(sender, path, body, deadline).await;
-        self.judged(peer, lane, answer)
+        let result = exchange(sender, path, body, deadline).await;
+        self.disconnect_if_not_member(peer, lane, result)
     }
 
-    /// Begins a conversation on a `/converse/` path of `peer`: carries `messages` there as they come, and gives those
-    /// that come back. The connection must be there within `connect_max`, the beginning of the answer within
-    /// `answer_max`.
-    pub(crate) async fn converse(
+    /// Opens a bidirectional message stream on a `/converse/` path of `peer`. Sends `messages` as they become available
+    /// and returns the peer's messages.
+    ///
+    /// `connect_timeout` limits the time to connect, and `response_timeout` the time until the response headers arrive.
+    pub(crate) async fn open_duplex(
         &self,
         (peer, lane): (NodeId, Lane),
         path: &str,
         messages: impl Stream<Item = Bytes> + Send + 'static,
-        connect_max: Duration,
-        answer_max: Duration,
-    ) -> Result<Messages, CallError> {
-        let connected = self.connected(peer, lane, Instant::now() + connect_max).await;
+        connect_timeout: Duration,
+        response_timeout: Duration,
+    ) -> Result<IncomingMessages, CallError> {
+        let connected = self.get_or_connect(peer, lane, Instant::now() + connect_timeout).await;
         let sender = connected.map_err(|error| CallError::NotSent(error.to_string()))?;
-        let deadline = Instant::now() + answer_max;
-        let answer = timeout_at(deadline, begin(sender, path, asking(messages), deadline))
+        let deadline = Instant::now() + response_timeout;
+        let result = timeout_at(deadline, send_request(sender, path, request_body(messages), deadline))
             .await
-            .unwrap_or_else(|_| Err(CallError::Broken("it did not answer in time".into())));
-        let answer = match answer {
-            Ok(response) if response.status().is_success() => Ok(Messages::new(response.into_body())),
-            Ok(response) => read_answer(response)
+            .unwrap_or_else(|_| Err(CallError::Broken("request timed out".into())));
+        let result = match result {
+            Ok(response) if response.status().is_success() => Ok(IncomingMessages::new(response.into_body())),
+            Ok(response) => read_response(response)
                 .await
-                .and_then(|_| Err(CallError::Broken("it answered without a conversation".into()))),
+                .and_then(|_| Err(CallError::Broken("the peer did not open a message stream".into()))),
             Err(error) => Err(error),
         };
-        self.judged(peer, lane, answer)
+        self.disconnect_if_not_member(peer, lane, result)
     }
 
-    /// Lets a connection go that the peer judged when it was made, and does not change its mind about.
-    fn judged<T>(&self, peer: NodeId, lane: Lane, answer: Result<T, CallError>) -> Result<T, CallError> {
+    /// Discards the connection if `result` is a [`NOT_A_MEMBER`] rejection, because the peer never re-evaluates a
+    /// rejected connection.
+    fn disconnect_if_not_member<T>(
+        &self,
+        peer: NodeId,
+        lane: Lane,
+        result: Result<T, CallError>,
+    ) -> Result<T, CallError> {
         if matches!(
-            answer,
-            Err(CallError::Refused {
+            result,
+            Err(CallError::Rejected {
                 status: NOT_A_MEMBER,
                 ..
             })
         ) && let Ok(mut slot) = self.slot(peer, lane).state.try_lock()
         {
-            slot.open = None;
+            slot.connection = None;
         }
-        answer
+        result
     }
 
-    /// Whether it is known that `peer` cannot be reached on this lane now: its connection ended, or none could be
-    /// made. False also where nothing is known.
+    /// Returns whether `peer` is known to be unreachable on `lane`, because its connection closed or the last attempt
+    /// failed. Returns `false` before the first attempt.
     pub(crate) fn is_down(&self, peer: NodeId, lane: Lane) -> bool {
-        self.slot(peer, lane).reach.is_down()
+        self.slot(peer, lane).reachability.is_down()
     }
 
-    /// An open connection to `peer`, made now if need be.
-    async fn connected(&self, node: NodeId, lane: Lane, deadline: Instant) -> Result<Sender, ConnectError> {
-        let late = |_| ConnectError::Timeout(node);
+    /// Returns an open connection to `node`, connecting first if necessary.
+    async fn get_or_connect(&self, node: NodeId, lane: Lane, deadline: Instant) -> Result<Sender, ConnectError> {
+        let timed_out = |_| ConnectError::Timeout(node);
         let slot = self.slot(node, lane);
         let mut guard = timeout_at(deadline, slot.state.clone().lock_owned())
             .await
-            .map_err(late)?;
+            .map_err(timed_out)?;
         let peer = self.shared.peers.borrow().get(&node).cloned();
         let peer = peer.ok_or(ConnectError::NotMember(node))?;
-        if let Some((known, sender)) = &guard.open {
-            if *known == peer && !sender.is_closed() {
+        if let Some((connected_peer, sender)) = &guard.connection {
+            if *connected_peer == peer && !sender.is_closed() {
                 return Ok(sender.clone());
             }
-            guard.open = None;
+            guard.connection = None;
         }
         if let Some(failure) = guard
-            .failed
+            .last_failure
             .as_ref()
-            .filter(|failure| Instant::now() < failure.again_at)
+            .filter(|failure| Instant::now() < failure.retry_at)
         {
             return Err(ConnectError::Attempt {
                 node,
                 address: peer.address,
-                source: failure.why.clone(),
+                source: failure.error.clone(),
             });
         }
-        // The attempt outlives an impatient caller, so that short deadlines still get a connection in the end.
-        let connecting = connect_slot(self.shared.clone(), (node, lane), peer, guard, slot.reach.clone());
+        // Spawn the attempt so that it outlives the caller's deadline. Otherwise callers with short deadlines might
+        // never get a connection.
+        let connecting = connect_slot(
+            self.shared.clone(),
+            (node, lane),
+            peer,
+            guard,
+            slot.reachability.clone(),
+        );
         let attempt = self.shared.runtime.spawn(connecting);
-        match timeout_at(deadline, attempt).await.map_err(late)? {
+        match timeout_at(deadline, attempt).await.map_err(timed_out)? {
             Ok(connected) => connected,
             Err(_) => Err(ConnectError::Cancelled(node)),
         }
@@ -283,7 +299,7 @@ impl Client {
     fn slot(&self, node: NodeId, lane: Lane) -> Arc<Slot> {
         let mut slots = self.slots.lock();
         let peers = self.shared.peers.borrow();
-        slots.retain(|(known, _), _| *known == node || peers.contains_key(known));
+        slots.retain(|(id, _), _| *id == node || peers.contains_key(id));
         slots.entry((node, lane)).or_default().clone()
     }
 }
@@ -293,32 +309,36 @@ async fn connect_slot(
     (node, lane): (NodeId, Lane),
     peer: Peer,
     mut slot: OwnedMutexGuard<SlotState>,
-    reach: Arc<Reach>,
+    reachability: Arc<Reachability>,
 ) -> Result<Sender, ConnectError> {
-    let attempt = timeout(limits::CONNECT_MAX, connect_peer(&shared, (node, lane), &peer, &reach)).await;
+    let attempt = timeout(
+        limits::CONNECT_TIMEOUT,
+        connect_peer(&shared, (node, lane), &peer, &reachability),
+    )
+    .await;
     match attempt.unwrap_or(Err(ConnectError::NoResponse)) {
         Ok(sender) => {
-            slot.failed = None;
-            slot.open = Some((peer, sender.clone()));
+            slot.last_failure = None;
+            slot.connection = Some((peer, sender.clone()));
             Ok(sender)
         }
-        Err(why) => {
-            reach.failed();
-            let why = Arc::new(why);
-            let pause = slot
-                .failed
+        Err(error) => {
+            reachability.record_failure();
+            let error = Arc::new(error);
+            let backoff = slot
+                .last_failure
                 .as_ref()
-                .map_or(limits::BACKOFF_MIN, |last| last.pause * 2)
-                .min(limits::BACKOFF_MAX);
-            slot.failed = Some(Failure {
-                why: why.clone(),
-                again_at: Instant::now() + pause,
-                pause,
+                .map_or(limits::MIN_BACKOFF, |last| last.backoff * 2)
+                .min(limits::MAX_BACKOFF);
+            slot.last_failure = Some(Failure {
+                error: error.clone(),
+                retry_at: Instant::now() + backoff,
+                backoff,
             });
             Err(ConnectError::Attempt {
                 node,
                 address: peer.address,
-                source: why,
+                source: error,
             })
         }
     }
@@ -328,32 +348,32 @@ async fn connect_peer(
     shared: &Arc<Shared>,
     (node, lane): (NodeId, Lane),
     peer: &Peer,
-    reach: &Arc<Reach>,
+    reachability: &Arc<Reachability>,
 ) -> Result<Sender, ConnectError> {
     let tls = connect_tls(peer.address, shared.tls.clone(), server_name(shared.cluster, node)?).await?;
     let chain = tls.get_ref().1.peer_certificates().unwrap_or_default();
-    if tls::peer_of(shared.cluster, chain)? != (node, peer.fingerprint) {
+    if tls::peer_identity(shared.cluster, chain)? != (node, peer.fingerprint) {
         return Err(ConnectError::CertificateMismatch);
     }
-    let keep_alive_max = match lane {
-        Lane::Snapshot => limits::BUSY_KEEP_ALIVE_MAX,
+    let keep_alive_timeout = match lane {
+        Lane::Snapshot => limits::BUSY_KEEP_ALIVE_TIMEOUT,
         Lane::Consensus | Lane::Peer => {
             set_socket_send_buffer_size(tls.get_ref().0, limits::SEND_BUFFER_BYTES).map_err(std::io::Error::from)?;
-            limits::KEEP_ALIVE_MAX
+            limits::KEEP_ALIVE_TIMEOUT
         }
     };
-    let (sender, connection) = handshake(tls, keep_alive_max).await?;
-    let (mut peers, peer, reach) = (shared.peers.clone(), peer.clone(), reach.clone());
-    let number = reach.begun();
+    let (sender, connection) = handshake(tls, keep_alive_timeout).await?;
+    let (mut peers, peer, reachability) = (shared.peers.clone(), peer.clone(), reachability.clone());
+    let generation = reachability.record_connected();
     shared.runtime.spawn(async move {
-        let gone = |table: &Arc<PeerTable>| table.get(&node) != Some(&peer);
+        let peer_changed = |table: &Arc<PeerTable>| table.get(&node) != Some(&peer);
         tokio::select! {
-            ended = connection => if let Err(error) = ended {
-                tracing::debug!(%node, %error, "a connection to a node ended");
+            result = connection => if let Err(error) = result {
+                tracing::debug!(%node, %error, "connection to peer failed");
             },
-            _ = peers.wait_for(gone) => {}
+            _ = peers.wait_for(peer_changed) => {}
         }
-        reach.ended(number);
+        reachability.record_closed(generation);
     });
     Ok(sender)
 }
@@ -373,20 +393,20 @@ async fn connect_tls(
 
 async fn handshake(
     tls: TlsStream<TcpStream>,
-    keep_alive_max: Duration,
+    keep_alive_timeout: Duration,
 ) -> Result<
     (
         Sender,
-        http2::Connection<TokioIo<TlsStream<TcpStream>>, Outgoing, TokioExecutor>,
+        http2::Connection<TokioIo<TlsStream<TcpStream>>, RequestBody, TokioExecutor>,
     ),
     ConnectError,
 > {
     http2::Builder::new(TokioExecutor::new())
         .timer(TokioTimer::new())
-        .keep_alive_interval(limits::KEEP_ALIVE_EVERY)
-        .keep_alive_timeout(keep_alive_max)
+        .keep_alive_interval(limits::KEEP_ALIVE_INTERVAL)
+        .keep_alive_timeout(keep_alive_timeout)
         .keep_alive_while_idle(true)
-        .max_header_list_size(limits::HEADER_BYTES_MAX)
+        .max_header_list_size(limits::MAX_HEADER_BYTES)
         .initial_stream_window_size(limits::STREAM_WINDOW_BYTES)
         .initial_connection_window_size(limits::CONNECTION_WINDOW_BYTES)
         .handshake(TokioIo::new(tls))
@@ -394,62 +414,67 @@ async fn handshake(
         .map_err(ConnectError::Http)
 }
 
-async fn exchange(sender: Sender, path: &str, body: Outgoing, deadline: Instant) -> Result<Bytes, CallError> {
-    let answer = async { read_answer(begin(sender, path, body, deadline).await?).await };
-    timeout_at(deadline, answer)
+async fn exchange(sender: Sender, path: &str, body: RequestBody, deadline: Instant) -> Result<Bytes, CallError> {
+    let response = async { read_response(send_request(sender, path, body, deadline).await?).await };
+    timeout_at(deadline, response)
         .await
-        .unwrap_or_else(|_| Err(CallError::Broken("it did not answer in time".into())))
+        .unwrap_or_else(|_| Err(CallError::Broken("request timed out".into())))
 }
 
-/// Sends a request and waits for the head of its answer, which has no bound of its own.
-async fn begin(
+/// Sends a request and waits for the response headers. `ready_by` limits only the wait for the connection to become
+/// ready.
+async fn send_request(
     mut sender: Sender,
     path: &str,
-    body: Outgoing,
+    body: RequestBody,
     ready_by: Instant,
 ) -> Result<Response<hyper::body::Incoming>, CallError> {
     let request = Request::post(format!("https://peer{path}"))
         .body(body)
-        .map_err(|e| CallError::NotSent(format!("cannot ask for {path}: {e}")))?;
+        .map_err(|e| CallError::NotSent(format!("failed to build a request for {path}: {e}")))?;
     match timeout_at(ready_by, sender.ready()).await {
-        Err(_) => return Err(CallError::NotSent("the connection was busy until the deadline".into())),
+        Err(_) => {
+            return Err(CallError::NotSent(
+                "timed out waiting for the connection to become ready".into(),
+            ));
+        }
         Ok(Err(error)) => return Err(CallError::NotSent(format!("the connection was closed: {error}"))),
         Ok(Ok(())) => {}
     }
     sender.try_send_request(request).await.map_err(|mut error| {
         let unsent = error.take_message().is_some();
-        let why = chain(&error.into_error());
+        let reason = format_error_chain(&error.into_error());
         if unsent {
-            CallError::NotSent(why)
+            CallError::NotSent(reason)
         } else {
-            CallError::Broken(why)
+            CallError::Broken(reason)
         }
     })
 }
 
-async fn read_answer(response: Response<hyper::body::Incoming>) -> Result<Bytes, CallError> {
+async fn read_response(response: Response<hyper::body::Incoming>) -> Result<Bytes, CallError> {
     let status = response.status();
-    let bytes_max = if status.is_success() {
-        limits::BODY_BYTES_MAX
+    let max_bytes = if status.is_success() {
+        limits::MAX_BODY_BYTES
     } else {
-        limits::REFUSAL_BYTES_MAX
+        limits::MAX_ERROR_MESSAGE_BYTES
     };
-    let body = Limited::new(response.into_body(), bytes_max)
+    let body = Limited::new(response.into_body(), max_bytes)
         .collect()
         .await
-        .map_err(|e| CallError::Broken(format!("the answer broke: {e}")))?
+        .map_err(|e| CallError::Broken(format!("failed to read the response body: {e}")))?
         .to_bytes();
     if status.is_success() {
         return Ok(body);
     }
-    Err(CallError::Refused {
+    Err(CallError::Rejected {
         status: status.as_u16(),
-        text: String::from_utf8_lossy(&body).into_owned(),
+        message: String::from_utf8_lossy(&body).into_owned(),
     })
 }
 
-/// An error with its sources, which alone say what really happened.
-fn chain(error: &dyn std::error::Error) -> String {
+/// Formats an error with its chain of sources, which carry the actual cause.
+fn format_error_chain(error: &dyn std::error::Error) -> String {
     let mut text = error.to_string();
     let mut source = error.source();
     while let Some(inner) = source {
@@ -459,48 +484,56 @@ fn chain(error: &dyn std::error::Error) -> String {
     text
 }
 
-/// Asks `address` to let this machine join, trusting only the authority with this fingerprint.
+/// Sends a join request to `address`, trusting only the CA with the given fingerprint.
 pub(crate) async fn join_request(
     address: SocketAddr,
     cluster: ClusterId,
-    authority: [u8; 32],
+    ca_fingerprint: [u8; 32],
     body: Bytes,
-    deadline: Duration,
+    time_limit: Duration,
 ) -> Result<Bytes, CallError> {
-    post_pinned(address, cluster, authority, "/join", body, Instant::now() + deadline).await
+    post_pinned(
+        address,
+        cluster,
+        ca_fingerprint,
+        "/join",
+        body,
+        Instant::now() + time_limit,
+    )
+    .await
 }
 
 async fn post_pinned(
     address: SocketAddr,
     cluster: ClusterId,
-    authority: [u8; 32],
+    ca_fingerprint: [u8; 32],
     path: &str,
     body: Bytes,
     deadline: Instant,
 ) -> Result<Bytes, CallError> {
-    let config = tls::pinned_client(cluster, authority).map_err(|e| CallError::NotSent(e.to_string()))?;
+    let config = tls::pinned_client_config(cluster, ca_fingerprint).map_err(|e| CallError::NotSent(e.to_string()))?;
     let attempt = async {
         let name = ServerName::IpAddress(address.ip().into());
-        handshake(connect_tls(address, config, name).await?, limits::KEEP_ALIVE_MAX).await
+        handshake(connect_tls(address, config, name).await?, limits::KEEP_ALIVE_TIMEOUT).await
     };
-    let (sender, connection) = timeout(limits::CONNECT_MAX, attempt)
+    let (sender, connection) = timeout(limits::CONNECT_TIMEOUT, attempt)
         .await
         .unwrap_or(Err(ConnectError::NoResponse))
-        .map_err(|why| CallError::NotSent(format!("{address}: {why}")))?;
-    let carrier = tokio::spawn(connection);
-    let answer = exchange(sender, path, whole(body), deadline).await;
-    carrier.abort();
-    answer
+        .map_err(|error| CallError::NotSent(format!("{address}: {error}")))?;
+    let connection_task = tokio::spawn(connection);
+    let response = exchange(sender, path, full_body(body), deadline).await;
+    connection_task.abort();
+    response
 }
 
-/// Any path without a certificate, for the tests of what a stranger gets.
+/// Posts to an arbitrary path without a client certificate, to test unauthenticated access.
 #[cfg(test)]
 pub(super) async fn post_without_certificate(
     address: SocketAddr,
     cluster: ClusterId,
-    authority: [u8; 32],
+    ca_fingerprint: [u8; 32],
     path: &str,
 ) -> Result<Bytes, CallError> {
     let deadline = Instant::now() + Duration::from_secs(60);
-    post_pinned(address, cluster, authority, path, Bytes::new(), deadline).await
+    post_pinned(address, cluster, ca_fingerprint, path, Bytes::new(), deadline).await
 }

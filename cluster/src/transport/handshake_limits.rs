@@ -1,7 +1,7 @@
-//! Places for connections that have not shown yet who they are, so that nobody takes them all.
+//! Limits the number of unauthenticated connections, in total and per source address.
 //!
-//! Addresses where members are reached have places of their own: strangers cannot keep members out. Who is a member
-//! is not decided here; an address only says which places a connection waits in.
+//! Connections from the addresses of members use a separate pool, so other clients cannot lock members out. The address
+//! only selects the pool. It does not authenticate the peer.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv6Addr};
@@ -11,70 +11,70 @@ use parking_lot::Mutex;
 
 use super::limits;
 
-/// The bits of an IPv6 address that one site holds all of.
-const IPV6_SITE_BITS: u32 = 64;
+/// Number of host bits in an IPv6 address. A single site typically controls an entire /64.
+const IPV6_HOST_BITS: u32 = 64;
 
-/// All places; clones are handles to the same.
+/// Counts unauthenticated connections per source. Clones share the same counters.
 #[derive(Clone, Default)]
-pub(super) struct HandshakeLimiter(Arc<Mutex<BTreeMap<Spot, usize>>>);
+pub(super) struct HandshakeLimiter(Arc<Mutex<BTreeMap<SourceKey, usize>>>);
 
-/// Which places a connection counts in.
+/// The key under which a connection is counted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-struct Spot {
-    /// Whether a member is reached at the address.
-    member: bool,
-    /// The address; an IPv6 one stands for its whole /64.
-    from: IpAddr,
+struct SourceKey {
+    /// Whether the address belongs to a member.
+    is_member_address: bool,
+    /// Source address, truncated to its /64 prefix for IPv6.
+    ip: IpAddr,
 }
 
-/// One place, free again when it is dropped.
-pub(super) struct Place {
-    doorstep: HandshakeLimiter,
-    spot: Spot,
+/// A slot for one unauthenticated connection, released on drop.
+pub(super) struct HandshakePermit {
+    limiter: HandshakeLimiter,
+    key: SourceKey,
 }
 
 impl HandshakeLimiter {
-    /// A place for a connection from `from`, if one is free for it.
-    pub(super) fn enter(&self, from: IpAddr, member: bool) -> Option<Place> {
-        let (all_max, address_max) = if member {
-            (limits::CONNECTIONS_MAX, limits::WAITING_PER_MEMBER_MAX)
+    /// Acquires a permit for a connection from `ip`, or returns `None` if a limit is reached.
+    pub(super) fn try_acquire(&self, ip: IpAddr, is_member_address: bool) -> Option<HandshakePermit> {
+        let (max_total, max_per_address) = if is_member_address {
+            (limits::MAX_MEMBER_CONNECTIONS, limits::MAX_PENDING_PER_MEMBER_ADDRESS)
         } else {
-            (limits::STRANGERS_MAX, limits::STRANGERS_PER_ADDRESS_MAX)
+            (limits::MAX_UNAUTHENTICATED, limits::MAX_UNAUTHENTICATED_PER_ADDRESS)
         };
-        let from = site_of(from);
-        let spot = Spot { member, from };
-        let mut taken = self.0.lock();
-        let all: usize = taken
+        let ip = source_prefix(ip);
+        let key = SourceKey { is_member_address, ip };
+        let mut counts = self.0.lock();
+        let total: usize = counts
             .iter()
-            .filter_map(|(other, count)| (other.member == member).then_some(*count))
+            .filter_map(|(other, count)| (other.is_member_address == is_member_address).then_some(*count))
             .sum();
-        let here = taken.get(&spot).copied().unwrap_or(0);
-        if all >= all_max || here >= address_max {
+        let count_for_key = counts.get(&key).copied().unwrap_or(0);
+        if total >= max_total || count_for_key >= max_per_address {
             return None;
         }
-        taken.insert(spot, here + 1);
-        Some(Place {
-            doorstep: self.clone(),
-            spot,
+        counts.insert(key, count_for_key + 1);
+        Some(HandshakePermit {
+            limiter: self.clone(),
+            key,
         })
     }
 }
 
-impl Drop for Place {
+impl Drop for HandshakePermit {
     fn drop(&mut self) {
-        let mut taken = self.doorstep.0.lock();
-        match taken.get_mut(&self.spot) {
+        let mut counts = self.limiter.0.lock();
+        match counts.get_mut(&self.key) {
             Some(count) if *count > 1 => *count -= 1,
-            _ => drop(taken.remove(&self.spot)),
+            _ => drop(counts.remove(&self.key)),
         }
     }
 }
 
-fn site_of(from: IpAddr) -> IpAddr {
-    match from.to_canonical() {
+fn source_prefix(ip: IpAddr) -> IpAddr {
+    match ip.to_canonical() {
         IpAddr::V6(address) => {
-            let site = address.to_bits() >> IPV6_SITE_BITS << IPV6_SITE_BITS;
-            IpAddr::V6(Ipv6Addr::from_bits(site))
+            let prefix = address.to_bits() >> IPV6_HOST_BITS << IPV6_HOST_BITS;
+            IpAddr::V6(Ipv6Addr::from_bits(prefix))
         }
         address => address,
     }
@@ -84,42 +84,50 @@ fn site_of(from: IpAddr) -> IpAddr {
 mod tests {
     use super::*;
 
-    fn fill(doorstep: &HandshakeLimiter, from: &str, member: bool) -> Vec<Place> {
-        let from: IpAddr = from.parse().unwrap();
-        std::iter::from_fn(|| doorstep.enter(from, member)).collect()
+    fn acquire_all(limiter: &HandshakeLimiter, ip: &str, is_member_address: bool) -> Vec<HandshakePermit> {
+        let ip: IpAddr = ip.parse().unwrap();
+        std::iter::from_fn(|| limiter.try_acquire(ip, is_member_address)).collect()
     }
 
     #[test]
-    fn one_address_takes_a_few_places_and_gives_them_back() {
-        let doorstep = HandshakeLimiter::default();
-        let taken = fill(&doorstep, "10.0.0.1", false);
-        assert_eq!(taken.len(), limits::STRANGERS_PER_ADDRESS_MAX);
-        assert_eq!(fill(&doorstep, "::ffff:10.0.0.1", false).len(), 0, "the same address");
+    fn limits_and_releases_permits_per_address() {
+        let limiter = HandshakeLimiter::default();
+        let permits = acquire_all(&limiter, "10.0.0.1", false);
+        assert_eq!(permits.len(), limits::MAX_UNAUTHENTICATED_PER_ADDRESS);
         assert_eq!(
-            fill(&doorstep, "10.0.0.2", false).len(),
-            limits::STRANGERS_PER_ADDRESS_MAX
+            acquire_all(&limiter, "::ffff:10.0.0.1", false).len(),
+            0,
+            "IPv4-mapped address was counted separately"
         );
-        drop(taken);
-        let site = fill(&doorstep, "2001:db8::1", false);
-        assert_eq!(site.len(), limits::STRANGERS_PER_ADDRESS_MAX);
-        assert_eq!(fill(&doorstep, "2001:db8::2", false).len(), 0, "the same site");
         assert_eq!(
-            fill(&doorstep, "10.0.0.1", false).len(),
-            limits::STRANGERS_PER_ADDRESS_MAX
+            acquire_all(&limiter, "10.0.0.2", false).len(),
+            limits::MAX_UNAUTHENTICATED_PER_ADDRESS
         );
-        drop(site);
-        assert!(doorstep.0.lock().is_empty());
+        drop(permits);
+        let ipv6_permits = acquire_all(&limiter, "2001:db8::1", false);
+        assert_eq!(ipv6_permits.len(), limits::MAX_UNAUTHENTICATED_PER_ADDRESS);
+        assert_eq!(
+            acquire_all(&limiter, "2001:db8::2", false).len(),
+            0,
+            "address in the same /64 was counted separately"
+        );
+        assert_eq!(
+            acquire_all(&limiter, "10.0.0.1", false).len(),
+            limits::MAX_UNAUTHENTICATED_PER_ADDRESS
+        );
+        drop(ipv6_permits);
+        assert!(limiter.0.lock().is_empty());
     }
 
     #[test]
-    fn strangers_who_fill_their_places_leave_the_members_theirs() {
-        let doorstep = HandshakeLimiter::default();
-        let taken: Vec<_> = (0..=255)
-            .flat_map(|n| fill(&doorstep, &format!("10.1.0.{n}"), false))
+    fn full_unauthenticated_pool_does_not_block_members() {
+        let limiter = HandshakeLimiter::default();
+        let permits: Vec<_> = (0..=255)
+            .flat_map(|n| acquire_all(&limiter, &format!("10.1.0.{n}"), false))
             .collect();
-        assert_eq!(taken.len(), limits::STRANGERS_MAX);
-        let one = fill(&doorstep, "10.0.0.1", true);
-        assert_eq!(one.len(), limits::WAITING_PER_MEMBER_MAX);
-        assert!(doorstep.enter("10.0.0.2".parse().unwrap(), true).is_some());
+        assert_eq!(permits.len(), limits::MAX_UNAUTHENTICATED);
+        let member_permits = acquire_all(&limiter, "10.0.0.1", true);
+        assert_eq!(member_permits.len(), limits::MAX_PENDING_PER_MEMBER_ADDRESS);
+        assert!(limiter.try_acquire("10.0.0.2".parse().unwrap(), true).is_some());
     }
 }

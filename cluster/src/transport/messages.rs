@@ -1,6 +1,7 @@
-//! A conversation: messages of bounded size in both directions of one request, as they come.
+//! Bidirectional streaming of size-limited messages over a single HTTP/2 request.
 //!
-//! What they say is left to the service. On the wire: each message's length (4 bytes, big endian), then its bytes.
+//! Each message is sent as its length (4 bytes, big endian) followed by its payload. The payload is opaque to the
+//! transport.
 
 use std::convert::Infallible;
 use std::io;
@@ -12,90 +13,91 @@ use http_body_util::{BodyExt, StreamBody};
 use hyper::body::Frame;
 
 use super::limits;
-use super::stream::Outgoing;
+use super::stream::RequestBody;
 
 /// A failure to read from a stream of length-prefixed messages.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum MessageStreamError {
-    #[error("it ended within a message")]
+    #[error("the stream ended in the middle of a message")]
     Truncated,
-    #[error("it broke: {0}")]
+    #[error("failed to read the stream: {0}")]
     Body(#[source] hyper::Error),
-    #[error("a message of {0} bytes is larger than allowed")]
+    #[error("message of {0} bytes exceeds the size limit")]
     TooLarge(usize),
 }
 
-/// Messages on their way out.
-pub(crate) type Outgoings = BoxStream<'static, Bytes>;
+/// A stream of messages to send.
+pub(crate) type OutgoingMessages = BoxStream<'static, Bytes>;
 
-/// What answers a conversation.
-pub(super) type Answers = StreamBody<BoxStream<'static, Result<Frame<Bytes>, Infallible>>>;
+/// Response body of a bidirectional stream.
+pub(super) type MessageBody = StreamBody<BoxStream<'static, Result<Frame<Bytes>, Infallible>>>;
 
-fn framed(message: &Bytes) -> Frame<Bytes> {
+fn encode_frame(message: &Bytes) -> Frame<Bytes> {
     let mut out = BytesMut::with_capacity(4 + message.len());
-    // No message is made so large; a false length would break the conversation, nothing else.
+    // Messages are never this large. If one were, the wrong length would only break this stream.
     out.put_u32(u32::try_from(message.len()).unwrap_or(u32::MAX));
     out.put_slice(message);
     Frame::data(out.freeze())
 }
 
-/// The body of a request that carries `messages`.
-pub(super) fn asking(messages: impl Stream<Item = Bytes> + Send + 'static) -> Outgoing {
-    let frames = messages.map(|message| Ok::<_, io::Error>(framed(&message)));
+/// Returns a request body that streams `messages`.
+pub(super) fn request_body(messages: impl Stream<Item = Bytes> + Send + 'static) -> RequestBody {
+    let frames = messages.map(|message| Ok::<_, io::Error>(encode_frame(&message)));
     BodyExt::boxed_unsync(StreamBody::new(frames))
 }
 
-/// The body of an answer that carries `messages`.
-pub(super) fn answering(messages: Outgoings) -> Answers {
-    StreamBody::new(messages.map(|message| Ok(framed(&message))).boxed())
+/// Returns a response body that streams `messages`.
+pub(super) fn response_body(messages: OutgoingMessages) -> MessageBody {
+    StreamBody::new(messages.map(|message| Ok(encode_frame(&message))).boxed())
 }
 
-/// Messages that come in.
-pub(crate) struct Messages {
+/// Decoder for the messages received on a bidirectional stream.
+pub(crate) struct IncomingMessages {
     body: hyper::body::Incoming,
-    held: BytesMut,
+    buffer: BytesMut,
 }
 
-impl Messages {
+impl IncomingMessages {
     pub(super) fn new(body: hyper::body::Incoming) -> Self {
         Self {
             body,
-            held: BytesMut::new(),
+            buffer: BytesMut::new(),
         }
     }
 
-    /// The next message, or `None` at an end in good order. How long the peer may be silent is left to the caller:
-    /// dropping the future loses nothing.
+    /// Returns the next message, or `None` if the stream ended cleanly.
+    ///
+    /// This method has no timeout. It is cancel safe, so the caller can add one.
     pub(crate) async fn next(&mut self) -> Result<Option<Bytes>, MessageStreamError> {
         loop {
-            if let Some(message) = self.take_whole()? {
+            if let Some(message) = self.take_message()? {
                 return Ok(Some(message));
             }
             match self.body.frame().await {
-                None if self.held.is_empty() => return Ok(None),
+                None if self.buffer.is_empty() => return Ok(None),
                 None => return Err(MessageStreamError::Truncated),
                 Some(Err(error)) => return Err(MessageStreamError::Body(error)),
                 Some(Ok(frame)) => {
-                    if let Ok(piece) = frame.into_data() {
-                        self.held.extend_from_slice(&piece);
+                    if let Ok(chunk) = frame.into_data() {
+                        self.buffer.extend_from_slice(&chunk);
                     }
                 }
             }
         }
     }
 
-    fn take_whole(&mut self) -> Result<Option<Bytes>, MessageStreamError> {
-        let Some(length) = self.held.first_chunk::<4>() else {
+    fn take_message(&mut self) -> Result<Option<Bytes>, MessageStreamError> {
+        let Some(length) = self.buffer.first_chunk::<4>() else {
             return Ok(None);
         };
         let length = u32::from_be_bytes(*length) as usize;
-        if length > limits::BODY_BYTES_MAX {
+        if length > limits::MAX_BODY_BYTES {
             return Err(MessageStreamError::TooLarge(length));
         }
-        if self.held.len() < 4 + length {
+        if self.buffer.len() < 4 + length {
             return Ok(None);
         }
-        self.held.advance(4);
-        Ok(Some(self.held.split_to(length).freeze()))
+        self.buffer.advance(4);
+        Ok(Some(self.buffer.split_to(length).freeze()))
     }
 }

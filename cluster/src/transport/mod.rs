@@ -1,10 +1,10 @@
-//! Bytes between nodes: HTTP/2 over mutual TLS 1.3, one listener, a few connections to each peer.
+//! Node-to-node transport over HTTP/2 and mutual TLS 1.3, with one listener and a few connections per peer.
 //!
-//! It knows nothing of Raft, of commands or of tokens. Who is a member comes from outside as a [`PeerTable`]; what a
-//! request means is left to the [`Service`].
+//! The transport knows nothing about Raft, commands or tokens. The membership is supplied as a [`PeerTable`], and a
+//! [`Service`] handles the requests.
 //!
-//! A peer is accepted when its certificate is signed by the cluster's authority *and* its node id stands in the
-//! table with that certificate's fingerprint. Without a certificate only `POST /join` is answered.
+//! A peer is accepted if its certificate is signed by the cluster CA *and* the table lists its node ID with that
+//! certificate's fingerprint. Clients without a certificate can only use `POST /join`.
 
 mod client;
 mod handshake_limits;
@@ -18,10 +18,10 @@ mod tests;
 mod tls;
 
 pub(crate) use client::{Client, join_request};
-pub(crate) use messages::{Messages, Outgoings};
-pub(crate) use server::{Listening, listen};
-pub(crate) use stream::Incoming;
-pub(crate) use tls::Credentials;
+pub(crate) use messages::{IncomingMessages, OutgoingMessages};
+pub(crate) use server::{PeerListener, listen};
+pub(crate) use stream::IncomingUpload;
+pub(crate) use tls::TlsCredentials;
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -33,94 +33,100 @@ use bytes::Bytes;
 
 use crate::NodeId;
 
-/// A future that a [`Service`] answers with.
-pub(crate) type Answering<'a> = Pin<Box<dyn Future<Output = Result<Bytes, Refusal>> + Send + 'a>>;
+/// Future returned by the methods of a [`Service`].
+pub(crate) type ResponseFuture<'a> = Pin<Box<dyn Future<Output = Result<Bytes, StatusError>> + Send + 'a>>;
 
-/// Where a member is reached and which certificate it shows.
+/// Address and certificate fingerprint of a member.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Peer {
-    /// Its peer address.
+    /// Address of the member's peer listener.
     pub(crate) address: SocketAddr,
-    /// SHA-256 of its certificate.
+    /// SHA-256 of the member's certificate.
     pub(crate) fingerprint: [u8; 32],
 }
 
-/// The members that are heard and called; replaced as a whole when the membership changes.
+/// The members that this node accepts and connects to. The whole table is replaced when the membership changes.
 pub(crate) type PeerTable = BTreeMap<NodeId, Peer>;
 
-/// How the table reaches the transport.
-pub(crate) type Peers = tokio::sync::watch::Receiver<Arc<PeerTable>>;
+/// Watch channel that delivers the current [`PeerTable`] to the transport.
+pub(crate) type PeerTableReceiver = tokio::sync::watch::Receiver<Arc<PeerTable>>;
 
-/// A connection of its own for each kind of traffic, so that none waits behind another.
+/// A traffic class. Each lane has a separate connection to avoid head-of-line blocking.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Lane {
-    /// Heartbeats, appends, votes, signs of life.
+    /// Heartbeats, appends, votes and liveness probes.
     Consensus,
-    /// Whole snapshots.
+    /// Snapshot transfers.
     Snapshot,
-    /// Everything else: forwarded proposals, keys, the product's own questions.
+    /// All other traffic, such as forwarded proposals, keys and application requests.
     Peer,
 }
 
-/// The status with which a node refuses a peer that is not (or not yet, or no longer) in its table; nothing else
-/// answers with it.
+/// HTTP status returned to a peer that is not in the [`PeerTable`]. It is used for no other purpose.
 pub(crate) const NOT_A_MEMBER: u16 = 403;
 
-/// How the text of such a refusal begins where it is certain that the peer was removed, and not that the news of its
-/// admission are under way: then it takes no majority to say so.
-pub(crate) const REMOVED: &str = "it was removed from the cluster for good";
+/// Prefix of a [`NOT_A_MEMBER`] message when the peer is known to have been removed, as opposed to a join that has not
+/// been replicated to this node yet.
+///
+/// One such response is conclusive, so the peer needs no majority to confirm it. Peers match on this text, which makes
+/// it part of the wire protocol.
+pub(crate) const REMOVED_PREFIX: &str = "it was removed from the cluster for good";
 
-/// An answer other than success.
+/// An error response to a peer request.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Refusal {
-    /// The HTTP status.
+pub(crate) struct StatusError {
+    /// HTTP status code.
     pub(crate) status: u16,
-    /// Why, for a person.
-    pub(crate) text: String,
+    /// Human-readable reason.
+    pub(crate) message: String,
 }
 
-impl Refusal {
-    /// A refusal with a status and a reason.
-    pub(crate) fn new(status: u16, text: impl Into<String>) -> Self {
+impl StatusError {
+    /// Creates an error response.
+    pub(crate) fn new(status: u16, message: impl Into<String>) -> Self {
         Self {
             status,
-            text: text.into(),
+            message: message.into(),
         }
     }
 }
 
-/// Why a call has no answer.
+/// A failed request to a peer.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum CallError {
-    /// Nothing left this node: it is certain that nothing happened.
-    #[error("not reached: {0}")]
+    /// The request never left this node, so it had no effect.
+    #[error("request not sent: {0}")]
     NotSent(String),
-    /// It broke after sending: whether anything happened is not known.
-    #[error("no answer: {0}")]
+    /// The request failed after it was sent and may have taken effect.
+    #[error("no response: {0}")]
     Broken(String),
-    /// The peer answered that it will not.
-    #[error("refused ({status}): {text}")]
-    Refused {
-        /// The HTTP status.
+    /// The peer returned an error status.
+    #[error("rejected ({status}): {text}")]
+    Rejected {
+        /// HTTP status code.
         status: u16,
-        /// Why, in the peer's words.
-        text: String,
+        /// Reason given by the peer.
+        message: String,
     },
 }
 
-/// Answers what comes in. Paths below `/stream/` go to [`stream`](Self::stream), those below `/converse/` to
-/// [`converse`](Self::converse), `/join` of strangers to [`join`](Self::join), the rest to [`call`](Self::call).
+/// Handler for incoming requests.
+///
+/// Paths under `/stream/` are routed to [`stream`](Self::stream), paths under `/converse/` to [`duplex`](Self::duplex),
+/// `/join` requests without a certificate to [`join`](Self::join), and all others to [`call`](Self::call).
 pub(crate) trait Service: Send + Sync + 'static {
-    /// Answers a member's request; the body is whole and bounded.
-    fn call<'a>(&'a self, from: NodeId, path: &'a str, body: Bytes) -> Answering<'a>;
-    /// Takes a member's stream: a bounded head, then bytes that are read piece by piece.
-    fn stream<'a>(&'a self, from: NodeId, path: &'a str, head: Bytes, body: Incoming) -> Answering<'a>;
-    /// Begins a conversation with a member: messages come in and go out until one side ends it. It is over when the
-    /// answer ends, or when it is dropped because the connection is gone.
-    fn converse(&self, from: NodeId, path: &str, messages: Messages) -> Result<Outgoings, Refusal>;
-    /// Answers somebody who has no certificate yet.
-    fn join<'a>(&'a self, from: SocketAddr, body: Bytes) -> Answering<'a>;
-    /// Whether it is certain that this node was removed for good.
+    /// Handles a unary request from a member. The body is complete and within the size limit.
+    fn call<'a>(&'a self, from: NodeId, path: &'a str, body: Bytes) -> ResponseFuture<'a>;
+    /// Handles a streaming upload from a member, which consists of a size-limited head and a body that is read in
+    /// chunks.
+    fn stream<'a>(&'a self, from: NodeId, path: &'a str, head: Bytes, body: IncomingUpload) -> ResponseFuture<'a>;
+    /// Opens a bidirectional message stream with a member.
+    ///
+    /// The exchange is over when the returned stream ends, or when it is dropped because the connection closed.
+    fn duplex(&self, from: NodeId, path: &str, messages: IncomingMessages) -> Result<OutgoingMessages, StatusError>;
+    /// Handles a join request from a client that has no certificate yet.
+    fn join<'a>(&'a self, from: SocketAddr, body: Bytes) -> ResponseFuture<'a>;
+    /// Returns whether `node` is known to have been removed permanently.
     fn was_removed(&self, _node: NodeId) -> bool {
         false
     }

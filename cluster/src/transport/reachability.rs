@@ -1,38 +1,40 @@
-//! Whether a peer is known to be out of reach: by the newest connection to it, and not by the late end of an older one.
+//! Tracks whether a peer is known to be unreachable.
+//!
+//! Only the newest connection counts, so an older connection that closes late does not mark the peer as down.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// What is known of the connections to one peer on one lane.
+/// Connection history for one peer and lane. Each connection has a generation number.
 #[derive(Default)]
-pub(super) struct Reach {
-    /// The number of the newest; 0: there was none.
+pub(super) struct Reachability {
+    /// Generation of the newest connection, or 0 if there has been none.
     newest: AtomicU64,
-    /// The newest that has ended.
-    ended: AtomicU64,
+    /// Highest generation that has closed.
+    last_closed: AtomicU64,
 }
 
-impl Reach {
-    /// There is a new connection; gives its number.
-    pub(super) fn begun(&self) -> u64 {
+impl Reachability {
+    /// Records a new connection and returns its generation.
+    pub(super) fn record_connected(&self) -> u64 {
         self.newest.fetch_add(1, Ordering::Relaxed) + 1
     }
 
-    /// The connection with this number has ended.
-    pub(super) fn ended(&self, number: u64) {
-        self.ended.fetch_max(number, Ordering::Relaxed);
+    /// Records that the connection with this generation has closed.
+    pub(super) fn record_closed(&self, generation: u64) {
+        self.last_closed.fetch_max(generation, Ordering::Relaxed);
     }
 
-    /// No connection could be made, which is only tried where there is none.
-    pub(super) fn failed(&self) {
-        // Where there never was one, this counts as one that has ended.
+    /// Records a failed connection attempt. Attempts are made only while there is no open connection.
+    pub(super) fn record_failure(&self) {
+        // If there has never been a connection, count this attempt as a closed one.
         let newest = self.newest.fetch_max(1, Ordering::Relaxed).max(1);
-        self.ended(newest);
+        self.record_closed(newest);
     }
 
-    /// There was a connection or an attempt, and there is none now.
+    /// Returns whether a connection has been attempted and none is open now.
     pub(super) fn is_down(&self) -> bool {
-        let ended = self.ended.load(Ordering::Relaxed);
-        ended > 0 && ended >= self.newest.load(Ordering::Relaxed)
+        let last_closed = self.last_closed.load(Ordering::Relaxed);
+        last_closed > 0 && last_closed >= self.newest.load(Ordering::Relaxed)
     }
 }
 
@@ -41,19 +43,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_late_end_of_an_older_connection_says_nothing_of_the_newer() {
-        let reach = Reach::default();
-        assert!(!reach.is_down(), "nothing is known");
-        reach.failed();
-        assert!(reach.is_down());
-        let (older, newer) = (reach.begun(), reach.begun());
-        reach.ended(older);
-        assert!(!reach.is_down());
-        reach.ended(newer);
-        assert!(reach.is_down());
-        reach.begun();
-        assert!(!reach.is_down());
-        reach.failed();
-        assert!(reach.is_down());
+    fn late_close_of_older_connection_is_ignored() {
+        let reachability = Reachability::default();
+        assert!(!reachability.is_down(), "reported as down before any attempt");
+        reachability.record_failure();
+        assert!(reachability.is_down());
+        let (older, newer) = (reachability.record_connected(), reachability.record_connected());
+        reachability.record_closed(older);
+        assert!(!reachability.is_down());
+        reachability.record_closed(newer);
+        assert!(reachability.is_down());
+        reachability.record_connected();
+        assert!(!reachability.is_down());
+        reachability.record_failure();
+        assert!(reachability.is_down());
     }
 }

@@ -1,6 +1,7 @@
-//! The listening side: accept, TLS, who is it, limits; then requests go to the [`Service`].
+//! Server side of the transport. Accepts connections, authenticates peers, enforces limits and dispatches requests to
+//! the [`Service`].
 //!
-//! What a request means is left to the service; the TLS settings are in `tls`.
+//! See `tls` for the TLS configuration.
 
 use std::convert::Infallible;
 use std::net::SocketAddr;
@@ -20,9 +21,12 @@ use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
-use super::handshake_limits::{HandshakeLimiter, Place};
-use super::messages::{Answers, Messages, answering};
-use super::{Credentials, Incoming, NOT_A_MEMBER, PeerTable, Peers, REMOVED, Refusal, Service, limits, tls};
+use super::handshake_limits::{HandshakeLimiter, HandshakePermit};
+use super::messages::{IncomingMessages, MessageBody, response_body};
+use super::{
+    IncomingUpload, NOT_A_MEMBER, PeerTable, PeerTableReceiver, REMOVED_PREFIX, Service, StatusError, TlsCredentials,
+    limits, tls,
+};
 use crate::identity::ClusterId;
 use crate::{NodeError, NodeId};
 
@@ -31,21 +35,21 @@ use crate::{NodeError, NodeId};
 enum NotMemberError {
     #[error("node {0} is not a member of this cluster")]
     Unknown(NodeId),
-    #[error("node {0} shows another certificate than the one it was admitted with")]
+    #[error("the certificate of node {0} differs from the one it joined with")]
     CertificateMismatch(NodeId),
 }
 
-/// How long to wait after a failed accept: out of file descriptors is not cured by asking faster.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
+/// Delay after a failed accept. Retrying immediately does not help if the process is out of file descriptors.
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
 
-/// The open listener; dropping it closes the port and every connection that came through it.
-pub(crate) struct Listening {
+/// Handle to the peer listener. Dropping it closes the port and all accepted connections.
+pub(crate) struct PeerListener {
     address: SocketAddr,
     task: JoinHandle<()>,
 }
 
-impl Listening {
-    /// The address that is listened on, with the port that the system chose where 0 was asked for.
+impl PeerListener {
+    /// Returns the bound address, including the assigned port if port 0 was requested.
     pub(crate) fn address(&self) -> SocketAddr {
         self.address
     }
@@ -57,198 +61,206 @@ impl Listening {
     }
 }
 
-impl Drop for Listening {
+impl Drop for PeerListener {
     fn drop(&mut self) {
         self.task.abort();
     }
 }
 
-/// Opens the port and serves on the current runtime.
+/// Binds `address` and serves requests on the current runtime.
 pub(crate) async fn listen(
     address: SocketAddr,
-    credentials: &Credentials,
-    peers: Peers,
+    credentials: &TlsCredentials,
+    peers: PeerTableReceiver,
     service: Arc<dyn Service>,
-) -> Result<Listening, NodeError> {
-    let failed = |e: std::io::Error| {
-        let advice = match e.kind() {
+) -> Result<PeerListener, NodeError> {
+    let bind_error = |e: std::io::Error| {
+        let hint = match e.kind() {
             std::io::ErrorKind::AddrNotAvailable => {
-                "; if this machine has got another address, the other nodes do not find it there: remove it from the \
-                 cluster, move its data folder away, and let it join anew"
+                "; if this machine's address has changed, the other nodes cannot reach it: remove the node \
+                     from the cluster, move its data directory away, and join again"
             }
             _ => "",
         };
-        NodeError(format!("cannot listen for other nodes on {address}: {e}{advice}"))
+        NodeError(format!("failed to listen for other nodes on {address}: {e}{hint}"))
     };
-    let listener = TcpListener::bind(address).await.map_err(failed)?;
-    let address = listener.local_addr().map_err(failed)?;
+    let listener = TcpListener::bind(address).await.map_err(bind_error)?;
+    let address = listener.local_addr().map_err(bind_error)?;
     let server = Server {
         cluster: credentials.cluster,
-        acceptor: TlsAcceptor::from(credentials.server()?),
+        acceptor: TlsAcceptor::from(credentials.server_config()?),
         peers,
         service,
-        members: Arc::new(Semaphore::new(limits::CONNECTIONS_MAX)),
-        doorstep: HandshakeLimiter::default(),
+        member_connections: Arc::new(Semaphore::new(limits::MAX_MEMBER_CONNECTIONS)),
+        handshake_limiter: HandshakeLimiter::default(),
     };
-    let task = tokio::spawn(server.accept(listener));
-    Ok(Listening { address, task })
+    let task = tokio::spawn(server.accept_loop(listener));
+    Ok(PeerListener { address, task })
 }
 
 #[derive(Clone)]
 struct Server {
     cluster: ClusterId,
     acceptor: TlsAcceptor,
-    peers: Peers,
+    peers: PeerTableReceiver,
     service: Arc<dyn Service>,
-    members: Arc<Semaphore>,
-    doorstep: HandshakeLimiter,
+    member_connections: Arc<Semaphore>,
+    handshake_limiter: HandshakeLimiter,
 }
 
-/// A whole answer, or messages that go out as they come.
-type Answer = Either<Bytes, Answers>;
+/// Body of a successful response, either complete or a message stream.
+type ResponseBody = Either<Bytes, MessageBody>;
 
-/// Who is at the other end of a connection.
+/// Identity of the client on a connection.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Caller {
-    /// A member, by id and fingerprint.
+    /// A member, with its node ID and certificate fingerprint.
     Member(NodeId, [u8; 32]),
-    /// It has a certificate of the cluster's, and is refused all the same: it is told why.
-    Refused(String),
-    /// It showed no certificate: it may ask to join.
-    Stranger(SocketAddr),
+    /// A client whose certificate is signed by the cluster CA but does not identify a member. Holds the reason to
+    /// return to it.
+    Rejected(String),
+    /// A client without a certificate, which may only request to join.
+    Anonymous(SocketAddr),
 }
 
 impl Server {
-    async fn accept(self, listener: TcpListener) {
+    async fn accept_loop(self, listener: TcpListener) {
         let mut connections = JoinSet::new();
         loop {
             let (stream, remote) = tokio::select! {
                 accepted = listener.accept() => match accepted {
                     Ok(accepted) => accepted,
                     Err(error) => {
-                        tracing::warn!(%error, "cannot accept connections of other nodes");
-                        tokio::time::sleep(ACCEPT_PAUSE).await;
+                        tracing::warn!(%error, "failed to accept a peer connection");
+                        tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
                         continue;
                     }
                 },
                 Some(_) = connections.join_next() => continue,
             };
-            match self.doorstep.enter(remote.ip(), self.is_members_address(remote)) {
-                Some(place) => {
-                    connections.spawn(self.clone().connection(stream, remote, place));
+            match self
+                .handshake_limiter
+                .try_acquire(remote.ip(), self.is_member_address(remote))
+            {
+                Some(handshake_permit) => {
+                    connections.spawn(self.clone().handle_connection(stream, remote, handshake_permit));
                 }
-                None => tracing::debug!(%remote, "too many unidentified connections: closed"),
+                None => tracing::debug!(%remote, "too many unauthenticated connections; closing the connection"),
             }
         }
     }
 
-    /// Whether a member is reached at this address, whatever the port.
-    fn is_members_address(&self, remote: SocketAddr) -> bool {
-        let from = remote.ip().to_canonical();
+    /// Returns whether a member has the IP address of `remote`. The port is ignored.
+    fn is_member_address(&self, remote: SocketAddr) -> bool {
+        let ip = remote.ip().to_canonical();
         let peers = self.peers.borrow();
-        peers.values().any(|peer| peer.address.ip().to_canonical() == from)
+        peers.values().any(|peer| peer.address.ip().to_canonical() == ip)
     }
 
-    async fn connection(self, stream: TcpStream, remote: SocketAddr, place: Place) {
+    async fn handle_connection(self, stream: TcpStream, remote: SocketAddr, handshake_permit: HandshakePermit) {
         let _ = stream.set_nodelay(true);
-        let tls = match timeout(limits::HANDSHAKE_MAX, self.acceptor.accept(stream)).await {
+        let tls = match timeout(limits::HANDSHAKE_TIMEOUT, self.acceptor.accept(stream)).await {
             Ok(Ok(tls)) => tls,
-            Ok(Err(error)) => return tracing::debug!(%remote, %error, "the TLS handshake failed"),
-            Err(_) => return tracing::debug!(%remote, "the TLS handshake took too long"),
+            Ok(Err(error)) => return tracing::debug!(%remote, %error, "TLS handshake failed"),
+            Err(_) => return tracing::debug!(%remote, "TLS handshake timed out"),
         };
         let caller = match tls.get_ref().1.peer_certificates() {
-            None => Caller::Stranger(remote),
-            Some(chain) => match tls::peer_of(self.cluster, chain) {
+            None => Caller::Anonymous(remote),
+            Some(chain) => match tls::peer_identity(self.cluster, chain) {
                 Ok((node, fingerprint)) => match check_member(&self.peers.borrow(), node, fingerprint) {
                     Ok(()) => Caller::Member(node, fingerprint),
-                    Err(why) => Caller::Refused(self.told(node, why)),
+                    Err(error) => Caller::Rejected(self.rejection_message(node, error)),
                 },
-                Err(why) => Caller::Refused(why.to_string()),
+                Err(error) => Caller::Rejected(error.to_string()),
             },
         };
         match caller {
             Caller::Member(node, fingerprint) => {
-                let Ok(_permit) = self.members.clone().try_acquire_owned() else {
-                    return tracing::warn!(%node, "too many connections of other nodes: closed");
+                let Ok(_permit) = self.member_connections.clone().try_acquire_owned() else {
+                    return tracing::warn!(%node, "too many peer connections; closing the connection");
                 };
-                drop(place);
+                drop(handshake_permit);
                 let mut peers = self.peers.clone();
-                let dismissed = async {
-                    let gone = |table: &Arc<PeerTable>| check_member(table, node, fingerprint).is_err();
-                    let _ = peers.wait_for(gone).await;
+                let removed = async {
+                    let is_removed = |table: &Arc<PeerTable>| check_member(table, node, fingerprint).is_err();
+                    let _ = peers.wait_for(is_removed).await;
                 };
                 tokio::select! {
                     () = self.serve(tls, caller) => {}
-                    () = dismissed => tracing::info!(%node, "no longer a member: its connection is closed"),
+                    () = removed => tracing::info!(%node, "peer is no longer a member; closing its connection"),
                 }
             }
-            Caller::Refused(_) | Caller::Stranger(_) => {
-                tracing::debug!(%remote, ?caller, "a connection of no member");
-                let _ = timeout(limits::STRANGER_LIFE_MAX, self.serve(tls, caller)).await;
-                drop(place);
+            Caller::Rejected(_) | Caller::Anonymous(_) => {
+                tracing::debug!(%remote, ?caller, "accepted a connection from a non-member");
+                let _ = timeout(limits::MAX_UNAUTHENTICATED_LIFETIME, self.serve(tls, caller)).await;
+                drop(handshake_permit);
             }
         }
     }
 
-    /// What `node` is told, who is refused because of `why`.
-    fn told(&self, node: NodeId, why: NotMemberError) -> String {
+    /// Returns the rejection message for `node`, marked with [`REMOVED_PREFIX`] if it was removed permanently.
+    fn rejection_message(&self, node: NodeId, error: NotMemberError) -> String {
         if self.service.was_removed(node) {
-            return format!("{REMOVED}: {why}");
+            return format!("{REMOVED_PREFIX}: {error}");
         }
-        why.to_string()
+        error.to_string()
     }
 
     async fn serve(&self, tls: TlsStream<TcpStream>, caller: Caller) {
-        let streams_max = match caller {
-            Caller::Stranger(_) => limits::STRANGER_STREAMS_MAX,
-            // One that is refused may be a member of which this node hears in a moment: all that it asks at once is told so.
-            Caller::Refused(_) | Caller::Member(..) => limits::STREAMS_MAX,
+        let max_streams = match caller {
+            Caller::Anonymous(_) => limits::MAX_UNAUTHENTICATED_STREAMS,
+            // A rejected peer may be a new member that this node has not learned about yet. Allow the full number of
+            // streams so that all its concurrent requests receive the rejection.
+            Caller::Rejected(_) | Caller::Member(..) => limits::MAX_STREAMS,
         };
         let mut http = hyper::server::conn::http2::Builder::new(TokioExecutor::new());
         http.timer(TokioTimer::new())
-            .keep_alive_interval(limits::KEEP_ALIVE_EVERY)
-            .keep_alive_timeout(limits::BUSY_KEEP_ALIVE_MAX)
-            .max_concurrent_streams(streams_max)
-            .max_header_list_size(limits::HEADER_BYTES_MAX)
+            .keep_alive_interval(limits::KEEP_ALIVE_INTERVAL)
+            .keep_alive_timeout(limits::BUSY_KEEP_ALIVE_TIMEOUT)
+            .max_concurrent_streams(max_streams)
+            .max_header_list_size(limits::MAX_HEADER_BYTES)
             .initial_stream_window_size(limits::STREAM_WINDOW_BYTES)
             .initial_connection_window_size(limits::CONNECTION_WINDOW_BYTES);
-        let answering = service_fn(|request: Request<Body>| {
+        let service = service_fn(|request: Request<Body>| {
             let (server, caller) = (self.clone(), caller.clone());
-            async move { Ok::<_, Infallible>(response(server.answer(caller, request).await)) }
+            async move { Ok::<_, Infallible>(into_response(server.handle_request(caller, request).await)) }
         });
-        if let Err(error) = http.serve_connection(TokioIo::new(tls), answering).await {
-            tracing::debug!(?caller, %error, "a connection between nodes ended");
+        if let Err(error) = http.serve_connection(TokioIo::new(tls), service).await {
+            tracing::debug!(?caller, %error, "connection from peer failed");
         }
     }
 
-    async fn answer(&self, caller: Caller, request: Request<Body>) -> Result<Answer, Refusal> {
+    async fn handle_request(&self, caller: Caller, request: Request<Body>) -> Result<ResponseBody, StatusError> {
         let path = request.uri().path().to_owned();
-        if path.len() > limits::PATH_BYTES_MAX {
-            return Err(Refusal::new(414, "the path is too long"));
+        if path.len() > limits::MAX_PATH_BYTES {
+            return Err(StatusError::new(414, "request path is too long"));
         }
         if request.method() != Method::POST {
-            return Err(Refusal::new(405, "only POST is answered here"));
+            return Err(StatusError::new(405, "only POST is allowed"));
         }
         let body = request.into_body();
         match caller {
-            Caller::Refused(why) => Err(Refusal::new(NOT_A_MEMBER, why)),
-            Caller::Stranger(remote) if path == "/join" => {
-                let body = read_whole(body, limits::JOIN_BODY_BYTES_MAX).await?;
-                self.service.join(remote, body).await.map(Answer::Left)
+            Caller::Rejected(reason) => Err(StatusError::new(NOT_A_MEMBER, reason)),
+            Caller::Anonymous(remote) if path == "/join" => {
+                let body = read_body(body, limits::MAX_JOIN_BODY_BYTES).await?;
+                self.service.join(remote, body).await.map(ResponseBody::Left)
             }
-            Caller::Stranger(_) => Err(Refusal::new(401, "a member's certificate is needed")),
+            Caller::Anonymous(_) => Err(StatusError::new(401, "a member certificate is required")),
             Caller::Member(node, fingerprint) => {
-                let known = check_member(&self.peers.borrow(), node, fingerprint);
-                known.map_err(|why| Refusal::new(NOT_A_MEMBER, self.told(node, why)))?;
+                let membership = check_member(&self.peers.borrow(), node, fingerprint);
+                membership.map_err(|error| StatusError::new(NOT_A_MEMBER, self.rejection_message(node, error)))?;
                 if path.starts_with("/stream/") {
-                    let (head, rest) = Incoming::open(body).await?;
-                    self.service.stream(node, &path, head, rest).await.map(Answer::Left)
+                    let (head, rest) = IncomingUpload::open(body).await?;
+                    self.service
+                        .stream(node, &path, head, rest)
+                        .await
+                        .map(ResponseBody::Left)
                 } else if path.starts_with("/converse/") {
-                    let messages = self.service.converse(node, &path, Messages::new(body))?;
-                    Ok(Answer::Right(answering(messages)))
+                    let messages = self.service.duplex(node, &path, IncomingMessages::new(body))?;
+                    Ok(ResponseBody::Right(response_body(messages)))
                 } else {
-                    let body = read_whole(body, limits::BODY_BYTES_MAX).await?;
-                    self.service.call(node, &path, body).await.map(Answer::Left)
+                    let body = read_body(body, limits::MAX_BODY_BYTES).await?;
+                    self.service.call(node, &path, body).await.map(ResponseBody::Left)
                 }
             }
         }
@@ -263,24 +275,27 @@ fn check_member(peers: &PeerTable, node: NodeId, fingerprint: [u8; 32]) -> Resul
     }
 }
 
-async fn read_whole(body: Body, bytes_max: usize) -> Result<Bytes, Refusal> {
-    match timeout(limits::BODY_MAX, Limited::new(body, bytes_max).collect()).await {
-        Err(_) => Err(Refusal::new(408, "the body took too long to arrive")),
+async fn read_body(body: Body, max_bytes: usize) -> Result<Bytes, StatusError> {
+    match timeout(limits::BODY_TIMEOUT, Limited::new(body, max_bytes).collect()).await {
+        Err(_) => Err(StatusError::new(408, "timed out reading the request body")),
         Ok(Err(error)) if error.is::<LengthLimitError>() => {
-            Err(Refusal::new(413, format!("the body is larger than {bytes_max} bytes")))
+            Err(StatusError::new(413, format!("request body exceeds {max_bytes} bytes")))
         }
-        Ok(Err(error)) => Err(Refusal::new(400, format!("the body broke: {error}"))),
-        Ok(Ok(whole)) => Ok(whole.to_bytes()),
+        Ok(Err(error)) => Err(StatusError::new(
+            400,
+            format!("failed to read the request body: {error}"),
+        )),
+        Ok(Ok(collected)) => Ok(collected.to_bytes()),
     }
 }
 
-fn response(answer: Result<Answer, Refusal>) -> Response<Either<Full<Bytes>, Answers>> {
-    match answer {
-        Ok(Answer::Left(body)) => Response::new(Either::Left(Full::new(body))),
-        Ok(Answer::Right(messages)) => Response::new(Either::Right(messages)),
-        Err(Refusal { status, mut text }) => {
-            text.truncate(text.floor_char_boundary(limits::REFUSAL_BYTES_MAX));
-            let mut response = Response::new(Either::Left(Full::new(Bytes::from(text))));
+fn into_response(result: Result<ResponseBody, StatusError>) -> Response<Either<Full<Bytes>, MessageBody>> {
+    match result {
+        Ok(ResponseBody::Left(body)) => Response::new(Either::Left(Full::new(body))),
+        Ok(ResponseBody::Right(messages)) => Response::new(Either::Right(messages)),
+        Err(StatusError { status, mut message }) => {
+            message.truncate(message.floor_char_boundary(limits::MAX_ERROR_MESSAGE_BYTES));
+            let mut response = Response::new(Either::Left(Full::new(Bytes::from(message))));
             *response.status_mut() = StatusCode::from_u16(status)
                 .ok()
                 .filter(|status| !status.is_success() && !status.is_informational())

@@ -1,6 +1,7 @@
-//! A long upload: a head of bounded size, then bytes in pieces, never in memory as a whole.
+//! Streaming uploads, which consist of a size-limited head and a payload that is never held in memory in full.
 //!
-//! What the bytes are is left to the service. On the wire: the head's length (4 bytes, big endian), head, bytes.
+//! The wire format is the length of the head (4 bytes, big endian), the head, and the payload. Both are opaque to the
+//! transport.
 
 use std::io;
 
@@ -11,55 +12,55 @@ use http_body_util::{BodyExt, StreamBody};
 use hyper::body::{Body, Frame};
 use tokio::time::timeout;
 
-use super::{Refusal, limits};
+use super::{StatusError, limits};
 
-/// Any request body that this room sends.
-pub(super) type Outgoing = UnsyncBoxBody<Bytes, io::Error>;
+/// Body type of all requests sent by the transport.
+pub(super) type RequestBody = UnsyncBoxBody<Bytes, io::Error>;
 
-/// A body of known bytes.
-pub(super) fn whole(bytes: Bytes) -> Outgoing {
-    http_body_util::Full::new(bytes)
+/// Returns a request body that contains `bytes`.
+pub(super) fn full_body(len: Bytes) -> RequestBody {
+    http_body_util::Full::new(len)
         .map_err(|never| match never {})
         .boxed_unsync()
 }
 
-/// The body of an upload: `head`, then all of `pieces`, each made when the peer has room for it.
-pub(super) fn upload(head: &[u8], pieces: impl Stream<Item = io::Result<Bytes>> + Send + 'static) -> Outgoing {
+/// Returns a request body that sends `head` followed by `chunks`. Chunks are polled only as flow control permits.
+pub(super) fn upload_body(head: &[u8], chunks: impl Stream<Item = io::Result<Bytes>> + Send + 'static) -> RequestBody {
     let mut first = BytesMut::with_capacity(4 + head.len());
     first.extend_from_slice(&u32::try_from(head.len()).unwrap_or(u32::MAX).to_be_bytes());
     first.extend_from_slice(head);
     let first = futures_util::stream::once(std::future::ready(Ok(first.freeze())));
-    BodyExt::boxed_unsync(StreamBody::new(first.chain(pieces).map_ok(Frame::data)))
+    BodyExt::boxed_unsync(StreamBody::new(first.chain(chunks).map_ok(Frame::data)))
 }
 
-/// The rest of an upload, on the receiving side.
-pub(crate) struct Incoming {
+/// The payload of an upload being received.
+pub(crate) struct IncomingUpload {
     body: hyper::body::Incoming,
     pending: Bytes,
     bytes_left: u64,
 }
 
-impl Incoming {
-    /// Reads the head and leaves the rest to be read with [`next`](Self::next).
-    pub(super) async fn open(body: hyper::body::Incoming) -> Result<(Bytes, Self), Refusal> {
+impl IncomingUpload {
+    /// Reads the head and returns it together with the payload, which is read with [`next`](Self::next).
+    pub(super) async fn open(body: hyper::body::Incoming) -> Result<(Bytes, Self), StatusError> {
         let mut incoming = Self {
             body,
             pending: Bytes::new(),
-            bytes_left: limits::STREAM_BYTES_MAX,
+            bytes_left: limits::MAX_STREAM_BYTES,
         };
-        let length = incoming.take_exactly(4).await?.get_u32() as usize;
-        if length > limits::STREAM_HEAD_BYTES_MAX {
-            return Err(Refusal::new(
+        let length = incoming.read_exact(4).await?.get_u32() as usize;
+        if length > limits::MAX_STREAM_HEAD_BYTES {
+            return Err(StatusError::new(
                 413,
-                format!("the stream's head has {length} bytes, more than allowed"),
+                format!("stream head of {length} bytes exceeds the size limit"),
             ));
         }
-        let head = incoming.take_exactly(length).await?;
+        let head = incoming.read_exact(length).await?;
         Ok((head, incoming))
     }
 
-    /// The next bytes, or `None` at the end of a stream that arrived whole.
-    pub(crate) async fn next(&mut self) -> Result<Option<Bytes>, Refusal> {
+    /// Returns the next chunk, or `None` once the complete stream has been received.
+    pub(crate) async fn next(&mut self) -> Result<Option<Bytes>, StatusError> {
         if !self.pending.is_empty() {
             return Ok(Some(std::mem::take(&mut self.pending)));
         }
@@ -67,12 +68,12 @@ impl Incoming {
             if self.body.is_end_stream() {
                 return Ok(None);
             }
-            let frame = timeout(limits::STREAM_IDLE_MAX, self.body.frame())
+            let frame = timeout(limits::STREAM_IDLE_TIMEOUT, self.body.frame())
                 .await
-                .map_err(|_| Refusal::new(408, "the stream stood still for too long"))?;
+                .map_err(|_| StatusError::new(408, "timed out waiting for stream data"))?;
             let data = match frame {
                 None => return Ok(None),
-                Some(Err(error)) => return Err(Refusal::new(400, format!("the stream broke: {error}"))),
+                Some(Err(error)) => return Err(StatusError::new(400, format!("failed to read the stream: {error}"))),
                 Some(Ok(frame)) => frame.into_data().unwrap_or_default(),
             };
             if data.is_empty() {
@@ -81,21 +82,21 @@ impl Incoming {
             self.bytes_left = self
                 .bytes_left
                 .checked_sub(data.len() as u64)
-                .ok_or_else(|| Refusal::new(413, "the stream is larger than allowed"))?;
+                .ok_or_else(|| StatusError::new(413, "the stream exceeds the size limit"))?;
             return Ok(Some(data));
         }
     }
 
-    async fn take_exactly(&mut self, bytes: usize) -> Result<Bytes, Refusal> {
-        let mut taken = BytesMut::with_capacity(bytes);
-        while taken.len() < bytes {
-            let mut piece = self
+    async fn read_exact(&mut self, len: usize) -> Result<Bytes, StatusError> {
+        let mut buffer = BytesMut::with_capacity(len);
+        while buffer.len() < len {
+            let mut chunk = self
                 .next()
                 .await?
-                .ok_or_else(|| Refusal::new(400, "the stream ended within its head"))?;
-            taken.extend_from_slice(&piece.split_to(piece.len().min(bytes - taken.len())));
-            self.pending = piece;
+                .ok_or_else(|| StatusError::new(400, "the stream ended before its head was complete"))?;
+            buffer.extend_from_slice(&chunk.split_to(chunk.len().min(len - buffer.len())));
+            self.pending = chunk;
         }
-        Ok(taken.freeze())
+        Ok(buffer.freeze())
     }
 }

@@ -1,6 +1,6 @@
-//! TLS 1.3 settings for both ends, and which node a connection's certificate names.
+//! TLS 1.3 client and server configuration, and extraction of the node ID from a peer certificate.
 //!
-//! Membership is not looked at here.
+//! This module does not check membership.
 
 use std::sync::Arc;
 
@@ -20,70 +20,76 @@ use crate::{NodeError, NodeId};
 
 const ALPN: &[u8] = b"h2";
 
-/// What this node shows of itself, and whom it believes.
-pub(crate) struct Credentials {
-    /// The cluster that peers must name in their certificates.
+/// This node's TLS identity and the CA that it trusts.
+pub(crate) struct TlsCredentials {
+    /// ID of the cluster that peer certificates must name.
     pub(crate) cluster: ClusterId,
     /// This node's certificate.
     pub(crate) certificate: CertificateDer<'static>,
-    /// The authority's certificate; it is sent along, so that a joiner can compare it with its token.
+    /// Certificate of the cluster CA. It is included in the chain so that a joining node can compare it with the
+    /// fingerprint in its token.
     pub(crate) authority: CertificateDer<'static>,
     /// This node's private key.
     pub(crate) key: PrivatePkcs8KeyDer<'static>,
 }
 
-impl Credentials {
+impl TlsCredentials {
     fn chain(&self) -> Vec<CertificateDer<'static>> {
         vec![self.certificate.clone(), self.authority.clone()]
     }
 
-    /// For the listening side: a certificate of the authority's, or none.
-    pub(super) fn server(&self) -> Result<Arc<ServerConfig>, NodeError> {
+    /// Builds the server configuration. Client certificates are optional, but must be signed by the cluster CA if
+    /// presented.
+    pub(super) fn server_config(&self) -> Result<Arc<ServerConfig>, NodeError> {
         let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots(&self.authority)?), provider())
             .allow_unauthenticated()
             .build()
-            .map_err(failed)?;
+            .map_err(config_error)?;
         let mut config = ServerConfig::builder_with_provider(provider())
             .with_protocol_versions(&[&rustls::version::TLS13])
-            .map_err(failed)?
+            .map_err(config_error)?
             .with_client_cert_verifier(verifier)
             .with_single_cert(self.chain(), self.key.clone_key().into())
-            .map_err(failed)?;
+            .map_err(config_error)?;
         config.alpn_protocols = vec![ALPN.to_vec()];
-        // A resumed handshake would skip the certificate.
+        // Disable resumption, because a resumed handshake would skip certificate verification.
         config.session_storage = Arc::new(NoServerSessionStorage {});
         config.send_tls13_tickets = 0;
         Ok(Arc::new(config))
     }
 
-    /// For the calling side.
-    pub(super) fn client(&self) -> Result<Arc<ClientConfig>, NodeError> {
+    /// Builds the client configuration.
+    pub(super) fn client_config(&self) -> Result<Arc<ClientConfig>, NodeError> {
         let verifier = WebPkiServerVerifier::builder_with_provider(Arc::new(roots(&self.authority)?), provider())
             .build()
-            .map_err(failed)?;
+            .map_err(config_error)?;
         let mut config = ClientConfig::builder_with_provider(provider())
             .with_protocol_versions(&[&rustls::version::TLS13])
-            .map_err(failed)?
+            .map_err(config_error)?
             .with_webpki_verifier(verifier)
             .with_client_auth_cert(self.chain(), self.key.clone_key().into())
-            .map_err(failed)?;
+            .map_err(config_error)?;
         config.alpn_protocols = vec![ALPN.to_vec()];
         config.resumption = Resumption::disabled();
         Ok(Arc::new(config))
     }
 }
 
-/// For a joiner, which has no certificate and knows only the fingerprint of the authority's.
-pub(super) fn pinned_client(cluster: ClusterId, authority: [u8; 32]) -> Result<Arc<ClientConfig>, NodeError> {
+/// Builds the client configuration for a joining node, which has no certificate and knows only the fingerprint of the
+/// CA.
+pub(super) fn pinned_client_config(
+    cluster: ClusterId,
+    ca_fingerprint: [u8; 32],
+) -> Result<Arc<ClientConfig>, NodeError> {
     let provider = provider();
-    let verifier = PinnedAuthority {
+    let verifier = PinnedCaVerifier {
         cluster,
-        authority,
+        ca_fingerprint,
         algorithms: provider.signature_verification_algorithms,
     };
     let mut config = ClientConfig::builder_with_provider(provider)
         .with_protocol_versions(&[&rustls::version::TLS13])
-        .map_err(failed)?
+        .map_err(config_error)?
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(verifier))
         .with_no_client_auth();
@@ -92,28 +98,31 @@ pub(super) fn pinned_client(cluster: ClusterId, authority: [u8; 32]) -> Result<A
     Ok(Arc::new(config))
 }
 
-/// The node that a verified certificate names and the certificate's fingerprint.
-pub(super) fn peer_of(
+/// Returns the node ID and fingerprint of the leaf certificate of an already verified chain.
+pub(super) fn peer_identity(
     cluster: ClusterId,
     chain: &[CertificateDer<'_>],
 ) -> Result<(NodeId, [u8; 32]), NodeCertificateError> {
     let certificate = chain.first().ok_or(NodeCertificateError::Missing)?;
     let (named, node) = node_of_certificate(certificate)?;
     if named != cluster {
-        return Err(NodeCertificateError::OtherCluster { named, cluster });
+        return Err(NodeCertificateError::OtherCluster {
+            found: named,
+            expected: cluster,
+        });
     }
     Ok((node, fingerprint(certificate)))
 }
 
-/// Accepts a server whose certificate is signed by the one authority with this fingerprint, and names the cluster.
+/// Accepts a server certificate that names the cluster and is signed by the CA with the pinned fingerprint.
 #[derive(Debug)]
-struct PinnedAuthority {
+struct PinnedCaVerifier {
     cluster: ClusterId,
-    authority: [u8; 32],
+    ca_fingerprint: [u8; 32],
     algorithms: WebPkiSupportedAlgorithms,
 }
 
-impl ServerCertVerifier for PinnedAuthority {
+impl ServerCertVerifier for PinnedCaVerifier {
     fn verify_server_cert(
         &self,
         end_entity: &CertificateDer<'_>,
@@ -124,7 +133,7 @@ impl ServerCertVerifier for PinnedAuthority {
     ) -> Result<ServerCertVerified, Error> {
         let pinned = intermediates
             .iter()
-            .find(|certificate| fingerprint(certificate) == self.authority)
+            .find(|certificate| fingerprint(certificate) == self.ca_fingerprint)
             .ok_or(Error::InvalidCertificate(CertificateError::UnknownIssuer))?;
         let mut roots = RootCertStore::empty();
         roots.add(pinned.clone().into_owned())?;
@@ -142,7 +151,7 @@ impl ServerCertVerifier for PinnedAuthority {
         _certificate: &CertificateDer<'_>,
         _signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        Err(Error::General("only TLS 1.3 is spoken between nodes".into()))
+        Err(Error::General("only TLS 1.3 is supported between nodes".into()))
     }
 
     fn verify_tls13_signature(
@@ -165,7 +174,7 @@ impl ServerCertVerifier for PinnedAuthority {
 
 fn roots(authority: &CertificateDer<'static>) -> Result<RootCertStore, NodeError> {
     let mut roots = RootCertStore::empty();
-    roots.add(authority.clone()).map_err(failed)?;
+    roots.add(authority.clone()).map_err(config_error)?;
     Ok(roots)
 }
 
@@ -173,8 +182,8 @@ fn provider() -> Arc<CryptoProvider> {
     Arc::new(aws_lc_rs::default_provider())
 }
 
-fn failed(error: impl std::fmt::Display) -> NodeError {
+fn config_error(error: impl std::fmt::Display) -> NodeError {
     NodeError(format!(
-        "cannot set up TLS between nodes from this node's certificate and key: {error}"
+        "failed to configure node-to-node TLS with this node's certificate and key: {error}"
     ))
 }

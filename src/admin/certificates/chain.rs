@@ -1,9 +1,11 @@
-//! Whether a chain can be shown: in order, in force, strong enough, and its key's own.
+//! Validates a server's certificate chain: its order, validity periods, key strength and match with the private key.
 
 use argosy_model::clock::UnixMillis;
-use argosy_model::x509::{Certificate, Facts, KeyKind, SignatureError, is_signed_by, is_soundly_signed};
+use argosy_model::x509::{
+    Certificate, CertificateMetadata, KeyKind, SignatureError, check_signature_algorithm, verify_signature,
+};
 
-use super::{TlsKeyError, limits, strong};
+use super::{TlsKeyError, check_key_strength, limits};
 
 /// An unusable certificate chain. The message follows a field name.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -15,11 +17,11 @@ pub enum ChainError {
     Empty,
     #[error("is out of order: the key belongs to {0}, which must come first")]
     LeafNotFirst(ChainEntry),
-    #[error("does not belong to the key: the key is another than that of {0}")]
+    #[error("does not belong to the key: {0} has a different public key")]
     KeyMismatch(String),
     #[error("is for a key that {0}")]
     LeafKey(#[source] TlsKeyError),
-    #[error("is not for servers: its extended key usage leaves out serverAuth ({0})")]
+    #[error("is not for servers: its extended key usage does not include serverAuth ({0})")]
     NotForServers(String),
     #[error("cannot be used: {entry} {reason}")]
     Validity {
@@ -27,9 +29,9 @@ pub enum ChainError {
         #[source]
         reason: ValidityError,
     },
-    #[error("has {0} above another, but it is no authority's")]
+    #[error("has {0} as an issuer, but it is not a CA certificate")]
     NotAuthority(ChainEntry),
-    #[error("has a key at {entry} that {reason}")]
+    #[error("has a key in {entry} that {reason}")]
     AuthorityKey {
         entry: ChainEntry,
         #[source]
@@ -41,7 +43,7 @@ pub enum ChainError {
         #[source]
         reason: SignatureError,
     },
-    #[error("is broken: {entry} {reason}, although certificate {next} has its issuer's name", next = .entry.number + 1)]
+    #[error("is invalid: {entry} {reason}, although certificate {next} has its issuer's name", next = .entry.number + 1)]
     Signature {
         entry: ChainEntry,
         #[source]
@@ -67,10 +69,10 @@ pub struct ChainEntry {
 }
 
 impl ChainEntry {
-    fn new(index: usize, facts: &Facts) -> Self {
+    fn new(index: usize, metadata: &CertificateMetadata) -> Self {
         Self {
             number: index + 1,
-            subject: facts.subject.clone(),
+            subject: metadata.subject.clone(),
         }
     }
 }
@@ -87,53 +89,53 @@ impl std::fmt::Display for ChainEntry {
 pub enum ValidityError {
     #[error("has expired at {}", .0.to_rfc3339())]
     Expired(UnixMillis),
-    #[error("is not valid before {}; put it then", .0.to_rfc3339())]
+    #[error("is not valid before {}; import it after that time", .0.to_rfc3339())]
     NotYetValid(UnixMillis),
 }
 
-/// Judges a chain, the certificate itself first. `public` is its key's SubjectPublicKeyInfo in DER.
+/// Validates a chain, leaf first. `public` is the SubjectPublicKeyInfo of its private key, in DER.
 ///
-/// A chain that is not in force yet is refused, not warned of: it would be shown at once, and every client would
-/// refuse it until its day comes.
+/// A chain that is not valid yet is an error rather than a warning, because services would present it immediately and
+/// every client would reject it.
 ///
 /// # Errors
-/// A clause that says which certificate is wrong, and why.
+/// The error identifies the offending certificate and the reason.
 pub fn check(chain: &[Certificate], public: &[u8], now: UnixMillis) -> Result<(), ChainError> {
-    let facts: Option<Vec<&Facts>> = chain.iter().map(Certificate::facts).collect();
-    let facts = facts.ok_or(ChainError::Unreadable)?;
-    let own = facts.first().ok_or(ChainError::Empty)?;
-    if own.spki != public {
-        let elsewhere = facts.iter().position(|one| one.spki == public);
-        return Err(match elsewhere {
-            Some(at) => ChainError::LeafNotFirst(ChainEntry::new(at, facts[at])),
-            None => ChainError::KeyMismatch(own.subject.clone()),
+    let metadata: Option<Vec<&CertificateMetadata>> = chain.iter().map(Certificate::metadata).collect();
+    let metadata = metadata.ok_or(ChainError::Unreadable)?;
+    let leaf = metadata.first().ok_or(ChainError::Empty)?;
+    if leaf.spki != public {
+        let position = metadata.iter().position(|certificate| certificate.spki == public);
+        return Err(match position {
+            Some(index) => ChainError::LeafNotFirst(ChainEntry::new(index, metadata[index])),
+            None => ChainError::KeyMismatch(leaf.subject.clone()),
         });
     }
-    strong(KeyKind::of(&own.spki)).map_err(ChainError::LeafKey)?;
-    if !own.for_servers {
-        return Err(ChainError::NotForServers(own.subject.clone()));
+    check_key_strength(KeyKind::from_spki(&leaf.spki)).map_err(ChainError::LeafKey)?;
+    if !leaf.allows_server_auth {
+        return Err(ChainError::NotForServers(leaf.subject.clone()));
     }
-    for (at, one) in facts.iter().enumerate() {
-        let which = || ChainEntry::new(at, one);
-        in_force(one, now).map_err(|reason| ChainError::Validity { entry: which(), reason })?;
-        if at == 0 {
+    for (index, certificate) in metadata.iter().enumerate() {
+        let entry = || ChainEntry::new(index, certificate);
+        check_validity(certificate, now).map_err(|reason| ChainError::Validity { entry: entry(), reason })?;
+        if index == 0 {
             continue;
         }
-        if !one.is_ca {
-            return Err(ChainError::NotAuthority(which()));
+        if !certificate.is_ca {
+            return Err(ChainError::NotAuthority(entry()));
         }
-        if let kind @ KeyKind::Rsa(_) = KeyKind::of(&one.spki) {
-            strong(kind).map_err(|reason| ChainError::AuthorityKey { entry: which(), reason })?;
+        if let kind @ KeyKind::Rsa(_) = KeyKind::from_spki(&certificate.spki) {
+            check_key_strength(kind).map_err(|reason| ChainError::AuthorityKey { entry: entry(), reason })?;
         }
     }
-    for at in 1..chain.len() {
-        follows(chain, &facts, at)?;
+    for index in 1..chain.len() {
+        check_issuer(chain, &metadata, index)?;
     }
-    match (chain.last(), facts.last()) {
-        // Nobody looks at the signature of a certificate under itself.
-        (Some(last), Some(facts)) if !facts.is_self_issued() => {
-            is_soundly_signed(last.der()).map_err(|reason| ChainError::LastSignature {
-                entry: ChainEntry::new(chain.len() - 1, facts),
+    match (chain.last(), metadata.last()) {
+        // Clients do not verify the signature of a self-issued root.
+        (Some(last), Some(metadata)) if !metadata.is_self_issued() => {
+            check_signature_algorithm(last.der()).map_err(|reason| ChainError::LastSignature {
+                entry: ChainEntry::new(chain.len() - 1, metadata),
                 reason,
             })
         }
@@ -141,37 +143,39 @@ pub fn check(chain: &[Certificate], public: &[u8], now: UnixMillis) -> Result<()
     }
 }
 
-/// Whether certificate `at` signed the one before it.
-fn follows(chain: &[Certificate], facts: &[&Facts], at: usize) -> Result<(), ChainError> {
-    let (below, above) = (facts[at - 1], facts[at]);
-    if below.issuer_der == above.subject_der {
-        return is_signed_by(chain[at - 1].der(), &above.spki).map_err(|reason| ChainError::Signature {
-            entry: ChainEntry::new(at - 1, below),
+/// Checks that the certificate at `index` signed the preceding one.
+fn check_issuer(chain: &[Certificate], metadata: &[&CertificateMetadata], index: usize) -> Result<(), ChainError> {
+    let (child, parent) = (metadata[index - 1], metadata[index]);
+    if child.issuer_der == parent.subject_der {
+        return verify_signature(chain[index - 1].der(), &parent.spki).map_err(|reason| ChainError::Signature {
+            entry: ChainEntry::new(index - 1, child),
             reason,
         });
     }
-    let right = facts.iter().position(|one| one.subject_der == below.issuer_der);
-    let right = right.filter(|right| *right + 1 != at);
-    Err(match right {
-        Some(right) => ChainError::IssuerMisplaced {
-            entry: ChainEntry::new(at - 1, below),
-            issuer: right + 1,
+    let issuer_index = metadata
+        .iter()
+        .position(|certificate| certificate.subject_der == child.issuer_der);
+    let issuer_index = issuer_index.filter(|issuer_index| *issuer_index + 1 != index);
+    Err(match issuer_index {
+        Some(issuer_index) => ChainError::IssuerMisplaced {
+            entry: ChainEntry::new(index - 1, child),
+            issuer: issuer_index + 1,
         },
         None => ChainError::WrongIssuer {
-            entry: ChainEntry::new(at - 1, below),
-            issuer: below.issuer.clone(),
-            next: ChainEntry::new(at, above),
+            entry: ChainEntry::new(index - 1, child),
+            issuer: child.issuer.clone(),
+            next: ChainEntry::new(index, parent),
         },
     })
 }
 
-/// Whether a certificate is in force.
-pub fn in_force(facts: &Facts, now: UnixMillis) -> Result<(), ValidityError> {
-    if facts.not_after.0 < now.0 {
-        return Err(ValidityError::Expired(facts.not_after));
+/// Checks that `now` is within the certificate's validity period, allowing for clock skew at its start.
+pub fn check_validity(metadata: &CertificateMetadata, now: UnixMillis) -> Result<(), ValidityError> {
+    if metadata.not_after.0 < now.0 {
+        return Err(ValidityError::Expired(metadata.not_after));
     }
-    if facts.not_before.0 > now.0.saturating_add(limits::AHEAD_MILLIS_MAX) {
-        return Err(ValidityError::NotYetValid(facts.not_before));
+    if metadata.not_before.0 > now.0.saturating_add(limits::MAX_CLOCK_SKEW_MILLIS) {
+        return Err(ValidityError::NotYetValid(metadata.not_before));
     }
     Ok(())
 }

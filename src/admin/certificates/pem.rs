@@ -1,22 +1,22 @@
-//! PEM (RFC 7468): certificates and revocation lists out of a text, and back.
+//! Parses and encodes certificates and CRLs in PEM format (RFC 7468).
 
-use argosy_model::x509::limits::CHAIN_MAX;
+use argosy_model::x509::limits::MAX_CHAIN_LENGTH;
 use argosy_model::x509::{Certificate, RevocationList, X509ParseError};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use rustls_pki_types::pem::{PemObject, SectionKind};
 
-use super::limits::{CHAIN_TEXT_BYTES_MAX, REVOCATION_TEXT_BYTES_MAX};
+use super::limits::{MAX_CHAIN_PEM_BYTES, MAX_CRL_PEM_BYTES};
 
 /// Invalid PEM input. The message follows a field name.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[allow(missing_docs, reason = "the messages describe the variants")]
 pub enum PemError {
-    #[error("holds no certificate in PEM form (`-----BEGIN CERTIFICATE-----`)")]
+    #[error("contains no certificate in PEM format (`-----BEGIN CERTIFICATE-----`)")]
     NoCertificate,
-    #[error("holds {0} certificates, over the limit of {CHAIN_MAX}")]
+    #[error("contains {0} certificates, over the limit of {MAX_CHAIN_LENGTH}")]
     TooManyCertificates(usize),
-    #[error("has a part that {reason} (number {number})")]
+    #[error("has a section that {reason} (number {number})")]
     InvalidCertificate {
         #[source]
         reason: X509ParseError,
@@ -26,57 +26,62 @@ pub enum PemError {
     TooLarge { bytes: usize, max: usize },
     #[error("is neither PEM nor base64")]
     NotBase64,
-    #[error("holds no revocation list in PEM form (`-----BEGIN X509 CRL-----`)")]
+    #[error("contains no revocation list in PEM format (`-----BEGIN X509 CRL-----`)")]
     NoCrl,
-    #[error("holds more than one revocation list; give each by itself")]
+    #[error("contains more than one revocation list; provide each one separately")]
     MultipleCrls,
     #[error("is not well-formed PEM")]
     Malformed,
-    #[error("holds a private key; give it as `private`, where it is sealed")]
+    #[error("contains a private key; provide the key as `private`, so that it is stored encrypted")]
     PrivateKey,
     #[error(transparent)]
     InvalidCrl(#[from] X509ParseError),
 }
 
-/// The certificates of a text, in their order; from one to [`CHAIN_MAX`]. A private key that stands there too is
-/// refused, so that none lands where everybody reads.
-pub fn certificates(text: &str) -> Result<Vec<Certificate>, PemError> {
-    let ders = sections(text, SectionKind::Certificate, CHAIN_TEXT_BYTES_MAX)?;
+/// Parses from one to [`MAX_CHAIN_LENGTH`] certificates and returns them in order.
+///
+/// Text that also contains a private key is rejected, so that the key is not stored in a field that every viewer can
+/// read.
+pub fn parse_certificates(text: &str) -> Result<Vec<Certificate>, PemError> {
+    let ders = sections(text, SectionKind::Certificate, MAX_CHAIN_PEM_BYTES)?;
     if ders.is_empty() {
         return Err(PemError::NoCertificate);
     }
-    if ders.len() > CHAIN_MAX {
+    if ders.len() > MAX_CHAIN_LENGTH {
         return Err(PemError::TooManyCertificates(ders.len()));
     }
     let numbered = ders.iter().enumerate();
     numbered
-        .map(|(at, der)| {
-            Certificate::read(der).map_err(|reason| PemError::InvalidCertificate { reason, number: at + 1 })
+        .map(|(index, der)| {
+            Certificate::parse(der).map_err(|reason| PemError::InvalidCertificate {
+                reason,
+                number: index + 1,
+            })
         })
         .collect()
 }
 
-/// The one revocation list of a text: PEM, or DER in base64.
-pub fn revocation_list(text: &str) -> Result<RevocationList, PemError> {
+/// Parses exactly one CRL, in PEM format or as DER in base64.
+pub fn parse_crl(text: &str) -> Result<RevocationList, PemError> {
     if !text.contains("-----BEGIN") {
-        if text.len() > REVOCATION_TEXT_BYTES_MAX {
+        if text.len() > MAX_CRL_PEM_BYTES {
             return Err(PemError::TooLarge {
                 bytes: text.len(),
-                max: REVOCATION_TEXT_BYTES_MAX,
+                max: MAX_CRL_PEM_BYTES,
             });
         }
-        let bare: String = text.split_ascii_whitespace().collect();
-        let der = STANDARD.decode(bare).map_err(|_| PemError::NotBase64)?;
-        return Ok(RevocationList::read(&der)?);
+        let compact: String = text.split_ascii_whitespace().collect();
+        let der = STANDARD.decode(compact).map_err(|_| PemError::NotBase64)?;
+        return Ok(RevocationList::parse(&der)?);
     }
-    match sections(text, SectionKind::Crl, REVOCATION_TEXT_BYTES_MAX)?.as_slice() {
-        [der] => Ok(RevocationList::read(der)?),
+    match sections(text, SectionKind::Crl, MAX_CRL_PEM_BYTES)?.as_slice() {
+        [der] => Ok(RevocationList::parse(der)?),
         [] => Err(PemError::NoCrl),
         _ => Err(PemError::MultipleCrls),
     }
 }
 
-fn sections(text: &str, wanted: SectionKind, max: usize) -> Result<Vec<Vec<u8>>, PemError> {
+fn sections(text: &str, expected: SectionKind, max: usize) -> Result<Vec<Vec<u8>>, PemError> {
     if text.len() > max {
         return Err(PemError::TooLarge { bytes: text.len(), max });
     }
@@ -84,7 +89,7 @@ fn sections(text: &str, wanted: SectionKind, max: usize) -> Result<Vec<Vec<u8>>,
     for section in <(SectionKind, Vec<u8>)>::pem_slice_iter(text.as_bytes()) {
         let (kind, der) = section.map_err(|_| PemError::Malformed)?;
         match kind {
-            kind if kind == wanted => found.push(der),
+            kind if kind == expected => found.push(der),
             SectionKind::PrivateKey | SectionKind::RsaPrivateKey | SectionKind::EcPrivateKey => {
                 return Err(PemError::PrivateKey);
             }
@@ -94,8 +99,8 @@ fn sections(text: &str, wanted: SectionKind, max: usize) -> Result<Vec<Vec<u8>>,
     Ok(found)
 }
 
-/// One section.
-pub fn write(label: &str, der: &[u8]) -> String {
+/// Encodes `der` as one PEM section.
+pub fn encode(label: &str, der: &[u8]) -> String {
     let text = STANDARD.encode(der);
     let mut pem = format!("-----BEGIN {label}-----\n");
     for line in text.as_bytes().chunks(64) {
@@ -106,7 +111,10 @@ pub fn write(label: &str, der: &[u8]) -> String {
     pem
 }
 
-/// A chain.
-pub fn write_chain(chain: &[Certificate]) -> String {
-    chain.iter().map(|one| write("CERTIFICATE", one.der())).collect()
+/// Encodes a certificate chain.
+pub fn encode_chain(chain: &[Certificate]) -> String {
+    chain
+        .iter()
+        .map(|certificate| encode("CERTIFICATE", certificate.der()))
+        .collect()
 }

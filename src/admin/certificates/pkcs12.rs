@@ -2,16 +2,16 @@
 //!
 //! Only PBES2 with PBKDF2 (RFC 8018) is supported, which OpenSSL 3, Java 11 and recent Windows versions write.
 
-use argosy_model::x509::limits::CHAIN_MAX;
-use argosy_model::x509::{Certificate, Facts, X509ParseError, der, is_signed_by};
+use argosy_model::x509::limits::MAX_CHAIN_LENGTH;
+use argosy_model::x509::{Certificate, CertificateMetadata, X509ParseError, der, verify_signature};
 use p12_keystore::Pkcs12Archive;
 use p12_keystore::error::Error as KeystoreError;
 use pkcs5::der::Decode;
 use pkcs5::pbes2;
 use zeroize::Zeroizing;
 
-use super::limits::{PKCS12_ITERATIONS_MAX, PKCS12_PARTS_MAX};
-use super::{Pair, TlsKeyError, import_private, pem};
+use super::limits::{MAX_PKCS12_ITERATIONS, MAX_PKCS12_PARTS};
+use super::{TlsKeyError, TlsKeyPair, import_private_key, pem};
 
 const OCTET_STRING: u8 = 0x04;
 /// The DER encoding of the PBES2 object identifier.
@@ -23,7 +23,7 @@ const LEGACY_PBE: &[u8] = b"\x06\x0a\x2a\x86\x48\x86\xf7\x0d\x01\x0c\x01";
 #[derive(Debug, thiserror::Error)]
 #[allow(missing_docs, reason = "the messages describe the variants")]
 pub enum Pkcs12Error {
-    #[error("is not a PKCS#12 file in DER form")]
+    #[error("is not a PKCS#12 file in DER format")]
     Malformed(#[source] KeystoreError),
     #[error("cannot be opened: the password is wrong, or the file is damaged")]
     WrongPassword,
@@ -40,18 +40,18 @@ pub enum Pkcs12Error {
     #[error("is protected by a certificate instead of a password, which is not supported")]
     PublicKeyMode,
     #[error(
-        "needs too many iterations to derive its keys; the limits are 1000000 per key and {PKCS12_ITERATIONS_MAX} in total"
+        "needs too many iterations to derive its keys; the limits are 1000000 per key and {MAX_PKCS12_ITERATIONS} in total"
     )]
     TooManyIterations,
-    #[error("has more than {PKCS12_PARTS_MAX} parts")]
+    #[error("has more than {MAX_PKCS12_PARTS} parts")]
     TooManyParts,
-    #[error("holds {0} private keys; one is needed")]
+    #[error("contains {0} private keys; exactly one is required")]
     KeyCount(usize),
-    #[error("holds a private key that {0}")]
+    #[error("contains a private key that {0}")]
     Key(#[from] TlsKeyError),
-    #[error("holds a certificate that {0}")]
+    #[error("contains a certificate that {0}")]
     Certificate(#[from] X509ParseError),
-    #[error("holds no certificate of its private key")]
+    #[error("contains no certificate for its private key")]
     NoLeafCertificate,
 }
 
@@ -70,22 +70,25 @@ impl From<KeystoreError> for Pkcs12Error {
 }
 
 /// Returns the certificate chain, leaf first, and the key pair.
-pub fn open(file: &[u8], password: &str) -> Result<(Vec<Certificate>, Pair), Pkcs12Error> {
+pub fn open(file: &[u8], password: &str) -> Result<(Vec<Certificate>, TlsKeyPair), Pkcs12Error> {
     // The MAC key is derived from a BMPString (RFC 7292, appendix B.1).
     if password.chars().any(|character| character.len_utf16() > 1) {
         return Err(Pkcs12Error::UnsupportedPassword);
     }
-    Cost::default().add(file, password)?;
+    DerivationCost::default().add(file, password)?;
     let archive = Pkcs12Archive::from_pkcs12(file, password)?;
-    if archive.keys.len() + archive.certs.len() + archive.secrets.len() > PKCS12_PARTS_MAX {
+    if archive.keys.len() + archive.certs.len() + archive.secrets.len() > MAX_PKCS12_PARTS {
         return Err(Pkcs12Error::TooManyParts);
     }
     let [bag] = archive.keys.as_slice() else {
         return Err(Pkcs12Error::KeyCount(archive.keys.len()));
     };
-    let pair = import_private(&Zeroizing::new(pem::write("PRIVATE KEY", bag.key.as_der())))?;
-    let certificates = archive.certs.iter().map(|bag| Certificate::read(bag.cert.as_der()));
-    Ok((chain(certificates.collect::<Result<_, _>>()?, &pair.public)?, pair))
+    let pair = import_private_key(&Zeroizing::new(pem::encode("PRIVATE KEY", bag.key.as_der())))?;
+    let certificates = archive.certs.iter().map(|bag| Certificate::parse(bag.cert.as_der()));
+    Ok((
+        build_chain(certificates.collect::<Result<_, _>>()?, &pair.public)?,
+        pair,
+    ))
 }
 
 /// The key derivations that a file requires.
@@ -93,31 +96,31 @@ pub fn open(file: &[u8], password: &str) -> Result<(Vec<Certificate>, Pair), Pkc
 /// `p12-keystore` limits each derivation but not their number, and allows scrypt with 1 GiB of memory. A small hostile
 /// file could keep it busy for hours, so the total is checked first.
 #[derive(Default)]
-struct Cost {
+struct DerivationCost {
     derivations: usize,
     iterations: u32,
 }
 
-impl Cost {
+impl DerivationCost {
     /// Adds every PBES2 derivation in `bytes`, including those inside encrypted parts.
     ///
     /// DER has only one encoding of an identifier, so a byte search finds every use of it.
     fn add(&mut self, bytes: &[u8], password: &str) -> Result<(), Pkcs12Error> {
-        for rest in (0..bytes.len()).map(|at| &bytes[at..]) {
+        for rest in (0..bytes.len()).map(|index| &bytes[index..]) {
             if rest.starts_with(LEGACY_PBE) {
                 return Err(Pkcs12Error::LegacyEncryption);
             }
             let Some(element) = rest.strip_prefix(PBES2).and_then(der::element) else {
                 continue;
             };
-            let scheme = pbes2::Parameters::from_der(element.whole).map_err(|_| Pkcs12Error::UnsupportedAlgorithm)?;
+            let scheme = pbes2::Parameters::from_der(element.raw).map_err(|_| Pkcs12Error::UnsupportedAlgorithm)?;
             let kdf = scheme.kdf.pbkdf2().ok_or(Pkcs12Error::UnsupportedAlgorithm)?;
             self.derivations += 1;
             self.iterations = self.iterations.saturating_add(kdf.iteration_count);
-            if self.derivations > PKCS12_PARTS_MAX {
+            if self.derivations > MAX_PKCS12_PARTS {
                 return Err(Pkcs12Error::TooManyParts);
             }
-            if self.iterations > PKCS12_ITERATIONS_MAX {
+            if self.iterations > MAX_PKCS12_ITERATIONS {
                 return Err(Pkcs12Error::TooManyIterations);
             }
             // An OCTET STRING is an encrypted key. Anything else is a list of bags, which may be encrypted again.
@@ -130,56 +133,64 @@ impl Cost {
     }
 }
 
-/// The certificate of the key, then each that signed the one before, as far as they are there.
-fn chain(mut certificates: Vec<Certificate>, public: &[u8]) -> Result<Vec<Certificate>, Pkcs12Error> {
-    let own = take(&mut certificates, |one| one.spki == public);
-    let mut chain = vec![own.ok_or(Pkcs12Error::NoLeafCertificate)?];
-    while chain.len() < CHAIN_MAX {
-        let Some(below) = chain.last() else { break };
-        let Some(facts) = below.facts().filter(|below| !below.is_self_issued()) else {
+/// Builds the chain from the certificate for the key `public` through its issuers, as far as they are present.
+fn build_chain(mut certificates: Vec<Certificate>, public: &[u8]) -> Result<Vec<Certificate>, Pkcs12Error> {
+    let leaf = take_matching(&mut certificates, |candidate| candidate.spki == public);
+    let mut chain = vec![leaf.ok_or(Pkcs12Error::NoLeafCertificate)?];
+    while chain.len() < MAX_CHAIN_LENGTH {
+        let Some(child) = chain.last() else { break };
+        let Some(metadata) = child.metadata().filter(|child| !child.is_self_issued()) else {
             break;
         };
-        let above = take(&mut certificates, |one| {
-            one.subject_der == facts.issuer_der && is_signed_by(below.der(), &one.spki).is_ok()
+        let parent = take_matching(&mut certificates, |candidate| {
+            candidate.subject_der == metadata.issuer_der && verify_signature(child.der(), &candidate.spki).is_ok()
         });
-        let Some(above) = above else { break };
-        chain.push(above);
+        let Some(parent) = parent else { break };
+        chain.push(parent);
     }
     Ok(chain)
 }
 
-/// Takes out the certificate that fits. Of several, as after a renewal or where two authorities signed one key, the one
-/// that holds longest.
-fn take(certificates: &mut Vec<Certificate>, fits: impl Fn(&Facts) -> bool) -> Option<Certificate> {
+/// Removes and returns the certificate that matches. If several do, as after a renewal or cross-signing, picks the one
+/// that expires last.
+fn take_matching(
+    certificates: &mut Vec<Certificate>,
+    predicate: impl Fn(&CertificateMetadata) -> bool,
+) -> Option<Certificate> {
     let all = certificates.iter().enumerate();
-    let fitting = all.filter_map(|(at, one)| Some((at, one.facts().filter(|facts| fits(facts))?.not_after)));
-    let (at, _) = fitting.max_by_key(|(_, end)| *end)?;
-    Some(certificates.swap_remove(at))
+    let matching = all.filter_map(|(index, candidate)| {
+        Some((
+            index,
+            candidate.metadata().filter(|metadata| predicate(metadata))?.not_after,
+        ))
+    });
+    let (index, _) = matching.max_by_key(|(_, not_after)| *not_after)?;
+    Some(certificates.swap_remove(index))
 }
 
 #[cfg(test)]
 mod tests {
-    use argosy_model::x509::testing::{anchor, issued, issuer, issuer_below, signed_anew};
+    use argosy_model::x509::testing::{anchor, cross_sign, intermediate_issuer, issue, issuer};
     use pkcs5::der::Encode;
 
     use super::*;
 
     #[test]
-    fn of_several_certificates_of_an_authority_the_one_that_signed_and_holds_longest_is_in_the_chain() {
+    fn chain_uses_signing_issuer_that_expires_last() {
         let (old, new) = (issuer("Old"), issuer("New"));
-        let (middle, namesake) = (issuer_below(&new, "Middle"), issuer_below(&new, "Middle"));
-        let own = issued(&middle, "files.example.org", |_| {}).certificate;
-        let expected = vec![own.clone(), anchor(&middle), anchor(&new)];
-        let public = own.facts().unwrap().spki.clone();
+        let (intermediate, same_name) = (intermediate_issuer(&new, "Middle"), intermediate_issuer(&new, "Middle"));
+        let leaf = issue(&intermediate, "files.example.org", |_| {}).certificate;
+        let expected = vec![leaf.clone(), anchor(&intermediate), anchor(&new)];
+        let public = leaf.metadata().unwrap().spki.clone();
         let mut all = vec![
-            anchor(&namesake),
-            signed_anew(&middle, "Middle", &old, 2025),
+            anchor(&same_name),
+            cross_sign(&intermediate, "Middle", &old, 2025),
             anchor(&old),
         ];
         all.extend(expected.iter().rev().cloned());
         for _ in 0..all.len() {
             all.rotate_left(1);
-            assert_eq!(chain(all.clone(), &public).unwrap(), expected);
+            assert_eq!(build_chain(all.clone(), &public).unwrap(), expected);
         }
     }
 
@@ -191,12 +202,12 @@ mod tests {
     }
 
     #[test]
-    fn the_total_cost_of_key_derivations_is_limited() {
+    fn limits_total_key_derivation_cost() {
         let error = |file: &[u8]| open(file, "secret").err().unwrap();
         let costly = pbes2(1_000_000).1.repeat(5);
         assert!(matches!(error(&costly), Pkcs12Error::TooManyIterations));
         assert!(matches!(
-            error(&pbes2(1).1.repeat(PKCS12_PARTS_MAX + 1)),
+            error(&pbes2(1).1.repeat(MAX_PKCS12_PARTS + 1)),
             Pkcs12Error::TooManyParts
         ));
 

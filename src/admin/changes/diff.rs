@@ -1,6 +1,4 @@
-//! What differs between two contents of an object, field by field; of secrets only that they differ.
-//!
-//! Where the contents come from is left to `history` and the routes.
+//! Compares two specs of an object field by field. Changed secrets are reported by name only.
 
 use std::collections::BTreeSet;
 
@@ -9,22 +7,22 @@ use serde_json::{Value, json};
 
 use crate::{dto, limits};
 
-/// What a change does to one object.
+/// The effect of a change on one object.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Difference {
-    /// Which object.
+pub struct ObjectDiff {
+    /// Key of the object.
     pub key: ObjectKey,
     /// `create`, `update`, `delete` or `unchanged`.
     pub action: &'static str,
-    /// The fields that differ, as `{"field", "before", "after"}`; only for updates.
+    /// The changed fields, each as `{"field", "before", "after"}`. Empty unless the action is `update`.
     pub fields: Vec<Value>,
-    /// The secrets that differ, by the name under which they are written.
+    /// The changed secrets, by their field names in a request.
     pub secrets: Vec<String>,
 }
 
-impl Difference {
-    /// Between two contents; `None`: the object is not there.
-    pub fn of(key: ObjectKey, before: Option<&Spec>, after: Option<&Spec>) -> Self {
+impl ObjectDiff {
+    /// Compares two specs. `None` means that the object does not exist.
+    pub fn between(key: ObjectKey, before: Option<&Spec>, after: Option<&Spec>) -> Self {
         let mut fields = Vec::new();
         if let (Some(before), Some(after)) = (before, after) {
             compare(
@@ -49,31 +47,31 @@ impl Difference {
         }
     }
 
-    /// As JSON.
+    /// Returns the JSON form used in responses.
     pub fn to_json(&self) -> Value {
-        let mut shown = json!({ "kind": self.key.kind.as_str(), "name": self.key.name, "action": self.action });
+        let mut value = json!({ "kind": self.key.kind.as_str(), "name": self.key.name, "action": self.action });
         if !self.fields.is_empty() {
-            shown["fields"] = self.fields.clone().into();
+            value["fields"] = self.fields.clone().into();
         }
         if !self.secrets.is_empty() {
-            shown["secrets_changed"] = json!(self.secrets);
+            value["secrets_changed"] = json!(self.secrets);
         }
-        shown
+        value
     }
 }
 
-fn compare(path: &str, before: &Value, after: &Value, found: &mut Vec<Value>) {
-    if before == after || found.len() >= limits::DIFFERENCES_MAX {
+fn compare(path: &str, before: &Value, after: &Value, changes: &mut Vec<Value>) {
+    if before == after || changes.len() >= limits::MAX_DIFF_FIELDS {
         return;
     }
-    let (Value::Object(one), Value::Object(other)) = (before, after) else {
-        found.push(json!({ "field": path, "before": before, "after": after }));
+    let (Value::Object(old), Value::Object(new)) = (before, after) else {
+        changes.push(json!({ "field": path, "before": before, "after": after }));
         return;
     };
-    let names: BTreeSet<_> = one.keys().chain(other.keys()).collect();
+    let names: BTreeSet<_> = old.keys().chain(new.keys()).collect();
     for name in names {
-        let of = |map: &serde_json::Map<String, Value>| map.get(name).cloned().unwrap_or(Value::Null);
-        compare(&format!("{path}.{name}"), &of(one), &of(other), found);
+        let field = |map: &serde_json::Map<String, Value>| map.get(name).cloned().unwrap_or(Value::Null);
+        compare(&format!("{path}.{name}"), &field(old), &field(new), changes);
     }
 }
 

@@ -1,6 +1,6 @@
-//! `wait=enforced`: asks every member until each has enforced a revision, or time is up.
+//! Implements `wait=enforced` by polling every member until it has enforced a revision or the timeout expires.
 //!
-//! A time-out changes only what is listed, never the answer's status: the change is committed.
+//! A timeout affects only the reported member states, never the HTTP status, because the change is already committed.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,43 +11,45 @@ use futures_util::future::join_all;
 use serde_json::{Map, Value, json};
 use tokio::time::Instant;
 
-use crate::peers::{ENFORCED, EnforcedQuestion, EnforcementReport, decode, encode};
+use crate::peers::{ENFORCED, EnforcedRequest, EnforcementReport, decode, encode};
 use crate::{AdminApi, limits};
 
-/// What is waited for.
+/// The condition to wait for.
 #[derive(Debug, Clone, Copy)]
-pub struct Awaited {
-    /// Everything up to this one.
+pub struct EnforcementTarget {
+    /// The revision that members must have enforced.
     pub revision: u64,
-    /// What cannot be opened counts.
-    pub doors: bool,
+    /// Whether a listener that fails to open makes a member's state `failed`.
+    pub check_listeners: bool,
 }
 
-/// Whether a change has to do with ports and with what they show. Any other is enforced where one of those fails, too:
-/// who was shut out must not be told of as still in.
-pub fn concerns_doors(transaction: &Transaction) -> bool {
+/// Returns whether a change affects listeners or the keys and certificates that they use.
+///
+/// Any other change counts as enforced even on a node where a listener has failed. Otherwise a revoked account would be
+/// reported as still having access.
+pub fn affects_listeners(transaction: &Transaction) -> bool {
     let puts = transaction.puts.iter().map(|(_, spec)| spec.kind());
     let deletes = transaction.deletes.iter().map(|key| key.kind);
-    // Among them what a file names and leaves as it is.
+    // Includes the objects that an applied file lists but does not change.
     let expected = transaction.expected.iter().map(|(key, _)| key.kind);
     let mut kinds = puts.chain(deletes).chain(expected);
     kinds.any(|kind| [Kind::Service, Kind::HostKey, Kind::Authority, Kind::Certificate].contains(&kind))
 }
 
-/// What is known of a member.
+/// The enforcement state of one member.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum State {
-    /// View swapped, sessions closed, ports tried.
+pub enum MemberState {
+    /// The member has swapped its view, closed sessions and tried to open its ports.
     Enforced,
-    /// Not yet.
+    /// The member has not reached the revision yet.
     Pending(String),
-    /// Tried, but something could not be done.
+    /// The member tried to enforce the revision, but a step failed.
     Failed(String),
-    /// It did not answer.
+    /// The member did not respond.
     Unreachable(String),
 }
 
-impl State {
+impl MemberState {
     fn to_json(&self) -> Value {
         match self {
             Self::Enforced => json!({ "state": "enforced" }),
@@ -58,54 +60,57 @@ impl State {
     }
 }
 
-/// Waits until every member has enforced what is awaited, at most `wait`. Gives an object by node name.
-pub async fn wait(api: &Arc<AdminApi>, awaited: Awaited, wait: Duration) -> Value {
-    let until = Instant::now() + wait;
+/// Waits until every member has enforced `target`, for at most `timeout`. Returns their states, keyed by node name.
+pub async fn wait_for_members(api: &Arc<AdminApi>, target: EnforcementTarget, timeout: Duration) -> Value {
+    let expires_at = Instant::now() + timeout;
     let members = api.cluster.status().members;
     let states = join_all(members.into_iter().map(|(id, member)| async move {
-        let state = member_state(api, id, awaited, until).await;
+        let state = member_state(api, id, target, expires_at).await;
         (member.name, state.to_json())
     }));
     Value::Object(states.await.into_iter().collect::<Map<_, _>>())
 }
 
-async fn member_state(api: &AdminApi, node: NodeId, awaited: Awaited, until: Instant) -> State {
+async fn member_state(api: &AdminApi, node: NodeId, target: EnforcementTarget, expires_at: Instant) -> MemberState {
     loop {
-        let left = until.saturating_duration_since(Instant::now());
-        let state = ask(api, node, awaited, left).await;
-        let left = until.saturating_duration_since(Instant::now());
+        let remaining = expires_at.saturating_duration_since(Instant::now());
+        let state = query_member(api, node, target, remaining).await;
+        let remaining = expires_at.saturating_duration_since(Instant::now());
         match state {
-            State::Enforced | State::Failed(_) => return state,
-            _ if left.is_zero() => return state,
-            State::Pending(_) => {}
-            State::Unreachable(_) => tokio::time::sleep(limits::UNREACHABLE_PAUSE.min(left)).await,
+            MemberState::Enforced | MemberState::Failed(_) => return state,
+            _ if remaining.is_zero() => return state,
+            MemberState::Pending(_) => {}
+            MemberState::Unreachable(_) => tokio::time::sleep(limits::RETRY_DELAY.min(remaining)).await,
         }
     }
 }
 
-async fn ask(api: &AdminApi, node: NodeId, awaited: Awaited, left: Duration) -> State {
-    let Awaited { revision, doors } = awaited;
-    // The member answers before the call's own deadline.
-    let deadline = limits::PEER_DEADLINE.min(left.max(limits::UNREACHABLE_PAUSE));
-    let question = EnforcedQuestion {
+async fn query_member(api: &AdminApi, node: NodeId, target: EnforcementTarget, remaining: Duration) -> MemberState {
+    let EnforcementTarget {
+        revision,
+        check_listeners,
+    } = target;
+    // The member waits for only half of the deadline, so that it responds before the call times out.
+    let deadline = limits::PEER_DEADLINE.min(remaining.max(limits::RETRY_DELAY));
+    let request = EnforcedRequest {
         revision,
         wait_millis: u64::try_from((deadline / 2).as_millis()).unwrap_or(0),
     };
-    let answer = match encode(&question) {
-        Ok(question) => api.cluster.call(node, ENFORCED, question, deadline).await,
-        Err(reason) => return State::Failed(reason.to_string()),
+    let response = match encode(&request) {
+        Ok(request) => api.cluster.call(node, ENFORCED, request, deadline).await,
+        Err(reason) => return MemberState::Failed(reason.to_string()),
     };
-    let report: EnforcementReport = match answer.map(|bytes| decode(ENFORCED, &bytes)) {
+    let report: EnforcementReport = match response.map(|bytes| decode(ENFORCED, &bytes)) {
         Ok(Ok(report)) => report,
-        Ok(Err(error)) => return State::Failed(error.to_string()),
-        Err(PeerError::Refused(reason)) => return State::Failed(reason),
-        Err(PeerError::Unreachable(reason)) => return State::Unreachable(reason),
+        Ok(Err(error)) => return MemberState::Failed(error.to_string()),
+        Err(PeerError::Rejected(reason)) => return MemberState::Failed(reason),
+        Err(PeerError::Unreachable(reason)) => return MemberState::Unreachable(reason),
     };
     if report.revision < revision {
-        State::Pending(format!("it has enforced revision {}", report.revision))
-    } else if report.failures.is_empty() || !doors {
-        State::Enforced
+        MemberState::Pending(format!("has only enforced revision {}", report.revision))
+    } else if report.failures.is_empty() || !check_listeners {
+        MemberState::Enforced
     } else {
-        State::Failed(report.failures.join("; "))
+        MemberState::Failed(report.failures.join("; "))
     }
 }

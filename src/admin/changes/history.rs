@@ -1,10 +1,10 @@
-//! Reads the history's rows: who changed what, and what the catalog was at a revision.
+//! Reads the change history, which records who changed each object and lets past states be reconstructed.
 //!
-//! Rows are written by the catalog as it applies; answering them is left to `routes::history`.
+//! The catalog writes the rows as it applies commands. The HTTP handlers are in `routes::history`.
 
 use std::collections::BTreeMap;
 
-use argosy_cluster::RowsAsk;
+use argosy_cluster::RowQuery;
 use argosy_model::catalog::codec::decode_record;
 use argosy_model::catalog::history::{ROW_PREFIX, Record, parse_row_key, row_key};
 use argosy_model::catalog::{Object, ObjectKey, Spec};
@@ -12,18 +12,19 @@ use argosy_model::catalog::{Object, ObjectKey, Spec};
 use crate::problem::{Problem, ProblemKind};
 use crate::{AdminApi, limits};
 
-/// A record and its place among those of its revision.
-pub type Placed = (u32, Record);
+/// A record with its index within its revision.
+pub type IndexedRecord = (u32, Record);
 
-/// One read: at most `limit` records from `from` (itself included) on, in the order asked for. Fewer do not mean the
-/// end, none does.
+/// Reads at most `limit` records, starting at `from` (inclusive).
+///
+/// Only an empty result marks the end of the history; a short one does not.
 pub async fn read(
     api: &AdminApi,
     from: Option<(u64, u32)>,
     limit: usize,
     reverse: bool,
-) -> Result<Vec<Placed>, Problem> {
-    let ask = RowsAsk {
+) -> Result<Vec<IndexedRecord>, Problem> {
+    let query = RowQuery {
         prefix: ROW_PREFIX.to_vec(),
         from: from.map(|(revision, index)| row_key(revision, index)),
         limit,
@@ -31,7 +32,7 @@ pub async fn read(
     };
     let rows = api
         .cluster
-        .rows(ask)
+        .rows(query)
         .await
         .map_err(|error| Problem::from_read(&error))?;
     let decoded = tokio::task::spawn_blocking(move || {
@@ -42,21 +43,21 @@ pub async fn read(
     });
     decoded
         .await
-        .map_err(|_| Problem::new(ProblemKind::Internal, "the node is stopping"))?
-        .map_err(|error| Problem::new(ProblemKind::Internal, format!("the history cannot be read: {error}")))
+        .map_err(|_| Problem::new(ProblemKind::Internal, "the node is shutting down"))?
+        .map_err(|error| Problem::new(ProblemKind::Internal, format!("failed to read the history: {error}")))
 }
 
-/// The oldest revision that is kept; `None`: the history is empty.
-pub async fn oldest(api: &AdminApi) -> Result<Option<u64>, Problem> {
+/// Returns the oldest retained revision, or `None` if the history is empty.
+pub async fn oldest_revision(api: &AdminApi) -> Result<Option<u64>, Problem> {
     Ok(read(api, None, 1, false)
         .await?
         .first()
         .map(|(_, record)| record.revision))
 }
 
-/// The place behind `at`, in the order of reading; `None`: there is none.
-pub fn behind(at: (u64, u32), reverse: bool) -> Option<(u64, u32)> {
-    let (revision, index) = at;
+/// Returns the position that follows `position` in reading order, if there is one.
+pub fn next_position(position: (u64, u32), reverse: bool) -> Option<(u64, u32)> {
+    let (revision, index) = position;
     if reverse {
         match (index.checked_sub(1), revision.checked_sub(1)) {
             (Some(index), _) => Some((revision, index)),
@@ -72,103 +73,110 @@ pub fn behind(at: (u64, u32), reverse: bool) -> Option<(u64, u32)> {
     }
 }
 
-/// All records of one revision.
-pub async fn of_revision(api: &AdminApi, revision: u64) -> Result<Vec<Placed>, Problem> {
-    let mut found: Vec<Placed> = Vec::new();
+/// Returns all records of `revision`.
+pub async fn revision_records(api: &AdminApi, revision: u64) -> Result<Vec<IndexedRecord>, Problem> {
+    let mut records: Vec<IndexedRecord> = Vec::new();
     let mut from = Some((revision, 0));
-    while let Some(at) = from {
-        let read = read(api, Some(at), limits::HISTORY_READ, false).await?;
-        let Some(last) = read.last().map(|(index, record)| (record.revision, *index)) else {
+    while let Some(position) = from {
+        let batch = read(api, Some(position), limits::HISTORY_BATCH_SIZE, false).await?;
+        let Some(last) = batch.last().map(|(index, record)| (record.revision, *index)) else {
             break;
         };
-        found.extend(read.into_iter().filter(|(_, record)| record.revision == revision));
-        from = if last.0 == revision { behind(last, false) } else { None };
+        records.extend(batch.into_iter().filter(|(_, record)| record.revision == revision));
+        from = if last.0 == revision {
+            next_position(last, false)
+        } else {
+            None
+        };
     }
-    if found.is_empty() {
-        kept(api, revision).await?;
-        let besides = match revision < api.cluster.view().bans_told_after {
-            true => ", or only bans that the cluster made or removed by itself, of which less is kept",
+    if records.is_empty() {
+        ensure_retained(api, revision).await?;
+        let ban_note = match revision < api.cluster.view().bans_told_after {
+            true => ", or only automatic bans, whose history is retained for less time",
             false => "",
         };
         let detail = format!(
-            "revision {revision} changed no object, or only a revocation list that a newer one has followed{besides}"
+            "revision {revision} changed no object, or only a revocation list that has since been \
+                 replaced{ban_note}"
         );
         return Err(Problem::new(ProblemKind::NotFound, detail));
     }
-    Ok(found)
+    Ok(records)
 }
 
-/// Refuses a revision whose state is not known any more, or not yet.
-pub async fn kept(api: &AdminApi, revision: u64) -> Result<(), Problem> {
-    let now = api.cluster.view().revision;
-    if revision > now {
-        let detail = format!("revision {revision} is not made yet; the newest is {now}");
-        return Err(Problem::new(ProblemKind::NotFound, detail).with("newest", now));
+/// Fails if `revision` does not exist yet or has been pruned from the history.
+pub async fn ensure_retained(api: &AdminApi, revision: u64) -> Result<(), Problem> {
+    let newest = api.cluster.view().revision;
+    if revision > newest {
+        let detail = format!("revision {revision} does not exist yet; the newest is {newest}");
+        return Err(Problem::new(ProblemKind::NotFound, detail).with("newest", newest));
     }
-    match oldest(api).await? {
+    match oldest_revision(api).await? {
         Some(oldest) if revision < oldest => {
-            let detail = format!("revision {revision} is gone from the history; the oldest that is kept is {oldest}");
+            let detail =
+                format!("revision {revision} is no longer in the history; the oldest retained revision is {oldest}");
             Err(Problem::new(ProblemKind::Gone, detail).with("oldest", oldest))
         }
         _ => Ok(()),
     }
 }
 
-/// An object that was changed after a revision.
+/// An object that has changed since a given revision.
 #[derive(Debug, Clone)]
-pub struct Touched {
-    /// What it was at that revision; `None`: nothing.
-    pub was: Option<Object<Spec>>,
-    /// What it is since its last change; `None`: nothing.
-    pub now: Option<Object<Spec>>,
-    /// What it was when it was deleted, if that was its last change.
-    pub gone: Option<Object<Spec>>,
+pub struct ChangedObject {
+    /// The object at that revision, or `None` if it did not exist.
+    pub original: Option<Object<Spec>>,
+    /// The object after its last change, or `None` if it was deleted.
+    pub current: Option<Object<Spec>>,
+    /// The final state of the object, if its last change was a deletion.
+    pub deleted: Option<Object<Spec>>,
     /// The revision of its last change.
-    pub changed: u64,
+    pub last_revision: u64,
 }
 
-/// What was changed after a revision.
-pub type Since = BTreeMap<ObjectKey, Touched>;
+/// The objects that have changed since a revision.
+pub type ChangedObjects = BTreeMap<ObjectKey, ChangedObject>;
 
-/// Everything that was changed after `revision`; `only`: these objects, if any are named.
-pub async fn since(api: &AdminApi, revision: u64, only: &[ObjectKey]) -> Result<Since, Problem> {
-    kept(api, revision).await?;
-    let mut found = Since::new();
+/// Returns the objects changed after `revision`. If `only` is not empty, other objects are ignored.
+pub async fn changed_since(api: &AdminApi, revision: u64, only: &[ObjectKey]) -> Result<ChangedObjects, Problem> {
+    ensure_retained(api, revision).await?;
+    let mut changes = ChangedObjects::new();
     let mut from = Some((u64::MAX, u32::MAX));
-    while let Some(at) = from {
-        let read = read(api, Some(at), limits::HISTORY_READ, true).await?;
-        from = read
+    while let Some(position) = from {
+        let batch = read(api, Some(position), limits::HISTORY_BATCH_SIZE, true).await?;
+        from = batch
             .last()
-            .and_then(|(index, record)| behind((record.revision, *index), true));
-        for (_, record) in read {
+            .and_then(|(index, record)| next_position((record.revision, *index), true));
+        for (_, record) in batch {
             if record.revision <= revision {
-                return Ok(found);
+                return Ok(changes);
             }
             if !only.is_empty() && !only.contains(&record.key) {
                 continue;
             }
-            found
+            changes
                 .entry(record.key)
-                .and_modify(|touched| touched.was = record.before.clone())
-                .or_insert_with(|| Touched {
-                    gone: match record.after {
+                .and_modify(|object| object.original = record.before.clone())
+                .or_insert_with(|| ChangedObject {
+                    deleted: match record.after {
                         Some(_) => None,
                         None => record.before.clone(),
                     },
-                    was: record.before,
-                    now: record.after,
-                    changed: record.revision,
+                    original: record.before,
+                    current: record.after,
+                    last_revision: record.revision,
                 });
-            if found.len() > argosy_model::catalog::limits::STEPS_MAX {
+            if changes.len() > argosy_model::catalog::limits::MAX_TRANSACTION_STEPS {
                 let detail = format!(
-                    "more than {} objects were changed after revision {revision}; name objects, or go back in steps",
-                    argosy_model::catalog::limits::STEPS_MAX
+                    "more than {} objects were changed after revision {revision}; select specific objects, or \
+                         roll back in several steps",
+                    argosy_model::catalog::limits::MAX_TRANSACTION_STEPS
                 );
                 return Err(Problem::new(ProblemKind::TooLarge, detail));
             }
         }
     }
-    // No row as old as that was met: others may have been forgotten, for newer ones, before they were read.
-    kept(api, revision).await?;
-    Ok(found)
+    // The scan found no row at or before `revision`, so rows may have been pruned while it was running.
+    ensure_retained(api, revision).await?;
+    Ok(changes)
 }

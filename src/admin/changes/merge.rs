@@ -1,6 +1,4 @@
-//! JSON merge patch (RFC 7396) of an object's content: what was shown, with what the patch changes, as it is put.
-//!
-//! Building an object from the result is left to `dto`; making it in one transaction, to `routes::patch`.
+//! Applies a JSON merge patch (RFC 7396) to a spec in response form, producing the spec to put.
 
 use serde_json::{Map, Value};
 
@@ -8,11 +6,11 @@ use crate::dto::fields::type_of;
 use crate::dto::schema::restore_nulls;
 use crate::problem::Problem;
 
-/// What an answered object has besides its content.
+/// The read-only fields that a response has in addition to `spec`.
 const ENVELOPE: [&str; 5] = ["kind", "name", "revision", "changed_by", "changed_at"];
 
-/// The patch of the content in the body of a PATCH: `{"spec": {...}}`. What is read only is refused.
-pub fn of_spec(body: Value, schema: &Value) -> Result<Map<String, Value>, Problem> {
+/// Extracts the patch from a PATCH body of the form `{"spec": {...}}`, and rejects read-only fields.
+pub fn extract_patch(body: Value, schema: &Value) -> Result<Map<String, Value>, Problem> {
     let Value::Object(mut body) = body else {
         return Err(Problem::invalid(
             "",
@@ -23,35 +21,35 @@ pub fn of_spec(body: Value, schema: &Value) -> Result<Map<String, Value>, Proble
         None => Map::new(),
         Some(Value::Object(patch)) => patch,
         Some(other) => {
-            let reason = format!("must be an object of what is to change, not {}", type_of(&other));
+            let reason = format!("must be an object with the fields to change, not {}", type_of(&other));
             return Err(Problem::invalid("spec", reason));
         }
     };
     if let Some(name) = body.keys().next() {
-        let shown: String = name.chars().take(64).collect();
+        let truncated: String = name.chars().take(64).collect();
         let reason = if ENVELOPE.contains(&name.as_str()) {
-            "is read only: the cluster sets it; leave it out, a patch names what is to change in `spec`"
+            "is read-only because the cluster sets it; omit it, and put the fields to change in `spec`"
         } else {
             "is not a known field; a patch has only `spec`"
         };
-        return Err(Problem::invalid(&shown, reason));
+        return Err(Problem::invalid(&truncated, reason));
     }
     if let Some(name) = patch.keys().find(|name| schema["properties"][name]["readOnly"] == true) {
-        let reason = "is read only: it follows from other fields; leave it out";
+        let reason = "is read-only because it is derived from other fields; omit it";
         return Err(Problem::invalid(&format!("spec.{name}"), reason));
     }
     Ok(patch)
 }
 
-/// Applies `patch` to a spec as the API shows it, and returns the spec to put. `schema` is the kind's input schema.
-pub fn apply(shown: &Value, patch: Map<String, Value>, schema: &Value) -> Value {
+/// Applies `patch` to a spec in response form, and returns the spec to put. `schema` is the kind's input schema.
+pub fn apply(current: &Value, patch: Map<String, Value>, schema: &Value) -> Value {
     let patch = Value::Object(patch);
-    let mut merged = merge(shown.clone(), &patch);
+    let mut merged = merge(current.clone(), &patch);
     restore_nulls(schema, &patch, &mut merged);
     merged
 }
 
-/// `MergePatch` of RFC 7396, section 2. As deep as the parser lets JSON be.
+/// Implements `MergePatch` from RFC 7396, section 2. The JSON parser's depth limit bounds the recursion.
 fn merge(target: Value, patch: &Value) -> Value {
     let Value::Object(patch) = patch else {
         return patch.clone();
@@ -78,7 +76,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_examples_of_the_standard_hold() {
+    fn matches_rfc_7396_examples() {
         // RFC 7396, appendix A.
         for (target, patch, expected) in [
             (json!({"a": "b"}), json!({"a": "c"}), json!({"a": "c"})),

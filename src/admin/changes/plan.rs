@@ -1,6 +1,6 @@
-//! A transaction with what it would do: for dry runs and rollbacks.
+//! Computes the effects of a transaction, for dry runs and rollbacks.
 //!
-//! Whether it may be made is judged by the catalog itself, on a copy of the present state.
+//! The catalog itself validates a dry run, on a copy of the current state.
 
 use std::collections::BTreeMap;
 
@@ -9,14 +9,14 @@ use axum::response::Response;
 use http::StatusCode;
 use serde_json::{Value, json};
 
-use super::diff::Difference;
+use super::diff::ObjectDiff;
 use super::propose;
 use crate::AdminApi;
 use crate::problem::Problem;
 use crate::security::authn::Caller;
 
-/// What `transaction` would do to each object that it names.
-pub fn differences(view: &View, transaction: &Transaction) -> Vec<Difference> {
+/// Returns the effect that `transaction` would have on each object that it puts or deletes.
+pub fn differences(view: &View, transaction: &Transaction) -> Vec<ObjectDiff> {
     let mut after = BTreeMap::new();
     for key in &transaction.deletes {
         after.insert(key.clone(), None);
@@ -32,24 +32,24 @@ pub fn differences(view: &View, transaction: &Transaction) -> Vec<Difference> {
         .into_iter()
         .map(|(key, after)| {
             let before = view.object(&key).map(|object| object.spec);
-            Difference::of(key, before.as_ref(), after)
+            ObjectDiff::between(key, before.as_ref(), after)
         })
         .collect()
 }
 
-/// The plan as JSON, with a count of each action.
-pub fn to_json(plan: &[Difference]) -> Value {
+/// Returns the plan as JSON, with a count of each action.
+pub fn to_json(plan: &[ObjectDiff]) -> Value {
     let mut counts = BTreeMap::from([("create", 0), ("update", 0), ("delete", 0), ("unchanged", 0)]);
     for difference in plan {
         *counts.entry(difference.action).or_default() += 1;
     }
-    json!({ "changes": plan.iter().map(Difference::to_json).collect::<Vec<_>>(), "counts": counts })
+    json!({ "changes": plan.iter().map(ObjectDiff::to_json).collect::<Vec<_>>(), "counts": counts })
 }
 
-/// Answers what `transaction` would do, without doing it; a refusal is answered as it would be.
+/// Responds with the plan of `transaction` without applying it. A rejection produces the same problem as a real change.
 pub fn dry_run(api: &AdminApi, caller: &Caller, view: &View, transaction: Transaction) -> Result<Response, Problem> {
     let plan = to_json(&differences(view, &transaction));
-    if let Err(problem) = propose::harmless(api, caller, &transaction) {
+    if let Err(problem) = propose::check_safety(api, caller, &transaction) {
         return Err(problem.with("plan", plan));
     }
     let command = Command {
@@ -60,10 +60,12 @@ pub fn dry_run(api: &AdminApi, caller: &Caller, view: &View, transaction: Transa
     }
     .encode();
     match Catalog::dry_run(view, &command) {
-        Outcome::Rejected(refusal) => Err(propose::refused(&refusal, &command.transaction).with("plan", plan)),
+        Outcome::Rejected(rejection) => {
+            Err(propose::rejection_to_problem(&rejection, &command.transaction).with("plan", plan))
+        }
         Outcome::Applied => {
             let body = json!({ "dry_run": true, "revision": view.revision, "plan": plan });
-            Ok(propose::json(StatusCode::OK, &body))
+            Ok(propose::json_response(StatusCode::OK, &body))
         }
     }
 }

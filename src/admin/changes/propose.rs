@@ -1,17 +1,15 @@
-//! A change on its way: proposed, recorded, answered.
-//!
-//! What it consists of is left to the routes; whether it is made, to the catalog.
+//! Proposes a change to the cluster, records its outcome in the journal and builds the response.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use argosy_auth::ssh_algorithms::{self, Unfit};
+use argosy_auth::ssh_algorithms::{self, SshSettingsError};
 use argosy_cluster::{Committed, ProposeError, RequestId};
 use argosy_events::Event;
 use argosy_model::catalog::{
-    Ban, BanTarget, Command, Expected, Kind, ObjectKey, Outcome, Rejection, Service, ServiceKind, Spec, Transaction,
-    View, codec, feature_level,
+    Ban, BanTarget, Command, Kind, ObjectKey, Outcome, Precondition, Rejection, Service, ServiceKind, Spec,
+    Transaction, View, codec, feature_level,
 };
 use argosy_model::ids::Name;
 use axum::response::{IntoResponse, Response};
@@ -19,73 +17,75 @@ use http::{HeaderValue, StatusCode, header};
 use serde_json::{Map, Value, json};
 use zeroize::Zeroizing;
 
-use super::enforced::{self, Awaited};
+use super::enforced::{self, EnforcementTarget};
 use crate::dto;
 use crate::problem::{Problem, ProblemKind};
 use crate::request::etag;
 use crate::security::authn::{Caller, SERVICE_NAME};
 use crate::{AdminApi, crypto, limits};
 
-/// Names a request and what was asked by it, so that a repetition is recognised.
+/// Identifies a request and its content, so that a retry can be recognized.
 #[derive(Debug, Clone, Copy)]
 pub struct RequestFingerprint {
-    /// The request's id.
+    /// The request ID of this attempt.
     pub id: RequestId,
-    /// The id that the caller knows it by.
-    pub named: RequestId,
-    /// A hash of who asked what of which path under which precondition.
+    /// The request ID that the caller knows, which is the same for all attempts.
+    pub original_id: RequestId,
+    /// A hash of the actor, method, path, preconditions and body.
     pub body_hash: [u8; 32],
 }
 
 impl RequestFingerprint {
-    /// The request `id` of `caller`; `parts` are method, path, preconditions and body.
+    /// Computes the fingerprint of request `id` from `caller`. `parts` are the method, path, preconditions and body.
     ///
-    /// The hash is replicated, so that of a body that may hold a password or another secret is a slow one, as the password's own:
-    /// a fast one could be guessed at.
+    /// The hash is replicated. If the body may contain a password or another secret, a slow password hash is used,
+    /// because a fast one could be brute-forced.
     pub async fn new(api: &AdminApi, id: RequestId, caller: &Caller, parts: &[&[u8]]) -> Result<Self, Problem> {
         let mut text = Zeroizing::new(format!("{:?}", caller.actor).into_bytes());
         for part in parts {
-            // The length keeps two parts from being read as one.
+            // The length prefix keeps the boundaries between parts unambiguous.
             text.extend((part.len() as u64).to_be_bytes());
             text.extend_from_slice(part);
         }
-        let holds = |word: &[u8]| text.windows(word.len()).any(|window| window == word);
-        // A field's name can hide behind JSON's escapes.
-        let names_secret = dto::secret_field_names().iter().any(|name| holds(name.as_bytes()));
-        if !holds(b"password") && !names_secret && !holds(b"\\u") {
+        let contains = |needle: &[u8]| text.windows(needle.len()).any(|window| window == needle);
+        // A field name can be disguised with JSON `\u` escapes.
+        let has_secret_field = dto::secret_field_names().iter().any(|name| contains(name.as_bytes()));
+        if !contains(b"password") && !has_secret_field && !contains(b"\\u") {
             let body_hash = crypto::sha256(&text);
             return Ok(Self {
                 id,
-                named: id,
+                original_id: id,
                 body_hash,
             });
         }
-        let permit = api.builds.clone().acquire_owned().await;
-        let permit = permit.map_err(|_| Problem::new(ProblemKind::Internal, "the node is stopping"))?;
+        let permit = api.hash_permits.clone().acquire_owned().await;
+        let permit = permit.map_err(|_| Problem::new(ProblemKind::Internal, "the node is shutting down"))?;
         let hashed = tokio::task::spawn_blocking(move || {
             let _permit = permit;
-            crypto::slow_hash(&text, &id.0).map_err(|error| format!("cannot hash a request: {error}"))
+            crypto::slow_hash(&text, &id.0).map_err(|error| format!("failed to hash the request: {error}"))
         });
         match hashed.await {
             Ok(Ok(body_hash)) => Ok(Self {
                 id,
-                named: id,
+                original_id: id,
                 body_hash,
             }),
             Ok(Err(reason)) => Err(Problem::new(ProblemKind::Internal, reason)),
-            Err(_) => Err(Problem::new(ProblemKind::Internal, "the request cannot be hashed")),
+            Err(_) => Err(Problem::new(ProblemKind::Internal, "failed to hash the request")),
         }
     }
 
-    /// The `tries`-th repetition of the request (0: the request itself) under an id that follows from its own, so
-    /// that who asks again with the same id goes through the same repetitions.
+    /// Returns the fingerprint for retry number `attempt`, where 0 is the original request.
+    ///
+    /// The ID is derived from the original one, so a client that resends the request goes through the same sequence of
+    /// IDs.
     #[must_use]
-    pub fn again(self, tries: u32) -> Self {
-        if tries == 0 {
+    pub fn for_attempt(self, attempt: u32) -> Self {
+        if attempt == 0 {
             return self;
         }
-        let mut text = self.named.0.to_vec();
-        text.extend(tries.to_be_bytes());
+        let mut text = self.original_id.0.to_vec();
+        text.extend(attempt.to_be_bytes());
         let mut id = [0; 16];
         id.copy_from_slice(&crypto::sha256(&text)[..16]);
         Self {
@@ -95,32 +95,34 @@ impl RequestFingerprint {
     }
 }
 
-/// How a change is to be made and answered.
+/// A change to propose, with the options for its response.
 pub struct Change {
-    /// What is to change.
+    /// The transaction to propose.
     pub transaction: Transaction,
-    /// Names the request.
+    /// Fingerprint of the request.
     pub request: RequestFingerprint,
-    /// Wait until every member has enforced it.
+    /// How long to wait for every member to enforce the change, if at all.
     pub wait: Option<Duration>,
-    /// Secrets that were made for it and are shown once.
+    /// Secrets generated for the change, which the response reveals once.
     pub secrets: Vec<NewSecret>,
-    /// If another change came in between, it is tried again: then that is no refusal that is told.
-    pub again: bool,
+    /// Whether the caller retries after a conflicting change. If so, that rejection is not recorded in the journal.
+    pub will_retry: bool,
 }
 
-/// A secret that was made for an object.
+/// A secret generated for an object.
 pub struct NewSecret {
-    /// The object; an API token.
+    /// Key of the object, which is an API token.
     pub key: ObjectKey,
-    /// The secret.
+    /// The secret in plaintext.
     pub secret: Zeroizing<String>,
 }
 
-/// Proposes a change and records what became of it. It goes on even if the caller hangs up meanwhile.
+/// Proposes a change, records its outcome and returns the new revision. The proposal continues if the client
+/// disconnects.
 ///
-/// Gives the revision; a refusal or an unknown outcome is a problem that names the request.
-pub async fn make(
+/// # Errors
+/// A rejection or an unknown outcome is returned as a problem that includes the request ID.
+pub async fn commit(
     api: &Arc<AdminApi>,
     caller: &Caller,
     transaction: Transaction,
@@ -129,34 +131,40 @@ pub async fn make(
     propose(api, caller, transaction, request, false).await
 }
 
-/// Does what is no change of the catalog, with its event, to the end: it goes on even if the caller hangs up meanwhile.
-pub async fn to_its_end<T: Send + 'static>(
+/// Runs an operation other than a catalog change in its own task, so that it completes and records its event even if
+/// the client disconnects.
+pub async fn run_to_completion<T: Send + 'static>(
     work: impl Future<Output = Result<T, Problem>> + Send + 'static,
 ) -> Result<T, Problem> {
     tokio::spawn(work).await.unwrap_or_else(|_| {
-        let problem = Problem::new(ProblemKind::OutcomeUnknown, "it is not known whether this was done");
+        let problem = Problem::new(
+            ProblemKind::OutcomeUnknown,
+            "it is not known whether the operation completed",
+        );
         Err(problem.with("outcome", "unknown"))
     })
 }
 
-/// Refuses what would harm the cluster or shut out who asks, before the catalog judges it.
-pub fn harmless(api: &AdminApi, caller: &Caller, transaction: &Transaction) -> Result<(), Problem> {
-    readable_by_all(api, transaction)?;
-    services_go_on(&api.cluster.view(), transaction)?;
-    spares_caller(api, caller, transaction)
+/// Rejects a transaction that would harm the cluster or lock out the caller. Runs before the catalog validates it.
+pub fn check_safety(api: &AdminApi, caller: &Caller, transaction: &Transaction) -> Result<(), Problem> {
+    check_feature_level(api, transaction)?;
+    check_ssh_services(&api.cluster.view(), transaction)?;
+    check_self_ban(api, caller, transaction)
 }
 
-/// Refuses what would leave an SSH service with host keys that its settings do not let it show: it would turn everybody
-/// away. Both are judged as the whole change makes them, also by a rollback. A service that was so before can be
-/// switched off.
-fn services_go_on(view: &View, transaction: &Transaction) -> Result<(), Problem> {
-    let known = |name: &Name| view.host_keys.get(name).map(|key| key.spec.algorithm.as_str());
+/// Rejects a transaction that would leave an SSH service without a host key that its algorithm settings allow, because
+/// no client could connect.
+///
+/// Services and keys are checked in their state after the whole transaction, which may be a rollback. A service that
+/// was already in that state can still be disabled.
+fn check_ssh_services(view: &View, transaction: &Transaction) -> Result<(), Problem> {
+    let stored_algorithm = |name: &Name| view.host_keys.get(name).map(|key| key.spec.algorithm.as_str());
     let mut keys: BTreeMap<&Name, &str> = BTreeMap::new();
     let mut services: BTreeMap<&Name, &Service> = BTreeMap::new();
     for (name, spec) in &transaction.puts {
         match spec {
-            // One that is sealed anew, for instance, changes nothing for its services.
-            Spec::HostKey(key) if known(name) != Some(key.algorithm.as_str()) => {
+            // A key whose algorithm is unchanged, such as a resealed one, does not affect its services.
+            Spec::HostKey(key) if stored_algorithm(name) != Some(key.algorithm.as_str()) => {
                 keys.insert(name, key.algorithm.as_str());
             }
             Spec::Service(service) => {
@@ -169,23 +177,24 @@ fn services_go_on(view: &View, transaction: &Transaction) -> Result<(), Problem>
         let mut deletes = transaction.deletes.iter();
         deletes.any(|key| key.kind == Kind::Service && key.name == *name)
     };
-    for (name, present) in view.services.iter() {
-        if present.spec.host_keys.iter().any(|key| keys.contains_key(key.name())) && !is_deleted(name) {
-            services.entry(name).or_insert(&present.spec);
+    for (name, current) in view.services.iter() {
+        if current.spec.host_keys.iter().any(|key| keys.contains_key(key.name())) && !is_deleted(name) {
+            services.entry(name).or_insert(&current.spec);
         }
     }
     for (name, service) in services {
-        let Err(unfit) = suits_host_keys(service, |key| keys.get(key).copied().or_else(|| known(key))) else {
+        let Err(error) = check_host_keys(service, |key| keys.get(key).copied().or_else(|| stored_algorithm(key)))
+        else {
             continue;
         };
-        let is_on = service.enabled || service.nodes.values().any(|differs| differs.enabled == Some(true));
+        let is_enabled = service.enabled || service.nodes.values().any(|overrides| overrides.enabled == Some(true));
         let before = view.services.get(name);
-        if !is_on && before.is_some_and(|before| suits_host_keys(&before.spec, known).is_err()) {
+        if !is_enabled && before.is_some_and(|before| check_host_keys(&before.spec, stored_algorithm).is_err()) {
             continue;
         }
         let detail = format!(
-            "service `{name}` would turn everybody away: its `ssh.{}` {}",
-            unfit.field, unfit.reason
+            "service `{name}` would reject every client: its `ssh.{}` {}",
+            error.field, error.reason
         );
         let object = json!({ "kind": Kind::Service.as_str(), "name": name });
         return Err(Problem::new(ProblemKind::Invalid, detail).with("object", object));
@@ -193,51 +202,55 @@ fn services_go_on(view: &View, transaction: &Transaction) -> Result<(), Problem>
     Ok(())
 }
 
-/// Whether an SSH service can show one of its host keys, whose algorithms are `known`.
-fn suits_host_keys<'a>(service: &Service, known: impl Fn(&Name) -> Option<&'a str>) -> Result<(), Unfit> {
+/// Checks that an SSH service can present at least one of its host keys.
+fn check_host_keys<'a>(
+    service: &Service,
+    algorithm_of: impl Fn(&Name) -> Option<&'a str>,
+) -> Result<(), SshSettingsError> {
     if service.kind != ServiceKind::Sftp {
         return Ok(());
     }
-    let shown: Vec<&str> = service.host_keys.iter().filter_map(|key| known(key)).collect();
-    ssh_algorithms::check(&service.ssh, &shown)
+    let algorithms: Vec<&str> = service.host_keys.iter().filter_map(|key| algorithm_of(key)).collect();
+    ssh_algorithms::check(&service.ssh, &algorithms)
 }
 
-/// Refuses what a node of an older release could not read, as long as there may be one.
-fn readable_by_all(api: &AdminApi, transaction: &Transaction) -> Result<(), Problem> {
+/// Rejects a transaction that nodes of an older release could not decode, while the cluster may still have such nodes.
+fn check_feature_level(api: &AdminApi, transaction: &Transaction) -> Result<(), Problem> {
     let level = api.cluster.feature_level();
     if level >= feature_level::NEWEST || level >= codec::feature_level(transaction) {
         return Ok(());
     }
-    let detail = "nodes of an older release could not read this change and would stop; make it again once every node \
-                  runs this release";
+    let detail =
+        "nodes of an older release could not read this change and would stop; retry once every node runs this release";
     Err(Problem::new(ProblemKind::Unavailable, detail))
 }
 
-/// Refuses a ban of the very address that asks for it: its caller would be shut out of every node at once, with
-/// everybody who is there, and could not take it back.
-fn spares_caller(api: &AdminApi, caller: &Caller, transaction: &Transaction) -> Result<(), Problem> {
-    let Some(own) = caller.origin.address() else {
+/// Rejects a ban that covers the caller's address. It would lock the caller, and everyone else at that address, out of
+/// every node, and the caller could not lift it.
+fn check_self_ban(api: &AdminApi, caller: &Caller, transaction: &Transaction) -> Result<(), Problem> {
+    let Some(address) = caller.origin.address() else {
         return Ok(());
     };
     let now = api.clock.now();
-    let concerns_own = |spec: &Spec| match spec {
+    let bans_caller = |spec: &Spec| match spec {
         Spec::Ban(Ban {
             target: BanTarget::Network(network),
             until,
             ..
-        }) => network.contains(&own) && until.is_none_or(|until| now < until),
+        }) => network.contains(&address) && until.is_none_or(|until| now < until),
         _ => false,
     };
-    let Some((name, _)) = transaction.puts.iter().find(|(_, spec)| concerns_own(spec)) else {
+    let Some((name, _)) = transaction.puts.iter().find(|(_, spec)| bans_caller(spec)) else {
         return Ok(());
     };
     let allowed = api.cluster.view().settings().throttle.allow;
-    if allowed.iter().any(|network| network.contains(&own)) {
+    if allowed.iter().any(|network| network.contains(&address)) {
         return Ok(());
     }
     let detail = format!(
-        "ban `{name}` would shut out {own}, from where you ask, and you could not take it back; name a network without \
-         it, have an owner put it into the settings' `throttle.allow`, or ask as root on a node"
+        "ban `{name}` would lock out your own address {address}, and you could not lift it; choose a network \
+             that excludes the address, have an owner add it to `throttle.allow` in the settings, or run the \
+             command as root on a node"
     );
     Err(Problem::new(ProblemKind::Invalid, detail))
 }
@@ -247,9 +260,10 @@ async fn propose(
     caller: &Caller,
     transaction: Transaction,
     request: RequestFingerprint,
-    again: bool,
+    will_retry: bool,
 ) -> Result<u64, Problem> {
-    harmless(api, caller, &transaction).map_err(|problem| problem.with("request", request.named.to_string()))?;
+    check_safety(api, caller, &transaction)
+        .map_err(|problem| problem.with("request", request.original_id.to_string()))?;
     let (api, caller) = (api.clone(), caller.clone());
     let task = tokio::spawn(async move {
         let command = Command {
@@ -258,122 +272,131 @@ async fn propose(
             at: api.clock.now(),
             transaction: transaction.clone(),
         };
-        let answer = api
+        let result = api
             .cluster
             .propose_request(request.id, request.body_hash, command, limits::PROPOSE_DEADLINE)
             .await;
-        let is_stale = |outcome: &Outcome| matches!(outcome, Outcome::Rejected(Rejection::Stale { .. }));
-        if !(again && answer.as_ref().is_ok_and(|committed| is_stale(&committed.outcome))) {
-            record(&api, &caller, &transaction, &answer);
+        let is_stale = |outcome: &Outcome| matches!(outcome, Outcome::Rejected(Rejection::PreconditionFailed { .. }));
+        if !(will_retry && result.as_ref().is_ok_and(|committed| is_stale(&committed.outcome))) {
+            record_outcome(&api, &caller, &transaction, &result);
         }
-        match answer {
+        match result {
             Ok(Committed {
                 revision,
                 outcome: Outcome::Applied,
             }) => Ok(revision),
             Ok(Committed {
-                outcome: Outcome::Rejected(refusal),
+                outcome: Outcome::Rejected(rejection),
                 ..
-            }) => Err(refused(&refusal, &transaction)),
+            }) => Err(rejection_to_problem(&rejection, &transaction)),
             Err(error) => Err(Problem::from_propose(&error)),
         }
     });
-    let answer = task.await.unwrap_or_else(|_| {
+    let result = task.await.unwrap_or_else(|_| {
         let problem = Problem::new(
             ProblemKind::OutcomeUnknown,
             format!(
-                "it is not known whether the change was made; ask again with request id {}",
-                request.named
+                "it is not known whether the change was applied; retry with request ID {}",
+                request.original_id
             ),
         );
         Err(problem.with("outcome", "unknown"))
     });
-    answer.map_err(|problem| problem.with("request", request.named.to_string()))
+    result.map_err(|problem| problem.with("request", request.original_id.to_string()))
 }
 
-/// [`make`], answered with the revision, new secrets, and, if asked for, what each member has enforced.
-pub async fn answer(api: &Arc<AdminApi>, caller: &Caller, change: Change) -> Result<Response, Problem> {
-    answer_with(api, caller, change, Map::new()).await
+/// Proposes a change like [`commit`], and responds with the revision, any new secrets and, if requested, the
+/// enforcement state of each member.
+pub async fn commit_and_respond(api: &Arc<AdminApi>, caller: &Caller, change: Change) -> Result<Response, Problem> {
+    commit_and_respond_with(api, caller, change, Map::new()).await
 }
 
-/// [`answer`], with more members.
-pub async fn answer_with(
+/// Like [`commit_and_respond`], but adds the members of `body` to the response.
+pub async fn commit_and_respond_with(
     api: &Arc<AdminApi>,
     caller: &Caller,
     change: Change,
     mut body: Map<String, Value>,
 ) -> Result<Response, Problem> {
-    let doors = enforced::concerns_doors(&change.transaction);
-    let revision = propose(api, caller, change.transaction, change.request, change.again).await?;
+    let check_listeners = enforced::affects_listeners(&change.transaction);
+    let revision = propose(api, caller, change.transaction, change.request, change.will_retry).await?;
     body.insert("revision".to_owned(), revision.into());
-    body.insert("request".to_owned(), change.request.named.to_string().into());
+    body.insert("request".to_owned(), change.request.original_id.to_string().into());
     if !change.secrets.is_empty() {
         let view = api.cluster.view();
-        let shown: Vec<_> = change.secrets.iter().map(|new| show_secret(new, &view)).collect();
-        body.insert("secrets".to_owned(), shown.into());
+        let secrets: Vec<_> = change.secrets.iter().map(|new| secret_to_json(new, &view)).collect();
+        body.insert("secrets".to_owned(), secrets.into());
     }
     if let Some(wait) = change.wait {
-        let awaited = Awaited { revision, doors };
-        body.insert("enforced".to_owned(), enforced::wait(api, awaited, wait).await);
+        let target = EnforcementTarget {
+            revision,
+            check_listeners,
+        };
+        body.insert(
+            "enforced".to_owned(),
+            enforced::wait_for_members(api, target, wait).await,
+        );
     }
-    let mut response = json(StatusCode::OK, &Value::Object(body));
+    let mut response = json_response(StatusCode::OK, &Value::Object(body));
     let headers = response.headers_mut();
-    if let Ok(tag) = HeaderValue::from_str(&etag::of(revision)) {
+    if let Ok(tag) = HeaderValue::from_str(&etag::from_revision(revision)) {
         headers.insert(header::ETAG, tag);
     }
-    if let Ok(request) = HeaderValue::from_str(&change.request.named.to_string()) {
+    if let Ok(request) = HeaderValue::from_str(&change.request.original_id.to_string()) {
         headers.insert("x-request-id", request);
     }
     Ok(response)
 }
 
-/// A repeated request makes a second secret, but the first one is what counts: then null is shown.
-fn show_secret(new: &NewSecret, view: &View) -> Value {
+/// Returns the JSON for a new secret. A repeated request generates a second secret that is never stored, so null is
+/// returned in its place.
+fn secret_to_json(new: &NewSecret, view: &View) -> Value {
     let row = view.api_tokens.get(&new.key.name);
-    let counts = row.is_some_and(|row| row.spec.secret_hash == crypto::sha256(new.secret.as_bytes()));
+    let is_stored = row.is_some_and(|row| row.spec.secret_hash == crypto::sha256(new.secret.as_bytes()));
     json!({
         "kind": new.key.kind.as_str(),
         "name": new.key.name,
-        "secret": counts.then(|| new.secret.as_str()),
+        "secret": is_stored.then(|| new.secret.as_str()),
     })
 }
 
-/// A JSON answer.
-pub fn json(status: StatusCode, body: &Value) -> Response {
+/// Builds a JSON response.
+pub fn json_response(status: StatusCode, body: &Value) -> Response {
     let headers = [(header::CONTENT_TYPE, HeaderValue::from_static("application/json"))];
     (status, headers, format!("{body}\n")).into_response()
 }
 
-/// A refusal of a transaction as a problem.
-pub fn refused(refusal: &Rejection, transaction: &Transaction) -> Problem {
-    let mut problem = Problem::from_refusal(refusal);
-    if let Rejection::Stale {
+/// Converts the rejection of `transaction` to a problem.
+pub fn rejection_to_problem(rejection: &Rejection, transaction: &Transaction) -> Problem {
+    let mut problem = Problem::from_rejection(rejection);
+    if let Rejection::PreconditionFailed {
         key,
         current: Some(revision),
-    } = refusal
+    } = rejection
     {
-        let absent = |row: &(argosy_model::catalog::ObjectKey, Expected)| row.0 == *key && row.1 == Expected::Absent;
+        let absent =
+            |row: &(argosy_model::catalog::ObjectKey, Precondition)| row.0 == *key && row.1 == Precondition::Absent;
         if transaction.expected.iter().any(absent) {
-            problem.detail = format!("{key} exists already, at revision {revision}");
+            problem.detail = format!("{key} already exists at revision {revision}");
         }
     }
     problem
 }
 
-fn record(
+fn record_outcome(
     api: &AdminApi,
     caller: &Caller,
     transaction: &Transaction,
-    answer: &Result<Committed<Outcome>, ProposeError>,
+    result: &Result<Committed<Outcome>, ProposeError>,
 ) {
     let (actor, from) = (caller.to_string(), caller.origin.to_string());
-    let refused = |reason: String| Event::ChangeRejected {
+    let rejected = |reason: String| Event::ChangeRejected {
         actor: actor.clone(),
         from: from.clone(),
         protocol: SERVICE_NAME,
         reason,
     };
-    let event = match answer {
+    let event = match result {
         Ok(Committed {
             revision,
             outcome: Outcome::Applied,
@@ -392,16 +415,16 @@ fn record(
             }
         }
         Ok(Committed {
-            outcome: Outcome::Rejected(refusal),
+            outcome: Outcome::Rejected(rejection),
             ..
-        }) => refused(refusal.to_string()),
+        }) => rejected(rejection.to_string()),
         Err(error @ ProposeError::OutcomeUnknown { .. }) => Event::ChangeOutcomeUnknown {
             actor: actor.clone(),
             from: from.clone(),
             protocol: SERVICE_NAME,
             reason: error.to_string(),
         },
-        Err(error) => refused(error.to_string()),
+        Err(error) => rejected(error.to_string()),
     };
     api.journal.record(event);
 }

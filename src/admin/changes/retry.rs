@@ -1,95 +1,105 @@
-//! One change of one object, tried again while somebody else's comes in between.
+//! Retries a change to one object when it conflicts with a concurrent change.
 //!
-//! What the change says is left to `routes::object` and `routes::patch`, which build it anew for each try.
+//! `routes::object` and `routes::patch` rebuild the change for each attempt.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use argosy_model::catalog::{Expected, ObjectKey, Transaction};
+use argosy_model::catalog::{ObjectKey, Precondition, Transaction};
 use axum::response::Response;
 use serde_json::{Map, Value};
 
 use super::propose::{self, Change, NewSecret, RequestFingerprint};
 use crate::AdminApi;
 use crate::problem::{Problem, ProblemKind};
-use crate::routes::object::{Wanted, at_once};
+use crate::routes::object::{DesiredSpec, build_from_local_view};
 use crate::security::authn::Caller;
 
-/// What a request has left of its tries.
-pub struct Tries {
+/// The retry state of one request.
+pub struct Retries {
     request: RequestFingerprint,
     wait: Option<Duration>,
-    made: u32,
-    /// One, where the caller named the revision that is to be changed.
-    max: u32,
+    attempts: u32,
+    /// The maximum number of attempts; 1 if the caller's precondition pins the object's state.
+    max_attempts: u32,
 }
 
-impl Tries {
-    /// At most `max` for a request that expects `precondition`, and one if that names a revision.
-    pub fn new(request: RequestFingerprint, wait: Option<Duration>, precondition: Option<Expected>, max: u32) -> Self {
-        let free = matches!(precondition, None | Some(Expected::Present));
+impl Retries {
+    /// Allows `max_attempts` attempts, or only one if `precondition` requires a specific revision or an absent object.
+    pub fn new(
+        request: RequestFingerprint,
+        wait: Option<Duration>,
+        precondition: Option<Precondition>,
+        max_attempts: u32,
+    ) -> Self {
+        let can_retry = matches!(precondition, None | Some(Precondition::Present));
         Self {
             request,
             wait,
-            made: 0,
-            max: if free { max } else { 1 },
+            attempts: 0,
+            max_attempts: if can_retry { max_attempts } else { 1 },
         }
     }
 
-    /// Makes the change from this node's own view, where that is enough; `None`: it has to be built from a confirmed
-    /// state. This node may be behind, or the request be a repetition of one that once was: that counts as a try.
-    pub async fn at_once(
+    /// Tries the change using this node's local view. Returns `None` if it must be built from a confirmed view instead.
+    ///
+    /// A conflict counts as an attempt. It occurs if this node is behind, or if the request repeats one that ran while
+    /// the node was behind.
+    pub async fn try_fast_path(
         &mut self,
         api: &Arc<AdminApi>,
         caller: &Caller,
         key: &ObjectKey,
-        wanted: Wanted,
-        precondition: Option<Expected>,
+        desired: DesiredSpec,
+        precondition: Option<Precondition>,
     ) -> Option<Result<Response, Problem>> {
-        let (spec, pin) = at_once(api, caller, key, wanted, precondition)?;
+        let (spec, expected) = build_from_local_view(api, caller, key, desired, precondition)?;
         let transaction = Transaction {
-            expected: vec![(key.clone(), pin)],
+            expected: vec![(key.clone(), expected)],
             puts: vec![(key.name.clone(), spec)],
             ..Transaction::default()
         };
-        self.make(api, caller, transaction, Vec::new()).await
+        self.attempt(api, caller, transaction, Vec::new()).await
     }
 
-    /// Makes the change; `None`: somebody else was faster, and it is to be built and made again.
-    pub async fn make(
+    /// Makes one attempt. Returns `None` if a concurrent change won, in which case the caller rebuilds the change and
+    /// tries again.
+    pub async fn attempt(
         &mut self,
         api: &Arc<AdminApi>,
         caller: &Caller,
         transaction: Transaction,
         secrets: Vec<NewSecret>,
     ) -> Option<Result<Response, Problem>> {
-        self.make_with(api, caller, transaction, secrets, Map::new()).await
+        self.attempt_with(api, caller, transaction, secrets, Map::new()).await
     }
 
-    /// [`Self::make`], answered with more members.
-    pub async fn make_with(
+    /// Like [`Self::attempt`], but adds the members of `extra` to the response.
+    pub async fn attempt_with(
         &mut self,
         api: &Arc<AdminApi>,
         caller: &Caller,
         transaction: Transaction,
         secrets: Vec<NewSecret>,
-        told: Map<String, Value>,
+        extra: Map<String, Value>,
     ) -> Option<Result<Response, Problem>> {
-        let request = self.request.again(self.made);
-        self.made += 1;
-        let again = self.made < self.max;
+        let request = self.request.for_attempt(self.attempts);
+        self.attempts += 1;
+        let will_retry = self.attempts < self.max_attempts;
         let change = Change {
             transaction,
             request,
             wait: self.wait,
             secrets,
-            again,
+            will_retry,
         };
-        // Not found is what has gone since it was looked at, here or at a node that this one is behind of.
-        let is_stale = |problem: &Problem| matches!(problem.kind, ProblemKind::Stale | ProblemKind::NotFound);
-        match propose::answer_with(api, caller, change, told).await {
-            Err(problem) if again && is_stale(&problem) => None,
-            answer => Some(answer),
+        // `NotFound` means that the object was deleted after the view was taken, or that this node has not applied the
+        // deletion yet.
+        let is_stale =
+            |problem: &Problem| matches!(problem.kind, ProblemKind::PreconditionFailed | ProblemKind::NotFound);
+        match propose::commit_and_respond_with(api, caller, change, extra).await {
+            Err(problem) if will_retry && is_stale(&problem) => None,
+            result => Some(result),
         }
     }
 }

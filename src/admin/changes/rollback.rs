@@ -1,6 +1,6 @@
-//! What an object is to be after a rollback. Credentials, bans and switches stay as they are unless they are asked for.
+//! Computes the state of an object after a rollback.
 //!
-//! Which objects are touched is left to `history`; the transaction, to `routes::rollback`.
+//! Credentials, bans and `enabled` flags keep their current values unless the caller asks to roll them back too.
 
 use std::collections::BTreeSet;
 
@@ -10,85 +10,90 @@ use serde_json::Value;
 
 use crate::dto::{check_crl, field_name};
 
-/// What a rollback makes of one object.
+/// The state that a rollback gives one object.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Target {
-    /// What it is to be; `None`: not there.
+pub struct RollbackTarget {
+    /// The spec after the rollback, or `None` if the object must not exist.
     pub spec: Option<Spec>,
-    /// What was not taken from the past.
-    pub left: Vec<String>,
+    /// Names of the fields that are not rolled back.
+    pub skipped: Vec<String>,
 }
 
-impl Target {
-    /// Leaves an authority the revocation lists that it had last, for an older one would take revocations back. One of the
-    /// past comes along only where there is no other of its issuer.
-    pub fn with_lists_of(mut self, last: Option<&Spec>) -> Self {
-        let (Some(Spec::Authority(then)), Some(Spec::Authority(last))) = (&mut self.spec, last) else {
+impl RollbackTarget {
+    /// Keeps the latest CRLs of a CA, because an older CRL would undo revocations. An old CRL is restored only if there
+    /// is no newer one from its issuer.
+    pub fn with_latest_crls(mut self, latest: Option<&Spec>) -> Self {
+        let (Some(Spec::Authority(restored)), Some(Spec::Authority(latest))) = (&mut self.spec, latest) else {
             return self;
         };
-        let same_issuers = then.certificates == last.certificates;
-        let fits =
-            |list: &&RevocationList| same_issuers || check_crl(list, &then.certificates, Some(last), None).is_ok();
-        let mut lists: Vec<_> = last.crls.iter().filter(fits).cloned().collect();
-        for list in &then.crls {
-            if lists.iter().all(|newer| newer.issuer() != list.issuer()) {
-                lists.push(list.clone());
+        let same_issuers = restored.certificates == latest.certificates;
+        let is_applicable =
+            |crl: &&RevocationList| same_issuers || check_crl(crl, &restored.certificates, Some(latest), None).is_ok();
+        let mut crls: Vec<_> = latest.crls.iter().filter(is_applicable).cloned().collect();
+        for crl in &restored.crls {
+            if crls.iter().all(|newer| newer.issuer() != crl.issuer()) {
+                crls.push(crl.clone());
             }
         }
-        if lists != then.crls {
-            then.crls = lists;
-            self.left.push("crls".to_owned());
+        if crls != restored.crls {
+            restored.crls = crls;
+            self.skipped.push("crls".to_owned());
         }
         self
     }
 }
 
-/// What `key` is to be, which was `was` then and is `now`.
+/// Returns the rollback target of `key`, given its `old` and `current` specs.
 ///
-/// Without `with_credentials` an API token, a host key, a certificate, an authority and a ban stay as they are; an account and an
-/// administrator keep their passwords, keys, expiry and switch; a service keeps its switches and whose certificates it
-/// takes. What does not exist any more comes back switched off and without credentials of its own; such a service names
-/// the authorities that it did. A ban that the cluster made by itself is no setting to go back
-/// to: it stays, or stays away, in any case.
-pub fn target(key: &ObjectKey, was: Option<&Spec>, now: Option<&Spec>, with_credentials: bool) -> Target {
-    let whole = |spec: Option<&Spec>| Target {
+/// Unless `with_credentials` is set:
+/// - API tokens, host keys, certificates, CAs and bans are unchanged.
+/// - Accounts and administrators keep their passwords, keys, expiry and `enabled` flag.
+/// - Services keep their `enabled` flags and trusted CAs.
+/// - A deleted object is restored disabled and without credentials. A restored service refers to its old CAs.
+///
+/// Automatic bans are not configuration, so they are never restored or removed.
+pub fn target(key: &ObjectKey, old: Option<&Spec>, current: Option<&Spec>, with_credentials: bool) -> RollbackTarget {
+    let exactly = |spec: Option<&Spec>| RollbackTarget {
         spec: spec.cloned(),
-        left: Vec::new(),
+        skipped: Vec::new(),
     };
     let is_automatic = |spec: &Spec| matches!(spec, Spec::Ban(ban) if ban.automatic);
-    if was.or(now).is_some_and(is_automatic) {
-        return whole(now);
+    if old.or(current).is_some_and(is_automatic) {
+        return exactly(current);
     }
     if with_credentials {
-        return whole(was);
+        return exactly(old);
     }
-    let unchanged = || Target {
-        spec: now.cloned(),
-        left: vec!["everything".to_owned()],
+    let unchanged = || RollbackTarget {
+        spec: current.cloned(),
+        skipped: vec!["everything".to_owned()],
     };
-    match was {
+    match old {
         _ if key.kind.metadata().is_credential => unchanged(),
-        None => whole(None),
-        Some(was) => without_old_credentials(was, now).unwrap_or_else(unchanged),
+        None => exactly(None),
+        Some(old) => without_old_credentials(old, current).unwrap_or_else(unchanged),
     }
 }
 
-/// Returns `was` with the credentials of `now`, or `None` if it would need a secret that no longer exists.
-fn without_old_credentials(was: &Spec, now: Option<&Spec>) -> Option<Target> {
-    let mut spec = was.clone();
-    let mut left: Vec<_> = spec.keep_credentials(now).into_iter().map(str::to_owned).collect();
-    let (mut value, current) = (spec.to_value(), now.map(Spec::to_value).unwrap_or_default());
+/// Returns `old` with the credentials of `current`, or `None` if it would need a secret that no longer exists.
+fn without_old_credentials(old: &Spec, current: Option<&Spec>) -> Option<RollbackTarget> {
+    let mut spec = old.clone();
+    let mut skipped: Vec<_> = spec.keep_credentials(current).into_iter().map(str::to_owned).collect();
+    let (mut value, current_value) = (spec.to_value(), current.map(Spec::to_value).unwrap_or_default());
     let secrets = spec
         .secrets()
         .into_iter()
-        .chain(now.map(Spec::secrets).unwrap_or_default());
+        .chain(current.map(Spec::secrets).unwrap_or_default());
     let pointers: BTreeSet<_> = secrets.map(|(pointer, _)| pointer).collect();
-    left.extend(copy_secrets(&current, &mut value, &pointers));
+    skipped.extend(copy_secrets(&current_value, &mut value, &pointers));
     if !pointers.is_empty() {
         spec = spec.kind().deserialize_spec(value).ok()?;
     }
-    let left = if spec == *was { Vec::new() } else { left };
-    Some(Target { spec: Some(spec), left })
+    let skipped = if spec == *old { Vec::new() } else { skipped };
+    Some(RollbackTarget {
+        spec: Some(spec),
+        skipped,
+    })
 }
 
 /// Replaces the secrets at `pointers` in `old` with those of `current`, and returns the names of these fields.
@@ -105,7 +110,12 @@ fn copy_secrets(current: &Value, old: &mut Value, pointers: &BTreeSet<String>) -
     let mut replaced = Vec::new();
     for pointer in pointers {
         let mut ancestors = pointer.rmatch_indices('/').map(|(end, _)| &pointer[..end]);
-        let is_item = |at: &&str| at.rsplit('/').next().is_some_and(|last| last.parse::<usize>().is_ok());
+        let is_item = |prefix: &&str| {
+            prefix
+                .rsplit('/')
+                .next()
+                .is_some_and(|latest| latest.parse::<usize>().is_ok())
+        };
         let item = ancestors.find(is_item);
         let unchanged = item.is_none_or(|item| bare_current.pointer(item) == bare_old.pointer(item));
         if let Some(field) = old.pointer_mut(pointer) {
@@ -147,22 +157,25 @@ mod tests {
     }
 
     #[test]
-    fn a_rollback_takes_back_no_credential_and_no_switch_unless_told() {
-        let was = administrator(true, AdminRole::Viewer, Some("old"));
+    fn keeps_credentials_and_enabled_flag_by_default() {
+        let old = administrator(true, AdminRole::Viewer, Some("old"));
         let now = administrator(false, AdminRole::Owner, Some("new"));
         let key = key(Kind::Administrator);
-        let plain = target(&key, Some(&was), Some(&now), false);
-        assert_eq!(plain.spec, Some(administrator(false, AdminRole::Viewer, Some("new"))));
-        assert_eq!(plain.left, ["enabled", "password"]);
-        assert_eq!(target(&key, Some(&was), Some(&now), true).spec, Some(was.clone()));
-        // What was deleted since comes back, but lets nobody in.
-        let back = target(&key, Some(&was), None, false);
-        assert_eq!(back.spec, Some(administrator(false, AdminRole::Viewer, None)));
+        let default_target = target(&key, Some(&old), Some(&now), false);
+        assert_eq!(
+            default_target.spec,
+            Some(administrator(false, AdminRole::Viewer, Some("new")))
+        );
+        assert_eq!(default_target.skipped, ["enabled", "password"]);
+        assert_eq!(target(&key, Some(&old), Some(&now), true).spec, Some(old.clone()));
+        // A deleted administrator is restored, but cannot log in.
+        let restored = target(&key, Some(&old), None, false);
+        assert_eq!(restored.spec, Some(administrator(false, AdminRole::Viewer, None)));
         assert_eq!(target(&key, None, Some(&now), false).spec, None);
     }
 
     #[test]
-    fn a_secret_is_not_copied_to_a_different_list_item() {
+    fn secret_is_not_copied_to_different_list_item() {
         let spec = |url, secret: Value| {
             let targets = [("same", &secret), (url, &secret)].map(|(url, key)| json!({ "url": url, "key": key }));
             json!({ "token": secret, "targets": targets })
@@ -175,30 +188,30 @@ mod tests {
     }
 
     #[test]
-    fn a_service_keeps_whose_certificates_it_takes_unless_told() {
-        let service = |port, trusted: &str, asks| {
+    fn service_keeps_trusted_cas_by_default() {
+        let service = |port, trusted: &str, client_certificates| {
             let mut service = Service::sftp(port, Vec::new());
             service.user_authorities = vec![Name::parse(trusted).unwrap().into()];
             service.tls.authorities = service.user_authorities.clone();
-            service.tls.client_certificates = asks;
+            service.tls.client_certificates = client_certificates;
             Some(Spec::Service(service))
         };
-        let (key, was) = (key(Kind::Service), service(22, "stolen", ClientCertificates::Optional));
-        for (trusted, asks) in [
+        let (key, old) = (key(Kind::Service), service(22, "stolen", ClientCertificates::Optional));
+        for (trusted, client_certificates) in [
             ("new", ClientCertificates::Optional),
             ("stolen", ClientCertificates::Off),
         ] {
-            let now = service(23, trusted, asks);
-            let plain = target(&key, was.as_ref(), now.as_ref(), false);
-            assert_eq!(plain.spec, service(22, trusted, asks));
-            assert!(plain.left.contains(&"authorities".to_owned()));
-            assert_eq!(target(&key, was.as_ref(), now.as_ref(), true).spec, was);
+            let now = service(23, trusted, client_certificates);
+            let default_target = target(&key, old.as_ref(), now.as_ref(), false);
+            assert_eq!(default_target.spec, service(22, trusted, client_certificates));
+            assert!(default_target.skipped.contains(&"authorities".to_owned()));
+            assert_eq!(target(&key, old.as_ref(), now.as_ref(), true).spec, old);
         }
     }
 
     #[test]
-    fn what_is_a_credential_as_a_whole_stays_as_it_is() {
-        let some = Spec::Settings(Settings::default());
+    fn credential_kinds_are_unchanged_by_default() {
+        let spec = Spec::Settings(Settings::default());
         for kind in [
             Kind::ApiToken,
             Kind::HostKey,
@@ -206,53 +219,68 @@ mod tests {
             Kind::Authority,
             Kind::Ban,
         ] {
-            assert_eq!(target(&key(kind), None, Some(&some), false).spec, Some(some.clone()));
-            assert_eq!(target(&key(kind), Some(&some), None, false).spec, None);
-            assert_eq!(target(&key(kind), Some(&some), None, true).spec, Some(some.clone()));
+            assert_eq!(target(&key(kind), None, Some(&spec), false).spec, Some(spec.clone()));
+            assert_eq!(target(&key(kind), Some(&spec), None, false).spec, None);
+            assert_eq!(target(&key(kind), Some(&spec), None, true).spec, Some(spec.clone()));
         }
     }
 
-    fn authority(issuers: &[&Issuer], lists: &[&RevocationList]) -> Spec {
+    fn authority(issuers: &[&Issuer], crls: &[&RevocationList]) -> Spec {
         let certificates = issuers.iter().copied().map(testing::anchor).collect();
-        let lists = lists.iter().copied().cloned().collect();
-        Spec::Authority(Authority::tls_client(certificates, lists))
+        let crls = crls.iter().copied().cloned().collect();
+        Spec::Authority(Authority::tls_client(certificates, crls))
     }
 
     #[test]
-    fn an_authority_never_gets_an_older_revocation_list_back() {
-        let (one, other) = (testing::issuer("One"), testing::issuer("Other"));
-        let [old, new] = [1, 2].map(|number| testing::revoking(&one, number, &[7]));
-        let others = testing::revoking(&other, 1, &[7]);
-        let both = [&one, &other];
-        for (was, last, lists, is_told) in [
-            (authority(&both, &[&old]), authority(&both, &[&new]), vec![&new], true),
-            (authority(&both, &[]), authority(&both, &[&new]), vec![&new], true),
-            (authority(&both, &[&old]), authority(&both, &[]), vec![&old], false),
+    fn never_restores_older_crl() {
+        let (first, second) = (testing::issuer("One"), testing::issuer("Other"));
+        let [old_crl, new_crl] = [1, 2].map(|number| testing::crl_revoking(&first, number, &[7]));
+        let second_crl = testing::crl_revoking(&second, 1, &[7]);
+        let both = [&first, &second];
+        for (old, latest, crls, is_reported) in [
             (
-                authority(&both, &[&others, &old]),
-                authority(&both, &[&new]),
-                vec![&new, &others],
+                authority(&both, &[&old_crl]),
+                authority(&both, &[&new_crl]),
+                vec![&new_crl],
                 true,
             ),
-            // Each certificate has its own.
             (
-                authority(&[&other], &[&others]),
-                authority(&[&one], &[&new]),
-                vec![&others],
+                authority(&both, &[]),
+                authority(&both, &[&new_crl]),
+                vec![&new_crl],
+                true,
+            ),
+            (
+                authority(&both, &[&old_crl]),
+                authority(&both, &[]),
+                vec![&old_crl],
+                false,
+            ),
+            (
+                authority(&both, &[&second_crl, &old_crl]),
+                authority(&both, &[&new_crl]),
+                vec![&new_crl, &second_crl],
+                true,
+            ),
+            // The CA's certificate changed, and each certificate has its own CRL.
+            (
+                authority(&[&second], &[&second_crl]),
+                authority(&[&first], &[&new_crl]),
+                vec![&second_crl],
                 false,
             ),
         ] {
-            let made = target(&key(Kind::Authority), Some(&was), Some(&last), true).with_lists_of(Some(&last));
-            let Some(Spec::Authority(made_of)) = &made.spec else {
-                panic!("the authority is gone: {made:?}");
+            let result = target(&key(Kind::Authority), Some(&old), Some(&latest), true).with_latest_crls(Some(&latest));
+            let Some(Spec::Authority(restored)) = &result.spec else {
+                panic!("the rollback removed the CA: {result:?}");
             };
-            assert_eq!(made_of.crls.iter().collect::<Vec<_>>(), lists);
-            assert_eq!(made.left.contains(&"crls".to_owned()), is_told);
+            assert_eq!(restored.crls.iter().collect::<Vec<_>>(), crls);
+            assert_eq!(result.skipped.contains(&"crls".to_owned()), is_reported);
         }
     }
 
     #[test]
-    fn a_ban_that_the_cluster_made_is_neither_lifted_nor_made_again() {
+    fn automatic_ban_is_neither_lifted_nor_restored() {
         let ban = |automatic| {
             Spec::Ban(Ban {
                 target: BanTarget::Account(Name::parse("alice").unwrap()),
@@ -261,11 +289,11 @@ mod tests {
                 automatic,
             })
         };
-        let made = |was, now| target(&key(Kind::Ban), was, now, true).spec;
-        let (automatic, own) = (ban(true), ban(false));
-        assert_eq!(made(None, Some(&automatic)), Some(automatic.clone()));
-        assert_eq!(made(Some(&automatic), None), None);
-        assert_eq!(made(None, Some(&own)), None);
-        assert_eq!(made(Some(&own), None), Some(own.clone()));
+        let rolled_back = |old, now| target(&key(Kind::Ban), old, now, true).spec;
+        let (automatic, manual) = (ban(true), ban(false));
+        assert_eq!(rolled_back(None, Some(&automatic)), Some(automatic.clone()));
+        assert_eq!(rolled_back(Some(&automatic), None), None);
+        assert_eq!(rolled_back(None, Some(&manual)), None);
+        assert_eq!(rolled_back(Some(&manual), None), Some(manual.clone()));
     }
 }

@@ -1,7 +1,7 @@
-//! What changed lately: a bounded ring of revisions and objects that every watcher reads at its own pace.
+//! A bounded log of recent changes, which each watcher reads at its own rate.
 //!
-//! It holds names, not objects: a watcher is told what an object is now. Carrying that to a client is left to
-//! `routes::watch`.
+//! It stores object keys rather than objects, so a watcher receives the current state of each changed object.
+//! `routes::watch` streams the changes to clients.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -11,52 +11,52 @@ use argosy_model::catalog::{Kind, ObjectKey, View};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-use crate::cluster_handle::ClusterPort;
+use crate::cluster_handle::ClusterHandle;
 use crate::limits;
 
-/// How long the two sides of a watch may keep each other waiting.
+/// Heartbeat interval and send timeout of a watch.
 #[derive(Debug, Clone, Copy)]
-pub struct Pace {
-    /// How often a watcher hears that the watch lives.
+pub struct WatchTiming {
+    /// Interval between heartbeats.
     pub heartbeat: Duration,
-    /// How long it may take to read a frame when all its frames are full.
+    /// Time limit for a watcher to read a frame while its queue is full.
     pub send_deadline: Duration,
 }
 
-impl Default for Pace {
+impl Default for WatchTiming {
     fn default() -> Self {
         Self {
-            heartbeat: limits::WATCH_HEARTBEAT,
+            heartbeat: limits::WATCH_HEARTBEAT_INTERVAL,
             send_deadline: limits::WATCH_SEND_DEADLINE,
         }
     }
 }
 
-/// The changes since this node began to follow, as far as the ring goes back.
+/// The most recent changes since this node started recording them.
 #[derive(Debug)]
-pub struct Changes {
+pub struct ChangeLog {
     ring: Mutex<Ring>,
     newest: watch::Sender<u64>,
 }
 
 #[derive(Debug)]
 struct Ring {
-    /// Ascending revisions, those of the changes themselves: a watch can go on at another node, which has looked at
-    /// other moments.
+    /// Sorted by the revision of each change, not the revision at which it was recorded. This lets a watch resume on
+    /// another node, which records at different times.
     entries: VecDeque<(u64, ObjectKey)>,
     /// Every change after this revision is in the ring.
     complete_after: u64,
 }
 
-/// The changes that were asked for are not in the ring any more; those after this revision are.
+/// The requested changes are no longer in the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct TooOld {
-    /// The oldest revision to ask from.
+pub struct RevisionTooOldError {
+    /// The oldest revision from which changes can be requested.
     pub oldest: u64,
 }
 
-impl Changes {
-    /// An empty ring that begins after `revision`.
+impl ChangeLog {
+    /// Creates an empty log that starts after `revision`.
     pub fn new(revision: u64) -> Self {
         let ring = Ring {
             entries: VecDeque::new(),
@@ -68,84 +68,86 @@ impl Changes {
         }
     }
 
-    /// The newest revision that was looked at; changes when there is more to read.
+    /// Subscribes to the newest recorded revision, which changes when there is more to read.
     pub fn newest(&self) -> watch::Receiver<u64> {
         self.newest.subscribe()
     }
 
-    /// What was changed after `revision`, oldest first, each object once, and up to which revision that tells.
-    pub fn since(&self, revision: u64) -> Result<(Vec<(u64, ObjectKey)>, u64), TooOld> {
+    /// Returns the objects changed after `revision`, oldest first and each once, and the revision up to which the
+    /// result is complete.
+    pub fn since(&self, revision: u64) -> Result<(Vec<(u64, ObjectKey)>, u64), RevisionTooOldError> {
         let ring = self.ring.lock();
         if revision < ring.complete_after {
-            return Err(TooOld {
+            return Err(RevisionTooOldError {
                 oldest: ring.complete_after,
             });
         }
-        let begin = ring.entries.partition_point(|(changed, _)| *changed <= revision);
-        let mut seen = std::collections::BTreeSet::new();
-        let mut found: Vec<_> = ring
+        let start = ring.entries.partition_point(|(changed, _)| *changed <= revision);
+        let mut visited = std::collections::BTreeSet::new();
+        let mut entries: Vec<_> = ring
             .entries
-            .range(begin..)
+            .range(start..)
             .rev()
-            .filter(|(_, key)| seen.insert(key))
+            .filter(|(_, key)| visited.insert(key))
             .cloned()
             .collect();
-        found.reverse();
-        Ok((found, *self.newest.borrow()))
+        entries.reverse();
+        Ok((entries, *self.newest.borrow()))
     }
 
     fn record(&self, before: &View, after: &View) {
         let deleted = after.deleted.since(before.revision);
-        let is_whole = deleted.is_some();
-        let mut gone = BTreeMap::new();
+        let is_complete = deleted.is_some();
+        let mut deletions = BTreeMap::new();
         for (revision, key) in deleted.into_iter().flatten() {
-            // Of what went more than once the last time counts, which comes first.
-            gone.entry(key.clone()).or_insert(*revision);
+            // If an object was deleted more than once, keep the latest deletion, which comes first.
+            deletions.entry(key.clone()).or_insert(*revision);
         }
         let mut changed = Vec::new();
         for kind in Kind::ALL {
             for (name, revision) in before.changed(after, kind) {
                 let key = ObjectKey { kind, name };
-                let went = gone.remove(&key);
-                changed.push((revision.or(went).unwrap_or(after.revision), key));
+                let deleted_at = deletions.remove(&key);
+                changed.push((revision.or(deleted_at).unwrap_or(after.revision), key));
             }
         }
-        // What came and went since the last look: who listed in between, here or at another node, knows it.
-        changed.extend(gone.into_iter().map(|(key, revision)| (revision, key)));
+        // Include objects that were both created and deleted since the previous view. A client may have listed them in
+        // between, on this or another node.
+        changed.extend(deletions.into_iter().map(|(key, revision)| (revision, key)));
         changed.sort_by_key(|(revision, _)| *revision);
         let mut ring = self.ring.lock();
-        if !is_whole {
+        if !is_complete {
             ring.entries.clear();
             ring.complete_after = after.revision;
             changed.clear();
         }
         ring.entries.extend(changed);
-        while ring.entries.len() > limits::WATCH_CHANGES_MAX {
+        while ring.entries.len() > limits::MAX_WATCH_CHANGES {
             if let Some((revision, _)) = ring.entries.pop_front() {
                 ring.complete_after = revision;
             }
         }
-        // Under the lock, so that nobody reads the new changes with the old number.
+        // Updated under the lock, so that no reader sees the new entries with the old revision.
         self.newest.send_replace(after.revision);
     }
 }
 
 /// Records the changes of the catalog for watchers.
-pub struct Follower {
+pub struct ChangeRecorder {
     /// The changes recorded so far.
-    pub changes: Arc<Changes>,
-    cluster: Arc<dyn ClusterPort>,
+    pub changes: Arc<ChangeLog>,
+    cluster: Arc<dyn ClusterHandle>,
     revisions: watch::Receiver<u64>,
-    /// The last recorded view. A restarted [`Follower::run`] resumes from it, so no change is lost.
+    /// The last recorded view. A restarted [`ChangeRecorder::run`] resumes from it, so no change is lost.
     recorded: arc_swap::ArcSwap<View>,
 }
 
-impl Follower {
-    /// Creates a follower that starts at the current revision.
-    pub fn new(cluster: Arc<dyn ClusterPort>) -> Self {
+impl ChangeRecorder {
+    /// Creates a recorder that starts at the current revision.
+    pub fn new(cluster: Arc<dyn ClusterHandle>) -> Self {
         let (revisions, view) = (cluster.revisions(), cluster.view());
         Self {
-            changes: Arc::new(Changes::new(view.revision)),
+            changes: Arc::new(ChangeLog::new(view.revision)),
             cluster,
             revisions,
             recorded: view.into(),
@@ -160,7 +162,7 @@ impl Follower {
             self.changes.record(&self.recorded.load(), &view);
             self.recorded.store(view);
             // Batches changes that arrive in quick succession.
-            tokio::time::sleep(limits::WATCH_PAUSE).await;
+            tokio::time::sleep(limits::WATCH_BATCH_INTERVAL).await;
         }
     }
 }
@@ -174,7 +176,7 @@ mod tests {
 
     use super::*;
 
-    fn storage(view: &View, name: &str, revision: u64) -> View {
+    fn with_storage(view: &View, name: &str, revision: u64) -> View {
         let mut next = view.clone();
         next.revision = revision;
         let object = Object {
@@ -194,23 +196,23 @@ mod tests {
         next
     }
 
-    fn told(changes: &Changes, since: u64) -> Vec<(u64, String)> {
-        let (found, _) = changes.since(since).unwrap();
-        found
+    fn changed_names(changes: &ChangeLog, since: u64) -> Vec<(u64, String)> {
+        let (entries, _) = changes.since(since).unwrap();
+        entries
             .into_iter()
             .map(|(revision, key)| (revision, key.name.to_string()))
             .collect()
     }
 
     #[test]
-    fn changes_are_told_from_any_revision_each_object_once() {
-        let changes = Changes::new(1);
+    fn reports_each_object_once_from_any_revision() {
+        let changes = ChangeLog::new(1);
         let one = View {
             revision: 1,
             ..View::default()
         };
-        let two = storage(&one, "a", 2);
-        let four = storage(&storage(&two, "b", 3), "a", 4);
+        let two = with_storage(&one, "a", 2);
+        let four = with_storage(&with_storage(&two, "b", 3), "a", 4);
         changes.record(&one, &two);
         changes.record(&two, &four);
         let mut five = View {
@@ -219,38 +221,38 @@ mod tests {
         };
         five.storages.remove("b");
         changes.record(&four, &five);
-        assert_eq!(told(&changes, 1), [(4, "a".to_owned()), (5, "b".to_owned())]);
-        assert_eq!(told(&changes, 4), [(5, "b".to_owned())]);
-        assert_eq!(told(&changes, 5), []);
-        assert_eq!(told(&changes, 9), []);
-        assert_eq!(changes.since(0).unwrap_err(), TooOld { oldest: 1 });
+        assert_eq!(changed_names(&changes, 1), [(4, "a".to_owned()), (5, "b".to_owned())]);
+        assert_eq!(changed_names(&changes, 4), [(5, "b".to_owned())]);
+        assert_eq!(changed_names(&changes, 5), []);
+        assert_eq!(changed_names(&changes, 9), []);
+        assert_eq!(changes.since(0).unwrap_err(), RevisionTooOldError { oldest: 1 });
         assert_eq!(*changes.newest().borrow(), 5);
     }
 
     #[test]
-    fn where_deletions_are_not_all_known_the_ring_begins_anew() {
-        let changes = Changes::new(0);
-        let one = storage(&View::default(), "a", 1);
+    fn resets_when_deletions_are_incomplete() {
+        let changes = ChangeLog::new(0);
+        let one = with_storage(&View::default(), "a", 1);
         changes.record(&View::default(), &one);
-        let mut nine = storage(&one, "b", 9);
-        nine.deleted = argosy_model::catalog::Deleted::after(8);
+        let mut nine = with_storage(&one, "b", 9);
+        nine.deleted = argosy_model::catalog::Tombstones::starting_after(8);
         changes.record(&one, &nine);
-        assert_eq!(changes.since(1).unwrap_err(), TooOld { oldest: 9 });
-        assert_eq!(told(&changes, 9), []);
+        assert_eq!(changes.since(1).unwrap_err(), RevisionTooOldError { oldest: 9 });
+        assert_eq!(changed_names(&changes, 9), []);
     }
 
     #[test]
-    fn the_ring_is_bounded_and_says_how_far_it_goes_back() {
-        let changes = Changes::new(0);
+    fn log_is_bounded_and_reports_oldest_revision() {
+        let changes = ChangeLog::new(0);
         let mut view = View::default();
-        let count = limits::WATCH_CHANGES_MAX as u64 + 10;
+        let count = limits::MAX_WATCH_CHANGES as u64 + 10;
         for revision in 1..=count {
-            let next = storage(&view, "a", revision);
+            let next = with_storage(&view, "a", revision);
             changes.record(&view, &next);
             view = next;
         }
-        assert_eq!(changes.since(5).unwrap_err(), TooOld { oldest: 10 });
+        assert_eq!(changes.since(5).unwrap_err(), RevisionTooOldError { oldest: 10 });
         assert_eq!(changes.since(10).unwrap().0.len(), 1);
-        assert_eq!(changes.ring.lock().entries.len(), limits::WATCH_CHANGES_MAX);
+        assert_eq!(changes.ring.lock().entries.len(), limits::MAX_WATCH_CHANGES);
     }
 }

@@ -68,7 +68,7 @@ impl<T: JsonSchema> JsonSchema for Update<T> {
     }
 }
 
-/// The SHA-256 of a token, as an export with credentials has it.
+/// The SHA-256 of a token, from an export with credentials.
 #[derive(Deserialize, JsonSchema)]
 pub(super) struct TokenHash(
     #[serde(with = "hex")]
@@ -76,7 +76,7 @@ pub(super) struct TokenHash(
     pub [u8; 32],
 );
 
-/// What a request says about a password.
+/// The password change that a request specifies.
 pub(super) enum Password {
     Keep,
     /// Null, or an imported hash.
@@ -85,12 +85,15 @@ pub(super) enum Password {
 }
 
 impl Request<'_> {
-    /// Fails unless the caller is an owner. `what` says what the field `field` imports.
-    pub(super) fn require_owner(&self, field: &str, what: &str) -> Result<(), Problem> {
+    /// Fails unless the caller is an owner. `description` names the credential that `field` imports.
+    pub(super) fn require_owner(&self, field: &str, description: &str) -> Result<(), Problem> {
         if self.context.owner {
             return Ok(());
         }
-        let detail = format!("`{}.{field}` imports {what}, which only an owner may", self.path);
+        let detail = format!(
+            "`{}.{field}` imports {description}, which only an owner may do",
+            self.path
+        );
         Err(Problem::new(ProblemKind::Forbidden, detail))
     }
 
@@ -106,20 +109,21 @@ impl Request<'_> {
             self.context.reject_if_quick()?;
         }
         if let Some(Plaintext(hash)) = hash {
-            self.require_owner("password_hash", "a password's hash")?;
+            self.require_owner("password_hash", "a password hash")?;
             if matches!(password, Update::Set(_)) {
                 return Err(self.invalid("password_hash", "conflicts with `password`; give one of the two"));
             }
-            let hash = crypto::password_hash(&hash).map_err(|error| self.invalid("password_hash", error))?;
+            let hash = crypto::import_password_hash(&hash).map_err(|error| self.invalid("password_hash", error))?;
             return Ok(Password::Replace(Some(hash)));
         }
-        let max_bytes = limits::PASSWORD_BYTES_MAX;
+        let max_bytes = limits::MAX_PASSWORD_BYTES;
         match password {
             Update::Keep => Ok(Password::Keep),
             Update::Clear => Ok(Password::Replace(None)),
-            Update::Set(Plaintext(text)) if !(min_bytes..=max_bytes).contains(&text.len()) => {
-                Err(self.invalid("password", format!("must have from {min_bytes} to {max_bytes} bytes")))
-            }
+            Update::Set(Plaintext(text)) if !(min_bytes..=max_bytes).contains(&text.len()) => Err(self.invalid(
+                "password",
+                format!("must be from {min_bytes} to {max_bytes} bytes long"),
+            )),
             Update::Set(Plaintext(text)) if text.contains(['\0', '\n', '\r']) => {
                 Err(self.invalid("password", "contains a line break or a NUL, which no client could send"))
             }
@@ -135,7 +139,7 @@ impl Request<'_> {
     ) -> Result<Option<PasswordHash>, Problem> {
         match password {
             Password::Keep => {
-                self.kept = true;
+                self.uses_current = true;
                 Ok(current.cloned())
             }
             Password::Replace(hash) => Ok(hash),

@@ -5,21 +5,21 @@ use serde_json::{Map, Value};
 
 use crate::problem::Problem;
 
-/// A JSON object that is being read. Every field must be taken before [`done`](Self::done).
-pub struct Fields {
+/// A JSON object that is being read. Every field must be taken before [`finish`](Self::finish).
+pub struct FieldReader {
     path: String,
     map: Map<String, Value>,
-    asked: Vec<&'static str>,
+    known_fields: Vec<&'static str>,
 }
 
-impl Fields {
-    /// Begins to read `value`, which stands at `path`.
-    pub fn of(value: Value, path: &str) -> Result<Self, Problem> {
+impl FieldReader {
+    /// Starts reading `value`, which is located at `path`.
+    pub fn new(value: Value, path: &str) -> Result<Self, Problem> {
         match value {
             Value::Object(map) => Ok(Self {
                 path: path.to_owned(),
                 map,
-                asked: Vec::new(),
+                known_fields: Vec::new(),
             }),
             other => Err(Problem::invalid(
                 path,
@@ -28,48 +28,49 @@ impl Fields {
         }
     }
 
-    /// The path of the field `name`.
-    pub fn at(&self, name: &str) -> String {
+    /// Returns the path of the field `name`.
+    pub fn field_path(&self, name: &str) -> String {
         super::join(&self.path, name)
     }
 
-    /// The raw field: `None` where it is absent.
-    pub fn raw(&mut self, name: &'static str) -> Option<Value> {
-        self.asked.push(name);
+    /// Takes the field as raw JSON, or returns `None` if it is absent.
+    pub fn take_raw(&mut self, name: &'static str) -> Option<Value> {
+        self.known_fields.push(name);
         self.map.remove(name)
     }
 
-    /// The field, or `None` where it is absent or null.
+    /// Takes and deserializes the field, or returns `None` if it is absent or null.
     pub fn take<T: DeserializeOwned>(&mut self, name: &'static str) -> Result<Option<T>, Problem> {
-        match self.raw(name) {
+        match self.take_raw(name) {
             None | Some(Value::Null) => Ok(None),
             Some(value) => serde_json::from_value(value)
                 .map(Some)
-                .map_err(|error| Problem::invalid(&self.at(name), format!("is not acceptable: {error}"))),
+                .map_err(|error| Problem::invalid(&self.field_path(name), format!("is not acceptable: {error}"))),
         }
     }
 
-    /// The field, which must be there.
-    pub fn need<T: DeserializeOwned>(&mut self, name: &'static str) -> Result<T, Problem> {
+    /// Takes and deserializes a required field.
+    pub fn require<T: DeserializeOwned>(&mut self, name: &'static str) -> Result<T, Problem> {
         self.take(name)?.ok_or_else(|| self.missing(name))
     }
 
-    /// A list of at most `max` entries, each read by `read` with its path; empty where it is absent or null.
+    /// Takes a list of at most `max` entries and passes each, with its path, to `read`. An absent or null field is an
+    /// empty list.
     pub fn list<T>(
         &mut self,
         name: &'static str,
         max: usize,
         mut read: impl FnMut(Value, &str) -> Result<T, Problem>,
     ) -> Result<Vec<T>, Problem> {
-        let values = match self.raw(name) {
+        let values = match self.take_raw(name) {
             None | Some(Value::Null) => return Ok(Vec::new()),
             Some(Value::Array(values)) => values,
             Some(other) => {
                 let reason = format!("must be a list, not {}", type_of(&other));
-                return Err(Problem::invalid(&self.at(name), reason));
+                return Err(Problem::invalid(&self.field_path(name), reason));
             }
         };
-        let path = self.at(name);
+        let path = self.field_path(name);
         if values.len() > max {
             let reason = format!("has {} entries, over the limit of {max}", values.len());
             return Err(Problem::invalid(&path, reason));
@@ -77,40 +78,40 @@ impl Fields {
         values
             .into_iter()
             .enumerate()
-            .map(|(at, value)| read(value, &format!("{path}[{at}]")))
+            .map(|(index, value)| read(value, &format!("{path}[{index}]")))
             .collect()
     }
 
-    /// Accepts a field that is only ever answered, so that what was read can be sent back.
-    pub fn read_only(&mut self, name: &'static str) {
-        let _ = self.raw(name);
+    /// Ignores a read-only field, so that a client can send a response back unchanged.
+    pub fn ignore(&mut self, name: &'static str) {
+        let _ = self.take_raw(name);
     }
 
-    /// Ends the reading; a field that nobody asked for is refused.
-    pub fn done(self) -> Result<(), Problem> {
+    /// Fails if the object has a field that was not taken.
+    pub fn finish(self) -> Result<(), Problem> {
         match self.map.keys().next() {
             None => Ok(()),
             Some(unknown) => {
-                let shown: String = unknown.chars().take(64).collect();
-                let known = self.asked.join("`, `");
+                let truncated: String = unknown.chars().take(64).collect();
+                let known = self.known_fields.join("`, `");
                 Err(Problem::invalid(
-                    &self.at(&shown),
-                    format!("is not a known field; known are `{known}`"),
+                    &self.field_path(&truncated),
+                    format!("is not a known field; expected one of `{known}`"),
                 ))
             }
         }
     }
 
     fn missing(&self, name: &str) -> Problem {
-        Problem::invalid(&self.at(name), "is missing")
+        Problem::invalid(&self.field_path(name), "is missing")
     }
 }
 
-/// What a JSON value is, in words; never what it holds.
+/// Describes the type of a JSON value for an error message, without revealing the value.
 pub fn type_of(value: &Value) -> &'static str {
     match value {
         Value::Null => "null",
-        Value::Bool(_) => "true or false",
+        Value::Bool(_) => "a boolean",
         Value::Number(_) => "a number",
         Value::String(_) => "a string",
         Value::Array(_) => "a list",

@@ -26,22 +26,23 @@ use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
 use argosy_model::schema::{for_each_node, omit_defaults, properties, retain};
 
-use super::cluster_handle::ClusterPort;
+use super::cluster_handle::ClusterHandle;
 use super::limits;
 use super::problem::{Problem, ProblemKind};
-use super::request::list_query::{Page, Selection, Takes};
+use super::request::list_query::{FilterType, ListQuery, Page};
 
-/// What parsing a spec needs besides its JSON.
+/// The context needed to parse a spec.
 pub struct ParseContext<'a> {
     /// The current state. Secrets that a request omits are taken from here.
     pub view: &'a View,
     /// Seals secrets.
-    pub cluster: &'a dyn ClusterPort,
+    pub cluster: &'a dyn ClusterHandle,
     /// The current time.
     pub now: UnixMillis,
-    /// When new CAs, CRLs and host certificates must be valid. `None` accepts expired ones, as in an old export.
+    /// The time at which new CAs, CRLs and host certificates must be valid. `None` accepts expired ones, as in an old
+    /// export.
     pub valid_at: Option<UnixMillis>,
-    /// The number of passwords hashed and keys generated so far; at most [`limits::HASHES_MAX`].
+    /// The number of passwords hashed and keys generated so far; at most [`limits::MAX_HASHES_PER_CHANGE`].
     pub hashes: Cell<usize>,
     /// Whether the caller is an owner, and so may import hashes.
     pub owner: bool,
@@ -54,7 +55,7 @@ pub struct ParseContext<'a> {
 
 impl<'a> ParseContext<'a> {
     /// Creates a context for a caller who is not an owner.
-    pub fn new(view: &'a View, cluster: &'a dyn ClusterPort, now: UnixMillis) -> Self {
+    pub fn new(view: &'a View, cluster: &'a dyn ClusterHandle, now: UnixMillis) -> Self {
         Self {
             view,
             cluster,
@@ -71,10 +72,11 @@ impl<'a> ParseContext<'a> {
     fn count_expensive(&self) -> Result<(), Problem> {
         self.reject_if_quick()?;
         self.hashes.set(self.hashes.get() + 1);
-        if self.hashes.get() > limits::HASHES_MAX {
+        if self.hashes.get() > limits::MAX_HASHES_PER_CHANGE {
             let detail = format!(
-                "one change may bring at most {} passwords and keys to generate; split it",
-                limits::HASHES_MAX
+                "one change may contain at most {} passwords to hash and keys to generate; split it into \
+                     smaller changes",
+                limits::MAX_HASHES_PER_CHANGE
             );
             return Err(Problem::new(ProblemKind::TooLarge, detail));
         }
@@ -93,20 +95,20 @@ impl<'a> ParseContext<'a> {
         self.reject_if_quick()?;
         let sealed = self.cluster.seal(&Secret::context(key.kind, &key.name), plaintext);
         sealed.map(Secret::new).map_err(|error| {
-            let detail = format!("a secret of {key} cannot be sealed, nothing was changed: {error}");
+            let detail = format!("failed to encrypt a secret of {key}; nothing was changed: {error}");
             Problem::new(ProblemKind::NodeOperationFailed, detail)
         })
     }
 }
 
 /// A parsed and validated spec.
-pub struct Built {
+pub struct ParsedSpec {
     /// The spec.
     pub spec: Spec,
     /// A generated secret, which is returned to the caller once.
     pub secret: Option<Zeroizing<String>>,
     /// Whether something was taken from the current object, so that the change must be conditional on its revision.
-    pub kept: bool,
+    pub uses_current: bool,
 }
 
 /// The state of parsing one spec.
@@ -117,10 +119,10 @@ struct Request<'a> {
     context: &'a ParseContext<'a>,
     /// The validated JSON, without the fields of the extension's input.
     fields: Value,
-    /// See [`Built::secret`].
+    /// See [`ParsedSpec::secret`].
     secret: Option<Zeroizing<String>>,
-    /// See [`Built::kept`].
-    kept: bool,
+    /// See [`ParsedSpec::uses_current`].
+    uses_current: bool,
 }
 
 impl Request<'_> {
@@ -137,7 +139,7 @@ impl Request<'_> {
             let seal = |plaintext: &[u8]| context.seal(key, plaintext);
             let current = current.unwrap_or_default();
             secrets::seal_all(key.kind.schema(), &mut self.fields, &current, self.path, &seal)?;
-            self.kept = true;
+            self.uses_current = true;
         }
         let mut track = serde_path_to_error::Track::new();
         let tracked = serde_path_to_error::Deserializer::new(&self.fields, &mut track);
@@ -193,7 +195,7 @@ impl Export {
 }
 
 /// A list filter that the schema cannot express: its name, the values that it accepts, and the test.
-type CustomFilter<T> = (&'static str, Takes, fn(&T, &str) -> bool);
+type CustomFilter<T> = (&'static str, FilterType, fn(&T, &str) -> bool);
 
 /// The name of a credential and, if it is set, bytes that change when it does.
 type Credential<'a> = (&'static str, Option<&'a [u8]>);
@@ -233,7 +235,7 @@ type FilterTest = Box<dyn Fn(&Spec, &str) -> bool + Send + Sync>;
 
 struct Filter {
     name: &'static str,
-    takes: Takes,
+    value_type: FilterType,
     test: FilterTest,
 }
 
@@ -282,11 +284,12 @@ impl KindApi {
             argosy_model::schema::of::<T::Output>(),
         );
         let mut api = Self::new(T::KIND, &input, &output);
-        api.filters.extend(T::FILTERS.iter().map(|&(name, takes, test)| Filter {
-            name,
-            takes,
-            test: Box::new(move |spec, value| T::from_spec(spec).is_some_and(|spec| test(spec, value))),
-        }));
+        api.filters
+            .extend(T::FILTERS.iter().map(|&(name, value_type, test)| Filter {
+                name,
+                value_type,
+                test: Box::new(move |spec, value| T::from_spec(spec).is_some_and(|spec| test(spec, value))),
+            }));
         Self {
             quick: T::QUICK,
             build: |input, request| {
@@ -322,24 +325,26 @@ fn derived_filters(kind: Kind) -> Vec<Filter> {
     let marked = properties(kind.schema()).filter(|(_, field)| field["x-filter"] == true);
     let by_field = marked.map(|(name, field)| Filter {
         name: name.as_str(),
-        takes: match field["enum"].as_array() {
+        value_type: match field["enum"].as_array() {
             // Leaked once per kind.
-            Some(values) => Takes::Word(values.iter().filter_map(Value::as_str).collect::<Vec<_>>().leak()),
-            None if field["type"] == "boolean" => Takes::Flag,
-            None => Takes::Text,
+            Some(values) => FilterType::Enum(values.iter().filter_map(Value::as_str).collect::<Vec<_>>().leak()),
+            None if field["type"] == "boolean" => FilterType::Bool,
+            None => FilterType::Text,
         },
-        test: Box::new(move |spec, wanted| match &spec.to_value()[name] {
+        test: Box::new(move |spec, filter_value| match &spec.to_value()[name] {
             Value::Null => false,
-            Value::String(text) => text == wanted,
-            other => wanted.parse::<Value>().is_ok_and(|wanted| wanted == *other),
+            Value::String(text) => text == filter_value,
+            other => filter_value
+                .parse::<Value>()
+                .is_ok_and(|filter_value| filter_value == *other),
         }),
     });
     let by_reference = kind.referenced_kinds().iter().map(|&target| Filter {
         name: &FILTER_NAMES[target as usize],
-        takes: Takes::Text,
-        test: Box::new(move |spec, wanted| {
+        value_type: FilterType::Text,
+        test: Box::new(move |spec, filter_value| {
             let mut references = spec.references().into_iter();
-            references.any(|key| key.kind == target && key.name.as_str() == wanted)
+            references.any(|key| key.kind == target && key.name.as_str() == filter_value)
         }),
     });
     by_field.chain(by_reference).collect()
@@ -383,16 +388,16 @@ pub fn supports_quick(kind: Kind) -> bool {
 }
 
 /// Returns the names of the kind's list filters, and the values that each accepts.
-pub fn filters(kind: Kind) -> Vec<(&'static str, Takes)> {
+pub fn filters(kind: Kind) -> Vec<(&'static str, FilterType)> {
     api(kind)
         .filters
         .iter()
-        .map(|filter| (filter.name, filter.takes))
+        .map(|filter| (filter.name, filter.value_type))
         .collect()
 }
 
 /// Parses and validates the spec of the object `key`. `path` is the location of `spec` in the request body.
-pub fn build(key: &ObjectKey, mut spec: Value, path: &str, context: &ParseContext<'_>) -> Result<Built, Problem> {
+pub fn build(key: &ObjectKey, mut spec: Value, path: &str, context: &ParseContext<'_>) -> Result<ParsedSpec, Problem> {
     let api = api(key.kind);
     if let Some(name) = key.kind.metadata().singleton.filter(|name| *name != key.name.as_str()) {
         let reason = format!("must be `{name}`, the only {} object", key.kind);
@@ -411,11 +416,17 @@ pub fn build(key: &ObjectKey, mut spec: Value, path: &str, context: &ParseContex
         context,
         fields: spec,
         secret: None,
-        kept: false,
+        uses_current: false,
     };
     let spec = (api.build)(input.into(), &mut request)?;
-    let Request { secret, kept, .. } = request;
-    Ok(Built { spec, secret, kept })
+    let Request {
+        secret, uses_current, ..
+    } = request;
+    Ok(ParsedSpec {
+        spec,
+        secret,
+        uses_current,
+    })
 }
 
 /// Adds the members of `defaults` that `value` lacks, at any depth.
@@ -441,7 +452,7 @@ fn visible_fields(spec: &Spec) -> Value {
     value
 }
 
-/// Returns a spec as the API shows it: with every field, but without secrets or hashes.
+/// Returns a spec in response form, with every field except secrets and hashes.
 pub fn spec_to_json(spec: &Spec) -> Value {
     let mut value = visible_fields(spec);
     if api(spec.kind()).has_secrets {
@@ -450,7 +461,7 @@ pub fn spec_to_json(spec: &Spec) -> Value {
     value
 }
 
-/// Returns an object as the API shows it.
+/// Returns an object in response form.
 pub fn to_json(object: &Object<Spec>) -> Value {
     json!({
         "kind": object.spec.kind(),
@@ -462,8 +473,8 @@ pub fn to_json(object: &Object<Spec>) -> Value {
     })
 }
 
-/// Returns the object `key` as the API shows it, if it exists.
-pub fn show(view: &View, key: &ObjectKey) -> Option<Value> {
+/// Returns the object `key` in response form, if it exists.
+pub fn object_to_json(view: &View, key: &ObjectKey) -> Option<Value> {
     view.object(key).as_ref().map(to_json)
 }
 
@@ -472,7 +483,10 @@ pub fn export(spec: &Spec, with_credentials: bool) -> Export {
     let (kind, mut value) = (spec.kind(), visible_fields(spec));
     let omitted = match with_credentials {
         true => Vec::new(),
-        false => Secret::find_all(&value).iter().map(|(at, _)| field_name(at)).collect(),
+        false => Secret::find_all(&value)
+            .iter()
+            .map(|(pointer, _)| field_name(pointer))
+            .collect(),
     };
     retain(input_schema(kind), &mut value, &|schema, _| {
         schema.is_some_and(|schema| schema["readOnly"] != true && (with_credentials || schema["x-secret"] != true))
@@ -515,17 +529,17 @@ pub(super) fn field_name(pointer: &str) -> String {
     pointer.trim_start_matches('/').replace('/', ".")
 }
 
-/// Names the credentials of a spec, each with bytes that change when it does. The bytes must never be shown.
+/// Names the credentials of a spec, each with bytes that change when it does. The bytes must never be disclosed.
 pub fn credentials(spec: &Spec) -> Vec<(String, Vec<u8>)> {
     (api(spec.kind()).credentials)(spec).unwrap_or_else(|| {
         let secrets = spec.secrets().into_iter();
-        let versions = secrets.map(|(at, secret)| (field_name(&at), secret.version.to_be_bytes().to_vec()));
+        let versions = secrets.map(|(pointer, secret)| (field_name(&pointer), secret.version.to_be_bytes().to_vec()));
         versions.collect()
     })
 }
 
 /// Returns one page of the objects of `kind` that match `selection`.
-pub fn page(view: &View, kind: Kind, selection: &Selection) -> Page {
+pub fn page(view: &View, kind: Kind, selection: &ListQuery) -> Page {
     let matches = |object: &Object<Spec>| {
         selection.filters.iter().all(|(name, value)| {
             let filter = api(kind).filters.iter().find(|filter| filter.name == name);
@@ -534,12 +548,12 @@ pub fn page(view: &View, kind: Kind, selection: &Selection) -> Page {
     };
     let (objects, mut page, mut last) = (view.objects(kind), Page::default(), None);
     for (examined, name) in objects.names(selection.after.as_ref()).enumerate() {
-        if page.objects.len() == selection.limit || examined == limits::LIST_LOOKED_AT_MAX {
+        if page.objects.len() == selection.limit || examined == limits::MAX_SCANNED_OBJECTS {
             page.next = last.and_then(|name| Name::parse(name).ok());
             break;
         }
         last = Some(name);
-        if selection.names(name) {
+        if selection.matches_name(name) {
             page.objects
                 .extend(objects.object(name).filter(matches).as_ref().map(to_json));
         }

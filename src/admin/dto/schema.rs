@@ -1,6 +1,6 @@
 //! Derives the schemas of requests, responses and patches from the schema of a resource.
 
-use argosy_model::ids::NAME_BYTES_MAX;
+use argosy_model::ids::MAX_NAME_BYTES;
 use argosy_model::schema::{for_each_node, is_required, properties};
 use serde_json::{Map, Value, json};
 
@@ -41,9 +41,11 @@ pub(super) fn combine(resource: &Value, extra_input: &Value, extra_output: &Valu
 
 fn retain_required(schema: &mut Value, keep: impl Fn(&str, &Value) -> bool) {
     if let Some(names) = schema.get("required").and_then(Value::as_array).cloned() {
-        let kept = names.iter().filter_map(Value::as_str);
-        let kept: Vec<_> = kept.filter(|name| keep(name, &schema["properties"][name])).collect();
-        schema["required"] = kept.into();
+        let required = names.iter().filter_map(Value::as_str);
+        let required: Vec<_> = required
+            .filter(|name| keep(name, &schema["properties"][name]))
+            .collect();
+        schema["required"] = required.into();
     }
 }
 
@@ -156,5 +158,5 @@ pub fn nullable(mut schema: Value) -> Value {
 
 /// Returns the schema of an object's name.
 pub fn name() -> Value {
-    json!({ "type": "string", "minLength": 1, "maxLength": NAME_BYTES_MAX })
+    json!({ "type": "string", "minLength": 1, "maxLength": MAX_NAME_BYTES })
 }

@@ -180,7 +180,8 @@ mod tests {
 
     fn secrets(stored: &Value) -> Vec<String> {
         let found = Secret::find_all(stored).into_iter();
-        let described = found.map(|(at, secret)| format!("{at}={}", String::from_utf8(secret.sealed).unwrap()));
+        let described =
+            found.map(|(pointer, secret)| format!("{pointer}={}", String::from_utf8(secret.sealed).unwrap()));
         described.collect()
     }
 
@@ -191,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn an_omitted_secret_is_kept_and_null_removes_it() {
+    fn omitted_secret_is_retained_and_null_removes_it() {
         for (input, expected) in [
             (json!({}), &["/proxy/password=p", "/token=t"][..]),
             (
@@ -211,10 +212,13 @@ mod tests {
     }
 
     #[test]
-    fn a_response_shows_only_whether_an_optional_secret_is_set() {
-        let mut shown = sample();
-        redact(&argosy_model::schema::of::<Webhook>(), &mut shown);
+    fn response_reveals_only_whether_secret_is_set() {
+        let mut response = sample();
+        redact(&argosy_model::schema::of::<Webhook>(), &mut response);
         let targets = json!([{ "url": "a", "key_set": true }, { "url": "b", "key_set": true }]);
-        assert_eq!(shown, json!({ "proxy": { "password_set": true }, "targets": targets }));
+        assert_eq!(
+            response,
+            json!({ "proxy": { "password_set": true }, "targets": targets })
+        );
     }
 }

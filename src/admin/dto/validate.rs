@@ -39,8 +39,8 @@ fn check_value(declared: &Value, value: &mut Value, path: &str, verbatim: bool) 
         (_, Some("number")) if value.is_number() => return Ok(()),
         (_, Some(expected)) if expected != type_name(value) => {
             let needs_quotes = expected == "string" && value.is_number();
-            let advice = if needs_quotes { "; put it in quotes" } else { "" };
-            let reason = format!("must be {}, not {}{advice}", describe_type(schema), type_of(value));
+            let hint = if needs_quotes { "; put it in quotes" } else { "" };
+            let reason = format!("must be {}, not {}{hint}", describe_type(schema), type_of(value));
             return Err(Problem::invalid(path, reason));
         }
         _ => {}
@@ -53,7 +53,7 @@ fn check_value(declared: &Value, value: &mut Value, path: &str, verbatim: bool) 
                 let path = format!("{path}[{index}]");
                 check_value(&schema["items"], &mut items[index], &path, verbatim)?;
                 if schema["uniqueItems"] == true && items[..index].contains(&items[index]) {
-                    return Err(Problem::invalid(&path, "is named twice"));
+                    return Err(Problem::invalid(&path, "is a duplicate"));
                 }
             }
             Ok(())
@@ -74,7 +74,7 @@ fn check_object(schema: &Value, fields: &mut Map<String, Value>, path: &str, ver
     check_count(fields.len(), "entries", &Value::Null, &schema["maxProperties"], path)?;
     if let Some(unknown) = fields.keys().find(|name| member(schema, name).is_none()) {
         let known = quoted(properties(schema).map(|(name, _)| name.as_str()));
-        let reason = format!("is not a known field; known are {known}");
+        let reason = format!("is not a known field; expected one of {known}");
         return Err(Problem::invalid(&field_path(unknown), reason));
     }
     fields.retain(|name, value| {
@@ -92,8 +92,8 @@ fn check_object(schema: &Value, fields: &mut Map<String, Value>, path: &str, ver
     if let Some(name) = required.find(|name| !fields.contains_key(*name) && !keeps_null(&schema["properties"][name])) {
         return Err(Problem::invalid(&field_path(name), "is missing"));
     }
-    let given = strings(&schema["x-exclusive"]).filter(|name| fields.contains_key(*name));
-    if given.count() > 1 || (schema["x-exclusive-required"] == true && !has_exclusive(schema, fields)) {
+    let present = strings(&schema["x-exclusive"]).filter(|name| fields.contains_key(*name));
+    if present.count() > 1 || (schema["x-exclusive-required"] == true && !has_exclusive(schema, fields)) {
         let reason = format!("must have one of {}", quoted(strings(&schema["x-exclusive"])));
         return Err(Problem::invalid(path, reason));
     }
@@ -111,12 +111,12 @@ pub(super) fn keeps_null(field: &Value) -> bool {
 
 fn check_integer(schema: &Value, value: &Value, path: &str) -> Result<(), Problem> {
     let integer = |value: &Value| value.as_number()?.as_i128();
-    let type_max = match schema["format"].as_str() {
+    let max_for_type = match schema["format"].as_str() {
         Some("uint32") => u32::MAX.into(),
         _ => u64::MAX.into(),
     };
     let min = integer(&schema["minimum"]).unwrap_or(i64::MIN.into());
-    let max = integer(&schema["maximum"]).unwrap_or(type_max);
+    let max = integer(&schema["maximum"]).unwrap_or(max_for_type);
     match integer(value).is_some_and(|number| (min..=max).contains(&number)) {
         true => Ok(()),
         false => Err(Problem::invalid(
@@ -180,7 +180,7 @@ fn check_string(schema: &Value, text: &str, path: &str, verbatim: bool) -> Resul
             .map_err(|error| not_acceptable(path, error)),
         "network" => match Network::from_str(text).map_err(|error| Problem::invalid(path, error))? {
             Network(network) if network != network.trunc() => {
-                invalid(&format!("has host bits set; {} may be meant", network.trunc()))
+                invalid(&format!("has host bits set; did you mean {}?", network.trunc()))
             }
             _ => Ok(()),
         },
@@ -197,8 +197,8 @@ fn check_string(schema: &Value, text: &str, path: &str, verbatim: bool) -> Resul
 /// Credentials in a URL are rejected because every viewer could read them.
 fn is_http_url(uri: &http::Uri) -> bool {
     let server = uri.authority();
-    let names_server = server.is_some_and(|server| !server.host().is_empty() && !server.as_str().contains('@'));
-    names_server && matches!(uri.scheme_str(), Some("http" | "https"))
+    let has_host = server.is_some_and(|server| !server.host().is_empty() && !server.as_str().contains('@'));
+    has_host && matches!(uri.scheme_str(), Some("http" | "https"))
 }
 
 fn check_count(count: usize, unit: &str, min: &Value, max: &Value, path: &str) -> Result<(), Problem> {

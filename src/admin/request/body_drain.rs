@@ -1,7 +1,7 @@
-//! What a refusal leaves unread of a request's body: it is taken off the connection, or the answer says that the
-//! connection ends. Otherwise the next request of an HTTP/1.1 client that keeps its connections meets a closed one.
+//! Drains the part of a request body that a handler left unread, typically after an error.
 //!
-//! Reading a body that is wanted is left to `query`.
+//! If the body cannot be drained, the response carries `Connection: close`. Otherwise an HTTP/1.1 keep-alive client
+//! would send its next request on a closed connection.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -14,65 +14,71 @@ use http_body_util::BodyExt;
 use hyper::body::{Body as _, Frame, Incoming, SizeHint};
 use parking_lot::Mutex;
 
-use crate::limits::{UNREAD_BYTES_MAX, UNREAD_DEADLINE};
+use crate::limits::{BODY_DRAIN_DEADLINE, MAX_BODY_DRAIN_BYTES};
 
-/// Where a body that nobody read to its end comes back to.
-pub struct Unread {
-    left: Arc<Mutex<Option<Incoming>>>,
-    /// The peer sends the body only when somebody reads it.
-    waits: bool,
+/// Receives a request body that was dropped before it was fully read.
+pub struct BodyDrain {
+    remainder: Arc<Mutex<Option<Incoming>>>,
+    /// The request has an `Expect` header, so the client sends the body only once the server starts to read it.
+    expects_continue: bool,
 }
 
-/// A body in the hands of those who answer.
-struct Lent {
+/// A request body that passes its unread remainder to a [`BodyDrain`] when it is dropped.
+struct TrackedBody {
     body: Option<Incoming>,
-    left: Arc<Mutex<Option<Incoming>>>,
+    remainder: Arc<Mutex<Option<Incoming>>>,
 }
 
-/// The request with a body that comes back when it is dropped too early.
-pub fn lend(request: Request<Incoming>) -> (Request<Body>, Unread) {
-    let left = Arc::default();
-    let unread = Unread {
-        left: Arc::clone(&left),
-        waits: request.headers().contains_key(header::EXPECT),
+/// Wraps the body of `request` so that the returned [`BodyDrain`] receives it if the handler drops it early.
+pub fn track(request: Request<Incoming>) -> (Request<Body>, BodyDrain) {
+    let remainder = Arc::default();
+    let drain = BodyDrain {
+        remainder: Arc::clone(&remainder),
+        expects_continue: request.headers().contains_key(header::EXPECT),
     };
-    // HTTP/2 ends the stream alone.
-    let lent = match request.version() <= Version::HTTP_11 {
-        true => request.map(|body| Body::new(Lent { body: Some(body), left })),
+    // HTTP/2 needs no draining, because it closes only the stream.
+    let tracked = match request.version() <= Version::HTTP_11 {
+        true => request.map(|body| {
+            Body::new(TrackedBody {
+                body: Some(body),
+                remainder,
+            })
+        }),
         false => request.map(Body::new),
     };
-    (lent, unread)
+    (tracked, drain)
 }
 
-impl Unread {
-    /// Reads what was left, up to a bound, before the answer goes out.
-    pub async fn settle<B>(self, mut answer: Response<B>) -> Response<B> {
-        let left = self.left.lock().take();
-        let Some(body) = left else { return answer };
-        let read = tokio::time::timeout(UNREAD_DEADLINE, read_to_end(body));
-        // Asked for it now, such a peer would send what nobody wants.
-        if self.waits || !matches!(read.await, Ok(true)) {
+impl BodyDrain {
+    /// Drains the unread body, within a size and a time limit, before `response` is sent. Adds `Connection: close` if
+    /// the body was not drained.
+    pub async fn finish<B>(self, mut response: Response<B>) -> Response<B> {
+        let remainder = self.remainder.lock().take();
+        let Some(body) = remainder else { return response };
+        let read = tokio::time::timeout(BODY_DRAIN_DEADLINE, read_to_end(body));
+        // Reading would trigger `100 Continue` and make the client send a body that is no longer needed.
+        if self.expects_continue || !matches!(read.await, Ok(true)) {
             let close = HeaderValue::from_static("close");
-            answer.headers_mut().insert(header::CONNECTION, close);
+            response.headers_mut().insert(header::CONNECTION, close);
         }
-        answer
+        response
     }
 }
 
-/// Whether the end came within the bound.
+/// Discards the body. Returns `true` if it ended within the size limit.
 async fn read_to_end(mut body: Incoming) -> bool {
     let mut bytes = 0;
     while let Some(frame) = body.frame().await {
         let Ok(frame) = frame else { return false };
         bytes += frame.data_ref().map_or(0, Bytes::len);
-        if bytes > UNREAD_BYTES_MAX {
+        if bytes > MAX_BODY_DRAIN_BYTES {
             return false;
         }
     }
     true
 }
 
-impl hyper::body::Body for Lent {
+impl hyper::body::Body for TrackedBody {
     type Data = Bytes;
     type Error = hyper::Error;
 
@@ -97,10 +103,10 @@ impl hyper::body::Body for Lent {
     }
 }
 
-impl Drop for Lent {
+impl Drop for TrackedBody {
     fn drop(&mut self) {
         if let Some(body) = self.body.take().filter(|body| !body.is_end_stream()) {
-            *self.left.lock() = Some(body);
+            *self.remainder.lock() = Some(body);
         }
     }
 }

@@ -1,43 +1,46 @@
-//! ETags and preconditions (RFC 9110, section 13): an object's ETag is its revision in quotes.
+//! ETags and preconditions (RFC 9110, section 13). An object's ETag is its revision in quotes.
 //!
-//! Whether a precondition holds is decided when the change is applied, not here.
+//! Write preconditions are only parsed here. They are evaluated when the change is applied.
 
-use argosy_model::catalog::Expected;
+use argosy_model::catalog::Precondition;
 use http::{HeaderMap, HeaderName, header};
 
 use crate::problem::{Problem, ProblemKind};
 
-/// The ETag of an object whose last change is `revision`.
-pub fn of(revision: u64) -> String {
+/// Returns the ETag of an object that was last changed at `revision`.
+pub fn from_revision(revision: u64) -> String {
     format!("\"{revision}\"")
 }
 
-/// What `If-Match` and `If-None-Match` of a write ask for.
-pub fn expected(headers: &HeaderMap) -> Result<Option<Expected>, Problem> {
-    let matches = single(headers, &header::IF_MATCH)?;
-    let none = single(headers, &header::IF_NONE_MATCH)?;
-    match (matches, none) {
+/// Parses the `If-Match` and `If-None-Match` headers of a write request.
+pub fn parse_precondition(headers: &HeaderMap) -> Result<Option<Precondition>, Problem> {
+    let if_match = single_header(headers, &header::IF_MATCH)?;
+    let if_none_match = single_header(headers, &header::IF_NONE_MATCH)?;
+    match (if_match, if_none_match) {
         (None, None) => Ok(None),
-        (Some(_), Some(_)) => Err(malformed("If-Match and If-None-Match exclude each other; send one")),
-        (None, Some("*")) => Ok(Some(Expected::Absent)),
-        (None, Some(_)) => Err(malformed(
-            "a write understands If-None-Match only as `*`: make it, never replace it",
+        (Some(_), Some(_)) => Err(malformed(
+            "If-Match and If-None-Match are mutually exclusive; send only one",
         )),
-        (Some("*"), None) => Ok(Some(Expected::Present)),
-        (Some(tag), None) => match revision(tag) {
-            // What was never written is answered with revision 0.
-            Some(0) => Ok(Some(Expected::Absent)),
-            Some(revision) => Ok(Some(Expected::Revision(revision))),
-            None if tag.contains(',') => Err(malformed("If-Match must name one revision")),
+        (None, Some("*")) => Ok(Some(Precondition::Absent)),
+        (None, Some(_)) => Err(malformed(
+            "the only If-None-Match value supported for writes is `*` (create, but never replace)",
+        )),
+        (Some("*"), None) => Ok(Some(Precondition::Present)),
+        (Some(tag), None) => match parse_revision(tag) {
+            // A singleton that was never written is served with revision 0.
+            Some(0) => Ok(Some(Precondition::Absent)),
+            Some(revision) => Ok(Some(Precondition::Revision(revision))),
+            None if tag.contains(',') => Err(malformed("If-Match must contain exactly one ETag")),
             None => Err(Problem::new(
-                ProblemKind::Stale,
-                "If-Match names no revision of this object; read it again and send its ETag",
+                ProblemKind::PreconditionFailed,
+                "If-Match is not an ETag of this object; read the object again and send its ETag",
             )),
         },
     }
 }
 
-/// Whether `If-None-Match` of a read names `revision`, so that 304 is the answer. Compared weakly.
+/// Returns `true` if the `If-None-Match` header of a read matches `revision`, so the response is 304. Uses weak
+/// comparison.
 pub fn not_modified(headers: &HeaderMap, revision: u64) -> bool {
     headers
         .get_all(header::IF_NONE_MATCH)
@@ -45,24 +48,24 @@ pub fn not_modified(headers: &HeaderMap, revision: u64) -> bool {
         .filter_map(|value| value.to_str().ok())
         .flat_map(|value| value.split(','))
         .map(str::trim)
-        .any(|tag| tag == "*" || self::revision(tag.strip_prefix("W/").unwrap_or(tag)) == Some(revision))
+        .any(|tag| tag == "*" || self::parse_revision(tag.strip_prefix("W/").unwrap_or(tag)) == Some(revision))
 }
 
-fn revision(tag: &str) -> Option<u64> {
+fn parse_revision(tag: &str) -> Option<u64> {
     let digits = tag.strip_prefix('"')?.strip_suffix('"')?;
     let canonical = digits == "0" || !digits.starts_with(['0', '+']);
     canonical.then(|| digits.parse().ok()).flatten()
 }
 
-fn single<'a>(headers: &'a HeaderMap, name: &HeaderName) -> Result<Option<&'a str>, Problem> {
+fn single_header<'a>(headers: &'a HeaderMap, name: &HeaderName) -> Result<Option<&'a str>, Problem> {
     let mut values = headers.get_all(name).iter();
     match (values.next(), values.next()) {
         (None, _) => Ok(None),
         (Some(value), None) => match value.to_str() {
             Ok(value) => Ok(Some(value.trim())),
-            Err(_) => Err(malformed(&format!("{name} is not plain text"))),
+            Err(_) => Err(malformed(&format!("the {name} header must be printable ASCII"))),
         },
-        (Some(_), Some(_)) => Err(malformed(&format!("{name} stands twice"))),
+        (Some(_), Some(_)) => Err(malformed(&format!("duplicate {name} header"))),
     }
 }
 
@@ -83,30 +86,30 @@ mod tests {
     }
 
     #[test]
-    fn preconditions_of_a_write_are_read_strictly() {
-        let check = |pairs: &[(HeaderName, &str)], expected: Result<Option<Expected>, u16>| {
-            let found = super::expected(&headers(pairs)).map_err(|problem| problem.kind.status().as_u16());
+    fn parses_write_preconditions_strictly() {
+        let check = |pairs: &[(HeaderName, &str)], expected: Result<Option<Precondition>, u16>| {
+            let found = super::parse_precondition(&headers(pairs)).map_err(|problem| problem.kind.status().as_u16());
             assert_eq!(found, expected, "{pairs:?}");
         };
-        let (matches, none) = (header::IF_MATCH, header::IF_NONE_MATCH);
+        let (if_match, if_none_match) = (header::IF_MATCH, header::IF_NONE_MATCH);
         check(&[], Ok(None));
-        check(&[(matches.clone(), "\"12\"")], Ok(Some(Expected::Revision(12))));
-        check(&[(matches.clone(), "\"0\"")], Ok(Some(Expected::Absent)));
-        check(&[(matches.clone(), "*")], Ok(Some(Expected::Present)));
-        check(&[(none.clone(), "*")], Ok(Some(Expected::Absent)));
-        check(&[(matches.clone(), "12")], Err(412));
-        check(&[(matches.clone(), "\"012\"")], Err(412));
-        check(&[(matches.clone(), "\"+1\"")], Err(412));
-        check(&[(matches.clone(), "W/\"12\"")], Err(412));
-        check(&[(matches.clone(), "\"99999999999999999999\"")], Err(412));
-        check(&[(matches.clone(), "\"1\", \"2\"")], Err(400));
-        check(&[(matches.clone(), "\"1\""), (matches.clone(), "\"2\"")], Err(400));
-        check(&[(none.clone(), "\"1\"")], Err(400));
-        check(&[(matches, "*"), (none, "*")], Err(400));
+        check(&[(if_match.clone(), "\"12\"")], Ok(Some(Precondition::Revision(12))));
+        check(&[(if_match.clone(), "\"0\"")], Ok(Some(Precondition::Absent)));
+        check(&[(if_match.clone(), "*")], Ok(Some(Precondition::Present)));
+        check(&[(if_none_match.clone(), "*")], Ok(Some(Precondition::Absent)));
+        check(&[(if_match.clone(), "12")], Err(412));
+        check(&[(if_match.clone(), "\"012\"")], Err(412));
+        check(&[(if_match.clone(), "\"+1\"")], Err(412));
+        check(&[(if_match.clone(), "W/\"12\"")], Err(412));
+        check(&[(if_match.clone(), "\"99999999999999999999\"")], Err(412));
+        check(&[(if_match.clone(), "\"1\", \"2\"")], Err(400));
+        check(&[(if_match.clone(), "\"1\""), (if_match.clone(), "\"2\"")], Err(400));
+        check(&[(if_none_match.clone(), "\"1\"")], Err(400));
+        check(&[(if_match, "*"), (if_none_match, "*")], Err(400));
     }
 
     #[test]
-    fn a_read_is_not_repeated_for_whoever_has_the_revision() {
+    fn if_none_match_uses_weak_comparison() {
         for (value, expected) in [
             ("\"12\"", true),
             ("W/\"12\"", true),

@@ -1,6 +1,6 @@
-//! What a list shows: a page, of a name pattern and of filters. Read strictly: an unknown option is refused.
+//! Query parameters of list requests: pagination, name patterns and filters. Unknown parameters are rejected.
 //!
-//! Which filters a kind has is left to `shapes`; what is read, to the routes.
+//! The filters of each kind are defined in `dto`.
 
 use argosy_model::ids::Name;
 use serde_json::Value;
@@ -9,222 +9,225 @@ use super::query::{Consistency, ReadQuery};
 use crate::limits;
 use crate::problem::{Problem, ProblemKind};
 
-/// What a filter takes as its value.
+/// The type of value that a filter accepts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Takes {
+pub enum FilterType {
     /// `true` or `false`.
-    Flag,
-    /// Any text.
+    Bool,
+    /// Any string.
     Text,
-    /// One of these.
-    Word(&'static [&'static str]),
+    /// One of the listed strings.
+    Enum(&'static [&'static str]),
 }
 
-/// How a value is compared.
-enum Test<T: 'static> {
-    Flag(fn(&T, bool) -> bool),
+/// Compares an object with a filter's value.
+enum Predicate<T: 'static> {
+    Bool(fn(&T, bool) -> bool),
     Text(fn(&T, &str) -> bool),
 }
 
-/// One thing that objects can be filtered by.
+/// A property by which objects can be filtered.
 pub struct Filter<T: 'static> {
-    /// Its name in the query.
+    /// The name of the query parameter.
     pub name: &'static str,
-    /// What it takes.
-    pub takes: Takes,
-    test: Test<T>,
+    /// The type of the parameter's value.
+    pub value_type: FilterType,
+    predicate: Predicate<T>,
 }
 
 impl<T> Filter<T> {
-    /// A filter by true or false.
-    pub const fn flag(name: &'static str, test: fn(&T, bool) -> bool) -> Self {
+    /// Creates a filter that accepts `true` or `false`.
+    pub const fn boolean(name: &'static str, predicate: fn(&T, bool) -> bool) -> Self {
         Self {
             name,
-            takes: Takes::Flag,
-            test: Test::Flag(test),
+            value_type: FilterType::Bool,
+            predicate: Predicate::Bool(predicate),
         }
     }
 
-    /// A filter by a text.
-    pub const fn text(name: &'static str, test: fn(&T, &str) -> bool) -> Self {
+    /// Creates a filter that accepts any string.
+    pub const fn text(name: &'static str, predicate: fn(&T, &str) -> bool) -> Self {
         Self {
             name,
-            takes: Takes::Text,
-            test: Test::Text(test),
+            value_type: FilterType::Text,
+            predicate: Predicate::Text(predicate),
         }
     }
 
-    /// A filter by one of some words.
-    pub const fn word(name: &'static str, words: &'static [&'static str], test: fn(&T, &str) -> bool) -> Self {
+    /// Creates a filter that accepts one of `choices`.
+    pub const fn one_of(name: &'static str, choices: &'static [&'static str], predicate: fn(&T, &str) -> bool) -> Self {
         Self {
             name,
-            takes: Takes::Word(words),
-            test: Test::Text(test),
+            value_type: FilterType::Enum(choices),
+            predicate: Predicate::Text(predicate),
         }
     }
 }
 
-/// What a list asks for.
+/// The parsed query of a list request.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Selection {
-    /// Objects a page.
+pub struct ListQuery {
+    /// The maximum number of objects per page.
     pub limit: usize,
-    /// The page begins behind this name.
+    /// The page starts after this name.
     pub after: Option<Name>,
-    /// The pattern of the name.
+    /// The pattern that names must match.
     pub name: Option<Glob>,
-    /// Filters with their values; the values fit what the filters take.
+    /// Filter names and their validated values.
     pub filters: Vec<(String, String)>,
 }
 
-/// One page.
+/// One page of a list.
 #[derive(Debug, Default)]
 pub struct Page {
-    /// What stands on it.
+    /// The objects on the page.
     pub objects: Vec<Value>,
-    /// `after` of the next page, if there may be more. A page can be empty and still have a next one: at most
-    /// [`limits::LIST_LOOKED_AT_MAX`] objects are looked at in one request.
+    /// The `after` value for the next page, if there may be one. An empty page can have a next page, because a request
+    /// scans at most [`limits::MAX_SCANNED_OBJECTS`] objects.
     pub next: Option<Name>,
 }
 
-impl Selection {
-    /// Whether an object `name` may belong on the page.
-    pub fn names(&self, name: &str) -> bool {
+impl ListQuery {
+    /// Returns `true` if `name` matches the name pattern, or if there is no pattern.
+    pub fn matches_name(&self, name: &str) -> bool {
         self.name.as_ref().is_none_or(|pattern| pattern.matches(name))
     }
 
-    /// Whether the object `name` belongs on the page.
-    pub fn takes<T>(&self, name: &str, object: &T, known: &[Filter<T>]) -> bool {
-        self.names(name)
-            && self.filters.iter().all(|(asked, value)| {
-                known
+    /// Returns `true` if the object matches the name pattern and all filters.
+    pub fn matches<T>(&self, name: &str, object: &T, supported: &[Filter<T>]) -> bool {
+        self.matches_name(name)
+            && self.filters.iter().all(|(filter_name, value)| {
+                supported
                     .iter()
-                    .find(|filter| filter.name == asked)
-                    .is_some_and(|filter| match filter.test {
-                        Test::Flag(test) => test(object, value == "true"),
-                        Test::Text(test) => test(object, value),
+                    .find(|filter| filter.name == filter_name)
+                    .is_some_and(|filter| match filter.predicate {
+                        Predicate::Bool(predicate) => predicate(object, value == "true"),
+                        Predicate::Text(predicate) => predicate(object, value),
                     })
             })
     }
 
-    /// Reads the options of a list that has the filters `known`.
-    pub fn parse(pairs: Vec<(String, String)>, known: &[(&'static str, Takes)]) -> Result<(Self, ReadQuery), Problem> {
+    /// Parses the query of a list that has the `supported` filters.
+    pub fn parse(
+        pairs: Vec<(String, String)>,
+        supported: &[(&'static str, FilterType)],
+    ) -> Result<(Self, ReadQuery), Problem> {
         let malformed = |detail: String| Err(Problem::new(ProblemKind::Malformed, detail));
-        let mut selection = Self {
-            limit: limits::PAGE_DEFAULT,
+        let mut query = Self {
+            limit: limits::DEFAULT_PAGE_SIZE,
             ..Self::default()
         };
-        let mut read = ReadQuery::default();
+        let mut read_query = ReadQuery::default();
         let mut seen = std::collections::BTreeSet::new();
-        for (option, value) in pairs {
-            if !seen.insert(option.clone()) {
-                return malformed(format!("`{}` stands twice in the query", shown(&option)));
+        for (parameter, value) in pairs {
+            if !seen.insert(parameter.clone()) {
+                return malformed(format!("duplicate query parameter `{}`", truncate(&parameter)));
             }
-            match option.as_str() {
-                "limit" => selection.limit = limit(&value)?,
+            match parameter.as_str() {
+                "limit" => query.limit = parse_limit(&value)?,
                 "after" => match Name::parse(&value) {
-                    Ok(name) => selection.after = Some(name),
+                    Ok(name) => query.after = Some(name),
                     Err(error) => return malformed(format!("`after`: {error}")),
                 },
-                "name" => selection.name = Some(Glob::parse(&value)?),
-                "consistency" => read.consistency = Consistency::parse(&value)?,
+                "name" => query.name = Some(Glob::parse(&value)?),
+                "consistency" => read_query.consistency = Consistency::parse(&value)?,
                 "min_revision" => match value.parse() {
-                    Ok(revision) => read.min_revision = Some(revision),
-                    Err(_) => return malformed("`min_revision` must be a revision's number".to_owned()),
+                    Ok(revision) => read_query.min_revision = Some(revision),
+                    Err(_) => return malformed("`min_revision` must be a revision number".to_owned()),
                 },
                 other => {
-                    let Some((name, takes)) = known.iter().find(|(name, _)| *name == other) else {
-                        let filters: Vec<_> = known.iter().map(|(name, _)| *name).collect();
+                    let Some((name, value_type)) = supported.iter().find(|(name, _)| *name == other) else {
+                        let filters: Vec<_> = supported.iter().map(|(name, _)| *name).collect();
                         let detail = format!(
-                            "the query cannot be read: unknown field `{}`; known are limit, after, name, \
-                             consistency, min_revision and {}",
-                            shown(other),
+                            "invalid query: unknown field `{}`; expected one of limit, after, name, \
+                                 consistency, min_revision, {}",
+                            truncate(other),
                             filters.join(", ")
                         );
                         return malformed(detail);
                     };
-                    check(name, *takes, &value)?;
-                    selection.filters.push((option, value));
+                    validate_filter_value(name, *value_type, &value)?;
+                    query.filters.push((parameter, value));
                 }
             }
         }
-        Ok((selection, read))
+        Ok((query, read_query))
     }
 }
 
-/// Reads a page's length.
-pub fn limit(value: &str) -> Result<usize, Problem> {
+/// Parses the `limit` parameter (the page size).
+pub fn parse_limit(value: &str) -> Result<usize, Problem> {
     let limit = value
         .parse()
         .ok()
-        .filter(|limit| (1..=limits::PAGE_MAX).contains(limit));
+        .filter(|limit| (1..=limits::MAX_PAGE_SIZE).contains(limit));
     limit.ok_or_else(|| {
-        let detail = format!("`limit` must be from 1 to {}", limits::PAGE_MAX);
+        let detail = format!("`limit` must be from 1 to {}", limits::MAX_PAGE_SIZE);
         Problem::new(ProblemKind::Malformed, detail)
     })
 }
 
-fn check(name: &str, takes: Takes, value: &str) -> Result<(), Problem> {
+fn validate_filter_value(name: &str, value_type: FilterType, value: &str) -> Result<(), Problem> {
     let malformed = |detail: String| Err(Problem::new(ProblemKind::Malformed, detail));
-    match takes {
-        Takes::Flag if !["true", "false"].contains(&value) => malformed(format!("`{name}` must be true or false")),
-        Takes::Word(words) if !words.contains(&value) => {
-            malformed(format!("`{name}` must be one of {}", words.join(", ")))
+    match value_type {
+        FilterType::Bool if !["true", "false"].contains(&value) => malformed(format!("`{name}` must be true or false")),
+        FilterType::Enum(choices) if !choices.contains(&value) => {
+            malformed(format!("`{name}` must be one of {}", choices.join(", ")))
         }
-        _ if value.len() > limits::FILTER_BYTES_MAX => malformed(format!(
-            "`{name}` has {} bytes, over the limit of {}",
+        _ if value.len() > limits::MAX_FILTER_BYTES => malformed(format!(
+            "`{name}` is {} bytes long; the limit is {}",
             value.len(),
-            limits::FILTER_BYTES_MAX
+            limits::MAX_FILTER_BYTES
         )),
         _ => Ok(()),
     }
 }
 
-fn shown(text: &str) -> String {
+fn truncate(text: &str) -> String {
     text.chars().take(64).collect()
 }
 
-/// A pattern of names: `*` stands for any characters, `?` for one, everything else for itself.
+/// A name pattern. `*` matches any sequence of characters, `?` matches one character, and anything else is literal.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Glob(Vec<char>);
 
 impl Glob {
-    /// Reads a pattern of at most [`limits::FILTER_BYTES_MAX`] bytes.
+    /// Parses a pattern of at most [`limits::MAX_FILTER_BYTES`] bytes.
     pub fn parse(text: &str) -> Result<Self, Problem> {
-        if text.is_empty() || text.len() > limits::FILTER_BYTES_MAX {
-            let detail = format!("`name` must have from 1 to {} bytes", limits::FILTER_BYTES_MAX);
+        if text.is_empty() || text.len() > limits::MAX_FILTER_BYTES {
+            let detail = format!("`name` must be from 1 to {} bytes long", limits::MAX_FILTER_BYTES);
             return Err(Problem::new(ProblemKind::Malformed, detail));
         }
         Ok(Self(text.chars().collect()))
     }
 
-    /// Whether the whole of `text` fits. Takes at most pattern times text steps, whatever the pattern.
+    /// Returns `true` if the pattern matches all of `text`. The worst-case time is O(pattern length × text length).
     pub fn matches(&self, text: &str) -> bool {
         let text: Vec<char> = text.chars().collect();
-        let (mut at, mut of) = (0, 0);
-        // Where the last `*` stands, and how far the text it stands for goes.
+        let (mut text_pos, mut pattern_pos) = (0, 0);
+        // The position of the last `*` in the pattern, and the end of the text that it has matched so far.
         let mut star: Option<(usize, usize)> = None;
-        while at < text.len() {
-            match self.0.get(of) {
+        while text_pos < text.len() {
+            match self.0.get(pattern_pos) {
                 Some('*') => {
-                    star = Some((of, at));
-                    of += 1;
+                    star = Some((pattern_pos, text_pos));
+                    pattern_pos += 1;
                 }
-                Some(character) if *character == '?' || *character == text[at] => {
-                    at += 1;
-                    of += 1;
+                Some(character) if *character == '?' || *character == text[text_pos] => {
+                    text_pos += 1;
+                    pattern_pos += 1;
                 }
                 _ => match star {
-                    Some((place, covered)) => {
-                        star = Some((place, covered + 1));
-                        at = covered + 1;
-                        of = place + 1;
+                    Some((star_pos, star_end)) => {
+                        star = Some((star_pos, star_end + 1));
+                        text_pos = star_end + 1;
+                        pattern_pos = star_pos + 1;
                     }
                     None => return false,
                 },
             }
         }
-        self.0[of..].iter().all(|character| *character == '*')
+        self.0[pattern_pos..].iter().all(|character| *character == '*')
     }
 }
 
@@ -233,7 +236,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_pattern_fits_whole_names_only() {
+    fn glob_matches_entire_name() {
         for (pattern, text, expected) in [
             ("alice", "alice", true),
             ("alice", "alice2", false),
@@ -257,32 +260,34 @@ mod tests {
             );
         }
         assert!(Glob::parse("").is_err());
-        assert!(Glob::parse(&"*".repeat(limits::FILTER_BYTES_MAX + 1)).is_err());
+        assert!(Glob::parse(&"*".repeat(limits::MAX_FILTER_BYTES + 1)).is_err());
     }
 
     #[test]
-    fn a_pattern_of_many_stars_does_not_explode() {
+    fn glob_with_many_stars_is_not_exponential() {
         let pattern = Glob::parse(&"*a".repeat(100)).unwrap();
         let text = format!("{}b", "a".repeat(128));
-        // The quickest counts: a busy machine may hold up any of them.
+        // Use the fastest run, because a busy machine can delay any of them.
         let times = (0..20).map(|_| {
-            let begun = std::time::Instant::now();
+            let started = std::time::Instant::now();
             assert!(!pattern.matches(&text));
-            begun.elapsed()
+            started.elapsed()
         });
         assert!(times.min().unwrap().as_millis() < 100);
     }
 
     #[test]
-    fn options_of_a_list_are_read_strictly() {
-        let known = [("enabled", Takes::Flag), ("role", Takes::Word(&["owner"]))];
+    fn parses_list_query_strictly() {
+        let supported = [("enabled", FilterType::Bool), ("role", FilterType::Enum(&["owner"]))];
         let check = |query: &[(&str, &str)], expected: Result<usize, &str>| {
             let pairs = query
                 .iter()
                 .map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
-            match (Selection::parse(pairs.collect(), &known), expected) {
-                (Ok((selection, _)), Ok(filters)) => assert_eq!(selection.filters.len(), filters, "{query:?}"),
-                (Err(problem), Err(word)) => assert!(problem.detail.contains(word), "{query:?}: {}", problem.detail),
+            match (ListQuery::parse(pairs.collect(), &supported), expected) {
+                (Ok((query, _)), Ok(filters)) => assert_eq!(query.filters.len(), filters, "{query:?}"),
+                (Err(problem), Err(fragment)) => {
+                    assert!(problem.detail.contains(fragment), "{query:?}: {}", problem.detail)
+                }
                 (found, expected) => panic!("{query:?}: {found:?}, expected {expected:?}"),
             }
         };
@@ -290,7 +295,10 @@ mod tests {
         check(&[("enabled", "true"), ("role", "owner"), ("name", "a*")], Ok(2));
         check(&[("enabled", "yes")], Err("true or false"));
         check(&[("role", "god")], Err("one of owner"));
-        check(&[("enabled", "true"), ("enabled", "true")], Err("stands twice"));
+        check(
+            &[("enabled", "true"), ("enabled", "true")],
+            Err("duplicate query parameter"),
+        );
         check(&[("wat", "1")], Err("unknown field `wat`"));
         check(&[("limit", "0")], Err("from 1 to"));
         check(&[("limit", "5001")], Err("from 1 to"));

@@ -1,4 +1,4 @@
-//! Options in the query of a request, and the bodies: read strictly, an unknown one is refused.
+//! Extractors and parsers for query parameters, path segments and request bodies. Unknown parameters are rejected.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,21 +21,21 @@ use crate::problem::{Problem, ProblemKind};
 use crate::security::authn::Caller;
 use crate::{AdminApi, crypto, limits};
 
-/// How fresh a read must be.
+/// The consistency level of a read.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Consistency {
-    /// Whatever this node has applied.
+    /// Reads the state that this node has applied, which may be stale.
     Local,
-    /// Everything that was committed when the request came.
+    /// Reads a state that includes every change committed before the request arrived.
     #[default]
     Linearizable,
 }
 
 impl Consistency {
-    /// Reads `local` or `linearizable`.
-    pub fn parse(word: &str) -> Result<Self, Problem> {
-        match word {
+    /// Parses `local` or `linearizable`.
+    pub fn parse(text: &str) -> Result<Self, Problem> {
+        match text {
             "local" => Ok(Self::Local),
             "linearizable" => Ok(Self::Linearizable),
             _ => {
@@ -46,19 +46,19 @@ impl Consistency {
     }
 }
 
-/// The options of a read.
+/// The query parameters of a read.
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ReadQuery {
-    /// How fresh.
+    /// The required consistency level.
     #[serde(default)]
     pub consistency: Consistency,
-    /// Never older than this revision.
+    /// The oldest revision that the response may reflect.
     #[serde(default)]
     pub min_revision: Option<u64>,
 }
 
-/// The options of a write.
+/// The query parameters of a write.
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct WriteQuery {
@@ -68,7 +68,7 @@ pub struct WriteQuery {
     timeout: Option<String>,
 }
 
-/// The options of a change that can be planned.
+/// The query parameters of a write that supports a dry run.
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct PlanQuery {
@@ -76,14 +76,14 @@ pub struct PlanQuery {
     wait: Option<String>,
     #[serde(default)]
     timeout: Option<String>,
-    /// Answer what would be done, and do nothing.
+    /// Reports what would change without changing anything.
     #[serde(default)]
     pub dry_run: bool,
 }
 
 impl PlanQuery {
-    /// The options of the change itself.
-    pub fn write(&self) -> WriteQuery {
+    /// Returns the parameters that are common to all writes.
+    pub fn to_write_query(&self) -> WriteQuery {
         WriteQuery {
             wait: self.wait.clone(),
             timeout: self.timeout.clone(),
@@ -92,20 +92,20 @@ impl PlanQuery {
 }
 
 impl WriteQuery {
-    /// How long to wait until every member has enforced the change; `None`: not at all.
+    /// Returns how long to wait for every member to enforce the change, or `None` to respond without waiting.
     pub fn wait(&self) -> Result<Option<Duration>, Problem> {
         let malformed = |detail: String| Err(Problem::new(ProblemKind::Malformed, detail));
         match (self.wait.as_deref(), self.timeout.as_deref()) {
             (None, None) => Ok(None),
-            (None, Some(_)) => malformed("`timeout` has a meaning only with `wait=enforced`".to_owned()),
+            (None, Some(_)) => malformed("`timeout` requires `wait=enforced`".to_owned()),
             (Some("enforced"), timeout) => {
                 let seconds = match timeout {
-                    None => Some(limits::WAIT_SECONDS_DEFAULT),
+                    None => Some(limits::DEFAULT_WAIT_SECONDS),
                     Some(text) => text.strip_suffix('s').unwrap_or(text).parse().ok(),
                 };
-                match seconds.filter(|seconds| (1..=limits::WAIT_SECONDS_MAX).contains(seconds)) {
+                match seconds.filter(|seconds| (1..=limits::MAX_WAIT_SECONDS).contains(seconds)) {
                     Some(seconds) => Ok(Some(Duration::from_secs(seconds))),
-                    None => malformed(format!("`timeout` must be from 1s to {}s", limits::WAIT_SECONDS_MAX)),
+                    None => malformed(format!("`timeout` must be from 1s to {}s", limits::MAX_WAIT_SECONDS)),
                 }
             }
             (Some(_), _) => malformed("`wait` must be `enforced`".to_owned()),
@@ -113,10 +113,10 @@ impl WriteQuery {
     }
 }
 
-/// Query options, refused as a problem where they cannot be read.
-pub struct Options<T>(pub T);
+/// Extracts query parameters, and rejects invalid ones with a [`Problem`].
+pub struct QueryParams<T>(pub T);
 
-impl<T: DeserializeOwned, S: Send + Sync> FromRequestParts<S> for Options<T> {
+impl<T: DeserializeOwned, S: Send + Sync> FromRequestParts<S> for QueryParams<T> {
     type Rejection = Problem;
 
     async fn from_request_parts(parts: &mut Parts, _state: &S) -> Result<Self, Problem> {
@@ -125,35 +125,35 @@ impl<T: DeserializeOwned, S: Send + Sync> FromRequestParts<S> for Options<T> {
             .map_err(|error| {
                 use std::error::Error as _;
                 let reason = error.source().map_or_else(|| error.to_string(), ToString::to_string);
-                Problem::new(ProblemKind::Malformed, format!("the query cannot be read: {reason}"))
+                Problem::new(ProblemKind::Malformed, format!("invalid query: {reason}"))
             })
     }
 }
 
-/// One part of the path, percent-decoded once; refused as a problem where it is not UTF-8.
-pub struct PathPart(pub String);
+/// Extracts a path segment and percent-decodes it once. Rejects invalid UTF-8 with a [`Problem`].
+pub struct PathSegment(pub String);
 
-impl<S: Send + Sync> FromRequestParts<S> for PathPart {
+impl<S: Send + Sync> FromRequestParts<S> for PathSegment {
     type Rejection = Problem;
 
     async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, Problem> {
         axum::extract::Path::<String>::from_request_parts(parts, state)
             .await
-            .map(|axum::extract::Path(part)| Self(part))
+            .map(|axum::extract::Path(segment)| Self(segment))
             .map_err(|_| Problem::new(ProblemKind::Malformed, "the path is not percent-encoded UTF-8"))
     }
 }
 
-impl PathPart {
-    /// As an object's name.
+impl PathSegment {
+    /// Parses the segment as an object name.
     pub fn name(&self) -> Result<Name, Problem> {
         Name::parse(&self.0)
             .map_err(|error| Problem::new(ProblemKind::Malformed, error.to_string()).with("field", "name"))
     }
 }
 
-/// The view that a read may answer from.
-pub async fn view(api: &AdminApi, query: &ReadQuery) -> Result<Arc<View>, Problem> {
+/// Waits until this node's view satisfies the consistency requirements of `query`, and returns it.
+pub async fn read_view(api: &AdminApi, query: &ReadQuery) -> Result<Arc<View>, Problem> {
     if query.consistency == Consistency::Linearizable {
         api.cluster
             .linearize(limits::READ_DEADLINE)
@@ -169,7 +169,8 @@ pub async fn view(api: &AdminApi, query: &ReadQuery) -> Result<Arc<View>, Proble
     Ok(api.cluster.view())
 }
 
-/// The request id of a write: `Idempotency-Key` or `X-Request-Id`, 32 hexadecimal digits, or a new one.
+/// Returns the request ID of a write: 32 hexadecimal digits from `Idempotency-Key` or `X-Request-Id`, or a random ID if
+/// neither header is present.
 pub fn request_id(headers: &HeaderMap) -> Result<RequestId, Problem> {
     let mut found = None;
     for name in ["idempotency-key", "x-request-id"] {
@@ -179,7 +180,7 @@ pub fn request_id(headers: &HeaderMap) -> Result<RequestId, Problem> {
                 Problem::new(ProblemKind::Malformed, detail)
             })?;
             if found.is_some_and(|found| found != id) {
-                let detail = "Idempotency-Key and X-Request-Id name two requests; send one";
+                let detail = "Idempotency-Key and X-Request-Id differ; send only one";
                 return Err(Problem::new(ProblemKind::Malformed, detail));
             }
             found = Some(id);
@@ -193,29 +194,29 @@ pub fn request_id(headers: &HeaderMap) -> Result<RequestId, Problem> {
     }
 }
 
-/// A request that changes something, before its body is read.
-pub struct Write {
+/// A write request whose body has not been read yet.
+pub struct WriteRequest {
     api: Arc<AdminApi>,
     caller: Caller,
     headers: HeaderMap,
     body: Body,
 }
 
-/// The same, read.
-pub struct Posted {
-    /// Where it came in.
+/// A write request whose body has been read and parsed.
+pub struct ParsedWrite {
+    /// The API that received the request.
     pub api: Arc<AdminApi>,
-    /// Who asks.
+    /// The authenticated caller.
     pub caller: Caller,
-    /// How long to wait until it is enforced; `None`: not at all.
+    /// How long to wait for the change to be enforced, or `None` to respond without waiting.
     pub wait: Option<Duration>,
-    /// What is asked for.
+    /// The request body.
     pub body: Value,
-    /// Its request id, and what makes a repetition of it one.
+    /// The request ID and the content hash that identify a retry of this request.
     pub request: RequestFingerprint,
 }
 
-impl FromRequest<Arc<AdminApi>> for Write {
+impl FromRequest<Arc<AdminApi>> for WriteRequest {
     type Rejection = Problem;
 
     async fn from_request(request: Request, api: &Arc<AdminApi>) -> Result<Self, Problem> {
@@ -231,27 +232,28 @@ impl FromRequest<Arc<AdminApi>> for Write {
     }
 }
 
-impl Write {
-    /// Reads the body as JSON; `what` is the change in a word.
-    pub async fn read(self, what: &str, options: &WriteQuery) -> Result<Posted, Problem> {
+impl WriteRequest {
+    /// Reads the body and parses it as JSON. `operation` names the change in the request fingerprint.
+    pub async fn read(self, operation: &str, options: &WriteQuery) -> Result<ParsedWrite, Problem> {
         let wait = options.wait()?;
-        let bytes = body(self.body).await?;
-        let request = asked(&self.api, &self.caller, what, &self.headers, &bytes).await?;
-        Ok(Posted {
+        let bytes = read_body(self.body).await?;
+        let request = fingerprint(&self.api, &self.caller, operation, &self.headers, &bytes).await?;
+        Ok(ParsedWrite {
             api: self.api,
             caller: self.caller,
             wait,
-            body: json(&bytes)?,
+            body: parse_json(&bytes)?,
             request,
         })
     }
 }
 
-/// A write as its request id and what was asked: `what` is method and object.
-pub async fn asked(
+/// Computes the fingerprint of a write from its request ID, preconditions and body. `operation` names the method and
+/// the object.
+pub async fn fingerprint(
     api: &AdminApi,
     caller: &Caller,
-    what: &str,
+    operation: &str,
     headers: &HeaderMap,
     body: &[u8],
 ) -> Result<RequestFingerprint, Problem> {
@@ -261,7 +263,7 @@ pub async fn asked(
             .map_or(&b""[..], |value: &http::HeaderValue| value.as_bytes())
     };
     let parts = [
-        what.as_bytes(),
+        operation.as_bytes(),
         precondition(header::IF_MATCH),
         precondition(header::IF_NONE_MATCH),
         body,
@@ -275,49 +277,54 @@ fn parse_request_id(text: &str) -> Option<RequestId> {
     Some(RequestId(number.to_be_bytes()))
 }
 
-/// The whole body, bounded in size and time. What is too long is read on for a while and thrown away: a connection
-/// that is closed while its peer still sends would take the answer with it.
-pub async fn body(body: Body) -> Result<Bytes, Problem> {
-    match tokio::time::timeout(limits::BODY_DEADLINE, gather(body)).await {
-        Ok(gathered) => gathered,
+/// Reads the entire body, subject to a size and a time limit.
+///
+/// An oversized body is read further, up to a second limit, and discarded. Closing the connection while the client is
+/// still sending could make it lose the response.
+pub async fn read_body(body: Body) -> Result<Bytes, Problem> {
+    match tokio::time::timeout(limits::BODY_DEADLINE, collect_body(body)).await {
+        Ok(result) => result,
         Err(_) => {
             let seconds = limits::BODY_DEADLINE.as_secs();
             Err(Problem::new(
                 ProblemKind::BodyTimeout,
-                format!("the body did not arrive within {seconds} s"),
+                format!("the body was not received within {seconds} s"),
             ))
         }
     }
 }
 
-async fn gather(mut body: Body) -> Result<Bytes, Problem> {
-    let limit = limits::BODY_BYTES_MAX;
-    let mut whole = Vec::new();
+async fn collect_body(mut body: Body) -> Result<Bytes, Problem> {
+    let limit = limits::MAX_BODY_BYTES;
+    let mut buffer = Vec::new();
     let mut bytes = 0;
     while let Some(frame) = body.frame().await {
-        let frame = frame.map_err(|_| Problem::new(ProblemKind::Malformed, "the body broke off"))?;
+        let frame = frame.map_err(|_| Problem::new(ProblemKind::Malformed, "the request body is incomplete"))?;
         let Ok(chunk) = frame.into_data() else {
             continue;
         };
         bytes += chunk.len();
         if bytes <= limit {
-            whole.extend_from_slice(&chunk);
-        } else if bytes > limits::BODY_DISCARD_BYTES_MAX {
+            buffer.extend_from_slice(&chunk);
+        } else if bytes > limits::MAX_DISCARDED_BODY_BYTES {
             break;
         }
     }
     if bytes > limit {
-        let reason = format!("the body is over the limit of {limit} bytes");
+        let reason = format!("the body exceeds the limit of {limit} bytes");
         return Err(Problem::new(ProblemKind::TooLarge, reason));
     }
-    Ok(whole.into())
+    Ok(buffer.into())
 }
 
-/// A body as JSON. The reason names line and column, never what stands there.
-pub fn json(bytes: &[u8]) -> Result<Value, Problem> {
+/// Parses a body as JSON. The error gives the line and column, but never quotes the content.
+pub fn parse_json(bytes: &[u8]) -> Result<Value, Problem> {
     serde_json::from_slice(bytes).map_err(|error| {
-        let place = format!("line {}, column {}", error.line(), error.column());
-        Problem::new(ProblemKind::Malformed, format!("the body is not JSON: see {place}"))
+        let position = format!("line {}, column {}", error.line(), error.column());
+        Problem::new(
+            ProblemKind::Malformed,
+            format!("the body is not valid JSON (at {position})"),
+        )
     })
 }
 
@@ -326,7 +333,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_wait_is_bounded_and_spelled_out() {
+    fn validates_wait_and_timeout() {
         let check = |wait: Option<&str>, timeout: Option<&str>, expected: Result<Option<u64>, &str>| {
             let query = WriteQuery {
                 wait: wait.map(str::to_owned),
@@ -334,7 +341,7 @@ mod tests {
             };
             match (query.wait(), expected) {
                 (Ok(found), Ok(expected)) => assert_eq!(found.map(|wait| wait.as_secs()), expected),
-                (Err(problem), Err(word)) => assert!(problem.detail.contains(word), "{}", problem.detail),
+                (Err(problem), Err(fragment)) => assert!(problem.detail.contains(fragment), "{}", problem.detail),
                 (found, expected) => panic!("{wait:?} {timeout:?}: {found:?}, expected {expected:?}"),
             }
         };
@@ -347,11 +354,11 @@ mod tests {
         check(Some("enforced"), Some("-1s"), Err("from 1s to 60s"));
         check(Some("enforced"), Some("soon"), Err("from 1s to 60s"));
         check(Some("committed"), None, Err("must be `enforced`"));
-        check(None, Some("5s"), Err("only with"));
+        check(None, Some("5s"), Err("requires `wait=enforced`"));
     }
 
     #[test]
-    fn a_request_id_is_taken_from_either_header_and_only_whole() {
+    fn parses_request_id_from_either_header() {
         let check = |pairs: &[(&'static str, &str)]| {
             let mut headers = HeaderMap::new();
             for (name, value) in pairs {

@@ -17,28 +17,28 @@ use serde_json::{Value, json};
 use super::Route;
 use super::apply::parse_key;
 use crate::changes::propose;
-use crate::openapi::{Doc, DocExt, fields, list, of_type};
+use crate::openapi::{DocExt, OperationDoc, array_schema, object_schema, type_schema};
 use crate::problem::{Problem, ProblemKind};
 use crate::request::list_query;
-use crate::request::query::{self, Consistency, Options, ReadQuery};
+use crate::request::query::{self, Consistency, QueryParams, ReadQuery};
 use crate::security::authn::Caller;
 use crate::{AdminApi, dto, limits};
 
-/// Its route.
+/// Returns the export route.
 pub fn routes() -> Vec<Route> {
-    let page = fields(&[
-        ("revision", of_type("integer")),
-        ("objects", list(of_type("object"))),
-        ("omitted", list(of_type("object"))),
+    let page = object_schema(&[
+        ("revision", type_schema("integer")),
+        ("objects", array_schema(type_schema("object"))),
+        ("omitted", array_schema(type_schema("object"))),
         ("next", json!({ "type": ["string", "null"] })),
     ]);
-    let doc = Doc::new("The catalog as a document that can be applied", page)
-        .reads()
-        .pages(of_type("string"))
-        .option(
+    let doc = OperationDoc::new("Export the catalog as a document that can be applied", page)
+        .with_consistency()
+        .with_pagination(type_schema("string"))
+        .query(
             "with_credentials",
-            of_type("boolean"),
-            "With password hashes and keys; owners only.",
+            type_schema("boolean"),
+            "Include password hashes and keys. Requires the owner role.",
         );
     vec![Route::new("GET", "/api/v1/export", get(export), doc)]
 }
@@ -58,19 +58,22 @@ struct ExportQuery {
 async fn export(
     State(api): State<Arc<AdminApi>>,
     Extension(caller): Extension<Caller>,
-    Options(query): Options<ExportQuery>,
+    QueryParams(query): QueryParams<ExportQuery>,
 ) -> Result<Response, Problem> {
     if query.with_credentials {
-        caller.need(AdminRole::Owner)?;
-        caller.confirm(&api, AdminRole::Owner).await?;
+        caller.require_role(AdminRole::Owner)?;
+        caller.confirm_role(&api, AdminRole::Owner).await?;
     }
-    let limit = query.limit.as_deref().map_or(Ok(limits::PAGE_MAX), list_query::limit)?;
-    let after = query.after.as_deref().map(behind).transpose()?;
+    let limit = query
+        .limit
+        .as_deref()
+        .map_or(Ok(limits::MAX_PAGE_SIZE), list_query::parse_limit)?;
+    let after = query.after.as_deref().map(parse_cursor).transpose()?;
     let read = ReadQuery {
         consistency: query.consistency,
         min_revision: query.min_revision,
     };
-    let view = query::view(&api, &read).await?;
+    let view = query::read_view(&api, &read).await?;
     let kinds = Kind::export_order().iter().copied();
     let kinds = kinds.skip_while(|kind| after.as_ref().is_some_and(|key| key.kind != *kind));
     let (mut objects, mut omitted, mut last, mut next) = (Vec::new(), Vec::new(), None, None);
@@ -95,7 +98,7 @@ async fn export(
                 export
                     .omitted
                     .iter()
-                    .map(|what| json!({ "kind": kind, "name": name, "what": what })),
+                    .map(|description| json!({ "kind": kind, "name": name, "what": description })),
             );
             if let Some(mut spec) = export.spec {
                 unseal(&api, &object, &mut spec).await?;
@@ -106,14 +109,19 @@ async fn export(
         }
     }
     let body = json!({ "revision": view.revision, "objects": objects, "omitted": omitted, "next": next });
-    Ok(propose::json(StatusCode::OK, &body))
+    Ok(propose::json_response(StatusCode::OK, &body))
 }
 
-/// Where a page begins: `KIND/NAME`.
-fn behind(text: &str) -> Result<ObjectKey, Problem> {
+/// Parses a pagination cursor of the form `KIND/NAME`.
+fn parse_cursor(text: &str) -> Result<ObjectKey, Problem> {
     let parts = text.split_once('/');
     let key = parts.and_then(|(kind, name)| parse_key(kind, name));
-    key.ok_or_else(|| Problem::new(ProblemKind::Malformed, "`after` is not what `next` of a page was"))
+    key.ok_or_else(|| {
+        Problem::new(
+            ProblemKind::Malformed,
+            "`after` must be the `next` value of a previous page",
+        )
+    })
 }
 
 /// Replaces each sealed secret in the exported `spec` of `object` with its plaintext.
@@ -122,7 +130,7 @@ async fn unseal(api: &AdminApi, object: &Object<Spec>, spec: &mut Value) -> Resu
     for (pointer, secret) in Secret::find_all(spec) {
         let plaintext = api.cluster.unseal(&Secret::context(kind, name), &secret.sealed).await;
         let plaintext = plaintext.map_err(|error| {
-            let detail = format!("{kind} `{name}` cannot be opened: {error}");
+            let detail = format!("failed to decrypt a secret of {kind} `{name}`: {error}");
             Problem::new(ProblemKind::NodeOperationFailed, detail)
         })?;
         if let Some(field) = spec.pointer_mut(&pointer) {

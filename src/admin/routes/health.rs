@@ -1,4 +1,5 @@
-//! `/health/live`, `/health/ready`, `/health/cluster` and `/metrics`: for balancers and scrapers, without a token.
+//! `/health/live`, `/health/ready`, `/health/cluster` and `/metrics`: unauthenticated endpoints for load balancers and
+//! metrics scrapers.
 
 use std::sync::Arc;
 
@@ -11,24 +12,32 @@ use serde_json::json;
 use super::Route;
 use crate::AdminApi;
 use crate::changes::propose;
-use crate::openapi::{Doc, fields, list, of_type};
+use crate::openapi::{OperationDoc, array_schema, object_schema, type_schema};
 
-/// Its routes.
+/// Returns the health and metrics routes.
 pub fn routes() -> Vec<Route> {
-    let flag = || of_type("boolean");
-    let live = Doc::new("Whether the node lives", fields(&[("live", flag())]));
-    let ready = fields(&[("ready", flag()), ("reasons", list(of_type("string")))]);
-    let ready = Doc::new("Whether a balancer should send clients", ready.clone()).also("503", "Not now", Some(ready));
-    let cluster = fields(&[
+    let flag = || type_schema("boolean");
+    let live = OperationDoc::new("Check that the node is running", object_schema(&[("live", flag())]));
+    let ready = object_schema(&[("ready", flag()), ("reasons", array_schema(type_schema("string")))]);
+    let ready = OperationDoc::new("Check that the node is ready for clients", ready.clone()).response(
+        "503",
+        "Not ready",
+        Some(ready),
+    );
+    let cluster = object_schema(&[
         ("quorum", flag()),
-        ("role", of_type("string")),
+        ("role", type_schema("string")),
         ("leader_known", flag()),
-        ("applied", of_type("integer")),
-        ("members", of_type("integer")),
+        ("applied", type_schema("integer")),
+        ("members", type_schema("integer")),
     ]);
-    let cluster = Doc::new("Whether changes can be made", cluster.clone()).also("503", "No quorum", Some(cluster));
+    let cluster = OperationDoc::new("Check that the cluster can accept changes", cluster.clone()).response(
+        "503",
+        "No quorum",
+        Some(cluster),
+    );
     let metrics = "text/plain; version=0.0.4; charset=utf-8";
-    let metrics = Doc::of("Metrics for Prometheus", metrics, of_type("string"));
+    let metrics = OperationDoc::with_media_type("Get Prometheus metrics", metrics, type_schema("string"));
     vec![
         Route::new("GET", "/health/live", get(self::live), live),
         Route::new("GET", "/health/ready", get(self::ready), ready),
@@ -38,36 +47,37 @@ pub fn routes() -> Vec<Route> {
 }
 
 async fn live() -> Response {
-    propose::json(StatusCode::OK, &json!({ "live": true }))
+    propose::json_response(StatusCode::OK, &json!({ "live": true }))
 }
 
-/// Does not depend on a quorum, or the balancer would remove the survivors.
+/// Readiness does not depend on a quorum. If it did, a load balancer would remove the surviving nodes when the quorum
+/// is lost.
 async fn ready(State(api): State<Arc<AdminApi>>) -> Response {
     let reasons = (api.health.ready)().reasons;
     let ready = reasons.is_empty();
-    propose::json(status(ready), &json!({ "ready": ready, "reasons": reasons }))
+    propose::json_response(status_code(ready), &json!({ "ready": ready, "reasons": reasons }))
 }
 
 async fn cluster(State(api): State<Arc<AdminApi>>) -> Response {
-    let now = api.cluster.status();
+    let cluster_status = api.cluster.status();
     let body = json!({
-        "quorum": now.quorum,
-        "role": now.role,
-        "leader_known": now.leader.is_some(),
-        "applied": now.applied,
-        "members": now.members.len(),
+        "quorum": cluster_status.quorum,
+        "role": cluster_status.role,
+        "leader_known": cluster_status.leader.is_some(),
+        "applied": cluster_status.applied,
+        "members": cluster_status.members.len(),
     });
-    propose::json(status(now.quorum), &body)
+    propose::json_response(status_code(cluster_status.quorum), &body)
 }
 
 async fn metrics(State(api): State<Arc<AdminApi>>) -> Response {
-    let kind = [(header::CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")];
-    let text = api.scrapes.answer(|| (api.health.metrics)()).await;
-    (kind, text).into_response()
+    let content_type = [(header::CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")];
+    let text = api.metrics_cache.get_or_render(|| (api.health.metrics)()).await;
+    (content_type, text).into_response()
 }
 
-fn status(good: bool) -> StatusCode {
-    if good {
+fn status_code(healthy: bool) -> StatusCode {
+    if healthy {
         StatusCode::OK
     } else {
         StatusCode::SERVICE_UNAVAILABLE

@@ -1,6 +1,5 @@
-//! `GET /api/v1/history`, `/history/REVISION`, `/history/diff`: who changed what, when, from where, before and after.
-//!
-//! Going back is left to `rollback`.
+//! `GET /api/v1/history`, `/history/REVISION` and `/history/diff`: the history of catalog changes, with the actor,
+//! time, source address, and state before and after each change.
 
 use std::sync::Arc;
 
@@ -15,52 +14,64 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::Route;
-use crate::changes::diff::Difference;
-use crate::changes::history::{self, Placed};
+use crate::changes::diff::ObjectDiff;
+use crate::changes::history::{self, IndexedRecord};
 use crate::changes::propose;
 use crate::dto::{self, schema};
-use crate::openapi::{Doc, DocExt, fields, list, named, of_type};
+use crate::openapi::{DocExt, OperationDoc, array_schema, object_schema, schema_ref, type_schema};
 use crate::problem::{Problem, ProblemKind};
 use crate::request::list_query::{self, Glob};
-use crate::request::query::{Options, PathPart};
+use crate::request::query::{PathSegment, QueryParams};
 use crate::{AdminApi, limits};
 
-/// Its routes.
+/// Returns the history routes.
 pub fn routes() -> Vec<Route> {
-    let text = || of_type("string");
+    let text = || type_schema("string");
     let revision = || json!({ "type": "integer", "minimum": 0 });
     let next = json!({ "type": ["string", "null"] });
-    let entries = Doc::new(
-        "List what was changed, the newest first",
-        fields(&[("entries", list(of_type("object"))), ("next", next.clone())]),
+    let entries = OperationDoc::new(
+        "List changes, newest first",
+        object_schema(&[("entries", array_schema(type_schema("object"))), ("next", next.clone())]),
     );
     let entries = entries
-        .option("kind", named("Kind"), "Only objects of this kind.")
-        .option(
-            "name",
-            json!({ "type": "string", "minLength": 1, "maxLength": limits::FILTER_BYTES_MAX }),
-            "A pattern.",
+        .query(
+            "kind",
+            schema_ref("Kind"),
+            "Return only changes to objects of this kind.",
         )
-        .option("actor", text(), "Only what this administrator changed.")
-        .pages(text());
-    let whole = fields(&[
+        .query(
+            "name",
+            json!({ "type": "string", "minLength": 1, "maxLength": limits::MAX_FILTER_BYTES }),
+            "Return only changes to objects whose name matches this pattern.",
+        )
+        .query("actor", text(), "Return only changes made by this administrator.")
+        .with_pagination(text());
+    let revision_schema = object_schema(&[
         ("revision", revision()),
         ("at", text()),
         ("actor", text()),
-        ("objects", list(of_type("object"))),
+        ("objects", array_schema(type_schema("object"))),
         ("next", next),
     ]);
-    let one = Doc::new("What one revision changed, before and after", whole).pages(text());
-    let between = fields(&[("from", revision()), ("to", revision()), ("action", text())]);
-    let between = Doc::new("What differs in an object between two revisions", between)
-        .needs("kind", named("Kind"), "Its kind.")
-        .needs("name", schema::name(), "Its name.")
-        .needs("from", revision(), "The one revision.")
-        .option("to", revision(), "The other; now by default.");
+    let revision_doc = OperationDoc::new(
+        "Get the objects that a revision changed, before and after",
+        revision_schema,
+    )
+    .with_pagination(text());
+    let diff_doc = object_schema(&[("from", revision()), ("to", revision()), ("action", text())]);
+    let diff_doc = OperationDoc::new("Compare two revisions of an object", diff_doc)
+        .required_query("kind", schema_ref("Kind"), "The kind of the object.")
+        .required_query("name", schema::name(), "The name of the object.")
+        .required_query("from", revision(), "The revision to compare from.")
+        .query(
+            "to",
+            revision(),
+            "The revision to compare to. The default is the current revision.",
+        );
     vec![
-        Route::new("GET", "/api/v1/history", get(entries_list), entries),
-        Route::new("GET", "/api/v1/history/diff", get(diff), between),
-        Route::new("GET", "/api/v1/history/{revision}", get(revision_read), one),
+        Route::new("GET", "/api/v1/history", get(list_entries), entries),
+        Route::new("GET", "/api/v1/history/diff", get(diff), diff_doc),
+        Route::new("GET", "/api/v1/history/{revision}", get(read_revision), revision_doc),
     ]
 }
 
@@ -74,41 +85,41 @@ struct HistoryQuery {
     after: Option<String>,
 }
 
-async fn entries_list(
+async fn list_entries(
     State(api): State<Arc<AdminApi>>,
-    Options(query): Options<HistoryQuery>,
+    QueryParams(query): QueryParams<HistoryQuery>,
 ) -> Result<Response, Problem> {
     let limit = query
         .limit
         .as_deref()
-        .map_or(Ok(limits::PAGE_DEFAULT), list_query::limit)?;
+        .map_or(Ok(limits::DEFAULT_PAGE_SIZE), list_query::parse_limit)?;
     let pattern = query.name.as_deref().map(Glob::parse).transpose()?;
     let mut from = match query.after.as_deref() {
         None => Some((u64::MAX, u32::MAX)),
-        Some(text) => history::behind(place(text)?, true),
+        Some(text) => history::next_position(parse_cursor(text)?, true),
     };
-    confirmed(&api).await?;
-    let takes = |record: &Record| {
+    linearize(&api).await?;
+    let matches_filters = |record: &Record| {
         query.kind.is_none_or(|kind| kind == record.key.kind)
             && pattern
                 .as_ref()
                 .is_none_or(|pattern| pattern.matches(record.key.name.as_str()))
             && query.actor.as_deref().is_none_or(|actor| actor == record.actor)
     };
-    let (mut entries, mut next, mut looked_at) = (Vec::new(), None, 0);
-    'reading: while let Some(at) = from {
-        let read = history::read(&api, Some(at), limits::HISTORY_READ, true).await?;
+    let (mut entries, mut next, mut scanned) = (Vec::new(), None, 0);
+    'reading: while let Some(start) = from {
+        let batch = history::read(&api, Some(start), limits::HISTORY_BATCH_SIZE, true).await?;
         from = None;
-        for (index, record) in read {
-            if entries.len() == limit || looked_at == limits::HISTORY_LOOKED_AT_MAX {
+        for (index, record) in batch {
+            if entries.len() == limit || scanned == limits::MAX_SCANNED_HISTORY_ROWS {
                 break 'reading;
             }
-            looked_at += 1;
-            let here = (record.revision, index);
+            scanned += 1;
+            let position = (record.revision, index);
             next = Some(format!("{}-{index}", record.revision));
-            from = history::behind(here, true);
-            if takes(&record) {
-                entries.push(entry(&record));
+            from = history::next_position(position, true);
+            if matches_filters(&record) {
+                entries.push(entry_to_json(&record));
             }
         }
         if from.is_none() {
@@ -116,23 +127,28 @@ async fn entries_list(
         }
     }
     let body = json!({ "entries": entries, "next": next });
-    Ok(propose::json(StatusCode::OK, &body))
+    Ok(propose::json_response(StatusCode::OK, &body))
 }
 
-/// A read of the history says what was committed when it was asked, as any other.
-async fn confirmed(api: &AdminApi) -> Result<(), Problem> {
+/// Waits until this node has applied every committed change, so that history reads are linearizable like other reads.
+async fn linearize(api: &AdminApi) -> Result<(), Problem> {
     let read = api.cluster.linearize(limits::READ_DEADLINE).await;
     read.map(|_| ()).map_err(|error| Problem::from_read(&error))
 }
 
-/// A place as `next` tells it: `REVISION-INDEX`.
-fn place(text: &str) -> Result<(u64, u32), Problem> {
+/// Parses a pagination cursor of the form `REVISION-INDEX`.
+fn parse_cursor(text: &str) -> Result<(u64, u32), Problem> {
     text.split_once('-')
         .and_then(|(revision, index)| Some((revision.parse().ok()?, index.parse().ok()?)))
-        .ok_or_else(|| Problem::new(ProblemKind::Malformed, "`after` is not what `next` of a page was"))
+        .ok_or_else(|| {
+            Problem::new(
+                ProblemKind::Malformed,
+                "`after` must be the `next` value of a previous page",
+            )
+        })
 }
 
-fn entry(record: &Record) -> Value {
+fn entry_to_json(record: &Record) -> Value {
     let action = match (&record.before, &record.after) {
         (None, _) => "create",
         (_, None) => "delete",
@@ -156,21 +172,29 @@ struct PageQuery {
     after: Option<String>,
 }
 
-async fn revision_read(
+async fn read_revision(
     State(api): State<Arc<AdminApi>>,
-    part: PathPart,
-    Options(query): Options<PageQuery>,
+    segment: PathSegment,
+    QueryParams(query): QueryParams<PageQuery>,
 ) -> Result<Response, Problem> {
     let malformed = |detail: &str| Problem::new(ProblemKind::Malformed, detail);
-    let revision: u64 = part.0.parse().map_err(|_| malformed("the path names no revision"))?;
+    let revision: u64 = segment
+        .0
+        .parse()
+        .map_err(|_| malformed("the revision in the path must be a number"))?;
     let limit = query
         .limit
         .as_deref()
-        .map_or(Ok(limits::HISTORY_PAGE_DEFAULT), list_query::limit)?;
-    let after = query.after.as_deref().map(place).transpose()?.map(|(_, index)| index);
-    confirmed(&api).await?;
-    let found = history::of_revision(&api, revision).await?;
-    let mut page: Vec<&Placed> = found
+        .map_or(Ok(limits::DEFAULT_HISTORY_PAGE_SIZE), list_query::parse_limit)?;
+    let after = query
+        .after
+        .as_deref()
+        .map(parse_cursor)
+        .transpose()?
+        .map(|(_, index)| index);
+    linearize(&api).await?;
+    let records = history::revision_records(&api, revision).await?;
+    let mut page: Vec<&IndexedRecord> = records
         .iter()
         .filter(|(index, _)| after.is_none_or(|after| *index > after))
         .take(limit + 1)
@@ -179,10 +203,10 @@ async fn revision_read(
         page.truncate(limit);
         page.last().map(|(index, _)| format!("{revision}-{index}"))
     });
-    let Some((_, first)) = found.first() else {
+    let Some((_, first)) = records.first() else {
         return Err(Problem::new(ProblemKind::NotFound, "the revision changed no object"));
     };
-    let objects: Vec<_> = page.into_iter().map(|(_, record)| object(record)).collect();
+    let objects: Vec<_> = page.into_iter().map(|(_, record)| change_to_json(record)).collect();
     let body = json!({
         "revision": revision,
         "at": first.at.to_rfc3339(),
@@ -191,21 +215,21 @@ async fn revision_read(
         "objects": objects,
         "next": next.flatten(),
     });
-    Ok(propose::json(StatusCode::OK, &body))
+    Ok(propose::json_response(StatusCode::OK, &body))
 }
 
-fn object(record: &Record) -> Value {
+fn change_to_json(record: &Record) -> Value {
     let spec = |object: &Option<argosy_model::catalog::Object<Spec>>| object.as_ref().map(|object| object.spec.clone());
-    let difference = Difference::of(
+    let difference = ObjectDiff::between(
         record.key.clone(),
         spec(&record.before).as_ref(),
         spec(&record.after).as_ref(),
     );
-    let mut shown = difference.to_json();
-    shown["action"] = entry(record)["action"].take();
-    shown["before"] = record.before.as_ref().map(dto::to_json).into();
-    shown["after"] = record.after.as_ref().map(dto::to_json).into();
-    shown
+    let mut value = difference.to_json();
+    value["action"] = entry_to_json(record)["action"].take();
+    value["before"] = record.before.as_ref().map(dto::to_json).into();
+    value["after"] = record.after.as_ref().map(dto::to_json).into();
+    value
 }
 
 #[derive(Debug, Deserialize)]
@@ -217,34 +241,37 @@ struct DiffQuery {
     to: Option<u64>,
 }
 
-async fn diff(State(api): State<Arc<AdminApi>>, Options(query): Options<DiffQuery>) -> Result<Response, Problem> {
+async fn diff(
+    State(api): State<Arc<AdminApi>>,
+    QueryParams(query): QueryParams<DiffQuery>,
+) -> Result<Response, Problem> {
     let name = Name::parse(&query.name).map_err(|error| Problem::new(ProblemKind::Malformed, error.to_string()))?;
     let key = ObjectKey { kind: query.kind, name };
-    confirmed(&api).await?;
+    linearize(&api).await?;
     let to = query.to.unwrap_or_else(|| api.cluster.view().revision);
-    let before = at(&api, &key, query.from).await?;
-    let after = at(&api, &key, to).await?;
+    let before = spec_at(&api, &key, query.from).await?;
+    let after = spec_at(&api, &key, to).await?;
     if before.is_none() && after.is_none() {
-        let detail = format!("{key} was there neither at revision {} nor at {to}", query.from);
+        let detail = format!("{key} did not exist at revision {} or at revision {to}", query.from);
         return Err(Problem::new(ProblemKind::NotFound, detail));
     }
-    let mut body = Difference::of(key, before.as_ref(), after.as_ref()).to_json();
+    let mut body = ObjectDiff::between(key, before.as_ref(), after.as_ref()).to_json();
     body["from"] = query.from.into();
     body["to"] = to.into();
-    Ok(propose::json(StatusCode::OK, &body))
+    Ok(propose::json_response(StatusCode::OK, &body))
 }
 
-/// What an object was at a revision.
-async fn at(api: &AdminApi, key: &ObjectKey, revision: u64) -> Result<Option<Spec>, Problem> {
-    // Before the rows: what is changed between the two reads is in the rows then.
+/// Returns the spec that an object had at `revision`, or `None` if it did not exist.
+async fn spec_at(api: &AdminApi, key: &ObjectKey, revision: u64) -> Result<Option<Spec>, Problem> {
+    // Take the view before reading the history, so that a change between the two reads appears in the history.
     let view = api.cluster.view();
-    let mut since = history::since(api, revision, std::slice::from_ref(key)).await?;
-    let was = match since.remove(key) {
-        Some(touched) => touched.was,
+    let mut changes = history::changed_since(api, revision, std::slice::from_ref(key)).await?;
+    let original = match changes.remove(key) {
+        Some(changed) => changed.original,
         None => view.object(key),
     };
-    // Of what the cluster did to bans less is kept: one that is newer was not there yet. Of revocation lists as well, but
-    // their authority was there, with an older one.
-    let was = was.filter(|object| key.kind != Kind::Ban || object.revision <= revision);
-    Ok(was.map(|object| object.spec))
+    // The history of automatic bans is pruned sooner, so a ban that is newer than `revision` did not exist yet. CRL
+    // updates are also pruned sooner, but their authority did exist, with an older CRL.
+    let original = original.filter(|object| key.kind != Kind::Ban || object.revision <= revision);
+    Ok(original.map(|object| object.spec))
 }

@@ -1,4 +1,4 @@
-//! All routes of the admin API, one file a noun. Who may use which stands in `route_authz`.
+//! The routes of the admin API, with one module per resource. `route_authz` defines the role that each route requires.
 
 pub mod apply;
 pub mod export;
@@ -20,24 +20,29 @@ use axum::extract::Request;
 use axum::routing::MethodRouter;
 
 use super::AdminApi;
-use super::openapi::Doc;
+use super::openapi::OperationDoc;
 use super::problem::{Problem, ProblemKind};
 use super::security::authn::guard;
 
-/// One method on one path.
+/// An HTTP method and a path, with their handler and documentation.
 pub struct Route {
     /// `GET`, `PUT`, `PATCH`, `POST` or `DELETE`.
     pub method: &'static str,
-    /// As axum writes it.
+    /// The path in axum's syntax.
     pub path: String,
-    /// Who answers.
+    /// The request handler.
     pub handler: MethodRouter<Arc<AdminApi>>,
-    /// What it does.
-    pub doc: Doc,
+    /// The OpenAPI description.
+    pub doc: OperationDoc,
 }
 
 impl Route {
-    fn new(method: &'static str, path: impl Into<String>, handler: MethodRouter<Arc<AdminApi>>, doc: Doc) -> Self {
+    fn new(
+        method: &'static str,
+        path: impl Into<String>,
+        handler: MethodRouter<Arc<AdminApi>>,
+        doc: OperationDoc,
+    ) -> Self {
         Self {
             method,
             path: path.into(),
@@ -47,7 +52,7 @@ impl Route {
     }
 }
 
-/// All routes.
+/// Returns all routes.
 pub fn all() -> Vec<Route> {
     [
         health::routes(),
@@ -67,7 +72,7 @@ pub fn all() -> Vec<Route> {
     .collect()
 }
 
-/// The router, guarded.
+/// Builds the router, with authentication and authorization in front of every route.
 pub fn router(api: Arc<AdminApi>) -> Router {
     let mut router = Router::new();
     for route in all() {
@@ -81,14 +86,14 @@ pub fn router(api: Arc<AdminApi>) -> Router {
 }
 
 async fn not_found(request: Request) -> Problem {
-    let shown: String = request.uri().path().chars().take(200).collect();
-    Problem::new(ProblemKind::NotFound, format!("there is nothing at {shown}"))
+    let path: String = request.uri().path().chars().take(200).collect();
+    Problem::new(ProblemKind::NotFound, format!("no route matches {path}"))
 }
 
 async fn method_not_allowed(request: Request) -> Problem {
-    let shown: String = request.uri().path().chars().take(200).collect();
+    let path: String = request.uri().path().chars().take(200).collect();
     Problem::new(
         ProblemKind::MethodNotAllowed,
-        format!("{} cannot be done at {shown}", request.method()),
+        format!("method {} is not allowed for {path}", request.method()),
     )
 }

@@ -1,6 +1,7 @@
-//! `GET /api/v1/nodes`, `DELETE /api/v1/nodes/ID`, `POST /api/v1/nodes/ID/lead`, `POST /api/v1/join-tokens`: the members.
+//! `GET /api/v1/nodes`, `DELETE /api/v1/nodes/ID`, `POST /api/v1/nodes/ID/transfer-leader` and `POST
+//! /api/v1/join-tokens`: cluster membership.
 //!
-//! What these do is left to the cluster crate; sealing anew what the catalog holds, after a removal, is done here.
+//! The cluster crate implements the operations. This module also reseals the catalog's secrets after a node is removed.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,45 +21,56 @@ use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
 use super::Route;
-use super::status::{member, name_of};
+use super::status::{member_name, member_to_json};
 use crate::changes::propose::{self, RequestFingerprint};
-use crate::dto::fields::Fields;
+use crate::dto::fields::FieldReader;
 use crate::dto::schema;
-use crate::openapi::{Doc, DocExt, fields, list, of_type};
+use crate::openapi::{DocExt, OperationDoc, array_schema, object_schema, type_schema};
 use crate::problem::{Problem, ProblemKind};
 use crate::request::list_query::{self, Glob};
-use crate::request::query::{self, Options, PathPart};
+use crate::request::query::{self, PathSegment, QueryParams};
 use crate::security::authn::Caller;
 use crate::{AdminApi, crypto, limits, reseal};
 
-/// Its routes.
+/// Returns the membership routes.
 pub fn routes() -> Vec<Route> {
-    let text = || of_type("string");
-    let nodes = Doc::new(
-        "List the members",
-        fields(&[
-            ("nodes", list(of_type("object"))),
+    let text = || type_schema("string");
+    let nodes = OperationDoc::new(
+        "List cluster members",
+        object_schema(&[
+            ("nodes", array_schema(type_schema("object"))),
             ("next", json!({ "type": ["string", "null"] })),
         ]),
     );
-    let name = json!({ "type": "string", "minLength": 1, "maxLength": limits::FILTER_BYTES_MAX });
-    let nodes = nodes.option("name", name, "A pattern with `*` and `?`.").pages(text());
-    let removed = fields(&[
-        ("removed", of_type("integer")),
+    let name = json!({ "type": "string", "minLength": 1, "maxLength": limits::MAX_FILTER_BYTES });
+    let nodes = nodes
+        .query(
+            "name",
+            name,
+            "Return only nodes whose name matches this pattern, which may contain `*` and `?`.",
+        )
+        .with_pagination(text());
+    let removed = object_schema(&[
+        ("removed", type_schema("integer")),
         ("name", text()),
-        ("resealed", of_type("object")),
+        ("resealed", type_schema("object")),
     ]);
-    let removed = Doc::new("Remove a node for good", removed);
-    let lead = Doc::new("Make a node the leader", fields(&[("leader", text())]));
+    let removed = OperationDoc::new("Remove a node permanently", removed);
+    let transfer = OperationDoc::new("Transfer leadership to a node", object_schema(&[("leader", text())]));
     let ttl = json!({ "type": ["string", "null"], "description": "A duration from 1s to 7d. The default is 1h." });
     let ttl = schema::object(Map::from_iter([("ttl".to_owned(), ttl)]));
-    let token = fields(&[("token", text()), ("ttl", text())]);
-    let token = Doc::new("Issue a token with which one node can join", token).optional_body(ttl);
+    let token = object_schema(&[("token", text()), ("ttl", text())]);
+    let token = OperationDoc::new("Create a single-use join token", token).optional_body(ttl);
     vec![
         Route::new("GET", "/api/v1/nodes", get(self::list_nodes), nodes),
         Route::new("DELETE", "/api/v1/nodes/{id}", delete(self::remove), removed),
-        Route::new("POST", "/api/v1/nodes/{id}/transfer-leader", post(self::lead), lead),
-        Route::new("POST", "/api/v1/join-tokens", post(self::join_token), token),
+        Route::new(
+            "POST",
+            "/api/v1/nodes/{id}/transfer-leader",
+            post(self::transfer_leader),
+            transfer,
+        ),
+        Route::new("POST", "/api/v1/join-tokens", post(self::create_join_token), token),
     ]
 }
 
@@ -70,16 +82,19 @@ struct NodeQuery {
     after: Option<u64>,
 }
 
-async fn list_nodes(State(api): State<Arc<AdminApi>>, Options(query): Options<NodeQuery>) -> Result<Response, Problem> {
+async fn list_nodes(
+    State(api): State<Arc<AdminApi>>,
+    QueryParams(query): QueryParams<NodeQuery>,
+) -> Result<Response, Problem> {
     let limit = query
         .limit
         .as_deref()
-        .map_or(Ok(limits::PAGE_DEFAULT), list_query::limit)?;
+        .map_or(Ok(limits::DEFAULT_PAGE_SIZE), list_query::parse_limit)?;
     let name = query.name.as_deref().map(Glob::parse).transpose()?;
-    let now = api.cluster.status();
-    let members = now.members.iter().filter(|(id, member)| {
-        let behind = query.after.is_none_or(|after| id.0 > after);
-        behind && name.as_ref().is_none_or(|pattern| pattern.matches(&member.name))
+    let status = api.cluster.status();
+    let members = status.members.iter().filter(|(id, member)| {
+        let is_after_cursor = query.after.is_none_or(|after| id.0 > after);
+        is_after_cursor && name.as_ref().is_none_or(|pattern| pattern.matches(&member.name))
     });
     let mut members: Vec<_> = members.take(limit + 1).collect();
     let next = (members.len() > limit).then(|| {
@@ -88,73 +103,74 @@ async fn list_nodes(State(api): State<Arc<AdminApi>>, Options(query): Options<No
     });
     let nodes: Vec<_> = members
         .into_iter()
-        .map(|(id, known)| member(&now, *id, known))
+        .map(|(id, node)| member_to_json(&status, *id, node))
         .collect();
-    Ok(propose::json(
+    Ok(propose::json_response(
         StatusCode::OK,
         &json!({ "nodes": nodes, "next": next.flatten() }),
     ))
 }
 
-/// The node that a path names by its number or by its name: a member, or one whose removal stopped half-way.
-fn known_id(api: &AdminApi, part: &PathPart) -> Result<NodeId, Problem> {
-    named(&api.cluster.known_nodes(), part)
+/// Resolves a node ID or name to a member, or to a node whose removal was interrupted.
+fn resolve_node(api: &AdminApi, segment: &PathSegment) -> Result<NodeId, Problem> {
+    find_node(&api.cluster.known_nodes(), segment)
 }
 
-/// A node's name can be another one's number: then neither is meant for sure, and what is removed is gone for good.
-fn named(known: &BTreeMap<NodeId, String>, part: &PathPart) -> Result<NodeId, Problem> {
-    let by_number = part.0.parse().map(NodeId).ok().filter(|id| known.contains_key(id));
-    let by_name = known.iter().find(|(_, name)| **name == part.0).map(|(id, _)| *id);
-    let refuse = |kind, reason: &str| {
+/// Finds a node by ID or name. Fails if `segment` is one node's ID and another node's name, because removing the wrong
+/// node cannot be undone.
+fn find_node(known: &BTreeMap<NodeId, String>, segment: &PathSegment) -> Result<NodeId, Problem> {
+    let by_id = segment.0.parse().map(NodeId).ok().filter(|id| known.contains_key(id));
+    let by_name = known.iter().find(|(_, name)| **name == segment.0).map(|(id, _)| *id);
+    let error = |kind, reason: &str| {
         let listed: Vec<_> = known.iter().map(|(id, name)| format!("{id} ({name})")).collect();
-        let detail = format!("{reason} {}; known are {}", shown(part), listed.join(", "));
+        let detail = format!("{reason} {}; known nodes: {}", truncate(segment), listed.join(", "));
         Err(Problem::new(kind, detail))
     };
-    match (by_number, by_name) {
-        (Some(number), Some(name)) if number != name => refuse(
+    match (by_id, by_name) {
+        (Some(number), Some(name)) if number != name => error(
             ProblemKind::Invalid,
-            "nothing was done: one node has the number and another one the name",
+            "nothing was done: one node's ID and another node's name are both",
         ),
         (Some(id), _) | (None, Some(id)) => Ok(id),
-        (None, None) => refuse(ProblemKind::NotFound, "no node is"),
+        (None, None) => error(ProblemKind::NotFound, "unknown node"),
     }
 }
 
-/// What a path named, bounded, for people.
-fn shown(part: &PathPart) -> String {
-    part.0.chars().take(128).collect()
+/// Truncates a path segment for use in messages and events.
+fn truncate(segment: &PathSegment) -> String {
+    segment.0.chars().take(128).collect()
 }
 
-fn failed(error: &NodeError) -> Problem {
+fn operation_failed(error: &NodeError) -> Problem {
     Problem::new(ProblemKind::NodeOperationFailed, error.to_string())
 }
 
 async fn remove(
     State(api): State<Arc<AdminApi>>,
     Extension(caller): Extension<Caller>,
-    part: PathPart,
+    segment: PathSegment,
 ) -> Result<Response, Problem> {
-    let (remover, by) = (api.clone(), caller.clone());
-    let removing = async move {
-        let removed = remove_known(&remover, &by, &part).await;
+    let (task_api, task_caller) = (api.clone(), caller.clone());
+    let task = async move {
+        let removed = remove_node(&task_api, &task_caller, &segment).await;
         let target = match &removed {
             Ok((_, name)) => name.clone(),
-            Err(_) => shown(&part),
+            Err(_) => truncate(&segment),
         };
-        remover.journal.record(Event::NodeRemoved {
-            request: by.audit(&removed),
+        task_api.journal.record(Event::NodeRemoved {
+            request: task_caller.audit(&removed),
             target,
         });
         removed
     };
-    let (id, name) = propose::to_its_end(removing).await?;
+    let (id, name) = propose::run_to_completion(task).await?;
     // The removed node may hold the old data key, so nothing may stay sealed with it.
     let mut body = json!({ "removed": id, "name": name });
-    // What this node had applied before may be an old state with an old data key.
+    // Catch up first, because this node's view may be stale and still use an old data key.
     match api.cluster.linearize(limits::PROPOSE_DEADLINE).await {
         Ok(_) => body["resealed"] = reseal_all(&api, &caller).await,
         Err(error) => {
-            let state = format!("failed: it cannot be confirmed which keys must be resealed: {error}");
+            let state = format!("failed: cannot confirm which secrets must be resealed: {error}");
             tracing::error!(node = %name, reason = %state, "failed to reseal secrets");
             let view = api.cluster.view();
             let objects = reseal::objects_with_secrets(&view);
@@ -165,19 +181,26 @@ async fn remove(
             body["unconfirmed"] = state.into();
         }
     }
-    Ok(propose::json(StatusCode::OK, &body))
+    Ok(propose::json_response(StatusCode::OK, &body))
 }
 
-/// Removes the node that a path names; gives its id and its name.
-async fn remove_known(api: &AdminApi, caller: &Caller, part: &PathPart) -> Result<(NodeId, String), Problem> {
-    caller.confirm(api, AdminRole::Owner).await?;
-    let id = known_id(api, part)?;
+/// Removes the node that `segment` identifies, and returns its ID and name.
+async fn remove_node(api: &AdminApi, caller: &Caller, segment: &PathSegment) -> Result<(NodeId, String), Problem> {
+    caller.confirm_role(api, AdminRole::Owner).await?;
+    let id = resolve_node(api, segment)?;
     if id == api.cluster.id() {
-        let detail = "a node cannot be removed through itself: nothing was done; ask another member";
+        let detail = "a node cannot remove itself, so nothing was done; send the request to another member";
         return Err(Problem::new(ProblemKind::Invalid, detail));
     }
-    let name = api.cluster.known_nodes().remove(&id).unwrap_or_else(|| shown(part));
-    api.cluster.remove_node(id).await.map_err(|error| failed(&error))?;
+    let name = api
+        .cluster
+        .known_nodes()
+        .remove(&id)
+        .unwrap_or_else(|| truncate(segment));
+    api.cluster
+        .remove_node(id)
+        .await
+        .map_err(|error| operation_failed(&error))?;
     Ok((id, name))
 }
 
@@ -208,57 +231,57 @@ async fn reseal_one(api: &Arc<AdminApi>, caller: &Caller, object: &Object<Spec>)
     let request = crypto::random().map(RequestId);
     let request = request.map_err(|error| Problem::new(ProblemKind::Internal, error.to_string().to_string()))?;
     let request = RequestFingerprint::new(api, request, caller, &[b"reseal", reseal_label(object).as_bytes()]).await?;
-    propose::make(api, caller, transaction, request).await.map(|_| ())
+    propose::commit(api, caller, transaction, request).await.map(|_| ())
 }
 
-async fn lead(
+async fn transfer_leader(
     State(api): State<Arc<AdminApi>>,
     Extension(caller): Extension<Caller>,
-    part: PathPart,
+    segment: PathSegment,
 ) -> Result<Response, Problem> {
-    let moving = async move {
-        let moved = move_leadership(&api, &caller, &part).await;
+    let task = async move {
+        let result = transfer_leadership(&api, &caller, &segment).await;
         api.journal.record(Event::LeadershipMoved {
-            request: caller.audit(&moved),
-            target: moved.as_ref().map_or_else(|_| shown(&part), String::clone),
+            request: caller.audit(&result),
+            target: result.as_ref().map_or_else(|_| truncate(&segment), String::clone),
         });
-        moved
+        result
     };
-    let leader = propose::to_its_end(moving).await?;
-    Ok(propose::json(StatusCode::OK, &json!({ "leader": leader })))
+    let leader = propose::run_to_completion(task).await?;
+    Ok(propose::json_response(StatusCode::OK, &json!({ "leader": leader })))
 }
 
-/// Makes the node that a path names the leader; gives its name.
-async fn move_leadership(api: &AdminApi, caller: &Caller, part: &PathPart) -> Result<String, Problem> {
-    caller.confirm(api, AdminRole::Owner).await?;
-    let id = known_id(api, part)?;
-    let moved = api.cluster.transfer_leadership(Some(id)).await;
-    moved.map_err(|error| failed(&error))?;
-    Ok(name_of(&api.cluster.status(), id))
+/// Transfers leadership to the node that `segment` identifies, and returns its name.
+async fn transfer_leadership(api: &AdminApi, caller: &Caller, segment: &PathSegment) -> Result<String, Problem> {
+    caller.confirm_role(api, AdminRole::Owner).await?;
+    let id = resolve_node(api, segment)?;
+    let result = api.cluster.transfer_leadership(Some(id)).await;
+    result.map_err(|error| operation_failed(&error))?;
+    Ok(member_name(&api.cluster.status(), id))
 }
 
-async fn join_token(
+async fn create_join_token(
     State(api): State<Arc<AdminApi>>,
     Extension(caller): Extension<Caller>,
     body: Body,
 ) -> Result<Response, Problem> {
-    let bytes = query::body(body).await?;
+    let bytes = query::read_body(body).await?;
     let seconds = if bytes.is_empty() {
-        limits::JOIN_TOKEN_SECONDS_DEFAULT
+        limits::DEFAULT_JOIN_TOKEN_SECONDS
     } else {
-        let value =
-            serde_json::from_slice(&bytes).map_err(|_| Problem::new(ProblemKind::Malformed, "the body is not JSON"))?;
-        let mut fields = Fields::of(value, "")?;
+        let value = serde_json::from_slice(&bytes)
+            .map_err(|_| Problem::new(ProblemKind::Malformed, "the body is not valid JSON"))?;
+        let mut fields = FieldReader::new(value, "")?;
         let ttl: Option<TimeSpan> = fields.take("ttl")?;
-        let seconds = ttl.map_or(limits::JOIN_TOKEN_SECONDS_DEFAULT, |ttl| ttl.0.as_secs());
-        fields.done()?;
+        let seconds = ttl.map_or(limits::DEFAULT_JOIN_TOKEN_SECONDS, |ttl| ttl.0.as_secs());
+        fields.finish()?;
         seconds
     };
-    if !(1..=limits::JOIN_TOKEN_SECONDS_MAX).contains(&seconds) {
-        let reason = format!("must be from 1s to {}", TimeSpan::secs(limits::JOIN_TOKEN_SECONDS_MAX));
+    if !(1..=limits::MAX_JOIN_TOKEN_SECONDS).contains(&seconds) {
+        let reason = format!("must be from 1s to {}", TimeSpan::secs(limits::MAX_JOIN_TOKEN_SECONDS));
         return Err(Problem::invalid("ttl", reason));
     }
-    let issuing = async move {
+    let task = async move {
         let token = issue_token(&api, &caller, Duration::from_secs(seconds)).await;
         api.journal.record(Event::JoinTokenIssued {
             request: caller.audit(&token),
@@ -266,17 +289,17 @@ async fn join_token(
         });
         token
     };
-    let token = propose::to_its_end(issuing).await?;
-    Ok(propose::json(
+    let token = propose::run_to_completion(task).await?;
+    Ok(propose::json_response(
         StatusCode::OK,
         &json!({ "token": token, "ttl": TimeSpan::secs(seconds) }),
     ))
 }
 
-async fn issue_token(api: &AdminApi, caller: &Caller, valid: Duration) -> Result<String, Problem> {
-    caller.confirm(api, AdminRole::Owner).await?;
-    let token = api.cluster.create_join_token(valid).await;
-    token.map_err(|error| failed(&error))
+async fn issue_token(api: &AdminApi, caller: &Caller, ttl: Duration) -> Result<String, Problem> {
+    caller.confirm_role(api, AdminRole::Owner).await?;
+    let token = api.cluster.create_join_token(ttl).await;
+    token.map_err(|error| operation_failed(&error))
 }
 
 #[cfg(test)]
@@ -284,13 +307,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_node_is_named_by_number_or_name_but_not_where_that_could_be_two() {
+    fn finds_node_by_id_or_name_unless_ambiguous() {
         let known = [(1, "1"), (4, "2"), (5, "4"), (6, "berlin")];
         let known = BTreeMap::from(known.map(|(id, name)| (NodeId(id), name.to_owned())));
-        let check = |part: &str, expected: Result<u64, ProblemKind>| {
-            let found = named(&known, &PathPart(part.to_owned()));
+        let check = |segment: &str, expected: Result<u64, ProblemKind>| {
+            let found = find_node(&known, &PathSegment(segment.to_owned()));
             let found = found.map(|id| id.0).map_err(|problem| problem.kind);
-            assert_eq!(found, expected, "{part}");
+            assert_eq!(found, expected, "{segment}");
         };
         check("1", Ok(1));
         check("2", Ok(4));

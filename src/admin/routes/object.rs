@@ -1,8 +1,8 @@
-//! `/api/v1/KINDS` and `/api/v1/KINDS/NAME`: list, read, put, patch and delete one object of any kind.
+//! `/api/v1/KINDS` and `/api/v1/KINDS/NAME`: list, read, put, patch and delete objects of any kind.
 
 use std::sync::Arc;
 
-use argosy_model::catalog::{AdminRole, Expected, Kind, ObjectKey, Spec, Transaction, View};
+use argosy_model::catalog::{AdminRole, Kind, ObjectKey, Precondition, Spec, Transaction, View};
 use axum::Extension;
 use axum::body::Body;
 use axum::extract::State;
@@ -14,41 +14,41 @@ use serde_json::{Map, Value, json};
 use super::Route;
 use crate::changes::merge;
 use crate::changes::propose::{self, Change, NewSecret};
-use crate::changes::retry::Tries;
-use crate::dto::fields::Fields;
-use crate::dto::{self, Built, ParseContext, schema};
-use crate::openapi::{self, Doc, DocExt, named};
+use crate::changes::retry::Retries;
+use crate::dto::fields::FieldReader;
+use crate::dto::{self, ParseContext, ParsedSpec, schema};
+use crate::openapi::{self, DocExt, OperationDoc, schema_ref};
 use crate::problem::{Problem, ProblemKind};
 use crate::request::etag;
-use crate::request::list_query::Selection;
-use crate::request::query::{self, Options, PathPart, ReadQuery, WriteQuery};
+use crate::request::list_query::ListQuery;
+use crate::request::query::{self, PathSegment, QueryParams, ReadQuery, WriteQuery};
 use crate::security::authn::Caller;
 use crate::{AdminApi, limits};
 
-/// Its routes: five a kind.
+/// Returns the five object routes of every kind.
 pub fn routes() -> Vec<Route> {
     Kind::ALL
         .into_iter()
         .flat_map(|kind| {
-            let (word, name) = (kind.as_str(), openapi::kind_name(kind));
+            let (label, name) = (kind.as_str(), openapi::kind_name(kind));
             let list_path = format!("/api/v1/{}", kind.metadata().plural);
             let path = format!("{list_path}/{{name}}");
-            let changed = |what: &str| {
-                Doc::new(format!("{what} {word}"), named("Changed"))
-                    .writes()
-                    .conditional()
+            let write_doc = |action: &str| {
+                OperationDoc::new(format!("{action} {label}"), schema_ref("Changed"))
+                    .with_write_options()
+                    .with_preconditions()
             };
-            let read = Doc::new(format!("Read a {word}"), named(&name))
-                .reads()
+            let read = OperationDoc::new(format!("Read a {label}"), schema_ref(&name))
+                .with_consistency()
                 .header(
                     "If-None-Match",
-                    openapi::of_type("string"),
-                    "Answer 304 if this is its revision.",
+                    openapi::type_schema("string"),
+                    "Respond with 304 if this is the object's current ETag.",
                 )
-                .also("304", "Not changed", None);
-            let put = changed("Make or replace a").body(named(&format!("{name}Put")));
-            let patch = named(&format!("{name}Patch"));
-            let patch = changed("Change some fields of a").body_as(&super::patch::MEDIA_TYPES, patch, true);
+                .response("304", "Not modified", None);
+            let put = write_doc("Create or replace a").body(schema_ref(&format!("{name}Put")));
+            let patch = schema_ref(&format!("{name}Patch"));
+            let patch = write_doc("Update fields of a").body_as(&super::patch::MEDIA_TYPES, patch, true);
             let extension = Extension(kind);
             [
                 Route::new("GET", list_path, get(self::list).layer(extension), list_doc(kind)),
@@ -60,21 +60,29 @@ pub fn routes() -> Vec<Route> {
                     routing::patch(super::patch::patch).layer(extension),
                     patch,
                 ),
-                Route::new("DELETE", path, delete(remove).layer(extension), changed("Delete a")),
+                Route::new("DELETE", path, delete(remove).layer(extension), write_doc("Delete a")),
             ]
         })
         .collect()
 }
 
-fn list_doc(kind: Kind) -> Doc {
-    let page = named(&format!("{}List", openapi::kind_name(kind)));
-    let mut doc = Doc::new(format!("List every {}", kind.as_str()), page)
-        .reads()
-        .pages(schema::name());
-    let pattern = json!({ "type": "string", "minLength": 1, "maxLength": limits::FILTER_BYTES_MAX });
-    doc = doc.option("name", pattern, "A pattern with `*` and `?`.");
-    for (name, takes) in dto::filters(kind) {
-        doc = doc.option(name, openapi::filter(takes), "Only what this fits.");
+fn list_doc(kind: Kind) -> OperationDoc {
+    let page = schema_ref(&format!("{}List", openapi::kind_name(kind)));
+    let mut doc = OperationDoc::new(format!("List every {}", kind.as_str()), page)
+        .with_consistency()
+        .with_pagination(schema::name());
+    let pattern = json!({ "type": "string", "minLength": 1, "maxLength": limits::MAX_FILTER_BYTES });
+    doc = doc.query(
+        "name",
+        pattern,
+        "Return only objects whose name matches this pattern, which may contain `*` and `?`.",
+    );
+    for (name, value_type) in dto::filters(kind) {
+        doc = doc.query(
+            name,
+            openapi::filter_schema(value_type),
+            "Return only objects that match this value.",
+        );
     }
     doc
 }
@@ -82,43 +90,43 @@ fn list_doc(kind: Kind) -> Doc {
 async fn list(
     State(api): State<Arc<AdminApi>>,
     Extension(kind): Extension<Kind>,
-    Options(pairs): Options<Vec<(String, String)>>,
+    QueryParams(pairs): QueryParams<Vec<(String, String)>>,
 ) -> Result<Response, Problem> {
-    let (selection, read) = Selection::parse(pairs, &dto::filters(kind))?;
-    let view = query::view(&api, &read).await?;
+    let (selection, read) = ListQuery::parse(pairs, &dto::filters(kind))?;
+    let view = query::read_view(&api, &read).await?;
     let page = dto::page(&view, kind, &selection);
     let body = json!({ "revision": view.revision, "objects": page.objects, "next": page.next });
-    Ok(propose::json(StatusCode::OK, &body))
+    Ok(propose::json_response(StatusCode::OK, &body))
 }
 
 async fn read(
     State(api): State<Arc<AdminApi>>,
     Extension(kind): Extension<Kind>,
-    part: PathPart,
-    Options(query): Options<ReadQuery>,
+    segment: PathSegment,
+    QueryParams(query): QueryParams<ReadQuery>,
     headers: HeaderMap,
 ) -> Result<Response, Problem> {
     let key = ObjectKey {
         kind,
-        name: part.name()?,
+        name: segment.name()?,
     };
-    let view = query::view(&api, &query).await?;
-    let object = shown(&view, &key)?;
+    let view = query::read_view(&api, &query).await?;
+    let object = object_json(&view, &key)?;
     let revision = object["revision"].as_u64().unwrap_or(0);
     let mut response = if etag::not_modified(&headers, revision) {
         StatusCode::NOT_MODIFIED.into_response()
     } else {
-        propose::json(StatusCode::OK, &object)
+        propose::json_response(StatusCode::OK, &object)
     };
-    if let Ok(tag) = HeaderValue::from_str(&etag::of(revision)) {
+    if let Ok(tag) = HeaderValue::from_str(&etag::from_revision(revision)) {
         response.headers_mut().insert(header::ETAG, tag);
     }
     Ok(response)
 }
 
-/// The object as it is answered.
-fn shown(view: &View, key: &ObjectKey) -> Result<Value, Problem> {
-    dto::show(view, key)
+/// Returns the JSON representation of an object.
+fn object_json(view: &View, key: &ObjectKey) -> Result<Value, Problem> {
+    dto::object_to_json(view, key)
         .or_else(|| default_singleton(key))
         .ok_or_else(|| Problem::new(ProblemKind::NotFound, format!("{key} does not exist")))
 }
@@ -137,58 +145,62 @@ async fn write(
     State(api): State<Arc<AdminApi>>,
     Extension(kind): Extension<Kind>,
     Extension(caller): Extension<Caller>,
-    part: PathPart,
-    Options(options): Options<WriteQuery>,
+    segment: PathSegment,
+    QueryParams(options): QueryParams<WriteQuery>,
     headers: HeaderMap,
     body: Body,
 ) -> Result<Response, Problem> {
     let key = ObjectKey {
         kind,
-        name: part.name()?,
+        name: segment.name()?,
     };
     let wait = options.wait()?;
-    let expected = etag::expected(&headers)?;
-    let body = query::body(body).await?;
-    let request = query::asked(&api, &caller, &format!("put {key}"), &headers, &body).await?;
-    let spec = spec_of(&key, query::json(&body)?)?;
-    let mut tries = Tries::new(request, wait, expected, limits::PUT_TRIES_MAX);
-    if body.len() <= limits::QUICK_BYTES_MAX {
-        let wanted = Wanted::Whole(spec.clone());
-        if let Some(answer) = tries.at_once(&api, &caller, &key, wanted, expected).await {
-            return answer;
+    let expected = etag::parse_precondition(&headers)?;
+    let body = query::read_body(body).await?;
+    let request = query::fingerprint(&api, &caller, &format!("put {key}"), &headers, &body).await?;
+    let spec = extract_spec(&key, query::parse_json(&body)?)?;
+    let mut retries = Retries::new(request, wait, expected, limits::MAX_PUT_ATTEMPTS);
+    if body.len() <= limits::MAX_QUICK_BODY_BYTES {
+        let desired = DesiredSpec::Full(spec.clone());
+        if let Some(response) = retries.try_fast_path(&api, &caller, &key, desired, expected).await {
+            return response;
         }
     }
     loop {
-        let wanted = (key.clone(), Wanted::Whole(spec.clone()), "spec".to_owned());
+        let desired = (key.clone(), DesiredSpec::Full(spec.clone()), "spec".to_owned());
         let mut transaction = Transaction::default();
-        let pin = expected.map(|expected| (key.clone(), expected));
-        transaction.expected.extend(pin);
-        let secrets = take(&mut transaction, build(&api, &caller, vec![wanted], false).await?);
-        if let Some(answer) = tries.make(&api, &caller, transaction, secrets).await {
-            return answer;
+        let expected_state = expected.map(|expected| (key.clone(), expected));
+        transaction.expected.extend(expected_state);
+        let secrets = add_puts(&mut transaction, build(&api, &caller, vec![desired], false).await?);
+        if let Some(response) = retries.attempt(&api, &caller, transaction, secrets).await {
+            return response;
         }
     }
 }
 
-/// Builds an object from the JSON and this node's own view, where nothing else is needed: no password, no key, no
-/// other object. The present object is pinned by the expectation that comes with it, so that a change that was made
-/// meanwhile, or that this node has not seen yet, refuses this one: then it is built anew, from a confirmed state.
-pub fn at_once(
+/// Builds an object from its JSON and this node's local view, without a quorum read. Returns `None` if that is not
+/// possible, such as when the object involves a password, a key or another object.
+///
+/// The returned precondition pins the object's current state. If the object is changed concurrently or this node is
+/// behind, the change is rejected and the caller rebuilds it from a confirmed view.
+pub fn build_from_local_view(
     api: &AdminApi,
     caller: &Caller,
     key: &ObjectKey,
-    wanted: Wanted,
-    precondition: Option<Expected>,
-) -> Option<(Spec, Expected)> {
+    desired: DesiredSpec,
+    precondition: Option<Precondition>,
+) -> Option<(Spec, Precondition)> {
     if !dto::supports_quick(key.kind) {
         return None;
     }
     let view = api.cluster.view();
-    let pin = view.revision_of(key).map_or(Expected::Absent, Expected::Revision);
+    let expected_state = view
+        .revision_of(key)
+        .map_or(Precondition::Absent, Precondition::Revision);
     match precondition {
         None => {}
-        Some(Expected::Present) if pin != Expected::Absent => {}
-        Some(named) if named == pin => {}
+        Some(Precondition::Present) if expected_state != Precondition::Absent => {}
+        Some(requested) if requested == expected_state => {}
         Some(_) => return None,
     }
     let context = ParseContext {
@@ -196,19 +208,20 @@ pub fn at_once(
         quick: true,
         ..ParseContext::new(&view, &*api.cluster, api.clock.now())
     };
-    let spec = wanted.whole(&view, key).ok()?;
+    let spec = desired.resolve(&view, key).ok()?;
     let built = dto::build(key, spec, "spec", &context).ok()?;
-    built.secret.is_none().then_some((built.spec, pin))
+    built.secret.is_none().then_some((built.spec, expected_state))
 }
 
-/// Moves what was built into a transaction; gives the secrets that were made.
-pub fn take(transaction: &mut Transaction, built: Vec<(ObjectKey, Built, Option<u64>)>) -> Vec<NewSecret> {
+/// Adds the built objects to `transaction`, and returns the secrets that were generated for them.
+pub fn add_puts(transaction: &mut Transaction, built: Vec<(ObjectKey, ParsedSpec, Option<u64>)>) -> Vec<NewSecret> {
     let mut secrets = Vec::new();
-    for (key, built, present) in built {
-        if built.kept {
-            // A password that is kept must be the one that is there when the change is made, be it that there is none.
-            let pin = present.map_or(Expected::Absent, Expected::Revision);
-            transaction.expected.push((key.clone(), pin));
+    for (key, built, current_revision) in built {
+        if built.uses_current {
+            // The spec reuses the current password (or its absence), so that must still be current when the change is
+            // applied.
+            let expected_state = current_revision.map_or(Precondition::Absent, Precondition::Revision);
+            transaction.expected.push((key.clone(), expected_state));
         }
         transaction.puts.push((key.name.clone(), built.spec));
         secrets.extend(built.secret.map(|secret| NewSecret { key, secret }));
@@ -216,50 +229,57 @@ pub fn take(transaction: &mut Transaction, built: Vec<(ObjectKey, Built, Option<
     secrets
 }
 
-/// What an object is to be.
-pub enum Wanted {
-    /// This content.
-    Whole(Value),
-    /// What is there, changed by this merge patch.
+/// The requested state of an object.
+pub enum DesiredSpec {
+    /// A complete spec.
+    Full(Value),
+    /// A merge patch of the current spec.
     Patch(Map<String, Value>),
 }
 
-impl Wanted {
-    /// Whether it is a service that takes users' DSA keys: accounts of the same change may have some.
-    fn takes_dsa(&self, kind: Kind) -> bool {
+impl DesiredSpec {
+    /// Returns `true` for a service that accepts DSA user keys. Accounts in the same change may then have DSA keys.
+    fn accepts_dsa(&self, kind: Kind) -> bool {
         match self {
-            Self::Whole(spec) => kind == Kind::Service && spec["ssh"]["legacy_dsa"] == true,
+            Self::Full(spec) => kind == Kind::Service && spec["ssh"]["legacy_dsa"] == true,
             Self::Patch(_) => false,
         }
     }
 
-    fn whole(self, view: &View, key: &ObjectKey) -> Result<Value, Problem> {
+    fn resolve(self, view: &View, key: &ObjectKey) -> Result<Value, Problem> {
         match self {
-            Self::Whole(spec) => Ok(spec),
+            Self::Full(spec) => Ok(spec),
             Self::Patch(patch) => {
-                let present = shown(view, key)?;
-                Ok(merge::apply(&present["spec"], patch, dto::input_schema(key.kind)))
+                let current = object_json(view, key)?;
+                Ok(merge::apply(&current["spec"], patch, dto::input_schema(key.kind)))
             }
         }
     }
 }
 
-/// Builds objects from JSON against a confirmed state, off the async threads. Each comes back with the revision of
-/// the present object. `ended`: what is trusted or shown may have ended ([`ParseContext::valid_at`]).
+/// Builds objects from JSON against a confirmed view, on a blocking thread. Each is returned with the revision of the
+/// current object, if there is one.
+///
+/// With `allow_expired`, expired certificates and CRLs are accepted (see [`ParseContext::valid_at`]).
 pub async fn build(
     api: &Arc<AdminApi>,
     caller: &Caller,
-    objects: Vec<(ObjectKey, Wanted, String)>,
-    ended: bool,
-) -> Result<Vec<(ObjectKey, Built, Option<u64>)>, Problem> {
+    objects: Vec<(ObjectKey, DesiredSpec, String)>,
+    allow_expired: bool,
+) -> Result<Vec<(ObjectKey, ParsedSpec, Option<u64>)>, Problem> {
     api.cluster.linearize(limits::READ_DEADLINE).await.map_err(|error| {
         Problem::new(
             ProblemKind::Unavailable,
-            format!("the change was refused, nothing was changed: {error}"),
+            format!("the change was rejected and nothing was changed: {error}"),
         )
     })?;
-    let internal = |_| Problem::new(ProblemKind::Internal, "the node is stopping");
-    let permit = api.builds.clone().acquire_owned().await.map_err(|_| internal(()))?;
+    let internal = |_| Problem::new(ProblemKind::Internal, "the node is shutting down");
+    let permit = api
+        .hash_permits
+        .clone()
+        .acquire_owned()
+        .await
+        .map_err(|_| internal(()))?;
     let worker = api.clone();
     let owner = caller.role >= AdminRole::Owner;
     let built = tokio::task::spawn_blocking(move || {
@@ -268,45 +288,48 @@ pub async fn build(
         let now = worker.clock.now();
         let context = ParseContext {
             owner,
-            valid_at: (!ended).then_some(now),
-            legacy_dsa: objects.iter().any(|(key, wanted, _)| wanted.takes_dsa(key.kind)),
+            valid_at: (!allow_expired).then_some(now),
+            legacy_dsa: objects.iter().any(|(key, desired, _)| desired.accepts_dsa(key.kind)),
             ..ParseContext::new(&view, &*worker.cluster, now)
         };
         objects
             .into_iter()
-            .map(|(key, wanted, path)| {
-                let spec = wanted.whole(&view, &key)?;
+            .map(|(key, desired, path)| {
+                let spec = desired.resolve(&view, &key)?;
                 let built = dto::build(&key, spec, &path, &context)?;
-                let present = view.revision_of(&key);
-                Ok((key, built, present))
+                let current_revision = view.revision_of(&key);
+                Ok((key, built, current_revision))
             })
             .collect()
     });
     built
         .await
-        .map_err(|_| Problem::new(ProblemKind::Internal, "an object could not be read"))?
+        .map_err(|_| Problem::new(ProblemKind::Internal, "failed to parse an object"))?
 }
 
-/// The spec in the body of a put: `{"spec": {...}}`, or a whole object whose kind and name match.
-fn spec_of(key: &ObjectKey, body: Value) -> Result<Value, Problem> {
-    let mut fields = Fields::of(body, "")?;
+/// Extracts the spec from a PUT body, which is either `{"spec": {...}}` or a complete object whose kind and name match
+/// the path.
+fn extract_spec(key: &ObjectKey, body: Value) -> Result<Value, Problem> {
+    let mut fields = FieldReader::new(body, "")?;
     for (name, value) in [("kind", key.kind.as_str()), ("name", key.name.as_str())] {
-        let given: Option<String> = fields.take(name)?;
-        if given.is_some_and(|given| given != value) {
-            let reason = format!("is not the one in the path, `{value}`");
+        let actual: Option<String> = fields.take(name)?;
+        if actual.is_some_and(|actual| actual != value) {
+            let reason = format!("must match the path, which has `{value}`");
             return Err(Problem::invalid(name, reason));
         }
     }
-    read_only(&mut fields);
-    let spec = fields.raw("spec").ok_or_else(|| Problem::invalid("spec", "is missing"));
-    fields.done()?;
+    ignore_read_only_fields(&mut fields);
+    let spec = fields
+        .take_raw("spec")
+        .ok_or_else(|| Problem::invalid("spec", "is missing"));
+    fields.finish()?;
     spec
 }
 
-/// What an answered object has besides kind, name and spec.
-pub fn read_only(fields: &mut Fields) {
+/// Skips the read-only fields of a response, so that a client can send an object back unchanged.
+pub fn ignore_read_only_fields(fields: &mut FieldReader) {
     for name in ["revision", "changed_by", "changed_at"] {
-        fields.read_only(name);
+        fields.ignore(name);
     }
 }
 
@@ -314,31 +337,31 @@ async fn remove(
     State(api): State<Arc<AdminApi>>,
     Extension(kind): Extension<Kind>,
     Extension(caller): Extension<Caller>,
-    part: PathPart,
-    Options(options): Options<WriteQuery>,
+    segment: PathSegment,
+    QueryParams(options): QueryParams<WriteQuery>,
     headers: HeaderMap,
 ) -> Result<Response, Problem> {
-    caller.need(kind.metadata().write_role)?;
+    caller.require_role(kind.metadata().write_role)?;
     let key = ObjectKey {
         kind,
-        name: part.name()?,
+        name: segment.name()?,
     };
     let wait = options.wait()?;
-    let request = query::asked(&api, &caller, &format!("delete {key}"), &headers, b"").await?;
-    let expected = etag::expected(&headers)?.unwrap_or(Expected::Present);
+    let request = query::fingerprint(&api, &caller, &format!("delete {key}"), &headers, b"").await?;
+    let expected = etag::parse_precondition(&headers)?.unwrap_or(Precondition::Present);
     let transaction = Transaction {
         expected: vec![(key.clone(), expected)],
         puts: Vec::new(),
         deletes: vec![key],
-        seen: Vec::new(),
-        held: Vec::new(),
+        last_used: Vec::new(),
+        ephemeral_ops: Vec::new(),
     };
     let change = Change {
         transaction,
         request,
         wait,
         secrets: Vec::new(),
-        again: false,
+        will_retry: false,
     };
-    propose::answer(&api, &caller, change).await
+    propose::commit_and_respond(&api, &caller, change).await
 }

@@ -1,4 +1,4 @@
-//! `GET /api/v1/openapi.json`: what this API is, for tools.
+//! `GET /api/v1/openapi.json`: the OpenAPI description of the admin API.
 
 use std::sync::OnceLock;
 
@@ -7,11 +7,11 @@ use axum::routing::get;
 use http::header;
 
 use super::Route;
-use crate::openapi::{self, Doc, of_type};
+use crate::openapi::{self, OperationDoc, type_schema};
 
-/// Its route.
+/// Returns the OpenAPI route.
 pub fn routes() -> Vec<Route> {
-    let doc = Doc::new("This document", of_type("object"));
+    let doc = OperationDoc::new("Get this OpenAPI document", type_schema("object"));
     vec![Route::new("GET", "/api/v1/openapi.json", get(document), doc)]
 }
 

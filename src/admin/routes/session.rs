@@ -1,4 +1,4 @@
-//! `GET /api/v1/sessions` and `POST /api/v1/sessions/ID/close`: live sessions of all nodes.
+//! `GET /api/v1/sessions` and `POST /api/v1/sessions/ID/close`: the active sessions on all nodes.
 
 use std::sync::Arc;
 
@@ -18,17 +18,19 @@ use serde_json::{Value, json};
 
 use super::Route;
 use crate::changes::propose;
-use crate::openapi::{Doc, DocExt, fields, list, of_type};
-use crate::peers::{self, CLOSE_SESSION, CloseAnswer, CloseQuestion, SESSIONS, SessionsAnswer, SessionsQuestion};
+use crate::openapi::{DocExt, OperationDoc, array_schema, object_schema, type_schema};
+use crate::peers::{
+    self, CLOSE_SESSION, CloseSessionRequest, CloseSessionResponse, ListSessionsRequest, ListSessionsResponse, SESSIONS,
+};
 use crate::problem::{Problem, ProblemKind};
 use crate::request::list_query;
-use crate::request::query::{Options, PathPart};
+use crate::request::query::{PathSegment, QueryParams};
 use crate::security::authn::Caller;
 use crate::{AdminApi, limits};
 
-/// Its routes.
+/// Returns the session routes.
 pub fn routes() -> Vec<Route> {
-    let text = || of_type("string");
+    let text = || type_schema("string");
     let session = [
         "id",
         "account",
@@ -40,33 +42,39 @@ pub fn routes() -> Vec<Route> {
         "node",
     ];
     let mut session: Vec<_> = session.map(|name| (name, text())).into();
-    session.extend([("bytes_in", of_type("integer")), ("bytes_out", of_type("integer"))]);
-    let silent = list(fields(&[("node", text()), ("reason", text())]));
-    let page = fields(&[
-        ("sessions", list(fields(&session))),
-        ("count", of_type("integer")),
-        ("unreachable", silent),
+    session.extend([
+        ("bytes_in", type_schema("integer")),
+        ("bytes_out", type_schema("integer")),
+    ]);
+    let unreachable = array_schema(object_schema(&[("node", text()), ("reason", text())]));
+    let page = object_schema(&[
+        ("sessions", array_schema(object_schema(&session))),
+        ("count", type_schema("integer")),
+        ("unreachable", unreachable),
         ("next", json!({ "type": ["string", "null"] })),
     ]);
-    let mut sessions = Doc::new("List the sessions of all nodes", page).pages(text());
+    let mut sessions = OperationDoc::new("List the sessions of all nodes", page).with_pagination(text());
     for name in ["account", "service", "protocol", "node"] {
-        sessions = sessions.option(name, text(), "Only what this fits.");
+        sessions = sessions.query(name, text(), "Return only sessions that match this value.");
     }
-    let closed = Doc::new("Close a session", fields(&[("closed", text()), ("node", text())]));
+    let closed = OperationDoc::new(
+        "Close a session",
+        object_schema(&[("closed", text()), ("node", text())]),
+    );
     vec![
         Route::new("GET", "/api/v1/sessions", get(self::list_sessions), sessions),
         Route::new("POST", "/api/v1/sessions/{id}/close", post(close), closed),
     ]
 }
 
-/// What a member answered.
-pub struct Asked<T> {
-    /// Which member.
+/// One member's response to a [`broadcast`].
+pub struct MemberResponse<T> {
+    /// The member's node ID.
     pub id: NodeId,
-    /// What the membership knows of it.
+    /// The member's entry in the cluster membership.
     pub member: Member,
-    /// Its answer, or why there is none.
-    pub answer: Result<T, MemberError>,
+    /// The response, or the reason why there is none.
+    pub result: Result<T, MemberError>,
 }
 
 /// Why a member gave no usable response.
@@ -76,32 +84,32 @@ pub enum MemberError {
     #[error("{0}")]
     Unreachable(String),
     /// The member rejected the request.
-    #[error("it refused to answer: {0}")]
+    #[error("the node rejected the request: {0}")]
     Rejected(String),
     /// The request or the response could not be encoded or decoded.
     #[error(transparent)]
     Message(#[from] peers::PeerMessageError),
 }
 
-/// Asks every member, all at once.
-pub async fn ask<Q: Serialize, T: DeserializeOwned>(
+/// Sends a request to all members concurrently, and returns their responses.
+pub async fn broadcast<Q: Serialize, T: DeserializeOwned>(
     api: &AdminApi,
     route: &'static str,
-    question: &Q,
-) -> Vec<Asked<T>> {
+    request: &Q,
+) -> Vec<MemberResponse<T>> {
     let members = api.cluster.status().members;
     join_all(members.into_iter().map(|(id, member)| {
-        let question = peers::encode(question);
+        let request = peers::encode(request);
         let call = async move {
-            match api.cluster.call(id, route, question?, limits::PEER_DEADLINE).await {
+            match api.cluster.call(id, route, request?, limits::PEER_DEADLINE).await {
                 Ok(bytes) => Ok(peers::decode(route, &bytes)?),
                 Err(PeerError::Unreachable(reason)) => Err(MemberError::Unreachable(reason)),
-                Err(PeerError::Refused(reason)) => Err(MemberError::Rejected(reason)),
+                Err(PeerError::Rejected(reason)) => Err(MemberError::Rejected(reason)),
             }
         };
         async move {
-            let answer = call.await;
-            Asked { id, member, answer }
+            let result = call.await;
+            MemberResponse { id, member, result }
         }
     }))
     .await
@@ -120,36 +128,36 @@ struct SessionQuery {
 
 async fn list_sessions(
     State(api): State<Arc<AdminApi>>,
-    Options(query): Options<SessionQuery>,
+    QueryParams(query): QueryParams<SessionQuery>,
 ) -> Result<Response, Problem> {
     let limit = query
         .limit
         .as_deref()
-        .map_or(Ok(limits::PAGE_DEFAULT), list_query::limit)?;
-    let question = SessionsQuestion {
+        .map_or(Ok(limits::DEFAULT_PAGE_SIZE), list_query::parse_limit)?;
+    let request = ListSessionsRequest {
         account: query.account,
         service: query.service,
         protocol: query.protocol,
         after: query.after,
     };
-    let asked: Vec<Asked<SessionsAnswer>> = ask(&api, SESSIONS, &question).await;
+    let responses: Vec<MemberResponse<ListSessionsResponse>> = broadcast(&api, SESSIONS, &request).await;
     let (mut found, mut unreachable, mut count) = (Vec::new(), Vec::new(), 0);
-    for node in asked {
+    for node in responses {
         let name = node.member.name;
-        let is_meant = query.node.as_deref().is_none_or(|meant| meant == name);
-        match node.answer {
-            Ok(answer) => {
-                count += answer.count;
-                if is_meant {
-                    found.extend(answer.sessions.into_iter().map(|row| (row, name.clone())));
+        let is_selected = query.node.as_deref().is_none_or(|selected| selected == name);
+        match node.result {
+            Ok(response) => {
+                count += response.count;
+                if is_selected {
+                    found.extend(response.sessions.into_iter().map(|row| (row, name.clone())));
                 }
             }
-            Err(reason) if is_meant => unreachable.push(json!({ "node": name, "reason": reason.to_string() })),
-            // Nobody misses its sessions.
+            Err(reason) if is_selected => unreachable.push(json!({ "node": name, "reason": reason.to_string() })),
+            // The query excludes this node's sessions.
             Err(_) => {}
         }
     }
-    found.sort_by(|(one, _), (other, _)| one.id.cmp(&other.id));
+    found.sort_by(|(left, _), (right, _)| left.id.cmp(&right.id));
     let next = (found.len() > limit).then(|| {
         found.truncate(limit);
         found.last().map(|(row, _)| row.id.clone())
@@ -157,26 +165,26 @@ async fn list_sessions(
     let sessions: Vec<_> = found
         .into_iter()
         .map(|(row, node)| {
-            let mut shown = serde_json::to_value(row).unwrap_or(Value::Null);
-            shown["node"] = node.into();
-            shown
+            let mut value = serde_json::to_value(row).unwrap_or(Value::Null);
+            value["node"] = node.into();
+            value
         })
         .collect();
     let body = json!({ "sessions": sessions, "count": count, "unreachable": unreachable, "next": next.flatten() });
-    Ok(propose::json(StatusCode::OK, &body))
+    Ok(propose::json_response(StatusCode::OK, &body))
 }
 
 async fn close(
     State(api): State<Arc<AdminApi>>,
     Extension(caller): Extension<Caller>,
-    part: PathPart,
+    segment: PathSegment,
 ) -> Result<Response, Problem> {
-    let id: SessionId = part
+    let id: SessionId = segment
         .0
         .parse()
         .map_err(|error| Problem::new(ProblemKind::Malformed, format!("{error}")))?;
-    let closing = async move {
-        let closed = close_anywhere(&api, &caller, id).await;
+    let task = async move {
+        let closed = close_on_any_node(&api, &caller, id).await;
         api.journal.record(Event::SessionCloseRequested {
             request: caller.audit(&closed),
             session: id,
@@ -184,29 +192,27 @@ async fn close(
         });
         closed
     };
-    let node = propose::to_its_end(closing).await?;
+    let node = propose::run_to_completion(task).await?;
     let body = json!({ "closed": id.to_string(), "node": node });
-    Ok(propose::json(StatusCode::OK, &body))
+    Ok(propose::json_response(StatusCode::OK, &body))
 }
 
-/// Asks every node to close the session; gives the name of the one that had it.
-async fn close_anywhere(api: &AdminApi, caller: &Caller, id: SessionId) -> Result<String, Problem> {
-    caller.confirm(api, AdminRole::Operator).await?;
-    let asked: Vec<Asked<CloseAnswer>> = ask(api, CLOSE_SESSION, &CloseQuestion { id: id.to_string() }).await;
+/// Sends the close request to every node, and returns the name of the node that had the session.
+async fn close_on_any_node(api: &AdminApi, caller: &Caller, id: SessionId) -> Result<String, Problem> {
+    caller.confirm_role(api, AdminRole::Operator).await?;
+    let responses: Vec<MemberResponse<CloseSessionResponse>> =
+        broadcast(api, CLOSE_SESSION, &CloseSessionRequest { id: id.to_string() }).await;
     let mut unreachable = Vec::new();
-    for node in asked {
-        match node.answer {
-            Ok(answer) if answer.closed => return Ok(node.member.name),
+    for node in responses {
+        match node.result {
+            Ok(response) if response.closed => return Ok(node.member.name),
             Ok(_) => {}
             Err(reason) => unreachable.push(json!({ "node": node.member.name, "reason": reason.to_string() })),
         }
     }
     if unreachable.is_empty() {
-        return Err(Problem::new(
-            ProblemKind::NotFound,
-            format!("no node has a session {id}"),
-        ));
+        return Err(Problem::new(ProblemKind::NotFound, format!("no node has session {id}")));
     }
-    let detail = format!("no node that answers has a session {id}, but not every node answers");
+    let detail = format!("no reachable node has session {id}, but some nodes are unreachable");
     Err(Problem::new(ProblemKind::NodeOperationFailed, detail).with("unreachable", unreachable))
 }

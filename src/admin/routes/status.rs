@@ -1,4 +1,4 @@
-//! `GET /api/v1/status`: the cluster and every member, as this node sees them. Always answers, quorum or not.
+//! `GET /api/v1/status`: this node's view of the cluster and its members. Works without a quorum.
 
 use std::sync::Arc;
 
@@ -10,17 +10,17 @@ use http::StatusCode;
 use serde_json::{Value, json};
 
 use super::Route;
-use super::session::{Asked, ask};
+use super::session::{MemberResponse, broadcast};
 use crate::AdminApi;
 use crate::changes::propose;
-use crate::openapi::{Doc, fields, list, of_type};
-use crate::peers::{ENFORCED, EnforcedQuestion, EnforcementReport};
+use crate::openapi::{OperationDoc, array_schema, object_schema, type_schema};
+use crate::peers::{ENFORCED, EnforcedRequest, EnforcementReport};
 
-/// Its route.
+/// Returns the status route.
 pub fn routes() -> Vec<Route> {
-    let text = || of_type("string");
-    let number = || of_type("integer");
-    let worker = fields(&[
+    let text = || type_schema("string");
+    let number = || type_schema("integer");
+    let worker = object_schema(&[
         ("name", text()),
         (
             "kind",
@@ -33,69 +33,72 @@ pub fn routes() -> Vec<Route> {
         ("restarts", number()),
         ("last_error", json!({ "type": ["string", "null"] })),
     ]);
-    let known = fields(&[
+    let schema = object_schema(&[
         ("version", text()),
         ("cluster", text()),
-        ("node", fields(&[("id", number()), ("name", text())])),
+        ("node", object_schema(&[("id", number()), ("name", text())])),
         ("role", text()),
         ("leader", json!({ "type": ["string", "null"] })),
-        ("quorum", of_type("boolean")),
+        ("quorum", type_schema("boolean")),
         ("term", number()),
         ("committed", number()),
         ("applied", number()),
-        ("health", of_type("object")),
+        ("health", type_schema("object")),
         ("sessions", number()),
-        ("workers", list(worker)),
-        ("nodes", list(of_type("object"))),
+        ("workers", array_schema(worker)),
+        ("nodes", array_schema(type_schema("object"))),
     ]);
-    let doc = Doc::new("The cluster as this node sees it, quorum or not", known);
+    let doc = OperationDoc::new(
+        "Get the cluster status as seen by this node, even without a quorum",
+        schema,
+    );
     vec![Route::new("GET", "/api/v1/status", get(status), doc)]
 }
 
 async fn status(State(api): State<Arc<AdminApi>>) -> Response {
-    let now = api.cluster.status();
-    let question = EnforcedQuestion {
+    let status = api.cluster.status();
+    let request = EnforcedRequest {
         revision: 0,
         wait_millis: 0,
     };
-    let reports: Vec<Asked<EnforcementReport>> = ask(&api, ENFORCED, &question).await;
+    let reports: Vec<MemberResponse<EnforcementReport>> = broadcast(&api, ENFORCED, &request).await;
     let nodes: Vec<_> = reports
         .into_iter()
-        .map(|asked| {
-            let mut shown = member(&now, asked.id, &asked.member);
-            match asked.answer {
+        .map(|response| {
+            let mut value = member_to_json(&status, response.id, &response.member);
+            match response.result {
                 Ok(report) => {
-                    shown["enforced"] = report.revision.into();
-                    shown["failures"] = report.failures.into_iter().chain(report.advice).collect();
+                    value["enforced"] = report.revision.into();
+                    value["failures"] = report.failures.into_iter().chain(report.advice).collect();
                 }
-                Err(reason) => shown["unreachable"] = reason.to_string().into(),
+                Err(reason) => value["unreachable"] = reason.to_string().into(),
             }
-            shown
+            value
         })
         .collect();
     let body = json!({
         "version": env!("CARGO_PKG_VERSION"),
-        "cluster": now.cluster,
-        "node": { "id": now.node, "name": api.node },
-        "role": now.role,
-        "leader": now.leader.map(|leader| name_of(&now, leader)),
-        "quorum": now.quorum,
-        "term": now.term,
-        "committed": now.committed,
-        "applied": now.applied,
-        "last_log": now.last_log,
-        "feature_level": now.feature_level,
-        "state_hash": now.state_hash,
-        "health": now.standing,
+        "cluster": status.cluster,
+        "node": { "id": status.node, "name": api.node },
+        "role": status.role,
+        "leader": status.leader.map(|leader| member_name(&status, leader)),
+        "quorum": status.quorum,
+        "term": status.term,
+        "committed": status.committed,
+        "applied": status.applied,
+        "last_log": status.last_log,
+        "feature_level": status.feature_level,
+        "state_hash": status.state_hash,
+        "health": status.health,
         "sessions": api.registry.count(),
         "workers": (api.health.workers)(),
         "nodes": nodes,
     });
-    propose::json(StatusCode::OK, &body)
+    propose::json_response(StatusCode::OK, &body)
 }
 
-/// A member as JSON.
-pub fn member(now: &ClusterStatus, id: NodeId, member: &Member) -> Value {
+/// Returns the JSON representation of a member.
+pub fn member_to_json(status: &ClusterStatus, id: NodeId, member: &Member) -> Value {
     let fingerprint: String = member.fingerprint.iter().map(|byte| format!("{byte:02x}")).collect();
     json!({
         "id": id,
@@ -103,14 +106,15 @@ pub fn member(now: &ClusterStatus, id: NodeId, member: &Member) -> Value {
         "peer_address": member.peer_address,
         "fingerprint": fingerprint,
         "voter": member.voter,
-        "leader": now.leader == Some(id),
-        "replicated": now.replicated.get(&id),
+        "leader": status.leader == Some(id),
+        "replicated": status.replicated.get(&id),
     })
 }
 
-/// A member's name, or its number where it is not known.
-pub fn name_of(now: &ClusterStatus, id: NodeId) -> String {
-    now.members
+/// Returns a member's name, or `node ID` if the node is not a member.
+pub fn member_name(status: &ClusterStatus, id: NodeId) -> String {
+    status
+        .members
         .get(&id)
         .map_or_else(|| format!("node {id}"), |member| member.name.clone())
 }

@@ -1,4 +1,4 @@
-//! `GET /api/v1/watch`: changes of objects as server-sent events, from a revision on.
+//! `GET /api/v1/watch`: streams object changes after a revision as server-sent events.
 //!
 //! ```text
 //! event: put
@@ -6,14 +6,15 @@
 //! data: {"revision": 12, "kind": "account", "name": "alice", "object": {...}}
 //! ```
 //!
-//! An id says that everything up to that revision was told; sent back as `Last-Event-ID` or `from`, the watch goes on
-//! there. An object that changes faster than a client reads is told once, as it is. What is not
-//! remembered any more is read from the history. Remembering is left to `admin::watch`.
+//! An event ID means that all changes up to that revision have been sent. A client resumes by passing it as
+//! `Last-Event-ID` or `from`. An object that changes faster than the client reads is sent once, in its latest state.
+//!
+//! Recent changes come from the in-memory change log in `changes::watch`. Older ones are read from the history.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use argosy_model::catalog::apply::authority;
+use argosy_model::catalog::apply::actor_role;
 use argosy_model::catalog::{AdminRole, Kind, ObjectKey};
 use axum::Extension;
 use axum::body::Body;
@@ -28,30 +29,38 @@ use tokio::sync::{OwnedSemaphorePermit, mpsc, watch};
 
 use super::Route;
 use crate::changes::history;
-use crate::changes::watch::{Changes, TooOld};
-use crate::connection::Stopping;
-use crate::openapi::{Doc, of_type};
+use crate::changes::watch::{ChangeLog, RevisionTooOldError};
+use crate::connection::ShutdownSignal;
+use crate::openapi::{OperationDoc, type_schema};
 use crate::problem::{Problem, ProblemKind};
-use crate::request::query::{self, Options, ReadQuery};
+use crate::request::query::{self, QueryParams, ReadQuery};
 use crate::security::authn::Caller;
 use crate::{AdminApi, dto, limits};
 
-/// Its route.
+/// Returns the watch route.
 pub fn routes() -> Vec<Route> {
     let revision = || json!({ "type": "integer", "minimum": 0 });
-    let doc = Doc::of(
+    let doc = OperationDoc::with_media_type(
         "Watch changes as server-sent events",
         "text/event-stream",
-        of_type("string"),
+        type_schema("string"),
     )
-    .option(
+    .query(
         "kinds",
-        of_type("string"),
-        "Kinds, with commas between; all by default.",
+        type_schema("string"),
+        "A comma-separated list of kinds. The default is all kinds.",
     )
-    .option("from", revision(), "Begin behind this revision; by default now.")
-    .header("Last-Event-ID", revision(), "The same, and it wins.");
-    vec![Route::new("GET", "/api/v1/watch", get(begin), doc)]
+    .query(
+        "from",
+        revision(),
+        "Start after this revision. The default is the current revision.",
+    )
+    .header(
+        "Last-Event-ID",
+        revision(),
+        "Start after this revision. Takes precedence over `from`.",
+    );
+    vec![Route::new("GET", "/api/v1/watch", get(start_watch), doc)]
 }
 
 #[derive(Debug, Deserialize)]
@@ -61,19 +70,19 @@ struct WatchQuery {
     from: Option<u64>,
 }
 
-async fn begin(
+async fn start_watch(
     State(api): State<Arc<AdminApi>>,
     Extension(caller): Extension<Caller>,
-    stopping: Option<Extension<Stopping>>,
-    Options(query): Options<WatchQuery>,
+    shutdown: Option<Extension<ShutdownSignal>>,
+    QueryParams(query): QueryParams<WatchQuery>,
     headers: HeaderMap,
 ) -> Result<Response, Problem> {
-    let kinds = kinds(query.kinds.as_deref())?;
+    let kinds = parse_kinds(query.kinds.as_deref())?;
     let from = last_event_id(&headers)?.or(query.from);
-    let permit = api.watchers.clone().try_acquire_owned().map_err(|_| {
+    let permit = api.watch_permits.clone().try_acquire_owned().map_err(|_| {
         let detail = format!(
-            "{} watches are open on this node; end one or ask another node",
-            limits::WATCHERS_MAX
+            "this node has reached its limit of {} watches; close one or use another node",
+            limits::MAX_WATCHERS
         );
         Problem::new(ProblemKind::TooManyWatchers, detail)
     })?;
@@ -81,82 +90,88 @@ async fn begin(
         min_revision: from,
         ..ReadQuery::default()
     };
-    let view = query::view(&api, &read).await?;
+    let view = query::read_view(&api, &read).await?;
     let changes = api.changes();
     let cursor = from.unwrap_or(view.revision);
     let backlog = match changes.since(cursor) {
         Ok(_) => None,
-        Err(too_old) => Some(backlog(&api, &changes, cursor, too_old, &kinds).await?),
+        Err(too_old) => Some(read_backlog(&api, &changes, cursor, too_old, &kinds).await?),
     };
-    let (frames, received) = mpsc::channel(limits::WATCH_FRAMES_MAX);
-    let last = frames.clone().try_reserve_owned();
-    let last = last.map_err(|_| Problem::new(ProblemKind::Internal, "the watch cannot begin"))?;
-    let stop = stopping.map_or_else(|| watch::channel(false).1, |Extension(Stopping(stop))| stop);
+    let (frames, receiver) = mpsc::channel(limits::MAX_WATCH_FRAMES);
+    let end_slot = frames.clone().try_reserve_owned();
+    let end_slot = end_slot.map_err(|_| Problem::new(ProblemKind::Internal, "failed to start the watch"))?;
+    let stop = shutdown.map_or_else(|| watch::channel(false).1, |Extension(ShutdownSignal(stop))| stop);
     let watcher = Watcher {
         api,
         caller,
         kinds,
         cursor,
         frames,
-        _counted: permit,
+        _permit: permit,
     };
-    tokio::spawn(watcher.run(changes, backlog, last, stop));
-    let body = futures_util::stream::unfold(received, async |mut received| {
-        let frame: Bytes = received.recv().await?;
-        Some((Ok::<_, std::convert::Infallible>(frame), received))
+    tokio::spawn(watcher.run(changes, backlog, end_slot, stop));
+    let body = futures_util::stream::unfold(receiver, async |mut receiver| {
+        let frame: Bytes = receiver.recv().await?;
+        Some((Ok::<_, std::convert::Infallible>(frame), receiver))
     });
-    let kind = [(header::CONTENT_TYPE, HeaderValue::from_static("text/event-stream"))];
-    Ok((kind, Body::from_stream(body)).into_response())
+    let content_type = [(header::CONTENT_TYPE, HeaderValue::from_static("text/event-stream"))];
+    Ok((content_type, Body::from_stream(body)).into_response())
 }
 
-/// What was changed after `from`, out of the history, and up to which revision that tells.
-async fn backlog(
+/// Reads the changes after `from` from the history. Returns them with the revision up to which they are complete.
+async fn read_backlog(
     api: &AdminApi,
-    changes: &Changes,
+    changes: &ChangeLog,
     from: u64,
-    too_old: TooOld,
+    too_old: RevisionTooOldError,
     kinds: &BTreeSet<Kind>,
 ) -> Result<Backlog, Problem> {
-    // Before the rows: what is changed between the two reads is told by the ring once more.
+    // Take the revision before reading the history. A change between the two reads is then sent again from the change
+    // log.
     let until = api.cluster.view().revision;
-    let since = history::since(api, from, &[]).await;
-    let since = since.map_err(|problem| match problem.kind {
+    let changed_objects = history::changed_since(api, from, &[]).await;
+    let changed_objects = changed_objects.map_err(|problem| match problem.kind {
         ProblemKind::Gone | ProblemKind::TooLarge => {
-            let kept = problem.fields.get("oldest").and_then(Value::as_u64);
-            gone(from, kept.map_or(too_old, |oldest| TooOld { oldest }))
+            let oldest_retained = problem.fields.get("oldest").and_then(Value::as_u64);
+            gone_error(
+                from,
+                oldest_retained.map_or(too_old, |oldest| RevisionTooOldError { oldest }),
+            )
         }
         _ => problem,
     })?;
-    changes.since(until).map_err(|too_old| gone(from, too_old))?;
-    // After the rows: what they had no more is missed by then.
+    changes.since(until).map_err(|too_old| gone_error(from, too_old))?;
+    // Check after reading the history, so that bans pruned during the read are detected.
     let oldest = api.cluster.view().bans_told_after;
     if from < oldest && kinds.contains(&Kind::Ban) {
-        return Err(gone(from, TooOld { oldest }));
+        return Err(gone_error(from, RevisionTooOldError { oldest }));
     }
-    let mut told: Vec<_> = since.into_iter().map(|(key, touched)| (touched.changed, key)).collect();
-    told.sort();
-    Ok((told, until))
+    let mut backlog: Vec<_> = changed_objects
+        .into_iter()
+        .map(|(key, object)| (object.last_revision, key))
+        .collect();
+    backlog.sort();
+    Ok((backlog, until))
 }
 
-fn gone(from: u64, too_old: TooOld) -> Problem {
+fn gone_error(from: u64, too_old: RevisionTooOldError) -> Problem {
     let detail = format!(
-        "the changes after revision {from} are not kept any more on this node, only those after {}; list again and \
-         watch from the revision of the list",
+        "this node no longer has the changes after revision {from}, only those after {}; list again and watch \
+             from the revision of the list",
         too_old.oldest
     );
     Problem::new(ProblemKind::Gone, detail).with("oldest", too_old.oldest)
 }
 
-fn kinds(words: Option<&str>) -> Result<BTreeSet<Kind>, Problem> {
-    let Some(words) = words else {
+fn parse_kinds(list: Option<&str>) -> Result<BTreeSet<Kind>, Problem> {
+    let Some(list) = list else {
         return Ok(Kind::ALL.into_iter().collect());
     };
-    words
-        .split(',')
-        .map(|word| {
-            Kind::parse(word).ok_or_else(|| {
+    list.split(',')
+        .map(|name| {
+            Kind::parse(name).ok_or_else(|| {
                 let known: Vec<_> = Kind::ALL.into_iter().map(Kind::as_str).collect();
-                let detail = format!("`kinds` names what is no kind; known are {}", known.join(", "));
+                let detail = format!("`kinds` contains an unknown kind; expected one of {}", known.join(", "));
                 Problem::new(ProblemKind::Malformed, detail)
             })
         })
@@ -168,21 +183,21 @@ fn last_event_id(headers: &HeaderMap) -> Result<Option<u64>, Problem> {
         return Ok(None);
     };
     let id = value.to_str().ok().and_then(|text| text.parse().ok());
-    let malformed = || Problem::new(ProblemKind::Malformed, "Last-Event-ID is no revision of this watch");
+    let malformed = || Problem::new(ProblemKind::Malformed, "Last-Event-ID must be a revision number");
     id.map(Some).ok_or_else(malformed)
 }
 
-/// Changes that are told first, and the revision after which the ring goes on.
+/// The changes to send first, and the revision after which the change log takes over.
 type Backlog = (Vec<(u64, ObjectKey)>, u64);
 
-/// Why a watch ends; told as its last event.
-enum End {
+/// The reason why a watch ends, which is sent as its last event.
+enum EndReason {
     Revoked(String),
-    Slow,
-    Behind,
-    Stopping,
-    /// The client went away: nothing is told.
-    Left,
+    SlowReader,
+    Lagged,
+    ShuttingDown,
+    /// The client disconnected, so no event is sent.
+    Disconnected,
 }
 
 struct Watcher {
@@ -191,55 +206,58 @@ struct Watcher {
     kinds: BTreeSet<Kind>,
     cursor: u64,
     frames: mpsc::Sender<Bytes>,
-    _counted: OwnedSemaphorePermit,
+    _permit: OwnedSemaphorePermit,
 }
 
 impl Watcher {
     async fn run(
         mut self,
-        changes: Arc<Changes>,
+        changes: Arc<ChangeLog>,
         backlog: Option<Backlog>,
-        last: mpsc::OwnedPermit<Bytes>,
+        end_slot: mpsc::OwnedPermit<Bytes>,
         mut stop: watch::Receiver<bool>,
     ) {
         let end = tokio::select! {
-            end = self.tell(&changes, backlog) => end,
-            // A sender that is gone says nothing about stopping.
+            end = self.stream_events(&changes, backlog) => end,
+            // A dropped sender is not a shutdown signal.
             () = async { if stop.wait_for(|stop| *stop).await.is_err() { std::future::pending::<()>().await } } => {
-                End::Stopping
+                EndReason::ShuttingDown
             }
         };
         let (reason, advice) = match end {
-            End::Left => return,
-            End::Revoked(reason) => (reason, "watch with a valid token"),
-            End::Slow => (
-                format!("nothing was read for {:?}", self.api.watch_pace.send_deadline),
+            EndReason::Disconnected => return,
+            EndReason::Revoked(reason) => (reason, "watch again with a valid token"),
+            EndReason::SlowReader => (
+                format!("the client read nothing for {:?}", self.api.watch_timing.send_deadline),
                 "watch again from `revision`, and read faster",
             ),
-            End::Behind => (
-                "more was changed than is remembered before it was read".to_owned(),
+            EndReason::Lagged => (
+                "the client fell too far behind the change log".to_owned(),
                 "list again and watch from the revision of the list",
             ),
-            End::Stopping => ("the node stops".to_owned(), "watch at another node from `revision`"),
+            EndReason::ShuttingDown => (
+                "the node is shutting down".to_owned(),
+                "watch on another node from `revision`",
+            ),
         };
         let data = json!({ "reason": reason, "advice": advice, "revision": self.cursor });
-        last.send(Bytes::from(event("end", None, &data)));
+        end_slot.send(Bytes::from(format_event("end", None, &data)));
     }
 
-    /// Tells everything until there is a reason to end.
-    async fn tell(&mut self, changes: &Changes, backlog: Option<Backlog>) -> End {
+    /// Sends the backlog and then new changes, until the watch must end.
+    async fn stream_events(&mut self, changes: &ChangeLog, backlog: Option<Backlog>) -> EndReason {
         let mut newest = changes.newest();
-        let mut beat = tokio::time::interval(self.api.watch_pace.heartbeat);
-        beat.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-        beat.reset();
-        let mut text = event("begin", Some(self.cursor), &json!({ "revision": self.cursor }));
+        let mut heartbeat = tokio::time::interval(self.api.watch_timing.heartbeat);
+        heartbeat.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        heartbeat.reset();
+        let mut text = format_event("begin", Some(self.cursor), &json!({ "revision": self.cursor }));
         if let Some((changed, until)) = backlog {
-            let told = self.send(std::mem::take(&mut text)).await;
-            let told = match told {
-                Ok(()) => self.batch(changed).await,
+            let sent = self.send(std::mem::take(&mut text)).await;
+            let sent = match sent {
+                Ok(()) => self.send_changes(changed).await,
                 Err(end) => Err(end),
             };
-            if let Err(end) = told {
+            if let Err(end) = sent {
                 return end;
             }
             self.cursor = self.cursor.max(until);
@@ -251,19 +269,19 @@ impl Watcher {
             tokio::select! {
                 changed = newest.wait_for(|newest| *newest > self.cursor) => {
                     if changed.is_err() {
-                        return End::Stopping;
+                        return EndReason::ShuttingDown;
                     }
                 }
-                _ = beat.tick() => text = event("heartbeat", Some(self.cursor), &json!({ "revision": self.cursor })),
-                () = self.frames.closed() => return End::Left,
+                _ = heartbeat.tick() => text = format_event("heartbeat", Some(self.cursor), &json!({ "revision": self.cursor })),
+                () = self.frames.closed() => return EndReason::Disconnected,
             }
-            if let Err(end) = self.allowed() {
+            if let Err(end) = self.check_authorized() {
                 return end;
             }
             match changes.since(self.cursor) {
-                Err(_) => return End::Behind,
+                Err(_) => return EndReason::Lagged,
                 Ok((changed, newest)) => {
-                    if let Err(end) = self.batch(changed).await {
+                    if let Err(end) = self.send_changes(changed).await {
                         return end;
                     }
                     self.cursor = self.cursor.max(newest);
@@ -272,69 +290,74 @@ impl Watcher {
         }
     }
 
-    async fn batch(&mut self, changed: Vec<(u64, ObjectKey)>) -> Result<(), End> {
+    async fn send_changes(&mut self, changed: Vec<(u64, ObjectKey)>) -> Result<(), EndReason> {
         let view = self.api.cluster.view();
         let mut text = String::new();
-        // The cursor follows only what was sent: a watch that ends while it waits to send names where to go on.
-        let mut whole_until = self.cursor;
-        for (at, (revision, key)) in changed.iter().enumerate() {
-            let whole = changed.get(at + 1).is_none_or(|(next, _)| next != revision);
+        // Advance the cursor only past sent events, so that a watch that ends while waiting to send reports the correct
+        // revision to resume from.
+        let mut complete_until = self.cursor;
+        for (index, (revision, key)) in changed.iter().enumerate() {
+            let is_last_of_revision = changed.get(index + 1).is_none_or(|(next, _)| next != revision);
             if self.kinds.contains(&key.kind) {
-                // Only the last event of a revision bears its id: a watch that goes on there has missed nothing.
-                let id = whole.then_some(*revision);
+                // Only the last event of a revision carries the ID, so that a client that resumes from it misses
+                // nothing.
+                let id = is_last_of_revision.then_some(*revision);
                 let mut data = json!({ "revision": revision, "kind": key.kind.as_str(), "name": key.name });
-                match dto::show(&view, key) {
+                match dto::object_to_json(&view, key) {
                     Some(object) => {
                         data["revision"] = object["revision"].clone();
                         data["object"] = object;
-                        text += &event("put", id, &data);
+                        text += &format_event("put", id, &data);
                     }
-                    None => text += &event("delete", id, &data),
+                    None => text += &format_event("delete", id, &data),
                 }
             }
-            if whole {
-                whole_until = *revision;
+            if is_last_of_revision {
+                complete_until = *revision;
             }
             if text.len() >= limits::WATCH_FRAME_BYTES {
                 self.send(std::mem::take(&mut text)).await?;
-                self.cursor = whole_until;
-                // There may be much to tell, and a reader may take its time.
-                self.allowed()?;
+                self.cursor = complete_until;
+                // A large batch and a slow client can take a long time, so check the authorization again.
+                self.check_authorized()?;
             }
         }
         self.send(text).await?;
-        self.cursor = whole_until;
+        self.cursor = complete_until;
         Ok(())
     }
 
-    async fn send(&self, text: String) -> Result<(), End> {
+    async fn send(&self, text: String) -> Result<(), EndReason> {
         if text.is_empty() {
             return Ok(());
         }
-        let deadline = self.api.watch_pace.send_deadline;
+        let deadline = self.api.watch_timing.send_deadline;
         match tokio::time::timeout(deadline, self.frames.send(Bytes::from(text))).await {
             Ok(Ok(())) => Ok(()),
-            Ok(Err(_)) => Err(End::Left),
-            Err(_) => Err(End::Slow),
+            Ok(Err(_)) => Err(EndReason::Disconnected),
+            Err(_) => Err(EndReason::SlowReader),
         }
     }
 
-    /// Fails with [`End::Revoked`] if the caller may no longer watch.
-    fn allowed(&self) -> Result<(), End> {
-        if let Some(reason) = self.api.banned(self.caller.origin) {
-            return Err(End::Revoked(reason));
+    /// Fails with [`EndReason::Revoked`] if the caller is no longer allowed to watch.
+    fn check_authorized(&self) -> Result<(), EndReason> {
+        if let Some(reason) = self.api.ban_reason(self.caller.origin) {
+            return Err(EndReason::Revoked(reason));
         }
-        let role = authority(&self.api.cluster.view(), &self.caller.actor, self.api.clock.now());
-        let role = role.map_err(|denial| End::Revoked(denial.to_string()))?;
+        let role = actor_role(&self.api.cluster.view(), &self.caller.actor, self.api.clock.now());
+        let role = role.map_err(|denial| EndReason::Revoked(denial.to_string()))?;
         if role < AdminRole::Viewer {
-            return Err(End::Revoked(format!("the role {} may not watch", role.as_str())));
+            return Err(EndReason::Revoked(format!(
+                "the role {} is not allowed to watch",
+                role.as_str()
+            )));
         }
         Ok(())
     }
 }
 
-/// One event in the form of the HTML standard, section 9.2.
-fn event(name: &str, id: Option<u64>, data: &Value) -> String {
+/// Formats a server-sent event (HTML standard, section 9.2).
+fn format_event(name: &str, id: Option<u64>, data: &Value) -> String {
     let id = id.map(|id| format!("id: {id}\n")).unwrap_or_default();
     format!("event: {name}\n{id}data: {data}\n\n")
 }

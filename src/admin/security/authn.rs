@@ -1,39 +1,39 @@
-//! Who asks: the guard in front of every route. One value, [`Caller`], or a refusal; nothing in between.
+//! The authentication middleware in front of every route. It either identifies a [`Caller`] or rejects the request.
 //!
-//! What each route needs stands in `route_authz`.
+//! `route_authz` defines the role that each route requires.
 
 use std::collections::HashMap;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use argosy_events::{AdminRequest, Event, EventOutcome};
-use argosy_model::catalog::apply::authority;
-use argosy_model::catalog::{Actor, AdminRole, ApiToken, Denial, Latest, ObjectMap};
+use argosy_model::catalog::apply::actor_role;
+use argosy_model::catalog::{Actor, AdminRole, ApiToken, Denial, Memo, ObjectMap};
 use argosy_model::ids::Name;
 use axum::extract::{MatchedPath, Request, State};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use http::{HeaderMap, HeaderValue, header};
 
-use super::route_authz::{self, Needs};
+use super::route_authz::{self, Requirement};
 use crate::crypto::{TOKEN_PREFIX, sha256};
 use crate::problem::{Problem, ProblemKind};
 use crate::{AdminApi, limits};
 
-/// What events and metrics call the admin API.
+/// The service name of the admin API in events and metrics.
 pub const SERVICE_NAME: &str = "admin";
 
-/// Where a request came in; set by `serve`, never read from the request itself.
+/// The listener that received a request. Set by `serve`, and never derived from the request itself.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Origin {
-    /// The local socket; the peer was found to be root or the node's own user.
+    /// The local socket. The peer has been verified to be root or the user that runs the node.
     Local,
     /// The TLS port.
     Remote(SocketAddr),
 }
 
 impl Origin {
-    /// The caller's address; `None`: on this machine.
+    /// Returns the caller's IP address, or `None` for the local socket.
     pub fn address(self) -> Option<IpAddr> {
         match self {
             Self::Local => None,
@@ -51,14 +51,14 @@ impl std::fmt::Display for Origin {
     }
 }
 
-/// Who asks, proven.
+/// An authenticated caller.
 #[derive(Debug, Clone)]
 pub struct Caller {
-    /// As it stands in a command.
+    /// The identity that is recorded in catalog commands.
     pub actor: Actor,
-    /// What may be done.
+    /// The caller's role.
     pub role: AdminRole,
-    /// Where the request came in.
+    /// The listener that received the request.
     pub origin: Origin,
 }
 
@@ -76,15 +76,15 @@ impl Caller {
         }
     }
 
-    /// Refuses a caller whose role is below `role`.
-    pub fn need(&self, role: AdminRole) -> Result<(), Problem> {
+    /// Fails if the caller's role is below `role`.
+    pub fn require_role(&self, role: AdminRole) -> Result<(), Problem> {
         if self.role >= role {
             return Ok(());
         }
         Err(Problem::new(
             ProblemKind::Forbidden,
             format!(
-                "this needs the role {}, and {self} is {}",
+                "this operation requires the role {}, but {self} has the role {}",
                 role.as_str(),
                 self.role.as_str()
             ),
@@ -92,27 +92,28 @@ impl Caller {
         .with("role_needed", role.as_str()))
     }
 
-    /// [`Self::need`] by a confirmed state, for what is done outside the catalog and so is not judged in apply.
+    /// Like [`Self::require_role`], but checks against a linearizable view. Use it for operations outside the catalog,
+    /// which are not authorized again when a change is applied.
     ///
-    /// Root needs no confirmation: no state can take its right away. Without a quorum an administrator is refused.
-    pub async fn confirm(&self, api: &AdminApi, role: AdminRole) -> Result<(), Problem> {
+    /// Root always passes, because no change can revoke its permissions. Without a quorum, administrators are rejected.
+    pub async fn confirm_role(&self, api: &AdminApi, role: AdminRole) -> Result<(), Problem> {
         if matches!(self.actor, Actor::Root { .. }) {
             return Ok(());
         }
         api.cluster.linearize(limits::READ_DEADLINE).await.map_err(|error| {
             let detail = format!(
-                "nothing was done: it cannot be confirmed that {self} may still do this: {error}; \
-                 ask another node, or root on the local socket"
+                "nothing was done: cannot confirm that {self} is still authorized: {error}; try another node, \
+                     or connect as root to the local socket"
             );
             Problem::new(ProblemKind::NotConfirmed, detail)
         })?;
         let forbidden = |denial: Denial| Problem::new(ProblemKind::Forbidden, denial.to_string());
-        let role_now = authority(&api.cluster.view(), &self.actor, api.clock.now()).map_err(forbidden)?;
-        let now = Self {
-            role: role_now,
+        let current_role = actor_role(&api.cluster.view(), &self.actor, api.clock.now()).map_err(forbidden)?;
+        let current = Self {
+            role: current_role,
             ..self.clone()
         };
-        now.need(role)
+        current.require_role(role)
     }
 }
 
@@ -125,24 +126,24 @@ impl std::fmt::Display for Caller {
     }
 }
 
-/// Authenticates and authorizes a request, bounds its time, and lets it through with a [`Caller`].
+/// Authenticates and authorizes a request, attaches the [`Caller`], and runs the handler with a deadline.
 pub async fn guard(State(api): State<Arc<AdminApi>>, mut request: Request, next: Next) -> Response {
     let path = request.extensions().get::<MatchedPath>().cloned();
-    let needs = path
+    let requirement = path
         .as_ref()
-        .map(|path| route_authz::needs(request.method().as_str(), path.as_str()));
-    let mut response = if needs == Some(Some(Needs::Nothing)) {
-        bounded(request, next).await
+        .map(|path| route_authz::requirement(request.method().as_str(), path.as_str()));
+    let mut response = if requirement == Some(Some(Requirement::Public)) {
+        run_with_deadline(request, next).await
     } else {
         let origin = request.extensions().get::<Origin>().copied();
-        let presented = bearer(request.headers());
-        match authenticate(&api, origin, presented).await {
+        let credential = parse_bearer(request.headers());
+        match authenticate(&api, origin, credential).await {
             Err(problem) => problem.into_response(),
-            Ok(caller) => match allowed(&caller, needs) {
+            Ok(caller) => match authorize(&caller, requirement) {
                 Err(problem) => problem.into_response(),
                 Ok(()) => {
                     request.extensions_mut().insert(caller);
-                    bounded(request, next).await
+                    run_with_deadline(request, next).await
                 }
             },
         }
@@ -155,78 +156,79 @@ pub async fn guard(State(api): State<Arc<AdminApi>>, mut request: Request, next:
     response
 }
 
-/// `needs`: `None` for no such path, `Some(None)` for a method that has no row.
-fn allowed(caller: &Caller, needs: Option<Option<Needs>>) -> Result<(), Problem> {
-    match needs {
-        // The router's own answer, 404 or 405, follows.
-        None | Some(None) | Some(Some(Needs::Nothing)) => Ok(()),
-        Some(Some(Needs::Role(role))) => caller.need(role),
+/// Checks the caller's role. `requirement` is `None` for an unknown path and `Some(None)` for a method that is not in
+/// the table.
+fn authorize(caller: &Caller, requirement: Option<Option<Requirement>>) -> Result<(), Problem> {
+    match requirement {
+        // The router responds to an unknown path or method with 404 or 405.
+        None | Some(None) | Some(Some(Requirement::Public)) => Ok(()),
+        Some(Some(Requirement::Role(role))) => caller.require_role(role),
     }
 }
 
-async fn bounded(request: Request, next: Next) -> Response {
+async fn run_with_deadline(request: Request, next: Next) -> Response {
     match tokio::time::timeout(limits::REQUEST_DEADLINE, next.run(request)).await {
         Ok(response) => response,
         Err(_) => Problem::new(
             ProblemKind::OutcomeUnknown,
-            format!("the request took over {} s", limits::REQUEST_DEADLINE.as_secs()),
+            format!("the request timed out after {} s", limits::REQUEST_DEADLINE.as_secs()),
         )
         .with("outcome", "unknown")
         .into_response(),
     }
 }
 
-async fn authenticate(api: &AdminApi, origin: Option<Origin>, presented: Presented) -> Result<Caller, Problem> {
+async fn authenticate(api: &AdminApi, origin: Option<Origin>, credential: Credential) -> Result<Caller, Problem> {
     let Some(origin) = origin else {
-        return Err(refusal());
+        return Err(unauthorized());
     };
-    // Only here: what needs no token, health and metrics, is answered to a banned balancer too.
-    if let (Origin::Remote(peer), Some(reason)) = (origin, api.banned(origin)) {
-        hold_back(api, peer, reason).await?;
-        let detail = "this address is banned; ask from another one, or as root on the node itself";
+    // Bans are checked only here, so a banned load balancer can still reach the health and metrics routes.
+    if let (Origin::Remote(peer), Some(reason)) = (origin, api.ban_reason(origin)) {
+        throttle_failure(api, peer, reason).await?;
+        let detail = "this address is banned; connect from another address, or as root on the node itself";
         return Err(Problem::new(ProblemKind::Banned, detail));
     }
-    if origin == Origin::Local && presented == Presented::Nothing {
+    if origin == Origin::Local && credential == Credential::Missing {
         return Ok(Caller {
             actor: Actor::Root { node: api.node.clone() },
             role: AdminRole::Owner,
             origin,
         });
     }
-    let found = match &presented {
-        Presented::Token(token) => find(api, token),
-        Presented::Nothing | Presented::Other => None,
+    let found = match &credential {
+        Credential::Token(token) => verify_token(api, token),
+        Credential::Missing | Credential::Malformed => None,
     };
     if let Some((actor, role)) = found {
         return Ok(Caller { actor, role, origin });
     }
-    refuse(api, origin, &presented).await
+    reject(api, origin, &credential).await
 }
 
-/// The same answer for a missing, malformed, unknown, expired and disabled credential.
-fn refusal() -> Problem {
+/// Returns the same error for missing, malformed, unknown, expired and disabled credentials.
+fn unauthorized() -> Problem {
     Problem::new(
         ProblemKind::Unauthorized,
         "send a valid API token as `Authorization: Bearer argosy_...`",
     )
 }
 
-async fn refuse(api: &AdminApi, origin: Origin, presented: &Presented) -> Result<Caller, Problem> {
+async fn reject(api: &AdminApi, origin: Origin, credential: &Credential) -> Result<Caller, Problem> {
     let Origin::Remote(peer) = origin else {
-        return Err(refusal());
+        return Err(unauthorized());
     };
-    if *presented != Presented::Nothing {
-        hold_back(api, peer, "no valid API token".to_owned()).await?;
+    if *credential != Credential::Missing {
+        throttle_failure(api, peer, "invalid API token".to_owned()).await?;
     }
-    Err(refusal())
+    Err(unauthorized())
 }
 
-/// Records a refusal, unless there are too many of them in this second, and lets it wait as long as the refusals of its
-/// address have earned.
-async fn hold_back(api: &AdminApi, peer: SocketAddr, reason: String) -> Result<(), Problem> {
+/// Records a failed login, subject to a per-second limit, and delays the response according to the recent failures of
+/// the peer's address.
+async fn throttle_failure(api: &AdminApi, peer: SocketAddr, reason: String) -> Result<(), Problem> {
     if let Ok(service) = Name::parse(SERVICE_NAME) {
-        let flood = &api.failures.flood;
-        flood.record(&api.journal, reason, |reason| Event::LoginFailed {
+        let log_limiter = &api.token_throttle.log_limiter;
+        log_limiter.record(&api.journal, reason, |reason| Event::LoginFailed {
             account: String::new(),
             peer,
             service,
@@ -235,65 +237,67 @@ async fn hold_back(api: &AdminApi, peer: SocketAddr, reason: String) -> Result<(
             reason,
         });
     }
-    if api.failures.delay(peer.ip(), api.clock.now()).await {
+    if api.token_throttle.delay(peer.ip(), api.clock.now()).await {
         return Ok(());
     }
     Err(Problem::new(
         ProblemKind::TooManyFailures,
-        "too many requests that are refused; wait a moment",
+        "too many rejected requests; try again later",
     ))
 }
 
 #[derive(PartialEq, Eq)]
-enum Presented {
-    Nothing,
+enum Credential {
+    Missing,
     Token(String),
-    Other,
+    Malformed,
 }
 
-fn bearer(headers: &HeaderMap) -> Presented {
+fn parse_bearer(headers: &HeaderMap) -> Credential {
     let mut values = headers.get_all(header::AUTHORIZATION).iter();
     let (Some(value), None) = (values.next(), values.next()) else {
         return if headers.contains_key(header::AUTHORIZATION) {
-            Presented::Other
+            Credential::Malformed
         } else {
-            Presented::Nothing
+            Credential::Missing
         };
     };
     let token = value.to_str().ok().and_then(|value| {
         let (scheme, token) = value.split_once(' ')?;
         (scheme.eq_ignore_ascii_case("bearer") && token.starts_with(TOKEN_PREFIX)).then(|| token.to_owned())
     });
-    token.map_or(Presented::Other, Presented::Token)
+    token.map_or(Credential::Malformed, Credential::Token)
 }
 
-/// The names of API tokens by the hashes of their secrets.
-pub type Tokens = Latest<ObjectMap<ApiToken>, HashMap<[u8; 32], Name>>;
+/// A cached index from secret hash to API token name.
+pub type TokenIndex = Memo<ObjectMap<ApiToken>, HashMap<[u8; 32], Name>>;
 
-/// Finds the token's row by the hash of its secret, and judges it and its administrator. A stranger may show as many as
-/// it likes, so that none is compared with all there are. How long it takes tells nothing: a hash that is nearly right
-/// is no nearer to its secret.
-fn find(api: &AdminApi, token: &str) -> Option<(Actor, AdminRole)> {
+/// Looks up a token by the hash of its secret, and checks that it has not expired and that its administrator is
+/// enabled.
+///
+/// An unauthenticated client can present any number of tokens, so the lookup uses an index instead of scanning all
+/// tokens. It need not be constant-time, because a partial hash match reveals nothing about the secret.
+fn verify_token(api: &AdminApi, token: &str) -> Option<(Actor, AdminRole)> {
     let (view, now) = (api.cluster.view(), api.clock.now());
-    let names = api.tokens.of(
+    let names = api.tokens.get_or_compute(
         |tokens| tokens.ptr_eq(&view.api_tokens),
-        || (view.api_tokens.clone(), by_hash(&view.api_tokens)),
+        || (view.api_tokens.clone(), index_by_hash(&view.api_tokens)),
     );
-    let row = view.api_tokens.get(names.get(&sha256(token.as_bytes()))?)?;
-    if row.spec.expires_at.is_some_and(|expires_at| expires_at <= now) {
+    let stored = view.api_tokens.get(names.get(&sha256(token.as_bytes()))?)?;
+    if stored.spec.expires_at.is_some_and(|expires_at| expires_at <= now) {
         return None;
     }
-    let administrator = view.administrators.get(row.spec.administrator.name())?;
+    let administrator = view.administrators.get(stored.spec.administrator.name())?;
     let actor = Actor::Administrator {
         name: administrator.name.clone(),
-        token: row.name.clone(),
-        secret_hash: row.spec.secret_hash,
+        token: stored.name.clone(),
+        secret_hash: stored.spec.secret_hash,
     };
     administrator.spec.enabled.then_some((actor, administrator.spec.role))
 }
 
-/// Of two that were made of one secret, the first counts.
-fn by_hash(tokens: &ObjectMap<ApiToken>) -> HashMap<[u8; 32], Name> {
+/// Builds the token index. If two tokens have the same secret, the first one wins.
+fn index_by_hash(tokens: &ObjectMap<ApiToken>) -> HashMap<[u8; 32], Name> {
     let mut names = HashMap::new();
     for (name, token) in tokens {
         names.entry(token.spec.secret_hash).or_insert_with(|| name.clone());

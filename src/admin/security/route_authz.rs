@@ -1,35 +1,35 @@
-//! The golden table: which role each route needs. A route that is missing here is refused, and a test fails.
+//! The table of roles that routes require. A test fails if a route is missing from it.
 //!
-//! Finding out who asks is left to `authn`; the catalog judges each change again when it is applied.
+//! `authn` identifies the caller and enforces the table. The catalog authorizes each change again when it is applied.
 
 use std::sync::LazyLock;
 
 use argosy_model::catalog::AdminRole::{self, Operator, Owner, Viewer};
 use argosy_model::catalog::Kind;
 
-/// Who may use a route.
+/// The authorization that a route requires.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Needs {
-    /// Anybody, without a token.
-    Nothing,
-    /// An administrator with this role or one above it.
+pub enum Requirement {
+    /// No token is required.
+    Public,
+    /// An administrator with this role or a higher one.
     Role(AdminRole),
 }
 
-const fn role(role: AdminRole) -> Needs {
-    Needs::Role(role)
+const fn role(role: AdminRole) -> Requirement {
+    Requirement::Role(role)
 }
 
 /// Method, path and requirement of each route that does not belong to a resource kind.
-const FIXED: &[(&str, &str, Needs)] = &[
-    ("GET", "/health/live", Needs::Nothing),
-    ("GET", "/health/ready", Needs::Nothing),
-    ("GET", "/health/cluster", Needs::Nothing),
-    ("GET", "/metrics", Needs::Nothing),
-    // Each object in it is judged by its own kind as well.
+const FIXED: &[(&str, &str, Requirement)] = &[
+    ("GET", "/health/live", Requirement::Public),
+    ("GET", "/health/ready", Requirement::Public),
+    ("GET", "/health/cluster", Requirement::Public),
+    ("GET", "/metrics", Requirement::Public),
+    // Each affected object also requires the write role of its kind.
     ("POST", "/api/v1/apply", role(Operator)),
     ("POST", "/api/v1/rollback", role(Operator)),
-    // With credentials, for owners alone.
+    // Exporting credentials requires the owner role.
     ("GET", "/api/v1/export", role(Viewer)),
     ("GET", "/api/v1/history", role(Viewer)),
     ("GET", "/api/v1/history/diff", role(Viewer)),
@@ -45,12 +45,13 @@ const FIXED: &[(&str, &str, Needs)] = &[
     ("POST", "/api/v1/join-tokens", role(Owner)),
 ];
 
-/// Returns the method, path and requirement of every route. Viewers read all kinds; writing needs the kind's role.
-pub fn table() -> &'static [(&'static str, String, Needs)] {
-    static TABLE: LazyLock<Vec<(&str, String, Needs)>> = LazyLock::new(|| {
+/// Returns the method, path and requirement of every route. Viewers can read all kinds, and writing requires the kind's
+/// write role.
+pub fn table() -> &'static [(&'static str, String, Requirement)] {
+    static TABLE: LazyLock<Vec<(&str, String, Requirement)>> = LazyLock::new(|| {
         let fixed = FIXED
             .iter()
-            .map(|&(method, path, needs)| (method, path.to_owned(), needs));
+            .map(|&(method, path, required)| (method, path.to_owned(), required));
         let mut table: Vec<_> = fixed.collect();
         for metadata in Kind::ALL.map(Kind::metadata) {
             let object = format!("/api/v1/{}/{{name}}", metadata.plural);
@@ -63,8 +64,8 @@ pub fn table() -> &'static [(&'static str, String, Needs)] {
     &TABLE
 }
 
-/// What the route `path` (as it was registered) needs for `method`; `None`: there is no such row.
-pub fn needs(method: &str, path: &str) -> Option<Needs> {
+/// Returns the requirement for `method` on the route pattern `path`, or `None` if the table has no such entry.
+pub fn requirement(method: &str, path: &str) -> Option<Requirement> {
     let method = if method == "HEAD" { "GET" } else { method };
     table()
         .iter()
@@ -79,9 +80,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_route_has_a_row_and_every_row_a_route() {
+    fn table_matches_routes() {
         let rows: BTreeSet<_> = table().iter().map(|row| (row.0, row.1.clone())).collect();
-        assert_eq!(rows.len(), table().len(), "a row stands twice");
+        assert_eq!(rows.len(), table().len(), "the table has a duplicate entry");
         let routes: BTreeSet<_> = crate::routes::all()
             .into_iter()
             .map(|route| (route.method, route.path))
@@ -90,13 +91,13 @@ mod tests {
     }
 
     #[test]
-    fn operators_write_accounts_groups_and_bans_and_only_owners_write_other_kinds() {
+    fn operators_write_only_accounts_groups_and_bans() {
         for plural in Kind::ALL.map(|kind| kind.metadata().plural) {
             let by_operators = ["accounts", "groups", "bans"].contains(&plural);
             let expected = role(if by_operators { Operator } else { Owner });
             for method in ["PUT", "PATCH", "DELETE"] {
                 assert_eq!(
-                    needs(method, &format!("/api/v1/{plural}/{{name}}")),
+                    requirement(method, &format!("/api/v1/{plural}/{{name}}")),
                     Some(expected),
                     "{plural}"
                 );
@@ -105,11 +106,15 @@ mod tests {
     }
 
     #[test]
-    fn only_health_and_metrics_need_no_token() {
-        for (method, path, needs) in table() {
+    fn only_health_and_metrics_are_public() {
+        for (method, path, required) in table() {
             let open = path.starts_with("/health/") || *path == "/metrics";
-            assert_eq!(*needs == Needs::Nothing, open && *method == "GET", "{method} {path}");
+            assert_eq!(
+                *required == Requirement::Public,
+                open && *method == "GET",
+                "{method} {path}"
+            );
         }
-        assert_eq!(needs("PATCH", "/api/v1/accounts"), None);
+        assert_eq!(requirement("PATCH", "/api/v1/accounts"), None);
     }
 }

@@ -1,7 +1,7 @@
-//! Failed tokens by address: the more of them, the later the refusal.
+//! Delays authentication failures by source address. The delay grows with the number of failures.
 //!
-//! Tokens have 256 random bits, so this only keeps guessing from costing the node anything; a valid token is never
-//! delayed, or an attacker behind the same address could shut administrators out.
+//! Tokens have 256 random bits, so this only limits the load that guessing puts on the node. Valid tokens are never
+//! delayed, because an attacker behind the same address could otherwise lock administrators out.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -15,64 +15,69 @@ use tokio::sync::Semaphore;
 
 use crate::limits;
 
-/// The failures that are remembered.
-pub struct Failures {
+/// Recent authentication failures by address.
+pub struct TokenThrottle {
     by_address: Mutex<HashMap<IpAddr, (u32, UnixMillis)>>,
-    /// Places for those whose refusal waits.
-    pub(crate) delayed: Arc<Semaphore>,
-    /// Which of them are recorded.
-    pub flood: LogLimiter,
+    /// Limits the number of rejections that are being delayed at the same time.
+    pub(crate) delay_permits: Arc<Semaphore>,
+    /// Limits the rate at which failures are written to the journal.
+    pub log_limiter: LogLimiter,
 }
 
-impl Default for Failures {
+impl Default for TokenThrottle {
     fn default() -> Self {
         Self {
             by_address: Mutex::default(),
-            delayed: Arc::new(Semaphore::new(limits::FAILURES_DELAYED_MAX)),
-            flood: LogLimiter::default(),
+            delay_permits: Arc::new(Semaphore::new(limits::MAX_DELAYED_REJECTIONS)),
+            log_limiter: LogLimiter::default(),
         }
     }
 }
 
-impl Failures {
-    /// Counts a failure, then waits as long as `address` has earned. False: too many are waiting already.
+impl TokenThrottle {
+    /// Counts a failure and waits for the resulting delay. Returns `false` without waiting if too many requests are
+    /// already being delayed.
     pub async fn delay(&self, address: IpAddr, now: UnixMillis) -> bool {
-        let delay = self.count(address, now);
+        let delay = self.record_failure(address, now);
         if delay.is_zero() {
             return true;
         }
-        let Ok(_permit) = self.delayed.try_acquire() else {
+        let Ok(_permit) = self.delay_permits.try_acquire() else {
             return false;
         };
         tokio::time::sleep(delay).await;
         true
     }
 
-    /// Counts a failure; the delay that it earns.
-    fn count(&self, address: IpAddr, now: UnixMillis) -> Duration {
+    /// Counts a failure and returns its delay.
+    fn record_failure(&self, address: IpAddr, now: UnixMillis) -> Duration {
         let mut failures = self.by_address.lock();
-        let fresh = |at: UnixMillis| now.0.saturating_sub(at.0) < limits::FAILURE_MEMORY_MILLIS;
+        let is_recent = |last_failure: UnixMillis| now.0.saturating_sub(last_failure.0) < limits::FAILURE_WINDOW_MILLIS;
         let address = network_of(address);
-        if failures.len() >= limits::FAILURES_MAX && !failures.contains_key(&address) {
-            failures.retain(|_, (_, at)| fresh(*at));
-            if failures.len() >= limits::FAILURES_MAX {
-                // So many addresses at once are one attack: everybody new gets the longest delay.
-                return limits::FAILURE_DELAY_MAX;
+        if failures.len() >= limits::MAX_THROTTLED_ADDRESSES && !failures.contains_key(&address) {
+            failures.retain(|_, (_, last_failure)| is_recent(*last_failure));
+            if failures.len() >= limits::MAX_THROTTLED_ADDRESSES {
+                // This many addresses at once indicate an attack, so every new address gets the longest delay.
+                return limits::MAX_FAILURE_DELAY;
             }
         }
-        let (count, at) = failures.entry(address).or_insert((0, now));
-        *count = if fresh(*at) { count.saturating_add(1) } else { 1 };
-        *at = now;
-        match count.checked_sub(limits::FAILURES_FREE) {
+        let (count, last_failure) = failures.entry(address).or_insert((0, now));
+        *count = if is_recent(*last_failure) {
+            count.saturating_add(1)
+        } else {
+            1
+        };
+        *last_failure = now;
+        match count.checked_sub(limits::UNDELAYED_FAILURES) {
             None | Some(0) => Duration::ZERO,
-            Some(over) => limits::FAILURE_DELAY
-                .saturating_mul(1 << (over - 1).min(16))
-                .min(limits::FAILURE_DELAY_MAX),
+            Some(excess) => limits::INITIAL_FAILURE_DELAY
+                .saturating_mul(1 << (excess - 1).min(16))
+                .min(limits::MAX_FAILURE_DELAY),
         }
     }
 }
 
-/// IPv6 is handed out by /64, so that one machine has many addresses.
+/// Maps an IPv6 address to its /64 network, because a single host usually controls a whole /64.
 fn network_of(address: IpAddr) -> IpAddr {
     match address.to_canonical() {
         IpAddr::V6(address) => {
@@ -88,21 +93,25 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_delay_of_an_address_grows_and_ends_and_is_forgotten() {
-        let failures = Failures::default();
+    fn delay_grows_to_limit_and_resets() {
+        let throttle = TokenThrottle::default();
         let address: IpAddr = "192.0.2.1".parse().unwrap();
         let millis: Vec<_> = (0..12)
-            .map(|at| failures.count(address, UnixMillis(at)).as_millis())
+            .map(|index| throttle.record_failure(address, UnixMillis(index)).as_millis())
             .collect();
         assert_eq!(millis, [0, 0, 0, 100, 200, 400, 800, 1600, 2000, 2000, 2000, 2000]);
-        let later = UnixMillis(limits::FAILURE_MEMORY_MILLIS * 2);
-        assert!(failures.count(address, later).is_zero());
+        let later = UnixMillis(limits::FAILURE_WINDOW_MILLIS * 2);
+        assert!(throttle.record_failure(address, later).is_zero());
     }
 
     #[test]
-    fn neighbours_in_one_ipv6_network_count_together_and_other_addresses_apart() {
-        let failures = Failures::default();
-        let count = |text: &str| failures.count(text.parse().unwrap(), UnixMillis(0)).as_millis();
+    fn groups_ipv6_addresses_by_prefix() {
+        let throttle = TokenThrottle::default();
+        let count = |text: &str| {
+            throttle
+                .record_failure(text.parse().unwrap(), UnixMillis(0))
+                .as_millis()
+        };
         assert_eq!(count("2001:db8::1"), 0);
         assert_eq!(count("2001:db8::2"), 0);
         assert_eq!(count("2001:db8::3"), 0);
@@ -111,12 +120,12 @@ mod tests {
     }
 
     #[test]
-    fn the_memory_of_addresses_is_bounded() {
-        let failures = Failures::default();
-        for at in 0..limits::FAILURES_MAX + 10 {
-            let address = std::net::Ipv4Addr::from(u32::try_from(at).unwrap());
-            failures.count(address.into(), UnixMillis(0));
+    fn limits_number_of_tracked_addresses() {
+        let throttle = TokenThrottle::default();
+        for index in 0..limits::MAX_THROTTLED_ADDRESSES + 10 {
+            let address = std::net::Ipv4Addr::from(u32::try_from(index).unwrap());
+            throttle.record_failure(address.into(), UnixMillis(0));
         }
-        assert_eq!(failures.by_address.lock().len(), limits::FAILURES_MAX);
+        assert_eq!(throttle.by_address.lock().len(), limits::MAX_THROTTLED_ADDRESSES);
     }
 }

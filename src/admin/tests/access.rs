@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::ops::Deref;
 use std::sync::Arc;
 
-use argosy_model::access::{Access, Decision, FoundIgnoring, decide, may_move_folder};
-use argosy_model::catalog::limits::INHERITED_MAX;
+use argosy_model::access::{Access, CaseInsensitiveStorages, Decision, decide, may_move_folder};
+use argosy_model::catalog::limits::MAX_INHERITED;
 use argosy_model::catalog::testing::object;
 use argosy_model::catalog::{
     Account, Grant, GrantScope, Group, Kind, Mount, ObjectKey, Operation, Operations, Restrictions, Service, Spec,
@@ -17,7 +17,7 @@ use argosy_model::path::VirtualPath;
 use serde_json::Value;
 
 use crate::dto::{self, ParseContext};
-use crate::testing::Node;
+use crate::testing::TestNode;
 
 fn path(text: &str) -> VirtualPath {
     VirtualPath::parse(text.as_bytes()).unwrap()
@@ -27,9 +27,9 @@ fn name(text: &str) -> Name {
     Name::parse(text).unwrap()
 }
 
-/// A view of these objects, each `kind`, `name` and `spec` as the admin API takes them.
+/// Builds a view from objects with `kind`, `name` and `spec` in the format of the admin API.
 fn view(objects: &Value) -> Arc<View> {
-    let node = Node::new();
+    let node = TestNode::new();
     let mut view = View::default();
     for row in objects.as_array().unwrap() {
         let text = |field: &str| row[field].as_str().unwrap().to_owned();
@@ -38,8 +38,8 @@ fn view(objects: &Value) -> Arc<View> {
             name: name(&text("name")),
         };
         let empty = View::default();
-        let border = ParseContext::new(&empty, &*node.cluster, UnixMillis(0));
-        let built = dto::build(&key, row["spec"].clone(), "spec", &border).unwrap();
+        let context = ParseContext::new(&empty, &*node.cluster, UnixMillis(0));
+        let built = dto::build(&key, row["spec"].clone(), "spec", &context).unwrap();
         match built.spec {
             Spec::Account(spec) => {
                 view.accounts.insert(key.name, object(&text("name"), spec));
@@ -63,16 +63,16 @@ fn view(objects: &Value) -> Arc<View> {
 }
 
 fn access(view: &Arc<View>, account: &str) -> Access {
-    Access::of(view.clone(), view.account(account).unwrap())
+    Access::new(view.clone(), view.account(account).unwrap())
 }
 
-/// The golden table that every protocol's test runs, held against the decision itself.
+/// Checks the access matrix, which every protocol's tests also use, directly against `decide`.
 #[test]
-fn the_access_matrix_holds() {
+fn decisions_match_access_matrix() {
     let matrix: Value = serde_json::from_str(include_str!("../../../tests/matrix/access.json")).unwrap();
     let view = view(&matrix["objects"]);
     for row in matrix["rows"].as_array().unwrap() {
-        let (account, at) = (row["account"].as_str().unwrap(), row["path"].as_str().unwrap());
+        let (account, target) = (row["account"].as_str().unwrap(), row["path"].as_str().unwrap());
         let expected: BTreeSet<&str> = row["allow"]
             .as_array()
             .unwrap()
@@ -82,14 +82,14 @@ fn the_access_matrix_holds() {
         let access = access(&view, account);
         let allowed = Operation::ALL
             .into_iter()
-            .filter(|operation| access.decide(*operation, &path(at)) == Decision::Allow);
+            .filter(|operation| access.decide(*operation, &path(target)) == Decision::Allow);
         let allowed: BTreeSet<&str> = allowed.map(Operation::as_str).collect();
-        assert_eq!(allowed, expected, "{account} at {at}");
+        assert_eq!(allowed, expected, "{account} at {target}");
     }
 }
 
 #[test]
-fn a_mount_in_a_mount_silence_and_the_longest_place_are_as_documented() {
+fn nested_mounts_default_deny_and_longest_prefix() {
     use Decision::{Allow, Deny, NoMount};
     use Operation::{Delete, List, MakeFolder, Overwrite, Read, Write};
     let view = view(&serde_json::json!([{"kind": "account", "name": "alice", "spec": {
@@ -104,7 +104,7 @@ fn a_mount_in_a_mount_silence_and_the_longest_place_are_as_documented() {
         {"kind": "account", "name": "homeless", "spec": {
             "mounts": [{"path": "/shared", "storage": "files", "folder": "/s", "grants": [{"allow": ["read"]}]}]}}]));
     let alice = access(&view, "alice");
-    for (operation, at, decision) in [
+    for (operation, target, decision) in [
         (Read, "/", Allow),
         (Delete, "/any/where", Allow),
         (Read, "/shared", Allow),
@@ -119,7 +119,11 @@ fn a_mount_in_a_mount_silence_and_the_longest_place_are_as_documented() {
         (Read, "/shared/deep/a", Deny),
         (MakeFolder, "/shared", Deny),
     ] {
-        assert_eq!(alice.decide(operation, &path(at)), decision, "{operation:?} at {at}");
+        assert_eq!(
+            alice.decide(operation, &path(target)),
+            decision,
+            "{operation:?} at {target}"
+        );
     }
     let homeless = access(&view, "homeless");
     assert_eq!(homeless.decide(List, &path("/")), NoMount);
@@ -127,11 +131,11 @@ fn a_mount_in_a_mount_silence_and_the_longest_place_are_as_documented() {
 }
 
 #[test]
-fn what_may_be_done_somewhere_in_a_folder_is_told_without_its_names() {
+fn may_within_checks_folder_without_file_names() {
     use Operation::{Read, Write};
-    let account = |name: &str, grants: Value, own: Value, mounts: Value| {
+    let account = |name: &str, grants: Value, account_grants: Value, mounts: Value| {
         serde_json::json!({"kind": "account", "name": name, "spec": {
-            "home": {"storage": "files", "grants": grants}, "grants": own, "mounts": mounts}})
+            "home": {"storage": "files", "grants": grants}, "grants": account_grants, "mounts": mounts}})
     };
     let none = || serde_json::json!([]);
     let reads = serde_json::json!({"path": "/", "allow": ["read", "list"]});
@@ -185,26 +189,26 @@ fn what_may_be_done_somewhere_in_a_folder_is_told_without_its_names() {
 }
 
 #[test]
-fn who_would_inherit_from_too_many_may_do_nothing() {
+fn exceeding_inheritance_limit_denies_access() {
     let mut view = View::default();
-    let mut next = |count: usize| {
+    let mut view_with_groups = |count: usize| {
         let names: Vec<Name> = (0..count).map(|number| name(&format!("g{number}"))).collect();
         for name in &names {
             view.groups
                 .insert(name.clone(), object(name.as_str(), Group::default()));
         }
-        let mut account = view_account();
+        let mut account = account_with_home();
         account.groups = names.into_iter().map(Into::into).collect();
         view.accounts.insert(name("alice"), object("alice", account));
         Arc::new(view.clone())
     };
-    let most = access(&next(INHERITED_MAX), "alice");
-    assert_eq!(most.decide(Operation::Read, &path("/a")), Decision::Allow);
-    let over = access(&next(INHERITED_MAX + 1), "alice");
-    assert_eq!(over.decide(Operation::Read, &path("/a")), Decision::Deny);
+    let at_limit = access(&view_with_groups(MAX_INHERITED), "alice");
+    assert_eq!(at_limit.decide(Operation::Read, &path("/a")), Decision::Allow);
+    let over_limit = access(&view_with_groups(MAX_INHERITED + 1), "alice");
+    assert_eq!(over_limit.decide(Operation::Read, &path("/a")), Decision::Deny);
 }
 
-fn view_account() -> Account {
+fn account_with_home() -> Account {
     Account {
         home: Some(Mount {
             path: VirtualPath::root(),
@@ -216,18 +220,18 @@ fn view_account() -> Account {
     }
 }
 
-/// A circle cannot be committed; should one be there all the same, the decision ends.
+/// A cycle cannot be committed, but the check must terminate even if one exists.
 #[test]
-fn a_circle_of_groups_ends() {
+fn group_cycle_terminates() {
     let mut view = View::default();
-    for (group, of) in [("a", "b"), ("b", "a")] {
+    for (group, parent) in [("a", "b"), ("b", "a")] {
         let spec = Group {
-            groups: vec![name(of).into()],
+            groups: vec![name(parent).into()],
             ..Group::default()
         };
         view.groups.insert(name(group), object(group, spec));
     }
-    let mut account = view_account();
+    let mut account = account_with_home();
     account.groups = vec![name("a").into()];
     view.accounts.insert(name("alice"), object("alice", account));
     let access = access(&Arc::new(view), "alice");
@@ -235,56 +239,56 @@ fn a_circle_of_groups_ends() {
 }
 
 #[test]
-fn a_folder_moves_only_where_what_is_denied_below_it_stays_denied() {
-    let check = |account: Value, from: &str, to: &str, moves: bool| {
+fn folder_move_must_preserve_denials() {
+    let check = |account: Value, from: &str, to: &str, expected: bool| {
         let view = view(&serde_json::json!([
             {"kind": "group", "name": "no-exe", "spec": {"grants": [{"glob": "/**/*.exe", "deny": ["read"]}]}},
             {"kind": "group", "name": "no-secret", "spec": {"grants": [{"path": "/in/a/secret", "deny": ["read"]}]}},
             {"kind": "role", "name": "no-log", "spec": {"grants": [{"regex": "/logs/[0-9]+/.*", "deny": ["delete"]}]}},
             {"kind": "account", "name": "alice", "spec": account}]));
         let found = may_move_folder(&access(&view, "alice"), &path(from), &path(to));
-        assert_eq!(found, moves, "{from} to {to}");
+        assert_eq!(found, expected, "{from} to {to}");
     };
     let home = serde_json::json!({"storage": "files"});
     let with = |field: &str, value: Value| serde_json::json!({"home": home, field: value});
     check(serde_json::json!({"home": home}), "/in/a", "/out/a", true);
-    // A denial below a path, of whoever's tier.
+    // A denial on a path below the folder counts, even if it is inherited.
     let secret = with("groups", serde_json::json!(["no-secret"]));
     check(secret.clone(), "/in/a", "/out/a", false);
     check(secret.clone(), "/in", "/out", false);
     check(secret.clone(), "/in/b", "/out/b", true);
     check(secret.clone(), "/in/a/secret/deep", "/in/a/secret/other", true);
     check(secret, "/out", "/in/a", false);
-    // A pattern that cannot match there is no matter; one that matches alike is none either.
+    // A pattern is irrelevant if it cannot match below either path, or matches the same files below both.
     let log = with("roles", serde_json::json!(["no-log"]));
     check(log.clone(), "/in/a", "/out/a", true);
     check(log.clone(), "/logs/1", "/out/1", false);
     check(log.clone(), "/logs", "/out", false);
     check(log, "/logs/1/a", "/logs/2/a", true);
     check(with("groups", serde_json::json!(["no-exe"])), "/in/a", "/out/b", true);
-    // What the account itself may do at the target would win over its groups' denial.
+    // The account's own grant at the destination would override its group's denial.
     let stronger = serde_json::json!({"home": home, "groups": ["no-exe"],
         "grants": [{"path": "/free", "allow": ["read"]}]});
     check(stronger.clone(), "/in/a", "/free/a", false);
     check(stronger, "/in/a", "/out/a", true);
-    // A mount's pattern ends with the mount.
+    // A mount's pattern does not apply outside the mount.
     let mounts = serde_json::json!({"home": home, "mounts": [{"path": "/box", "storage": "files", "folder": "/b",
         "grants": [{"allow": ["all"]}, {"glob": "/**/*.exe", "deny": ["read"]}]}]});
     check(mounts.clone(), "/box/a", "/box/b", true);
     check(mounts.clone(), "/box/a", "/out/a", false);
     check(mounts, "/in/a", "/in/b", true);
-    // Of what is in the folder nothing is said where the folder itself may be renamed.
-    let named = |glob: &str| {
+    // A pattern that allows renaming the folder may grant nothing on its contents.
+    let with_glob = |glob: &str| {
         serde_json::json!({"home": {"storage": "files", "grants": [
         {"glob": glob, "allow": ["all"]}, {"path": "/free", "allow": ["all"]}]}})
     };
-    check(named("/in/*"), "/in/a", "/free/a", false);
-    check(named("/in/*"), "/free/a", "/in/a", false);
-    check(named("/in/*"), "/free/a", "/free/b", true);
-    check(named("/in/*"), "/in/a", "/in/b", true);
-    check(named("/in/{*,*/*}"), "/in/a", "/free/a", false);
-    check(named("/in/**"), "/in/a", "/free/a", true);
-    // A pattern for files alone hinders no folder that may be renamed without it.
+    check(with_glob("/in/*"), "/in/a", "/free/a", false);
+    check(with_glob("/in/*"), "/free/a", "/in/a", false);
+    check(with_glob("/in/*"), "/free/a", "/free/b", true);
+    check(with_glob("/in/*"), "/in/a", "/in/b", true);
+    check(with_glob("/in/{*,*/*}"), "/in/a", "/free/a", false);
+    check(with_glob("/in/**"), "/in/a", "/free/a", true);
+    // A pattern that matches only files does not block a rename that is allowed without it.
     let temporary = serde_json::json!([{"glob": "/**/*.tmp", "allow": ["all"]}]);
     check(with("grants", temporary.clone()), "/in/a", "/out/deep/a", true);
     let listed = serde_json::json!({"grants": temporary, "home": {"storage": "files", "grants": [
@@ -294,17 +298,17 @@ fn a_folder_moves_only_where_what_is_denied_below_it_stays_denied() {
 }
 
 #[test]
-fn limits_of_the_account_and_of_the_service_both_hold() {
+fn account_and_service_restrictions_both_apply() {
     let limits = |max: u64, allowed: &[&str], denied: &[&str]| {
         let spec = serde_json::json!([{"kind": "account", "name": "x", "spec": {"restrictions": {
             "max_upload_size": max, "files_allowed": allowed, "files_denied": denied}}}]);
         view(&spec).account("x").unwrap().spec.restrictions.deref().clone()
     };
-    let check = |account: &Restrictions, service: &Restrictions, at: &str, taken: bool| {
+    let check = |account: &Restrictions, service: &Restrictions, target: &str, accepted: bool| {
         let mut view = View::default();
         let spec = Account {
             restrictions: account.clone().into(),
-            ..view_account()
+            ..account_with_home()
         };
         view.accounts.insert(name("alice"), object("alice", spec));
         let mut spec = Service::sftp(22, Vec::new());
@@ -312,9 +316,9 @@ fn limits_of_the_account_and_of_the_service_both_hold() {
         view.services.insert(name("sftp"), object("sftp", spec));
         let access = access(&Arc::new(view), "alice");
         assert_eq!(
-            access.check_file_filters(&name("sftp"), &path(at)).is_ok(),
-            taken,
-            "{at}"
+            access.check_file_filters(&name("sftp"), &path(target)).is_ok(),
+            accepted,
+            "{target}"
         );
         let max = [account.max_upload_size, service.max_upload_size]
             .into_iter()
@@ -338,10 +342,10 @@ fn limits_of_the_account_and_of_the_service_both_hold() {
 }
 
 #[test]
-fn grants_of_no_operation_say_nothing() {
-    let mut account = view_account();
+fn empty_grant_has_no_effect() {
+    let mut account = account_with_home();
     account.grants = vec![Grant {
-        reach: GrantScope::Below(VirtualPath::root()),
+        scope: GrantScope::Below(VirtualPath::root()),
         allow: Operations::NONE,
         deny: Operations::NONE,
     }];
@@ -351,28 +355,28 @@ fn grants_of_no_operation_say_nothing() {
     assert_eq!(access.decide(Operation::Write, &path("/a")), Decision::Allow);
 }
 
-/// Not a benchmark: a wall against a decision that has become slow by orders of magnitude.
+/// This is not a benchmark. It only catches a slowdown by orders of magnitude.
 #[test]
-fn a_decision_stays_cheap() {
+fn decision_is_fast() {
     let matrix: Value = serde_json::from_str(include_str!("../../../tests/matrix/access.json")).unwrap();
     let view = view(&matrix["objects"]);
     let account = view.account("mx-both-audited").unwrap();
-    let at = path("/shared/deep/a");
-    // The quickest thousand counts: a busy machine may hold up any of them.
-    let thousands = (0..10).map(|_| {
-        let begun = std::time::Instant::now();
+    let target = path("/shared/deep/a");
+    // Use the fastest batch, because a busy machine can delay any of them.
+    let batches = (0..10).map(|_| {
+        let started = std::time::Instant::now();
         for _ in 0..1_000 {
-            assert_eq!(decide(&view, &account, Operation::Read, &at), Decision::Allow);
+            assert_eq!(decide(&view, &account, Operation::Read, &target), Decision::Allow);
         }
-        begun.elapsed()
+        started.elapsed()
     });
-    let each = thousands.min().unwrap() / 1_000;
-    eprintln!("a decision with three groups takes {each:?}");
-    assert!(each < std::time::Duration::from_millis(1), "{each:?}");
+    let per_decision = batches.min().unwrap() / 1_000;
+    eprintln!("a decision with three groups takes {per_decision:?}");
+    assert!(per_decision < std::time::Duration::from_millis(1), "{per_decision:?}");
 }
 
 #[test]
-fn on_a_storage_that_ignores_case_every_spelling_has_the_same_rights() {
+fn case_insensitive_storage_ignores_case_in_grants() {
     use Decision::{Allow, Deny, NoMount};
     let view = |case_insensitive: bool| {
         view(&serde_json::json!([
@@ -386,18 +390,19 @@ fn on_a_storage_that_ignores_case_every_spelling_has_the_same_rights() {
                     {"glob": "/**/*.Bak", "deny": ["all"]}],
                 "restrictions": {"files_denied": ["*.\u{c4}"]}}}]))
     };
-    let found = Arc::new(FoundIgnoring::from([(name("smb"), "/srv/smb".to_owned())]));
+    let detected = Arc::new(CaseInsensitiveStorages::from([(name("smb"), "/srv/smb".to_owned())]));
     let by_setting = access(&view(true), "alice");
-    let as_found = access(&view(false), "alice").knowing(Some(found));
-    let ordinary = access(&view(false), "alice");
-    for ignoring in [by_setting, as_found] {
-        for (at, there, elsewhere) in [
+    let by_detection = access(&view(false), "alice").with_case_insensitive(Some(detected));
+    let sensitive = access(&view(false), "alice");
+    for insensitive in [by_setting, by_detection] {
+        for (target, if_insensitive, if_sensitive) in [
             ("/secret/a", Deny, Deny),
             ("/SECRET/a", Deny, Allow),
             ("/\u{17f}ecret", Deny, Allow),
             ("/d/a.BAK", Deny, Allow),
             ("/d/a.txt", Allow, Allow),
-            // A mount has one spelling, with the folders that lead to it; in it its own storage counts.
+            // A mount point and its parent folders must be spelled exactly. Inside the mount, its own storage
+            // determines case sensitivity.
             ("/box/in/a", Allow, Allow),
             ("/box/in/SECRET", Allow, Allow),
             ("/box/out", Allow, Allow),
@@ -405,15 +410,23 @@ fn on_a_storage_that_ignores_case_every_spelling_has_the_same_rights() {
             ("/BOX/in/a", NoMount, Allow),
             ("/BOX", NoMount, Allow),
         ] {
-            assert_eq!(ignoring.decide(Operation::Read, &path(at)), there, "{at}");
-            assert_eq!(ordinary.decide(Operation::Read, &path(at)), elsewhere, "{at} elsewhere");
+            assert_eq!(
+                insensitive.decide(Operation::Read, &path(target)),
+                if_insensitive,
+                "{target}"
+            );
+            assert_eq!(
+                sensitive.decide(Operation::Read, &path(target)),
+                if_sensitive,
+                "{target} (case-sensitive)"
+            );
         }
-        for (access, others) in [(&ignoring, false), (&ordinary, true)] {
-            assert_eq!(may_move_folder(access, &path("/A/B"), &path("/c")), others);
+        for (access, is_sensitive) in [(&insensitive, false), (&sensitive, true)] {
+            assert_eq!(may_move_folder(access, &path("/A/B"), &path("/c")), is_sensitive);
             assert!(may_move_folder(access, &path("/A/C"), &path("/c")));
             assert_eq!(
                 access.check_file_filters(&name("sftp"), &path("/x.\u{e4}")).is_ok(),
-                others
+                is_sensitive
             );
             let mut scoped = access.clone();
             let folder = path("/in");
@@ -421,9 +434,13 @@ fn on_a_storage_that_ignores_case_every_spelling_has_the_same_rights() {
                 rights: TokenRights::All,
                 folder,
             });
-            let reached = if others { Decision::BeyondToken } else { Allow };
-            assert_eq!(scoped.decide(Operation::Read, &path("/IN/a")), reached);
-            assert_eq!(scoped.reaches(&path("/IN/a")), !others);
+            let expected = if is_sensitive {
+                Decision::OutsideTokenScope
+            } else {
+                Allow
+            };
+            assert_eq!(scoped.decide(Operation::Read, &path("/IN/a")), expected);
+            assert_eq!(scoped.is_visible_in_scope(&path("/IN/a")), !is_sensitive);
         }
     }
 }

@@ -1,42 +1,41 @@
-//! Certificates and authorities through the API: what is refused, what an export says of keys, and what a rollback needs
-//! of them.
+//! Certificates and authorities in the API: validation, and the handling of private keys in exports and rollbacks.
 
 use argosy_model::x509::{Certificate, RevocationList, testing};
 use rcgen::{BasicConstraints, IsCa, date_time_ymd};
 use serde_json::json;
 
 use super::*;
-use crate::certificates::issue::{self, Wanted};
+use crate::certificates::issue::{self, CertificateSubject};
 use crate::certificates::pem;
 
-/// A certificate as somebody brings it, with its key.
-fn brought(node: &Node) -> Value {
+/// Returns a spec that imports a new certificate and its private key.
+fn import_spec(node: &TestNode) -> Value {
     let key = issue::generate("ecdsa-p256").unwrap();
-    let wanted = Wanted {
+    let subject = CertificateSubject {
         names: vec!["files.example.org".to_owned()],
-        ..Wanted::default()
+        ..CertificateSubject::default()
     };
-    let certificate = key.self_signed(&wanted, 90, node.clock.now()).unwrap();
+    let certificate = key.self_signed(&subject, 90, node.clock.now()).unwrap();
     let private = String::from_utf8(key.pair().unwrap().private.to_vec()).unwrap();
-    json!({ "chain": pem::write_chain(&[certificate]), "private": private })
+    json!({ "chain": pem::encode_chain(&[certificate]), "private": private })
 }
 
-async fn export(node: &Node, with_credentials: bool) -> Value {
+async fn export(node: &TestNode, with_credentials: bool) -> Value {
     let path = format!("/api/v1/export?with_credentials={with_credentials}");
-    let answer = node.ask("GET", &path, &[], "").await;
-    assert_eq!(answer.status, 200, "{}", answer.text);
-    answer.body
+    let response = node.request("GET", &path, &[], "").await;
+    assert_eq!(response.status, 200, "{}", response.text);
+    response.body
 }
 
-async fn post(node: &Node, path: &str, body: &Value) -> Answer {
-    node.ask("POST", &format!("/api/v1/{path}"), &[], &body.to_string())
+async fn post(node: &TestNode, path: &str, body: &Value) -> TestResponse {
+    node.request("POST", &format!("/api/v1/{path}"), &[], &body.to_string())
         .await
 }
 
 #[tokio::test]
-async fn an_export_tells_that_keys_are_left_out_and_is_applied_once_they_were_brought() {
-    let (node, other) = (Node::new(), Node::new());
-    let main = brought(&node);
+async fn export_omits_keys_and_applies_after_import() {
+    let (node, other) = (TestNode::new(), TestNode::new());
+    let main = import_spec(&node);
     node.put("certificates/main", main.clone()).await;
     node.put(
         "certificates/asked",
@@ -53,95 +52,107 @@ async fn an_export_tells_that_keys_are_left_out_and_is_applied_once_they_were_br
         let text = document.to_string();
         assert!(!text.contains("PRIVATE KEY") && !text.contains("sealed"), "{text}");
         let objects = document["objects"].as_array().unwrap();
-        let certificates: Vec<_> = objects.iter().filter(|one| one["kind"] == "certificate").collect();
+        let certificates: Vec<_> = objects.iter().filter(|entry| entry["kind"] == "certificate").collect();
         assert_eq!(certificates.len(), 1, "{text}");
         assert_eq!(certificates[0]["spec"]["chain"], main["chain"]);
-        let left = |name: &str| {
+        let omitted = |name: &str| {
             let all = document["omitted"].as_array().unwrap().iter();
-            let of = |one: &&Value| one["kind"] == "certificate" && one["name"] == name;
-            all.clone().find(of).unwrap()["what"].as_str().unwrap().to_owned()
+            let is_match = |entry: &&Value| entry["kind"] == "certificate" && entry["name"] == name;
+            all.clone().find(is_match).unwrap()["what"].as_str().unwrap().to_owned()
         };
-        assert!(left("main").contains("argosy certificate import"), "{}", left("main"));
-        assert!(left("asked").starts_with("everything"), "{}", left("asked"));
+        assert!(
+            omitted("main").contains("argosy certificate import"),
+            "{}",
+            omitted("main")
+        );
+        assert!(omitted("asked").starts_with("everything"), "{}", omitted("asked"));
     }
     let document = export(&node, true).await;
-    let refused = post(&other, "apply", &document).await;
-    problem(&refused, 422, "invalid", "an export never contains one");
+    let rejected = post(&other, "apply", &document).await;
+    assert_problem(&rejected, 422, "invalid", "an export never contains one");
     assert!(
-        refused.text.contains("argosy certificate import main"),
+        rejected.text.contains("argosy certificate import main"),
         "{}",
-        refused.text
+        rejected.text
     );
     assert!(other.cluster.view().certificates.is_empty());
-    other.put("certificates/main", brought(&other)).await;
-    let refused = post(&other, "apply", &document).await;
-    problem(&refused, 422, "invalid", "leave this one out");
+    other.put("certificates/main", import_spec(&other)).await;
+    let rejected = post(&other, "apply", &document).await;
+    assert_problem(&rejected, 422, "invalid", "omit this one");
     other.put("certificates/main", main).await;
     let applied = post(&other, "apply", &document).await;
     assert_eq!(applied.status, 200, "{}", applied.text);
-    let there = other.cluster.view();
-    assert!(there.services.get("ftps").is_some());
-    let opened = there.certificates.get("main").unwrap().spec.issued.clone().unwrap();
-    assert!(
-        !opened.key.private.sealed.is_empty(),
-        "the key that was brought is kept"
-    );
+    let target_view = other.cluster.view();
+    assert!(target_view.services.get("ftps").is_some());
+    let issued = target_view
+        .certificates
+        .get("main")
+        .unwrap()
+        .spec
+        .issued
+        .clone()
+        .unwrap();
+    assert!(!issued.key.private.sealed.is_empty(), "the imported key was lost");
 }
 
 #[tokio::test]
-async fn a_rollback_to_a_certificate_is_refused_once_its_key_cannot_be_opened() {
-    for bring in [
-        |node: &Node| brought(node),
-        |_: &Node| json!({ "request": { "names": ["files.example.org"] } }),
+async fn rollback_fails_if_key_cannot_be_decrypted() {
+    for initial_spec in [
+        |node: &TestNode| import_spec(node),
+        |_: &TestNode| json!({ "request": { "names": ["files.example.org"] } }),
     ] {
-        let node = Node::new();
-        node.put("certificates/main", bring(&node)).await;
+        let node = TestNode::new();
+        node.put("certificates/main", initial_spec(&node)).await;
         node.cluster.data_key.store(2, Ordering::SeqCst);
-        node.put("certificates/main", brought(&node)).await;
-        let back = json!({ "revision": 1, "with_credentials": true });
-        let plan = post(&node, "rollback?dry_run=true", &back).await;
+        node.put("certificates/main", import_spec(&node)).await;
+        let rollback = json!({ "revision": 1, "with_credentials": true });
+        let plan = post(&node, "rollback?dry_run=true", &rollback).await;
         assert_eq!(plan.status, 200, "{}", plan.text);
         node.cluster.oldest_data_key.store(2, Ordering::SeqCst);
-        let refused = post(&node, "rollback", &back).await;
-        problem(
-            &refused,
+        let rejected = post(&node, "rollback", &rollback).await;
+        assert_problem(
+            &rejected,
             410,
             "gone",
-            "certificate `main` of that revision cannot be opened any more",
+            "certificate `main` of that revision can no longer be decrypted",
         );
         assert_eq!(node.cluster.view().revision, 2);
         node.cluster.oldest_data_key.store(1, Ordering::SeqCst);
-        assert_eq!(post(&node, "rollback", &back).await.status, 200);
+        assert_eq!(post(&node, "rollback", &rollback).await.status, 200);
         assert_eq!(node.cluster.view().revision, 3);
     }
 }
 
 #[tokio::test]
-async fn a_certificate_that_is_wrong_is_refused_with_its_field_and_changes_nothing() {
-    let node = Node::new();
-    let (one, other) = (brought(&node), brought(&node));
+async fn rejects_invalid_certificate_with_field() {
+    let node = TestNode::new();
+    let (first, other) = (import_spec(&node), import_spec(&node));
     let weak = include_str!("../../model/x509/fixtures/weak.key");
-    for (spec, field, word) in [
+    for (spec, field, fragment) in [
         (
-            json!({ "chain": one["chain"], "private": other["private"] }),
+            json!({ "chain": first["chain"], "private": other["private"] }),
             "spec.chain",
             "does not belong to the key",
         ),
-        (json!({ "chain": one["chain"] }), "spec.chain", "has no key here"),
         (
-            json!({ "private": one["private"] }),
-            "spec.private",
-            "needs its certificates",
-        ),
-        (
-            json!({ "chain": one["chain"], "private": weak }),
-            "spec.private",
-            "RSA from 2048 bits",
-        ),
-        (
-            json!({ "chain": "x", "private": one["private"] }),
+            json!({ "chain": first["chain"] }),
             "spec.chain",
-            "holds no certificate",
+            "has no key on this cluster",
+        ),
+        (
+            json!({ "private": first["private"] }),
+            "spec.private",
+            "requires a certificate chain",
+        ),
+        (
+            json!({ "chain": first["chain"], "private": weak }),
+            "spec.private",
+            "RSA with at least 2048 bits",
+        ),
+        (
+            json!({ "chain": "x", "private": first["private"] }),
+            "spec.chain",
+            "contains no certificate",
         ),
         (json!({ "pkcs12": "x!" }), "spec.pkcs12", "is not base64"),
         (json!({ "pkcs12": "MAA=" }), "spec.pkcs12", "is not a PKCS#12 file"),
@@ -153,94 +164,101 @@ async fn a_certificate_that_is_wrong_is_refused_with_its_field_and_changes_nothi
         (json!({}), "spec", "is empty: give `chain`"),
     ] {
         let body = super::spec(&spec);
-        let answer = node.ask("PUT", "/api/v1/certificates/main", &[], &body).await;
-        problem(&answer, 422, "invalid", word);
-        assert_eq!(answer.body["field"], field, "{}", answer.text);
-        assert!(!answer.text.contains("PRIVATE KEY"), "{}", answer.text);
+        let response = node.request("PUT", "/api/v1/certificates/main", &[], &body).await;
+        assert_problem(&response, 422, "invalid", fragment);
+        assert_eq!(response.body["field"], field, "{}", response.text);
+        assert!(!response.text.contains("PRIVATE KEY"), "{}", response.text);
     }
     assert_eq!(node.cluster.view().revision, 0);
 }
 
 #[tokio::test]
-async fn an_authority_that_is_wrong_is_refused_with_its_field_and_changes_nothing() {
-    let node = Node::new();
-    let [own, namesake, other] = ["Partners", "Partners", "Others"].map(testing::issuer);
-    let anchor = testing::anchor(&own);
-    let of_nobody = testing::issued(&own, "alice", |_| {}).certificate;
-    let ended = testing::issued(&own, "Former", |params| {
+async fn rejects_invalid_authority_with_field() {
+    let node = TestNode::new();
+    let [ca, same_name_ca, other] = ["Partners", "Partners", "Others"].map(testing::issuer);
+    let anchor = testing::anchor(&ca);
+    let leaf = testing::issue(&ca, "alice", |_| {}).certificate;
+    let expired = testing::issue(&ca, "Former", |params| {
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         params.not_after = date_time_ymd(2021, 1, 1);
     });
-    // Outside it names another algorithm than inside.
+    // The outer signature algorithm differs from the one in the signed part.
     let id = b"\x2a\x86\x48\xce\x3d\x04\x03\x02";
-    let mut odd = testing::anchor(&other).der().to_vec();
-    let at = odd.windows(id.len()).rposition(|bytes| bytes == id).unwrap();
-    odd[at + id.len() - 1] = 3;
-    let odd = Certificate::read(&odd).unwrap();
+    let mut mismatched = testing::anchor(&other).der().to_vec();
+    let offset = mismatched.windows(id.len()).rposition(|bytes| bytes == id).unwrap();
+    mismatched[offset + id.len() - 1] = 3;
+    let mismatched = Certificate::parse(&mismatched).unwrap();
     let authority = |certificates: &[&Certificate], lists: &[RevocationList]| {
-        let certificates = certificates.iter().map(|one| pem::write("CERTIFICATE", one.der()));
-        let lists = lists.iter().map(|list| pem::write("X509 CRL", list.der()));
+        let certificates = certificates
+            .iter()
+            .map(|certificate| pem::encode("CERTIFICATE", certificate.der()));
+        let lists = lists.iter().map(|list| pem::encode("X509 CRL", list.der()));
         json!({
             "kind": "tls-client",
             "certificates": certificates.collect::<Vec<_>>(),
             "crls": lists.collect::<Vec<_>>(),
         })
     };
-    let list = |issuer, number| testing::revoking(issuer, number, &[7]);
-    node.put("authorities/partners", authority(&[&anchor], &[list(&own, 5)]))
+    let list = |issuer, number| testing::crl_revoking(issuer, number, &[7]);
+    node.put("authorities/partners", authority(&[&anchor], &[list(&ca, 5)]))
         .await;
     let before = node.cluster.view().revision;
-    let late = testing::revoking_until(&own, 6, &[7], 2025);
-    for (certificates, lists, field, word) in [
+    let stale = testing::crl_revoking_until(&ca, 6, &[7], 2025);
+    for (certificates, lists, field, fragment) in [
         (&[][..], vec![], "certificates", "is empty"),
-        (&[&of_nobody], vec![], "certificates[0]", "is not a CA certificate"),
-        (&[&anchor, &ended.certificate], vec![], "certificates[1]", "has expired"),
-        (&[&odd], vec![], "certificates[0]", "is of a form that is not supported"),
-        (&[&anchor], vec![list(&other, 6)], "crls[0]", "is of CN=Others"),
-        (&[&anchor], vec![list(&namesake, 6)], "crls[0]", "is not signed by"),
-        (&[&anchor], vec![list(&own, 4)], "crls[0]", "is older than"),
-        (&[&anchor], vec![late], "crls[0]", "is stale"),
-        (&[&anchor], vec![list(&own, 6), list(&own, 7)], "crls", "has two lists"),
+        (&[&leaf], vec![], "certificates[0]", "is not a CA certificate"),
+        (
+            &[&anchor, &expired.certificate],
+            vec![],
+            "certificates[1]",
+            "has expired",
+        ),
+        (&[&mismatched], vec![], "certificates[0]", "has an unsupported format"),
+        (&[&anchor], vec![list(&other, 6)], "crls[0]", "was issued by CN=Others"),
+        (&[&anchor], vec![list(&same_name_ca, 6)], "crls[0]", "is not signed by"),
+        (&[&anchor], vec![list(&ca, 4)], "crls[0]", "is older than"),
+        (&[&anchor], vec![stale], "crls[0]", "is stale"),
+        (&[&anchor], vec![list(&ca, 6), list(&ca, 7)], "crls", "has two CRLs"),
     ] {
         let body = spec(&authority(certificates, &lists));
-        let answer = node.ask("PUT", "/api/v1/authorities/partners", &[], &body).await;
-        problem(&answer, 422, "invalid", word);
-        assert_eq!(answer.body["field"], format!("spec.{field}"), "{}", answer.text);
+        let response = node.request("PUT", "/api/v1/authorities/partners", &[], &body).await;
+        assert_problem(&response, 422, "invalid", fragment);
+        assert_eq!(response.body["field"], format!("spec.{field}"), "{}", response.text);
     }
     assert_eq!(node.cluster.view().revision, before);
 }
 
 #[tokio::test]
-async fn lists_that_were_fetched_leave_one_change_to_look_at_and_the_last_one_to_go_back_to() {
-    let node = Node::new();
-    let own = testing::issuer("Partners");
+async fn history_and_rollback_keep_only_latest_crl() {
+    let node = TestNode::new();
+    let ca = testing::issuer("Partners");
     for number in 1..=4 {
         let authority = json!({
             "kind": "tls-client",
-            "certificates": [pem::write("CERTIFICATE", testing::anchor(&own).der())],
-            "crls": [pem::write("X509 CRL", testing::revoking(&own, number, &[7]).der())],
+            "certificates": [pem::encode("CERTIFICATE", testing::anchor(&ca).der())],
+            "crls": [pem::encode("X509 CRL", testing::crl_revoking(&ca, number, &[7]).der())],
             "revocation_source": { "url": "http://crl.example.org/ca.crl" },
         });
         node.put("authorities/partners", authority).await;
     }
-    let get = async |path: &str| node.ask("GET", &format!("/api/v1/history{path}"), &[], "").await;
-    let told = get("").await.body["entries"].clone();
-    let told: Vec<_> = told
+    let get = async |path: &str| node.request("GET", &format!("/api/v1/history{path}"), &[], "").await;
+    let revisions = get("").await.body["entries"].clone();
+    let revisions: Vec<_> = revisions
         .as_array()
         .unwrap()
         .iter()
         .map(|entry| &entry["revision"])
         .collect();
-    assert_eq!(told, [4, 1]);
-    problem(&get("/2").await, 404, "not-found", "a newer one has followed");
+    assert_eq!(revisions, [4, 1]);
+    assert_problem(&get("/2").await, 404, "not-found", "has since been replaced");
     let diff = get("/diff?kind=authority&name=partners&from=1").await;
     assert_eq!(diff.body["action"], "update", "{}", diff.text);
 
-    node.ask("DELETE", "/api/v1/authorities/partners", &[], "").await;
-    let back = post(&node, "rollback", &json!({ "revision": 1, "with_credentials": true })).await;
-    assert_eq!(back.status, 200, "{}", back.text);
-    assert_eq!(back.body["skipped"][0]["fields"], json!(["crls"]));
+    node.request("DELETE", "/api/v1/authorities/partners", &[], "").await;
+    let rollback = post(&node, "rollback", &json!({ "revision": 1, "with_credentials": true })).await;
+    assert_eq!(rollback.status, 200, "{}", rollback.text);
+    assert_eq!(rollback.body["skipped"][0]["fields"], json!(["crls"]));
     let view = node.cluster.view();
     let lists = &view.authorities.get("partners").unwrap().spec.crls;
-    assert_eq!(lists[0].facts().unwrap().number.as_deref(), Some(&[4][..]));
+    assert_eq!(lists[0].metadata().unwrap().number.as_deref(), Some(&[4][..]));
 }

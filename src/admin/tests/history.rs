@@ -1,4 +1,4 @@
-//! The history, differences, going back, plans and exports.
+//! History, diffs, rollbacks, dry runs and exports.
 
 use argosy_model::clock::UnixMillis;
 use argosy_model::x509::testing;
@@ -10,20 +10,20 @@ use serde_json::json;
 use super::*;
 use crate::certificates::pem;
 
-async fn get(node: &Node, path: &str) -> Value {
-    let answer = node.ask("GET", &format!("/api/v1/{path}"), &[], "").await;
-    assert_eq!(answer.status, 200, "{path}: {}", answer.text);
-    answer.body
+async fn get(node: &TestNode, path: &str) -> Value {
+    let response = node.request("GET", &format!("/api/v1/{path}"), &[], "").await;
+    assert_eq!(response.status, 200, "{path}: {}", response.text);
+    response.body
 }
 
-async fn post(node: &Node, path: &str, body: &Value) -> Answer {
-    node.ask("POST", &format!("/api/v1/{path}"), &[], &body.to_string())
+async fn post(node: &TestNode, path: &str, body: &Value) -> TestResponse {
+    node.request("POST", &format!("/api/v1/{path}"), &[], &body.to_string())
         .await
 }
 
-/// Revisions 1 to 5: a storage, an account, its change, another account, and the removal of the first.
-async fn with_past() -> Node {
-    let node = Node::new();
+/// Returns a node with five revisions: create a storage, create alice, update alice, create bob, delete alice.
+async fn node_with_history() -> TestNode {
+    let node = TestNode::new();
     node.put("storages/files", json!({ "root": "/srv/files" })).await;
     node.put(
         "accounts/alice",
@@ -37,21 +37,21 @@ async fn with_past() -> Node {
     .await;
     node.put("accounts/bob", json!({ "home": { "storage": "files" } }))
         .await;
-    node.ask("DELETE", "/api/v1/accounts/alice", &[], "").await;
+    node.request("DELETE", "/api/v1/accounts/alice", &[], "").await;
     node
 }
 
 #[tokio::test]
-async fn every_change_is_told_with_who_when_from_where_before_and_after() {
-    let node = with_past().await;
+async fn history_records_actor_source_and_diff() {
+    let node = node_with_history().await;
     let all = get(&node, "history").await;
-    let told: Vec<_> = all["entries"]
+    let revisions: Vec<_> = all["entries"]
         .as_array()
         .unwrap()
         .iter()
         .map(|entry| &entry["revision"])
         .collect();
-    assert_eq!(told, [5, 4, 3, 2, 1]);
+    assert_eq!(revisions, [5, 4, 3, 2, 1]);
     let first = &all["entries"][0];
     assert_eq!(
         (&first["action"], &first["actor"], &first["from"]),
@@ -100,25 +100,25 @@ async fn every_change_is_told_with_who_when_from_where_before_and_after() {
         get(&node, "history/diff?kind=account&name=alice&from=3").await["action"],
         "delete"
     );
-    for (path, status, word) in [
+    for (path, status, problem_type) in [
         ("history/9", 404, "not-found"),
         ("history/x", 400, "malformed"),
         ("history?after=x", 400, "malformed"),
         ("history/diff?kind=account&name=nobody&from=1", 404, "not-found"),
         ("history/diff?kind=account&name=alice", 400, "malformed"),
     ] {
-        problem(
-            &node.ask("GET", &format!("/api/v1/{path}"), &[], "").await,
+        assert_problem(
+            &node.request("GET", &format!("/api/v1/{path}"), &[], "").await,
             status,
-            word,
+            problem_type,
             "",
         );
     }
 }
 
 #[tokio::test]
-async fn a_rollback_brings_back_what_was_but_no_credential_unless_told() {
-    let node = with_past().await;
+async fn rollback_skips_credentials_by_default() {
+    let node = node_with_history().await;
     let before = node.cluster.view().revision;
     let dry = post(&node, "rollback?dry_run=true", &json!({ "revision": 3 })).await;
     assert_eq!(dry.status, 200, "{}", dry.text);
@@ -128,27 +128,31 @@ async fn a_rollback_brings_back_what_was_but_no_credential_unless_told() {
     );
     assert_eq!(node.cluster.view().revision, before, "a dry run changed something");
 
-    let only = json!({ "revision": 2, "objects": [{ "kind": "account", "name": "alice" }] });
-    let back = post(&node, "rollback", &only).await;
-    assert_eq!(back.status, 200, "{}", back.text);
+    let alice_only = json!({ "revision": 2, "objects": [{ "kind": "account", "name": "alice" }] });
+    let rollback = post(&node, "rollback", &alice_only).await;
+    assert_eq!(rollback.status, 200, "{}", rollback.text);
     let alice = node.cluster.view().accounts.get("alice").unwrap().spec.clone();
     assert_eq!(
         (alice.max_sessions, alice.enabled, alice.password),
         (Some(2), false, None)
     );
-    assert!(back.body["skipped"].to_string().contains("password"), "{}", back.text);
+    assert!(
+        rollback.body["skipped"].to_string().contains("password"),
+        "{}",
+        rollback.text
+    );
     assert!(
         node.cluster.view().accounts.get("bob").is_some(),
-        "what was not named was touched"
+        "an object that was not selected was rolled back"
     );
 
-    let whole = json!({ "revision": 2, "with_credentials": true });
-    assert_eq!(post(&node, "rollback", &whole).await.status, 200);
+    let full = json!({ "revision": 2, "with_credentials": true });
+    assert_eq!(post(&node, "rollback", &full).await.status, 200);
     let view = node.cluster.view();
     let alice = view.accounts.get("alice").unwrap().spec.clone();
     assert!(alice.enabled && alice.password.is_some());
     assert!(view.accounts.get("bob").is_none());
-    let again = post(&node, "rollback", &whole).await;
+    let again = post(&node, "rollback", &full).await;
     assert_eq!(
         (again.status, &again.body["revision"]),
         (200, &json!(view.revision)),
@@ -157,15 +161,15 @@ async fn a_rollback_brings_back_what_was_but_no_credential_unless_told() {
     );
 
     let early = post(&node, "rollback", &json!({ "revision": 0 })).await;
-    problem(&early, 410, "gone", "the oldest that is kept is 1");
+    assert_problem(&early, 410, "gone", "the oldest retained revision is 1");
     assert_eq!(early.body["oldest"], 1);
-    problem(
+    assert_problem(
         &post(&node, "rollback", &json!({ "revision": 99 })).await,
         404,
         "not-found",
-        "not made yet",
+        "does not exist yet",
     );
-    problem(
+    assert_problem(
         &post(&node, "rollback", &json!({})).await,
         422,
         "invalid",
@@ -174,49 +178,49 @@ async fn a_rollback_brings_back_what_was_but_no_credential_unless_told() {
 }
 
 #[tokio::test]
-async fn a_ban_that_the_cluster_made_is_not_said_to_have_been_there_before_it_and_is_not_gone_back_on() {
-    let node = with_past().await;
+async fn pruned_auto_ban_is_not_backdated_or_rolled_back() {
+    let node = node_with_history().await;
     let before = node.cluster.view().revision;
-    for number in 0..=argosy_model::catalog::limits::HISTORY_BANS_MAX {
-        ban(&node, number).await;
+    for number in 0..=argosy_model::catalog::limits::MAX_HISTORY_BANS {
+        create_auto_ban(&node, number).await;
     }
-    // The row that tells of it is gone.
-    problem(
+    // The history record of the first ban has been pruned.
+    assert_problem(
         &node
-            .ask("GET", &format!("/api/v1/history/{}", before + 1), &[], "")
+            .request("GET", &format!("/api/v1/history/{}", before + 1), &[], "")
             .await,
         404,
         "not-found",
-        "less is kept",
+        "retained for less time",
     );
     let diff = get(&node, &format!("history/diff?kind=ban&name=auto-0&from={before}")).await;
     assert_eq!(diff["action"], "create", "{diff}");
-    let whole = json!({ "revision": before, "with_credentials": true });
-    let back = post(&node, "rollback?dry_run=true", &whole).await;
-    assert_eq!(back.body["plan"]["changes"], json!([]), "{}", back.text);
+    let full = json!({ "revision": before, "with_credentials": true });
+    let rollback = post(&node, "rollback?dry_run=true", &full).await;
+    assert_eq!(rollback.body["plan"]["changes"], json!([]), "{}", rollback.text);
 }
 
 #[tokio::test]
-async fn a_rollback_that_a_credential_is_in_the_way_of_says_how_to_go_back_all_the_same() {
-    let node = with_past().await;
+async fn rollback_blocked_by_credential_gives_hint() {
+    let node = node_with_history().await;
     node.put("administrators/first", json!({ "role": "owner" })).await;
     let before = node.cluster.view().revision;
-    administrator(&node, "anna", "viewer").await;
+    create_administrator(&node, "anna", "viewer").await;
     for path in ["rollback?dry_run=true", "rollback"] {
-        let refused = post(&node, path, &json!({ "revision": before })).await;
-        problem(&refused, 409, "in-use", "api-token `anna`");
-        problem(&refused, 409, "in-use", "--with-credentials");
-        problem(&refused, 409, "in-use", "--object");
+        let rejected = post(&node, path, &json!({ "revision": before })).await;
+        assert_problem(&rejected, 409, "in-use", "api-token `anna`");
+        assert_problem(&rejected, 409, "in-use", "--with-credentials");
+        assert_problem(&rejected, 409, "in-use", "--object");
     }
-    let whole = json!({ "revision": before, "with_credentials": true });
-    let back = post(&node, "rollback", &whole).await;
-    assert_eq!(back.status, 200, "{}", back.text);
+    let full = json!({ "revision": before, "with_credentials": true });
+    let rollback = post(&node, "rollback", &full).await;
+    assert_eq!(rollback.status, 200, "{}", rollback.text);
     assert!(!node.cluster.view().administrators.contains_key("anna"));
 }
 
 #[tokio::test]
-async fn a_dry_run_tells_what_an_apply_would_do_or_why_it_would_be_refused() {
-    let node = with_past().await;
+async fn dry_run_reports_plan_or_error() {
+    let node = node_with_history().await;
     let bob = |spec: Value| json!({ "objects": [{ "kind": "account", "name": "bob", "spec": spec }] });
     let home = json!({ "storage": "files" });
     let same = post(&node, "apply?dry_run=true", &bob(json!({ "home": home }))).await;
@@ -239,14 +243,14 @@ async fn a_dry_run_tells_what_an_apply_would_do_or_why_it_would_be_refused() {
         &bob(json!({ "home": { "storage": "none" } })),
     )
     .await;
-    problem(&dangling, 422, "missing-reference", "storage `none`");
+    assert_problem(&dangling, 422, "missing-reference", "storage `none`");
     assert_eq!(dangling.body["plan"]["counts"]["update"], 1);
     assert_eq!(node.cluster.view().revision, 5);
 }
 
 #[tokio::test]
-async fn an_export_applied_elsewhere_gives_the_same_catalog() {
-    let node = with_past().await;
+async fn export_and_apply_reproduce_catalog() {
+    let node = node_with_history().await;
     node.put("host-keys/main", json!({})).await;
     node.put("services/sftp", json!({ "port": 22, "host_keys": ["main"] }))
         .await;
@@ -260,36 +264,39 @@ async fn an_export_applied_elsewhere_gives_the_same_catalog() {
         )
         .await;
     }
-    let token = administrator(&node, "anna", "owner").await;
+    let token = create_administrator(&node, "anna", "owner").await;
 
     let plain = get(&node, "export").await;
     assert!(
         !plain.to_string().contains("argon2") && !plain.to_string().contains("PRIVATE"),
         "{plain}"
     );
-    let left = plain["omitted"].to_string();
+    let omitted = plain["omitted"].to_string();
     assert!(
-        left.contains("carol") && left.contains("main") && left.contains("anna"),
-        "{left}"
+        omitted.contains("carol") && omitted.contains("main") && omitted.contains("anna"),
+        "{omitted}"
     );
 
-    let whole = get(&node, "export?with_credentials=true").await;
-    let other = Node::new();
-    let applied = post(&other, "apply", &whole).await;
+    let full = get(&node, "export?with_credentials=true").await;
+    let other = TestNode::new();
+    let applied = post(&other, "apply", &full).await;
     assert_eq!(applied.status, 200, "{}", applied.text);
-    let (here, there) = (node.cluster.view(), other.cluster.view());
+    let (source, target) = (node.cluster.view(), other.cluster.view());
     let carol = |view: &argosy_model::catalog::View| view.accounts.get("carol").unwrap().spec.clone();
-    assert_eq!(carol(&here), carol(&there));
-    assert_eq!(carol(&there).password_state.former.len(), 1);
+    assert_eq!(carol(&source), carol(&target));
+    assert_eq!(carol(&target).password_state.former.len(), 1);
     let public = |view: &argosy_model::catalog::View| view.host_keys.get("main").unwrap().spec.public.clone();
-    assert_eq!(public(&here), public(&there));
+    assert_eq!(public(&source), public(&target));
     assert_eq!(
         get(&other, "export?with_credentials=true").await["objects"],
-        whole["objects"]
+        full["objects"]
     );
     let header = format!("Bearer {token}");
-    assert_eq!(remote(&other, "GET", "/api/v1/status", &[&header]).await.status, 200);
-    // Page by page it is the same.
+    assert_eq!(
+        remote_request(&other, "GET", "/api/v1/status", &[&header]).await.status,
+        200
+    );
+    // A paginated export has the same content.
     let (mut after, mut paged) = (String::new(), Vec::new());
     loop {
         let page = get(&node, &format!("export?with_credentials=true&limit=2{after}")).await;
@@ -297,56 +304,59 @@ async fn an_export_applied_elsewhere_gives_the_same_catalog() {
         let Some(next) = page["next"].as_str() else { break };
         after = format!("&after={next}");
     }
-    assert_eq!(json!(paged), whole["objects"]);
-    // Only an owner may.
-    let viewer = administrator(&node, "vera", "viewer").await;
+    assert_eq!(json!(paged), full["objects"]);
+    // Only an owner may export credentials.
+    let viewer = create_administrator(&node, "vera", "viewer").await;
     let header = format!("Bearer {viewer}");
-    let refused = remote(&node, "GET", "/api/v1/export?with_credentials=true", &[&header]).await;
-    problem(&refused, 403, "forbidden", "owner");
-    assert_eq!(remote(&node, "GET", "/api/v1/export", &[&header]).await.status, 200);
+    let rejected = remote_request(&node, "GET", "/api/v1/export?with_credentials=true", &[&header]).await;
+    assert_problem(&rejected, 403, "forbidden", "owner");
+    assert_eq!(
+        remote_request(&node, "GET", "/api/v1/export", &[&header]).await.status,
+        200
+    );
 }
 
 #[tokio::test]
-async fn a_password_that_was_removed_goes_with_an_export_from_where_it_still_is() {
-    let (node, other) = (Node::new(), Node::new());
-    for there in [&node, &other] {
-        there
+async fn applying_export_removes_deleted_password() {
+    let (node, other) = (TestNode::new(), TestNode::new());
+    for target in [&node, &other] {
+        target
             .put("accounts/alice", json!({ "password": "correct horse" }))
             .await;
     }
     node.put("accounts/alice", json!({ "password": null })).await;
-    let whole = get(&node, "export?with_credentials=true").await;
-    assert_eq!(post(&other, "apply", &whole).await.status, 200);
+    let full = get(&node, "export?with_credentials=true").await;
+    assert_eq!(post(&other, "apply", &full).await.status, 200);
     assert_eq!(get(&other, "accounts/alice").await["spec"]["password_set"], false);
 }
 
 #[tokio::test]
-async fn a_password_hash_is_taken_over_from_owners_only_and_at_a_bounded_cost() {
-    let node = Node::new();
+async fn hash_import_requires_owner_and_limited_cost() {
+    let node = TestNode::new();
     let hash = argosy_auth::hash_password("correct horse").unwrap().0;
-    let token = administrator(&node, "otto", "operator").await;
+    let token = create_administrator(&node, "otto", "operator").await;
     let body = spec(&json!({ "password_hash": hash }));
     let request = http::Request::put("/api/v1/accounts/a").header("authorization", format!("Bearer {token}"));
     let origin = Origin::Remote("192.0.2.9:50000".parse().unwrap());
-    let refused = node.send(request.body(body.clone()).unwrap(), Some(origin)).await;
-    problem(&refused, 403, "forbidden", "only an owner");
-    let put = async |body: &str| node.ask("PUT", "/api/v1/accounts/a", &[], body).await;
+    let rejected = node.send(request.body(body.clone()).unwrap(), Some(origin)).await;
+    assert_problem(&rejected, 403, "forbidden", "only an owner");
+    let put = async |body: &str| node.request("PUT", "/api/v1/accounts/a", &[], body).await;
     assert_eq!(put(&body).await.status, 200);
     let costly = hash.replace("m=19456", "m=99999999");
     for bad in ["x", "", "$argon2id$v=19$m=8,t=1,p=1$", &costly] {
-        let answer = put(&spec(&json!({ "password_hash": bad }))).await;
-        problem(&answer, 422, "invalid", "password_hash");
+        let response = put(&spec(&json!({ "password_hash": bad }))).await;
+        assert_problem(&response, 422, "invalid", "password_hash");
         assert!(
-            bad.is_empty() || bad == "x" || !answer.text.contains(bad),
+            bad.is_empty() || bad == "x" || !response.text.contains(bad),
             "{}",
-            answer.text
+            response.text
         );
     }
     let both = put(&spec(&json!({ "password_hash": hash, "password": "correct horse" }))).await;
-    problem(&both, 422, "invalid", "one of the two");
+    assert_problem(&both, 422, "invalid", "one of the two");
 }
 
-/// A key that only the legacy setting of a service takes.
+/// A key that is accepted only if a service enables `legacy_dsa`.
 const DSA_KEY: &str = "ssh-dss \
     AAAAB3NzaC1kc3MAAACBAMJWS1uAtAWU/qoilhoE5LfMe/R6tfFmTmzEEV980lNXP0x+ywr6ndYEL0NzreRhGpBCL+XayBdGizX6MB9neA1cEL\
     RHacj/bPV9fRjv6phSXSrk+WXZ9/PhQA8MBP/thcuQcCiSG6+QhazjLuh1HUG5yiO6YrTikiTejcvMCEtJAAAAFQDejT4aDCduw4yv8R9izpqd\
@@ -356,29 +366,30 @@ const DSA_KEY: &str = "ssh-dss \
     jLctjY79KpyzdSHTqpKGh88ItDTyo=";
 
 #[tokio::test]
-async fn a_dsa_key_comes_along_with_a_service_that_takes_it_and_hinders_no_change_once_none_does() {
+async fn existing_dsa_key_does_not_block_apply_or_patch() {
     let service = |legacy_dsa: bool| json!({ "port": 22, "host_keys": ["main"], "ssh": { "legacy_dsa": legacy_dsa } });
-    let node = Node::new();
+    let node = TestNode::new();
     node.put("host-keys/main", json!({})).await;
     node.put("services/sftp", service(true)).await;
     node.put("accounts/alice", json!({ "keys": [DSA_KEY] })).await;
-    let whole = get(&node, "export?with_credentials=true").await;
-    let elsewhere = post(&Node::new(), "apply", &whole).await;
-    assert_eq!(elsewhere.status, 200, "{}", elsewhere.text);
+    let full = get(&node, "export?with_credentials=true").await;
+    let applied = post(&TestNode::new(), "apply", &full).await;
+    assert_eq!(applied.status, 200, "{}", applied.text);
 
     node.put("services/sftp", service(false)).await;
     let off = spec(&json!({ "enabled": false }));
-    let disabled = node.ask("PATCH", "/api/v1/accounts/alice", &[], &off).await;
+    let disabled = node.request("PATCH", "/api/v1/accounts/alice", &[], &off).await;
     assert_eq!(disabled.status, 200, "{}", disabled.text);
     let alice = node.cluster.view().accounts.get("alice").unwrap();
     assert_eq!((alice.spec.enabled, alice.spec.keys.len()), (false, 1));
     let new = spec(&json!({ "keys": [DSA_KEY] }));
-    let refused = node.ask("PUT", "/api/v1/accounts/bob", &[], &new).await;
-    problem(&refused, 422, "invalid", "legacy_dsa");
+    let rejected = node.request("PUT", "/api/v1/accounts/bob", &[], &new).await;
+    assert_problem(&rejected, 422, "invalid", "legacy_dsa");
 }
 
-/// Makes the host key `main` with a certificate that ends in a minute; gives what was put.
-async fn certified(node: &Node) -> Value {
+/// Creates the host key `main` with a certificate that expires in one minute, and returns the spec that set the
+/// certificate.
+async fn create_certified_host_key(node: &TestNode) -> Value {
     node.put("host-keys/main", json!({})).await;
     let public = node.cluster.view().host_keys.get("main").unwrap().spec.public.clone();
     let public = PublicKey::from_openssh(&public).unwrap().key_data().clone();
@@ -394,58 +405,60 @@ async fn certified(node: &Node) -> Value {
 }
 
 #[tokio::test]
-async fn an_export_can_be_applied_again_though_a_host_certificate_in_it_has_ended_meanwhile() {
-    let node = Node::new();
-    let certified = certified(&node).await;
+async fn export_applies_after_host_certificate_expires() {
+    let node = TestNode::new();
+    let certified = create_certified_host_key(&node).await;
     node.clock.set(UnixMillis(node.clock.now().0 + 120_000));
-    for asked in ["export", "export?with_credentials=true"] {
-        let whole = get(&node, asked).await;
-        let again = post(&node, "apply", &whole).await;
-        assert_eq!(again.status, 200, "{asked}: {}", again.text);
+    for path in ["export", "export?with_credentials=true"] {
+        let full = get(&node, path).await;
+        let again = post(&node, "apply", &full).await;
+        assert_eq!(again.status, 200, "{path}: {}", again.text);
     }
-    let other = node.ask("PUT", "/api/v1/host-keys/other", &[], &spec(&certified)).await;
-    problem(&other, 422, "invalid", "another key");
+    let other = node
+        .request("PUT", "/api/v1/host-keys/other", &[], &spec(&certified))
+        .await;
+    assert_problem(&other, 422, "invalid", "a different key");
 }
 
 #[tokio::test]
-async fn an_export_without_credentials_leaves_each_host_certificate_where_its_key_pair_is() {
-    let (node, other, empty) = (Node::new(), Node::new(), Node::new());
-    certified(&node).await;
-    certified(&other).await;
+async fn plain_export_preserves_existing_host_certificates() {
+    let (node, other, empty) = (TestNode::new(), TestNode::new(), TestNode::new());
+    create_certified_host_key(&node).await;
+    create_certified_host_key(&other).await;
     let plain = get(&node, "export").await;
     assert!(!plain["objects"].to_string().contains("cert-v01"), "{plain}");
-    let left = plain["omitted"].to_string();
+    let omitted = plain["omitted"].to_string();
     assert!(
-        left.contains("certificate: it is valid only for this key pair"),
-        "{left}"
+        omitted.contains("certificate: it is valid only for this key pair"),
+        "{omitted}"
     );
 
-    let main = |node: &Node| node.cluster.view().host_keys.get("main").map(|key| key.spec.clone());
+    let main = |node: &TestNode| node.cluster.view().host_keys.get("main").map(|key| key.spec.clone());
     let before = [main(&node), main(&other)];
-    for there in [&node, &other, &empty] {
-        let applied = post(there, "apply", &plain).await;
+    for target in [&node, &other, &empty] {
+        let applied = post(target, "apply", &plain).await;
         assert_eq!(applied.status, 200, "{}", applied.text);
     }
     assert_eq!(
         [main(&node), main(&other)],
         before,
-        "each keeps its pair and certificate"
+        "a key pair or certificate was replaced"
     );
-    let made = main(&empty).unwrap();
-    assert!(made.certificate.is_none() && made.public != before[0].as_ref().unwrap().public);
+    let generated = main(&empty).unwrap();
+    assert!(generated.certificate.is_none() && generated.public != before[0].as_ref().unwrap().public);
 
     let none = spec(&json!({ "certificate": null }));
-    for (there, method) in [(&node, "PUT"), (&other, "PATCH")] {
-        let taken_away = there.ask(method, "/api/v1/host-keys/main", &[], &none).await;
-        assert_eq!(taken_away.status, 200, "{method}: {}", taken_away.text);
-        assert_eq!(main(there).unwrap().certificate, None, "{method}");
+    for (target, method) in [(&node, "PUT"), (&other, "PATCH")] {
+        let removed = target.request(method, "/api/v1/host-keys/main", &[], &none).await;
+        assert_eq!(removed.status, 200, "{method}: {}", removed.text);
+        assert_eq!(main(target).unwrap().certificate, None, "{method}");
     }
 }
 
 #[tokio::test]
-async fn a_host_key_whose_private_key_is_put_once_more_keeps_its_certificate() {
-    let node = Node::new();
-    certified(&node).await;
+async fn reimporting_host_key_keeps_certificate() {
+    let node = TestNode::new();
+    create_certified_host_key(&node).await;
     let certificate = || {
         node.cluster
             .view()
@@ -457,8 +470,8 @@ async fn a_host_key_whose_private_key_is_put_once_more_keeps_its_certificate() {
             .clone()
     };
     let before = certificate();
-    let whole = get(&node, "export?with_credentials=true").await;
-    let mut objects = whole["objects"].as_array().unwrap().iter();
+    let full = get(&node, "export?with_credentials=true").await;
+    let mut objects = full["objects"].as_array().unwrap().iter();
     let main = objects.find(|object| object["kind"] == "host-key").unwrap();
     node.put("host-keys/main", json!({ "private": main["spec"]["private"] }))
         .await;
@@ -467,27 +480,27 @@ async fn a_host_key_whose_private_key_is_put_once_more_keeps_its_certificate() {
 }
 
 #[tokio::test]
-async fn an_old_export_is_applied_elsewhere_though_much_in_it_has_ended_and_could_not_be_put_anew() {
-    let node = Node::new();
-    certified(&node).await;
+async fn apply_accepts_expired_objects_that_put_rejects() {
+    let node = TestNode::new();
+    create_certified_host_key(&node).await;
     let partners = testing::issuer("partners");
     let authority = json!({
         "kind": "tls-client",
-        "certificates": [pem::write("CERTIFICATE", testing::anchor(&partners).der())],
-        "crls": [pem::write("X509 CRL", testing::revoking(&partners, 1, &[7]).der())],
+        "certificates": [pem::encode("CERTIFICATE", testing::anchor(&partners).der())],
+        "crls": [pem::encode("X509 CRL", testing::crl_revoking(&partners, 1, &[7]).der())],
     });
     node.put("authorities/partners", authority.clone()).await;
-    let whole = get(&node, "export?with_credentials=true").await;
+    let full = get(&node, "export?with_credentials=true").await;
 
-    let other = Node::new();
-    // In 2100.
+    let other = TestNode::new();
+    // The year 2100.
     other.clock.set(UnixMillis(4_102_444_800_000));
-    let anew = other
-        .ask("PUT", "/api/v1/authorities/partners", &[], &spec(&authority))
+    let put = other
+        .request("PUT", "/api/v1/authorities/partners", &[], &spec(&authority))
         .await;
-    problem(&anew, 422, "invalid", "has expired");
-    let applied = post(&other, "apply", &whole).await;
+    assert_problem(&put, 422, "invalid", "has expired");
+    let applied = post(&other, "apply", &full).await;
     assert_eq!(applied.status, 200, "{}", applied.text);
-    let there = get(&other, "export?with_credentials=true").await;
-    assert_eq!(there["objects"], whole["objects"]);
+    let target = get(&other, "export?with_credentials=true").await;
+    assert_eq!(target["objects"], full["objects"]);
 }

@@ -1,13 +1,13 @@
-//! Pages and filters.
+//! Pagination and filters.
 
 use serde_json::json;
 
 use super::*;
 
-async fn names(node: &Node, query: &str) -> Vec<String> {
-    let answer = node.ask("GET", &format!("/api/v1/{query}"), &[], "").await;
-    assert_eq!(answer.status, 200, "{query}: {}", answer.text);
-    let objects = answer.body["objects"].as_array().unwrap();
+async fn names(node: &TestNode, query: &str) -> Vec<String> {
+    let response = node.request("GET", &format!("/api/v1/{query}"), &[], "").await;
+    assert_eq!(response.status, 200, "{query}: {}", response.text);
+    let objects = response.body["objects"].as_array().unwrap();
     objects
         .iter()
         .map(|object| object["name"].as_str().unwrap().to_owned())
@@ -15,8 +15,8 @@ async fn names(node: &Node, query: &str) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn a_list_is_read_in_pages_and_shows_what_a_filter_takes() {
-    let node = Node::new();
+async fn paginates_and_filters_lists() {
+    let node = TestNode::new();
     node.put("storages/files", json!({ "root": "/srv/files" })).await;
     for name in ["alice", "alex", "bob"] {
         let home = (name != "bob").then(|| json!({ "storage": "files" }));
@@ -37,21 +37,21 @@ async fn a_list_is_read_in_pages_and_shows_what_a_filter_takes() {
     );
     assert_eq!(names(&node, "accounts?name=%3Flice").await, ["alice"]);
     assert_eq!(names(&node, "accounts?storage=other").await, [""; 0]);
-    let first = node.ask("GET", "/api/v1/accounts?name=a*&limit=2", &[], "").await;
-    // Whether the rest has one is not looked at before it is asked for.
+    let first = node.request("GET", "/api/v1/accounts?name=a*&limit=2", &[], "").await;
+    // The server does not look ahead for more matches, so the last page can be empty.
     assert_eq!(first.body["next"], "alice");
     let last = node
-        .ask("GET", "/api/v1/accounts?name=a*&limit=2&after=alice", &[], "")
+        .request("GET", "/api/v1/accounts?name=a*&limit=2&after=alice", &[], "")
         .await;
     assert_eq!((&last.body["objects"], &last.body["next"]), (&json!([]), &json!(null)));
-    for (query, word) in [
+    for (query, fragment) in [
         ("accounts?enabled=1", "true or false"),
         ("accounts?root=/", "unknown field `root`"),
         ("administrators?role=god", "viewer, operator, owner"),
-        ("accounts?name=", "`name` must have"),
-        ("accounts?limit=1&limit=2", "twice"),
+        ("accounts?name=", "`name` must be from 1 to"),
+        ("accounts?limit=1&limit=2", "duplicate query parameter"),
     ] {
-        let answer = node.ask("GET", &format!("/api/v1/{query}"), &[], "").await;
-        problem(&answer, 400, "malformed", word);
+        let response = node.request("GET", &format!("/api/v1/{query}"), &[], "").await;
+        assert_problem(&response, 400, "malformed", fragment);
     }
 }

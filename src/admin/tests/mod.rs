@@ -1,4 +1,4 @@
-//! The API as a whole, over the real catalog.
+//! Tests of the complete admin API against a real catalog.
 
 mod access;
 mod callers;
@@ -20,10 +20,10 @@ use argosy_model::catalog::{Actor, Ban, BanTarget, Command, Kind, ObjectKey, Out
 use argosy_model::ids::Name;
 use serde_json::{Value, json};
 
-use super::cluster_handle::ClusterPort;
+use super::cluster_handle::ClusterHandle;
 use super::limits;
 use super::security::authn::Origin;
-use super::testing::{Answer, Node};
+use super::testing::{TestNode, TestResponse};
 
 const ID: &str = "00112233445566778899aabbccddeeff";
 
@@ -32,35 +32,35 @@ fn spec(spec: &Value) -> String {
 }
 
 #[track_caller]
-fn problem(answer: &Answer, status: u16, word: &str, part: &str) {
-    assert_eq!(answer.status, status, "{}", answer.text);
-    assert_eq!(answer.headers["content-type"], "application/problem+json");
+fn assert_problem(response: &TestResponse, status: u16, problem_type: &str, fragment: &str) {
+    assert_eq!(response.status, status, "{}", response.text);
+    assert_eq!(response.headers["content-type"], "application/problem+json");
     assert_eq!(
-        answer.body["type"],
-        format!("urn:argosy:problem:{word}"),
+        response.body["type"],
+        format!("urn:argosy:problem:{problem_type}"),
         "{}",
-        answer.text
+        response.text
     );
     assert!(
-        answer.body["detail"].as_str().unwrap().contains(part),
+        response.body["detail"].as_str().unwrap().contains(fragment),
         "{}",
-        answer.text
+        response.text
     );
 }
 
-/// An administrator with a token, besides an owner who is always there; gives the token.
-async fn administrator(node: &Node, name: &str, role: &str) -> String {
+/// Creates an administrator with an API token, and returns the token. Also creates the owner that must always exist.
+async fn create_administrator(node: &TestNode, name: &str, role: &str) -> String {
     node.put("administrators/first", json!({ "role": "owner" })).await;
     node.put(&format!("administrators/{name}"), json!({ "role": role }))
         .await;
-    let answer = node
+    let response = node
         .put(&format!("api-tokens/{name}"), json!({ "administrator": name }))
         .await;
-    answer.body["secrets"][0]["secret"].as_str().unwrap().to_owned()
+    response.body["secrets"][0]["secret"].as_str().unwrap().to_owned()
 }
 
-/// What a node does by itself, past the API; gives the revision.
-async fn by_itself(node: &Node, transaction: Transaction) -> u64 {
+/// Commits a transaction as the node itself, bypassing the API, and returns its revision.
+async fn commit_as_node(node: &TestNode, transaction: Transaction) -> u64 {
     let actor = Actor::Root {
         node: "node-1".to_owned(),
     };
@@ -79,8 +79,8 @@ async fn by_itself(node: &Node, transaction: Transaction) -> u64 {
     committed.revision
 }
 
-/// The cluster bans `auto-NUMBER`, for no longer than this moment.
-async fn ban(node: &Node, number: usize) -> u64 {
+/// Creates the automatic ban `auto-NUMBER`, which expires immediately, and returns its revision.
+async fn create_auto_ban(node: &TestNode, number: usize) -> u64 {
     let ban = Ban {
         target: BanTarget::Network("192.0.2.1/32".parse().unwrap()),
         reason: String::new(),
@@ -91,17 +91,23 @@ async fn ban(node: &Node, number: usize) -> u64 {
         puts: vec![(Name::parse(&format!("auto-{number}")).unwrap(), Spec::Ban(ban))],
         ..Transaction::default()
     };
-    by_itself(node, transaction).await
+    commit_as_node(node, transaction).await
 }
 
-/// Asks from an address that nobody asked from before, so that no failure before it counts.
-async fn remote(node: &Node, method: &str, path: &str, authorization: &[&str]) -> Answer {
+/// Sends a request from a new address, so that earlier failures do not throttle it.
+async fn remote_request(node: &TestNode, method: &str, path: &str, authorization: &[&str]) -> TestResponse {
     static NEXT: std::sync::atomic::AtomicU32 = std::sync::atomic::AtomicU32::new(0x0a00_0000);
     let address = std::net::Ipv4Addr::from(NEXT.fetch_add(1, Ordering::SeqCst));
-    remote_from(node, SocketAddr::from((address, 50000)), method, path, authorization).await
+    remote_request_from(node, SocketAddr::from((address, 50000)), method, path, authorization).await
 }
 
-async fn remote_from(node: &Node, peer: SocketAddr, method: &str, path: &str, authorization: &[&str]) -> Answer {
+async fn remote_request_from(
+    node: &TestNode,
+    peer: SocketAddr,
+    method: &str,
+    path: &str,
+    authorization: &[&str],
+) -> TestResponse {
     let mut request = http::Request::builder().method(method).uri(path);
     for value in authorization {
         request = request.header("authorization", *value);

@@ -1,4 +1,4 @@
-//! Merge patches: what is named is changed, the rest stays; what is read only is refused.
+//! Merge patches: only the specified fields change, and read-only fields are rejected.
 
 use std::sync::Arc;
 
@@ -7,14 +7,14 @@ use serde_json::json;
 
 use super::*;
 
-async fn patch(node: &Node, path: &str, headers: &[&str], spec: &Value) -> Answer {
+async fn patch(node: &TestNode, path: &str, headers: &[&str], spec: &Value) -> TestResponse {
     let body = json!({ "spec": spec }).to_string();
-    node.ask("PATCH", &format!("/api/v1/{path}"), headers, &body).await
+    node.request("PATCH", &format!("/api/v1/{path}"), headers, &body).await
 }
 
 #[tokio::test]
-async fn a_patch_changes_what_it_names_and_nothing_else() {
-    let node = Node::new();
+async fn patch_changes_only_specified_fields() {
+    let node = TestNode::new();
     node.put("storages/files", json!({ "root": "/srv/files" })).await;
     let alice = json!({ "password": "correct horse", "home": { "storage": "files", "folder": "/alice" },
         "allowed_networks": ["10.0.0.0/8"], "max_sessions": 3 });
@@ -22,48 +22,48 @@ async fn a_patch_changes_what_it_names_and_nothing_else() {
     let hash = || node.cluster.view().accounts.get("alice").unwrap().spec.password.clone();
     let before = hash();
     let merge = "content-type: application/merge-patch+json; charset=utf-8";
-    let made = patch(
+    let patched = patch(
         &node,
         "accounts/alice",
         &[merge],
         &json!({ "enabled": false, "home": { "folder": "/new" } }),
     )
     .await;
-    assert_eq!(made.status, 200, "{}", made.text);
-    assert_eq!(hash(), before, "the password was not kept");
-    let read = node.ask("GET", "/api/v1/accounts/alice", &[], "").await.body["spec"].clone();
+    assert_eq!(patched.status, 200, "{}", patched.text);
+    assert_eq!(hash(), before, "the patch changed the password");
+    let read = node.request("GET", "/api/v1/accounts/alice", &[], "").await.body["spec"].clone();
     assert_eq!((&read["enabled"], &read["max_sessions"]), (&json!(false), &json!(3)));
     assert_eq!(read["home"], json!({ "storage": "files", "folder": "/new" }));
     assert_eq!(read["allowed_networks"], json!(["10.0.0.0/8"]));
-    // Null stands for the default, and for no password.
+    // `null` resets a field to its default and removes the password.
     let reset = json!({ "max_sessions": null, "home": null, "password": null });
     assert_eq!(patch(&node, "accounts/alice", &[], &reset).await.status, 200);
-    let read = node.ask("GET", "/api/v1/accounts/alice", &[], "").await.body["spec"].clone();
+    let read = node.request("GET", "/api/v1/accounts/alice", &[], "").await.body["spec"].clone();
     assert_eq!(
         (&read["max_sessions"], &read["home"], &read["password_set"]),
         (&json!(null), &json!(null), &json!(false))
     );
-    // An empty patch is one too.
-    let empty = node.ask("PATCH", "/api/v1/accounts/alice", &[], "{}").await;
+    // An empty patch is valid.
+    let empty = node.request("PATCH", "/api/v1/accounts/alice", &[], "{}").await;
     assert_eq!(empty.status, 200, "{}", empty.text);
 }
 
 #[tokio::test]
-async fn null_takes_away_the_tokens_that_stay_where_a_patch_does_not_name_them() {
-    let node = Node::new();
+async fn tokens_are_removed_only_by_explicit_null() {
+    let node = TestNode::new();
     let token = json!({ "name": "laptop", "secret_hash": "ab".repeat(32) });
     node.put("accounts/alice", json!({ "tokens": [token] })).await;
-    for (change, left) in [(json!({ "enabled": false }), 1), (json!({ "tokens": null }), 0)] {
-        let made = patch(&node, "accounts/alice", &[], &change).await;
-        assert_eq!(made.status, 200, "{change}: {}", made.text);
+    for (change, remaining) in [(json!({ "enabled": false }), 1), (json!({ "tokens": null }), 0)] {
+        let patched = patch(&node, "accounts/alice", &[], &change).await;
+        assert_eq!(patched.status, 200, "{change}: {}", patched.text);
         let alice = node.cluster.view().accounts.get("alice").unwrap();
-        assert_eq!(alice.spec.tokens.len(), left, "{change}");
+        assert_eq!(alice.spec.tokens.len(), remaining, "{change}");
     }
 }
 
 #[tokio::test]
-async fn every_kind_takes_a_patch_and_refuses_one_of_what_is_read_only() {
-    let node = Node::new();
+async fn patches_each_kind_and_rejects_read_only_fields() {
+    let node = TestNode::new();
     node.put("administrators/anna", json!({ "role": "owner" })).await;
     node.put("api-tokens/t", json!({ "administrator": "anna" })).await;
     node.put("host-keys/main", json!({})).await;
@@ -85,77 +85,85 @@ async fn every_kind_takes_a_patch_and_refuses_one_of_what_is_read_only() {
         ("settings/cluster", json!({ "failure_window": "60s" }), ""),
         ("accounts/alice", json!({ "enabled": false }), "password_set"),
     ] {
-        let made = patch(&node, path, &[], &good).await;
-        assert_eq!(made.status, 200, "{path}: {}", made.text);
+        let patched = patch(&node, path, &[], &good).await;
+        assert_eq!(patched.status, 200, "{path}: {}", patched.text);
         let unknown = patch(&node, path, &[], &json!({ "zzz": 1 })).await;
-        problem(&unknown, 422, "invalid", "`spec.zzz` is not a known field");
+        assert_problem(&unknown, 422, "invalid", "`spec.zzz` is not a known field");
         for name in ["kind", "name", "revision", "changed_by", "changed_at"] {
             let body = json!({ name: "x" }).to_string();
-            let refused = node.ask("PATCH", &format!("/api/v1/{path}"), &[], &body).await;
-            problem(&refused, 422, "invalid", "is read only");
-            assert_eq!(refused.body["field"], name);
+            let rejected = node.request("PATCH", &format!("/api/v1/{path}"), &[], &body).await;
+            assert_problem(&rejected, 422, "invalid", "is read-only");
+            assert_eq!(rejected.body["field"], name);
         }
         if !read_only.is_empty() {
-            let refused = patch(&node, path, &[], &json!({ read_only: true })).await;
-            problem(&refused, 422, "invalid", "is read only: it follows from other fields");
+            let rejected = patch(&node, path, &[], &json!({ read_only: true })).await;
+            assert_problem(
+                &rejected,
+                422,
+                "invalid",
+                "is read-only because it is derived from other fields",
+            );
         }
     }
     assert_eq!(node.cluster.view().host_keys.get("main").unwrap().spec, host_key);
 }
 
 #[tokio::test]
-async fn a_patch_is_made_to_the_revision_that_it_names_or_to_whatever_is_there() {
-    let node = Node::new();
+async fn patch_validates_preconditions_and_body() {
+    let node = TestNode::new();
     node.put("accounts/alice", json!({})).await;
     let off = json!({ "enabled": false });
     let stale = patch(&node, "accounts/alice", &["if-match: \"7\""], &off).await;
-    problem(&stale, 412, "precondition-failed", "revision is 1");
+    assert_problem(&stale, 412, "precondition-failed", "now at revision 1");
     let absent = patch(&node, "accounts/nobody", &[], &off).await;
-    problem(&absent, 404, "not-found", "does not exist");
-    let named = patch(&node, "accounts/alice", &["if-match: \"1\""], &off).await;
-    assert_eq!(named.status, 200, "{}", named.text);
+    assert_problem(&absent, 404, "not-found", "does not exist");
+    let matching = patch(&node, "accounts/alice", &["if-match: \"1\""], &off).await;
+    assert_eq!(matching.status, 200, "{}", matching.text);
     let fresh = patch(&node, "accounts/alice", &["if-none-match: *"], &off).await;
-    problem(&fresh, 412, "precondition-failed", "exists already");
+    assert_problem(&fresh, 412, "precondition-failed", "already exists");
     let text = patch(&node, "accounts/alice", &["content-type: text/plain"], &off).await;
-    problem(&text, 415, "unsupported-media-type", "merge-patch+json");
+    assert_problem(&text, 415, "unsupported-media-type", "merge-patch+json");
     for body in ["[]", "null", "{\"spec\": []}", "{\"spec\": null}", "{\"other\": 1}"] {
-        let answer = node.ask("PATCH", "/api/v1/accounts/alice", &[], body).await;
-        assert_eq!(answer.status, 422, "{body}: {}", answer.text);
+        let response = node.request("PATCH", "/api/v1/accounts/alice", &[], body).await;
+        assert_eq!(response.status, 422, "{body}: {}", response.text);
     }
 }
 
 #[tokio::test]
-async fn patches_at_the_same_time_are_tried_again_and_only_what_is_answered_as_refused_is_told_so() {
-    let mut node = Node::new();
+async fn concurrent_patches_journal_only_final_rejections() {
+    let mut node = TestNode::new();
     let folder = tempfile::tempdir().unwrap();
     let journal = argosy_events::Journal::open(folder.path(), "node-1", node.clock.clone()).unwrap();
     Arc::get_mut(&mut node.api).unwrap().journal = journal.clone();
     node.put("accounts/alice", json!({})).await;
-    // Twenty at the same time: each is made to what the one before it left.
-    let made = futures_util::future::join_all((1..=20).map(|number| {
-        let network = json!({ "max_sessions": number });
+    // Each of twenty concurrent patches applies to the result of the previous one.
+    let statuses = futures_util::future::join_all((1..=20).map(|number| {
+        let change = json!({ "max_sessions": number });
         let node = &node;
-        async move { patch(node, "accounts/alice", &[], &network).await.status }
+        async move { patch(node, "accounts/alice", &[], &change).await.status }
     }));
-    let made = made.await;
-    assert!(made.iter().all(|status| *status == 200 || *status == 412), "{made:?}");
+    let statuses = statuses.await;
+    assert!(
+        statuses.iter().all(|status| *status == 200 || *status == 412),
+        "{statuses:?}"
+    );
     journal.stop();
-    let told: String = std::fs::read_dir(folder.path())
+    let events: String = std::fs::read_dir(folder.path())
         .unwrap()
         .map(|file| std::fs::read_to_string(file.unwrap().path()).unwrap())
         .collect();
-    let refused = made.iter().filter(|status| **status == 412).count();
-    assert_eq!(told.matches("\"change-rejected\"").count(), refused, "{told}");
+    let rejected = statuses.iter().filter(|status| **status == 412).count();
+    assert_eq!(events.matches("\"change-rejected\"").count(), rejected, "{events}");
     assert_eq!(
-        told.matches("\"catalog-changed\"").count(),
-        1 + made.len() - refused,
-        "{told}"
+        events.matches("\"catalog-changed\"").count(),
+        1 + statuses.len() - rejected,
+        "{events}"
     );
 }
 
 #[tokio::test]
-async fn a_repeated_patch_is_made_once_though_others_were_faster() {
-    let node = Node::new();
+async fn repeated_patch_is_idempotent_after_other_changes() {
+    let node = TestNode::new();
     node.put("accounts/alice", json!({})).await;
     let header = format!("idempotency-key: {ID}");
     let first = patch(&node, "accounts/alice", &[&header], &json!({ "max_sessions": 2 })).await;
@@ -168,12 +176,12 @@ async fn a_repeated_patch_is_made_once_though_others_were_faster() {
         Some(9)
     );
     let other = patch(&node, "accounts/alice", &[&header], &json!({ "max_sessions": 3 })).await;
-    problem(&other, 422, "request-reused", ID);
+    assert_problem(&other, 422, "request-reused", ID);
 }
 
 #[tokio::test]
-async fn a_service_that_turns_everybody_away_can_be_switched_off_and_not_on_again() {
-    let node = Node::new();
+async fn unusable_service_can_be_disabled_but_not_enabled() {
+    let node = TestNode::new();
     node.put("host-keys/main", json!({ "algorithm": "ed25519" })).await;
     let mut sftp = Service::sftp(2222, vec![Name::parse("main").unwrap()]);
     sftp.ssh.policy = SshPolicy::FipsNames;
@@ -181,14 +189,14 @@ async fn a_service_that_turns_everybody_away_can_be_switched_off_and_not_on_agai
         puts: vec![(Name::parse("sftp").unwrap(), Spec::Service(sftp))],
         ..Transaction::default()
     };
-    by_itself(&node, transaction).await;
+    commit_as_node(&node, transaction).await;
     let off = patch(&node, "services/sftp", &[], &json!({ "enabled": false })).await;
     assert_eq!(off.status, 200, "{}", off.text);
     for on in [
         json!({ "enabled": true }),
         json!({ "nodes": { "node-1": { "enabled": true } } }),
     ] {
-        let refused = patch(&node, "services/sftp", &[], &on).await;
-        problem(&refused, 422, "invalid", "would turn everybody away");
+        let rejected = patch(&node, "services/sftp", &[], &on).await;
+        assert_problem(&rejected, 422, "invalid", "would reject every client");
     }
 }

@@ -1,12 +1,12 @@
-//! OpenSSH user certificates: whether one lets an account in, at login and for as long as its session lasts.
+//! Validation of OpenSSH user certificates, at login and for the lifetime of the session.
 //!
-//! russh has verified that the peer holds the certified key and that the authority signed. Which authorities a service
-//! trusts, and what of theirs is revoked, is the catalog's.
+//! russh has already verified that the client holds the certified key and that the CA signed the certificate. The
+//! catalog defines which CAs a service trusts and which certificates are revoked.
 //!
-//! A certificate without principals would be anybody's: refused. Of the critical options `source-address` is kept;
-//! `force-command` is refused: there is no command to force, and to ignore it would widen what the authority allowed.
-//! Every other one is refused too, as the format demands of options that are not known (PROTOCOL.certkeys). Extensions
-//! permit what is not offered here.
+//! A certificate without principals is rejected, because it would be valid for any account. The critical option
+//! `source-address` is enforced. `force-command` is rejected: the server runs no commands, and ignoring the option
+//! would grant more than the CA intended. All other critical options are rejected, as PROTOCOL.certkeys requires for
+//! unknown options. Extensions are ignored, because they only permit features that the server does not offer.
 
 use std::net::IpAddr;
 
@@ -20,54 +20,55 @@ use russh::keys::{Algorithm, Certificate, HashAlg, PublicKey};
 
 use super::AuthError;
 use super::keys::{self, SshKeyError};
-use super::limits::{CERTIFICATE_PRINCIPALS_MAX, CERTIFICATE_TEXT_BYTES_MAX, PRINCIPALS_TOLD_MAX};
+use super::limits::{MAX_CERTIFICATE_PRINCIPALS, MAX_CERTIFICATE_TEXT_BYTES, MAX_LOGGED_PRINCIPALS};
 
 /// An unacceptable signature on an OpenSSH certificate. The message follows a field name.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[allow(missing_docs, reason = "the messages describe the variants")]
 pub enum SshSignatureError {
-    #[error("is signed with {0}, which is too weak; sign with Ed25519, ECDSA or RSA and SHA-2")]
+    #[error("is signed with {0}, which is too weak; use Ed25519, ECDSA, or RSA with SHA-2")]
     WeakAlgorithm(Algorithm),
-    #[error("is signed by a weak authority: {0}")]
+    #[error("is signed by a weak CA key: {0}")]
     WeakAuthority(#[source] SshKeyError),
-    #[error("is not signed by the authority that it names")]
+    #[error("is not signed by the CA key that it contains")]
     Invalid,
 }
 
-/// Takes what a session is judged by out of a certificate, or says why it lets nobody in anywhere.
-pub(super) fn read(certificate: &Certificate) -> Result<CertifiedKey, AuthError> {
+/// Extracts the fields needed to validate a session. Rejects certificates that cannot be valid for any account or
+/// service.
+pub(super) fn parse(certificate: &Certificate) -> Result<CertifiedKey, AuthError> {
     if certificate.cert_type() != CertType::User {
         return Err(AuthError::HostCertificate);
     }
-    signed_well(certificate).map_err(AuthError::CertificateSignature)?;
+    verify_ca_signature(certificate).map_err(AuthError::CertificateSignature)?;
     let key = PublicKey::new(certificate.public_key().clone(), "");
-    keys::admit(&key, false).map_err(AuthError::CertificateKey)?;
+    keys::validate(&key, false).map_err(AuthError::CertificateKey)?;
     let principals = certificate.valid_principals();
     if principals.is_empty() {
         return Err(AuthError::NoPrincipal);
     }
-    let too_long = |text: &str| text.len() > CERTIFICATE_TEXT_BYTES_MAX;
-    if principals.len() > CERTIFICATE_PRINCIPALS_MAX
+    let too_long = |text: &str| text.len() > MAX_CERTIFICATE_TEXT_BYTES;
+    if principals.len() > MAX_CERTIFICATE_PRINCIPALS
         || principals.iter().any(|principal| too_long(principal))
         || too_long(certificate.key_id())
     {
         return Err(AuthError::CertificateTooLarge);
     }
     Ok(CertifiedKey {
-        authority_key: keys::admit(&PublicKey::new(certificate.signature_key().clone(), ""), false)?,
+        authority_key: keys::validate(&PublicKey::new(certificate.signature_key().clone(), ""), false)?,
         serial: certificate.serial(),
         key_id: certificate.key_id().to_owned(),
         fingerprint: key.fingerprint(HashAlg::Sha256).to_string(),
         principals: principals.to_vec(),
-        // What begins beyond all time never begins.
-        valid_after: moment(certificate.valid_after()).unwrap_or(UnixMillis(i64::MAX)),
-        valid_before: moment(certificate.valid_before()),
-        sources: sources(certificate)?,
+        // A start time that is out of range is never reached.
+        valid_after: timestamp_from_seconds(certificate.valid_after()).unwrap_or(UnixMillis(i64::MAX)),
+        valid_before: timestamp_from_seconds(certificate.valid_before()),
+        allowed_networks: parse_critical_options(certificate)?,
     })
 }
 
-/// Refuses a signature of the authority that is weak, or by a weak key, or wrong. A clause: `is signed ...`.
-pub(super) fn signed_well(certificate: &Certificate) -> Result<(), SshSignatureError> {
+/// Verifies the CA's signature, and rejects weak signature algorithms and weak CA keys.
+pub(super) fn verify_ca_signature(certificate: &Certificate) -> Result<(), SshSignatureError> {
     let algorithm = certificate.signature().algorithm();
     let weak = matches!(
         algorithm,
@@ -76,19 +77,20 @@ pub(super) fn signed_well(certificate: &Certificate) -> Result<(), SshSignatureE
     if weak {
         return Err(SshSignatureError::WeakAlgorithm(algorithm));
     }
-    keys::admit(&PublicKey::new(certificate.signature_key().clone(), ""), false)
+    keys::validate(&PublicKey::new(certificate.signature_key().clone(), ""), false)
         .map_err(SshSignatureError::WeakAuthority)?;
     certificate.verify_signature().map_err(|_| SshSignatureError::Invalid)
 }
 
-/// Seconds of a certificate as a moment; `None`: beyond all time, which the format uses for "without end".
-pub(super) fn moment(seconds: u64) -> Option<UnixMillis> {
+/// Converts a certificate timestamp in seconds. Returns `None` if it is out of range, which is how the format encodes
+/// "forever".
+pub(super) fn timestamp_from_seconds(seconds: u64) -> Option<UnixMillis> {
     let millis = seconds.checked_mul(1000)?;
     i64::try_from(millis).ok().map(UnixMillis)
 }
 
-/// The critical options, all of which must be understood.
-fn sources(certificate: &Certificate) -> Result<Option<Vec<IpNet>>, AuthError> {
+/// Returns the networks of the `source-address` option, if present. Rejects all other critical options.
+fn parse_critical_options(certificate: &Certificate) -> Result<Option<Vec<IpNet>>, AuthError> {
     let mut sources = None;
     for (option, value) in certificate.critical_options().iter() {
         match option.as_str() {
@@ -107,22 +109,23 @@ fn sources(certificate: &Certificate) -> Result<Option<Vec<IpNet>>, AuthError> {
                 return Err(AuthError::ForcedCommand);
             }
             other => {
-                let shown = super::shown_claim(other);
-                return Err(AuthError::UnknownCriticalOption(shown));
+                let sanitized = super::sanitize_for_log(other);
+                return Err(AuthError::UnknownCriticalOption(sanitized));
             }
         }
     }
     Ok(sources)
 }
 
-/// Whether the certificate lets the account in through `service` from `from` at `now`. A service that is gone is no
-/// reason here: whoever asks finds that out by itself.
-pub(super) fn holds(
+/// Checks that the certificate authenticates the account on `service`, from `client_ip` at `now`.
+///
+/// Succeeds if the service no longer exists; the caller must check for that separately.
+pub(super) fn validate(
     view: &View,
     service: &Name,
     account: (&Name, &Account),
     certified: &CertifiedKey,
-    (from, now): (IpAddr, UnixMillis),
+    (client_ip, now): (IpAddr, UnixMillis),
 ) -> Result<(), AuthError> {
     let Some(service) = view.services.get(service) else {
         return Ok(());
@@ -138,56 +141,58 @@ pub(super) fn holds(
         return Err(AuthError::UntrustedAuthority);
     }
     for authority in signers {
-        not_revoked(authority, certified)?;
+        check_not_revoked(authority, certified)?;
     }
     if now < certified.valid_after {
         return Err(AuthError::CertificateNotYetValid);
     }
-    if certified.valid_before.is_some_and(|end| end <= now) {
+    if certified.valid_before.is_some_and(|expires_at| expires_at <= now) {
         return Err(AuthError::CertificateExpired);
     }
     let (name, account) = account;
-    let admits = |principal: &String| {
+    let matches_account = |principal: &String| {
         if account.principals.is_empty() {
             principal == name.as_str()
         } else {
             account.principals.contains(principal)
         }
     };
-    if !certified.principals.iter().any(admits) {
-        return Err(AuthError::WrongPrincipal(for_others(name, account, certified)));
+    if !certified.principals.iter().any(matches_account) {
+        return Err(AuthError::WrongPrincipal(principal_mismatch_message(
+            name, account, certified,
+        )));
     }
-    let from = from.to_canonical();
-    let inside = |networks: &Vec<IpNet>| networks.iter().any(|network| network.contains(&from));
-    if !certified.sources.as_ref().is_none_or(inside) {
-        return Err(AuthError::CertificateNetwork(from));
+    let client_ip = client_ip.to_canonical();
+    let inside = |networks: &Vec<IpNet>| networks.iter().any(|network| network.contains(&client_ip));
+    if !certified.allowed_networks.as_ref().is_none_or(inside) {
+        return Err(AuthError::CertificateNetwork(client_ip));
     }
     Ok(())
 }
 
-/// For whom the certificate is, and what would make it fit.
-fn for_others(name: &Name, account: &Account, certified: &CertifiedKey) -> String {
-    let principals = certified.principals.iter().take(PRINCIPALS_TOLD_MAX);
-    let principals: Vec<_> = principals.map(|principal| super::shown_claim(principal)).collect();
-    let own = account.principals.first().map_or(name.as_str(), String::as_str);
+/// Builds the error message for a certificate that lists none of the account's principals.
+fn principal_mismatch_message(name: &Name, account: &Account, certified: &CertifiedKey) -> String {
+    let principals = certified.principals.iter().take(MAX_LOGGED_PRINCIPALS);
+    let principals: Vec<_> = principals.map(|principal| super::sanitize_for_log(principal)).collect();
+    let expected = account.principals.first().map_or(name.as_str(), String::as_str);
     format!(
-        "the certificate is for other principals ({}); add one of them to the account's `principals`, or sign one for \
-         `{own}`",
+        "the certificate is for other principals ({}); add one of them to the account's `principals`, or issue a \
+         certificate for `{expected}`",
         principals.join(", ")
     )
 }
 
-fn not_revoked(authority: &Authority, certified: &CertifiedKey) -> Result<(), AuthError> {
-    let what = if authority.revoked_serials.contains(&certified.serial) {
+fn check_not_revoked(authority: &Authority, certified: &CertifiedKey) -> Result<(), AuthError> {
+    let attribute = if authority.revoked_serials.contains(&certified.serial) {
         "serial number"
     } else if authority.revoked_ids.contains(&certified.key_id) {
-        "id"
+        "key ID"
     } else if authority.revoked_keys.contains(&certified.fingerprint) {
         "key"
     } else {
         return Ok(());
     };
-    Err(AuthError::SshCertificateRevoked(what))
+    Err(AuthError::SshCertificateRevoked(attribute))
 }
 
 #[cfg(test)]

@@ -10,9 +10,9 @@ use russh::keys::ssh_key::certificate::Builder;
 
 use super::*;
 use crate::revalidate::revalidate_session;
-use crate::tests::World;
+use crate::tests::Fixture;
 
-const HERE: &str = "192.0.2.1";
+const CLIENT_IP: &str = "192.0.2.1";
 const NOW: u64 = 2_000_000_000;
 
 fn name(text: &str) -> Name {
@@ -23,19 +23,24 @@ fn new_key() -> PrivateKey {
     PrivateKey::random(&mut safe_rng(), Algorithm::Ed25519).unwrap()
 }
 
-fn line(key: &PrivateKey) -> String {
-    keys::admit(key.public_key(), false).unwrap()
+fn public_key_line(key: &PrivateKey) -> String {
+    keys::validate(key.public_key(), false).unwrap()
 }
 
-/// A certificate for `alice`, serial 7, id `laptop`, valid round NOW, changed by `change`.
+/// Builds a certificate with serial number 7 and key ID `laptop` that is valid around `NOW`. `change` sets the
+/// principals and options.
 fn certificate(authority: &PrivateKey, change: impl FnOnce(&mut Builder)) -> Certificate {
-    certificate_of(authority, (NOW - 60, NOW + 60), change)
+    certificate_with_validity(authority, (NOW - 60, NOW + 60), change)
 }
 
-/// The same, valid from the first moment up to the second.
-fn certificate_of(authority: &PrivateKey, (begin, end): (u64, u64), change: impl FnOnce(&mut Builder)) -> Certificate {
+/// Like `certificate`, with an explicit validity period.
+fn certificate_with_validity(
+    authority: &PrivateKey,
+    (start, end): (u64, u64),
+    change: impl FnOnce(&mut Builder),
+) -> Certificate {
     let user = new_key().public_key().key_data().clone();
-    let mut builder = Builder::new_with_random_nonce(&mut safe_rng(), user, begin, end).unwrap();
+    let mut builder = Builder::new_with_random_nonce(&mut safe_rng(), user, start, end).unwrap();
     builder.serial(7).unwrap();
     builder.key_id("laptop").unwrap();
     change(&mut builder);
@@ -46,7 +51,7 @@ fn for_alice(builder: &mut Builder) {
     builder.valid_principal("alice").unwrap();
 }
 
-/// A view with the account `alice`, the service `sftp` and the authority `staff`.
+/// Builds a view with the account `alice`, the service `sftp` and the CA `staff`.
 fn view(account: Account, authority: Authority) -> View {
     let mut view = View::default();
     view.accounts.insert(name("alice"), object("alice", account));
@@ -58,15 +63,15 @@ fn view(account: Account, authority: Authority) -> View {
 }
 
 fn trusting(key: &PrivateKey) -> Authority {
-    Authority::ssh_user(vec![line(key)])
+    Authority::ssh_user(vec![public_key_line(key)])
 }
 
 fn at(seconds: u64) -> UnixMillis {
     UnixMillis(seconds as i64 * 1000)
 }
 
-/// Whether a session that began with the certificate goes on in `view` at `now`.
-fn judged(view: &View, certified: &CertifiedKey, now: u64) -> Result<(), String> {
+/// Revalidates a session that was authenticated with `certified` against `view` at `now`.
+fn revalidate_with(view: &View, certified: &CertifiedKey, now: u64) -> Result<(), String> {
     let registry = Arc::new(Registry::default());
     let new = NewSession {
         principal: Principal {
@@ -75,20 +80,20 @@ fn judged(view: &View, certified: &CertifiedKey, now: u64) -> Result<(), String>
         },
         service: name("sftp"),
         protocol: "sftp",
-        peer: (HERE.parse::<IpAddr>().unwrap(), 1).into(),
+        peer: (CLIENT_IP.parse::<IpAddr>().unwrap(), 1).into(),
         started_at: UnixMillis(0),
-        account_max: None,
-        service_max: 1,
+        max_account_sessions: None,
+        max_service_sessions: 1,
     };
     let registered = registry.register(SessionId(1), new).unwrap();
     revalidate_session(view, registered.session(), "node-1", at(now)).map_err(|reason| match reason {
-        CloseReason::Revoked(what) => what,
+        CloseReason::Revoked(message) => message,
         other => panic!("{other:?}"),
     })
 }
 
 #[test]
-fn a_certificate_that_nobody_may_use_is_refused_with_the_reason() {
+fn parse_rejects_unusable_certificates() {
     let authority = new_key();
     type Change = fn(&mut Builder);
     let table: [(Change, Option<&str>); 8] = [
@@ -104,14 +109,14 @@ fn a_certificate_that_nobody_may_use_is_refused_with_the_reason() {
                 for_alice(builder);
                 builder.cert_type(CertType::Host).unwrap();
             },
-            Some("host's"),
+            Some("host certificate"),
         ),
         (
             |builder| {
                 for_alice(builder);
                 builder.critical_option("force-command", "/bin/true").unwrap();
             },
-            Some("forces a command"),
+            Some("force-command"),
         ),
         (
             |builder| {
@@ -136,25 +141,25 @@ fn a_certificate_that_nobody_may_use_is_refused_with_the_reason() {
         ),
         (
             |builder| {
-                let long = "p".repeat(CERTIFICATE_TEXT_BYTES_MAX + 1);
+                let long = "p".repeat(MAX_CERTIFICATE_TEXT_BYTES + 1);
                 builder.valid_principal(long).unwrap();
             },
-            Some("too big"),
+            Some("too large"),
         ),
     ];
-    for (change, word) in table {
-        match (read(&certificate(&authority, change)), word) {
+    for (change, expected) in table {
+        match (parse(&certificate(&authority, change)), expected) {
             (Ok(_), None) => {}
-            (Err(reason), Some(word)) => assert!(reason.to_string().contains(word), "{word}: {reason}"),
-            (result, word) => panic!("{word:?}: {result:?}"),
+            (Err(reason), Some(expected)) => assert!(reason.to_string().contains(expected), "{expected}: {reason}"),
+            (result, expected) => panic!("{expected:?}: {result:?}"),
         }
     }
 }
 
 #[test]
-fn a_session_by_certificate_ends_with_what_it_stands_on() {
+fn revalidation_checks_principals_expiry_and_revocation() {
     let authority = new_key();
-    let certified = read(&certificate(&authority, |builder| {
+    let certified = parse(&certificate(&authority, |builder| {
         for_alice(builder);
         builder
             .critical_option("source-address", "192.0.2.0/24,2001:db8::1")
@@ -162,7 +167,7 @@ fn a_session_by_certificate_ends_with_what_it_stands_on() {
     }))
     .unwrap();
     let account = Account::default();
-    let other = |principals: &[&str]| Account {
+    let with_principals = |principals: &[&str]| Account {
         principals: principals.iter().map(|text| (*text).to_owned()).collect(),
         ..Account::default()
     };
@@ -172,14 +177,19 @@ fn a_session_by_certificate_ends_with_what_it_stands_on() {
         change(&mut authority, &certified);
         authority
     };
-    let stranger = trusting(&new_key());
-    for (account, authority, now, word) in [
+    let other_ca = trusting(&new_key());
+    for (account, authority, now, expected) in [
         (&account, trusted.clone(), NOW, None),
-        (&other(&["root", "alice"]), trusted.clone(), NOW, None),
-        (&other(&["root"]), trusted.clone(), NOW, Some("other principals")),
+        (&with_principals(&["root", "alice"]), trusted.clone(), NOW, None),
+        (
+            &with_principals(&["root"]),
+            trusted.clone(),
+            NOW,
+            Some("other principals"),
+        ),
         (&account, trusted.clone(), NOW - 61, Some("not valid yet")),
         (&account, trusted.clone(), NOW + 60, Some("has expired")),
-        (&account, stranger, NOW, Some("does not trust")),
+        (&account, other_ca, NOW, Some("does not trust")),
         (
             &account,
             revoking(|authority, _| authority.revoked_serials.push(7)),
@@ -190,43 +200,46 @@ fn a_session_by_certificate_ends_with_what_it_stands_on() {
             &account,
             revoking(|authority, _| authority.revoked_ids.push("laptop".to_owned())),
             NOW,
-            Some("id"),
+            Some("key ID is revoked"),
         ),
         (
             &account,
-            revoking(|authority, it| authority.revoked_keys.push(it.fingerprint.clone())),
+            revoking(|authority, certified_key| authority.revoked_keys.push(certified_key.fingerprint.clone())),
             NOW,
-            Some("key"),
+            Some("key is revoked"),
         ),
     ] {
-        match (judged(&view(account.clone(), authority), &certified, now), word) {
+        match (
+            revalidate_with(&view(account.clone(), authority), &certified, now),
+            expected,
+        ) {
             (Ok(()), None) => {}
-            (Err(reason), Some(word)) => assert!(reason.contains(word), "{word}: {reason}"),
-            (result, word) => panic!("{word:?}: {result:?}"),
+            (Err(reason), Some(expected)) => assert!(reason.contains(expected), "{expected}: {reason}"),
+            (result, expected) => panic!("{expected:?}: {result:?}"),
         }
     }
-    // Who reads why somebody was not let in learns what to do about it.
-    let refused = judged(&view(other(&["root"]), trusted.clone()), &certified, NOW).unwrap_err();
+    // The error explains how to fix the mismatch.
+    let error = revalidate_with(&view(with_principals(&["root"]), trusted.clone()), &certified, NOW).unwrap_err();
     assert!(
-        refused.contains("(alice)") && refused.contains("sign one for `root`"),
-        "{refused}"
+        error.contains("(alice)") && error.contains("issue a certificate for `root`"),
+        "{error}"
     );
     let mut untrusting = view(account, trusted);
     untrusting
         .services
         .insert(name("sftp"), object("sftp", Service::sftp(22, Vec::new())));
     assert!(
-        judged(&untrusting, &certified, NOW)
+        revalidate_with(&untrusting, &certified, NOW)
             .unwrap_err()
             .contains("does not trust")
     );
 }
 
 #[test]
-fn a_certificate_holds_from_its_beginning_to_its_end_however_far_they_are() {
+fn enforces_validity_period_including_extremes() {
     let authority = new_key();
     let view = view(Account::default(), trusting(&authority));
-    for (begin, end, word) in [
+    for (start, end, expected) in [
         (0, u64::MAX, None),
         (NOW, NOW + 1, None),
         (0, NOW, Some("has expired")),
@@ -234,19 +247,19 @@ fn a_certificate_holds_from_its_beginning_to_its_end_however_far_they_are() {
         (1 << 54, u64::MAX, Some("not valid yet")),
         (1 << 63, u64::MAX, Some("not valid yet")),
     ] {
-        let certified = read(&certificate_of(&authority, (begin, end), for_alice)).unwrap();
-        match (judged(&view, &certified, NOW), word) {
+        let certified = parse(&certificate_with_validity(&authority, (start, end), for_alice)).unwrap();
+        match (revalidate_with(&view, &certified, NOW), expected) {
             (Ok(()), None) => {}
-            (Err(reason), Some(word)) => assert!(reason.contains(word), "{word}: {reason}"),
-            (result, _) => panic!("{begin} {end}: {result:?}"),
+            (Err(reason), Some(expected)) => assert!(reason.contains(expected), "{expected}: {reason}"),
+            (result, _) => panic!("{start} {end}: {result:?}"),
         }
     }
 }
 
 #[test]
-fn a_certificate_holds_only_from_its_networks() {
+fn enforces_source_address() {
     let authority = new_key();
-    let certified = read(&certificate(&authority, |builder| {
+    let certified = parse(&certificate(&authority, |builder| {
         for_alice(builder);
         builder
             .critical_option("source-address", "10.0.0.0/8, 192.0.2.9")
@@ -254,7 +267,7 @@ fn a_certificate_holds_only_from_its_networks() {
     }))
     .unwrap();
     let view = view(Account::default(), trusting(&authority));
-    for (from, allowed) in [
+    for (client_ip, allowed) in [
         ("10.1.2.3", true),
         ("::ffff:10.1.2.3", true),
         ("192.0.2.9", true),
@@ -262,61 +275,63 @@ fn a_certificate_holds_only_from_its_networks() {
         ("::1", false),
     ] {
         let account = (&name("alice"), &Account::default());
-        let held = holds(
+        let result = validate(
             &view,
             &name("sftp"),
             account,
             &certified,
-            (from.parse().unwrap(), at(NOW)),
+            (client_ip.parse().unwrap(), at(NOW)),
         );
-        assert_eq!(held.is_ok(), allowed, "{from}: {held:?}");
+        assert_eq!(result.is_ok(), allowed, "{client_ip}: {result:?}");
     }
 }
 
 #[test]
-fn a_certificate_proves_nothing_once_the_service_is_gone_that_trusted_its_authority() {
-    let (authority, stranger) = (new_key(), new_key());
-    let there = view(Account::default(), trusting(&authority));
-    let mut gone = there.clone();
-    gone.services.clear();
-    let world = World::with(Account::default());
-    for (view, authority, word) in [
-        (&there, &authority, None),
-        (&there, &stranger, Some("does not trust")),
-        (&gone, &authority, Some("gone")),
-        (&gone, &stranger, Some("gone")),
+fn rejects_certificate_after_service_is_deleted() {
+    let (authority, other_ca) = (new_key(), new_key());
+    let with_service = view(Account::default(), trusting(&authority));
+    let mut without_service = with_service.clone();
+    without_service.services.clear();
+    let fixture = Fixture::new(Account::default());
+    for (view, authority, expected) in [
+        (&with_service, &authority, None),
+        (&with_service, &other_ca, Some("does not trust")),
+        (&without_service, &authority, Some("no longer exists")),
+        (&without_service, &other_ca, Some("no longer exists")),
     ] {
-        *world.view.lock() = Arc::new(view.clone());
-        let shown = certificate_of(authority, (0, u64::MAX), for_alice);
-        let from = HERE.parse().unwrap();
-        let proven = world.authenticator.certificate("alice", &shown, &name("sftp"), from);
-        match (proven, word) {
+        *fixture.view.lock() = Arc::new(view.clone());
+        let presented = certificate_with_validity(authority, (0, u64::MAX), for_alice);
+        let client_ip = CLIENT_IP.parse().unwrap();
+        let result = fixture
+            .authenticator
+            .authenticate_certificate("alice", &presented, &name("sftp"), client_ip);
+        match (result, expected) {
             (Ok(_), None) => {}
-            (Err(refused), Some(word)) => assert!(refused.to_string().contains(word), "{word}: {refused}"),
-            (result, word) => panic!("{word:?}: {result:?}"),
+            (Err(error), Some(expected)) => assert!(error.to_string().contains(expected), "{expected}: {error}"),
+            (result, expected) => panic!("{expected:?}: {result:?}"),
         }
     }
 }
 
 #[test]
-fn another_authoritys_name_on_a_certificate_does_not_help() {
+fn rejects_forged_ca_key() {
     let (real, forger) = (new_key(), new_key());
     let genuine = certificate(&real, for_alice).to_bytes().unwrap();
     let forged = certificate(&forger, for_alice).to_bytes().unwrap();
-    // The real authority's key, the forger's signature: both blocks have the same length.
+    // Combine the real CA's key with the forger's signature. These fields have the same length in both certificates.
     let signature = 4 + 4 + 11 + 4 + 64;
     let key = signature + 4 + 4 + 11 + 4 + 32;
     let mut mixed = forged.clone();
-    let (from, to) = (genuine.len() - key, genuine.len() - signature);
-    mixed[forged.len() - key..forged.len() - signature].copy_from_slice(&genuine[from..to]);
+    let (start, end) = (genuine.len() - key, genuine.len() - signature);
+    mixed[forged.len() - key..forged.len() - signature].copy_from_slice(&genuine[start..end]);
     let mixed = Certificate::from_bytes(&mixed).unwrap();
     assert_eq!(mixed.signature_key(), real.public_key().key_data());
-    assert!(read(&mixed).unwrap_err().to_string().contains("not signed"));
+    assert!(parse(&mixed).unwrap_err().to_string().contains("not signed"));
 }
 
 #[test]
-fn a_certificate_by_a_weak_authority_is_refused() {
+fn rejects_weak_ca_key() {
     let pair = russh::keys::ssh_key::private::RsaKeypair::random(&mut safe_rng(), 1024).unwrap();
     let weak = certificate(&PrivateKey::from(pair), for_alice);
-    assert!(read(&weak).unwrap_err().to_string().contains("1024"));
+    assert!(parse(&weak).unwrap_err().to_string().contains("1024"));
 }

@@ -1,11 +1,11 @@
-//! Client certificates of TLS: whose they are, whether they let an account in, and whether they still may.
+//! Validation of TLS client certificates, at login and for the lifetime of the session.
 //!
-//! The handshake has verified that the client holds the key and that the chain is sound; which authorities a service
-//! trusts, and what of theirs is revoked, is the catalog's. A resumed session is not verified by the handshake again:
-//! what is asked here holds for it all the same.
+//! The handshake has already verified the chain and that the client holds the private key. The catalog defines which
+//! CAs a service trusts and which certificates are revoked. A resumed TLS session skips the handshake's verification,
+//! but the checks in this module still apply to it.
 //!
-//! Revocation lists that are older than they promised to be stop new connections, not sessions: time alone takes
-//! nobody's certificate away.
+//! An out-of-date CRL blocks new connections but does not close existing sessions, because it does not mean that a
+//! certificate was revoked.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -13,78 +13,85 @@ use std::sync::Arc;
 use argosy_model::catalog::{Account, Authority, AuthorityKind, ClientCertificates, Service, View};
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
-use argosy_model::x509::{Certificate, ClientCertificate, is_taken_back};
+use argosy_model::x509::{Certificate, ClientCertificate, is_anchor_revoked};
 use argosy_session::{Credential, Principal};
 
-use super::methods::admitted;
+use super::methods::authenticate_key_credential;
 use super::{AuthError, Authenticator};
 
 impl Authenticator {
-    /// Whose the certificates are that a client has shown in a handshake of `service`, its own first; judged by the
-    /// latest view. `None`: it has shown none.
+    /// Validates the chain (leaf first) that a client presented to `service`, using the latest view. Returns `None` if
+    /// the chain is empty.
     ///
     /// # Errors
-    /// The service trusts no authority to which they lead, or one of them is revoked or over.
-    pub fn shown_certificate(
+    /// Fails if the chain does not lead to a CA that the service trusts, or if one of its certificates is revoked or
+    /// expired.
+    pub fn verify_client_chain(
         &self,
-        shown: &[rustls_pki_types::CertificateDer<'_>],
+        chain: &[rustls_pki_types::CertificateDer<'_>],
         service: &Name,
     ) -> Result<Option<Arc<ClientCertificate>>, AuthError> {
-        if shown.is_empty() {
+        if chain.is_empty() {
             return Ok(None);
         }
-        let shown: Result<Vec<_>, _> = shown.iter().map(|der| Certificate::read(der)).collect();
-        let shown = shown.map_err(AuthError::InvalidCertificate)?;
+        let chain: Result<Vec<_>, _> = chain.iter().map(|der| Certificate::parse(der)).collect();
+        let chain = chain.map_err(AuthError::InvalidCertificate)?;
         let view = (self.inner.views)();
         let Some(object) = view.services.get(service) else {
             return Err(AuthError::ServiceRemoved);
         };
-        let authorities: Vec<_> = trusted_by(&view, &object.spec).collect();
+        let authorities: Vec<_> = trusted_authorities(&view, &object.spec).collect();
         let anchors = authorities
             .iter()
             .flat_map(|(name, authority)| authority.certificates.iter().map(move |anchor| (*name, anchor)));
-        let certificate = ClientCertificate::find(&shown, anchors)?;
+        let certificate = ClientCertificate::from_chain(&chain, anchors)?;
         let now = self.inner.clock.now();
-        trusted(&view, service, &certificate, now)?;
+        check_trusted(&view, service, &certificate, now)?;
         let authorities = authorities.iter().map(|(_, authority)| *authority);
-        judged_by_fresh_lists(authorities, &certificate, now)?;
+        check_crl_freshness(authorities, &certificate, now)?;
         Ok(Some(Arc::new(certificate)))
     }
 
-    /// Whether this certificate, which [`shown_certificate`](Self::shown_certificate) gave, lets the claimed account
-    /// in through `service`. It counts as a key: [`join`](Self::join) says whether it is enough.
-    pub fn client_certificate(
+    /// Checks that a certificate returned by [`verify_client_chain`](Self::verify_client_chain) authenticates the
+    /// account `username` on `service`.
+    ///
+    /// The certificate counts as a key. [`combine_credentials`](Self::combine_credentials) decides whether it completes
+    /// the login.
+    pub fn authenticate_client_certificate(
         &self,
-        claimed: &str,
+        username: &str,
         certificate: &Arc<ClientCertificate>,
         service: &Name,
-        from: IpAddr,
+        client_ip: IpAddr,
     ) -> Result<Principal, AuthError> {
-        self.keeps_out(claimed, from)?;
+        self.check_key_lockout(username, client_ip)?;
         let view = (self.inner.views)();
-        let scene = self.scene(&view, service, from);
-        self.fresh()?;
-        admitted(&scene, claimed, Credential::ClientCertificate(certificate.clone()))
+        let context = self.auth_context(&view, service, client_ip);
+        self.check_staleness()?;
+        authenticate_key_credential(&context, username, Credential::ClientCertificate(certificate.clone()))
     }
 
-    /// Why a login was refused, for the journal: a client whose certificate does not let it in is asked for a password,
-    /// and the reason that this is refused for hides the first one.
-    pub fn with_certificate(
+    /// Appends the certificate's error, if any, to the `reason` for a failed login that is recorded in the journal.
+    ///
+    /// A client whose certificate is not accepted falls back to password authentication, and the password error alone
+    /// would hide the original problem.
+    pub fn append_certificate_error(
         &self,
         reason: String,
-        claimed: &str,
+        username: &str,
         certificate: &Arc<ClientCertificate>,
-        (service, from): (&Name, IpAddr),
+        (service, client_ip): (&Name, IpAddr),
     ) -> String {
-        match self.client_certificate(claimed, certificate, service, from) {
-            Err(refused) if refused.to_string() != reason => format!("{reason}; by certificate: {refused}"),
+        match self.authenticate_client_certificate(username, certificate, service, client_ip) {
+            Err(error) if error.to_string() != reason => format!("{reason}; client certificate: {error}"),
             _ => reason,
         }
     }
 
-    /// Whether a session may begin through `service` by what `principal` has shown. A connection may be older than the
-    /// service's demand for certificates: its client was asked for none.
-    pub fn has_shown_enough(&self, principal: &Principal, service: &Name) -> Result<(), AuthError> {
+    /// Fails if `service` requires a client certificate and `principal` has none.
+    ///
+    /// This can happen if the connection was opened before the service started to require certificates.
+    pub fn check_required_certificate(&self, principal: &Principal, service: &Name) -> Result<(), AuthError> {
         let view = (self.inner.views)();
         let required = view.services.get(service).is_some_and(|service| {
             service.spec.kind.is_tls() && service.spec.tls.client_certificates == ClientCertificates::Required
@@ -95,17 +102,21 @@ impl Authenticator {
         Ok(())
     }
 
-    /// Whether this certificate may still be used with `service`, by the latest view.
-    pub fn still_trusts(&self, certificate: &ClientCertificate, service: &Name) -> Result<(), AuthError> {
+    /// Checks that `service` still trusts the certificate, using the latest view.
+    pub fn revalidate_client_certificate(
+        &self,
+        certificate: &ClientCertificate,
+        service: &Name,
+    ) -> Result<(), AuthError> {
         let view = (self.inner.views)();
-        trusted(&view, service, certificate, self.inner.clock.now())
+        check_trusted(&view, service, certificate, self.inner.clock.now())
     }
 }
 
-/// The authorities whose client certificates a service trusts.
-fn trusted_by<'a>(view: &'a View, service: &'a Service) -> impl Iterator<Item = (&'a Name, &'a Authority)> {
-    let named = service.tls.authorities.iter();
-    named
+/// Returns the CAs that `service` trusts to issue client certificates.
+fn trusted_authorities<'a>(view: &'a View, service: &'a Service) -> impl Iterator<Item = (&'a Name, &'a Authority)> {
+    let names = service.tls.authorities.iter();
+    names
         .filter_map(|name| {
             view.authorities
                 .get(name.name())
@@ -114,9 +125,10 @@ fn trusted_by<'a>(view: &'a View, service: &'a Service) -> impl Iterator<Item = 
         .filter(|(_, authority)| authority.kind == AuthorityKind::TlsClient)
 }
 
-/// Whether a service trusts the certificate at `now`. A service that is gone is no reason here: whoever asks finds
-/// that out by itself.
-pub(super) fn trusted(
+/// Checks that `service` trusts the certificate at `now`.
+///
+/// Succeeds if the service no longer exists; the caller must check for that separately.
+pub(super) fn check_trusted(
     view: &View,
     service: &Name,
     certificate: &ClientCertificate,
@@ -128,19 +140,21 @@ pub(super) fn trusted(
     if service.spec.tls.client_certificates == ClientCertificates::Off {
         return Err(AuthError::ClientCertificatesOff);
     }
-    let authorities: Vec<&Authority> = trusted_by(view, &service.spec)
+    let authorities: Vec<&Authority> = trusted_authorities(view, &service.spec)
         .map(|(_, authority)| authority)
         .collect();
-    let lists = || authorities.iter().flat_map(|authority| &authority.crls);
-    let is_revoked = |(issuer, serial): &(Vec<u8>, Vec<u8>)| lists().any(|list| list.revokes(issuer, serial));
+    let crls = || authorities.iter().flat_map(|authority| &authority.crls);
+    let is_revoked = |(issuer, serial): &(Vec<u8>, Vec<u8>)| crls().any(|crl| crl.revokes(issuer, serial));
     let anchors = authorities.iter().flat_map(|authority| &authority.certificates);
-    let anchors = anchors.filter_map(Certificate::facts);
+    let anchors = anchors.filter_map(Certificate::metadata);
     let mut anchors = anchors
-        .filter(|anchor| anchor.name_and_key() == certificate.anchor)
+        .filter(|anchor| anchor.subject_and_key_hash() == certificate.anchor)
         .peekable();
     let is_trusted = anchors.peek().is_some();
-    // One that is trusted by itself may be revoked by another above it.
-    if certificate.path.iter().any(is_revoked) || (is_trusted && anchors.all(|anchor| is_taken_back(anchor, lists()))) {
+    // A trust anchor can itself be revoked by the CA that issued it.
+    if certificate.path.iter().any(is_revoked)
+        || (is_trusted && anchors.all(|anchor| is_anchor_revoked(anchor, crls())))
+    {
         return Err(AuthError::CertificateRevoked);
     }
     if !is_trusted {
@@ -149,46 +163,54 @@ pub(super) fn trusted(
     if now < certificate.not_before {
         return Err(AuthError::CertificateNotYetValid);
     }
-    // The second that it names is the last one.
+    // `not_after` is inclusive: the certificate is valid until the end of that second.
     if now.0 >= certificate.not_after.0.saturating_add(1000) {
         return Err(AuthError::CertificateExpired);
     }
     Ok(())
 }
 
-/// Whether no authority is late with a list by which the certificate is judged, unless it may be. The handshake asks the
-/// same, but not of who resumes: each resumption gives a new ticket, so that without this no lateness would ever end it.
-fn judged_by_fresh_lists<'a>(
+/// Fails if a CRL that covers the certificate's chain is out of date, unless its CA allows stale CRLs.
+///
+/// The handshake makes the same check, but not for resumed sessions. Each resumption issues a new ticket, so without
+/// this check a client could bypass a stale CRL indefinitely.
+fn check_crl_freshness<'a>(
     authorities: impl Iterator<Item = &'a Authority>,
     certificate: &ClientCertificate,
     now: UnixMillis,
 ) -> Result<(), AuthError> {
-    let judges = |list: &[u8]| certificate.path.iter().any(|(issuer, _)| issuer.as_slice() == list);
-    let mut due = authorities.flat_map(Authority::lists_due);
-    if due.any(|(issuer, due)| due < now && judges(issuer)) {
+    let covers_chain = |crl_issuer: &[u8]| {
+        certificate
+            .path
+            .iter()
+            .any(|(issuer, _)| issuer.as_slice() == crl_issuer)
+    };
+    let mut deadlines = authorities.flat_map(Authority::crl_deadlines);
+    if deadlines.any(|(issuer, next_update)| next_update < now && covers_chain(issuer)) {
         return Err(AuthError::StaleCrl);
     }
     Ok(())
 }
 
-/// [`trusted`] for a certificate that was only shown: a service that asks for none any more does not care for it.
-pub(super) fn still_shown(
+/// Like [`check_trusted`], for a certificate that was presented but not used to log in. Succeeds if the service no
+/// longer requests client certificates.
+pub(super) fn check_presented(
     view: &View,
     service: &Name,
     certificate: &ClientCertificate,
     now: UnixMillis,
 ) -> Result<(), AuthError> {
-    let asked = view.services.get(service);
-    match asked.map(|service| service.spec.tls.client_certificates) {
+    let object = view.services.get(service);
+    match object.map(|service| service.spec.tls.client_certificates) {
         None | Some(ClientCertificates::Off) => Ok(()),
-        Some(_) => trusted(view, service, certificate, now),
+        Some(_) => check_trusted(view, service, certificate, now),
     }
 }
 
-/// Whether the account names this certificate.
-pub(super) fn lets_in(account: &Account, certificate: &ClientCertificate) -> Result<(), AuthError> {
-    let named = account.certificates.iter().any(|rule| rule.takes(certificate));
-    named
+/// Checks that one of the account's certificate rules matches the certificate.
+pub(super) fn check_authorized(account: &Account, certificate: &ClientCertificate) -> Result<(), AuthError> {
+    let matches = account.certificates.iter().any(|rule| rule.matches(certificate));
+    matches
         .then_some(())
         .ok_or_else(|| AuthError::WrongSubject(certificate.subject.clone()))
 }

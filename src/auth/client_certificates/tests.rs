@@ -1,10 +1,11 @@
-//! Whom a client certificate lets in, and what takes it away: tables over rules, authorities, lists and moments.
+//! Table-driven tests of client certificate rules, trust, revocation and expiry.
 
 use argosy_model::catalog::testing::object;
 use argosy_model::catalog::{CertificateRule, RequiredAuth, ServiceKind, ViewSource};
 use argosy_model::clock::Clock;
 use argosy_model::x509::testing::{
-    Issuer, Made, anchor, issued, issuer, issuer_below, revoking, revoking_until, signed_anew,
+    CertificateWithKey, Issuer, anchor, crl_revoking, crl_revoking_until, cross_sign, intermediate_issuer, issue,
+    issuer,
 };
 use argosy_model::x509::{RevocationList, name};
 use rcgen::{CertificateParams, SanType, SerialNumber, date_time_ymd};
@@ -12,60 +13,60 @@ use rcgen::{CertificateParams, SanType, SerialNumber, date_time_ymd};
 use super::*;
 use crate::hash_password;
 
-const HERE: &str = "192.0.2.1";
+const CLIENT_IP: &str = "192.0.2.1";
 
-fn named(text: &str) -> Name {
+fn parse_name(text: &str) -> Name {
     Name::parse(text).unwrap()
 }
 
-fn at(moment: &str) -> UnixMillis {
-    UnixMillis::from_rfc3339(moment).unwrap()
+fn at(timestamp: &str) -> UnixMillis {
+    UnixMillis::from_rfc3339(timestamp).unwrap()
 }
 
-/// In the middle of what `issued` makes.
+/// Returns a time within the default validity period of test certificates.
 fn now() -> UnixMillis {
     at("2030-01-01T00:00:00Z")
 }
 
-/// A view whose service `ftps` asks for certificates of the authority `partners`.
+/// Builds a view in which the service `ftps` trusts client certificates from the CA `partners`.
 fn view(mode: ClientCertificates, authority: Authority) -> View {
     let mut view = View::default();
     let mut service = Service::ftp(ServiceKind::Ftps, 21);
     service.tls.client_certificates = mode;
-    service.tls.authorities = vec![named("partners").into(), named("gone").into()];
-    view.services.insert(named("ftps"), object("ftps", service));
+    service.tls.authorities = vec![parse_name("partners").into(), parse_name("gone").into()];
+    view.services.insert(parse_name("ftps"), object("ftps", service));
     view.authorities
-        .insert(named("partners"), object("partners", authority));
+        .insert(parse_name("partners"), object("partners", authority));
     view
 }
 
-fn trusting(issuer: &Issuer, lists: Vec<RevocationList>) -> Authority {
-    Authority::tls_client(vec![anchor(issuer)], lists)
+fn trusting(issuer: &Issuer, crls: Vec<RevocationList>) -> Authority {
+    Authority::tls_client(vec![anchor(issuer)], crls)
 }
 
-/// What a handshake with these certificates gives where `issuer` is trusted.
-fn shown(issuer: &Issuer, chain: &[Certificate]) -> ClientCertificate {
-    let (name, anchor) = (named("partners"), anchor(issuer));
-    ClientCertificate::find(chain, std::iter::once((&name, &anchor))).unwrap()
+/// Returns the result of a handshake that presents `chain` to a service that trusts `issuer`.
+fn verify_chain(issuer: &Issuer, chain: &[Certificate]) -> ClientCertificate {
+    let (name, anchor) = (parse_name("partners"), anchor(issuer));
+    ClientCertificate::from_chain(chain, std::iter::once((&name, &anchor))).unwrap()
 }
 
-fn of_alice(issuer: &Issuer, change: impl FnOnce(&mut CertificateParams)) -> ClientCertificate {
-    shown(issuer, &[issued(issuer, "alice", change).certificate])
+fn alice_certificate(issuer: &Issuer, change: impl FnOnce(&mut CertificateParams)) -> ClientCertificate {
+    verify_chain(issuer, &[issue(issuer, "alice", change).certificate])
 }
 
 #[track_caller]
-fn check(found: Result<(), impl ToString + std::fmt::Debug>, expected: Option<&str>, what: &str) {
-    match (found, expected) {
+fn check(actual: Result<(), impl ToString + std::fmt::Debug>, expected: Option<&str>, case: &str) {
+    match (actual, expected) {
         (Ok(()), None) => {}
-        (Err(reason), Some(word)) => assert!(reason.to_string().contains(word), "{what}: {reason:?}"),
-        (found, _) => panic!("{what}: {found:?}, expected {expected:?}"),
+        (Err(reason), Some(fragment)) => assert!(reason.to_string().contains(fragment), "{case}: {reason:?}"),
+        (actual, _) => panic!("{case}: {actual:?}, expected {expected:?}"),
     }
 }
 
 #[test]
-fn an_account_takes_the_certificates_that_it_names_and_no_others() {
+fn account_accepts_only_matching_certificates() {
     let issuer = issuer("Partners");
-    let certificate = of_alice(&issuer, |params| {
+    let certificate = alice_certificate(&issuer, |params| {
         let text = |text: &str| text.try_into().unwrap();
         params.subject_alt_names = vec![
             SanType::DnsName(text("*.Example.org")),
@@ -74,11 +75,11 @@ fn an_account_takes_the_certificates_that_it_names_and_no_others() {
             SanType::IpAddress("192.0.2.7".parse().unwrap()),
         ];
     });
-    let subject = |text: &str| CertificateRule::Subject(name::canonical(text).unwrap());
-    let alternative = |text: &str| CertificateRule::AlternativeName(name::canonical_alternative(text).unwrap());
+    let subject = |text: &str| CertificateRule::Subject(name::normalize_dn(text).unwrap());
+    let alternative = |text: &str| CertificateRule::AlternativeName(name::normalize_alt_name(text).unwrap());
     let mut other = certificate.fingerprint;
     other[31] ^= 1;
-    for (rule, takes) in [
+    for (rule, accepted) in [
         (subject("CN=alice"), true),
         (subject("cn = alice"), true),
         (subject("CN=Alice"), false),
@@ -89,7 +90,7 @@ fn an_account_takes_the_certificates_that_it_names_and_no_others() {
         (alternative("email:Alice@EXAMPLE.org"), true),
         (alternative("email:alice@example.org"), false),
         (alternative("dns:*.example.ORG"), true),
-        // A wildcard is a name like any other: it stands for nobody else, and nobody else for it.
+        // Wildcards are compared literally, both in the certificate and in the rule.
         (alternative("dns:files.example.org"), false),
         (alternative("dns:a.example.net"), false),
         (alternative("dns:*"), false),
@@ -100,167 +101,192 @@ fn an_account_takes_the_certificates_that_it_names_and_no_others() {
         (CertificateRule::Fingerprint(certificate.fingerprint), true),
         (CertificateRule::Fingerprint(other), false),
     ] {
-        let what = format!("{rule:?}");
+        let case = format!("{rule:?}");
         let account = Account {
-            // One of several is enough.
+            // One matching rule is enough.
             certificates: vec![CertificateRule::Subject("CN=nobody".to_owned()), rule],
             ..Account::default()
         };
-        let expected = (!takes).then_some("does not let this account in");
-        check(lets_in(&account, &certificate), expected, &what);
+        let expected = (!accepted).then_some("not authorized for this account");
+        check(check_authorized(&account, &certificate), expected, &case);
     }
-    let nobody = Account::default();
-    check(lets_in(&nobody, &certificate), Some("does not let"), "no rule");
-    // A name that is cut by a NUL elsewhere is whole here.
-    let eve = shown(&issuer, &[issued(&issuer, "alice\0.evil.example", |_| {}).certificate]);
+    let without_rules = Account::default();
+    check(
+        check_authorized(&without_rules, &certificate),
+        Some("not authorized"),
+        "no rule",
+    );
+    // A subject must not be truncated at a NUL byte.
+    let eve = verify_chain(&issuer, &[issue(&issuer, "alice\0.evil.example", |_| {}).certificate]);
     let account = Account {
         certificates: vec![subject("CN=alice")],
         ..Account::default()
     };
-    check(lets_in(&account, &eve), Some("does not let"), "a NUL in the subject");
+    check(
+        check_authorized(&account, &eve),
+        Some("not authorized"),
+        "NUL in subject",
+    );
 }
 
 #[test]
-fn a_certificate_is_trusted_while_its_service_its_authority_and_its_days_say_so() {
+fn trust_depends_on_mode_ca_crls_and_validity() {
     use ClientCertificates::{Off, Optional, Required};
-    let (top, other) = (issuer("Top"), issuer("Top"));
-    let middle = issuer_below(&top, "Middle");
-    let alice = issued(&middle, "alice", |params| {
+    let (root, other) = (issuer("Top"), issuer("Top"));
+    let intermediate = intermediate_issuer(&root, "Middle");
+    let alice = issue(&intermediate, "alice", |params| {
         params.serial_number = Some(SerialNumber::from(7));
         params.not_before = date_time_ymd(2025, 1, 1);
         params.not_after = date_time_ymd(2035, 1, 1);
     });
-    let alice = shown(&top, &[alice.certificate, anchor(&middle)]);
-    let with = |lists: Vec<RevocationList>| trusting(&top, lists);
+    let alice = verify_chain(&root, &[alice.certificate, anchor(&intermediate)]);
+    let with_crls = |crls: Vec<RevocationList>| trusting(&root, crls);
     let ssh = || Authority::ssh_user(Vec::new());
-    let service = named("ftps");
-    for (what, mode, authority, moment, expected) in [
-        ("all is well", Required, with(vec![]), now(), None),
-        ("it is asked for", Optional, with(vec![]), now(), None),
+    let service = parse_name("ftps");
+    for (case, mode, authority, timestamp, expected) in [
+        ("certificates required", Required, with_crls(vec![]), now(), None),
+        ("certificates optional", Optional, with_crls(vec![]), now(), None),
         (
-            "nobody is asked",
+            "certificates off",
             Off,
-            with(vec![]),
+            with_crls(vec![]),
             now(),
-            Some("takes no client certificates"),
+            Some("does not accept client certificates"),
         ),
         (
-            "another of the same name",
+            "different CA with the same name",
             Required,
             trusting(&other, vec![]),
             now(),
             Some("does not trust"),
         ),
-        ("an authority for SSH", Required, ssh(), now(), Some("does not trust")),
+        ("SSH CA", Required, ssh(), now(), Some("does not trust")),
         (
-            "others are revoked",
+            "other certificate revoked",
             Required,
-            with(vec![revoking(&middle, 1, &[8])]),
+            with_crls(vec![crl_revoking(&intermediate, 1, &[8])]),
             now(),
             None,
         ),
         (
-            "it is revoked",
+            "leaf revoked",
             Required,
-            with(vec![revoking(&middle, 1, &[8, 7])]),
+            with_crls(vec![crl_revoking(&intermediate, 1, &[8, 7])]),
             now(),
             Some("is revoked"),
         ),
-        // The authority between has the serial number 1.
+        // The intermediate CA has serial number 1.
         (
-            "what signed it is revoked",
+            "intermediate CA revoked",
             Required,
-            with(vec![revoking(&top, 1, &[1])]),
+            with_crls(vec![crl_revoking(&root, 1, &[1])]),
             now(),
             Some("is revoked"),
         ),
         (
-            "its number of another",
+            "same serial number revoked by another CA",
             Required,
-            with(vec![revoking(&top, 1, &[7])]),
+            with_crls(vec![crl_revoking(&root, 1, &[7])]),
             now(),
             None,
         ),
         (
-            "in a second list",
+            "revoked by second CRL",
             Required,
-            with(vec![revoking(&top, 1, &[]), revoking(&middle, 1, &[7])]),
+            with_crls(vec![crl_revoking(&root, 1, &[]), crl_revoking(&intermediate, 1, &[7])]),
             now(),
             Some("is revoked"),
         ),
         (
-            "an unreadable list",
+            "malformed CRL",
             Required,
-            with(vec![RevocationList::kept(b"x")]),
+            with_crls(vec![RevocationList::from_stored(b"x")]),
             now(),
             Some("is revoked"),
         ),
         (
             "too early",
             Required,
-            with(vec![]),
+            with_crls(vec![]),
             at("2024-12-31T23:59:59Z"),
             Some("not valid yet"),
         ),
         (
-            "the first second",
+            "first valid second",
             Required,
-            with(vec![]),
+            with_crls(vec![]),
             at("2025-01-01T00:00:00Z"),
             None,
         ),
         (
-            "the last second",
+            "last valid second",
             Required,
-            with(vec![]),
+            with_crls(vec![]),
             at("2035-01-01T00:00:00.999Z"),
             None,
         ),
         (
             "too late",
             Required,
-            with(vec![]),
+            with_crls(vec![]),
             at("2035-01-01T00:00:01Z"),
             Some("has expired"),
         ),
     ] {
         let view = view(mode, authority);
-        check(trusted(&view, &service, &alice, moment), expected, what);
-        // Who only showed it is not concerned once nobody is asked any more.
+        check(check_trusted(&view, &service, &alice, timestamp), expected, case);
+        // A certificate that was only presented is ignored once the service stops requesting certificates.
         let expected = expected.filter(|_| mode != Off);
-        check(still_shown(&view, &service, &alice, moment), expected, what);
+        check(check_presented(&view, &service, &alice, timestamp), expected, case);
     }
-    let mut gone = view(Required, with(vec![]));
-    gone.authorities.clear();
+    let mut stripped = view(Required, with_crls(vec![]));
+    stripped.authorities.clear();
     check(
-        trusted(&gone, &service, &alice, now()),
+        check_trusted(&stripped, &service, &alice, now()),
         Some("does not trust"),
-        "no authority",
+        "CA deleted",
     );
-    gone.services.clear();
-    check(trusted(&gone, &service, &alice, now()), None, "the service is gone");
+    stripped.services.clear();
+    check(
+        check_trusted(&stripped, &service, &alice, now()),
+        None,
+        "service deleted",
+    );
 }
 
 #[test]
-fn an_authority_is_trusted_by_its_name_and_key_until_another_takes_it_back() {
-    let top = issuer("Top");
-    let (middle, namesake) = (issuer_below(&top, "Middle"), issuer_below(&top, "Middle"));
-    let alice = issued(&middle, "alice", |params| {
+fn anchor_is_trusted_by_name_and_key_until_revoked() {
+    let root = issuer("Top");
+    let (intermediate, same_name) = (
+        intermediate_issuer(&root, "Middle"),
+        intermediate_issuer(&root, "Middle"),
+    );
+    let alice = issue(&intermediate, "alice", |params| {
         params.serial_number = Some(SerialNumber::from(7))
     });
-    let alice = shown(&middle, &[alice.certificate]);
-    let renewed = signed_anew(&middle, "Middle", &top, 2080);
-    // Authorities have the serial number 1.
-    for (what, certificates, revoked, expected) in [
-        ("as it was", vec![anchor(&middle)], 8, None),
+    let alice = verify_chain(&intermediate, &[alice.certificate]);
+    let renewed = cross_sign(&intermediate, "Middle", &root, 2080);
+    // CA certificates have serial number 1.
+    for (case, certificates, revoked, expected) in [
+        ("unchanged", vec![anchor(&intermediate)], 8, None),
         ("renewed", vec![renewed], 8, None),
-        ("with another key", vec![anchor(&namesake)], 8, Some("does not trust")),
-        ("another is revoked", vec![anchor(&top), anchor(&middle)], 8, None),
-        ("revoked", vec![anchor(&top), anchor(&middle)], 1, Some("is revoked")),
+        ("different key", vec![anchor(&same_name)], 8, Some("does not trust")),
+        (
+            "other certificate revoked",
+            vec![anchor(&root), anchor(&intermediate)],
+            8,
+            None,
+        ),
+        (
+            "revoked",
+            vec![anchor(&root), anchor(&intermediate)],
+            1,
+            Some("is revoked"),
+        ),
     ] {
-        let authority = Authority::tls_client(certificates, vec![revoking(&top, 1, &[revoked])]);
+        let authority = Authority::tls_client(certificates, vec![crl_revoking(&root, 1, &[revoked])]);
         let view = view(ClientCertificates::Required, authority);
-        check(trusted(&view, &named("ftps"), &alice, now()), expected, what);
+        check(check_trusted(&view, &parse_name("ftps"), &alice, now()), expected, case);
     }
 }
 
@@ -270,26 +296,26 @@ fn authenticator(view: View) -> Authenticator {
     Authenticator::new(views, Clock::fixed(now())).unwrap()
 }
 
-/// Whom this certificate, shown to `ftps`, lets in as `claimed`.
-fn asked(view: View, made: &Made, claimed: &str) -> Result<String, String> {
+/// Presents a certificate to `ftps`, logs in as `username`, and returns the authenticated account name.
+fn log_in(view: View, leaf: &CertificateWithKey, username: &str) -> Result<String, String> {
     let authenticator = authenticator(view);
-    let der = made.certificate.der().to_vec().into();
+    let der = leaf.certificate.der().to_vec().into();
     let certificate = authenticator
-        .shown_certificate(&[der], &named("ftps"))
-        .map_err(|refused| refused.to_string())?
-        .ok_or("nothing was shown")?;
+        .verify_client_chain(&[der], &parse_name("ftps"))
+        .map_err(|error| error.to_string())?
+        .ok_or("no certificate was presented")?;
     let principal = authenticator
-        .client_certificate(claimed, &certificate, &named("ftps"), HERE.parse().unwrap())
-        .map_err(|refused| refused.to_string())?;
+        .authenticate_client_certificate(username, &certificate, &parse_name("ftps"), CLIENT_IP.parse().unwrap())
+        .map_err(|error| error.to_string())?;
     assert_eq!(principal.credential, Credential::ClientCertificate(certificate));
     Ok(principal.account.to_string())
 }
 
 #[test]
-fn a_shown_certificate_lets_in_the_claimed_account_alone() {
+fn certificate_authenticates_only_requested_account() {
     let (ours, theirs) = (issuer("Partners"), issuer("Partners"));
-    let (alice, foreign) = (issued(&ours, "alice", |_| {}), issued(&theirs, "alice", |_| {}));
-    let expired = issued(&ours, "alice", |params| params.not_after = date_time_ymd(2021, 1, 1));
+    let (alice, foreign) = (issue(&ours, "alice", |_| {}), issue(&theirs, "alice", |_| {}));
+    let expired = issue(&ours, "alice", |params| params.not_after = date_time_ymd(2021, 1, 1));
     let account = |change: fn(&mut Account)| {
         let mut account = Account {
             enabled: true,
@@ -301,14 +327,20 @@ fn a_shown_certificate_lets_in_the_claimed_account_alone() {
         account
     };
     type Change = fn(&mut Account);
-    let as_it_is: Change = |_| {};
-    type Row<'a> = (&'a str, &'a Made, &'a str, Change, Result<&'a str, &'a str>);
+    let unchanged: Change = |_| {};
+    type Row<'a> = (
+        &'a str,
+        &'a CertificateWithKey,
+        &'a str,
+        Change,
+        Result<&'a str, &'a str>,
+    );
     let rows: [Row<'_>; 9] = [
-        ("good", &alice, "alice", as_it_is, Ok("alice")),
-        ("nobody", &alice, "bob", as_it_is, Err("no such account")),
-        ("a path", &alice, "../alice", as_it_is, Err("no such account")),
-        ("foreign", &foreign, "alice", as_it_is, Err("leads to no authority")),
-        ("expired", &expired, "alice", as_it_is, Err("has expired")),
+        ("good", &alice, "alice", unchanged, Ok("alice")),
+        ("unknown account", &alice, "bob", unchanged, Err("no such account")),
+        ("a path", &alice, "../alice", unchanged, Err("no such account")),
+        ("foreign", &foreign, "alice", unchanged, Err("does not chain to a CA")),
+        ("expired", &expired, "alice", unchanged, Err("has expired")),
         (
             "disabled",
             &alice,
@@ -317,64 +349,66 @@ fn a_shown_certificate_lets_in_the_claimed_account_alone() {
             Err("is disabled"),
         ),
         (
-            "by password alone",
+            "password required",
             &alice,
             "alice",
             |account| account.required_auth = RequiredAuth::Password,
-            Err("signs in by password"),
+            Err("key authentication is not allowed"),
         ),
         (
-            "the half of it",
+            "first of two credentials",
             &alice,
             "alice",
             |account| account.required_auth = RequiredAuth::PasswordAndKey,
             Ok("alice"),
         ),
         (
-            "not named",
+            "no matching rule",
             &alice,
             "alice",
             |account| account.certificates.clear(),
-            Err("does not let this account in"),
+            Err("not authorized for this account"),
         ),
     ];
-    for (what, made, claimed, change, expected) in rows {
+    for (case, leaf, username, change, expected) in rows {
         let mut view = view(ClientCertificates::Optional, trusting(&ours, Vec::new()));
-        view.accounts.insert(named("alice"), object("alice", account(change)));
-        match (asked(view, made, claimed), expected) {
-            (Ok(found), Ok(expected)) => assert_eq!(found, expected, "{what}"),
-            (Err(reason), Err(word)) => assert!(reason.to_string().contains(word), "{what}: {reason:?}"),
-            (found, _) => panic!("{what}: {found:?}, expected {expected:?}"),
+        view.accounts
+            .insert(parse_name("alice"), object("alice", account(change)));
+        match (log_in(view, leaf, username), expected) {
+            (Ok(actual), Ok(expected)) => assert_eq!(actual, expected, "{case}"),
+            (Err(reason), Err(fragment)) => assert!(reason.to_string().contains(fragment), "{case}: {reason:?}"),
+            (actual, _) => panic!("{case}: {actual:?}, expected {expected:?}"),
         }
     }
 }
 
 #[test]
-fn who_resumes_a_session_waits_for_a_new_revocation_list_like_everybody() {
+fn stale_crl_blocks_resumed_session() {
     let (ours, others) = (issuer("Partners"), issuer("Others"));
-    let alice = issued(&ours, "alice", |_| {});
+    let alice = issue(&ours, "alice", |_| {});
     let account = Account {
         enabled: true,
         certificates: vec![CertificateRule::Subject("CN=alice".to_owned())],
         ..Account::default()
     };
-    for (what, issuer, due, allow_stale_crl, expected) in [
+    for (case, issuer, next_update, allow_stale_crl, expected) in [
         ("fresh", &ours, 2031, false, None),
-        ("late", &ours, 2029, false, Some("older than it promised")),
-        ("late, and may be", &ours, 2029, true, None),
-        ("another's is late", &others, 2029, false, None),
+        ("stale", &ours, 2029, false, Some("out of date")),
+        ("stale but allowed", &ours, 2029, true, None),
+        ("stale CRL of another CA", &others, 2029, false, None),
     ] {
-        let lists = vec![revoking_until(issuer, 1, &[], due)];
-        let mut authority = Authority::tls_client(vec![anchor(&ours), anchor(&others)], lists);
+        let crls = vec![crl_revoking_until(issuer, 1, &[], next_update)];
+        let mut authority = Authority::tls_client(vec![anchor(&ours), anchor(&others)], crls);
         authority.allow_stale_crl = allow_stale_crl;
         let mut view = view(ClientCertificates::Required, authority);
-        view.accounts.insert(named("alice"), object("alice", account.clone()));
-        check(asked(view, &alice, "alice").map(drop), expected, what);
+        view.accounts
+            .insert(parse_name("alice"), object("alice", account.clone()));
+        check(log_in(view, &alice, "alice").map(drop), expected, case);
     }
 }
 
 #[test]
-fn the_journal_tells_why_a_certificate_was_not_enough_though_a_password_was_asked_for_then() {
+fn failure_reason_includes_certificate_error() {
     let issuer = issuer("Partners");
     let mut view = view(ClientCertificates::Optional, trusting(&issuer, Vec::new()));
     let account = Account {
@@ -382,18 +416,19 @@ fn the_journal_tells_why_a_certificate_was_not_enough_though_a_password_was_aske
         certificates: vec![CertificateRule::Subject("CN=alice".to_owned())],
         ..Account::default()
     };
-    view.accounts.insert(named("alice"), object("alice", account));
+    view.accounts.insert(parse_name("alice"), object("alice", account));
     let authenticator = authenticator(view);
-    let (service, wrong) = (named("ftps"), "the password is wrong");
-    let check = |who: &str, claimed: &str, reason: &str, expected: &str| {
-        let shown = Arc::new(shown(&issuer, &[issued(&issuer, who, |_| {}).certificate]));
-        let at = (&service, HERE.parse().unwrap());
-        let told = authenticator.with_certificate(reason.to_owned(), claimed, &shown, at);
-        assert_eq!(told, expected, "{who} as {claimed}");
+    let (service, wrong) = (parse_name("ftps"), "the password is wrong");
+    let check = |subject: &str, username: &str, reason: &str, expected: &str| {
+        let certificate = Arc::new(verify_chain(&issuer, &[issue(&issuer, subject, |_| {}).certificate]));
+        let origin = (&service, CLIENT_IP.parse().unwrap());
+        let message = authenticator.append_certificate_error(reason.to_owned(), username, &certificate, origin);
+        assert_eq!(message, expected, "{subject} as {username}");
     };
-    let bobs = "the password is wrong; by certificate: the certificate of CN=bob does not let this account in";
-    check("bob", "alice", wrong, bobs);
+    let combined =
+        "the password is wrong; client certificate: the certificate for CN=bob is not authorized for this account";
+    check("bob", "alice", wrong, combined);
     check("alice", "alice", wrong, wrong);
-    let nobody = "there is no such account";
-    check("bob", "nobody", nobody, nobody);
+    let unknown = "no such account";
+    check("bob", "nobody", unknown, unknown);
 }

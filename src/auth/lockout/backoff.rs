@@ -1,6 +1,6 @@
-//! Failed logins make the next try wait, by address and by account, longer each time.
+//! Exponential backoff after failed logins, per address and per account.
 //!
-//! Closing a connection after too many tries is left to the protocols; sharing the counts between nodes, to `throttle`.
+//! The protocol servers close connections after too many attempts, and `throttle` shares the counts between nodes.
 
 use std::net::{IpAddr, Ipv6Addr};
 use std::time::Duration;
@@ -9,192 +9,197 @@ use argosy_model::catalog::Settings;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
-use super::throttle::Wider;
-use crate::bounded_map::Table;
-use crate::limits::{CLAIM_CHARS_MAX, FAILURES_MAX};
+use super::throttle::PrefixWindow;
+use crate::bounded_map::BoundedMap;
+use crate::limits::{MAX_FAILURE_COUNTERS, MAX_USERNAME_CHARS};
 
-/// Whose failures are counted.
+/// The key of a failed login counter.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub(crate) enum Whose {
-    /// An address; an IPv6 one counts by its /64, which one customer holds as a whole.
+pub(crate) enum FailureKey {
+    /// A client address. IPv6 addresses are grouped by /64, because one customer usually has the entire network.
     Address(IpAddr),
-    /// A wider IPv6 network. It is banned in the end, and delays nobody before: its customers have not all guessed.
-    Wider(Wider),
-    /// What was claimed, known or not.
+    /// An IPv6 prefix. Its failures can lead to a ban but never cause a delay, because many customers may share the
+    /// prefix.
+    Prefix(PrefixWindow),
+    /// A username, whether or not the account exists.
     Account(String),
-    /// What was claimed from where its account may not be used: nobody there delays its owner, and all there wait as
-    /// they would for a name that does not exist.
-    Outside(String),
-    /// What was claimed from one address: so much of the account's count a login from there takes back.
-    AccountFrom(String, IpAddr),
+    /// A username tried from outside the account's allowed networks. These failures do not delay the account's owner,
+    /// but outside clients see the same delay as for an account that does not exist.
+    OutsideNetworks(String),
+    /// A username tried from one address. A successful login from that address subtracts this count from the account's.
+    AccountAndAddress(String, IpAddr),
 }
 
-impl Whose {
-    pub(crate) fn address(from: IpAddr) -> Self {
-        Self::Address(counted(from))
+impl FailureKey {
+    pub(crate) fn address(client_ip: IpAddr) -> Self {
+        Self::Address(normalize_address(client_ip))
     }
 
-    pub(crate) fn account(claimed: &str) -> Self {
-        Self::Account(bounded(claimed))
+    pub(crate) fn account(username: &str) -> Self {
+        Self::Account(truncate_username(username))
     }
 
-    pub(crate) fn outside(claimed: &str) -> Self {
-        Self::Outside(bounded(claimed))
+    pub(crate) fn outside(username: &str) -> Self {
+        Self::OutsideNetworks(truncate_username(username))
     }
 
-    pub(crate) fn account_from(claimed: &str, from: IpAddr) -> Self {
-        Self::AccountFrom(bounded(claimed), counted(from))
+    pub(crate) fn account_and_address(username: &str, client_ip: IpAddr) -> Self {
+        Self::AccountAndAddress(truncate_username(username), normalize_address(client_ip))
     }
 }
 
 #[derive(Debug, Clone, Copy)]
-struct Count {
-    /// Seen by this node.
+struct Counter {
+    /// Failures seen by this node.
     failures: u32,
-    /// Of these, as many as a ban was made for: they go on to delay, and earn nothing else.
+    /// The part of `failures` that has already caused a ban. These still add to the delay but cannot cause another ban.
     settled: u32,
-    /// Seen by the others, as the leader last said.
-    elsewhere: u32,
-    last: Instant,
+    /// Failures seen by other nodes, as last reported by the leader.
+    remote: u32,
+    last_failure: Instant,
 }
 
-/// Who failed how often of late.
+/// Counters of recent failed logins.
 #[derive(Debug)]
-pub struct Failures {
-    table: Mutex<Table<Whose, Count>>,
+pub struct FailureCounters {
+    table: Mutex<BoundedMap<FailureKey, Counter>>,
 }
 
-impl Default for Failures {
+impl Default for FailureCounters {
     fn default() -> Self {
         Self {
-            table: Mutex::new(Table::new(FAILURES_MAX)),
+            table: Mutex::new(BoundedMap::new(MAX_FAILURE_COUNTERS)),
         }
     }
 }
 
-impl Failures {
-    fn lock(&self) -> MutexGuard<'_, Table<Whose, Count>> {
+impl FailureCounters {
+    fn lock(&self) -> MutexGuard<'_, BoundedMap<FailureKey, Counter>> {
         self.table.lock()
     }
 
-    /// How long the next try has to wait: the longest of what all of `concerned` have earned.
-    pub(crate) fn delay_of(&self, concerned: &[Whose], settings: &Settings, now: Instant) -> Duration {
+    /// Returns the delay for the next attempt, which is the longest delay of any of `keys`.
+    pub(crate) fn max_delay(&self, keys: &[FailureKey], settings: &Settings, now: Instant) -> Duration {
         let table = self.lock();
-        concerned
-            .iter()
-            .filter_map(|whose| table.get(whose))
-            .map(|count| earned(*count, settings, now))
+        keys.iter()
+            .filter_map(|key| table.get(key))
+            .map(|count| backoff_delay(*count, settings, now))
             .max()
             .unwrap_or_default()
     }
 
-    /// Counts a failure of `whose`; how many this node has seen now.
-    pub(crate) fn record(&self, whose: Whose, settings: &Settings, now: Instant) -> u32 {
+    /// Records a failure for `key` and returns this node's new count.
+    pub(crate) fn record(&self, key: FailureKey, settings: &Settings, now: Instant) -> u32 {
         let mut table = self.lock();
-        let before = table.get(&whose).filter(|count| is_fresh(**count, settings, now));
-        let count = Count {
-            failures: before.map_or(0, |count| count.failures).saturating_add(1),
-            settled: before.map_or(0, |count| count.settled),
-            elsewhere: before.map_or(0, |count| count.elsewhere),
-            last: now,
+        let previous = table.get(&key).filter(|count| is_within_window(**count, settings, now));
+        let count = Counter {
+            failures: previous.map_or(0, |count| count.failures).saturating_add(1),
+            settled: previous.map_or(0, |count| count.settled),
+            remote: previous.map_or(0, |count| count.remote),
+            last_failure: now,
         };
-        table.put(whose, count);
+        table.insert(key, count);
         count.failures
     }
 
-    /// How many failures of `whose` this node has seen for which no ban was made.
-    pub(crate) fn seen(&self, whose: &Whose, settings: &Settings, now: Instant) -> u32 {
+    /// Returns the number of failures for `key` on this node that have not caused a ban yet.
+    pub(crate) fn unsettled(&self, key: &FailureKey, settings: &Settings, now: Instant) -> u32 {
         let table = self.lock();
-        let count = table.get(whose).filter(|count| is_fresh(**count, settings, now));
+        let count = table.get(key).filter(|count| is_within_window(**count, settings, now));
         count.map_or(0, |count| count.failures.saturating_sub(count.settled))
     }
 
-    /// A ban was made for what `whose` has failed until now.
-    pub(crate) fn settle(&self, whose: &Whose) {
+    /// Marks all current failures for `key` as having caused a ban.
+    pub(crate) fn settle(&self, key: &FailureKey) {
         let mut table = self.lock();
-        if let Some(count) = table.get(whose).copied() {
+        if let Some(count) = table.get(key).copied() {
             let settled = count.failures;
-            table.put(whose.clone(), Count { settled, ..count });
+            table.insert(key.clone(), Counter { settled, ..count });
         }
     }
 
-    /// For how many of the failures of `whose` that this node has seen a ban was made.
-    pub(crate) fn settled(&self, whose: &Whose) -> u32 {
-        self.lock().get(whose).map_or(0, |count| count.settled)
+    /// Returns the number of failures for `key` on this node that have already caused a ban.
+    pub(crate) fn settled(&self, key: &FailureKey) -> u32 {
+        self.lock().get(key).map_or(0, |count| count.settled)
     }
 
-    /// How many failures of `whose` this node knows of, those that the leader told of among them.
-    pub(crate) fn everywhere(&self, whose: &Whose, settings: &Settings, now: Instant) -> u32 {
+    /// Returns the number of failures for `key` on all nodes, as far as this node knows.
+    pub(crate) fn cluster_total(&self, key: &FailureKey, settings: &Settings, now: Instant) -> u32 {
         let table = self.lock();
-        let count = table.get(whose).filter(|count| is_fresh(**count, settings, now));
-        count.map_or(0, |count| count.failures.saturating_add(count.elsewhere))
+        let count = table.get(key).filter(|count| is_within_window(**count, settings, now));
+        count.map_or(0, |count| count.failures.saturating_add(count.remote))
     }
 
-    /// The leader counts `total` failures of `whose` on all nodes.
-    pub(crate) fn learn(&self, whose: Whose, total: u32) {
+    /// Stores the cluster-wide `total` for `key`, as reported by the leader.
+    pub(crate) fn set_cluster_total(&self, key: FailureKey, total: u32) {
         let mut table = self.lock();
-        if let Some(count) = table.get(&whose).copied() {
-            let elsewhere = total.saturating_sub(count.failures);
-            table.put(whose, Count { elsewhere, ..count });
+        if let Some(count) = table.get(&key).copied() {
+            let remote = total.saturating_sub(count.failures);
+            table.insert(key, Counter { remote, ..count });
         }
     }
 
-    /// Forgets the failures of `whose`.
-    pub(crate) fn forget(&self, whose: &Whose) {
-        self.lock().remove(whose);
+    /// Removes the counter for `key`.
+    pub(crate) fn reset(&self, key: &FailureKey) {
+        self.lock().remove(key);
     }
 
-    /// A login held: the account is forgiven what failed from there. What failed elsewhere stays, or its owner's logins
-    /// would pay for guesses, and their delay would tell that somebody signs in by this name. The address is forgiven one
-    /// failure, not all, and only where the account had failed or still `forgives`, or an account of one's own would pay
-    /// for guesses at others. If there was anything to forgive the account: how many failures it has left.
-    pub(crate) fn forgive(&self, claimed: &str, from: IpAddr, forgives: bool) -> Option<u32> {
+    /// Reduces the counters after a successful login. Returns the account's remaining count, or `None` if the account
+    /// had no failures from this address.
+    ///
+    /// Only the account's failures from this address are removed. Otherwise the owner's logins would reset an
+    /// attacker's count, and the shorter delay would reveal that the account is in use.
+    ///
+    /// The address's count drops by one, and only if the account had failed from it or `credit_address` is set.
+    /// Otherwise an attacker could log in to their own account to offset guesses at other accounts.
+    pub(crate) fn record_success(&self, username: &str, client_ip: IpAddr, credit_address: bool) -> Option<u32> {
         let mut table = self.lock();
-        let own = table.remove(&Whose::account_from(claimed, from));
-        let left = own.map(|own| {
-            let account = Whose::account(claimed);
+        let from_address = table.remove(&FailureKey::account_and_address(username, client_ip));
+        let remaining = from_address.map(|from_address| {
+            let account = FailureKey::account(username);
             let Some(count) = table.remove(&account) else { return 0 };
-            let failures = count.failures.saturating_sub(own.failures);
-            if failures > 0 || count.elsewhere > 0 {
+            let failures = count.failures.saturating_sub(from_address.failures);
+            if failures > 0 || count.remote > 0 {
                 let settled = count.settled.min(failures);
-                let left = Count {
+                let remaining = Counter {
                     failures,
                     settled,
                     ..count
                 };
-                table.put(account, left);
+                table.insert(account, remaining);
             }
             failures
         });
-        let address = Whose::address(from);
-        let is_forgiven = left.is_some() || forgives;
-        if let Some(count) = table.get(&address).copied().filter(|_| is_forgiven) {
+        let address = FailureKey::address(client_ip);
+        let should_decrement = remaining.is_some() || credit_address;
+        if let Some(count) = table.get(&address).copied().filter(|_| should_decrement) {
             match count.failures {
                 0 | 1 => {
                     table.remove(&address);
                 }
-                failures => table.put(
+                failures => table.insert(
                     address,
-                    Count {
+                    Counter {
                         failures: failures - 1,
                         ..count
                     },
                 ),
             }
         }
-        left
+        remaining
     }
 }
 
-/// A claimed name as it is counted.
-pub(crate) fn bounded(claimed: &str) -> String {
-    claimed.chars().take(CLAIM_CHARS_MAX).collect()
+/// Truncates a username for use as a counter key.
+pub(crate) fn truncate_username(username: &str) -> String {
+    username.chars().take(MAX_USERNAME_CHARS).collect()
 }
 
-/// What `from` counts as: itself, or the /64 of an IPv6 address.
-fn counted(from: IpAddr) -> IpAddr {
-    match from.to_canonical() {
-        IpAddr::V6(address) if !is_translated(address) => {
+/// Returns the address under which failures are counted: the /64 of a native IPv6 address, otherwise the address
+/// itself.
+fn normalize_address(client_ip: IpAddr) -> IpAddr {
+    match client_ip.to_canonical() {
+        IpAddr::V6(address) if !is_nat64(address) => {
             let [a, b, c, d, ..] = address.segments();
             IpAddr::V6(Ipv6Addr::new(a, b, c, d, 0, 0, 0, 0))
         }
@@ -202,25 +207,26 @@ fn counted(from: IpAddr) -> IpAddr {
     }
 }
 
-/// Whether a translator made `address` of an IPv4 one (RFC 6052, RFC 8215). All that it serves lie in one network, which
-/// none of them holds: each counts by itself, as it would by IPv4.
-pub(crate) fn is_translated(address: Ipv6Addr) -> bool {
+/// Returns `true` if `address` is an IPv4 address translated by NAT64 (RFC 6052, RFC 8215).
+///
+/// All clients of a translator share one IPv6 network, so they are counted individually, like IPv4 clients.
+pub(crate) fn is_nat64(address: Ipv6Addr) -> bool {
     matches!(
         address.segments(),
         [0x64, 0xff9b, 0, 0, 0, 0, ..] | [0x64, 0xff9b, 1, ..]
     )
 }
 
-fn is_fresh(count: Count, settings: &Settings, now: Instant) -> bool {
-    now.duration_since(count.last) < settings.failure_window.0
+fn is_within_window(count: Counter, settings: &Settings, now: Instant) -> bool {
+    now.duration_since(count.last_failure) < settings.failure_window.0
 }
 
-/// Doubles with each failure, up to the maximum; forgotten after the memory.
-fn earned(count: Count, settings: &Settings, now: Instant) -> Duration {
-    if !is_fresh(count, settings, now) {
+/// Returns a delay that doubles with each failure up to the maximum, and is zero once the failure window has passed.
+fn backoff_delay(count: Counter, settings: &Settings, now: Instant) -> Duration {
+    if !is_within_window(count, settings, now) {
         return Duration::ZERO;
     }
-    let failures = count.failures.saturating_add(count.elsewhere);
+    let failures = count.failures.saturating_add(count.remote);
     let doublings = failures.saturating_sub(1).min(31);
     let delay = settings.login_delay.0.saturating_mul(1 << doublings);
     delay.min(settings.max_login_delay.0)
@@ -230,107 +236,114 @@ fn earned(count: Count, settings: &Settings, now: Instant) -> Duration {
 mod tests {
     use super::*;
 
-    impl Failures {
-        fn delay(&self, claimed: &str, from: IpAddr, settings: &Settings, now: Instant) -> Duration {
-            self.delay_of(&[Whose::address(from), Whose::account(claimed)], settings, now)
+    impl FailureCounters {
+        fn delay(&self, username: &str, client_ip: IpAddr, settings: &Settings, now: Instant) -> Duration {
+            self.max_delay(
+                &[FailureKey::address(client_ip), FailureKey::account(username)],
+                settings,
+                now,
+            )
         }
 
-        fn both(&self, claimed: &str, from: IpAddr, settings: &Settings, now: Instant) {
-            self.record(Whose::address(from), settings, now);
-            self.record(Whose::account(claimed), settings, now);
-            self.record(Whose::account_from(claimed, from), settings, now);
+        fn record_all(&self, username: &str, client_ip: IpAddr, settings: &Settings, now: Instant) {
+            self.record(FailureKey::address(client_ip), settings, now);
+            self.record(FailureKey::account(username), settings, now);
+            self.record(FailureKey::account_and_address(username, client_ip), settings, now);
         }
     }
 
-    const HERE: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(192, 0, 2, 1));
-    const THERE: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(192, 0, 2, 2));
+    const CLIENT_IP: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(192, 0, 2, 1));
+    const OTHER_IP: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(192, 0, 2, 2));
 
     #[test]
-    fn the_delay_doubles_up_to_its_maximum() {
-        let (failures, settings, now) = (Failures::default(), Settings::default(), Instant::now());
-        let mut seen = Vec::new();
+    fn delay_doubles_up_to_maximum() {
+        let (failures, settings, now) = (FailureCounters::default(), Settings::default(), Instant::now());
+        let mut delays = Vec::new();
         for _ in 0..8 {
-            seen.push(failures.delay("alice", HERE, &settings, now).as_millis());
-            failures.both("alice", HERE, &settings, now);
+            delays.push(failures.delay("alice", CLIENT_IP, &settings, now).as_millis());
+            failures.record_all("alice", CLIENT_IP, &settings, now);
         }
-        assert_eq!(seen, [0, 500, 1000, 2000, 4000, 8000, 10_000, 10_000]);
+        assert_eq!(delays, [0, 500, 1000, 2000, 4000, 8000, 10_000, 10_000]);
     }
 
     #[test]
-    fn an_account_is_protected_from_many_addresses_and_an_address_pays_for_many_accounts() {
-        let (failures, settings, now) = (Failures::default(), Settings::default(), Instant::now());
-        failures.both("alice", HERE, &settings, now);
-        for (claimed, from, millis) in [
-            ("alice", THERE, 500),
-            ("bob", HERE, 500),
-            ("bob", THERE, 0),
-            ("alice", HERE, 500),
+    fn delay_applies_per_account_and_per_address() {
+        let (failures, settings, now) = (FailureCounters::default(), Settings::default(), Instant::now());
+        failures.record_all("alice", CLIENT_IP, &settings, now);
+        for (username, client_ip, millis) in [
+            ("alice", OTHER_IP, 500),
+            ("bob", CLIENT_IP, 500),
+            ("bob", OTHER_IP, 0),
+            ("alice", CLIENT_IP, 500),
         ] {
-            let delay = failures.delay(claimed, from, &settings, now).as_millis();
-            assert_eq!(delay, millis, "{claimed} from {from}");
+            let delay = failures.delay(username, client_ip, &settings, now).as_millis();
+            assert_eq!(delay, millis, "{username} from {client_ip}");
         }
     }
 
     #[test]
-    fn a_login_that_holds_clears_the_account_but_not_all_of_the_address() {
-        let (failures, settings, now) = (Failures::default(), Settings::default(), Instant::now());
+    fn success_clears_account_but_only_decrements_address() {
+        let (failures, settings, now) = (FailureCounters::default(), Settings::default(), Instant::now());
         for _ in 0..3 {
-            failures.both("alice", HERE, &settings, now);
+            failures.record_all("alice", CLIENT_IP, &settings, now);
         }
-        failures.forgive("alice", HERE, false);
-        assert_eq!(failures.delay("alice", THERE, &settings, now), Duration::ZERO);
-        assert_eq!(failures.delay("bob", HERE, &settings, now), Duration::from_millis(1000));
-    }
-
-    #[test]
-    fn an_address_is_forgiven_by_who_mistyped_and_by_who_still_forgives() {
-        let (failures, settings, now) = (Failures::default(), Settings::default(), Instant::now());
-        let seen = || failures.seen(&Whose::address(HERE), &settings, now);
-        for _ in 0..3 {
-            failures.both("alice", HERE, &settings, now);
-        }
-        failures.forgive("mallory", HERE, false);
-        assert_eq!(seen(), 3);
-        failures.forgive("bob", HERE, true);
-        assert_eq!(seen(), 2);
-        failures.forgive("alice", HERE, false);
-        assert_eq!(seen(), 1);
-    }
-
-    #[test]
-    fn failures_are_forgotten_after_the_memory() {
-        let (failures, settings, now) = (Failures::default(), Settings::default(), Instant::now());
-        failures.both("alice", HERE, &settings, now);
-        let later = now + Duration::from_secs(900);
-        assert_eq!(failures.delay("alice", HERE, &settings, later), Duration::ZERO);
-        failures.both("alice", HERE, &settings, later);
+        failures.record_success("alice", CLIENT_IP, false);
+        assert_eq!(failures.delay("alice", OTHER_IP, &settings, now), Duration::ZERO);
         assert_eq!(
-            failures.delay("alice", HERE, &settings, later),
+            failures.delay("bob", CLIENT_IP, &settings, now),
+            Duration::from_millis(1000)
+        );
+    }
+
+    #[test]
+    fn success_decrements_address_only_after_typo_or_with_credit() {
+        let (failures, settings, now) = (FailureCounters::default(), Settings::default(), Instant::now());
+        let address_count = || failures.unsettled(&FailureKey::address(CLIENT_IP), &settings, now);
+        for _ in 0..3 {
+            failures.record_all("alice", CLIENT_IP, &settings, now);
+        }
+        failures.record_success("mallory", CLIENT_IP, false);
+        assert_eq!(address_count(), 3);
+        failures.record_success("bob", CLIENT_IP, true);
+        assert_eq!(address_count(), 2);
+        failures.record_success("alice", CLIENT_IP, false);
+        assert_eq!(address_count(), 1);
+    }
+
+    #[test]
+    fn failures_expire_after_window() {
+        let (failures, settings, now) = (FailureCounters::default(), Settings::default(), Instant::now());
+        failures.record_all("alice", CLIENT_IP, &settings, now);
+        let later = now + Duration::from_secs(900);
+        assert_eq!(failures.delay("alice", CLIENT_IP, &settings, later), Duration::ZERO);
+        failures.record_all("alice", CLIENT_IP, &settings, later);
+        assert_eq!(
+            failures.delay("alice", CLIENT_IP, &settings, later),
             Duration::from_millis(500)
         );
     }
 
     #[test]
-    fn an_ipv6_peer_counts_by_its_network_and_a_mapped_one_as_ipv4() {
-        let (failures, settings, now) = (Failures::default(), Settings::default(), Instant::now());
-        failures.both("a", "2001:db8::1".parse().unwrap(), &settings, now);
-        failures.both("b", "::ffff:192.0.2.1".parse().unwrap(), &settings, now);
-        for from in ["2001:db8::ffff:1", "192.0.2.1"] {
-            let delay = failures.delay("c", from.parse().unwrap(), &settings, now);
-            assert_eq!(delay, Duration::from_millis(500), "{from}");
+    fn groups_ipv6_by_network_and_mapped_addresses_as_ipv4() {
+        let (failures, settings, now) = (FailureCounters::default(), Settings::default(), Instant::now());
+        failures.record_all("a", "2001:db8::1".parse().unwrap(), &settings, now);
+        failures.record_all("b", "::ffff:192.0.2.1".parse().unwrap(), &settings, now);
+        for client_ip in ["2001:db8::ffff:1", "192.0.2.1"] {
+            let delay = failures.delay("c", client_ip.parse().unwrap(), &settings, now);
+            assert_eq!(delay, Duration::from_millis(500), "{client_ip}");
         }
     }
 
     #[test]
-    fn failures_seen_elsewhere_count_for_the_delay_and_not_as_seen_here() {
-        let (failures, settings, now) = (Failures::default(), Settings::default(), Instant::now());
-        let whose = Whose::address(HERE);
-        assert_eq!(failures.record(whose.clone(), &settings, now), 1);
-        failures.learn(whose.clone(), 4);
-        assert_eq!(failures.delay("x", HERE, &settings, now), Duration::from_secs(4));
-        assert_eq!(failures.seen(&whose, &settings, now), 1);
-        failures.forget(&whose);
-        failures.learn(whose.clone(), 4);
-        assert_eq!(failures.delay("x", HERE, &settings, now), Duration::ZERO);
+    fn remote_failures_add_to_delay_but_not_local_count() {
+        let (failures, settings, now) = (FailureCounters::default(), Settings::default(), Instant::now());
+        let key = FailureKey::address(CLIENT_IP);
+        assert_eq!(failures.record(key.clone(), &settings, now), 1);
+        failures.set_cluster_total(key.clone(), 4);
+        assert_eq!(failures.delay("x", CLIENT_IP, &settings, now), Duration::from_secs(4));
+        assert_eq!(failures.unsettled(&key, &settings, now), 1);
+        failures.reset(&key);
+        failures.set_cluster_total(key.clone(), 4);
+        assert_eq!(failures.delay("x", CLIENT_IP, &settings, now), Duration::ZERO);
     }
 }

@@ -1,48 +1,48 @@
-//! Who is kept out: the bans of a view, found by address and by account.
+//! An index of the bans in a view, by address and by account.
 //!
-//! Making bans is left to administrators and to `throttle`; closing what a ban concerns, to the listener and the
-//! reconciler.
+//! Administrators and `throttle` create bans. The listener and the reconciler close the affected connections.
 
 use std::collections::{BTreeSet, HashMap};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use argosy_model::catalog::{Ban, BanTarget, Latest, Network, Object, ObjectMap, Settings, View};
+use argosy_model::catalog::{Ban, BanTarget, Memo, Network, Object, ObjectMap, Settings, View};
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
 use argosy_session::Session;
 use ipnet::IpNet;
 
-/// A ban that holds.
+/// A ban in the index.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Kept {
+pub struct BanEntry {
     /// The ban's name.
     pub ban: Name,
-    /// When it ends; `None`: when it is removed.
+    /// The expiry time, or `None` if the ban lasts until it is removed.
     pub until: Option<UnixMillis>,
-    /// Made by the cluster for failed logins.
+    /// Whether the cluster created the ban because of failed logins.
     pub automatic: bool,
-    /// Made so for an IPv6 network in which others than who guessed may be: it holds for passwords alone.
-    pub wider: bool,
+    /// Whether this is an automatic ban of an IPv6 prefix wider than /64. Such a ban blocks only password logins,
+    /// because the prefix may include unrelated clients.
+    pub passwords_only: bool,
 }
 
-impl Kept {
-    fn of(object: &Object<Ban>) -> Self {
+impl BanEntry {
+    fn new(object: &Object<Ban>) -> Self {
         Self {
             ban: object.name.clone(),
             until: object.spec.until,
             automatic: object.spec.automatic,
-            wider: object.spec.automatic
-                && matches!(&object.spec.target, BanTarget::Network(network) if is_wider(network)),
+            passwords_only: object.spec.automatic
+                && matches!(&object.spec.target, BanTarget::Network(network) if is_wide_prefix(network)),
         }
     }
 
-    fn holds(&self, now: UnixMillis) -> bool {
+    fn is_active(&self, now: UnixMillis) -> bool {
         self.until.is_none_or(|until| now < until)
     }
 }
 
-impl std::fmt::Display for Kept {
+impl std::fmt::Display for BanEntry {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self.until {
             Some(until) => write!(f, "banned by `{}` until {}", self.ban, until.to_rfc3339()),
@@ -51,89 +51,91 @@ impl std::fmt::Display for Kept {
     }
 }
 
-/// Whether `network` is more than what counts as one address.
-pub(crate) fn is_wider(network: &IpNet) -> bool {
+/// Returns `true` if `network` is an IPv6 prefix wider than the /64 that counts as one address.
+pub(crate) fn is_wide_prefix(network: &IpNet) -> bool {
     matches!(network, IpNet::V6(network) if network.prefix_len() < 64)
 }
 
-/// The bans of a view, by what they concern.
+/// The bans of a view, indexed by target.
 #[derive(Debug, Default)]
-pub struct Bans {
-    networks: HashMap<IpNet, Vec<Kept>>,
-    /// Of their prefixes: an address is looked up once for each, and not held against every ban.
-    lengths: BTreeSet<u8>,
-    accounts: HashMap<Name, Vec<Kept>>,
+pub struct BanIndex {
+    networks: HashMap<IpNet, Vec<BanEntry>>,
+    /// The prefix lengths in `networks`. A lookup takes one probe per length instead of a scan of all bans.
+    prefix_lengths: BTreeSet<u8>,
+    accounts: HashMap<Name, Vec<BanEntry>>,
     allow: Vec<Network>,
 }
 
-impl Bans {
-    /// Of all bans in `view`.
-    pub fn of(view: &View) -> Self {
+impl BanIndex {
+    /// Indexes all bans in `view`.
+    pub fn new(view: &View) -> Self {
         let mut index = Self {
             allow: view.settings().throttle.allow,
             ..Self::default()
         };
         for object in view.bans.values() {
-            let kept = Kept::of(object);
+            let entry = BanEntry::new(object);
             match &object.spec.target {
-                BanTarget::Account(account) => index.accounts.entry(account.clone()).or_default().push(kept),
+                BanTarget::Account(account) => index.accounts.entry(account.clone()).or_default().push(entry),
                 BanTarget::Network(network) => {
-                    index.lengths.insert(network.prefix_len());
-                    index.networks.entry(network.trunc()).or_default().push(kept);
+                    index.prefix_lengths.insert(network.prefix_len());
+                    index.networks.entry(network.trunc()).or_default().push(entry);
                 }
             }
         }
         index
     }
 
-    /// The ban that keeps `address` out at `now`; none if its network is allowed always.
-    pub fn address(&self, address: IpAddr, now: UnixMillis) -> Option<&Kept> {
-        self.around(address, now, false)
+    /// Returns the ban that blocks `address` at `now`. Addresses on the allowlist are never banned.
+    pub fn address_ban(&self, address: IpAddr, now: UnixMillis) -> Option<&BanEntry> {
+        self.find_network_ban(address, now, false)
     }
 
-    /// The ban of a wider network that keeps passwords from `address` out at `now`, and nothing else.
-    pub fn passwords(&self, address: IpAddr, now: UnixMillis) -> Option<&Kept> {
-        self.around(address, now, true)
+    /// Returns the IPv6 prefix ban that blocks only password logins from `address` at `now`.
+    pub fn password_ban(&self, address: IpAddr, now: UnixMillis) -> Option<&BanEntry> {
+        self.find_network_ban(address, now, true)
     }
 
-    fn around(&self, address: IpAddr, now: UnixMillis, wider: bool) -> Option<&Kept> {
+    fn find_network_ban(&self, address: IpAddr, now: UnixMillis, passwords_only: bool) -> Option<&BanEntry> {
         let address = address.to_canonical();
         if self.allow.iter().any(|network| network.contains(&address)) {
             return None;
         }
-        // The narrowest first.
-        let around = self.lengths.iter().rev();
-        let around = around.filter_map(|length| IpNet::new(address, *length).ok());
-        let bans = around.filter_map(|network| self.networks.get(&network.trunc()));
-        bans.flatten().find(|kept| kept.wider == wider && kept.holds(now))
+        // Check the longest prefix first.
+        let lengths = self.prefix_lengths.iter().rev();
+        let networks = lengths.filter_map(|length| IpNet::new(address, *length).ok());
+        let bans = networks.filter_map(|network| self.networks.get(&network.trunc()));
+        bans.flatten()
+            .find(|entry| entry.passwords_only == passwords_only && entry.is_active(now))
     }
 
-    /// The ban of `account` at `now`, an administrator's before one for failed logins.
-    pub fn account(&self, account: &str, now: UnixMillis) -> Option<&Kept> {
+    /// Returns the ban on `account` at `now`, preferring a manual ban to an automatic one.
+    pub fn account_ban(&self, account: &str, now: UnixMillis) -> Option<&BanEntry> {
         let bans = self.accounts.get(account)?;
-        let holding = || bans.iter().filter(|kept| kept.holds(now));
-        holding().find(|kept| !kept.automatic).or_else(|| holding().next())
+        let active = || bans.iter().filter(|entry| entry.is_active(now));
+        active().find(|entry| !entry.automatic).or_else(|| active().next())
     }
 
-    /// The ban that ends a session. One made for failed logins to its account does not: the session proved itself.
-    pub fn session(&self, session: &Session, now: UnixMillis) -> Option<&Kept> {
-        self.address(session.peer.ip(), now).or_else(|| {
-            let kept = self.account(session.account().as_str(), now);
-            kept.filter(|kept| !kept.automatic)
+    /// Returns the ban that requires `session` to be closed. Automatic account bans do not apply, because the session
+    /// has already authenticated.
+    pub fn session_ban(&self, session: &Session, now: UnixMillis) -> Option<&BanEntry> {
+        self.address_ban(session.peer.ip(), now).or_else(|| {
+            let entry = self.account_ban(session.account().as_str(), now);
+            entry.filter(|entry| !entry.automatic)
         })
     }
 }
 
-/// The bans of the latest view that was asked about; made anew only when bans or settings have changed.
+/// A cached ban index that is rebuilt only when the bans or the settings change.
 #[derive(Debug, Default)]
-pub struct LatestBans(pub(crate) Latest<(ObjectMap<Ban>, ObjectMap<Settings>), Bans>);
+pub struct BanIndexCache(pub(crate) Memo<(ObjectMap<Ban>, ObjectMap<Settings>), BanIndex>);
 
-impl LatestBans {
-    /// The bans of `view`.
-    pub fn of(&self, view: &View) -> Arc<Bans> {
-        self.0.of(
+impl BanIndexCache {
+    /// Returns the index for `view`.
+    pub fn get(&self, view: &View) -> Arc<BanIndex> {
+        self.0.get_or_compute(
             |(bans, settings)| bans.ptr_eq(&view.bans) && settings.ptr_eq(&view.settings),
-            || ((view.bans.clone(), view.settings.clone()), Bans::of(view)),
+            || ((view.bans.clone(), view.settings.clone()), BanIndex::new(view)),
         )
     }
 }
@@ -164,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn a_ban_holds_for_its_network_until_it_ends_and_never_for_an_allowed_one() {
+    fn network_ban_respects_expiry_and_allowlist() {
         let mut view = View::default();
         ban(&mut view, "one", network("192.0.2.1/32"), Some(100), true);
         ban(&mut view, "six", network("2001:db8::/64"), None, true);
@@ -183,7 +185,7 @@ mod tests {
             changed_at: UnixMillis(0),
         };
         view.settings.insert(name, Arc::new(object));
-        let index = Bans::of(&view);
+        let index = BanIndex::new(&view);
         for (address, now, expected) in [
             ("192.0.2.1", 99, Some("one")),
             ("::ffff:192.0.2.1", 99, Some("one")),
@@ -199,53 +201,57 @@ mod tests {
             ("2001:db8:5::8", 1, Some("site")),
             ("198.51.100.7", 1, None),
         ] {
-            let found = index.address(address.parse().unwrap(), UnixMillis(now));
-            assert_eq!(found.map(|kept| kept.ban.as_str()), expected, "{address} at {now}");
+            let found = index.address_ban(address.parse().unwrap(), UnixMillis(now));
+            assert_eq!(found.map(|entry| entry.ban.as_str()), expected, "{address} at {now}");
         }
     }
 
     #[test]
-    fn a_wider_network_banned_for_failed_logins_is_kept_from_passwords_alone() {
+    fn automatic_prefix_ban_blocks_only_passwords() {
         let mut view = View::default();
         ban(&mut view, "guesses", network("2001:db8:1::/48"), Some(100), true);
         ban(&mut view, "abuse", network("2001:db8:2::/48"), None, false);
-        let index = Bans::of(&view);
-        for (address, now, kept_out, passwords) in [
+        let index = BanIndex::new(&view);
+        for (address, now, address_ban, password_ban) in [
             ("2001:db8:1:5::1", 99, None, Some("guesses")),
             ("2001:db8:1:5::1", 100, None, None),
             ("2001:db8:2:5::1", 99, Some("abuse"), None),
             ("2001:db8:3::1", 99, None, None),
         ] {
-            let (from, now) = (address.parse().unwrap(), UnixMillis(now));
-            let found = [index.address(from, now), index.passwords(from, now)];
-            let found = found.map(|kept| kept.map(|kept| kept.ban.as_str()));
-            assert_eq!(found, [kept_out, passwords], "{address} at {now:?}");
+            let (client_ip, now) = (address.parse().unwrap(), UnixMillis(now));
+            let found = [index.address_ban(client_ip, now), index.password_ban(client_ip, now)];
+            let found = found.map(|entry| entry.map(|entry| entry.ban.as_str()));
+            assert_eq!(found, [address_ban, password_ban], "{address} at {now:?}");
         }
     }
 
     #[test]
-    fn an_administrators_ban_of_an_account_counts_before_an_automatic_one() {
+    fn manual_account_ban_takes_precedence() {
         let mut view = View::default();
         let alice = BanTarget::Account(Name::parse("alice").unwrap());
         ban(&mut view, "a", alice.clone(), Some(100), true);
         ban(&mut view, "b", alice, Some(50), false);
-        let index = Bans::of(&view);
+        let index = BanIndex::new(&view);
         for (now, expected) in [(1, Some("b")), (60, Some("a")), (100, None)] {
-            let found = index.account("alice", UnixMillis(now));
-            assert_eq!(found.map(|kept| kept.ban.as_str()), expected, "at {now}");
+            let found = index.account_ban("alice", UnixMillis(now));
+            assert_eq!(found.map(|entry| entry.ban.as_str()), expected, "at {now}");
         }
-        assert_eq!(index.account("bob", UnixMillis(1)), None);
+        assert_eq!(index.account_ban("bob", UnixMillis(1)), None);
     }
 
     #[test]
-    fn the_index_is_made_anew_when_bans_change_and_only_then() {
-        let bans = LatestBans::default();
+    fn rebuilds_index_only_when_bans_change() {
+        let bans = BanIndexCache::default();
         let mut view = View::default();
-        let first = bans.of(&Arc::new(view.clone()));
+        let first = bans.get(&Arc::new(view.clone()));
         view.revision = 5;
-        assert!(Arc::ptr_eq(&first, &bans.of(&Arc::new(view.clone()))));
+        assert!(Arc::ptr_eq(&first, &bans.get(&Arc::new(view.clone()))));
         ban(&mut view, "one", network("192.0.2.1/32"), None, true);
-        let second = bans.of(&Arc::new(view));
-        assert!(second.address("192.0.2.1".parse().unwrap(), UnixMillis(0)).is_some());
+        let second = bans.get(&Arc::new(view));
+        assert!(
+            second
+                .address_ban("192.0.2.1".parse().unwrap(), UnixMillis(0))
+                .is_some()
+        );
     }
 }

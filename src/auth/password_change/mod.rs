@@ -1,6 +1,7 @@
-//! An account gives itself a new password: proves the old one, keeps the rules, and has it written into the catalog.
+//! Self-service password changes: verifies the old password, enforces the policy and writes the new hash to the
+//! catalog.
 //!
-//! How the question is put to the peer is left to the protocols, how the catalog is changed to the node.
+//! The protocol servers prompt the client, and the server implements the catalog write.
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -11,213 +12,229 @@ use argosy_session::{Credential, Principal};
 use futures_util::future::BoxFuture;
 use zeroize::Zeroizing;
 
-use super::limits::OWN_CHANGES_MAX;
-use super::pool::Answer;
-use super::{AuthError, Authenticator, Joined, password, password_policy};
+use super::limits::MAX_SELF_SERVICE_CHANGES;
+use super::pool::VerifyResult;
+use super::{AuthError, AuthProgress, Authenticator, password, password_policy};
 
-/// What a right password is worth.
+/// The outcome of verifying a correct password.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum PasswordOutcome {
-    /// It lets in.
-    SignedIn(Principal),
-    /// It lets in nowhere until it is changed by [`Authenticator::change_password`].
+    /// The password is accepted.
+    Authenticated(Principal),
+    /// The password must be changed with [`Authenticator::change_password`] before the account can log in.
     MustChange {
-        /// Who it is, for a login that needs a second proof. No session may begin from it.
+        /// The account, for a login that requires a second credential. Must not be used to start a session.
         principal: Principal,
-        /// Why, as a clause; may be shown to the peer.
+        /// The reason, as a clause that may be sent to the client.
         reason: String,
     },
 }
 
-/// Why a password was not changed.
+/// A failure to change a password.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum NotChanged {
-    /// The old one does not prove anything; for the journal, not for the peer.
+pub enum PasswordChangeError {
+    /// Authentication failed. The reason is recorded in the journal and must not be sent to the client.
     #[error(transparent)]
-    Refused(AuthError),
-    /// The new one breaks these rules, each a clause that may be shown to the peer; it can try another.
+    Auth(AuthError),
+    /// The new password violates the policy. Each message is a clause that may be sent to the client, which can then
+    /// try another password.
     #[error("the new password {}", .0.join("; it "))]
-    Rules(Vec<String>),
-    /// It could not be tried, or it is not known whether it was done; for the journal.
+    Policy(Vec<String>),
+    /// The change could not be attempted, or its outcome is unknown. The message is for the journal.
     #[error("{0}")]
     Unavailable(String),
 }
 
-/// What a password comes with when it is to be changed.
+/// The connection on which a password change is requested.
 #[derive(Debug, Clone, Copy)]
-pub struct Beside<'a> {
-    /// What the connection has proven before.
-    pub before: Option<&'a Principal>,
-    /// Through which service it came.
+pub struct PasswordChangeContext<'a> {
+    /// The result of an earlier authentication step on this connection.
+    pub previous: Option<&'a Principal>,
+    /// The service that accepted the connection.
     pub service: &'a Name,
-    /// From where.
+    /// The client's address.
     pub peer: SocketAddr,
-    /// In which protocol, for the journal.
+    /// The protocol name, for the journal.
     pub protocol: &'static str,
 }
 
-/// What is to be written into the catalog in the account's own name.
+/// A catalog update that an account makes to its own credentials.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct OwnChange {
-    /// Whose.
+pub struct CredentialChange {
+    /// The account's name.
     pub account: Name,
-    /// The account as it is to be; nothing but its credentials differs.
+    /// The new spec, which differs from the current one only in its credentials.
     pub spec: Account,
-    /// The revision that it was made from.
+    /// The revision of the account on which `spec` is based.
     pub revision: u64,
-    /// From where it was asked.
+    /// The client's address.
     pub peer: SocketAddr,
-    /// In which protocol, for the journal.
+    /// The protocol name, for the journal.
     pub protocol: &'static str,
-    /// What is changed, for the journal: `password-changed`, `key-added`.
-    pub what: &'static str,
-    /// Which key or token, for the journal.
+    /// The type of change, for the journal, such as `password-changed` or `key-added`.
+    pub action: &'static str,
+    /// The affected key or token, for the journal.
     pub subject: String,
 }
 
-/// Why an account's change of itself was not written.
+/// A failure to write a self-service change to the catalog.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum NotWritten {
-    /// The account was changed since it was read: read it again.
-    #[error("the account was changed meanwhile")]
+pub enum AccountWriteError {
+    /// The account has changed since it was read. The caller should read it again and retry.
+    #[error("the account was modified concurrently")]
     Stale,
-    /// It was refused; why.
+    /// The change was rejected for the given reason.
     #[error("{0}")]
-    Refused(String),
-    /// It is not known whether it was.
+    Rejected(String),
+    /// The outcome of the change is unknown.
     #[error("{0}")]
     Unknown(String),
 }
 
-/// Writes what an account changes of itself into the catalog. The node implements it, and so do tests.
-pub trait ChangeOwnAccount: Send + Sync {
-    /// Proposes the change; answers once it is committed and applied on this node.
-    fn change(&self, change: OwnChange) -> BoxFuture<'_, Result<(), NotWritten>>;
+/// Writes self-service changes to the catalog. Implemented by the server and by tests.
+pub trait AccountWriter: Send + Sync {
+    /// Proposes the change and resolves once it is committed and applied on this node.
+    fn write(&self, change: CredentialChange) -> BoxFuture<'_, Result<(), AccountWriteError>>;
 }
 
 impl Authenticator {
-    /// Whether `proof` of a password, with what the connection has proven `before`, is all that its account must prove:
-    /// only then may the password be changed. Who knows one of two proofs must not come by the other.
-    pub fn may_change(&self, proof: &Principal, also: &Beside<'_>) -> Result<(), AuthError> {
-        match self.join(also.before, proof.clone(), also.service, also.peer.ip())? {
-            Joined::Enough(_) => Ok(()),
-            Joined::Partly(..) => Err(AuthError::PasswordChangeNeedsKey),
+    /// Checks that the password in `principal`, together with the connection's earlier credential, completes the login.
+    ///
+    /// Only then may the password be changed. A client that has only one of two required credentials must not be able
+    /// to change it.
+    pub fn authorize_password_change(
+        &self,
+        principal: &Principal,
+        context: &PasswordChangeContext<'_>,
+    ) -> Result<(), AuthError> {
+        match self.combine_credentials(context.previous, principal.clone(), context.service, context.peer.ip())? {
+            AuthProgress::Complete(_) => Ok(()),
+            AuthProgress::Partial(..) => Err(AuthError::PasswordChangeNeedsKey),
         }
     }
 
-    /// Gives the account a new password in exchange for the old one, which is proven again, and for whatever else the
-    /// account must prove. The principal has the new one for its credential; a session begins from it as from any
-    /// other, registered and then judged.
+    /// Changes the account's password, after verifying the old password again along with any other required credential.
+    ///
+    /// The returned principal has the new password as its credential. As with any login, the caller must register the
+    /// session and then validate it.
     pub async fn change_password(
         &self,
-        claimed: &str,
+        username: &str,
         old: Zeroizing<String>,
         new: Zeroizing<String>,
-        also: Beside<'_>,
-    ) -> Result<Principal, NotChanged> {
-        let from = also.peer.ip();
-        let proven = self.prove_password(claimed, old, also.service, from).await;
-        let (PasswordOutcome::SignedIn(principal) | PasswordOutcome::MustChange { principal, .. }) =
-            proven.map_err(NotChanged::Refused)?;
-        self.may_change(&principal, &also).map_err(NotChanged::Refused)?;
-        let unavailable = |reason: &str| NotChanged::Unavailable(reason.to_owned());
-        let port = self.inner.changes.get();
-        let port = port.ok_or_else(|| unavailable("passwords cannot be changed here"))?;
+        context: PasswordChangeContext<'_>,
+    ) -> Result<Principal, PasswordChangeError> {
+        let client_ip = context.peer.ip();
+        let outcome = self.verify_password(username, old, context.service, client_ip).await;
+        let (PasswordOutcome::Authenticated(principal) | PasswordOutcome::MustChange { principal, .. }) =
+            outcome.map_err(PasswordChangeError::Auth)?;
+        self.authorize_password_change(&principal, &context)
+            .map_err(PasswordChangeError::Auth)?;
+        let unavailable = |reason: &str| PasswordChangeError::Unavailable(reason.to_owned());
+        let writer = self.inner.account_writer.get();
+        let writer = writer.ok_or_else(|| unavailable("password changes are not available on this node"))?;
         let view = (self.inner.views)();
         let account = view
             .account(principal.account.as_str())
-            .ok_or_else(|| unavailable("the account was deleted meanwhile"))?;
-        if Some(&principal.credential) != present_credential(&account).as_ref() {
-            return Err(unavailable("the password was changed meanwhile"));
+            .ok_or_else(|| unavailable("the account was deleted concurrently"))?;
+        if Some(&principal.credential) != current_credential(&account).as_ref() {
+            return Err(unavailable("the password was changed concurrently"));
         }
-        let kept = &view.settings().passwords;
-        let is_over = account
+        let policy = &view.settings().passwords;
+        let must_change = account
             .spec
             .password_state
-            .is_over(kept.max_age, self.inner.clock.now());
-        if account.spec.locked_credentials.contains(&OwnCredential::Password) && !is_over {
-            let complaint = "is not taken: only an administrator changes the password of this account";
-            return Err(NotChanged::Rules(vec![complaint.to_owned()]));
+            .requires_change(policy.max_age, self.inner.clock.now());
+        if account.spec.locked_credentials.contains(&OwnCredential::Password) && !must_change {
+            let violation = "cannot be set: only an administrator can change this account's password";
+            return Err(PasswordChangeError::Policy(vec![violation.to_owned()]));
         }
-        self.check_new(&account, kept, &new, from).await?;
-        // It takes a place in the history, as a change of keys and tokens does.
-        self.count_own(&account.name).map_err(|_| {
-            let complaint = format!("is not taken: the account has made {OWN_CHANGES_MAX} changes within an hour");
-            NotChanged::Rules(vec![complaint])
+        self.check_new_password(&account, policy, &new, client_ip).await?;
+        // A password change adds an entry to the catalog history, so it shares the rate limit for key and token
+        // changes.
+        self.count_self_service_change(&account.name).map_err(|_| {
+            let violation = format!(
+                "cannot be set: the account has reached the limit of {MAX_SELF_SERVICE_CHANGES} changes per hour"
+            );
+            PasswordChangeError::Policy(vec![violation])
         })?;
-        // Comparing and hashing take a while: what was proven before may have been taken away meanwhile.
-        self.may_change(&principal, &also).map_err(NotChanged::Refused)?;
+        // Password checks are slow, so the earlier credential may have been revoked in the meantime.
+        self.authorize_password_change(&principal, &context)
+            .map_err(PasswordChangeError::Auth)?;
         let bytes = Zeroizing::new(new.as_bytes().to_vec());
-        let hashed = self.inner.pool.hash(from, bytes).await;
+        let hashed = self.inner.pool.hash(client_ip, bytes).await;
         let hash = hashed
-            .ok_or_else(|| unavailable("too many passwords wait to be hashed"))?
-            .map_err(|reason| NotChanged::Rules(vec![reason.to_string()]))?;
-        let before = account.spec.password.as_ref();
+            .ok_or_else(|| unavailable("the password hashing queue is full"))?
+            .map_err(|reason| PasswordChangeError::Policy(vec![reason.to_string()]))?;
+        let previous = account.spec.password.as_ref();
         let credential = Credential::Password {
             hash_digest: password::digest(&hash.0),
         };
         let now = self.inner.clock.now();
         let spec = Account {
-            password_state: account.spec.password_state.renewed(before, now, kept.history_count),
+            password_state: account
+                .spec
+                .password_state
+                .after_change(previous, now, policy.history_count),
             password: Some(hash),
             ..account.spec.clone()
         };
-        let change = OwnChange {
+        let change = CredentialChange {
             account: account.name.clone(),
             spec,
             revision: account.revision,
-            peer: also.peer,
-            protocol: also.protocol,
-            what: "password-changed",
+            peer: context.peer,
+            protocol: context.protocol,
+            action: "password-changed",
             subject: String::new(),
         };
-        let written = port.change(change).await;
-        written.map_err(|error| NotChanged::Unavailable(error.to_string()))?;
+        let written = writer.write(change).await;
+        written.map_err(|error| PasswordChangeError::Unavailable(error.to_string()))?;
         Ok(Principal {
             credential,
             ..principal
         })
     }
 
-    async fn check_new(
+    async fn check_new_password(
         &self,
         account: &Arc<Object<Account>>,
-        kept: &argosy_model::catalog::PasswordRules,
+        policy: &argosy_model::catalog::PasswordRules,
         new: &Zeroizing<String>,
-        from: IpAddr,
-    ) -> Result<(), NotChanged> {
-        let mut complaints = password_policy::complaints(kept, new, account.name.as_str());
-        if new.len() > super::limits::PASSWORD_BYTES_MAX {
-            complaints.push(format!("has over {} bytes", super::limits::PASSWORD_BYTES_MAX));
+        client_ip: IpAddr,
+    ) -> Result<(), PasswordChangeError> {
+        let mut violations = password_policy::violations(policy, new, account.name.as_str());
+        if new.len() > super::limits::MAX_PASSWORD_BYTES {
+            violations.push(format!("must not exceed {} bytes", super::limits::MAX_PASSWORD_BYTES));
         }
         if new.contains(['\0', '\n', '\r']) {
-            complaints.push("holds a line break or a NUL".to_owned());
+            violations.push("must not contain a line break or a NUL character".to_owned());
         }
-        if complaints.is_empty() {
-            for hash in password_policy::earlier(kept, &account.spec) {
+        if violations.is_empty() {
+            for hash in password_policy::recent_hashes(policy, &account.spec) {
                 let bytes = Zeroizing::new(new.as_bytes().to_vec());
-                match self.inner.pool.verify(from, bytes, hash.0.clone()).await {
-                    Answer::Differs => {}
-                    Answer::Matches => {
-                        complaints.push(password_policy::used_before(kept));
+                match self.inner.pool.verify(client_ip, bytes, hash.0.clone()).await {
+                    VerifyResult::Mismatch => {}
+                    VerifyResult::Match => {
+                        violations.push(password_policy::reuse_violation(policy));
                         break;
                     }
-                    Answer::Busy => {
-                        let reason = "too many passwords wait to be compared".to_owned();
-                        return Err(NotChanged::Unavailable(reason));
+                    VerifyResult::Busy => {
+                        let reason = "the password verification queue is full".to_owned();
+                        return Err(PasswordChangeError::Unavailable(reason));
                     }
                 }
             }
         }
-        if complaints.is_empty() {
+        if violations.is_empty() {
             Ok(())
         } else {
-            Err(NotChanged::Rules(complaints))
+            Err(PasswordChangeError::Policy(violations))
         }
     }
 }
 
-fn present_credential(account: &Object<Account>) -> Option<Credential> {
+fn current_credential(account: &Object<Account>) -> Option<Credential> {
     account.spec.password.as_ref().map(|hash| Credential::Password {
         hash_digest: password::digest(&hash.0),
     })

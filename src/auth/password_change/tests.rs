@@ -8,23 +8,23 @@ use parking_lot::Mutex;
 
 use super::*;
 use crate::hash_password;
-use crate::tests::{HERE, NOW, World, account, with_password};
+use crate::tests::{CLIENT_IP, Fixture, NOW, account, with_password};
 
 const DAY: i64 = 24 * 3600 * 1000;
 
-/// Puts what is asked for into the world's view, as a cluster would, or refuses.
-struct Catalog {
+/// A fake cluster that applies changes to the fixture's view, or fails them if `fails` is set.
+struct FakeWriter {
     view: Weak<Mutex<Arc<View>>>,
-    refuses: bool,
-    asked: Mutex<Vec<OwnChange>>,
+    fails: bool,
+    requests: Mutex<Vec<CredentialChange>>,
 }
 
-impl ChangeOwnAccount for Catalog {
-    fn change(&self, change: OwnChange) -> BoxFuture<'_, Result<(), NotWritten>> {
+impl AccountWriter for FakeWriter {
+    fn write(&self, change: CredentialChange) -> BoxFuture<'_, Result<(), AccountWriteError>> {
         Box::pin(async move {
-            self.asked.lock().push(change.clone());
-            if self.refuses {
-                return Err(NotWritten::Unknown("there is no leader".to_owned()));
+            self.requests.lock().push(change.clone());
+            if self.fails {
+                return Err(AccountWriteError::Unknown("there is no leader".to_owned()));
             }
             let shared = self.view.upgrade().unwrap();
             let mut view = View::clone(&shared.lock());
@@ -38,15 +38,15 @@ impl ChangeOwnAccount for Catalog {
     }
 }
 
-fn world(account: Account, refuses: bool) -> (World, Arc<Catalog>) {
-    let world = World::with(account);
-    let catalog = Arc::new(Catalog {
-        view: Arc::downgrade(&world.view),
-        refuses,
-        asked: Mutex::default(),
+fn setup(account: Account, fails: bool) -> (Fixture, Arc<FakeWriter>) {
+    let fixture = Fixture::new(account);
+    let writer = Arc::new(FakeWriter {
+        view: Arc::downgrade(&fixture.view),
+        fails,
+        requests: Mutex::default(),
     });
-    world.authenticator.change_accounts_through(catalog.clone());
-    (world, catalog)
+    fixture.authenticator.set_account_writer(writer.clone());
+    (fixture, writer)
 }
 
 fn must_change(password: &str) -> Account {
@@ -59,36 +59,43 @@ fn must_change(password: &str) -> Account {
     }
 }
 
-fn text(text: &str) -> Zeroizing<String> {
+fn secret(text: &str) -> Zeroizing<String> {
     Zeroizing::new(text.to_owned())
 }
 
-impl World {
-    async fn prove(&self, password: &str) -> Result<PasswordOutcome, AuthError> {
+impl Fixture {
+    async fn verify(&self, password: &str) -> Result<PasswordOutcome, AuthError> {
         let service = Name::parse("sftp").unwrap();
         self.authenticator
-            .prove_password("alice", text(password), &service, HERE)
+            .verify_password("alice", secret(password), &service, CLIENT_IP)
             .await
     }
 
-    async fn change(&self, old: &str, new: &str) -> Result<Principal, NotChanged> {
+    async fn change(&self, old: &str, new: &str) -> Result<Principal, PasswordChangeError> {
         self.change_with(None, old, new).await
     }
 
-    async fn change_with(&self, before: Option<&Principal>, old: &str, new: &str) -> Result<Principal, NotChanged> {
+    async fn change_with(
+        &self,
+        previous: Option<&Principal>,
+        old: &str,
+        new: &str,
+    ) -> Result<Principal, PasswordChangeError> {
         let service = Name::parse("sftp").unwrap();
-        let also = Beside {
-            before,
+        let context = PasswordChangeContext {
+            previous,
             service: &service,
-            peer: (HERE, 50_000).into(),
+            peer: (CLIENT_IP, 50_000).into(),
             protocol: "sftp",
         };
-        let changed = self.authenticator.change_password("alice", text(old), text(new), also);
+        let changed = self
+            .authenticator
+            .change_password("alice", secret(old), secret(new), context);
         changed.await
     }
 
-    fn rules(&self, passwords: PasswordRules) {
-        self.settings(Settings {
+    fn set_policy(&self, passwords: PasswordRules) {
+        self.set_settings(Settings {
             login_delay: TimeSpan::millis(0),
             passwords,
             ..Settings::default()
@@ -97,37 +104,40 @@ impl World {
 }
 
 #[tokio::test]
-async fn a_password_that_must_be_changed_lets_in_only_after_it_was() {
-    let (world, catalog) = world(must_change("first secret"), false);
+async fn forced_change_blocks_login_until_done() {
+    let (fixture, writer) = setup(must_change("first secret"), false);
     assert!(matches!(
-        world.prove("first secret").await,
+        fixture.verify("first secret").await,
         Ok(PasswordOutcome::MustChange { .. })
     ));
-    assert!(world.prove("wrong").await.is_err());
+    assert!(fixture.verify("wrong").await.is_err());
     let service = Name::parse("sftp").unwrap();
-    let plain = world
+    let plain = fixture
         .authenticator
-        .password("alice", text("first secret"), &service, HERE);
+        .authenticate_password("alice", secret("first secret"), &service, CLIENT_IP);
     assert!(plain.await.unwrap_err().to_string().contains("must be changed"));
 
-    let principal = world.change("first secret", "second secret").await.unwrap();
+    let principal = fixture.change("first secret", "second secret").await.unwrap();
     assert_eq!(
-        world.prove("second secret").await,
-        Ok(PasswordOutcome::SignedIn(principal))
+        fixture.verify("second secret").await,
+        Ok(PasswordOutcome::Authenticated(principal))
     );
-    assert!(world.prove("first secret").await.is_err());
-    let asked = catalog.asked.lock();
-    let [change] = asked.as_slice() else {
-        panic!("{asked:?}")
+    assert!(fixture.verify("first secret").await.is_err());
+    let requests = writer.requests.lock();
+    let [change] = requests.as_slice() else {
+        panic!("{requests:?}")
     };
-    assert_eq!((change.revision, change.peer.ip(), change.protocol), (1, HERE, "sftp"));
+    assert_eq!(
+        (change.revision, change.peer.ip(), change.protocol),
+        (1, CLIENT_IP, "sftp")
+    );
     assert_eq!(change.spec.password_state.changed_at, Some(NOW));
     assert!(!change.spec.password_state.must_change);
 }
 
 #[tokio::test]
-async fn a_password_that_is_too_old_must_be_changed() {
-    let check = |changed_at: Option<i64>, days_max: Option<u64>, must: bool| async move {
+async fn expired_password_must_be_changed() {
+    let check = |changed_at: Option<i64>, max_days: Option<u64>, expected: bool| async move {
         let state = PasswordState {
             changed_at: changed_at.map(|days| UnixMillis(NOW.0 - days * DAY)),
             ..PasswordState::default()
@@ -136,14 +146,14 @@ async fn a_password_that_is_too_old_must_be_changed() {
             password_state: state,
             ..with_password("a secret")
         };
-        let (world, _) = world(account, false);
-        world.rules(PasswordRules {
-            max_age: days_max.map(TimeSpan::days),
+        let (fixture, _) = setup(account, false);
+        fixture.set_policy(PasswordRules {
+            max_age: max_days.map(TimeSpan::days),
             ..PasswordRules::default()
         });
-        let proven = world.prove("a secret").await.unwrap();
-        let found = matches!(proven, PasswordOutcome::MustChange { .. });
-        assert_eq!(found, must, "{changed_at:?} days old, at most {days_max:?}");
+        let outcome = fixture.verify("a secret").await.unwrap();
+        let actual = matches!(outcome, PasswordOutcome::MustChange { .. });
+        assert_eq!(actual, expected, "{changed_at:?} days old, at most {max_days:?}");
     };
     check(Some(9), Some(10), false).await;
     check(Some(10), Some(10), true).await;
@@ -152,7 +162,7 @@ async fn a_password_that_is_too_old_must_be_changed() {
 }
 
 #[tokio::test]
-async fn a_new_password_keeps_every_rule_and_is_none_of_the_former() {
+async fn new_password_must_satisfy_policy_and_history() {
     let former = |password: &str| hash_password(password).unwrap();
     let account = Account {
         password_state: PasswordState {
@@ -161,42 +171,42 @@ async fn a_new_password_keeps_every_rule_and_is_none_of_the_former() {
         },
         ..with_password("the present one")
     };
-    let (world, catalog) = world(account, false);
-    world.rules(PasswordRules {
+    let (fixture, writer) = setup(account, false);
+    fixture.set_policy(PasswordRules {
         min_length: 10,
         min_entropy: 30,
         history_count: 1,
         ..PasswordRules::default()
     });
-    for (new, words) in [
+    for (new, fragments) in [
         ("short", &["characters", "bits"][..]),
         ("aaaaaaaaaaaaaaaa", &["bits"]),
-        ("the present one", &["present one"]),
-        ("one before", &["one of the last 1"]),
+        ("the present one", &["current password"]),
+        ("one before", &["the previous 1"]),
         ("a line\nbreak in the middle", &["line break"]),
         (&"long and longer ".repeat(100), &["1024 bytes"]),
     ] {
-        match world.change("the present one", new).await {
-            Err(NotChanged::Rules(complaints)) => {
-                assert_eq!(complaints.len(), words.len(), "{new}: {complaints:?}");
-                for (complaint, word) in complaints.iter().zip(words) {
-                    assert!(complaint.contains(word), "{new}: {complaints:?}");
+        match fixture.change("the present one", new).await {
+            Err(PasswordChangeError::Policy(violations)) => {
+                assert_eq!(violations.len(), fragments.len(), "{new}: {violations:?}");
+                for (violation, fragment) in violations.iter().zip(fragments) {
+                    assert!(violation.contains(fragment), "{new}: {violations:?}");
                 }
             }
             other => panic!("{new}: {other:?}"),
         }
     }
-    assert!(catalog.asked.lock().is_empty());
-    // The rules keep one: the one before that may come again.
-    world.change("the present one", "two before").await.unwrap();
-    let asked = catalog.asked.lock();
-    assert_eq!(asked[0].spec.password_state.former.len(), 1);
+    assert!(writer.requests.lock().is_empty());
+    // The history holds one password, so the one before it can be reused.
+    fixture.change("the present one", "two before").await.unwrap();
+    let requests = writer.requests.lock();
+    assert_eq!(requests[0].spec.password_state.former.len(), 1);
 }
 
 #[tokio::test]
-async fn where_a_key_must_be_proven_too_the_password_alone_changes_nothing() {
+async fn change_requires_key_if_account_requires_both() {
     let (public, _) = crate::generate_host_key("ssh-ed25519").unwrap();
-    let (stranger, _) = crate::generate_host_key("ssh-ed25519").unwrap();
+    let (other_key, _) = crate::generate_host_key("ssh-ed25519").unwrap();
     let key = |line: &str| AuthorizedKey {
         key: line.to_owned(),
         comment: String::new(),
@@ -207,97 +217,114 @@ async fn where_a_key_must_be_proven_too_the_password_alone_changes_nothing() {
         keys: vec![key(&public)],
         ..must_change("first secret")
     };
-    let (world, catalog) = world(account.clone(), false);
+    let (fixture, writer) = setup(account.clone(), false);
     let service = Name::parse("sftp").unwrap();
     let parsed = public.parse().unwrap();
-    let proven = world.authenticator.key("alice", &parsed, &service, HERE).unwrap();
-    let refused = |changed: Result<Principal, NotChanged>, word: &str| match changed {
-        Err(NotChanged::Refused(refused)) => assert!(refused.to_string().contains(word), "{refused}"),
+    let key_principal = fixture
+        .authenticator
+        .authenticate_key("alice", &parsed, &service, CLIENT_IP)
+        .unwrap();
+    let assert_rejected = |changed: Result<Principal, PasswordChangeError>, expected: &str| match changed {
+        Err(PasswordChangeError::Auth(error)) => assert!(error.to_string().contains(expected), "{error}"),
         other => panic!("{other:?}"),
     };
-    refused(world.change("first secret", "second secret").await, "key be proven");
-    // The password is no second proof next to itself.
-    let Ok(PasswordOutcome::MustChange { principal, .. }) = world.prove("first secret").await else {
-        panic!("it must be changed");
+    assert_rejected(
+        fixture.change("first secret", "second secret").await,
+        "requires key authentication",
+    );
+    // The password cannot serve as both credentials.
+    let Ok(PasswordOutcome::MustChange { principal, .. }) = fixture.verify("first secret").await else {
+        panic!("expected MustChange");
     };
-    let twice = world
+    let twice = fixture
         .change_with(Some(&principal), "first secret", "second secret")
         .await;
-    refused(twice, "proven before");
-    // A key that was taken away after it was proven is none.
-    world.put(Account {
-        keys: vec![key(&stranger)],
+    assert_rejected(twice, "already used");
+    // A key that was removed after it was verified no longer counts.
+    fixture.set_account(Account {
+        keys: vec![key(&other_key)],
         ..account.clone()
     });
-    let late = world.change_with(Some(&proven), "first secret", "second secret").await;
-    refused(late, "key");
-    assert!(catalog.asked.lock().is_empty());
-    world.put(account);
-    let changed = world.change_with(Some(&proven), "first secret", "second secret").await;
+    let late = fixture
+        .change_with(Some(&key_principal), "first secret", "second secret")
+        .await;
+    assert_rejected(late, "key is not authorized");
+    assert!(writer.requests.lock().is_empty());
+    fixture.set_account(account);
+    let changed = fixture
+        .change_with(Some(&key_principal), "first secret", "second secret")
+        .await;
     assert_eq!(changed.unwrap().account.as_str(), "alice");
 }
 
 #[tokio::test]
-async fn an_account_does_not_fill_the_history_with_new_passwords() {
-    let (world, catalog) = world(with_password("a secret"), false);
+async fn password_changes_are_rate_limited() {
+    let (fixture, writer) = setup(with_password("a secret"), false);
     let alice = Name::parse("alice").unwrap();
-    for _ in 1..OWN_CHANGES_MAX {
-        world.authenticator.count_own(&alice).unwrap();
+    for _ in 1..MAX_SELF_SERVICE_CHANGES {
+        fixture.authenticator.count_self_service_change(&alice).unwrap();
     }
-    world.change("a secret", "another secret").await.unwrap();
-    match world.change("another secret", "a third secret").await {
-        Err(NotChanged::Rules(complaints)) => assert!(complaints[0].contains("within an hour"), "{complaints:?}"),
+    fixture.change("a secret", "another secret").await.unwrap();
+    match fixture.change("another secret", "a third secret").await {
+        Err(PasswordChangeError::Policy(violations)) => {
+            assert!(violations[0].contains("changes per hour"), "{violations:?}")
+        }
         other => panic!("{other:?}"),
     }
-    assert_eq!(catalog.asked.lock().len(), 1);
+    assert_eq!(writer.requests.lock().len(), 1);
 }
 
 #[tokio::test]
-async fn a_wrong_proof_and_a_cluster_that_does_not_answer_change_nothing() {
-    let (world, catalog) = world(with_password("a secret"), true);
+async fn wrong_password_or_unavailable_cluster_changes_nothing() {
+    let (fixture, writer) = setup(with_password("a secret"), true);
     assert!(matches!(
-        world.change("wrong", "another secret").await,
-        Err(NotChanged::Refused(_))
+        fixture.change("wrong", "another secret").await,
+        Err(PasswordChangeError::Auth(_))
     ));
-    assert!(catalog.asked.lock().is_empty());
+    assert!(writer.requests.lock().is_empty());
     assert!(matches!(
-        world.change("a secret", "another secret").await,
-        Err(NotChanged::Unavailable(_))
+        fixture.change("a secret", "another secret").await,
+        Err(PasswordChangeError::Unavailable(_))
     ));
-    assert!(world.prove("a secret").await.is_ok());
-    let without_port = World::with(with_password("a secret"));
+    assert!(fixture.verify("a secret").await.is_ok());
+    let without_writer = Fixture::new(with_password("a secret"));
     assert!(matches!(
-        without_port.change("a secret", "another secret").await,
-        Err(NotChanged::Unavailable(_))
+        without_writer.change("a secret", "another secret").await,
+        Err(PasswordChangeError::Unavailable(_))
     ));
 }
 
 #[tokio::test]
-async fn a_node_without_a_confirmed_leader_lets_nobody_in_once_it_is_stale() {
+async fn stale_node_rejects_logins() {
     let age = Arc::new(Mutex::new(Duration::ZERO));
-    let world = World::with(with_password("a secret"));
+    let fixture = Fixture::new(with_password("a secret"));
     let source = age.clone();
-    world.authenticator.refuse_when_older(Arc::new(move || *source.lock()));
+    fixture
+        .authenticator
+        .set_leader_contact_age(Arc::new(move || *source.lock()));
     let limit = |seconds: Option<u64>| {
-        world.settings(Settings {
+        fixture.set_settings(Settings {
             login_delay: TimeSpan::millis(0),
             max_staleness: seconds.map(TimeSpan::secs),
             ..Settings::default()
         });
     };
     *age.lock() = Duration::from_secs(61);
-    assert!(world.prove("a secret").await.is_ok(), "no limit is set");
+    assert!(
+        fixture.verify("a secret").await.is_ok(),
+        "logins must succeed without a staleness limit"
+    );
     limit(Some(60));
     assert!(
-        world
-            .prove("a secret")
+        fixture
+            .verify("a secret")
             .await
             .unwrap_err()
             .to_string()
             .contains("confirmed leader")
     );
-    assert!(world.authenticator.fresh().is_err());
+    assert!(fixture.authenticator.check_staleness().is_err());
     *age.lock() = Duration::from_secs(60);
-    assert!(world.prove("a secret").await.is_ok());
+    assert!(fixture.verify("a secret").await.is_ok());
     let _ = account();
 }

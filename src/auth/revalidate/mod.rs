@@ -1,7 +1,7 @@
-//! Whether what let a session in still holds in a view. Pure: asked at each login, right after registering, and by
-//! the reconciler for all sessions.
+//! Checks that a session's credential and account are still valid in a view.
 //!
-//! Closing what does not hold is left to whoever asks.
+//! The checks do no I/O. They run at each login, right after the session is registered, and in the reconciler for all
+//! sessions. The caller closes sessions that fail.
 
 use std::net::IpAddr;
 
@@ -10,108 +10,110 @@ use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
 use argosy_session::{CloseReason, Credential, Session};
 
-use super::lockout::bans::Bans;
+use super::lockout::bans::BanIndex;
 use super::password::digest;
 use super::{AuthError, certificates, client_certificates, hours};
 
-const MILLIS_OF_DAY: i64 = 24 * 3600 * 1000;
+const MILLIS_PER_DAY: i64 = 24 * 3600 * 1000;
 
-/// Whether `session` may go on in `view` on the node named `node` at `now`: its account exists, is enabled, not
-/// expired, banned or forgotten, may come from this address at this hour, what was proven is still in place and enough,
-/// and the service admits it. [`CloseReason::ServiceOff`] means that nothing else stands against it.
+/// Checks that `session` may continue on `node`, according to `view` at `now`.
 ///
-/// A session that once held is marked as one that used its account.
+/// The account must exist, be enabled, and not be expired, banned or inactive. It must allow this address and time. The
+/// credential must still be valid and sufficient, and the service must allow the account.
+/// [`CloseReason::ServiceDisabled`] is returned only if no other check fails.
+///
+/// A session that passes is marked as having used its account.
 pub fn revalidate_session(view: &View, session: &Session, node: &str, now: UnixMillis) -> Result<(), CloseReason> {
-    judge_among(&Bans::of(view), view, session, node, now)
+    revalidate_with_bans(&BanIndex::new(view), view, session, node, now)
 }
 
-/// [`revalidate_session`] for many sessions: `bans` are those of `view`.
-pub fn judge_among(
-    bans: &Bans,
+/// Like [`revalidate_session`], but reuses `bans`, the ban index of `view`, across many sessions.
+pub fn revalidate_with_bans(
+    bans: &BanIndex,
     view: &View,
     session: &Session,
     node: &str,
     now: UnixMillis,
 ) -> Result<(), CloseReason> {
-    let from = session.peer.ip().to_canonical();
+    let client_ip = session.peer.ip().to_canonical();
     let revoked = CloseReason::Revoked;
     let account = view
         .account(session.account().as_str())
         .ok_or_else(|| revoked("the account was deleted".to_owned()))?;
-    let scene = AuthContext {
+    let context = AuthContext {
         view,
         service: &session.service,
-        from,
+        from: client_ip,
         now,
     };
     let credential = &session.principal.credential;
-    standing(&account.spec, from, now)
-        .and_then(|()| scene.credential_holds(&account.name, &account.spec, credential))
-        .and_then(|()| enough(account.spec.required_auth, credential))
-        // A session is itself a use: what counts is whether the account was forgotten before it began.
-        .and_then(|()| in_use(view, &account, session.started_at))
+    check_account(&account.spec, client_ip, now)
+        .and_then(|()| context.check_credential(&account.name, &account.spec, credential))
+        .and_then(|()| check_required_auth(account.spec.required_auth, credential))
+        // The session itself counts as activity, so check whether the account was inactive when the session started.
+        .and_then(|()| check_inactivity(view, &account, session.started_at))
         .map_err(|error| revoked(error.to_string()))?;
-    if let Some(kept) = bans.session(session, now) {
-        return Err(revoked(kept.to_string()));
+    if let Some(ban) = bans.session_ban(session, now) {
+        return Err(revoked(ban.to_string()));
     }
     let Some(service) = view.services.get(&session.service) else {
-        return Err(CloseReason::ServiceOff);
+        return Err(CloseReason::ServiceDisabled);
     };
-    admitted(view, &service.spec, &account, from, now).map_err(|error| revoked(error.to_string()))?;
+    check_service_access(view, &service.spec, &account, client_ip, now).map_err(|error| revoked(error.to_string()))?;
     if !service.spec.is_enabled_on(node) {
-        return Err(CloseReason::ServiceOff);
+        return Err(CloseReason::ServiceDisabled);
     }
-    session.counts(account.spec.max_sessions.is_some());
-    session.held();
+    session.set_uses_slot(account.spec.max_sessions.is_some());
+    session.mark_validated();
     Ok(())
 }
 
-/// Whether the account may be used from `from` at `now`, whatever the credential.
-pub(super) fn standing(account: &Account, from: IpAddr, now: UnixMillis) -> Result<(), AuthError> {
+/// Checks that the account may be used from `client_ip` at `now`, regardless of the credential.
+pub(super) fn check_account(account: &Account, client_ip: IpAddr, now: UnixMillis) -> Result<(), AuthError> {
     if !account.enabled {
         return Err(AuthError::AccountDisabled);
     }
-    if account.expires_at.is_some_and(|at| at <= now) {
+    if account.expires_at.is_some_and(|expires_at| expires_at <= now) {
         return Err(AuthError::AccountExpired);
     }
-    let from = from.to_canonical();
-    if !within(&account.allowed_networks, from) {
-        return Err(AuthError::AccountNetwork(from));
+    let client_ip = client_ip.to_canonical();
+    if !allows_address(&account.allowed_networks, client_ip) {
+        return Err(AuthError::AccountNetwork(client_ip));
     }
-    hours::within(&account.restrictions.hours, now).map_err(AuthError::AccountHours)
+    hours::check(&account.restrictions.hours, now).map_err(AuthError::AccountHours)
 }
 
-/// Whether the account was used, or changed, lately enough before `at`.
-fn in_use(view: &View, account: &Object<Account>, at: UnixMillis) -> Result<(), AuthError> {
+/// Checks that the account was used or modified within `max_inactivity` before `timestamp`.
+fn check_inactivity(view: &View, account: &Object<Account>, timestamp: UnixMillis) -> Result<(), AuthError> {
     let settings = view.settings.get(argosy_model::catalog::settings::SETTINGS_NAME);
     let Some(max_inactivity) = settings.and_then(|settings| settings.spec.max_inactivity) else {
         return Ok(());
     };
-    // Round up, so that an account is never refused early.
-    let days_max = max_inactivity.signed_millis().saturating_add(MILLIS_OF_DAY - 1) / MILLIS_OF_DAY;
-    let day_of = |moment: UnixMillis| moment.0.div_euclid(MILLIS_OF_DAY);
-    let seen = view.seen.get(&account.name).map_or(i64::MIN, |day| i64::from(*day));
-    let last = seen.max(day_of(account.changed_at));
-    if day_of(at).saturating_sub(last) > days_max {
-        return Err(AuthError::AccountInactive(days_max));
+    // Round up, so that an account is never rejected too early.
+    let max_days = max_inactivity.signed_millis().saturating_add(MILLIS_PER_DAY - 1) / MILLIS_PER_DAY;
+    let day_of = |time: UnixMillis| time.0.div_euclid(MILLIS_PER_DAY);
+    let last_used_day = view.seen.get(&account.name).map_or(i64::MIN, |day| i64::from(*day));
+    let last_active_day = last_used_day.max(day_of(account.changed_at));
+    if day_of(timestamp).saturating_sub(last_active_day) > max_days {
+        return Err(AuthError::AccountInactive(max_days));
     }
     Ok(())
 }
 
-/// Whether the service takes this account, from there, at this hour.
-fn admitted(
+/// Checks that the service allows this account, address and time.
+fn check_service_access(
     view: &View,
     service: &Service,
     account: &Object<Account>,
-    from: IpAddr,
+    client_ip: IpAddr,
     now: UnixMillis,
 ) -> Result<(), AuthError> {
-    if !within(&service.allowed_networks, from) {
-        return Err(AuthError::ServiceNetwork(from));
+    if !allows_address(&service.allowed_networks, client_ip) {
+        return Err(AuthError::ServiceNetwork(client_ip));
     }
-    hours::within(&service.restrictions.hours, now).map_err(AuthError::ServiceHours)?;
-    let for_all = service.accounts.is_empty() && service.groups.is_empty();
-    if for_all || service.accounts.contains(&account.name) {
+    hours::check(&service.restrictions.hours, now).map_err(AuthError::ServiceHours)?;
+    let unrestricted = service.accounts.is_empty() && service.groups.is_empty();
+    if unrestricted || service.accounts.contains(&account.name) {
         return Ok(());
     }
     let is_member = inherit::groups(view, &account.spec).is_ok_and(|groups| {
@@ -125,17 +127,17 @@ fn admitted(
     Err(AuthError::ServiceNotAllowed)
 }
 
-/// Whether `networks` hold `address`; none: any.
-fn within(networks: &[Network], address: IpAddr) -> bool {
+/// Returns `true` if `networks` is empty or contains `address`.
+fn allows_address(networks: &[Network], address: IpAddr) -> bool {
     networks.is_empty() || networks.iter().any(|network| network.contains(&address))
 }
 
-/// Whether what was proven is what the account asks for.
-pub(super) fn enough(proofs: RequiredAuth, credential: &Credential) -> Result<(), AuthError> {
+/// Checks that `credential` satisfies the account's required authentication methods.
+pub(super) fn check_required_auth(required_auth: RequiredAuth, credential: &Credential) -> Result<(), AuthError> {
     let (password, key) = (credential.has_password(), credential.has_key());
-    match proofs {
-        // Whoever made it had proven everything.
-        _ if credential.token().is_some() => Ok(()),
+    match required_auth {
+        // Creating the token required a fully authenticated session.
+        _ if credential.token_hash().is_some() => Ok(()),
         RequiredAuth::Any => Ok(()),
         RequiredAuth::Password if password => Ok(()),
         RequiredAuth::Key if key => Ok(()),
@@ -146,7 +148,7 @@ pub(super) fn enough(proofs: RequiredAuth, credential: &Credential) -> Result<()
     }
 }
 
-/// Where and when something is asked.
+/// The view, service, client address and time for an authentication check.
 #[derive(Clone, Copy)]
 pub(super) struct AuthContext<'a> {
     pub(super) view: &'a View,
@@ -156,22 +158,24 @@ pub(super) struct AuthContext<'a> {
 }
 
 impl AuthContext<'_> {
-    /// Whether the account may sign in, whatever the credential. A service that is gone is no reason here.
-    pub(super) fn may_sign_in(&self, account: &Object<Account>) -> Result<(), AuthError> {
+    /// Checks that the account may log in, regardless of the credential. Skips the service's restrictions if the
+    /// service no longer exists.
+    pub(super) fn check_login_allowed(&self, account: &Object<Account>) -> Result<(), AuthError> {
         #[cfg(feature = "injected-bugs")]
-        if argosy_model::injected_bugs::is(argosy_model::injected_bugs::Bug::LetDisabledIn) {
+        if argosy_model::injected_bugs::is_active(argosy_model::injected_bugs::Bug::AdmitDisabledAccount) {
             return Ok(());
         }
-        standing(&account.spec, self.from, self.now)?;
-        in_use(self.view, account, self.now)?;
+        check_account(&account.spec, self.from, self.now)?;
+        check_inactivity(self.view, account, self.now)?;
         let service = self.view.services.get(self.service);
         service.map_or(Ok(()), |service| {
-            admitted(self.view, &service.spec, account, self.from, self.now)
+            check_service_access(self.view, &service.spec, account, self.from, self.now)
         })
     }
 
-    /// Whether the credential lets this account in and has not expired. A service that is gone is no reason here.
-    pub(super) fn credential_holds(
+    /// Checks that the credential is authorized for this account and has not expired. A deleted service is not an error
+    /// here.
+    pub(super) fn check_credential(
         &self,
         name: &Name,
         account: &Account,
@@ -184,14 +188,18 @@ impl AuthContext<'_> {
                 Some(_) => Ok(()),
             },
             Credential::Key { key, fingerprint } => {
-                let mut found = account.keys.iter().filter(|known| known.key == *key).peekable();
+                let mut found = account
+                    .keys
+                    .iter()
+                    .filter(|authorized| authorized.key == *key)
+                    .peekable();
                 if found.peek().is_none() {
                     return Err(AuthError::UnknownKey(fingerprint.clone()));
                 }
-                if found.all(|known| known.expires_at.is_some_and(|at| at <= self.now)) {
+                if found.all(|authorized| authorized.expires_at.is_some_and(|expires_at| expires_at <= self.now)) {
                     return Err(AuthError::KeyExpired(fingerprint.clone()));
                 }
-                if key.starts_with(super::ssh_algorithms::DSA) && !self.takes_dsa() {
+                if key.starts_with(super::ssh_algorithms::DSA) && !self.accepts_dsa() {
                     return Err(AuthError::DsaNotAllowed);
                 }
                 Ok(())
@@ -200,31 +208,31 @@ impl AuthContext<'_> {
                 let token = account.tokens.iter().find(|token| token.secret_hash == *secret_hash);
                 let token = token.ok_or(AuthError::TokenDeleted)?;
                 match token.expires_at {
-                    Some(at) if at <= self.now => Err(AuthError::TokenExpired),
+                    Some(expires_at) if expires_at <= self.now => Err(AuthError::TokenExpired),
                     _ => Ok(()),
                 }
             }
             Credential::Certificate(certified) => {
-                let when = (self.from, self.now);
-                certificates::holds(self.view, self.service, (name, account), certified, when)
+                let origin = (self.from, self.now);
+                certificates::validate(self.view, self.service, (name, account), certified, origin)
             }
             Credential::ClientCertificate(certificate) => {
-                client_certificates::trusted(self.view, self.service, certificate, self.now)?;
-                client_certificates::lets_in(account, certificate)
+                client_certificates::check_trusted(self.view, self.service, certificate, self.now)?;
+                client_certificates::check_authorized(account, certificate)
             }
-            Credential::Within(within) => {
-                client_certificates::still_shown(self.view, self.service, &within.1, self.now)?;
-                self.credential_holds(name, account, &within.0)
+            Credential::WithClientCertificate(within) => {
+                client_certificates::check_presented(self.view, self.service, &within.1, self.now)?;
+                self.check_credential(name, account, &within.0)
             }
             Credential::Both(both) => {
-                self.credential_holds(name, account, &both.0)?;
-                self.credential_holds(name, account, &both.1)
+                self.check_credential(name, account, &both.0)?;
+                self.check_credential(name, account, &both.1)
             }
         }
     }
 
-    /// Whether the service has the legacy setting for DSA keys.
-    pub(super) fn takes_dsa(&self) -> bool {
+    /// Returns `true` if the service has `legacy_dsa` set or no longer exists.
+    pub(super) fn accepts_dsa(&self) -> bool {
         let service = self.view.services.get(self.service);
         service.is_none_or(|service| service.spec.ssh.legacy_dsa)
     }

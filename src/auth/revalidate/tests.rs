@@ -7,18 +7,19 @@ use argosy_model::units::TimeSpan;
 use argosy_session::{NewSession, Principal, Registry};
 
 use super::*;
-use crate::tests::{HERE, NOW};
+use crate::tests::{CLIENT_IP, NOW};
 
-const DAY: i64 = MILLIS_OF_DAY;
+const DAY: i64 = MILLIS_PER_DAY;
 
 fn name(text: &str) -> Name {
     Name::parse(text).unwrap()
 }
 
-/// Changes a view with `alice`, who has a key, and a service `sftp`; then judges her session, begun and judged at
-/// `now`. `word`: it may not go on, for a reason with this word.
+/// Applies `change` to a view with the account `alice` and the service `sftp`, then revalidates a key session of
+/// `alice` that starts at `now`. `expected` is a substring of the close reason, or `None` if the session must stay
+/// open.
 #[track_caller]
-fn check(now: UnixMillis, change: impl FnOnce(&mut View), word: Option<&str>) {
+fn check(now: UnixMillis, change: impl FnOnce(&mut View), expected: Option<&str>) {
     let key = "ssh-ed25519 AAAA";
     let mut view = View::default();
     let account = Account {
@@ -43,36 +44,39 @@ fn check(now: UnixMillis, change: impl FnOnce(&mut View), word: Option<&str>) {
         },
         service: name("sftp"),
         protocol: "sftp",
-        peer: (HERE, 1234).into(),
+        peer: (CLIENT_IP, 1234).into(),
         started_at: now,
-        account_max: None,
-        service_max: 1,
+        max_account_sessions: None,
+        max_service_sessions: 1,
     };
     let registered = Arc::new(Registry::default()).register(SessionId(1), new).unwrap();
-    let alone = revalidate_session(&view, registered.session(), "node-1", now);
-    let bans = Bans::of(&view);
-    assert_eq!(judge_among(&bans, &view, registered.session(), "node-1", now), alone);
-    match (alone, word) {
+    let result = revalidate_session(&view, registered.session(), "node-1", now);
+    let bans = BanIndex::new(&view);
+    assert_eq!(
+        revalidate_with_bans(&bans, &view, registered.session(), "node-1", now),
+        result
+    );
+    match (result, expected) {
         (Ok(()), None) => {}
-        (Err(reason), Some(word)) => assert!(reason.to_string().contains(word), "{word}: {reason}"),
-        (result, word) => panic!("{word:?}: {result:?}"),
+        (Err(reason), Some(expected)) => assert!(reason.to_string().contains(expected), "{expected}: {reason}"),
+        (result, expected) => panic!("{expected:?}: {result:?}"),
     }
 }
 
-fn account(view: &mut View, change: impl FnOnce(&mut Account)) {
+fn update_account(view: &mut View, change: impl FnOnce(&mut Account)) {
     let mut object = Object::clone(&view.accounts.get(&name("alice")).unwrap());
     change(&mut object.spec);
     view.accounts.insert(name("alice"), Arc::new(object));
 }
 
-fn service(view: &mut View, change: impl FnOnce(&mut Service)) {
+fn update_service(view: &mut View, change: impl FnOnce(&mut Service)) {
     let mut object = Object::clone(view.services.get(&name("sftp")).unwrap());
     change(&mut object.spec);
     view.services.insert(name("sftp"), Arc::new(object));
 }
 
-/// Hours that do not hold on the first of January 1970, a Thursday, at midnight.
-fn wrong_hours() -> Vec<Hours> {
+/// Returns allowed hours (01:00 to 02:00 UTC daily) that exclude `NOW`, which is shortly after midnight.
+fn hours_excluding_now() -> Vec<Hours> {
     vec![Hours {
         days: 0x7f,
         from_minute: 60,
@@ -82,22 +86,22 @@ fn wrong_hours() -> Vec<Hours> {
 }
 
 #[test]
-fn a_service_takes_whom_it_names_from_where_and_when_it_says() {
+fn enforces_allowed_accounts_networks_and_hours() {
     check(NOW, |_| {}, None);
     check(
         NOW,
-        |view| service(view, |sftp| sftp.accounts = vec![name("alice")]),
+        |view| update_service(view, |sftp| sftp.accounts = vec![name("alice")]),
         None,
     );
     check(
         NOW,
-        |view| service(view, |sftp| sftp.accounts = vec![name("bob")]),
-        Some("not for this account"),
+        |view| update_service(view, |sftp| sftp.accounts = vec![name("bob")]),
+        Some("does not allow this account"),
     );
     check(
         NOW,
-        |view| service(view, |sftp| sftp.groups = vec![name("g").into()]),
-        Some("not for this account"),
+        |view| update_service(view, |sftp| sftp.groups = vec![name("g").into()]),
+        Some("does not allow this account"),
     );
     let in_group = |view: &mut View| {
         let inner = Group {
@@ -106,8 +110,8 @@ fn a_service_takes_whom_it_names_from_where_and_when_it_says() {
         };
         view.groups.insert(name("g"), object("g", Group::default()));
         view.groups.insert(name("inner"), object("inner", inner));
-        account(view, |alice| alice.groups = vec![name("inner").into()]);
-        service(view, |sftp| {
+        update_account(view, |alice| alice.groups = vec![name("inner").into()]);
+        update_service(view, |sftp| {
             sftp.accounts = vec![name("bob")];
             sftp.groups = vec![name("g").into()];
         });
@@ -116,33 +120,33 @@ fn a_service_takes_whom_it_names_from_where_and_when_it_says() {
     let network = |text: &str| vec![text.parse().unwrap()];
     check(
         NOW,
-        |view| service(view, |sftp| sftp.allowed_networks = network("192.0.2.0/24")),
+        |view| update_service(view, |sftp| sftp.allowed_networks = network("192.0.2.0/24")),
         None,
     );
     check(
         NOW,
-        |view| service(view, |sftp| sftp.allowed_networks = network("10.0.0.0/8")),
+        |view| update_service(view, |sftp| sftp.allowed_networks = network("10.0.0.0/8")),
         Some("from 192.0.2.1"),
     );
     check(
         NOW,
-        |view| service(view, |sftp| sftp.restrictions.hours = wrong_hours()),
+        |view| update_service(view, |sftp| sftp.restrictions.hours = hours_excluding_now()),
         Some("hours"),
     );
     check(
         NOW,
-        |view| account(view, |alice| alice.restrictions.hours = wrong_hours()),
+        |view| update_account(view, |alice| alice.restrictions.hours = hours_excluding_now()),
         Some("hours"),
     );
     check(
         UnixMillis(DAY + 90 * 60_000),
-        |view| account(view, |alice| alice.restrictions.hours = wrong_hours()),
+        |view| update_account(view, |alice| alice.restrictions.hours = hours_excluding_now()),
         None,
     );
 }
 
 #[test]
-fn a_ban_of_the_account_or_its_network_holds_until_its_end() {
+fn ban_closes_session_until_it_expires() {
     let ban = |target: BanTarget, until: Option<i64>| {
         move |view: &mut View| {
             let spec = Ban {
@@ -167,38 +171,38 @@ fn a_ban_of_the_account_or_its_network_holds_until_its_end() {
 }
 
 #[test]
-fn an_account_that_nobody_has_used_or_changed_for_long_lets_nobody_in() {
-    let idle = |seen: Option<u32>, days_max: Option<u32>| {
+fn rejects_inactive_account() {
+    let idle = |last_used_day: Option<u32>, max_days: Option<u32>| {
         move |view: &mut View| {
-            if let Some(day) = seen {
+            if let Some(day) = last_used_day {
                 view.seen.insert(name("alice"), day);
             }
             let settings = Settings {
-                max_inactivity: days_max.map(|days| TimeSpan::days(days.into())),
+                max_inactivity: max_days.map(|days| TimeSpan::days(days.into())),
                 ..Settings::default()
             };
             view.settings.insert(name("cluster"), object("cluster", settings));
         }
     };
-    // The account was changed on day 0.
+    // The account was last modified on day 0.
     let day = |day: i64| UnixMillis(day * DAY + 7);
     check(day(30), idle(None, Some(30)), None);
-    check(day(31), idle(None, Some(30)), Some("nobody has used"));
+    check(day(31), idle(None, Some(30)), Some("has been inactive"));
     check(day(31), idle(Some(1), Some(30)), None);
-    check(day(32), idle(Some(1), Some(30)), Some("nobody has used"));
+    check(day(32), idle(Some(1), Some(30)), Some("has been inactive"));
     check(day(10_000), idle(None, None), None);
 }
 
 #[test]
-fn a_service_that_is_off_is_told_only_where_nothing_else_stands_against_the_session() {
+fn disabled_service_is_reported_only_without_other_reason() {
     check(
         NOW,
-        |view| service(view, |sftp| sftp.enabled = false),
-        Some("switched off"),
+        |view| update_service(view, |sftp| sftp.enabled = false),
+        Some("service was disabled"),
     );
     let both = |view: &mut View| {
-        service(view, |sftp| sftp.enabled = false);
-        account(view, |alice| alice.enabled = false);
+        update_service(view, |sftp| sftp.enabled = false);
+        update_account(view, |alice| alice.enabled = false);
     };
-    check(NOW, both, Some("disabled"));
+    check(NOW, both, Some("account is disabled"));
 }

@@ -1,16 +1,18 @@
-//! An account changes its SSH keys and its tokens, as far as it may; and a token lets in.
+//! Self-service management of an account's SSH keys and tokens, and token authentication.
 //!
-//! How it is asked is left to the protocols, how the catalog is changed to the node. Its password is `password_change`'s.
+//! The protocol servers handle the requests, and the server implements the catalog write. Password changes are in
+//! `password_change`.
 //!
 //! # Tokens
 //!
-//! A token is [`TOKEN_PREFIX`], 256 random bits, a dot, and the name of its account, so that it is found without
-//! looking through others'. Only its SHA-256 is kept: there is nothing to guess that a slow hash would protect.
+//! A token consists of [`TOKEN_PREFIX`], 256 random bits, a dot and the encoded account name. The name allows a lookup
+//! without scanning other accounts. Only the token's SHA-256 digest is stored; a random secret of this size needs no
+//! slow hash.
 
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use argosy_model::catalog::limits::{KEYS_MAX, TEXT_BYTES_MAX, TOKENS_MAX};
+use argosy_model::catalog::limits::{MAX_KEYS, MAX_TEXT_BYTES, MAX_TOKENS};
 use argosy_model::catalog::{Account, AccountToken, AuthorizedKey, Object, OwnCredential, TokenScope};
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
@@ -21,101 +23,102 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use russh::keys::PublicKey;
 use zeroize::Zeroizing;
 
-use super::limits::{OWN_CHANGE_TRIES, OWN_CHANGES_MAX, OWN_CHANGES_WITHIN_MILLIS, TOKEN_BYTES_MAX};
+use super::limits::{MAX_SELF_SERVICE_ATTEMPTS, MAX_SELF_SERVICE_CHANGES, MAX_TOKEN_BYTES, SELF_SERVICE_WINDOW_MILLIS};
 use super::password::{RandomError, random};
-use super::password_change::{NotWritten, OwnChange};
+use super::password_change::{AccountWriteError, CredentialChange};
 use super::{AuthError, Authenticator, keys};
 
-/// What every token of an account begins with, so that scanners of repositories find it.
+/// The prefix of every account token, which lets secret scanners detect leaked tokens.
 pub const TOKEN_PREFIX: &str = "argosy_account_";
 
-/// Why an account did not change itself. Each text is for the peer, a sentence without its full stop.
+/// A failed self-service change. Each message is a sentence for the client, without a final period.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SelfServiceError {
-    /// An administrator has forbidden it, or what it came by is not enough.
+    /// An administrator has disallowed the change, or the session's credential is not sufficient for it.
     #[error("{0}")]
     Forbidden(String),
-    /// What was asked for cannot be.
+    /// The request is invalid.
     #[error("{0}")]
     Invalid(String),
-    /// There is no such key or token.
+    /// The key or token does not exist.
     #[error("{0}")]
-    Missing(String),
-    /// It has changed itself too often of late.
+    NotFound(String),
+    /// The account has made too many changes recently.
     #[error("{0}")]
-    TooMany(String),
-    /// It could not be tried, or it is not known whether it was done.
+    RateLimited(String),
+    /// The change could not be attempted, or its outcome is unknown.
     #[error("{0}")]
     Unavailable(String),
 }
 
-/// A token that is wished for.
+/// A request to create a token.
 #[derive(Debug, Clone)]
 pub struct NewToken {
-    /// Names it among those of its account.
+    /// The token's name, which is unique within the account.
     pub name: Name,
-    /// What it is for.
+    /// The access that the token grants.
     pub scope: TokenScope,
-    /// When it ends.
+    /// The expiry time, if any.
     pub expires_at: Option<UnixMillis>,
 }
 
-/// A key that is wished for.
+/// A request to add an SSH key.
 #[derive(Debug, Clone)]
 pub struct NewKey {
-    /// A line of a `.pub` file.
+    /// The key, as a line of a `.pub` file.
     pub line: String,
-    /// In place of the line's own comment.
+    /// A comment that replaces the one in `line`.
     pub comment: Option<String>,
-    /// When it ends.
+    /// The expiry time, if any.
     pub expires_at: Option<UnixMillis>,
 }
 
-/// What is changed, for the journal.
-struct What {
-    own: OwnCredential,
-    change: &'static str,
+/// A description of a change, for the permission check and the journal.
+struct ChangeDescription {
+    credential: OwnCredential,
+    action: &'static str,
     subject: String,
 }
 
-/// `SHA256:...` of a key in the form of the catalog; empty for what is no key.
-pub fn fingerprint_of(key: &AuthorizedKey) -> String {
+/// Returns the `SHA256:...` fingerprint of a stored key, or an empty string if the key cannot be parsed.
+pub fn key_fingerprint(key: &AuthorizedKey) -> String {
     PublicKey::from_openssh(&key.key).map_or_else(|_| String::new(), |key| keys::fingerprint(&key))
 }
 
-/// Whether `own` may be changed by the account itself.
-pub fn may_change_own(account: &Account, own: OwnCredential) -> Result<(), SelfServiceError> {
-    if account.locked_credentials.contains(&own) {
-        let what = own.as_str();
-        let text = format!("An administrator keeps the {what} of this account: ask one for a change");
-        return Err(SelfServiceError::Forbidden(text));
+/// Fails if an administrator has locked this type of credential against self-service changes.
+pub fn check_not_locked(account: &Account, credential: OwnCredential) -> Result<(), SelfServiceError> {
+    if account.locked_credentials.contains(&credential) {
+        let label = credential.as_str();
+        let message = format!("Only an administrator can change the {label} of this account");
+        return Err(SelfServiceError::Forbidden(message));
     }
     Ok(())
 }
 
 impl Authenticator {
-    /// Whether `shown` is a token that lets an account in; where `claimed` is given, that one.
+    /// Authenticates with the token `presented`. If `username` is given, the token must belong to that account.
     ///
     /// # Errors
-    /// It is none, has ended, or the account may not sign in; the reason is for the journal.
-    pub fn token(
+    /// Fails if the token is malformed, unknown or expired, or if the account may not log in. The reason is for the
+    /// journal.
+    pub fn authenticate_token(
         &self,
-        shown: &str,
-        claimed: Option<&str>,
+        presented: &str,
+        username: Option<&str>,
         service: &Name,
-        from: IpAddr,
+        client_ip: IpAddr,
     ) -> Result<Principal, AuthError> {
-        let name = account_of(shown).ok_or(AuthError::MalformedToken)?;
-        if claimed.is_some_and(|claimed| claimed != name.as_str()) {
+        let name = token_account(presented).ok_or(AuthError::MalformedToken)?;
+        if username.is_some_and(|username| username != name.as_str()) {
             return Err(AuthError::TokenOfOtherAccount);
         }
-        self.keeps_out(name.as_str(), from)?;
-        self.fresh()?;
+        self.check_key_lockout(name.as_str(), client_ip)?;
+        self.check_staleness()?;
         let view = (self.inner.views)();
-        let scene = self.scene(&view, service, from);
+        let context = self.auth_context(&view, service, client_ip);
         let account = view.account(name.as_str());
         let account = account.ok_or(AuthError::UnknownAccount)?;
-        let secret_hash = hash(shown);
+        let secret_hash = hash(presented);
         let tokens = &account.spec.tokens;
         let token = tokens.iter().find(|token| token.secret_hash == secret_hash);
         let token = token.ok_or(AuthError::UnknownToken)?;
@@ -123,30 +126,30 @@ impl Authenticator {
             secret_hash,
             name: token.name.clone(),
         };
-        scene.credential_holds(&name, &account.spec, &credential)?;
-        scene.may_sign_in(&account)?;
+        context.check_credential(&name, &account.spec, &credential)?;
+        context.check_login_allowed(&account)?;
         Ok(Principal {
             account: name,
             credential,
         })
     }
 
-    /// Makes a token for the account behind `session`; the answer is the only one that holds its secret.
+    /// Creates a token for the session's account and returns its secret, which cannot be retrieved later.
     ///
     /// # Errors
     /// See [`SelfServiceError`].
-    pub async fn make_token(
+    pub async fn create_token(
         &self,
         session: &Session,
         node: &str,
         new: NewToken,
     ) -> Result<Zeroizing<String>, SelfServiceError> {
         let now = self.inner.clock.now();
-        ends_later(new.expires_at, now)?;
+        check_expiry_in_future(new.expires_at, now)?;
         let secret = new_secret(session.account()).map_err(|error| SelfServiceError::Unavailable(error.to_string()))?;
-        let what = What {
-            own: OwnCredential::Tokens,
-            change: "token-created",
+        let description = ChangeDescription {
+            credential: OwnCredential::Tokens,
+            action: "token-created",
             subject: new.name.to_string(),
         };
         let token = AccountToken {
@@ -157,183 +160,195 @@ impl Authenticator {
             expires_at: new.expires_at,
         };
         let add = |account: &mut Account| {
-            if account.tokens.iter().any(|known| known.name == token.name) {
-                let text = format!("You have a token named \"{}\" already: choose another name", token.name);
-                return Err(SelfServiceError::Invalid(text));
+            if account.tokens.iter().any(|existing| existing.name == token.name) {
+                let message = format!("You already have a token named \"{}\". Choose another name", token.name);
+                return Err(SelfServiceError::Invalid(message));
             }
-            // One that has ended only takes room.
+            // Remove expired tokens so that they do not count toward the limit.
             account
                 .tokens
-                .retain(|known| known.expires_at.is_none_or(|at| at > now));
-            if account.tokens.len() >= TOKENS_MAX {
-                let text = format!("You have {TOKENS_MAX} tokens, and no more are kept: delete one that is not needed");
-                return Err(SelfServiceError::Invalid(text));
+                .retain(|existing| existing.expires_at.is_none_or(|expiry| expiry > now));
+            if account.tokens.len() >= MAX_TOKENS {
+                let message =
+                    format!("You have reached the limit of {MAX_TOKENS} tokens. Delete one that you no longer need");
+                return Err(SelfServiceError::Invalid(message));
             }
             account.tokens.push(token.clone());
             Ok(())
         };
-        self.change_own(session, node, what, add).await?;
+        self.update_own_account(session, node, description, add).await?;
         Ok(secret)
     }
 
-    /// Deletes a token: what was let in by it ends on every node.
+    /// Deletes a token. Sessions that used it are closed on every node.
     ///
     /// # Errors
     /// See [`SelfServiceError`].
     pub async fn delete_token(&self, session: &Session, node: &str, name: &str) -> Result<(), SelfServiceError> {
-        let what = What {
-            own: OwnCredential::Tokens,
-            change: "token-deleted",
-            subject: super::shown_claim(name),
+        let description = ChangeDescription {
+            credential: OwnCredential::Tokens,
+            action: "token-deleted",
+            subject: super::sanitize_for_log(name),
         };
         let delete = |account: &mut Account| {
             let before = account.tokens.len();
             account.tokens.retain(|token| token.name.as_str() != name);
             (account.tokens.len() < before)
                 .then_some(())
-                .ok_or_else(|| SelfServiceError::Missing("There is no token of this name".to_owned()))
+                .ok_or_else(|| SelfServiceError::NotFound("There is no token with this name".to_owned()))
         };
-        self.change_own(session, node, what, delete).await
+        self.update_own_account(session, node, description, delete).await
     }
 
-    /// Adds an SSH key to the account behind `session`; gives its fingerprint.
+    /// Adds an SSH key to the session's account and returns its fingerprint.
     ///
     /// # Errors
     /// See [`SelfServiceError`].
     pub async fn add_key(&self, session: &Session, node: &str, new: NewKey) -> Result<String, SelfServiceError> {
-        ends_later(new.expires_at, self.inner.clock.now())?;
+        check_expiry_in_future(new.expires_at, self.inner.clock.now())?;
         let view = (self.inner.views)();
         let legacy_dsa = view.services.values().any(|service| service.spec.ssh.legacy_dsa);
-        let (key, in_line) = keys::parse_users_key(&new.line, legacy_dsa)
-            .map_err(|reason| SelfServiceError::Invalid(format!("The key was not taken: {reason}")))?;
-        let comment = new.comment.filter(|comment| !comment.is_empty()).unwrap_or(in_line);
-        if comment.len() > TEXT_BYTES_MAX || comment.chars().any(char::is_control) {
-            let text = format!("The comment must be one line of at most {TEXT_BYTES_MAX} bytes");
-            return Err(SelfServiceError::Invalid(text));
+        let (key, line_comment) = keys::parse_user_key(&new.line, legacy_dsa)
+            .map_err(|reason| SelfServiceError::Invalid(format!("The key was rejected: {reason}")))?;
+        let comment = new
+            .comment
+            .filter(|comment| !comment.is_empty())
+            .unwrap_or(line_comment);
+        if comment.len() > MAX_TEXT_BYTES || comment.chars().any(char::is_control) {
+            let message = format!("The comment must be one line of at most {MAX_TEXT_BYTES} bytes");
+            return Err(SelfServiceError::Invalid(message));
         }
         let key = AuthorizedKey {
             key,
             comment,
             expires_at: new.expires_at,
         };
-        let fingerprint = fingerprint_of(&key);
-        let what = What {
-            own: OwnCredential::Keys,
-            change: "key-added",
+        let fingerprint = key_fingerprint(&key);
+        let description = ChangeDescription {
+            credential: OwnCredential::Keys,
+            action: "key-added",
             subject: fingerprint.clone(),
         };
         let add = |account: &mut Account| {
-            if account.keys.iter().any(|known| known.key == key.key) {
-                return Err(SelfServiceError::Invalid("You have this key already".to_owned()));
+            if account.keys.iter().any(|existing| existing.key == key.key) {
+                return Err(SelfServiceError::Invalid("You have already added this key".to_owned()));
             }
-            if account.keys.len() >= KEYS_MAX {
-                let text = format!("You have {KEYS_MAX} keys, and no more are kept: delete one that is not needed");
-                return Err(SelfServiceError::Invalid(text));
+            if account.keys.len() >= MAX_KEYS {
+                let message =
+                    format!("You have reached the limit of {MAX_KEYS} keys. Delete one that you no longer need");
+                return Err(SelfServiceError::Invalid(message));
             }
             account.keys.push(key.clone());
             Ok(())
         };
-        self.change_own(session, node, what, add).await?;
+        self.update_own_account(session, node, description, add).await?;
         Ok(fingerprint)
     }
 
-    /// Deletes an SSH key: what was let in by it ends on every node.
+    /// Deletes an SSH key. Sessions that used it are closed on every node.
     ///
     /// # Errors
     /// See [`SelfServiceError`].
     pub async fn delete_key(&self, session: &Session, node: &str, fingerprint: &str) -> Result<(), SelfServiceError> {
-        let what = What {
-            own: OwnCredential::Keys,
-            change: "key-deleted",
-            subject: super::shown_claim(fingerprint),
+        let description = ChangeDescription {
+            credential: OwnCredential::Keys,
+            action: "key-deleted",
+            subject: super::sanitize_for_log(fingerprint),
         };
         let delete = |account: &mut Account| {
             let before = account.keys.len();
-            account.keys.retain(|key| fingerprint_of(key) != fingerprint);
+            account.keys.retain(|key| key_fingerprint(key) != fingerprint);
             (account.keys.len() < before)
                 .then_some(())
-                .ok_or_else(|| SelfServiceError::Missing("There is no key of this fingerprint".to_owned()))
+                .ok_or_else(|| SelfServiceError::NotFound("There is no key with this fingerprint".to_owned()))
         };
-        self.change_own(session, node, what, delete).await
+        self.update_own_account(session, node, description, delete).await
     }
 
-    /// Changes the account behind `session`, which is judged anew each time: what it came by may have been taken away.
-    async fn change_own(
+    /// Applies `edit` to the session's account, retrying on conflicts. Each attempt revalidates the session, because
+    /// its credential may have been revoked.
+    async fn update_own_account(
         &self,
         session: &Session,
         node: &str,
-        what: What,
+        description: ChangeDescription,
         edit: impl Fn(&mut Account) -> Result<(), SelfServiceError>,
     ) -> Result<(), SelfServiceError> {
-        let unavailable = |text: &str| SelfServiceError::Unavailable(text.to_owned());
-        if session.principal.credential.token().is_some() {
-            let text = "A token changes nothing of its account: sign in with the name and the password";
-            return Err(SelfServiceError::Forbidden(text.to_owned()));
+        let unavailable = |message: &str| SelfServiceError::Unavailable(message.to_owned());
+        if session.principal.credential.token_hash().is_some() {
+            let message = "A token cannot be used to change the account. Sign in with your username and password";
+            return Err(SelfServiceError::Forbidden(message.to_owned()));
         }
-        let port = self.inner.changes.get();
-        let port = port.ok_or_else(|| unavailable("Accounts cannot be changed here"))?;
-        for _ in 0..OWN_CHANGE_TRIES {
+        let writer = self.inner.account_writer.get();
+        let writer = writer.ok_or_else(|| unavailable("Account changes are not available on this node"))?;
+        for _ in 0..MAX_SELF_SERVICE_ATTEMPTS {
             let view = (self.inner.views)();
-            let over = |_| SelfServiceError::Forbidden("You are signed in no more: sign in again".to_owned());
-            self.judge_new(session, node).map_err(over)?;
+            let session_expired = |_| SelfServiceError::Forbidden("Your session has expired. Sign in again".to_owned());
+            self.validate_new_session(session, node).map_err(session_expired)?;
             let account: Option<Arc<Object<Account>>> = view.accounts.get(session.account());
-            let account = account.ok_or_else(|| unavailable("The account is gone"))?;
-            may_change_own(&account.spec, what.own)?;
+            let account = account.ok_or_else(|| unavailable("The account no longer exists"))?;
+            check_not_locked(&account.spec, description.credential)?;
             let mut spec = account.spec.clone();
             edit(&mut spec)?;
-            self.count_own(&account.name)?;
-            let change = OwnChange {
+            self.count_self_service_change(&account.name)?;
+            let change = CredentialChange {
                 account: account.name.clone(),
                 spec,
                 revision: account.revision,
                 peer: session.peer,
                 protocol: session.protocol(),
-                what: what.change,
-                subject: what.subject.clone(),
+                action: description.action,
+                subject: description.subject.clone(),
             };
-            match port.change(change).await {
+            match writer.write(change).await {
                 Ok(()) => return Ok(()),
-                // Somebody else has changed the account at the same time.
-                Err(NotWritten::Stale) => {}
-                Err(NotWritten::Refused(reason)) => {
-                    tracing::warn!(account = %session.account(), reason, "an account could not change itself");
+                // The account was modified concurrently, so retry.
+                Err(AccountWriteError::Stale) => {}
+                Err(AccountWriteError::Rejected(reason)) => {
+                    tracing::warn!(account = %session.account(), reason, "self-service change rejected");
                     return Err(SelfServiceError::Forbidden(
-                        "The cluster has refused the change".to_owned(),
+                        "The cluster rejected the change".to_owned(),
                     ));
                 }
-                Err(NotWritten::Unknown(reason)) => {
-                    tracing::warn!(account = %session.account(), reason, "it is not known whether an account was changed");
+                Err(AccountWriteError::Unknown(reason)) => {
+                    tracing::warn!(account = %session.account(), reason, "self-service change has an unknown outcome");
                     return Err(unavailable(
-                        "The cluster does not answer: look in a moment whether it was done, and try again if not",
+                        "The cluster is not responding. Check shortly whether the change was applied, and try \
+                             again if it was not",
                     ));
                 }
             }
         }
-        Err(unavailable("The account is being changed by others: try again"))
+        Err(unavailable(
+            "The account is being modified by another request. Try again",
+        ))
     }
 }
 
 impl Authenticator {
-    /// Counts a change that `account` makes of itself, and refuses one too many.
-    pub(super) fn count_own(&self, account: &Name) -> Result<(), SelfServiceError> {
+    /// Counts a self-service change by `account`, and fails if it exceeds the rate limit.
+    pub(super) fn count_self_service_change(&self, account: &Name) -> Result<(), SelfServiceError> {
         let now = self.inner.clock.now();
-        let mut counts = self.inner.own_changes.lock();
-        let known = counts.get(account).copied();
-        let within = |since: UnixMillis| (0..OWN_CHANGES_WITHIN_MILLIS).contains(&now.0.saturating_sub(since.0));
-        let known = known.filter(|(since, _)| within(*since));
-        let (since, count) = known.unwrap_or((now, 0));
-        if count >= OWN_CHANGES_MAX {
-            let text = format!("You have made {OWN_CHANGES_MAX} changes within an hour: go on later");
-            return Err(SelfServiceError::TooMany(text));
+        let mut counts = self.inner.self_service_counts.lock();
+        let window = counts.get(account).copied();
+        let is_current = |since: UnixMillis| (0..SELF_SERVICE_WINDOW_MILLIS).contains(&now.0.saturating_sub(since.0));
+        let window = window.filter(|(since, _)| is_current(*since));
+        let (since, count) = window.unwrap_or((now, 0));
+        if count >= MAX_SELF_SERVICE_CHANGES {
+            let message =
+                format!("You have reached the limit of {MAX_SELF_SERVICE_CHANGES} changes per hour. Try again later");
+            return Err(SelfServiceError::RateLimited(message));
         }
-        counts.put(account.clone(), (since, count + 1));
+        counts.insert(account.clone(), (since, count + 1));
         Ok(())
     }
 }
 
-fn ends_later(expires_at: Option<UnixMillis>, now: UnixMillis) -> Result<(), SelfServiceError> {
+fn check_expiry_in_future(expires_at: Option<UnixMillis>, now: UnixMillis) -> Result<(), SelfServiceError> {
     match expires_at {
-        Some(at) if at <= now => Err(SelfServiceError::Invalid("The end lies in the past".to_owned())),
+        Some(expiry) if expiry <= now => Err(SelfServiceError::Invalid(
+            "The expiry time must be in the future".to_owned(),
+        )),
         _ => Ok(()),
     }
 }
@@ -345,12 +360,12 @@ fn new_secret(account: &Name) -> Result<Zeroizing<String>, RandomError> {
     Ok(Zeroizing::new(format!("{TOKEN_PREFIX}{}.{account}", &*secret)))
 }
 
-/// The account that a token names; `None`: it is no token.
-pub fn account_of(shown: &str) -> Option<Name> {
-    if shown.len() > TOKEN_BYTES_MAX {
+/// Returns the account name embedded in a token, or `None` if the token is malformed.
+pub fn token_account(presented: &str) -> Option<Name> {
+    if presented.len() > MAX_TOKEN_BYTES {
         return None;
     }
-    let (_, account) = shown.strip_prefix(TOKEN_PREFIX)?.split_once('.')?;
+    let (_, account) = presented.strip_prefix(TOKEN_PREFIX)?.split_once('.')?;
     let account = URL_SAFE_NO_PAD.decode(account).ok()?;
     Name::parse(std::str::from_utf8(&account).ok()?).ok()
 }

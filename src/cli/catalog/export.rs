@@ -1,4 +1,4 @@
-//! `argosy export`: the whole catalog as a file for `argosy apply`.
+//! `argosy export`: writes the catalog as a file for `argosy apply`.
 
 use std::io::IsTerminal;
 use std::path::PathBuf;
@@ -11,13 +11,13 @@ use crate::cli::output::{self, Format};
 use crate::cli::resource::read::{self, ReadArgs};
 use crate::cli::{Context, Run, limits, sys};
 
-/// Options of `export`.
+/// Arguments of `argosy export`.
 #[derive(Debug, Args)]
 pub struct ExportArgs {
-    /// Write it to this file, for you alone, instead of to standard output
+    /// Write to this file (mode 0600) instead of standard output
     #[arg(long, value_name = "FILE")]
     file: Option<PathBuf>,
-    /// With password hashes and private host keys, in the open; for owners. Keep the file as you keep a private key
+    /// Include password hashes and unencrypted private host keys (owners only); protect the file like a private key
     #[arg(long)]
     with_credentials: bool,
     #[command(flatten)]
@@ -28,7 +28,7 @@ impl Run for ExportArgs {
     async fn run(self, context: &Context) -> Result<(), CliError> {
         if self.with_credentials && self.file.is_none() && std::io::stdout().is_terminal() {
             return Err(CliError::usage(
-                "credentials are not written to a terminal; name a --file, or send the output elsewhere",
+                "cannot write credentials to a terminal; use --file or redirect the output",
             ));
         }
         let mut query = self.read.query();
@@ -38,30 +38,30 @@ impl Run for ExportArgs {
         let mut omitted = Vec::new();
         let mut objects = Vec::new();
         let mut revision = None;
-        read::each_page(context, "/api/v1/export", query, limits::PAGE, |page| {
+        read::for_each_page(context, "/api/v1/export", query, limits::PAGE_SIZE, |page| {
             objects.extend(page["objects"].as_array().cloned().unwrap_or_default());
             omitted.extend(page["omitted"].as_array().cloned().unwrap_or_default());
-            // Pages are read one after the other: what is applied must be no older than the first.
+            // Pages are read sequentially, so every object is at least as recent as the first page's revision.
             revision = revision.take().or_else(|| page["revision"].as_u64());
             true
         })
         .await?;
         let count = objects.len();
-        let whole = json!({ "revision": revision, "objects": objects });
+        let document = json!({ "revision": revision, "objects": objects });
         let format = match context.format {
             Format::Table => Format::Yaml,
             format => format,
         };
-        let text = output::written(format, &whole)?;
+        let text = output::render(format, &document)?;
         match &self.file {
             Some(path) => sys::write_file(path, text.as_bytes(), 0o600)?,
             None => output::emit(&text)?,
         }
         for object in &omitted {
-            let word = |field: &str| output::word(&object[field]);
-            eprintln!("left out: {} `{}`: {}", word("kind"), word("name"), word("what"));
+            let cell = |field: &str| output::format_scalar(&object[field]);
+            eprintln!("omitted: {} `{}`: {}", cell("kind"), cell("name"), cell("what"));
         }
-        eprintln!("{count} objects at revision {}", revision.unwrap_or_default());
+        eprintln!("exported {count} objects at revision {}", revision.unwrap_or_default());
         Ok(())
     }
 }

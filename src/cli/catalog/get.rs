@@ -1,4 +1,4 @@
-//! `argosy get KIND [NAME]`: any object as it is, ready for `argosy apply`.
+//! `argosy get KIND [NAME]`: prints objects in the format that `argosy apply` accepts.
 
 use argosy_model::catalog::Kind;
 use clap::Args;
@@ -9,12 +9,12 @@ use crate::cli::output::{self, Format};
 use crate::cli::resource::read::{self, ListArgs};
 use crate::cli::{Context, Run, parse};
 
-/// Options of `get`.
+/// Arguments of `argosy get`.
 #[derive(Debug, Args)]
 pub struct GetArgs {
     #[arg(help = format!("One of: {}", Kind::ALL.map(|kind| kind.as_str()).join(", ")), value_parser = parse::kind)]
     kind: Kind,
-    /// Only this object
+    /// Name of the object [default: all objects of the kind]
     #[arg(value_parser = parse::name)]
     name: Option<String>,
 }
@@ -23,12 +23,12 @@ impl Run for GetArgs {
     async fn run(self, context: &Context) -> Result<(), CliError> {
         let value = match &self.name {
             Some(name) => read::get(context, self.kind, name).await?.body,
-            None => Value::Array(read::all(context, self.kind, &ListArgs::default()).await?),
+            None => Value::Array(read::list_all(context, self.kind, &ListArgs::default()).await?),
         };
         let format = match context.format {
             Format::Table => Format::Yaml,
             format => format,
         };
-        output::value(format, &value)
+        output::print_value(format, &value)
     }
 }

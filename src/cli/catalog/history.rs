@@ -1,10 +1,10 @@
-//! `argosy history` and `argosy diff`: who changed what, when, from where; what an object was, and is.
+//! `argosy history` and `argosy diff`: list past changes and compare revisions of an object.
 
 use argosy_model::catalog::Kind;
 use clap::Args;
 use serde_json::Value;
 
-use crate::cli::client::encoded;
+use crate::cli::client::percent_encode;
 use crate::cli::error::CliError;
 use crate::cli::output::{self, Column, Format, diff};
 use crate::cli::resource::{edit, read};
@@ -12,87 +12,88 @@ use crate::cli::{Context, Run, limits, parse};
 
 const COLUMNS: &[Column] = &[
     ("REVISION", "revision"),
-    ("WHEN", "at"),
-    ("WHO", "actor"),
+    ("TIME", "at"),
+    ("ACTOR", "actor"),
     ("FROM", "from"),
-    ("WHAT", "action"),
+    ("ACTION", "action"),
     ("KIND", "kind"),
     ("NAME", "name"),
 ];
 
-/// Options of `history`.
+/// Arguments of `argosy history`.
 #[derive(Debug, Args)]
 pub struct HistoryArgs {
-    /// Show what this revision changed, before and after
+    /// Show the changes made by this revision
     #[arg(conflicts_with_all = ["kind", "name", "actor"])]
     revision: Option<u64>,
-    /// Only objects of this kind
+    /// Filter by object kind
     #[arg(long, value_name = "KIND", value_parser = parse::kind)]
     kind: Option<Kind>,
-    /// Only objects whose name is like this: `*` stands for any characters, `?` for one
+    /// Filter by object name; `*` matches any characters and `?` matches one
     #[arg(long, value_name = "PATTERN")]
     name: Option<String>,
-    /// Only what this administrator changed; root on a node is root@NODE
+    /// Filter by administrator; root on a node is recorded as root@NODE
     #[arg(long, value_name = "NAME")]
     actor: Option<String>,
-    /// The most entries, the newest first
+    /// Maximum number of entries to list, newest first
     #[arg(long, value_name = "NUMBER", default_value_t = 50, value_parser = clap::value_parser!(u32).range(1..))]
     limit: u32,
 }
 
-/// Options of `diff`.
+/// Arguments of `argosy diff`.
 #[derive(Debug, Args)]
 pub struct DiffArgs {
-    /// The kind of the object
+    /// Kind of the object
     #[arg(value_parser = parse::kind)]
     kind: Kind,
-    /// The object
+    /// Name of the object
     #[arg(value_parser = parse::name)]
     name: String,
-    /// The revision to compare with
+    /// Revision to compare from
     from: u64,
-    /// The other revision, instead of now
+    /// Revision to compare to [default: the current state]
     to: Option<u64>,
 }
 
 impl Run for HistoryArgs {
     async fn run(self, context: &Context) -> Result<(), CliError> {
         if let Some(revision) = self.revision {
-            return one(context, revision).await;
+            return show_revision(context, revision).await;
         }
-        let asked = [
+        let filters = [
             ("kind", self.kind.map(|kind| kind.as_str().to_owned())),
             ("name", self.name),
             ("actor", self.actor),
         ];
-        let query = asked.into_iter().filter_map(|(name, value)| {
+        let query = filters.into_iter().filter_map(|(name, value)| {
             let value = value?;
-            Some(format!("{name}={}", encoded(&value)))
+            Some(format!("{name}={}", percent_encode(&value)))
         });
-        let most = usize::try_from(self.limit).unwrap_or(usize::MAX);
-        let entries = read::newest(context, "/api/v1/history", query.collect(), "entries", most).await?;
-        output::rows(context.format, COLUMNS, &entries, &Value::Array(entries.clone()))
+        let limit = usize::try_from(self.limit).unwrap_or(usize::MAX);
+        let entries = read::fetch_first(context, "/api/v1/history", query.collect(), "entries", limit).await?;
+        output::print_rows(context.format, COLUMNS, &entries, &Value::Array(entries.clone()))
     }
 }
 
-/// What one revision changed.
-async fn one(context: &Context, revision: u64) -> Result<(), CliError> {
+/// Prints the changes made by one revision.
+async fn show_revision(context: &Context, revision: u64) -> Result<(), CliError> {
     let path = format!("/api/v1/history/{revision}");
-    let (objects, mut answer) = read::pages_of(context, &path, Vec::new(), "objects", limits::HISTORY_PAGE).await?;
-    answer["objects"] = objects.as_slice().into();
+    let (objects, mut response) =
+        read::fetch_pages_with_size(context, &path, Vec::new(), "objects", limits::HISTORY_PAGE_SIZE).await?;
+    response["objects"] = objects.as_slice().into();
     if context.format != Format::Table {
-        return output::value(context.format, &answer);
+        return output::print_value(context.format, &response);
     }
-    let from = match &answer["from"] {
-        Value::Null => "on the machine itself".to_owned(),
-        from => format!("from {}", output::word(from)),
+    let from = match &response["from"] {
+        Value::Null => "on the node itself".to_owned(),
+        from => format!("from {}", output::format_scalar(from)),
     };
     let mut text = format!(
         "Revision {revision}, {}, by {} {from}\n\n",
-        output::word(&answer["at"]),
-        output::word(&answer["actor"]),
+        output::format_scalar(&response["at"]),
+        output::format_scalar(&response["actor"]),
     );
-    text.extend(objects.iter().map(diff::told));
+    text.extend(objects.iter().map(diff::render_change));
     output::emit(&text)
 }
 
@@ -100,15 +101,15 @@ impl Run for DiffArgs {
     async fn run(self, context: &Context) -> Result<(), CliError> {
         let mut query = vec![
             format!("kind={}", self.kind.as_str()),
-            format!("name={}", encoded(&self.name)),
+            format!("name={}", percent_encode(&self.name)),
             format!("from={}", self.from),
         ];
         query.extend(self.to.map(|to| format!("to={to}")));
         let path = edit::with_query("/api/v1/history/diff", &query);
-        let answer = context.client.get(&path).await?.body;
+        let response = context.client.get(&path).await?.body;
         match context.format {
-            Format::Table => output::emit(&diff::told(&answer)),
-            format => output::value(format, &answer),
+            Format::Table => output::emit(&diff::render_change(&response)),
+            format => output::print_value(format, &response),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! `argosy rollback REVISION`: makes objects what they were, as one more change.
+//! `argosy rollback REVISION`: restores objects to their state at a revision, as a new change.
 
 use std::io::{BufRead, IsTerminal, Read};
 
@@ -14,34 +14,34 @@ use crate::cli::resource::edit::{self, ChangeArgs};
 use crate::cli::{Context, Run};
 
 const PATH: &str = "/api/v1/rollback";
-/// The most that is read of an answer to a question, in bytes.
-const ANSWER_BYTES_MAX: u64 = 100;
+/// Maximum number of bytes read at the confirmation prompt.
+const MAX_CONFIRMATION_BYTES: u64 = 100;
 
-/// Options of `rollback`.
+/// Arguments of `argosy rollback`.
 #[derive(Debug, Args)]
 pub struct RollbackArgs {
-    /// Back to what was after this revision
+    /// Revision to roll back to
     revision: u64,
-    /// Only this object, as KIND/NAME; can be repeated
-    #[arg(long, value_name = "KIND/NAME", value_parser = object)]
+    /// Roll back only this object; can be repeated
+    #[arg(long, value_name = "KIND/NAME", value_parser = parse_object_ref)]
     object: Vec<Value>,
-    /// Take back passwords, keys, tokens, trust in authorities, bans and switches as well, which otherwise stay as they are
+    /// Also roll back passwords, keys, tokens, trusted CAs, bans and `enabled` flags
     #[arg(long)]
     with_credentials: bool,
-    /// Show what would be changed, and change nothing
+    /// Show the changes without applying them
     #[arg(long)]
     dry_run: bool,
-    /// Do it without asking; must be given where there is no terminal to ask on
+    /// Skip the confirmation prompt; required when standard input is not a terminal
     #[arg(long)]
     yes: bool,
     #[command(flatten)]
     change: ChangeArgs,
 }
 
-fn object(text: &str) -> Result<Value, ValueError> {
+fn parse_object_ref(text: &str) -> Result<Value, ValueError> {
     let (kind, name) = text
         .split_once('/')
-        .ok_or(ValueError::Expected("the form KIND/NAME, such as account/alice"))?;
+        .ok_or(ValueError::Expected("KIND/NAME, such as account/alice"))?;
     Ok(json!({ "kind": parse::kind(kind)?.as_str(), "name": parse::name(name)? }))
 }
 
@@ -53,55 +53,62 @@ impl Run for RollbackArgs {
             "with_credentials": self.with_credentials,
         });
         if self.dry_run {
-            return plan::show(context.format, &plan::of(context, PATH, &body).await?);
+            return plan::print(context.format, &plan::fetch(context, PATH, &body).await?);
         }
         if !self.yes {
             if !std::io::stdin().is_terminal() {
-                let advice = "a rollback is asked about first, and there is no terminal: look at it with --dry-run, \
-                              then give --yes";
-                return Err(CliError::usage(advice));
+                let message = "cannot prompt for confirmation without a terminal; review the rollback with --dry-run, then \
+                     pass --yes";
+                return Err(CliError::usage(message));
             }
-            let planned = plan::of(context, PATH, &body).await?;
-            eprint!("{}Do this? [y/N] ", diff::all_told(&planned["plan"]));
-            if !agreed() {
-                return Err(CliError::failed("nothing was changed"));
+            let planned = plan::fetch(context, PATH, &body).await?;
+            eprint!("{}Proceed? [y/N] ", diff::render_plan(&planned["plan"]));
+            if !read_confirmation() {
+                return Err(CliError::failed("rollback cancelled; nothing was changed"));
             }
         }
         let path = edit::with_query(PATH, &self.change.query());
-        let headers = [self.change.request()?];
-        let answer = context
+        let headers = [self.change.request_id_header()?];
+        let response = context
             .client
             .send(Method::POST, &path, &headers, Some(&body))
             .await?
             .body;
         if context.format == Format::Table {
-            plan::show(context.format, &answer)?;
-            left(&answer["skipped"], self.with_credentials)?;
+            plan::print(context.format, &response)?;
+            print_skipped(&response["skipped"], self.with_credentials)?;
         }
-        edit::done(context, &format!("back to revision {}", self.revision), &answer)
+        edit::print_result(
+            context,
+            &format!("rolled back to revision {}", self.revision),
+            &response,
+        )
     }
 }
 
-fn agreed() -> bool {
+fn read_confirmation() -> bool {
     let mut line = String::new();
-    let read = std::io::stdin().lock().take(ANSWER_BYTES_MAX).read_line(&mut line);
+    let read = std::io::stdin()
+        .lock()
+        .take(MAX_CONFIRMATION_BYTES)
+        .read_line(&mut line);
     read.is_ok() && matches!(line.trim(), "y" | "Y" | "yes")
 }
 
-/// What was not taken back; some of it never is.
-fn left(objects: &Value, with_credentials: bool) -> Result<(), CliError> {
-    let advice = match with_credentials {
+/// Prints the fields that were not rolled back. Some are skipped even with `--with-credentials`.
+fn print_skipped(objects: &Value, with_credentials: bool) -> Result<(), CliError> {
+    let hint = match with_credentials {
         true => "",
-        false => " (--with-credentials takes that back too)",
+        false => " (use --with-credentials to roll back these fields too)",
     };
     let mut text = String::new();
     for object in objects.as_array().into_iter().flatten() {
         let fields = object["fields"].as_array().into_iter().flatten();
-        let fields: Vec<_> = fields.map(output::word).collect();
+        let fields: Vec<_> = fields.map(output::format_scalar).collect();
         text += &format!(
-            "{} `{}` keeps {}{advice}\n",
-            output::word(&object["kind"]),
-            output::word(&object["name"]),
+            "{} `{}` keeps {}{hint}\n",
+            output::format_scalar(&object["kind"]),
+            output::format_scalar(&object["name"]),
             fields.join(", ")
         );
     }

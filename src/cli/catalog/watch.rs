@@ -1,6 +1,6 @@
-//! `argosy watch`: changes of objects as they are made, until Ctrl-C.
+//! `argosy watch`: streams changes to objects until interrupted.
 //!
-//! A watch that breaks goes on at the next server from the last revision that was told.
+//! If the connection is lost, the watch resumes on the next server after the last revision received.
 
 use std::time::{Duration, Instant};
 
@@ -15,18 +15,18 @@ use crate::cli::error::{CliError, Exit};
 use crate::cli::output::{self, Format};
 use crate::cli::{Context, Run, limits, parse};
 
-/// Options of `watch`.
+/// Arguments of `argosy watch`.
 #[derive(Debug, Args)]
 pub struct WatchArgs {
-    /// Only these kinds, separated by commas
+    /// Watch only these kinds (comma-separated)
     #[arg(long, value_name = "KINDS", value_delimiter = ',', value_parser = parse::kind)]
     kind: Vec<Kind>,
-    /// Begin with the changes after this revision, instead of now
+    /// Start with the changes after this revision [default: the current revision]
     #[arg(long, value_name = "REVISION")]
     from: Option<u64>,
 }
 
-/// An event of a stream (WHATWG server-sent events).
+/// A server-sent event (WHATWG HTML standard).
 #[derive(Debug, Default, PartialEq)]
 struct Event {
     name: String,
@@ -34,15 +34,15 @@ struct Event {
     data: String,
 }
 
-/// Text that becomes events as it arrives.
+/// An incremental parser for server-sent events.
 #[derive(Default)]
-struct Reader {
+struct EventParser {
     pending: Vec<u8>,
     event: Event,
 }
 
-impl Reader {
-    /// The events that are complete with `bytes`. Fails where one grows over the limit.
+impl EventParser {
+    /// Consumes `bytes` and returns the events that they complete. Fails if an event exceeds the size limit.
     fn feed(&mut self, bytes: &[u8]) -> Result<Vec<Event>, CliError> {
         self.pending.extend_from_slice(bytes);
         let mut events = Vec::new();
@@ -70,34 +70,34 @@ impl Reader {
                 _ => {}
             }
         }
-        if self.pending.len() + self.event.data.len() > limits::STREAM_EVENT_BYTES_MAX {
-            return Err(CliError::failed("the node sent an event over the limit"));
+        if self.pending.len() + self.event.data.len() > limits::MAX_STREAM_EVENT_BYTES {
+            return Err(CliError::failed("the node sent an event that exceeds the size limit"));
         }
         Ok(events)
     }
 }
 
-/// How one stream ended.
-enum End {
-    /// It may go on elsewhere.
-    Broken(String),
-    /// The node said that it is over.
-    Over(CliError),
+/// The reason that a stream ended.
+enum StreamEnd {
+    /// The connection was lost or the node is shutting down. The watch can resume.
+    Interrupted(String),
+    /// The node ended the watch. It cannot resume.
+    Terminated(CliError),
 }
 
 impl Run for WatchArgs {
     async fn run(self, context: &Context) -> Result<(), CliError> {
-        let words: Vec<_> = self.kind.iter().map(|kind| kind.as_str()).collect();
-        let mut last = self.from;
-        let mut ran = false;
-        let mut since: Option<Instant> = None;
+        let kinds: Vec<_> = self.kind.iter().map(|kind| kind.as_str()).collect();
+        let mut last_revision = self.from;
+        let mut resumable = false;
+        let mut interrupted_at: Option<Instant> = None;
         loop {
             let mut query = Vec::new();
-            if !words.is_empty() {
-                query.push(format!("kinds={}", words.join(",")));
+            if !kinds.is_empty() {
+                query.push(format!("kinds={}", kinds.join(",")));
             }
-            if let Some(last) = last {
-                query.push(format!("from={last}"));
+            if let Some(last_revision) = last_revision {
+                query.push(format!("from={last_revision}"));
             }
             let path = format!("/api/v1/watch?{}", query.join("&"));
             let reason = match context
@@ -106,55 +106,60 @@ impl Run for WatchArgs {
                 .await
             {
                 Ok(response) => {
-                    since = None;
-                    let end = follow(context, response.into_body(), &mut last).await?;
-                    ran = last.is_some();
+                    interrupted_at = None;
+                    let end = follow(context, response.into_body(), &mut last_revision).await?;
+                    resumable = last_revision.is_some();
                     match end {
-                        End::Over(error) => return Err(error),
-                        End::Broken(reason) => reason,
+                        StreamEnd::Terminated(error) => return Err(error),
+                        StreamEnd::Interrupted(reason) => reason,
                     }
                 }
-                // Only a watch that once ran is begun anew.
-                Err(error) if !ran || error.exit != Exit::Unavailable => return Err(error),
-                Err(error) if since.is_some_and(|since| since.elapsed() > limits::RETRY_MAX) => return Err(error),
+                // Reconnect only if the watch was established before.
+                Err(error) if !resumable || error.exit != Exit::Unavailable => return Err(error),
+                Err(error)
+                    if interrupted_at
+                        .is_some_and(|interrupted_at| interrupted_at.elapsed() > limits::RETRY_TIMEOUT) =>
+                {
+                    return Err(error);
+                }
                 Err(error) => error.to_string(),
             };
-            if since.is_none() {
-                since = Some(Instant::now());
-                let revision = last.unwrap_or_default();
+            if interrupted_at.is_none() {
+                interrupted_at = Some(Instant::now());
+                let revision = last_revision.unwrap_or_default();
                 eprintln!(
-                    "the watch broke off ({}); it goes on after revision {revision}",
-                    output::clean(&reason)
+                    "watch interrupted ({}); resuming after revision {revision}",
+                    output::sanitize(&reason)
                 );
             }
-            tokio::time::sleep(limits::RETRY_PAUSE).await;
+            tokio::time::sleep(limits::RETRY_INTERVAL).await;
         }
     }
 }
 
-/// Tells the events of one stream.
-async fn follow(context: &Context, mut body: Incoming, last: &mut Option<u64>) -> Result<End, CliError> {
-    let mut reader = Reader::default();
+/// Prints the events of one stream until it ends, and updates `last_revision`.
+async fn follow(context: &Context, mut body: Incoming, last_revision: &mut Option<u64>) -> Result<StreamEnd, CliError> {
+    let mut parser = EventParser::default();
     loop {
-        let bytes = match next(&mut body, limits::STREAM_SILENCE_MAX).await {
+        let bytes = match next_chunk(&mut body, limits::STREAM_IDLE_TIMEOUT).await {
             Ok(bytes) => bytes,
-            Err(reason) => return Ok(End::Broken(reason.to_string())),
+            Err(reason) => return Ok(StreamEnd::Interrupted(reason.to_string())),
         };
-        for event in reader.feed(&bytes)? {
+        for event in parser.feed(&bytes)? {
             let data: Value = serde_json::from_str(&event.data).unwrap_or_default();
             match event.name.as_str() {
                 "begin" | "heartbeat" => {}
                 "end" => {
                     let text = |field: &str| data[field].as_str().unwrap_or_default().to_owned();
-                    if text("reason").contains("stops") {
-                        return Ok(End::Broken(text("reason")));
+                    if text("reason").contains("shutting down") {
+                        return Ok(StreamEnd::Interrupted(text("reason")));
                     }
                     let message = format!("the watch ended: {}; {}", text("reason"), text("advice"));
-                    return Ok(End::Over(CliError::failed(message)));
+                    return Ok(StreamEnd::Terminated(CliError::failed(message)));
                 }
-                name => tell(context.format, name, &data)?,
+                name => print_change(context.format, name, &data)?,
             }
-            *last = event.id.or(*last);
+            *last_revision = event.id.or(*last_revision);
         }
     }
 }
@@ -162,18 +167,18 @@ async fn follow(context: &Context, mut body: Incoming, last: &mut Option<u64>) -
 /// Why a stream delivered no more data.
 #[derive(Debug, thiserror::Error)]
 enum StreamError {
-    #[error("nothing came for {} s", .0.as_secs())]
+    #[error("no data received for {} s", .0.as_secs())]
     Timeout(Duration),
-    #[error("the node closed it")]
+    #[error("the node closed the stream")]
     Closed,
     #[error(transparent)]
     Http(hyper::Error),
 }
 
-async fn next(body: &mut Incoming, silence_max: Duration) -> Result<Bytes, StreamError> {
+async fn next_chunk(body: &mut Incoming, idle_timeout: Duration) -> Result<Bytes, StreamError> {
     loop {
-        match tokio::time::timeout(silence_max, body.frame()).await {
-            Err(_) => return Err(StreamError::Timeout(silence_max)),
+        match tokio::time::timeout(idle_timeout, body.frame()).await {
+            Err(_) => return Err(StreamError::Timeout(idle_timeout)),
             Ok(None) => return Err(StreamError::Closed),
             Ok(Some(Err(error))) => return Err(StreamError::Http(error)),
             Ok(Some(Ok(frame))) => {
@@ -185,35 +190,35 @@ async fn next(body: &mut Incoming, silence_max: Duration) -> Result<Bytes, Strea
     }
 }
 
-/// One change: a line for people, a JSON line, or a YAML document.
-fn tell(format: Format, name: &str, data: &Value) -> Result<(), CliError> {
-    let mut whole = data.clone();
-    whole["event"] = name.into();
+/// Prints one change as a line of text, a line of JSON or a YAML document.
+fn print_change(format: Format, name: &str, data: &Value) -> Result<(), CliError> {
+    let mut document = data.clone();
+    document["event"] = name.into();
     match format {
-        Format::Json => output::emit(&format!("{whole}\n")),
+        Format::Json => output::emit(&format!("{document}\n")),
         Format::Yaml => {
-            output::emit(output::beginning(format))?;
-            output::value(format, &whole)
+            output::emit(output::document_separator(format))?;
+            output::print_value(format, &document)
         }
-        Format::Table => output::emit(&format!("{}\n", sentence(name, data))),
+        Format::Table => output::emit(&format!("{}\n", format_change(name, data))),
     }
 }
 
-fn sentence(name: &str, data: &Value) -> String {
+fn format_change(name: &str, data: &Value) -> String {
     let text = |value: &Value| value.as_str().unwrap_or("?").to_owned();
     let object = &data["object"];
     let by = match object["changed_by"].as_str() {
-        Some(by) => format!(" by {by}, {}", output::word(&object["changed_at"])),
+        Some(by) => format!(" by {by}, {}", output::format_scalar(&object["changed_at"])),
         None => String::new(),
     };
-    let said = if name == "delete" { "deleted" } else { "changed" };
+    let action = if name == "delete" { "deleted" } else { "changed" };
     let line = format!(
-        "{:>8}  {said} {} `{}`{by}",
+        "{:>8}  {action} {} `{}`{by}",
         data["revision"].as_u64().unwrap_or_default(),
         text(&data["kind"]),
         text(&data["name"]),
     );
-    output::clean(&line).replace('\n', " ")
+    output::sanitize(&line).replace('\n', " ")
 }
 
 #[cfg(test)]
@@ -223,42 +228,42 @@ mod tests {
     use super::*;
 
     #[test]
-    fn events_are_read_however_they_are_cut() {
+    fn parses_events_at_any_chunk_size() {
         let text = b"event: put\nid: 12\ndata: {\"a\":\ndata: 1}\n\n: comment\nevent: heartbeat\r\ndata: {}\r\n\r\n";
         for size in 1..text.len() {
-            let mut reader = Reader::default();
+            let mut parser = EventParser::default();
             let mut events = Vec::new();
-            for part in text.chunks(size) {
-                events.extend(reader.feed(part).unwrap());
+            for chunk in text.chunks(size) {
+                events.extend(parser.feed(chunk).unwrap());
             }
             let found: Vec<_> = events
                 .iter()
                 .map(|event| (event.name.as_str(), event.id, event.data.as_str()))
                 .collect();
             let expected = [("put", Some(12), "{\"a\":\n1}"), ("heartbeat", None, "{}")];
-            assert_eq!(found, expected, "in parts of {size}");
+            assert_eq!(found, expected, "chunk size {size}");
         }
     }
 
     #[test]
-    fn an_event_without_an_end_is_refused() {
-        let mut reader = Reader::default();
-        let part = vec![b'x'; 1024 * 1024];
-        let fed = (0..32).try_for_each(|_| reader.feed(&part).map(|_| ()));
-        assert!(fed.is_err());
+    fn rejects_oversized_event() {
+        let mut parser = EventParser::default();
+        let chunk = vec![b'x'; 1024 * 1024];
+        let result = (0..32).try_for_each(|_| parser.feed(&chunk).map(|_| ()));
+        assert!(result.is_err());
     }
 
     #[test]
-    fn a_change_is_one_line_that_cannot_change_the_terminal() {
+    fn formats_change_as_one_sanitized_line() {
         let data = json!({
             "revision": 12, "kind": "account", "name": "a\u{1b}",
             "object": { "changed_by": "anna", "changed_at": "2027-01-31T12:00:00.000Z" },
         });
         assert_eq!(
-            sentence("put", &data),
+            format_change("put", &data),
             "      12  changed account `a\u{FFFD}` by anna, 2027-01-31 12:00:00 UTC"
         );
-        let gone = json!({ "revision": 13, "kind": "account", "name": "a" });
-        assert_eq!(sentence("delete", &gone), "      13  deleted account `a`");
+        let deleted = json!({ "revision": 13, "kind": "account", "name": "a" });
+        assert_eq!(format_change("delete", &deleted), "      13  deleted account `a`");
     }
 }

@@ -1,6 +1,6 @@
-//! Where a node is asked, and one HTTP/1.1 exchange with it: over the local socket, or over TLS.
+//! A single HTTP/1.1 exchange with a node, over the local socket or TLS.
 //!
-//! Which endpoint is asked when another fails is left to `client`.
+//! Failover between endpoints is implemented in the parent module.
 
 use std::future::Future;
 use std::path::PathBuf;
@@ -22,229 +22,246 @@ use zeroize::Zeroizing;
 use crate::cli::error::CliError;
 use crate::cli::limits;
 
-/// Why something went wrong, as other crates say it.
-type Cause = Box<dyn std::error::Error + Send + Sync>;
+type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
-/// One node.
+/// The address of a node's admin API.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Endpoint {
-    /// Through the socket of a data folder.
+    /// The admin socket in a data directory.
     Socket(PathBuf),
-    /// Over TLS.
+    /// A remote server, reached over TLS.
     Server {
         /// `host:port`.
         authority: String,
-        /// The name or address that its certificate must show.
+        /// The DNS name or IP address that the server's certificate must match.
         name: ServerName<'static>,
     },
 }
 
-/// How servers are trusted, and what they are shown.
+/// The TLS configuration and API token for remote servers.
 #[derive(Clone)]
-pub struct Access {
-    /// Whom to trust.
+pub struct RemoteConfig {
+    /// The TLS configuration, which determines the trusted servers.
     pub tls: Arc<rustls::ClientConfig>,
-    /// The API token; empty: none is shown.
+    /// The API token. If empty, no `Authorization` header is sent.
     pub token: Zeroizing<String>,
 }
 
-/// A request, independent of where it is sent.
-pub struct Ask<'a> {
+/// An admin API request that can be sent to any endpoint.
+pub struct ApiRequest<'a> {
     /// The method.
     pub method: Method,
-    /// The path with its query.
+    /// The path and query.
     pub path: &'a str,
-    /// Names and values.
+    /// Additional headers, as name-value pairs.
     pub headers: &'a [(&'static str, String)],
     /// The body, sent as JSON.
     pub body: Option<&'a Value>,
 }
 
-/// An answer.
+/// A successful admin API response.
 #[derive(Debug)]
-pub struct Reply {
-    /// Its body.
+pub struct ApiResponse {
+    /// The JSON body, or null if the body was empty.
     pub body: Value,
 }
 
-/// Why there is no answer.
+/// A failed exchange with one endpoint.
 #[derive(Debug)]
-pub enum Failure {
-    /// Nothing was sent.
+pub enum RequestError {
+    /// The request was not sent.
     NotSent(CliError),
-    /// It was sent, and nothing came back.
-    Broken(CliError),
-    /// The node refused; the flag says whether the cluster itself has decided about this very request.
-    Refused(CliError, bool),
+    /// The request may have been sent, but no valid response arrived.
+    NoResponse(CliError),
+    /// The node responded with an error. The flag is true if the error is the cluster's decision on this request.
+    Rejected(CliError, bool),
 }
 
 impl Endpoint {
-    /// `https://HOST:PORT`.
-    pub fn server(url: &str) -> Result<Self, CliError> {
-        let usage = |reason: &str| CliError::usage(format!("--server {url}: {reason}; write https://HOST:PORT"));
-        let uri: http::Uri = url.parse().map_err(|_| usage("it is not a URL"))?;
+    /// Parses a server URL of the form `https://HOST:PORT`.
+    pub fn from_url(url: &str) -> Result<Self, CliError> {
+        let usage = |reason: &str| CliError::usage(format!("--server {url}: {reason}; expected https://HOST:PORT"));
+        let uri: http::Uri = url.parse().map_err(|_| usage("invalid URL"))?;
         if uri.scheme_str() != Some("https") {
-            return Err(usage(
-                "the scheme must be https, or the token would be readable on its way",
-            ));
+            return Err(usage("the scheme must be https to protect the token in transit"));
         }
-        let authority = uri.authority().ok_or_else(|| usage("it names no host"))?;
+        let authority = uri.authority().ok_or_else(|| usage("the URL has no host"))?;
         if authority.as_str().contains('@') || !matches!(uri.path(), "" | "/") || uri.query().is_some() {
-            return Err(usage("it has more than host and port"));
+            return Err(usage("the URL must contain only a host and port"));
         }
-        let port = authority.port_u16().ok_or_else(|| usage("it names no port"))?;
+        let port = authority.port_u16().ok_or_else(|| usage("the URL has no port"))?;
         let host = authority.host().trim_start_matches('[').trim_end_matches(']');
         let authority = if host.contains(':') {
             format!("[{host}]:{port}")
         } else {
             format!("{host}:{port}")
         };
-        let name =
-            ServerName::try_from(host.to_owned()).map_err(|_| usage("the host is neither a name nor an address"))?;
+        let name = ServerName::try_from(host.to_owned())
+            .map_err(|_| usage("the host is neither a DNS name nor an IP address"))?;
         Ok(Self::Server { authority, name })
     }
 
-    /// Sends `ask` and reads the whole answer. Connecting may take `connect_max`.
-    pub async fn ask(&self, access: Option<&Access>, ask: &Ask<'_>, connect_max: Duration) -> Result<Reply, Failure> {
-        let request = self.request(access, ask).map_err(Failure::NotSent)?;
-        let answered = async {
-            let response = self.open(access, request, connect_max).await?;
-            read(response)
+    /// Sends `request` and reads the complete response.
+    pub async fn send(
+        &self,
+        remote: Option<&RemoteConfig>,
+        request: &ApiRequest<'_>,
+        connect_timeout: Duration,
+    ) -> Result<ApiResponse, RequestError> {
+        let http_request = self.build_request(remote, request).map_err(RequestError::NotSent)?;
+        let exchange = async {
+            let response = self.connect_and_send(remote, http_request, connect_timeout).await?;
+            read_json(response)
                 .await
-                .map_err(|error| Failure::Broken(self.broken(error)))
+                .map_err(|error| RequestError::NoResponse(self.no_response_error(error)))
         };
-        let (status, body) = match tokio::time::timeout(limits::ANSWER_DEADLINE, answered).await {
-            Ok(answered) => answered?,
-            Err(late) => return Err(Failure::Broken(self.broken(late.into()))),
+        let (status, body) = match tokio::time::timeout(limits::RESPONSE_TIMEOUT, exchange).await {
+            Ok(result) => result?,
+            Err(elapsed) => return Err(RequestError::NoResponse(self.no_response_error(elapsed.into()))),
         };
         if status < 400 {
-            return Ok(Reply { body });
+            return Ok(ApiResponse { body });
         }
         let decided = body["request"].is_string();
-        Err(Failure::Refused(CliError::from_problem(status, &body), decided))
+        Err(RequestError::Rejected(CliError::from_problem(status, &body), decided))
     }
 
-    /// Sends `ask` and gives the answer's head, to be read as a stream.
-    pub async fn stream(&self, access: Option<&Access>, ask: &Ask<'_>) -> Result<Response<Incoming>, Failure> {
-        let request = self.request(access, ask).map_err(Failure::NotSent)?;
-        let opened = self.open(access, request, limits::CONNECT_DEADLINE).await?;
-        if opened.status().as_u16() < 400 {
-            return Ok(opened);
-        }
-        let (status, body) = read(opened)
-            .await
-            .map_err(|error| Failure::Broken(self.broken(error)))?;
-        Err(Failure::Refused(CliError::from_problem(status, &body), false))
-    }
-
-    async fn open(
+    /// Sends `request` and returns the response with its body unread, for streaming.
+    pub async fn stream(
         &self,
-        access: Option<&Access>,
-        request: Request<Full<Bytes>>,
-        connect_max: Duration,
-    ) -> Result<Response<Incoming>, Failure> {
+        remote: Option<&RemoteConfig>,
+        request: &ApiRequest<'_>,
+    ) -> Result<Response<Incoming>, RequestError> {
+        let http_request = self.build_request(remote, request).map_err(RequestError::NotSent)?;
+        let response = self
+            .connect_and_send(remote, http_request, limits::CONNECT_TIMEOUT)
+            .await?;
+        if response.status().as_u16() < 400 {
+            return Ok(response);
+        }
+        let (status, body) = read_json(response)
+            .await
+            .map_err(|error| RequestError::NoResponse(self.no_response_error(error)))?;
+        Err(RequestError::Rejected(CliError::from_problem(status, &body), false))
+    }
+
+    async fn connect_and_send(
+        &self,
+        remote: Option<&RemoteConfig>,
+        http_request: Request<Full<Bytes>>,
+        connect_timeout: Duration,
+    ) -> Result<Response<Incoming>, RequestError> {
         match self {
             Self::Socket(path) => {
-                let stream = within(connect_max, UnixStream::connect(path)).await;
-                let stream = stream.map_err(|error| Failure::NotSent(self.unreachable(error.into())))?;
-                self.exchange(stream, request).await
+                let stream = with_timeout(connect_timeout, UnixStream::connect(path)).await;
+                let stream = stream.map_err(|error| RequestError::NotSent(self.connect_error(error.into())))?;
+                self.exchange(stream, http_request).await
             }
             Self::Server { authority, name } => {
-                let unreachable = |error: std::io::Error| Failure::NotSent(self.unreachable(error.into()));
-                let access = access.ok_or_else(|| unreachable(std::io::Error::other("no token is known")))?;
-                let connected = async {
+                let not_sent = |error: std::io::Error| RequestError::NotSent(self.connect_error(error.into()));
+                let remote = remote.ok_or_else(|| not_sent(std::io::Error::other("no API token is configured")))?;
+                let connect = async {
                     let stream = TcpStream::connect(authority).await?;
                     let _ = stream.set_nodelay(true);
-                    let connector = tokio_rustls::TlsConnector::from(access.tls.clone());
+                    let connector = tokio_rustls::TlsConnector::from(remote.tls.clone());
                     connector.connect(name.clone(), stream).await
                 };
-                let stream = within(connect_max, connected).await.map_err(unreachable)?;
-                self.exchange(stream, request).await
+                let stream = with_timeout(connect_timeout, connect).await.map_err(not_sent)?;
+                self.exchange(stream, http_request).await
             }
         }
     }
 
-    async fn exchange<S>(&self, stream: S, request: Request<Full<Bytes>>) -> Result<Response<Incoming>, Failure>
+    async fn exchange<S>(
+        &self,
+        stream: S,
+        http_request: Request<Full<Bytes>>,
+    ) -> Result<Response<Incoming>, RequestError>
     where
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
-        let broken = |error: hyper::Error| Failure::Broken(self.broken(error.into()));
+        let no_response = |error: hyper::Error| RequestError::NoResponse(self.no_response_error(error.into()));
         let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream))
             .await
-            .map_err(broken)?;
-        // It ends by itself when the answer has been read or is dropped.
+            .map_err(no_response)?;
+        // The task ends once the response has been read or dropped.
         tokio::spawn(connection);
-        sender.send_request(request).await.map_err(broken)
+        sender.send_request(http_request).await.map_err(no_response)
     }
 
-    fn request(&self, access: Option<&Access>, ask: &Ask<'_>) -> Result<Request<Full<Bytes>>, CliError> {
+    fn build_request(
+        &self,
+        remote: Option<&RemoteConfig>,
+        request: &ApiRequest<'_>,
+    ) -> Result<Request<Full<Bytes>>, CliError> {
         let host = match self {
             Self::Socket(_) => "localhost",
             Self::Server { authority, .. } => authority,
         };
-        let mut request = Request::builder()
-            .method(ask.method.clone())
-            .uri(ask.path)
+        let mut http_request = Request::builder()
+            .method(request.method.clone())
+            .uri(request.path)
             .header(HOST, host);
-        for (name, value) in ask.headers {
-            request = request.header(*name, value);
+        for (name, value) in request.headers {
+            http_request = http_request.header(*name, value);
         }
-        if let (Self::Server { .. }, Some(access)) = (self, access)
-            && !access.token.is_empty()
+        if let (Self::Server { .. }, Some(remote)) = (self, remote)
+            && !remote.token.is_empty()
         {
-            let value = Zeroizing::new(format!("Bearer {}", &*access.token));
+            let value = Zeroizing::new(format!("Bearer {}", &*remote.token));
             let mut value = HeaderValue::from_str(&value)
-                .map_err(|_| CliError::usage("the API token holds characters that no token has"))?;
+                .map_err(|_| CliError::usage("the API token contains invalid characters"))?;
             value.set_sensitive(true);
-            request = request.header(AUTHORIZATION, value);
+            http_request = http_request.header(AUTHORIZATION, value);
         }
-        let body = ask.body.map(|body| Bytes::from(body.to_string()));
-        let typed = ask.headers.iter().any(|(name, _)| *name == "content-type");
-        if body.is_some() && !typed {
-            request = request.header(CONTENT_TYPE, "application/json");
+        let body = request.body.map(|body| Bytes::from(body.to_string()));
+        let has_content_type = request.headers.iter().any(|(name, _)| *name == "content-type");
+        if body.is_some() && !has_content_type {
+            http_request = http_request.header(CONTENT_TYPE, "application/json");
         }
-        request
+        http_request
             .body(Full::new(body.unwrap_or_default()))
-            .map_err(|error| CliError::failed("the request cannot be built").because(error))
+            .map_err(|error| CliError::failed("failed to build the request").with_source(error))
     }
 
-    fn unreachable(&self, error: Cause) -> CliError {
+    fn connect_error(&self, error: BoxError) -> CliError {
         let message = match self {
             Self::Socket(path) => format!(
-                "cannot ask the node at its socket {}; is `argosy serve` running, are you root, is --data right? \
-                 For a node elsewhere use --server or --profile",
+                "cannot connect to the admin socket {}; check that `argosy serve` is running, that you are \
+                     root and that --data is correct, or use --server or --profile for a remote node",
                 path.display()
             ),
             Self::Server { authority, .. } => {
-                let foreign = error.to_string().contains("certificate");
-                let advice = if foreign {
-                    "; its certificate is not one that --ca vouches for: is this your cluster, and its name right?"
+                let is_certificate_error = error.to_string().contains("certificate");
+                let hint = if is_certificate_error {
+                    "; its certificate could not be verified with --ca; check that the CA and the host name \
+                         match the cluster"
                 } else {
-                    "; is it up, and is the admin port right?"
+                    "; check that the node is running and that this is its admin port"
                 };
-                format!("cannot ask {authority}{advice}")
+                format!("cannot connect to {authority}{hint}")
             }
         };
-        CliError::unavailable(message).because(error)
+        CliError::unavailable(message).with_source(error)
     }
 
-    fn broken(&self, error: Cause) -> CliError {
-        CliError::unavailable(format!("{self} broke off before it answered")).because(error)
+    fn no_response_error(&self, error: BoxError) -> CliError {
+        CliError::unavailable(format!("no valid response from {self}")).with_source(error)
     }
 }
 
 impl std::fmt::Display for Endpoint {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            Self::Socket(path) => write!(f, "the node's socket {}", path.display()),
+            Self::Socket(path) => write!(f, "the admin socket {}", path.display()),
             Self::Server { authority, .. } => f.write_str(authority),
         }
     }
 }
 
-async fn read(response: Response<Incoming>) -> Result<(u16, Value), Cause> {
+async fn read_json(response: Response<Incoming>) -> Result<(u16, Value), BoxError> {
     let status = response.status().as_u16();
-    let bytes = Limited::new(response.into_body(), limits::ANSWER_BYTES_MAX)
+    let bytes = Limited::new(response.into_body(), limits::MAX_RESPONSE_BYTES)
         .collect()
         .await?
         .to_bytes();
@@ -256,9 +273,9 @@ async fn read(response: Response<Incoming>) -> Result<(u16, Value), Cause> {
     Ok((status, body))
 }
 
-async fn within<T>(limit: Duration, work: impl Future<Output = std::io::Result<T>>) -> std::io::Result<T> {
-    tokio::time::timeout(limit, work).await.unwrap_or_else(|_| {
-        let message = format!("no answer within {} s", limit.as_secs());
+async fn with_timeout<T>(limit: Duration, future: impl Future<Output = std::io::Result<T>>) -> std::io::Result<T> {
+    tokio::time::timeout(limit, future).await.unwrap_or_else(|_| {
+        let message = format!("timed out after {} s", limit.as_secs());
         Err(std::io::Error::new(std::io::ErrorKind::TimedOut, message))
     })
 }
@@ -268,10 +285,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_server_must_be_https_with_a_port() {
-        let check = |url: &str, expected: Result<&str, &str>| match (Endpoint::server(url), expected) {
-            (Ok(endpoint), Ok(shown)) => assert_eq!(endpoint.to_string(), shown),
-            (Err(error), Err(word)) => assert!(error.message.contains(word), "{url}: {}", error.message),
+    fn server_url_requires_https_and_port() {
+        let check = |url: &str, expected: Result<&str, &str>| match (Endpoint::from_url(url), expected) {
+            (Ok(endpoint), Ok(display)) => assert_eq!(endpoint.to_string(), display),
+            (Err(error), Err(fragment)) => assert!(error.message.contains(fragment), "{url}: {}", error.message),
             (found, _) => panic!("{url}: {found:?}"),
         };
         check("https://10.0.0.1:8443", Ok("10.0.0.1:8443"));
@@ -279,8 +296,8 @@ mod tests {
         check("https://node-1.example:8443", Ok("node-1.example:8443"));
         check("http://10.0.0.1:8443", Err("must be https"));
         check("https://10.0.0.1", Err("no port"));
-        check("https://10.0.0.1:8443/api", Err("more than host"));
-        check("https://u@10.0.0.1:8443", Err("more than host"));
+        check("https://10.0.0.1:8443/api", Err("only a host and port"));
+        check("https://u@10.0.0.1:8443", Err("only a host and port"));
         check("10.0.0.1:8443", Err("--server"));
     }
 }

@@ -1,7 +1,7 @@
-//! A client of the admin API that asks its servers in order: the next one when one is down.
+//! The admin API client. It tries its servers in order and fails over when one is unavailable.
 //!
-//! A change carries a request id, so that asking again makes it once at most. What is asked, and how the answer
-//! looks, is left to the commands; one exchange, to `endpoint`.
+//! A change carries a request ID, so it is applied at most once even if it is retried. `endpoint` implements a single
+//! HTTP exchange.
 
 pub mod endpoint;
 pub mod profile;
@@ -15,180 +15,192 @@ use http::{Method, Response};
 use hyper::body::Incoming;
 use serde_json::Value;
 
-use self::endpoint::{Access, Ask, Endpoint, Failure, Reply};
+use self::endpoint::{ApiRequest, ApiResponse, Endpoint, RemoteConfig, RequestError};
 use crate::cli::error::{CliError, Exit};
 use crate::cli::limits;
 
-/// The header that names a change, so that a repetition is recognised.
-pub const REQUEST_ID: &str = "idempotency-key";
+/// The header with a change's request ID, which lets the cluster recognize retries.
+pub const REQUEST_ID_HEADER: &str = "idempotency-key";
 
-/// Asks the admin API.
+/// A client of the admin API.
 pub struct Client {
     endpoints: Vec<Endpoint>,
-    access: Option<Access>,
-    /// How long a change of unknown outcome is asked for again.
-    patience: Duration,
+    remote: Option<RemoteConfig>,
+    /// How long a change with an unknown outcome is retried.
+    retry_timeout: Duration,
 }
 
-/// What is known after some tries that gave no answer.
+/// The state of a request whose attempts have all failed so far.
 #[derive(Default)]
-struct Tries {
-    /// Some node may have taken the change.
-    maybe_made: bool,
-    /// What each endpoint said last.
-    said: Vec<(String, CliError)>,
+struct Attempts {
+    /// Whether a node may have applied the change.
+    maybe_applied: bool,
+    /// The error from each endpoint in the latest round.
+    errors: Vec<(String, CliError)>,
 }
 
 impl Client {
-    /// A client of `endpoints`, asked in this order; connects at each request.
-    pub fn new(endpoints: Vec<Endpoint>, access: Option<Access>) -> Self {
+    /// Creates a client that tries `endpoints` in order. Each request opens a new connection.
+    pub fn new(endpoints: Vec<Endpoint>, remote: Option<RemoteConfig>) -> Self {
         Self {
             endpoints,
-            access,
-            patience: limits::RETRY_MAX,
+            remote,
+            retry_timeout: limits::RETRY_TIMEOUT,
         }
     }
 
-    /// Reads `path`, with its query.
-    pub async fn get(&self, path: &str) -> Result<Reply, CliError> {
+    /// Sends a GET request for `path`, which may include a query.
+    pub async fn get(&self, path: &str) -> Result<ApiResponse, CliError> {
         self.send(Method::GET, path, &[], None).await
     }
 
-    /// Sends a request. `headers` are names and values.
+    /// Sends a request, failing over between endpoints. A change with a request ID is retried while its outcome is
+    /// unknown.
     pub async fn send(
         &self,
         method: Method,
         path: &str,
         headers: &[(&'static str, String)],
         body: Option<&Value>,
-    ) -> Result<Reply, CliError> {
-        let ask = Ask {
+    ) -> Result<ApiResponse, CliError> {
+        let request = ApiRequest {
             method,
             path,
             headers,
             body,
         };
-        let id = headers.iter().find(|(name, _)| *name == REQUEST_ID);
-        let reads = ask.method == Method::GET;
-        let begun = Instant::now();
-        let mut tries = Tries::default();
+        let id = headers.iter().find(|(name, _)| *name == REQUEST_ID_HEADER);
+        let is_read = request.method == Method::GET;
+        let started = Instant::now();
+        let mut attempts = Attempts::default();
         loop {
-            if let Some(end) = self.round(&ask, reads || id.is_some(), &mut tries).await {
-                return end;
+            if let Some(result) = self
+                .try_endpoints(&request, is_read || id.is_some(), &mut attempts)
+                .await
+            {
+                return result;
             }
-            let again = id.is_some() && tries.maybe_made && begun.elapsed() < self.patience;
-            if !again {
-                return Err(tries.end(id.map(|(_, id)| id.as_str())));
+            let retry = id.is_some() && attempts.maybe_applied && started.elapsed() < self.retry_timeout;
+            if !retry {
+                return Err(attempts.into_error(id.map(|(_, id)| id.as_str())));
             }
-            tokio::time::sleep(limits::RETRY_PAUSE).await;
+            tokio::time::sleep(limits::RETRY_INTERVAL).await;
         }
     }
 
-    /// Asks each endpoint once; `None`: nobody gave an answer that counts.
-    async fn round(&self, ask: &Ask<'_>, repeatable: bool, tries: &mut Tries) -> Option<Result<Reply, CliError>> {
-        let connect_max = match self.endpoints.len() {
-            1 => limits::CONNECT_DEADLINE,
-            _ => limits::CONNECT_DEADLINE_OF_SEVERAL,
+    /// Tries each endpoint at most once. Returns `None` if there was no definitive response.
+    async fn try_endpoints(
+        &self,
+        request: &ApiRequest<'_>,
+        idempotent: bool,
+        attempts: &mut Attempts,
+    ) -> Option<Result<ApiResponse, CliError>> {
+        let connect_timeout = match self.endpoints.len() {
+            1 => limits::CONNECT_TIMEOUT,
+            _ => limits::FAILOVER_CONNECT_TIMEOUT,
         };
-        tries.said.clear();
+        attempts.errors.clear();
         for endpoint in &self.endpoints {
-            let failure = match endpoint.ask(self.access.as_ref(), ask, connect_max).await {
-                Ok(reply) => return Some(Ok(reply)),
+            let failure = match endpoint.send(self.remote.as_ref(), request, connect_timeout).await {
+                Ok(response) => return Some(Ok(response)),
                 Err(failure) => failure,
             };
-            let (error, goes_on) = match failure {
-                Failure::NotSent(error) => (error, true),
-                Failure::Broken(error) => {
-                    tries.maybe_made |= ask.method != Method::GET;
-                    (error, repeatable)
+            let (error, try_next) = match failure {
+                RequestError::NotSent(error) => (error, true),
+                RequestError::NoResponse(error) => {
+                    attempts.maybe_applied |= request.method != Method::GET;
+                    (error, idempotent)
                 }
-                Failure::Refused(error, decided) => match error.exit {
+                RequestError::Rejected(error, decided) => match error.exit {
                     Exit::Unknown => {
-                        tries.maybe_made = true;
-                        (error, repeatable)
+                        attempts.maybe_applied = true;
+                        (error, idempotent)
                     }
                     Exit::Unavailable => (error, true),
-                    // Before the cluster has decided, a refusal says nothing about an earlier try.
-                    _ if !tries.maybe_made || decided => return Some(Err(error)),
+                    // A rejection that the cluster has not decided on does not rule out that an earlier attempt was
+                    // applied.
+                    _ if !attempts.maybe_applied || decided => return Some(Err(error)),
                     _ => (error, true),
                 },
             };
-            tries.said.push((endpoint.to_string(), error));
-            if !goes_on {
+            attempts.errors.push((endpoint.to_string(), error));
+            if !try_next {
                 break;
             }
         }
         None
     }
 
-    /// Opens a stream at the first endpoint that answers.
+    /// Opens a stream on the first endpoint that responds.
     pub async fn stream(&self, path: &str, headers: &[(&'static str, String)]) -> Result<Response<Incoming>, CliError> {
-        let ask = Ask {
+        let request = ApiRequest {
             method: Method::GET,
             path,
             headers,
             body: None,
         };
-        let mut tries = Tries::default();
+        let mut attempts = Attempts::default();
         for endpoint in &self.endpoints {
-            match endpoint.stream(self.access.as_ref(), &ask).await {
+            match endpoint.stream(self.remote.as_ref(), &request).await {
                 Ok(response) => return Ok(response),
-                Err(Failure::Refused(error, _)) if error.exit != Exit::Unavailable => return Err(error),
-                Err(Failure::Refused(error, _) | Failure::NotSent(error) | Failure::Broken(error)) => {
-                    tries.said.push((endpoint.to_string(), error));
+                Err(RequestError::Rejected(error, _)) if error.exit != Exit::Unavailable => return Err(error),
+                Err(
+                    RequestError::Rejected(error, _) | RequestError::NotSent(error) | RequestError::NoResponse(error),
+                ) => {
+                    attempts.errors.push((endpoint.to_string(), error));
                 }
             }
         }
-        Err(tries.end(None))
+        Err(attempts.into_error(None))
     }
 }
 
-impl Tries {
-    /// The error that says what was tried.
-    fn end(mut self, id: Option<&str>) -> CliError {
-        let last = self.said.pop();
+impl Attempts {
+    /// Builds the error that summarizes the failed attempts.
+    fn into_error(mut self, id: Option<&str>) -> CliError {
+        let last = self.errors.pop();
         let earlier: String = self
-            .said
+            .errors
             .iter()
-            .map(|(endpoint, error)| format!("\n  before that, {endpoint}: {}", first_cause(error)))
+            .map(|(endpoint, error)| format!("\n  also tried {endpoint}: {}", message_with_cause(error)))
             .collect();
         let Some((endpoint, last)) = last else {
-            return CliError::unavailable("there is no server to ask");
+            return CliError::unavailable("no server is configured");
         };
-        if !self.maybe_made {
+        if !self.maybe_applied {
             return CliError {
                 message: format!("{}{earlier}", last.message),
                 ..last
             };
         }
-        let advice = match id {
+        let hint = match id {
             Some(id) => format!(
-                "Repeat the same command with --request-id {id}: then the change is made once at most, and you learn \
-                 what became of it"
+                "run the same command with --request-id {id} to learn the outcome; the change is applied at \
+                     most once"
             ),
-            None => "Look before you repeat it".to_owned(),
+            None => "check the current state before retrying".to_owned(),
         };
-        let message = format!("it is not known whether this was done ({endpoint} was asked last). {advice}{earlier}");
+        let message = format!("the outcome of the request is unknown (last tried {endpoint}); {hint}{earlier}");
         CliError {
             status: last.status,
-            ..CliError::new(Exit::Unknown, message).because(first_cause(&last))
+            ..CliError::new(Exit::Unknown, message).with_source(message_with_cause(&last))
         }
     }
 }
 
-fn first_cause(error: &CliError) -> String {
+fn message_with_cause(error: &CliError) -> String {
     match &error.source {
         Some(source) => format!("{}: {source}", error.message),
         None => error.message.clone(),
     }
 }
 
-/// `text` as one part of a URL's path or query: everything but unreserved characters percent-encoded.
-pub fn encoded(text: &str) -> String {
+/// Percent-encodes `text` for use as one path segment or query value of a URL.
+pub fn percent_encode(text: &str) -> String {
     text.bytes()
         .map(|byte| match byte {
             b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'-' | b'_' | b'~' => char::from(byte).to_string(),
-            // A lone `.` or `..` would be taken for a folder on the way.
+            // `.` is encoded too, because `.` and `..` would be treated as dot segments.
             _ => format!("%{byte:02X}"),
         })
         .collect()

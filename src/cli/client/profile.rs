@@ -1,4 +1,4 @@
-//! `argosy profile ...`: clusters by a name, for a client elsewhere.
+//! `argosy profile ...`: manages named connection settings for remote clusters.
 
 use std::path::PathBuf;
 
@@ -7,127 +7,128 @@ use http::Method;
 use serde_json::{Value, json};
 use zeroize::Zeroizing;
 
-use super::endpoint::{Access, Ask, Failure};
-use super::profile_store::{Profile, Store};
-use super::target::{GlobalArgs, endpoints};
-use super::trust::{self, Fingerprint, Trust, Trusted};
+use super::endpoint::{ApiRequest, RemoteConfig, RequestError};
+use super::profile_store::{Profile, ProfileStore};
+use super::target::{GlobalArgs, parse_endpoints};
+use super::trust::{self, Fingerprint, TrustAnchor, TrustSource};
 use crate::cli::error::{CliError, Exit};
 use crate::cli::output::{self, Column};
 use crate::cli::{input, limits, parse};
 
 const COLUMNS: &[Column] = &[
     ("NAME", "name"),
-    ("IN USE", "in_use"),
+    ("CURRENT", "in_use"),
     ("SERVERS", "servers"),
-    ("AUTHORITY", "authority"),
+    ("CA", "authority"),
     ("TOKEN", "token"),
 ];
 
-/// Commands on profiles.
+/// Subcommands of `argosy profile`.
 #[derive(Debug, Subcommand)]
 pub enum ProfileCommand {
-    /// Keep servers, authority and token under a name
+    /// Save servers, a CA and a token as a named profile
     ///
-    /// The profile is kept in ~/.config/argosy/profiles.toml, the token in a file of its own; both for you alone.
+    /// The profile is stored in ~/.config/argosy/profiles.toml and the token in a separate file. Only you can read
+    /// them.
     #[command(after_help = "\
 Examples:
   argosy profile add prod --server https://10.0.0.1:8443 --server https://10.0.0.2:8443 --ca ca.crt
   argosy profile add prod --server https://10.0.0.1:8443 --ca sha256:1f0c... --token-command 'pass show argosy'
   argosy profile add lab --server https://10.9.0.1:8443 --trust-first-use --token-stdin --use < token
 
-The fingerprint, on any node:
+To get the CA fingerprint, run on any node:
   openssl x509 -noout -fingerprint -sha256 -in /var/lib/argosy/cluster/ca.crt")]
     Add(AddArgs),
-    /// List all profiles
+    /// List profiles
     List,
-    /// Use a profile when nothing else is said, or no profile: then the local node is asked
+    /// Set the default profile; without one, commands use the local node
     Use {
-        /// The profile
+        /// Name of the profile
         #[arg(value_parser = parse::name, required_unless_present = "none")]
         name: Option<String>,
-        /// Use none
+        /// Clear the default profile
         #[arg(long, conflicts_with = "name")]
         none: bool,
     },
-    /// Remove a profile, with its token; the token itself stays valid
+    /// Remove a profile and its stored token; the token is not revoked
     #[command(alias = "delete")]
     Remove {
-        /// The profile
+        /// Name of the profile
         #[arg(value_parser = parse::name)]
         name: String,
     },
 }
 
-/// Options of a new profile; servers, authority and token file are options of every command.
+/// Arguments of `argosy profile add`. The servers, CA and token file come from the global options.
 #[derive(Debug, Args)]
 pub struct AddArgs {
-    /// The new profile
+    /// Name of the new profile
     #[arg(value_parser = parse::name)]
     name: String,
-    /// Pin the authority that the servers show now; compare the fingerprint by another way
+    /// Pin the CA that the servers currently present; verify its fingerprint out of band
     #[arg(long, conflicts_with = "ca")]
     trust_first_use: bool,
-    /// Read the token from standard input (first line)
+    /// Read the token from the first line of standard input
     #[arg(long, group = "token")]
     token_stdin: bool,
-    /// Take the token from this environment variable, each time
+    /// Read the token from this environment variable on each use
     #[arg(long, value_name = "NAME", group = "token")]
     token_env: Option<String>,
-    /// Run this program for the token, each time; words are split at spaces, no shell is used
+    /// Run this command to get the token on each use; it is split at spaces and run without a shell
     #[arg(long, value_name = "COMMAND", group = "token")]
     token_command: Option<String>,
-    /// Do not ask the servers whether it works
+    /// Skip the connection test
     #[arg(long)]
     no_check: bool,
-    /// Use it from now on when nothing else is said
+    /// Make this the default profile
     #[arg(long = "use")]
     use_it: bool,
-    /// Replace a profile of that name
+    /// Replace an existing profile with the same name
     #[arg(long)]
     replace: bool,
 }
 
-/// Runs one of them.
+/// Runs a `profile` subcommand.
 pub async fn run(global: &GlobalArgs, command: ProfileCommand) -> Result<(), CliError> {
-    let store = Store::of_user(|name| std::env::var_os(name))?;
+    let store = ProfileStore::from_env(|name| std::env::var_os(name))?;
     match command {
         ProfileCommand::Add(args) => add(global, &store, args).await,
         ProfileCommand::List => {
             let profiles = store.load()?;
-            let row = |(name, profile): (&String, &Profile)| shown(name, profile, profiles.current.as_ref());
+            let row = |(name, profile): (&String, &Profile)| profile_row(name, profile, profiles.current.as_ref());
             let rows: Vec<_> = profiles.profiles.iter().map(row).collect();
-            output::rows(global.output, COLUMNS, &rows, &Value::Array(rows.clone()))
+            output::print_rows(global.output, COLUMNS, &rows, &Value::Array(rows.clone()))
         }
         ProfileCommand::Use { name, .. } => {
             let mut profiles = store.load()?;
             if let Some(name) = &name {
-                store.named(name)?;
+                store.get(name)?;
             }
-            let said = match &name {
-                Some(name) => format!("profile `{name}` is in use"),
-                None => "no profile is in use: the local node is asked".to_owned(),
+            let message = match &name {
+                Some(name) => format!("switched to profile `{name}`"),
+                None => "default profile cleared; commands use the local node".to_owned(),
             };
             profiles.current = name;
             store.save(&profiles)?;
-            output::told(global.output, &said, &json!({ "current": profiles.current }))
+            output::print_message(global.output, &message, &json!({ "current": profiles.current }))
         }
         ProfileCommand::Remove { name } => {
             store.remove(&name)?;
-            output::told(
+            output::print_message(
                 global.output,
-                &format!("profile `{name}` is removed"),
+                &format!("profile `{name}` removed"),
                 &json!({ "removed": name }),
             )
         }
     }
 }
 
-fn shown(name: &str, profile: &Profile, current: Option<&String>) -> Value {
+fn profile_row(name: &str, profile: &Profile, current: Option<&String>) -> Value {
     let token = match (&profile.token_file, &profile.token_env, &profile.token_command) {
-        (Some(_), ..) => "kept".to_owned(),
+        (Some(_), ..) => "file".to_owned(),
         (_, Some(variable), _) => format!("${variable}"),
         (.., Some(command)) => command.join(" "),
-        _ => "asked for".to_owned(),
+        _ => "prompt".to_owned(),
     };
     let file = profile.ca_file.as_ref().map(|file| file.display().to_string());
     json!({
@@ -139,16 +140,16 @@ fn shown(name: &str, profile: &Profile, current: Option<&String>) -> Value {
     })
 }
 
-async fn add(global: &GlobalArgs, store: &Store, args: AddArgs) -> Result<(), CliError> {
+async fn add(global: &GlobalArgs, store: &ProfileStore, args: AddArgs) -> Result<(), CliError> {
     let name = &args.name;
     let mut profiles = store.load()?;
     if profiles.profiles.contains_key(name) && !args.replace {
-        let message = format!("profile `{name}` exists already; --replace replaces it");
+        let message = format!("profile `{name}` already exists; use --replace to overwrite it");
         return Err(CliError::new(Exit::Precondition, message));
     }
     if global.server.is_empty() || global.data.is_some() || global.profile.is_some() {
         return Err(CliError::usage(
-            "a profile needs --server https://HOST:PORT, once or several times",
+            "a profile requires at least one --server https://HOST:PORT",
         ));
     }
     let mut profile = Profile {
@@ -156,158 +157,163 @@ async fn add(global: &GlobalArgs, store: &Store, args: AddArgs) -> Result<(), Cl
         token_env: args.token_env.clone(),
         ..Profile::default()
     };
-    endpoints(&profile.servers)?;
+    parse_endpoints(&profile.servers)?;
     if let Some(command) = &args.token_command {
-        let words: Vec<_> = command.split_whitespace().map(str::to_owned).collect();
-        profile.token_command = Some(words).filter(|words| !words.is_empty());
+        let argv: Vec<_> = command.split_whitespace().map(str::to_owned).collect();
+        profile.token_command = Some(argv).filter(|argv| !argv.is_empty());
     }
-    let trusted = trust_to_keep(global, &args, &profile.servers).await?.read()?;
-    let kept = token_to_keep(global, &args)?;
+    let anchor = choose_trust_source(global, &args, &profile.servers).await?.read()?;
+    let stored_token = token_to_store(global, &args)?;
     if !args.no_check {
-        let token = match &kept {
+        let token = match &stored_token {
             Some(token) => Some(token.clone()),
             None => store.token(&profile)?,
         };
-        let access = Access {
-            tls: trusted.tls()?,
+        let remote = RemoteConfig {
+            tls: anchor.client_config()?,
             token: token.unwrap_or_default(),
         };
-        check(&profile.servers, &access).await.map_err(|error| CliError {
-            message: format!(
-                "{}; the profile is not added (--no-check adds it unseen)",
-                error.message
-            ),
-            ..error
-        })?;
+        test_connection(&profile.servers, &remote)
+            .await
+            .map_err(|error| CliError {
+                message: format!(
+                    "{}; the profile was not added (use --no-check to skip this test)",
+                    error.message
+                ),
+                ..error
+            })?;
     }
-    match trusted {
-        Trusted::Pin(pin) => profile.ca_fingerprint = Some(pin.to_string()),
-        Trusted::Pem(_, pem) => {
+    match anchor {
+        TrustAnchor::Pin(pin) => profile.ca_fingerprint = Some(pin.to_string()),
+        TrustAnchor::Pem(_, pem) => {
             let file = PathBuf::from(format!("{name}.ca.crt"));
             store.write(&file, &pem)?;
             profile.ca_file = Some(file);
         }
     }
-    if let Some(token) = kept {
+    if let Some(token) = stored_token {
         let file = PathBuf::from(format!("{name}.token"));
         store.write(&file, Zeroizing::new(format!("{}\n", *token)).as_bytes())?;
         profile.token_file = Some(file);
     }
-    let former = profiles.profiles.insert(name.clone(), profile.clone());
+    let previous = profiles.profiles.insert(name.clone(), profile.clone());
     if args.use_it {
         profiles.current = Some(name.clone());
     }
     store.save(&profiles)?;
-    // A token that no profile names would lie there unseen.
-    if let Some(former) = former {
-        store.forget(&Profile {
-            ca_file: former.ca_file.filter(|file| profile.ca_file.as_ref() != Some(file)),
-            token_file: former
+    // Delete the replaced profile's files that are no longer used, so that no token is left behind.
+    if let Some(previous) = previous {
+        store.remove_files(&Profile {
+            ca_file: previous.ca_file.filter(|file| profile.ca_file.as_ref() != Some(file)),
+            token_file: previous
                 .token_file
                 .filter(|file| profile.token_file.as_ref() != Some(file)),
             ..Profile::default()
         })?;
     }
     let hint = match args.use_it {
-        true => "it is in use",
-        false => "`argosy profile use` or --profile uses it",
+        true => "it is now the default",
+        false => "select it with `argosy profile use` or --profile",
     };
-    output::told(
+    output::print_message(
         global.output,
-        &format!("profile `{name}` is added; {hint}"),
+        &format!("profile `{name}` added; {hint}"),
         &json!({ "added": name }),
     )
 }
 
-/// Whom the profile trusts.
-async fn trust_to_keep(global: &GlobalArgs, args: &AddArgs, servers: &[String]) -> Result<Trust, CliError> {
+/// Returns the trust source for a new profile.
+async fn choose_trust_source(global: &GlobalArgs, args: &AddArgs, servers: &[String]) -> Result<TrustSource, CliError> {
     match &global.ca {
         Some(trust) => Ok(trust.clone()),
         None if args.trust_first_use => {
-            let seen = look(servers).await?;
-            eprintln!("The servers show the authority {seen}.");
-            eprintln!("Compare it with what a node says: `argosy profile add --help` names the command.");
-            Ok(Trust::Pin(seen))
+            let fingerprint = fetch_ca_fingerprint(servers).await?;
+            eprintln!("The servers present a CA with fingerprint {fingerprint}.");
+            eprintln!("Verify this fingerprint on a node; see `argosy profile add --help` for the command.");
+            Ok(TrustSource::Pin(fingerprint))
         }
         None => Err(CliError::usage(
-            "a profile needs --ca FILE, --ca sha256:..., or --trust-first-use to pin what the servers show now",
+            "a profile requires --ca FILE, --ca sha256:... or --trust-first-use",
         )),
     }
 }
 
-/// The token that the profile keeps in a file; `None` where it comes from elsewhere each time.
-fn token_to_keep(global: &GlobalArgs, args: &AddArgs) -> Result<Option<Zeroizing<String>>, CliError> {
-    let elsewhere = args.token_env.is_some() || args.token_command.is_some();
-    if global.token_file.is_some() && (elsewhere || args.token_stdin) {
-        return Err(CliError::usage("say once where the token comes from"));
+/// Returns the token to store with the profile, or `None` if it comes from a variable or command on each use.
+fn token_to_store(global: &GlobalArgs, args: &AddArgs) -> Result<Option<Zeroizing<String>>, CliError> {
+    let is_external = args.token_env.is_some() || args.token_command.is_some();
+    if global.token_file.is_some() && (is_external || args.token_stdin) {
+        return Err(CliError::usage("specify only one token source"));
     }
-    if elsewhere {
+    if is_external {
         return Ok(None);
     }
     if let Some(file) = &global.token_file {
-        return input::token_file(file).map(Some);
+        return input::read_token_file(file).map(Some);
     }
     if args.token_stdin {
-        return input::token_stdin().map(Some);
+        return input::read_token_stdin().map(Some);
     }
-    let asked = input::token_prompt(&format!("profile `{}`", args.name))?;
-    asked.map(Some).ok_or_else(|| {
-        CliError::usage("a profile needs a token: --token-stdin, --token-file, --token-env or --token-command")
+    let token = input::prompt_token(&format!("profile `{}`", args.name))?;
+    token.map(Some).ok_or_else(|| {
+        CliError::usage("a profile requires a token; use --token-stdin, --token-file, --token-env or --token-command")
     })
 }
 
-/// Asks each server for its status; one that answers is enough, one that refuses is too much.
-async fn check(servers: &[String], access: &Access) -> Result<(), CliError> {
-    let ask = Ask {
+/// Requests the status from each server. Succeeds if at least one responds and none rejects the request.
+async fn test_connection(servers: &[String], remote: &RemoteConfig) -> Result<(), CliError> {
+    let request = ApiRequest {
         method: Method::GET,
         path: "/api/v1/status",
         headers: &[],
         body: None,
     };
-    let (mut answered, mut silent) = (false, None);
-    for endpoint in endpoints(servers)? {
-        match endpoint.ask(Some(access), &ask, limits::CONNECT_DEADLINE).await {
-            Ok(_) => answered = true,
-            Err(Failure::NotSent(error) | Failure::Broken(error)) => {
+    let (mut any_responded, mut last_error) = (false, None);
+    for endpoint in parse_endpoints(servers)? {
+        match endpoint.send(Some(remote), &request, limits::CONNECT_TIMEOUT).await {
+            Ok(_) => any_responded = true,
+            Err(RequestError::NotSent(error) | RequestError::NoResponse(error)) => {
                 eprintln!("warning: {error}");
-                silent = Some(error);
+                last_error = Some(error);
             }
-            Err(Failure::Refused(error, _)) => return Err(error),
+            Err(RequestError::Rejected(error, _)) => return Err(error),
         }
     }
-    match silent {
-        Some(error) if !answered => Err(error),
+    match last_error {
+        Some(error) if !any_responded => Err(error),
         _ => Ok(()),
     }
 }
 
-/// The authority that all servers show.
-async fn look(servers: &[String]) -> Result<Fingerprint, CliError> {
-    let ask = Ask {
+/// Returns the fingerprint of the CA that the servers present. Fails if they present different ones.
+async fn fetch_ca_fingerprint(servers: &[String]) -> Result<Fingerprint, CliError> {
+    let request = ApiRequest {
         method: Method::GET,
         path: "/health/live",
         headers: &[],
         body: None,
     };
     let mut found: Option<Fingerprint> = None;
-    for endpoint in endpoints(servers)? {
-        let (tls, seen) = trust::first_use()?;
-        // Nobody is known yet, so nobody is shown a token.
-        let access = Access {
+    for endpoint in parse_endpoints(servers)? {
+        let (tls, recorded) = trust::first_use_config()?;
+        // The server is not trusted yet, so do not send a token.
+        let remote = RemoteConfig {
             tls,
             token: Zeroizing::default(),
         };
-        if let Err(Failure::NotSent(error)) = endpoint.ask(Some(&access), &ask, limits::CONNECT_DEADLINE).await {
+        if let Err(RequestError::NotSent(error)) = endpoint.send(Some(&remote), &request, limits::CONNECT_TIMEOUT).await
+        {
             return Err(error);
         }
-        let shown = *seen
+        let presented = *recorded
             .get()
-            .ok_or_else(|| CliError::failed(format!("{endpoint} showed no certificate")))?;
-        if found.is_some_and(|found| found != shown) {
-            let message = format!("{endpoint} shows another authority, {shown}, than those before it; name it by --ca");
+            .ok_or_else(|| CliError::failed(format!("{endpoint} did not present a certificate")))?;
+        if found.is_some_and(|found| found != presented) {
+            let message = format!(
+                "{endpoint} presents a different CA ({presented}) than the previous servers; specify the CA with --ca"
+            );
             return Err(CliError::failed(message));
         }
-        found = Some(shown);
+        found = Some(presented);
     }
-    found.ok_or_else(|| CliError::usage("there is no server to ask"))
+    found.ok_or_else(|| CliError::usage("no server is configured"))
 }

@@ -1,4 +1,4 @@
-//! Servers that are down, break off or refuse, and what the client makes of it.
+//! Tests of failover and retries against servers that are down, disconnect or reject requests.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -10,48 +10,48 @@ use tokio::net::UnixListener;
 
 use super::*;
 
-/// What a server of a test does with a request.
+/// A test server's response to one request.
 #[derive(Clone)]
-enum Answer {
-    /// Takes it and hangs up.
-    HangUp,
-    /// Answers with this status and body.
-    With(u16, Value),
+enum MockResponse {
+    /// Reads the request and closes the connection.
+    Disconnect,
+    /// Responds with this status and body.
+    Json(u16, Value),
 }
 
-/// Servers on sockets; the first has the answers in order, the last of which is repeated.
-struct Servers {
-    folder: tempfile::TempDir,
-    asked: Arc<Mutex<Vec<(usize, String)>>>,
-    /// How long their client asks again for a change of unknown outcome.
-    patience: Duration,
+/// Test servers on Unix sockets. Each sends its responses in order and then repeats the last one.
+struct MockServers {
+    dir: tempfile::TempDir,
+    requests: Arc<Mutex<Vec<(usize, String)>>>,
+    /// How long the client retries a change with an unknown outcome.
+    retry_timeout: Duration,
 }
 
-impl Servers {
+impl MockServers {
     fn new() -> Self {
         Self {
-            folder: tempfile::tempdir().unwrap(),
-            asked: Arc::default(),
-            patience: Duration::from_secs(60),
+            dir: tempfile::tempdir().unwrap(),
+            requests: Arc::default(),
+            retry_timeout: Duration::from_secs(60),
         }
     }
 
     fn path(&self, number: usize) -> PathBuf {
-        self.folder.path().join(format!("{number}.sock"))
+        self.dir.path().join(format!("{number}.sock"))
     }
 
-    fn start(&self, number: usize, answers: &[Answer]) {
+    fn start(&self, number: usize, responses: &[MockResponse]) {
         let listener = UnixListener::bind(self.path(number)).unwrap();
-        let (asked, answers) = (self.asked.clone(), answers.to_vec());
+        let (requests, responses) = (self.requests.clone(), responses.to_vec());
         tokio::spawn(async move {
-            for turn in 0.. {
+            for index in 0.. {
                 let (mut stream, _) = listener.accept().await.unwrap();
                 let mut head = vec![0; 4096];
                 let length = stream.read(&mut head).await.unwrap();
                 let head = String::from_utf8_lossy(&head[..length]).into_owned();
                 let id = head.lines().find_map(|line| line.strip_prefix("idempotency-key: "));
-                asked.lock().push((number, id.unwrap_or("-").to_owned()));
-                if let Answer::With(status, body) = &answers[turn.min(answers.len() - 1)] {
+                requests.lock().push((number, id.unwrap_or("-").to_owned()));
+                if let MockResponse::Json(status, body) = &responses[index.min(responses.len() - 1)] {
                     let body = body.to_string();
                     let text = format!("HTTP/1.1 {status} x\r\ncontent-length: {}\r\n\r\n{body}", body.len());
                     let _ = stream.write_all(text.as_bytes()).await;
@@ -60,93 +60,96 @@ impl Servers {
         });
     }
 
-    /// Asks servers 1 and 2 for a change, with a request id or without.
-    async fn change(&self, id: Option<&str>) -> Result<Reply, CliError> {
+    /// Sends a change to servers 1 and 2, optionally with a request ID.
+    async fn send_change(&self, id: Option<&str>) -> Result<ApiResponse, CliError> {
         let endpoints = vec![Endpoint::Socket(self.path(1)), Endpoint::Socket(self.path(2))];
-        let headers: Vec<_> = id.map(|id| (REQUEST_ID, id.to_owned())).into_iter().collect();
+        let headers: Vec<_> = id.map(|id| (REQUEST_ID_HEADER, id.to_owned())).into_iter().collect();
         let mut client = Client::new(endpoints, None);
-        client.patience = self.patience;
+        client.retry_timeout = self.retry_timeout;
         client.send(Method::PUT, "/x", &headers, Some(&json!({}))).await
     }
 
-    fn asked(&self) -> Vec<(usize, String)> {
-        self.asked.lock().clone()
+    fn requests(&self) -> Vec<(usize, String)> {
+        self.requests.lock().clone()
     }
 }
 
-fn at(number: usize, id: &str) -> (usize, String) {
+fn request_to(number: usize, id: &str) -> (usize, String) {
     (number, id.to_owned())
 }
 
 #[tokio::test]
-async fn the_next_server_is_asked_when_one_is_down_or_has_no_quorum() {
-    let servers = Servers::new();
-    servers.start(2, &[Answer::With(200, json!({ "revision": 7 }))]);
-    assert_eq!(servers.change(Some("a")).await.unwrap().body["revision"], 7);
-    servers.start(1, &[Answer::With(503, json!({ "title": "no quorum" }))]);
-    assert_eq!(servers.change(None).await.unwrap().body["revision"], 7);
-    assert_eq!(servers.asked(), [at(2, "a"), at(1, "-"), at(2, "-")]);
+async fn fails_over_when_server_is_down_or_has_no_quorum() {
+    let servers = MockServers::new();
+    servers.start(2, &[MockResponse::Json(200, json!({ "revision": 7 }))]);
+    assert_eq!(servers.send_change(Some("a")).await.unwrap().body["revision"], 7);
+    servers.start(1, &[MockResponse::Json(503, json!({ "title": "no quorum" }))]);
+    assert_eq!(servers.send_change(None).await.unwrap().body["revision"], 7);
+    assert_eq!(
+        servers.requests(),
+        [request_to(2, "a"), request_to(1, "-"), request_to(2, "-")]
+    );
 }
 
 #[tokio::test]
-async fn a_change_that_broke_off_is_asked_for_again_by_its_id_and_never_without_one() {
-    let servers = Servers::new();
-    servers.start(1, &[Answer::HangUp]);
-    servers.start(2, &[Answer::With(200, json!({ "revision": 7 }))]);
-    assert!(servers.change(Some("a")).await.is_ok());
-    assert_eq!(servers.asked(), [at(1, "a"), at(2, "a")]);
-    let error = servers.change(None).await.unwrap_err();
+async fn retries_interrupted_change_only_with_request_id() {
+    let servers = MockServers::new();
+    servers.start(1, &[MockResponse::Disconnect]);
+    servers.start(2, &[MockResponse::Json(200, json!({ "revision": 7 }))]);
+    assert!(servers.send_change(Some("a")).await.is_ok());
+    assert_eq!(servers.requests(), [request_to(1, "a"), request_to(2, "a")]);
+    let error = servers.send_change(None).await.unwrap_err();
     assert_eq!(error.exit, Exit::Unknown);
-    assert_eq!(servers.asked().len(), 3);
+    assert_eq!(servers.requests().len(), 3);
 }
 
 #[tokio::test]
-async fn a_change_of_unknown_fate_stays_unknown_until_the_cluster_has_decided() {
-    let unknown = Answer::With(504, json!({ "outcome": "unknown", "request": "a" }));
-    // A refusal before the cluster is asked says nothing about the first try.
-    let undecided = Answer::With(401, json!({ "title": "who are you?" }));
-    let decided = Answer::With(412, json!({ "title": "stale", "request": "a" }));
-    let servers = Servers::new();
+async fn outcome_stays_unknown_until_cluster_decides() {
+    let unknown = MockResponse::Json(504, json!({ "outcome": "unknown", "request": "a" }));
+    // A rejection before the request reaches the cluster does not reveal the outcome of the first attempt.
+    let undecided = MockResponse::Json(401, json!({ "title": "unauthorized" }));
+    let decided = MockResponse::Json(412, json!({ "title": "stale", "request": "a" }));
+    let servers = MockServers::new();
     servers.start(1, std::slice::from_ref(&unknown));
     servers.start(2, &[undecided.clone(), decided]);
-    let error = servers.change(Some("a")).await.unwrap_err();
+    let error = servers.send_change(Some("a")).await.unwrap_err();
     assert_eq!(error.exit, Exit::Precondition);
-    assert_eq!(servers.asked().len(), 4);
+    assert_eq!(servers.requests().len(), 4);
 
-    let servers = Servers {
-        patience: Duration::from_secs(2),
-        ..Servers::new()
+    let servers = MockServers {
+        retry_timeout: Duration::from_secs(2),
+        ..MockServers::new()
     };
     servers.start(1, &[unknown]);
     servers.start(2, &[undecided]);
-    let error = servers.change(Some("abc")).await.unwrap_err();
+    let error = servers.send_change(Some("abc")).await.unwrap_err();
     assert_eq!(error.exit, Exit::Unknown);
     assert!(error.message.contains("--request-id abc"), "{error}");
 }
 
 #[tokio::test]
-async fn a_refusal_is_final_and_everybody_down_is_unavailable_with_all_reasons() {
-    let servers = Servers::new();
-    let error = servers.change(Some("a")).await.unwrap_err();
+async fn lists_unreachable_servers_and_stops_at_rejection() {
+    let servers = MockServers::new();
+    let error = servers.send_change(Some("a")).await.unwrap_err();
     assert_eq!(error.exit, Exit::Unavailable);
     assert!(
         error.message.contains("1.sock") && error.message.contains("2.sock"),
         "{error}"
     );
-    servers.start(1, &[Answer::With(422, json!({ "title": "invalid" }))]);
-    servers.start(2, &[Answer::With(200, json!({}))]);
-    assert_eq!(servers.change(Some("a")).await.unwrap_err().exit, Exit::Failed);
-    assert_eq!(servers.asked(), [at(1, "a")]);
+    servers.start(1, &[MockResponse::Json(422, json!({ "title": "invalid" }))]);
+    servers.start(2, &[MockResponse::Json(200, json!({}))]);
+    assert_eq!(servers.send_change(Some("a")).await.unwrap_err().exit, Exit::Failed);
+    assert_eq!(servers.requests(), [request_to(1, "a")]);
 }
 
 #[test]
-fn a_name_becomes_one_part_of_a_path() {
+fn encodes_name_as_one_path_segment() {
     for (text, expected) in [
         ("alice", "alice"),
         ("..", "%2E%2E"),
         ("a/b?c#d", "a%2Fb%3Fc%23d"),
         ("Ü 1", "%C3%9C%201"),
     ] {
-        assert_eq!(encoded(text), expected);
+        assert_eq!(percent_encode(text), expected);
     }
 }

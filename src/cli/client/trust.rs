@@ -1,5 +1,5 @@
-//! Which servers are trusted: those whose certificate an authority has signed that is given as a file, or pinned by
-//! its fingerprint. Nothing is trusted because a system's store says so.
+//! Server verification. A server is trusted if its certificate is signed by a CA that is given as a file or pinned by
+//! fingerprint. The system trust store is never used.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -15,28 +15,28 @@ use crate::cli::error::CliError;
 use crate::cli::input;
 use crate::cli::parse::ValueError;
 
-/// Where people find the authority.
-const WHERE: &str = "the authority is the file DATA/cluster/ca.crt of any node";
+/// Tells the user where to find the CA certificate.
+const CA_HINT: &str = "the CA certificate is DATA/cluster/ca.crt on any node";
 
-/// The SHA-256 of a certificate in DER form; shown as `sha256:` and 64 hexadecimal digits.
+/// The SHA-256 hash of a DER certificate, displayed as `sha256:` and 64 hexadecimal digits.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct Fingerprint([u8; 32]);
 
 impl Fingerprint {
-    /// That of `certificate`.
+    /// Computes the fingerprint of `certificate`.
     pub fn of(certificate: &CertificateDer<'_>) -> Self {
         Self(argosy_admin::crypto::sha256(certificate))
     }
 
-    /// `sha256:` and 64 hexadecimal digits, colons between them as openssl has them or not.
+    /// Parses `sha256:` followed by 64 hexadecimal digits, optionally separated by colons as in OpenSSL's output.
     pub fn parse(text: &str) -> Option<Self> {
         let digits: String = text.strip_prefix("sha256:")?.chars().filter(|c| *c != ':').collect();
         if digits.len() != 64 || !digits.bytes().all(|byte| byte.is_ascii_hexdigit()) {
             return None;
         }
         let mut bytes = [0; 32];
-        for (at, byte) in bytes.iter_mut().enumerate() {
-            *byte = u8::from_str_radix(&digits[2 * at..2 * at + 2], 16).ok()?;
+        for (index, byte) in bytes.iter_mut().enumerate() {
+            *byte = u8::from_str_radix(&digits[2 * index..2 * index + 2], 16).ok()?;
         }
         Some(Self(bytes))
     }
@@ -55,31 +55,31 @@ impl std::fmt::Debug for Fingerprint {
     }
 }
 
-/// The fingerprint of the first certificate in a PEM file.
+/// Returns the fingerprint of the first certificate in a PEM file.
 pub fn fingerprint_of_file(path: &Path) -> Result<Fingerprint, rustls_pki_types::pem::Error> {
     let certificate = CertificateDer::from_pem_file(path)?;
     Ok(Fingerprint::of(&certificate))
 }
 
-/// What `--ca` stands for, once its file is read.
-pub enum Trusted {
-    /// The file, and the certificates in it in PEM form.
+/// A [`TrustSource`] whose file, if any, has been read.
+pub enum TrustAnchor {
+    /// The path and content of a PEM file with CA certificates.
     Pem(PathBuf, Vec<u8>),
-    /// One certificate.
+    /// The fingerprint of one certificate.
     Pin(Fingerprint),
 }
 
-/// What `--ca` names.
+/// The value of `--ca`.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Trust {
-    /// Certificates in PEM form.
+pub enum TrustSource {
+    /// A PEM file with CA certificates.
     File(PathBuf),
-    /// One certificate: an authority's, or a server's own.
+    /// The fingerprint of a CA certificate or of a server's own certificate.
     Pin(Fingerprint),
 }
 
-impl Trust {
-    /// A file's path, or `sha256:...`.
+impl TrustSource {
+    /// Parses a file path or a `sha256:...` fingerprint.
     pub fn parse(text: &str) -> Result<Self, ValueError> {
         if !text.starts_with("sha256:") {
             return Ok(Self::File(PathBuf::from(text)));
@@ -89,33 +89,33 @@ impl Trust {
             .ok_or(ValueError::Expected("`sha256:` and 64 hexadecimal digits"))
     }
 
-    /// What this stands for. Who needs it twice reads it once: a pipe gives it once only.
-    pub fn read(&self) -> Result<Trusted, CliError> {
+    /// Reads the CA file, if any. Call this only once, because the file may be a pipe.
+    pub fn read(&self) -> Result<TrustAnchor, CliError> {
         match self {
             Self::File(path) => {
-                let pem = input::file_bytes(path).map_err(|error| CliError {
-                    message: format!("{}; {WHERE}", error.message),
+                let pem = input::read_bytes(path).map_err(|error| CliError {
+                    message: format!("{}; {CA_HINT}", error.message),
                     ..error
                 })?;
-                Ok(Trusted::Pem(path.clone(), pem))
+                Ok(TrustAnchor::Pem(path.clone(), pem))
             }
-            Self::Pin(pin) => Ok(Trusted::Pin(*pin)),
+            Self::Pin(pin) => Ok(TrustAnchor::Pin(*pin)),
         }
     }
 }
 
-impl Trusted {
-    /// TLS settings that trust this and nothing else.
-    pub fn tls(&self) -> Result<Arc<ClientConfig>, CliError> {
+impl TrustAnchor {
+    /// Builds a TLS configuration that trusts only this anchor.
+    pub fn client_config(&self) -> Result<Arc<ClientConfig>, CliError> {
         let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
-        let failed = |error: rustls::Error| CliError::failed("TLS cannot be set up").because(error);
+        let failed = |error: rustls::Error| CliError::failed("failed to configure TLS").with_source(error);
         let builder = ClientConfig::builder_with_provider(provider.clone())
             .with_safe_default_protocol_versions()
             .map_err(failed)?;
         let builder = match self {
-            Self::Pem(path, pem) => builder.with_root_certificates(roots(path, pem)?),
+            Self::Pem(path, pem) => builder.with_root_certificates(parse_roots(path, pem)?),
             Self::Pin(pin) => {
-                let verifier = Arc::new(Pinned::new(*pin, provider));
+                let verifier = Arc::new(PinnedVerifier::new(*pin, provider));
                 builder.dangerous().with_custom_certificate_verifier(verifier)
             }
         };
@@ -123,11 +123,11 @@ impl Trusted {
     }
 }
 
-/// The certificates that the file `path` held.
-fn roots(path: &Path, pem: &[u8]) -> Result<RootCertStore, CliError> {
+/// Parses the CA certificates in `pem`, which was read from `path`.
+fn parse_roots(path: &Path, pem: &[u8]) -> Result<RootCertStore, CliError> {
     let failed = |reason: String| {
         let path = path.display();
-        CliError::failed(format!("the authority {path} cannot be used: {reason}; {WHERE}"))
+        CliError::failed(format!("invalid CA file {path}: {reason}; {CA_HINT}"))
     };
     let mut roots = RootCertStore::empty();
     for certificate in CertificateDer::pem_slice_iter(pem) {
@@ -135,55 +135,57 @@ fn roots(path: &Path, pem: &[u8]) -> Result<RootCertStore, CliError> {
         roots.add(certificate).map_err(|error| failed(error.to_string()))?;
     }
     if roots.is_empty() {
-        return Err(failed("it holds no certificate in PEM form".to_owned()));
+        return Err(failed("no PEM certificate found".to_owned()));
     }
     Ok(roots)
 }
 
-/// TLS settings that trust whoever answers; used only to look at the certificate that is to be pinned. The returned
-/// cell holds what was shown: the authority's fingerprint if it came along, else the server's own.
-pub fn first_use() -> Result<(Arc<ClientConfig>, Arc<std::sync::OnceLock<Fingerprint>>), CliError> {
-    let seen = Arc::new(std::sync::OnceLock::new());
+/// Builds a TLS configuration that accepts any server. Use it only to fetch a certificate for pinning.
+///
+/// The returned cell receives the fingerprint of the last certificate in the server's chain: the CA's if the server
+/// sent it, otherwise the server's own.
+pub fn first_use_config() -> Result<(Arc<ClientConfig>, Arc<std::sync::OnceLock<Fingerprint>>), CliError> {
+    let recorded = Arc::new(std::sync::OnceLock::new());
     let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
-    let verifier = Pinned {
-        rule: Rule::Look(seen.clone()),
+    let verifier = PinnedVerifier {
+        mode: VerifyMode::Record(recorded.clone()),
         algorithms: provider.signature_verification_algorithms,
         provider: provider.clone(),
     };
     let config = ClientConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
-        .map_err(|error| CliError::failed("TLS cannot be set up").because(error))?
+        .map_err(|error| CliError::failed("failed to configure TLS").with_source(error))?
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(verifier))
         .with_no_client_auth();
-    Ok((Arc::new(config), seen))
+    Ok((Arc::new(config), recorded))
 }
 
 #[derive(Debug)]
-enum Rule {
+enum VerifyMode {
     Pin(Fingerprint),
-    Look(Arc<std::sync::OnceLock<Fingerprint>>),
+    Record(Arc<std::sync::OnceLock<Fingerprint>>),
 }
 
-/// Accepts a server whose chain holds the pinned certificate and leads to it.
+/// Accepts a server whose chain includes the pinned certificate and is valid up to it.
 #[derive(Debug)]
-struct Pinned {
-    rule: Rule,
+struct PinnedVerifier {
+    mode: VerifyMode,
     algorithms: WebPkiSupportedAlgorithms,
     provider: Arc<CryptoProvider>,
 }
 
-impl Pinned {
+impl PinnedVerifier {
     fn new(pin: Fingerprint, provider: Arc<CryptoProvider>) -> Self {
         Self {
-            rule: Rule::Pin(pin),
+            mode: VerifyMode::Pin(pin),
             algorithms: provider.signature_verification_algorithms,
             provider,
         }
     }
 }
 
-impl ServerCertVerifier for Pinned {
+impl ServerCertVerifier for PinnedVerifier {
     fn verify_server_cert(
         &self,
         end_entity: &CertificateDer<'_>,
@@ -192,23 +194,23 @@ impl ServerCertVerifier for Pinned {
         ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, rustls::Error> {
-        let pin = match &self.rule {
-            Rule::Pin(pin) => *pin,
-            Rule::Look(seen) => {
-                let _ = seen.set(Fingerprint::of(intermediates.last().unwrap_or(end_entity)));
+        let pin = match &self.mode {
+            VerifyMode::Pin(pin) => *pin,
+            VerifyMode::Record(recorded) => {
+                let _ = recorded.set(Fingerprint::of(intermediates.last().unwrap_or(end_entity)));
                 return Ok(ServerCertVerified::assertion());
             }
         };
         if Fingerprint::of(end_entity) == pin {
-            // This very server: there is nothing that a name or an issuer could add.
+            // The server's own certificate is pinned, so its name and issuer need no checks.
             return Ok(ServerCertVerified::assertion());
         }
-        let stranger = rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer);
+        let unknown_issuer = rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer);
         let pinned = intermediates
             .iter()
             .find(|certificate| Fingerprint::of(certificate) == pin);
         let mut roots = RootCertStore::empty();
-        roots.add(pinned.ok_or(stranger)?.clone().into_owned())?;
+        roots.add(pinned.ok_or(unknown_issuer)?.clone().into_owned())?;
         WebPkiServerVerifier::builder_with_provider(Arc::new(roots), self.provider.clone())
             .build()
             .map_err(|error| rustls::Error::General(error.to_string()))?
@@ -243,7 +245,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_fingerprint_is_read_as_openssl_writes_it_and_as_we_do() {
+    fn parses_fingerprint_with_or_without_colons() {
         let plain = format!("sha256:{}", "0a".repeat(32));
         let colons = format!("sha256:{}", vec!["0A"; 32].join(":"));
         assert_eq!(Fingerprint::parse(&plain), Fingerprint::parse(&colons));
@@ -251,21 +253,24 @@ mod tests {
         for text in ["", "sha256:", "sha256:zz", &plain[..70], &"0a".repeat(32)] {
             assert_eq!(Fingerprint::parse(text), None, "{text}");
         }
-        assert!(Trust::parse("sha256:1").is_err());
-        assert_eq!(Trust::parse("ca.crt").ok(), Some(Trust::File("ca.crt".into())));
+        assert!(TrustSource::parse("sha256:1").is_err());
+        assert_eq!(
+            TrustSource::parse("ca.crt").ok(),
+            Some(TrustSource::File("ca.crt".into()))
+        );
     }
 
-    /// What a verifier pinned to `pin` says of `chain` for `name`.
+    /// Returns whether a verifier pinned to `pin` accepts `chain` for the server `name`.
     fn accepts(pin: Fingerprint, chain: &[CertificateDer<'static>], name: &str) -> bool {
         let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
         let name = ServerName::try_from(name.to_owned()).unwrap();
-        Pinned::new(pin, provider)
+        PinnedVerifier::new(pin, provider)
             .verify_server_cert(&chain[0], &chain[1..], &name, &[], UnixTime::now())
             .is_ok()
     }
 
     #[test]
-    fn a_pinned_authority_vouches_for_its_own_servers_by_name_and_for_no_others() {
+    fn pinned_ca_accepts_only_its_servers_by_name() {
         let authority = |name: &str| {
             let mut params = rcgen::CertificateParams::new(Vec::new()).unwrap();
             params.distinguished_name.push(rcgen::DnType::CommonName, name);
@@ -285,7 +290,7 @@ mod tests {
         let pin = Fingerprint::of(&ours);
         assert!(accepts(pin, &[good.clone(), ours.clone()], "node.example"));
         assert!(!accepts(pin, &[good.clone(), ours.clone()], "other.example"));
-        // Our authority stands in the chain, but has not signed.
+        // The chain includes the pinned CA, but that CA did not sign the server certificate.
         assert!(!accepts(pin, &[bad.clone(), ours.clone()], "node.example"));
         assert!(!accepts(pin, &[bad, theirs], "node.example"));
         assert!(!accepts(pin, std::slice::from_ref(&good), "node.example"));

@@ -1,4 +1,4 @@
-//! `argosy join-token create`: lets one new node join the cluster.
+//! `argosy join-token create`: creates a token that lets one new node join the cluster.
 
 use argosy_model::units::TimeSpan;
 use clap::Subcommand;
@@ -9,12 +9,12 @@ use crate::cli::error::CliError;
 use crate::cli::output::{self, Format};
 use crate::cli::{Context, Run};
 
-/// Commands on join tokens.
+/// Subcommands of `argosy join-token`.
 #[derive(Debug, Subcommand)]
 pub enum JoinTokenCommand {
-    /// Print a one-time token for `argosy join` on a new machine
+    /// Create a one-time token for `argosy join` on a new machine
     Create {
-        /// How long it can be used: 15m, 1h, 7d
+        /// How long the token is valid, such as 15m, 1h or 7d
         #[arg(long, value_name = "DURATION", default_value = "1h")]
         ttl: TimeSpan,
     },
@@ -24,14 +24,14 @@ impl Run for JoinTokenCommand {
     async fn run(self, context: &Context) -> Result<(), CliError> {
         let Self::Create { ttl } = self;
         let body = json!({ "ttl": ttl });
-        let answer = context
+        let response = context
             .client
             .send(Method::POST, "/api/v1/join-tokens", &[], Some(&body))
             .await?
             .body;
         match context.format {
-            Format::Table => output::emit(&format!("{}\n", answer["token"].as_str().unwrap_or_default())),
-            format => output::value(format, &answer),
+            Format::Table => output::emit(&format!("{}\n", response["token"].as_str().unwrap_or_default())),
+            format => output::print_value(format, &response),
         }
     }
 }

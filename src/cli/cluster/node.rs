@@ -1,10 +1,10 @@
-//! `argosy node ...`: the members of the cluster.
+//! `argosy node ...`: manages the members of the cluster.
 
 use clap::Subcommand;
 use http::Method;
 use serde_json::Value;
 
-use crate::cli::client::encoded;
+use crate::cli::client::percent_encode;
 use crate::cli::error::{CliError, Exit};
 use crate::cli::output::{self, Column};
 use crate::cli::{Context, Run};
@@ -17,20 +17,20 @@ const COLUMNS: &[Column] = &[
     ("PEER ADDRESS", "peer_address"),
 ];
 
-/// Commands on nodes.
+/// Subcommands of `argosy node`.
 #[derive(Debug, Subcommand)]
 pub enum NodeCommand {
-    /// List the members
+    /// List the nodes of the cluster
     List,
-    /// Remove a node for good; it can come back only by `argosy join`, as a new node
+    /// Remove a node permanently; it can only rejoin as a new node with `argosy join`
     #[command(alias = "delete")]
     Remove {
-        /// Its id or name, as `node list` shows them
+        /// Node ID or name, as shown by `node list`
         node: String,
     },
-    /// Hand the leadership to a node, for instance before the present leader's machine is restarted
+    /// Transfer leadership to a node, for example before restarting the current leader
     TransferLeader {
-        /// Its id or name, as `node list` shows them
+        /// Node ID or name, as shown by `node list`
         node: String,
     },
 }
@@ -39,45 +39,46 @@ impl Run for NodeCommand {
     async fn run(self, context: &Context) -> Result<(), CliError> {
         match self {
             Self::List => {
-                let answer = context.client.get("/api/v1/nodes").await?.body;
-                let nodes = answer["nodes"].as_array().map_or(&[][..], Vec::as_slice);
-                output::rows(context.format, COLUMNS, nodes, &answer)
+                let response = context.client.get("/api/v1/nodes").await?.body;
+                let nodes = response["nodes"].as_array().map_or(&[][..], Vec::as_slice);
+                output::print_rows(context.format, COLUMNS, nodes, &response)
             }
             Self::Remove { node } => {
-                let path = format!("/api/v1/nodes/{}", encoded(&node));
-                let answer = context.client.send(Method::DELETE, &path, &[], None).await?.body;
-                let name = answer["name"].as_str().unwrap_or(&node);
-                output::told(context.format, &format!("node {name} is removed"), &answer)?;
-                sealed_anew(&answer)
+                let path = format!("/api/v1/nodes/{}", percent_encode(&node));
+                let response = context.client.send(Method::DELETE, &path, &[], None).await?.body;
+                let name = response["name"].as_str().unwrap_or(&node);
+                output::print_message(context.format, &format!("node {name} removed"), &response)?;
+                check_resealed(&response)
             }
             Self::TransferLeader { node } => {
-                let path = format!("/api/v1/nodes/{}/transfer-leader", encoded(&node));
-                let answer = context.client.send(Method::POST, &path, &[], None).await?.body;
-                let leader = answer["leader"].as_str().unwrap_or(&node);
-                output::told(context.format, &format!("node {leader} leads"), &answer)
+                let path = format!("/api/v1/nodes/{}/transfer-leader", percent_encode(&node));
+                let response = context.client.send(Method::POST, &path, &[], None).await?.body;
+                let leader = response["leader"].as_str().unwrap_or(&node);
+                output::print_message(context.format, &format!("node {leader} is now the leader"), &response)
             }
         }
     }
 }
 
-/// After a removal every host key is sealed anew. Where one could not be at once, the leader does it later: the node is
-/// removed all the same, and clients need no other host key.
-fn sealed_anew(answer: &Value) -> Result<(), CliError> {
-    let states = answer["resealed"].as_object().into_iter().flatten();
-    let mut left: Vec<_> = states
+/// Reports a partial success if a host key was not resealed after the removal of a node.
+///
+/// The node is removed regardless. The leader reseals the remaining keys later, and clients see no change of host key.
+fn check_resealed(response: &Value) -> Result<(), CliError> {
+    let states = response["resealed"].as_object().into_iter().flatten();
+    let mut pending: Vec<_> = states
         .filter(|(_, state)| *state != "resealed")
-        .map(|(name, state)| format!("host key `{name}`: {}", output::word(state)))
+        .map(|(name, state)| format!("host key `{name}`: {}", output::format_scalar(state)))
         .collect();
-    if left.is_empty() {
-        left.extend(answer["unconfirmed"].as_str().map(str::to_owned));
+    if pending.is_empty() {
+        pending.extend(response["unconfirmed"].as_str().map(str::to_owned));
     }
-    if left.is_empty() {
+    if pending.is_empty() {
         return Ok(());
     }
     let message = format!(
-        "the node is removed, but not every host key is sealed anew yet; the leader tries again by itself, and its log \
-         says why where it cannot: {}",
-        left.join("; ")
+        "the node was removed, but some host keys have not been resealed yet; the leader retries \
+             automatically and logs any errors: {}",
+        pending.join("; ")
     );
-    Err(CliError::new(Exit::Partly, message))
+    Err(CliError::new(Exit::Partial, message))
 }

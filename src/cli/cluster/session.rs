@@ -1,11 +1,11 @@
-//! `argosy session ...`: who is signed in, on which node.
+//! `argosy session ...`: lists and closes sessions on all nodes.
 
 use argosy_model::ids::SessionId;
 use clap::Subcommand;
 use http::Method;
 use serde_json::Value;
 
-use crate::cli::client::encoded;
+use crate::cli::client::percent_encode;
 use crate::cli::error::{CliError, Exit};
 use crate::cli::output::{self, Column};
 use crate::cli::parse::{self, ValueError};
@@ -23,48 +23,48 @@ const COLUMNS: &[Column] = &[
     ("BYTES OUT", "bytes_out"),
 ];
 
-/// Commands on sessions.
+/// Subcommands of `argosy session`.
 #[derive(Debug, Subcommand)]
 pub enum SessionCommand {
-    /// List the sessions of all nodes (exit code 6 if a node does not answer)
+    /// List the sessions on all nodes (exit code 6 if a node does not respond)
     List {
-        /// Only this account's
+        /// Filter by account
         #[arg(long, value_name = "NAME", value_parser = parse::name)]
         account: Option<String>,
-        /// Only this service's
+        /// Filter by service
         #[arg(long, value_name = "NAME", value_parser = parse::name)]
         service: Option<String>,
-        /// Only this protocol's: sftp, scp, exec (hash commands over SSH), ftp, ftps, http, https
+        /// Filter by protocol: sftp, scp, exec (hash commands over SSH), ftp, ftps, http, https
         #[arg(long, value_name = "PROTOCOL")]
         protocol: Option<String>,
-        /// Only on this node
+        /// Filter by node
         #[arg(long, value_name = "NODE")]
         node: Option<String>,
     },
-    /// Close a session, on whichever node it is; the account may sign in again
+    /// Close a session on any node; the account can log in again
     Close {
-        /// The session's id as `session list` shows it
-        #[arg(value_parser = id)]
+        /// Session ID, as shown by `session list`
+        #[arg(value_parser = parse_session_id)]
         id: String,
     },
 }
 
-/// What the pages of a list say together.
+/// The merged pages of a session list.
 #[derive(Default)]
-struct Pages {
+struct SessionPages {
     sessions: Vec<Value>,
-    /// Nodes that did not answer for one of them: what is missing there stands on no later one.
+    /// Nodes that were unreachable for any page. The sessions missing from that page do not appear on later ones.
     unreachable: Vec<Value>,
     last: Value,
 }
 
-impl Pages {
-    fn take(&mut self, mut page: Value) {
-        if let Value::Array(found) = page["sessions"].take() {
-            self.sessions.extend(found);
+impl SessionPages {
+    fn push(&mut self, mut page: Value) {
+        if let Value::Array(sessions) = page["sessions"].take() {
+            self.sessions.extend(sessions);
         }
-        if let Value::Array(silent) = page["unreachable"].take() {
-            for node in silent {
+        if let Value::Array(unreachable) = page["unreachable"].take() {
+            for node in unreachable {
                 if self.unreachable.iter().all(|known| known["node"] != node["node"]) {
                     self.unreachable.push(node);
                 }
@@ -73,16 +73,16 @@ impl Pages {
         self.last = page;
     }
 
-    /// As one page that has it all.
-    fn whole(self) -> Value {
-        let mut whole = self.last;
-        whole["sessions"] = self.sessions.into();
-        whole["unreachable"] = self.unreachable.into();
-        whole
+    /// Returns the result as a single page.
+    fn into_merged(self) -> Value {
+        let mut merged = self.last;
+        merged["sessions"] = self.sessions.into();
+        merged["unreachable"] = self.unreachable.into();
+        merged
     }
 }
 
-fn id(text: &str) -> Result<String, ValueError> {
+fn parse_session_id(text: &str) -> Result<String, ValueError> {
     text.parse::<SessionId>()
         .map(|id| id.to_string())
         .map_err(ValueError::invalid)
@@ -97,26 +97,32 @@ impl Run for SessionCommand {
                 protocol,
                 node,
             } => {
-                let asked = [
+                let filters = [
                     ("account", account),
                     ("service", service),
                     ("protocol", protocol),
                     ("node", node),
                 ];
-                let query = asked.into_iter().filter_map(|(name, value)| {
+                let query = filters.into_iter().filter_map(|(name, value)| {
                     let value = value?;
-                    Some(format!("{name}={}", encoded(&value)))
+                    Some(format!("{name}={}", percent_encode(&value)))
                 });
-                let mut pages = Pages::default();
-                read::each_page(context, "/api/v1/sessions", query.collect(), limits::PAGE, |page| {
-                    pages.take(page);
-                    true
-                })
+                let mut pages = SessionPages::default();
+                read::for_each_page(
+                    context,
+                    "/api/v1/sessions",
+                    query.collect(),
+                    limits::PAGE_SIZE,
+                    |page| {
+                        pages.push(page);
+                        true
+                    },
+                )
                 .await?;
-                let answer = pages.whole();
-                let sessions = answer["sessions"].as_array().map_or(&[][..], Vec::as_slice);
-                output::rows(context.format, COLUMNS, sessions, &answer)?;
-                let silent: Vec<_> = answer["unreachable"]
+                let response = pages.into_merged();
+                let sessions = response["sessions"].as_array().map_or(&[][..], Vec::as_slice);
+                output::print_rows(context.format, COLUMNS, sessions, &response)?;
+                let unreachable: Vec<_> = response["unreachable"]
                     .as_array()
                     .into_iter()
                     .flatten()
@@ -125,17 +131,20 @@ impl Run for SessionCommand {
                         format!("{} ({})", text("node"), text("reason"))
                     })
                     .collect();
-                if silent.is_empty() {
+                if unreachable.is_empty() {
                     return Ok(());
                 }
-                let message = format!("the sessions of these nodes are missing: {}", silent.join(", "));
-                Err(CliError::new(Exit::Partly, message))
+                let message = format!(
+                    "the list is incomplete; these nodes did not respond: {}",
+                    unreachable.join(", ")
+                );
+                Err(CliError::new(Exit::Partial, message))
             }
             Self::Close { id } => {
                 let path = format!("/api/v1/sessions/{id}/close");
-                let answer = context.client.send(Method::POST, &path, &[], None).await?.body;
-                let node = answer["node"].as_str().unwrap_or("?");
-                output::told(context.format, &format!("session {id} on {node} is closed"), &answer)
+                let response = context.client.send(Method::POST, &path, &[], None).await?.body;
+                let node = response["node"].as_str().unwrap_or("?");
+                output::print_message(context.format, &format!("session {id} on {node} closed"), &response)
             }
         }
     }
@@ -148,14 +157,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_node_that_was_silent_at_one_page_is_told_though_it_answers_for_the_last() {
-        let silent = |node: &str| json!({ "node": node, "reason": "connection refused" });
-        let mut pages = Pages::default();
-        pages.take(json!({ "sessions": [{ "id": "1" }], "unreachable": [silent("b")], "next": "1" }));
-        pages.take(json!({ "sessions": [{ "id": "2" }], "unreachable": [silent("b"), silent("c")], "next": "2" }));
-        pages.take(json!({ "sessions": [{ "id": "3" }], "unreachable": [], "count": 3, "next": null }));
+    fn reports_node_unreachable_for_any_page() {
+        let unreachable = |node: &str| json!({ "node": node, "reason": "connection refused" });
+        let mut pages = SessionPages::default();
+        pages.push(json!({ "sessions": [{ "id": "1" }], "unreachable": [unreachable("b")], "next": "1" }));
+        pages.push(
+            json!({ "sessions": [{ "id": "2" }], "unreachable": [unreachable("b"), unreachable("c")], "next": "2" }),
+        );
+        pages.push(json!({ "sessions": [{ "id": "3" }], "unreachable": [], "count": 3, "next": null }));
         let expected = json!({ "sessions": [{ "id": "1" }, { "id": "2" }, { "id": "3" }],
-            "unreachable": [silent("b"), silent("c")], "count": 3, "next": null });
-        assert_eq!(pages.whole(), expected);
+            "unreachable": [unreachable("b"), unreachable("c")], "count": 3, "next": null });
+        assert_eq!(pages.into_merged(), expected);
     }
 }

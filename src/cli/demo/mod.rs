@@ -1,7 +1,7 @@
-//! `argosy demo`: three nodes as three processes on this machine, with an account, to try things on.
+//! `argosy demo`: runs a three-node cluster with one account as local processes.
 //!
-//! It uses the same commands as a person would: what is shown here is how a cluster is made. What the first start makes
-//! is left to `bootstrap`; where a node serves SFTP, to `endpoints`.
+//! The demo runs the same commands as an administrator would, so it also shows how to set up a cluster. `bootstrap`
+//! creates the nodes and objects on the first start; `endpoints` finds each node's SFTP address.
 
 mod bootstrap;
 mod endpoints;
@@ -22,22 +22,22 @@ use crate::cli::local::init;
 use crate::cli::sys::{self, SysError};
 use crate::server::config::ConfigError;
 
-/// Nodes of the demo; node N listens on 127.0.0.N.
-const NODES: u8 = 3;
-/// What has a port on each address, and its usual number.
+/// Number of demo nodes. Node N listens on 127.0.0.N.
+const NODE_COUNT: u8 = 3;
+/// Names and default numbers of the ports that each node listens on.
 const PORTS: [(&str, u16); 3] = [("sftp", 2022), ("admin", 8443), ("peer", 7400)];
-/// The file in a demo's folder with the numbers that its cluster has.
-const PORTS_NAME: &str = "ports";
-/// A node's log, in its data folder; there since its first start.
-const LOG_NAME: &str = "log.txt";
-/// How long a node may take until it answers.
-const READY_MAX: Duration = Duration::from_secs(30);
-/// How long a node may take to stop before it is killed.
-const STOP_MAX: Duration = Duration::from_secs(10);
-/// Each demo has a host key of its own: `ssh`, which remembers the first one's, would refuse the next at its addresses.
-const ANY_HOST_KEY: &str = "-o NoHostAuthenticationForLocalhost=yes";
-/// How often a wait looks again.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+/// The file in the demo directory that records the cluster's ports.
+const PORTS_FILE: &str = "ports";
+/// The log file in a node's data directory. It exists once the node has been started.
+const LOG_FILE: &str = "log.txt";
+/// How long to wait for a node to become ready.
+const READY_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long to wait for a node to stop before killing it.
+const STOP_TIMEOUT: Duration = Duration::from_secs(10);
+/// Disables host key checks. Each demo generates a new host key, which `ssh` would reject if it had stored an earlier
+/// demo's key for the same address.
+const SKIP_HOST_KEY_CHECK: &str = "-o NoHostAuthenticationForLocalhost=yes";
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Why the demo failed.
 #[derive(Debug, thiserror::Error)]
@@ -46,35 +46,35 @@ pub enum DemoError {
     Sys(#[from] SysError),
     #[error(transparent)]
     Config(#[from] ConfigError),
-    /// An I/O error, after the operation or file that it concerns.
+    /// An I/O error, with the operation or file that it concerns.
     #[error("{0}: {1}")]
     Io(String, std::io::Error),
-    #[error("the cluster in {} has port {port}: leave out --{what}-port, or make another one elsewhere", .folder.display())]
+    #[error("the cluster in {} uses port {port}; omit --{port_name}-port, or create a new cluster in another directory", .dir.display())]
     PortChanged {
-        folder: PathBuf,
-        what: &'static str,
+        dir: PathBuf,
+        port_name: &'static str,
         port: u16,
     },
     #[error(
-        "the demo needs port {port} on 127.0.0.{node}, but it cannot be opened: {error}.\n\
-         See who has it: ss -ltnp 'sport = :{port}'. {advice} --{what}-port PORT"
+        "failed to bind port {port} on 127.0.0.{node}: {error}\n\
+         To find the process that uses it, run: ss -ltnp 'sport = :{port}'\n{hint} --{port_name}-port PORT"
     )]
     PortUnavailable {
         node: u8,
-        what: &'static str,
+        port_name: &'static str,
         port: u16,
         error: std::io::Error,
-        advice: &'static str,
+        hint: &'static str,
     },
     #[error("the demo was interrupted")]
     Interrupted,
     #[error("{command} failed: {stderr}")]
     Command { command: String, stderr: String },
-    #[error("the answer of node-{0} is not JSON: {1}")]
+    #[error("node-{0} returned invalid JSON: {1}")]
     InvalidJson(u8, serde_json::Error),
-    #[error("node-{node} ended while starting ({status}); its log:\n{log}")]
+    #[error("node-{node} exited during startup ({status}); last log lines:\n{log}")]
     NodeExited { node: u8, status: ExitStatus, log: String },
-    #[error("node-{node} was not ready within {READY_MAX:?}: {reason}\nIts log:\n{log}")]
+    #[error("node-{node} was not ready within {READY_TIMEOUT:?}: {reason}\nLast log lines:\n{log}")]
     NotReady {
         node: u8,
         reason: Box<DemoError>,
@@ -83,7 +83,7 @@ pub enum DemoError {
     /// The node reports that it cannot run the SFTP service.
     #[error("{0}")]
     ServiceFailed(String),
-    #[error("it is still about to open its ports")]
+    #[error("the node has not opened its ports yet")]
     ServicePending,
     #[error("cannot generate the demo account's key")]
     Key(#[source] Box<dyn std::error::Error + Send + Sync>),
@@ -91,144 +91,144 @@ pub enum DemoError {
     MissingToken,
 }
 
-/// Options of `argosy demo`.
+/// Arguments of `argosy demo`.
 #[derive(Debug, Clone, clap::Args)]
 pub struct DemoArgs {
-    /// Keep the cluster in this folder; a second start finds it [default: a folder that is removed at the end]
+    /// Store the cluster in this directory and reuse it on later runs [default: a temporary directory]
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
-    /// Port of SFTP on each address [default: 2022, or what the kept cluster has]
+    /// SFTP port of each node [default: 2022, or the port of the existing cluster]
     #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
     sftp_port: Option<u16>,
-    /// Port of the admin API on each address [default: 8443, or what the kept cluster has]
+    /// Admin API port of each node [default: 8443, or the port of the existing cluster]
     #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
     admin_port: Option<u16>,
-    /// Port between nodes on each address [default: 7400, or what the kept cluster has]
+    /// Peer port of each node [default: 7400, or the port of the existing cluster]
     #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
     peer_port: Option<u16>,
 }
 
 impl DemoArgs {
-    /// The ports that are asked for, as [`PORTS`] names them; of a cluster that is found in `folder`, its own.
-    fn ports(&self, folder: &Path) -> Result<[u16; 3], DemoError> {
-        let found = init::is_node(&data(folder, 1));
-        let kept = std::fs::read(folder.join(PORTS_NAME)).ok().filter(|_| found);
-        let kept: Option<[u16; 3]> = kept.and_then(|kept| serde_json::from_slice(&kept).ok());
-        let mut ports = kept.unwrap_or(PORTS.map(|(_, usual)| usual));
-        let asked = [self.sftp_port, self.admin_port, self.peer_port];
-        for ((port, asked), (what, _)) in ports.iter_mut().zip(asked).zip(PORTS) {
-            let asked = asked.unwrap_or(*port);
-            if kept.is_some() && asked != *port {
-                let (folder, port) = (folder.to_owned(), *port);
-                return Err(DemoError::PortChanged { folder, what, port });
+    /// Returns the ports to use, in the order of [`PORTS`]. An existing cluster in `dir` keeps its saved ports.
+    fn ports(&self, dir: &Path) -> Result<[u16; 3], DemoError> {
+        let cluster_exists = init::is_node(&node_data_dir(dir, 1));
+        let saved = std::fs::read(dir.join(PORTS_FILE)).ok().filter(|_| cluster_exists);
+        let saved: Option<[u16; 3]> = saved.and_then(|saved| serde_json::from_slice(&saved).ok());
+        let mut ports = saved.unwrap_or(PORTS.map(|(_, default_port)| default_port));
+        let requested = [self.sftp_port, self.admin_port, self.peer_port];
+        for ((port, requested), (port_name, _)) in ports.iter_mut().zip(requested).zip(PORTS) {
+            let requested = requested.unwrap_or(*port);
+            if saved.is_some() && requested != *port {
+                let (dir, port) = (dir.to_owned(), *port);
+                return Err(DemoError::PortChanged { dir, port_name, port });
             }
-            *port = asked;
+            *port = requested;
         }
         Ok(ports)
     }
 }
 
-/// A node's name, and that of its data folder.
-fn name(number: u8) -> String {
+/// Returns a node's name, which is also the name of its data directory.
+fn node_name(number: u8) -> String {
     format!("node-{number}")
 }
 
-fn data(folder: &Path, number: u8) -> PathBuf {
-    folder.join(name(number))
+fn node_data_dir(dir: &Path, number: u8) -> PathBuf {
+    dir.join(node_name(number))
 }
 
-/// Runs the command.
+/// Runs the demo until it receives a shutdown signal.
 pub fn run(args: &DemoArgs) -> Result<(), DemoError> {
-    let program =
-        std::env::current_exe().map_err(|error| DemoError::Io("this program's path is not known".to_owned(), error))?;
+    let program = std::env::current_exe()
+        .map_err(|error| DemoError::Io("failed to locate the current executable".to_owned(), error))?;
     let runtime = sys::runtime()?;
-    let told_to_end = told_to_end(&runtime)?;
-    let (folder, temporary) = match &args.dir {
+    let shutdown = watch_shutdown_signals(&runtime)?;
+    let (dir, temporary) = match &args.dir {
         Some(dir) => (
             std::path::absolute(dir).map_err(|error| DemoError::Io(format!("--dir {}", dir.display()), error))?,
             false,
         ),
-        None => (folder_of_its_own()?, true),
+        None => (random_temp_dir()?, true),
     };
-    sys::make_private_folder(&folder)?;
+    sys::create_private_dir(&dir)?;
     let mut demo = Demo {
-        ports: args.ports(&folder)?,
-        folder,
+        ports: args.ports(&dir)?,
+        dir,
         temporary,
         program,
         nodes: Vec::new(),
-        served: BTreeMap::new(),
-        told_to_end,
+        sftp_addresses: BTreeMap::new(),
+        shutdown,
     };
-    let result = demo.ports_are_free().and_then(|()| demo.run());
-    // What it then broke off has not failed.
-    if demo.is_told_to_end() { Ok(()) } else { result }
+    let result = demo.check_ports_free().and_then(|()| demo.run());
+    // An error caused by the shutdown is not a failure.
+    if demo.is_shutting_down() { Ok(()) } else { result }
 }
 
-/// Turns true once somebody wants the demo to end: by Ctrl-C, by `kill`, or by closing its terminal. None of these ends
-/// this process at once any more, which would leave its nodes behind.
-fn told_to_end(runtime: &Runtime) -> Result<Arc<AtomicBool>, DemoError> {
-    let told = Arc::new(AtomicBool::new(false));
+/// Returns a flag that is set on Ctrl-C, SIGTERM or a terminal hangup. These signals no longer terminate the process
+/// directly, which would orphan the nodes.
+fn watch_shutdown_signals(runtime: &Runtime) -> Result<Arc<AtomicBool>, DemoError> {
+    let shutdown = Arc::new(AtomicBool::new(false));
     let mut kinds = vec![SignalKind::interrupt(), SignalKind::terminate()];
-    // What runs under `nohup` writes elsewhere, and is to outlive the terminal.
+    // Under `nohup`, standard output is not a terminal and the demo must survive a hangup.
     if std::io::stdout().is_terminal() {
         kinds.push(SignalKind::hangup());
     }
-    let _inside = runtime.enter();
+    let _guard = runtime.enter();
     for kind in kinds {
         let mut signals =
             signal(kind).map_err(|error| DemoError::Io(format!("signal {}", kind.as_raw_value()), error))?;
-        let told = told.clone();
+        let shutdown = shutdown.clone();
         runtime.spawn(async move {
             signals.recv().await;
-            told.store(true, Ordering::Relaxed);
+            shutdown.store(true, Ordering::Relaxed);
         });
     }
-    Ok(told)
+    Ok(shutdown)
 }
 
-/// A folder for a demo that is not kept. Nobody can foresee its name and put a node of his own there first.
-fn folder_of_its_own() -> Result<PathBuf, DemoError> {
+/// Returns the path of a temporary demo directory. The name is random, so another user cannot plant a node there first.
+fn random_temp_dir() -> Result<PathBuf, DemoError> {
     let random = u64::from_le_bytes(sys::random()?);
     Ok(std::env::temp_dir().join(format!("argosy-demo-{random:016x}")))
 }
 
 struct Demo {
-    /// As [`PORTS`] names them.
+    /// The ports, in the order of [`PORTS`].
     ports: [u16; 3],
-    folder: PathBuf,
-    /// The folder goes with the demo.
+    dir: PathBuf,
+    /// Whether to remove the directory when the demo ends.
     temporary: bool,
     program: PathBuf,
-    nodes: Vec<Running>,
-    /// Where each node serves SFTP; one where that is off is not here.
-    served: BTreeMap<u8, SocketAddr>,
-    told_to_end: Arc<AtomicBool>,
+    nodes: Vec<NodeProcess>,
+    /// The SFTP address of each node on which the service is enabled.
+    sftp_addresses: BTreeMap<u8, SocketAddr>,
+    shutdown: Arc<AtomicBool>,
 }
 
-/// However the demo ends, by a panic too, its nodes end with it.
+/// Stops the nodes however the demo ends, including on a panic.
 impl Drop for Demo {
     fn drop(&mut self) {
         self.stop();
         if self.temporary {
-            let _ = std::fs::remove_dir_all(&self.folder);
+            let _ = std::fs::remove_dir_all(&self.dir);
         }
     }
 }
 
-struct Running {
+struct NodeProcess {
     number: u8,
     child: Child,
-    ended: bool,
+    exited: bool,
 }
 
 impl Demo {
     fn run(&mut self) -> Result<(), DemoError> {
-        let found = init::is_node(&self.data(1));
-        if found {
-            println!("Found the cluster in {}; starting its nodes.", self.folder.display());
-            for number in 1..=NODES {
-                if init::is_node(&self.data(number)) {
+        let cluster_exists = init::is_node(&self.data_dir(1));
+        if cluster_exists {
+            println!("Found the cluster in {}; starting its nodes.", self.dir.display());
+            for number in 1..=NODE_COUNT {
+                if init::is_node(&self.data_dir(number)) {
                     self.start(number)?;
                 }
             }
@@ -236,61 +236,61 @@ impl Demo {
                 self.wait_until_ready(number)?;
             }
         } else {
-            println!("Making a cluster of {NODES} nodes in {} ...", self.folder.display());
+            println!("Creating a cluster of {NODE_COUNT} nodes in {} ...", self.dir.display());
         }
-        if !found {
-            self.make_first()?;
+        if !cluster_exists {
+            self.init_first_node()?;
         }
-        for number in 2..=NODES {
-            if !init::is_node(&self.data(number)) {
-                self.make_next(number)?;
+        for number in 2..=NODE_COUNT {
+            if !init::is_node(&self.data_dir(number)) {
+                self.add_node(number)?;
             }
         }
-        self.make_account()?;
-        self.goes_on()?;
-        self.keep_ports()?;
-        self.explain()?;
-        self.watch();
+        self.create_account()?;
+        self.check_interrupted()?;
+        self.save_ports()?;
+        self.print_instructions()?;
+        self.monitor_nodes();
         Ok(())
     }
 
-    fn is_told_to_end(&self) -> bool {
-        self.told_to_end.load(Ordering::Relaxed)
+    fn is_shutting_down(&self) -> bool {
+        self.shutdown.load(Ordering::Relaxed)
     }
 
-    fn goes_on(&self) -> Result<(), DemoError> {
-        if self.is_told_to_end() {
+    fn check_interrupted(&self) -> Result<(), DemoError> {
+        if self.is_shutting_down() {
             return Err(DemoError::Interrupted);
         }
         Ok(())
     }
 
-    fn data(&self, number: u8) -> PathBuf {
-        data(&self.folder, number)
+    fn data_dir(&self, number: u8) -> PathBuf {
+        node_data_dir(&self.dir, number)
     }
 
-    fn ports_are_free(&self) -> Result<(), DemoError> {
-        let found = init::is_node(&self.data(1));
-        for number in 1..=NODES {
-            for ((what, _), port) in PORTS.into_iter().zip(self.ports) {
-                // Where a cluster that is found serves SFTP by now, only its nodes know.
-                if found && what == "sftp" {
+    fn check_ports_free(&self) -> Result<(), DemoError> {
+        let cluster_exists = init::is_node(&self.data_dir(1));
+        for number in 1..=NODE_COUNT {
+            for ((port_name, _), port) in PORTS.into_iter().zip(self.ports) {
+                // The SFTP port of an existing cluster may have been changed, and only its nodes know the current one.
+                if cluster_exists && port_name == "sftp" {
                     continue;
                 }
                 let address: SocketAddr = ([127, 0, 0, number], port).into();
                 if let Err(error) = TcpListener::bind(address) {
-                    let advice = if found {
-                        "A demo that was killed leaves its nodes running: end them. \
-                         This cluster keeps its ports; another one can have others: --dir DIR"
+                    let hint = if cluster_exists {
+                        "If an earlier demo was killed, stop its remaining nodes. This cluster's ports are \
+                             fixed; to create a cluster with other ports, use --dir DIR"
                     } else {
-                        "Or choose another:"
+                        "To choose another port, use"
                     };
                     return Err(DemoError::PortUnavailable {
                         node: number,
-                        what,
+                        port_name,
                         port,
                         error,
-                        advice,
+                        hint,
                     });
                 }
             }
@@ -298,89 +298,95 @@ impl Demo {
         Ok(())
     }
 
-    /// Writes down which ports the cluster has, for the next start.
-    fn keep_ports(&mut self) -> Result<(), DemoError> {
-        if let Some(sftp) = self.served.get(&1) {
+    /// Saves the cluster's ports for the next start.
+    fn save_ports(&mut self) -> Result<(), DemoError> {
+        if let Some(sftp) = self.sftp_addresses.get(&1) {
             self.ports[0] = sftp.port();
         }
         let ports = serde_json::json!(self.ports).to_string();
-        Ok(sys::write_file(&self.folder.join(PORTS_NAME), ports.as_bytes(), 0o644)?)
+        Ok(sys::write_file(&self.dir.join(PORTS_FILE), ports.as_bytes(), 0o644)?)
     }
 
-    fn explain(&self) -> Result<(), DemoError> {
-        let (folder, [usual, admin, _]) = (self.folder.display(), self.ports);
+    fn print_instructions(&self) -> Result<(), DemoError> {
+        let (dir, [default_port, admin, _]) = (self.dir.display(), self.ports);
         let sftp = |number: u8| {
-            let address = self.served.get(&number).copied();
-            address.unwrap_or_else(|| ([127, 0, 0, number], usual).into())
+            let address = self.sftp_addresses.get(&number).copied();
+            address.unwrap_or_else(|| ([127, 0, 0, number], default_port).into())
         };
-        let (first, last) = (sftp(1), sftp(NODES));
-        let password = std::fs::read_to_string(self.folder.join("demo-password")).unwrap_or_default();
+        let (first, last) = (sftp(1), sftp(NODE_COUNT));
+        let password = std::fs::read_to_string(self.dir.join("demo-password")).unwrap_or_default();
         let program = self.program.display();
-        let victim = self
+        let node_3_pid = self
             .nodes
             .iter()
             .find(|node| node.number == 3)
             .map_or(0, |node| node.child.id());
         println!();
-        let served: Vec<_> = self.served.values().map(ToString::to_string).collect();
-        match served.as_slice() {
+        let addresses: Vec<_> = self.sftp_addresses.values().map(ToString::to_string).collect();
+        match addresses.as_slice() {
             [] => println!(
-                "Three nodes run, but their service `sftp` is off or gone: {program} service list --data {folder}/node-1"
+                "Three nodes are running, but the `sftp` service is disabled or deleted; see: {program} \
+                     service list --data {dir}/node-1"
             ),
-            served => println!("Three nodes run and serve SFTP on {}.", served.join(", ")),
+            addresses => println!("Three nodes are serving SFTP on {}.", addresses.join(", ")),
         }
         println!(
-            "Account `demo`, password {}, key {folder}/demo-key; files in {folder}/files.",
+            "Account `demo`, password {}, key {dir}/demo-key; files in {dir}/files.",
             password.trim()
         );
         println!();
-        println!("Try, in another terminal:");
-        println!("  1. Move files through any node:");
+        println!("Try the following in another terminal:");
+        println!("  1. Transfer files through any node:");
         println!(
-            "       sftp -P {} {ANY_HOST_KEY} -i {folder}/demo-key demo@{}",
+            "       sftp -P {} {SKIP_HOST_KEY_CHECK} -i {dir}/demo-key demo@{}",
             first.port(),
             first.ip()
         );
-        println!("  2. Make an account on node 2, and use it on node 3 a moment later:");
-        println!("       echo 'a good password' | {program} account create alice --data {folder}/node-2 \\");
+        println!("  2. Create an account on node 2 and use it on node 3:");
+        println!("       echo 'a good password' | {program} account create alice --data {dir}/node-2 \\");
         println!("           --home-storage files --home-folder /alice --password-stdin --wait");
-        println!("       sftp -P {} {ANY_HOST_KEY} alice@{}", last.port(), last.ip());
-        println!("  3. Disable it on node 1 while that session is open: the session ends.");
-        println!("       {program} account disable alice --data {folder}/node-1 --wait");
-        println!("  4. Kill a node; the others go on. Then start it again; it catches up.");
-        println!("       kill -9 {victim}        # node-3");
-        println!("       {program} status --data {folder}/node-1");
-        println!("       {program} serve --data {folder}/node-3");
+        println!(
+            "       sftp -P {} {SKIP_HOST_KEY_CHECK} alice@{}",
+            last.port(),
+            last.ip()
+        );
+        println!("  3. Disable the account on node 1 while its session is open. The session is closed:");
+        println!("       {program} account disable alice --data {dir}/node-1 --wait");
+        println!("  4. Kill a node; the others keep serving. Restart it and it catches up:");
+        println!("       kill -9 {node_3_pid}        # node-3");
+        println!("       {program} status --data {dir}/node-1");
+        println!("       {program} serve --data {dir}/node-3");
         println!();
-        println!("Admin API: https://127.0.0.1:{admin}/api/v1/status, bearer token in {folder}/admin-token,");
-        println!("authority in {folder}/node-1/cluster/ca.crt. Logs: {folder}/node-N/log.txt.");
+        println!("Admin API: https://127.0.0.1:{admin}/api/v1/status, bearer token in {dir}/admin-token,");
+        println!("CA certificate in {dir}/node-1/cluster/ca.crt. Logs: {dir}/node-N/log.txt.");
         println!("Ctrl-C stops the demo.");
         std::io::stdout()
             .flush()
             .map_err(|error| DemoError::Io("standard output".to_owned(), error))
     }
 
-    /// Runs until it is told to end; says when a node has ended.
-    fn watch(&mut self) {
-        while !self.is_told_to_end() {
-            self.notice_ended();
-            std::thread::sleep(LOOK_EVERY);
+    /// Reports nodes that exit, until a shutdown signal arrives.
+    fn monitor_nodes(&mut self) {
+        while !self.is_shutting_down() {
+            self.report_exited_nodes();
+            std::thread::sleep(POLL_INTERVAL);
         }
     }
 
-    fn notice_ended(&mut self) {
+    fn report_exited_nodes(&mut self) {
         let program = self.program.display().to_string();
-        let folder = self.folder.display().to_string();
-        for node in self.nodes.iter_mut().filter(|node| !node.ended) {
+        let dir = self.dir.display().to_string();
+        for node in self.nodes.iter_mut().filter(|node| !node.exited) {
             if let Ok(Some(status)) = node.child.try_wait() {
-                node.ended = true;
-                println!("node-{} has ended ({status}); start it again with:", node.number);
-                println!("  {program} serve --data {folder}/node-{}", node.number);
+                node.exited = true;
+                println!("node-{} exited ({status}); restart it with:", node.number);
+                println!("  {program} serve --data {dir}/node-{}", node.number);
             }
         }
     }
 
-    /// In a group of its own: Ctrl-C reaches the demo alone, which ends what it has begun and then stops its nodes.
+    /// Builds an `argosy` command that runs in its own process group. Ctrl-C then reaches only the demo, which finishes
+    /// its current step and stops the nodes.
     fn command(&self, arguments: &[&str]) -> Command {
         let mut command = Command::new(&self.program);
         command.args(arguments).env_remove("ARGOSY_DATA");
@@ -388,24 +394,24 @@ impl Demo {
         command
     }
 
-    /// A client of the node's local socket.
-    fn client(&self, number: u8, arguments: &[&str]) -> Command {
+    /// Builds a command that connects to a node's local socket.
+    fn client_command(&self, number: u8, arguments: &[&str]) -> Command {
         let mut command = self.command(arguments);
-        command.arg("--data").arg(self.data(number));
+        command.arg("--data").arg(self.data_dir(number));
         command
     }
 
-    /// Runs such a client to its end; gives its answer.
-    fn ask(&self, number: u8, words: &[&str], input: Option<&str>) -> Result<serde_json::Value, DemoError> {
-        let mut command = self.client(number, words);
+    /// Runs a client command against a node and returns its JSON output.
+    fn run_client(&self, number: u8, arguments: &[&str], input: Option<&str>) -> Result<serde_json::Value, DemoError> {
+        let mut command = self.client_command(number, arguments);
         command.args(["--output", "json"]);
-        let answer = finish(command, input)?;
-        serde_json::from_str(&answer).map_err(|error| DemoError::InvalidJson(number, error))
+        let stdout = run_to_completion(command, input)?;
+        serde_json::from_str(&stdout).map_err(|error| DemoError::InvalidJson(number, error))
     }
 
     fn start(&mut self, number: u8) -> Result<(), DemoError> {
-        self.goes_on()?;
-        let path = self.data(number).join(LOG_NAME);
+        self.check_interrupted()?;
+        let path = self.data_dir(number).join(LOG_FILE);
         let fail = |error: std::io::Error| DemoError::Io(path.display().to_string(), error);
         let log = std::fs::OpenOptions::new()
             .create(true)
@@ -415,25 +421,25 @@ impl Demo {
         let mut command = self.command(&["serve"]);
         command
             .arg("--data")
-            .arg(self.data(number))
+            .arg(self.data_dir(number))
             .stdin(Stdio::null())
             .stdout(Stdio::null())
             .stderr(log);
         let child = command
             .spawn()
-            .map_err(|error| DemoError::Io(format!("node-{number} could not be started"), error))?;
-        self.nodes.push(Running {
+            .map_err(|error| DemoError::Io(format!("failed to start node-{number}"), error))?;
+        self.nodes.push(NodeProcess {
             number,
             child,
-            ended: false,
+            exited: false,
         });
         Ok(())
     }
 
     fn wait_until_ready(&mut self, number: u8) -> Result<(), DemoError> {
-        let deadline = Instant::now() + READY_MAX;
+        let deadline = Instant::now() + READY_TIMEOUT;
         loop {
-            self.goes_on()?;
+            self.check_interrupted()?;
             let node = self.nodes.iter_mut().find(|node| node.number == number);
             if let Some(status) = node.and_then(|node| node.child.try_wait().ok().flatten()) {
                 let log = self.log_tail(number);
@@ -443,37 +449,37 @@ impl Demo {
                     log,
                 });
             }
-            match self.sftp(number) {
+            match self.sftp_address(number) {
                 Ok(sftp) => {
-                    self.served.extend(sftp.map(|address| (number, address)));
+                    self.sftp_addresses.extend(sftp.map(|address| (number, address)));
                     return Ok(());
                 }
-                Err(why) if Instant::now() > deadline => {
-                    let (reason, log) = (Box::new(why), self.log_tail(number));
+                Err(error) if Instant::now() > deadline => {
+                    let (reason, log) = (Box::new(error), self.log_tail(number));
                     return Err(DemoError::NotReady {
                         node: number,
                         reason,
                         log,
                     });
                 }
-                Err(_) => std::thread::sleep(LOOK_EVERY),
+                Err(_) => std::thread::sleep(POLL_INTERVAL),
             }
         }
     }
 
     fn log_tail(&self, number: u8) -> String {
-        let text = std::fs::read_to_string(self.data(number).join(LOG_NAME)).unwrap_or_default();
+        let text = std::fs::read_to_string(self.data_dir(number).join(LOG_FILE)).unwrap_or_default();
         let lines: Vec<&str> = text.lines().collect();
         lines[lines.len().saturating_sub(10)..].join("\n")
     }
 
     fn stop(&mut self) {
-        for node in self.nodes.iter().filter(|node| !node.ended) {
+        for node in self.nodes.iter().filter(|node| !node.exited) {
             if let Some(pid) = rustix::process::Pid::from_raw(node.child.id() as i32) {
                 let _ = rustix::process::kill_process(pid, rustix::process::Signal::TERM);
             }
         }
-        let deadline = Instant::now() + STOP_MAX;
+        let deadline = Instant::now() + STOP_TIMEOUT;
         for node in &mut self.nodes {
             loop {
                 match node.child.try_wait() {
@@ -483,17 +489,17 @@ impl Demo {
                         let _: Result<ExitStatus, _> = node.child.wait();
                         break;
                     }
-                    Ok(None) => std::thread::sleep(LOOK_EVERY),
+                    Ok(None) => std::thread::sleep(POLL_INTERVAL),
                 }
             }
         }
     }
 }
 
-/// Runs a command to its end; gives what it printed, or what it complained about.
-fn finish(mut command: Command, input: Option<&str>) -> Result<String, DemoError> {
-    let shown = format!("{:?}", command.get_args().take(3).collect::<Vec<_>>());
-    let fail = |error: std::io::Error| DemoError::Io(shown.clone(), error);
+/// Runs a command to completion and returns its standard output. On failure, the error includes its standard error.
+fn run_to_completion(mut command: Command, input: Option<&str>) -> Result<String, DemoError> {
+    let description = format!("{:?}", command.get_args().take(3).collect::<Vec<_>>());
+    let fail = |error: std::io::Error| DemoError::Io(description.clone(), error);
     command
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
@@ -509,7 +515,10 @@ fn finish(mut command: Command, input: Option<&str>) -> Result<String, DemoError
         return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
     }
     let stderr = String::from_utf8_lossy(&output.stderr).trim_end().to_owned();
-    Err(DemoError::Command { command: shown, stderr })
+    Err(DemoError::Command {
+        command: description,
+        stderr,
+    })
 }
 
 #[cfg(test)]
@@ -517,7 +526,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_folder_of_a_demo_that_is_not_kept_cannot_be_foreseen() {
-        assert_ne!(folder_of_its_own().unwrap(), folder_of_its_own().unwrap());
+    fn temp_dir_name_is_random() {
+        assert_ne!(random_temp_dir().unwrap(), random_temp_dir().unwrap());
     }
 }

@@ -18,35 +18,35 @@ use crate::cli::resource::edit::WriteArgs;
 use crate::cli::resource::{self, Fields, NameArg, ToPatch, put};
 use crate::cli::{Context, Run};
 
-/// Additional verbs of accounts.
+/// Additional subcommands of `argosy account`.
 #[derive(Debug, Subcommand)]
 pub enum AccountCommand {
-    /// Set or remove the password; sessions that came in by the old one are closed
+    /// Set or remove the password and close the sessions that used the old one
     Password {
         #[command(flatten)]
-        one: NameArg,
-        /// Read it from standard input (first line) instead of asking for it
+        target: NameArg,
+        /// Read the password from the first line of standard input instead of prompting
         #[arg(long)]
         stdin: bool,
-        /// Remove it: then only keys let the account in
+        /// Remove the password, which disables password login
         #[arg(long, conflicts_with = "stdin")]
         remove: bool,
         #[command(flatten)]
         write: WriteArgs,
     },
-    /// Public keys that let an account in
+    /// Manage an account's public keys
     #[command(subcommand)]
     Key(KeyCommand),
-    /// TLS client certificates that let an account in
+    /// Manage an account's TLS client certificates
     #[command(subcommand)]
     Certificate(CertificateCommand),
-    /// Tokens that an account has made for its programs
+    /// Manage the tokens that an account has created
     #[command(subcommand)]
     Token(TokenCommand),
-    /// Folders that an account sees besides its home
+    /// Manage the folders that an account sees in addition to its home
     #[command(subcommand)]
     Mount(MountCommand),
-    /// What an account may do below which path
+    /// Manage an account's permissions on paths
     #[command(subcommand)]
     Grant(GrantCommand),
 }
@@ -56,8 +56,8 @@ pub enum AccountCommand {
 pub struct AccountArgs {
     #[command(flatten)]
     password: PasswordArgs,
-    /// A file with public keys, one a line (`.pub` or `authorized_keys` without options); can be repeated; `set` puts
-    /// them in place of the present ones, `account key add` beside them
+    /// File with public keys, one per line (`.pub`, or `authorized_keys` without options); can be repeated. With `set`,
+    /// replaces the existing keys; use `account key add` to keep them
     #[arg(long, value_name = "FILE")]
     key_file: Vec<PathBuf>,
     #[command(flatten)]
@@ -72,7 +72,11 @@ impl ToPatch for AccountArgs {
         if !self.key_file.is_empty() {
             let mut keys = Vec::new();
             for file in &self.key_file {
-                keys.extend(input::key_lines(file)?.into_iter().map(|line| json!({ "key": line })));
+                keys.extend(
+                    input::read_key_lines(file)?
+                        .into_iter()
+                        .map(|line| json!({ "key": line })),
+                );
             }
             put(&mut fields, "keys", Some(keys));
         }
@@ -85,19 +89,19 @@ impl Run for AccountCommand {
     async fn run(self, context: &Context) -> Result<(), CliError> {
         match self {
             Self::Password {
-                one,
+                target,
                 stdin,
                 remove,
                 write,
             } => {
-                let (password, said) = if remove {
-                    (Value::Null, "has no password any more")
+                let (password, outcome) = if remove {
+                    (Value::Null, "updated: password removed")
                 } else {
-                    let password = input::password(stdin, &resource::label(Kind::Account, &one.name))?;
-                    (password.as_str().into(), "has a new password")
+                    let password = input::read_new_password(stdin, &resource::label(Kind::Account, &target.name))?;
+                    (password.as_str().into(), "updated: password changed")
                 };
-                let given = Fields::from_iter([("password".to_owned(), password)]);
-                resource::patch(context, Kind::Account, &one.name, given, &write, said).await
+                let fields = Fields::from_iter([("password".to_owned(), password)]);
+                resource::patch(context, Kind::Account, &target.name, fields, &write, outcome).await
             }
             Self::Key(command) => command.run(context).await,
             Self::Certificate(command) => command.run(context).await,

@@ -1,4 +1,4 @@
-//! `argosy account certificate ...`: TLS client certificates that let an account in.
+//! `argosy account certificate ...`: manages the TLS client certificates that authenticate an account.
 
 use argosy_model::catalog::Kind;
 use argosy_model::x509::{hex, name, parse_fingerprint};
@@ -18,68 +18,68 @@ const COLUMNS: &[Column] = &[
     ("FINGERPRINT", "fingerprint"),
 ];
 
-/// Commands on an account's client certificates.
+/// Subcommands of `argosy account certificate`.
 #[derive(Debug, Subcommand)]
 pub enum CertificateCommand {
-    /// List which client certificates let an account in
+    /// List the client certificates that can authenticate an account
     List {
         #[command(flatten)]
-        one: NameArg,
+        target: NameArg,
     },
-    /// Let certificates in that an authority of the service has signed
+    /// Accept matching certificates that are signed by a CA that the service trusts
     #[command(after_help = "Examples:\n  \
         argosy account certificate add alice --subject CN=alice,O=Example\n  \
         argosy account certificate add alice --alternative-name email:alice@example.org")]
     Add {
         #[command(flatten)]
-        one: NameArg,
+        target: NameArg,
         #[command(flatten)]
-        which: WhichArgs,
+        selector: CertificateSelectorArgs,
         #[command(flatten)]
         write: WriteArgs,
     },
-    /// Let them in no more; sessions that came in by them are closed on every node
+    /// Stop accepting matching certificates and close their sessions on all nodes
     #[command(alias = "delete")]
     Remove {
         #[command(flatten)]
-        one: NameArg,
+        target: NameArg,
         #[command(flatten)]
-        which: WhichArgs,
+        selector: CertificateSelectorArgs,
         #[command(flatten)]
         write: WriteArgs,
     },
 }
 
-/// Which certificates.
+/// Flags that select client certificates.
 #[derive(Debug, Args)]
 #[group(required = true, multiple = false)]
-pub struct WhichArgs {
-    /// The one with this SHA-256, in hexadecimal
-    #[arg(long, value_name = "SHA256", value_parser = fingerprint)]
+pub struct CertificateSelectorArgs {
+    /// Match the certificate with this SHA-256 fingerprint, in hexadecimal
+    #[arg(long, value_name = "SHA256", value_parser = normalize_fingerprint)]
     fingerprint: Option<String>,
-    /// Those of this subject, the most specific part first: CN=alice,O=Example,C=DE
-    #[arg(long, value_name = "SUBJECT", value_parser = name::canonical)]
+    /// Match this subject, most specific part first: CN=alice,O=Example,C=DE
+    #[arg(long, value_name = "SUBJECT", value_parser = name::normalize_dn)]
     subject: Option<String>,
-    /// Those with this alternative name: email:alice@example.org, dns:..., uri:... or ip:...
-    #[arg(long, value_name = "NAME", value_parser = name::canonical_alternative)]
+    /// Match this subject alternative name: email:alice@example.org, dns:..., uri:... or ip:...
+    #[arg(long, value_name = "NAME", value_parser = name::normalize_alt_name)]
     alternative_name: Option<String>,
 }
 
-fn fingerprint(text: &str) -> Result<String, ValueError> {
+fn normalize_fingerprint(text: &str) -> Result<String, ValueError> {
     let hash = parse_fingerprint(text).ok_or(ValueError::Expected("a SHA-256 hash in 64 hexadecimal digits"))?;
     Ok(hex(&hash))
 }
 
-impl WhichArgs {
-    /// As the account has it.
-    fn rule(self) -> Value {
+impl CertificateSelectorArgs {
+    /// Converts the flags to an entry of the account's `certificates` list.
+    fn into_rule(self) -> Value {
         let mut rule = json!({});
-        let given = [
+        let criteria = [
             ("fingerprint", self.fingerprint),
             ("subject", self.subject),
             ("san", self.alternative_name),
         ];
-        for (field, text) in given {
+        for (field, text) in criteria {
             if let Some(text) = text {
                 rule[field] = text.into();
             }
@@ -90,35 +90,43 @@ impl WhichArgs {
 
 impl Run for CertificateCommand {
     async fn run(self, context: &Context) -> Result<(), CliError> {
-        let (one, which, write, adds) = match self {
-            Self::List { one } => {
+        let (target, selector, write, is_add) = match self {
+            Self::List { target } => {
                 let rules = |spec: &Value| spec["certificates"].as_array().cloned().unwrap_or_default();
-                return resource::list_of(context, Kind::Account, &one.name, COLUMNS, rules).await;
+                return resource::list_nested(context, Kind::Account, &target.name, COLUMNS, rules).await;
             }
-            Self::Add { one, which, write } => (one, which, write, true),
-            Self::Remove { one, which, write } => (one, which, write, false),
+            Self::Add {
+                target,
+                selector,
+                write,
+            } => (target, selector, write, true),
+            Self::Remove {
+                target,
+                selector,
+                write,
+            } => (target, selector, write, false),
         };
-        let (name, rule) = (&one.name, which.rule());
-        let said = if adds {
-            "lets one more kind of certificate in"
+        let (name, rule) = (&target.name, selector.into_rule());
+        let outcome = if is_add {
+            "updated: certificate added"
         } else {
-            "lets one kind of certificate less in"
+            "updated: certificate removed"
         };
-        resource::modify(context, Kind::Account, name, &write, said, |spec| {
+        resource::modify(context, Kind::Account, name, &write, outcome, |spec| {
             let rules = spec["certificates"]
                 .as_array_mut()
-                .ok_or_else(|| CliError::failed("the node answered an account without a list of certificates"))?;
-            let is_there = rules.contains(&rule);
-            if is_there == adds {
-                let has = if adds { "has already" } else { "has no" };
+                .ok_or_else(|| CliError::failed("the node returned an account without a `certificates` list"))?;
+            let exists = rules.contains(&rule);
+            if exists == is_add {
+                let has = if is_add { "already has" } else { "has no" };
                 return Err(CliError::failed(format!(
-                    "account `{name}` {has} certificate {rule}; `argosy account certificate list {name}` shows them"
+                    "account `{name}` {has} certificate {rule}; see `argosy account certificate list {name}`"
                 )));
             }
-            if adds {
+            if is_add {
                 rules.push(rule.clone());
             } else {
-                rules.retain(|present| *present != rule);
+                rules.retain(|existing| *existing != rule);
             }
             Ok(())
         })

@@ -1,4 +1,4 @@
-//! `argosy account key ...`: public keys that let an account in.
+//! `argosy account key ...`: manages the public keys that authenticate an account.
 
 use std::path::PathBuf;
 
@@ -18,33 +18,33 @@ const COLUMNS: &[Column] = &[
     ("EXPIRES", "expires_at"),
 ];
 
-/// Commands on an account's keys.
+/// Subcommands of `argosy account key`.
 #[derive(Debug, Subcommand)]
 pub enum KeyCommand {
     /// List an account's keys
     List {
         #[command(flatten)]
-        one: NameArg,
+        target: NameArg,
     },
-    /// Add the public keys of a file
+    /// Add public keys from a file
     Add {
         #[command(flatten)]
-        one: NameArg,
-        /// A `.pub` or `authorized_keys` file without options; `-` for standard input
+        target: NameArg,
+        /// A `.pub` file, or an `authorized_keys` file without options; `-` for standard input
         #[arg(long, value_name = "FILE", default_value = "-")]
         file: PathBuf,
-        /// When these keys end: a time (2027-01-31T12:00:00Z) or a time from now (30d)
+        /// When the keys expire: a timestamp (2027-01-31T12:00:00Z) or a duration from now (30d)
         #[arg(long, alias = "expires", value_name = "TIME", value_parser = parse::timestamp)]
         expires_at: Option<Value>,
         #[command(flatten)]
         write: WriteArgs,
     },
-    /// Remove a key; sessions that came in by it are closed on every node
+    /// Remove a key and close its sessions on all nodes
     #[command(alias = "delete")]
     Remove {
         #[command(flatten)]
-        one: NameArg,
-        /// The key's fingerprint as `key list` shows it (SHA256:...)
+        target: NameArg,
+        /// Key fingerprint (SHA256:...), as shown by `key list`
         fingerprint: String,
         #[command(flatten)]
         write: WriteArgs,
@@ -54,23 +54,23 @@ pub enum KeyCommand {
 impl Run for KeyCommand {
     async fn run(self, context: &Context) -> Result<(), CliError> {
         match self {
-            Self::List { one } => {
+            Self::List { target } => {
                 let keys = |spec: &Value| spec["keys"].as_array().cloned().unwrap_or_default();
-                resource::list_of(context, Kind::Account, &one.name, COLUMNS, keys).await
+                resource::list_nested(context, Kind::Account, &target.name, COLUMNS, keys).await
             }
             Self::Add {
-                one,
+                target,
                 file,
                 expires_at,
                 write,
             } => {
-                let lines = input::key_lines(&file)?;
-                let said = match lines.len() {
-                    1 => "has one more key".to_owned(),
-                    count => format!("has {count} more keys"),
+                let lines = input::read_key_lines(&file)?;
+                let outcome = match lines.len() {
+                    1 => "updated: key added".to_owned(),
+                    count => format!("updated: {count} keys added"),
                 };
-                resource::modify(context, Kind::Account, &one.name, &write, &said, |spec| {
-                    let keys = keys_of(spec)?;
+                resource::modify(context, Kind::Account, &target.name, &write, &outcome, |spec| {
+                    let keys = keys_mut(spec)?;
                     let new = lines
                         .iter()
                         .map(|line| json!({ "key": line, "expires_at": expires_at }));
@@ -80,18 +80,18 @@ impl Run for KeyCommand {
                 .await
             }
             Self::Remove {
-                one,
+                target,
                 fingerprint,
                 write,
             } => {
-                let name = &one.name;
-                resource::modify(context, Kind::Account, name, &write, "has one key less", |spec| {
-                    let keys = keys_of(spec)?;
+                let name = &target.name;
+                resource::modify(context, Kind::Account, name, &write, "updated: key removed", |spec| {
+                    let keys = keys_mut(spec)?;
                     let before = keys.len();
                     keys.retain(|key| key["fingerprint"] != fingerprint.as_str());
                     if keys.len() == before {
                         return Err(CliError::failed(format!(
-                            "account `{name}` has no key {fingerprint}; `argosy account key list {name}` shows its keys"
+                            "account `{name}` has no key {fingerprint}; see `argosy account key list {name}`"
                         )));
                     }
                     Ok(())
@@ -102,8 +102,8 @@ impl Run for KeyCommand {
     }
 }
 
-fn keys_of(spec: &mut Value) -> Result<&mut Vec<Value>, CliError> {
+fn keys_mut(spec: &mut Value) -> Result<&mut Vec<Value>, CliError> {
     spec["keys"]
         .as_array_mut()
-        .ok_or_else(|| CliError::failed("the node answered an account without a list of keys"))
+        .ok_or_else(|| CliError::failed("the node returned an account without a `keys` list"))
 }

@@ -1,4 +1,4 @@
-//! `argosy account token ...`: what an account has made for its programs. Only the account itself makes one.
+//! `argosy account token ...`: lists and deletes an account's tokens. Only the account itself can create them.
 
 use argosy_model::catalog::Kind;
 use clap::Subcommand;
@@ -14,24 +14,24 @@ const COLUMNS: &[Column] = &[
     ("NAME", "name"),
     ("SCOPE", "scope"),
     ("FOLDER", "folder"),
-    ("MADE", "created_at"),
+    ("CREATED", "created_at"),
     ("EXPIRES", "expires_at"),
 ];
 
-/// Commands on an account's tokens.
+/// Subcommands of `argosy account token`.
 #[derive(Debug, Subcommand)]
 pub enum TokenCommand {
-    /// List an account's tokens; their secrets are known to nobody
+    /// List an account's tokens; their secrets cannot be retrieved
     List {
         #[command(flatten)]
-        one: NameArg,
+        target: NameArg,
     },
-    /// Delete a token; what came in by it is ended on every node
+    /// Delete a token and close its sessions on all nodes
     #[command(alias = "remove")]
     Delete {
         #[command(flatten)]
-        one: NameArg,
-        /// The token's name as `token list` shows it
+        target: NameArg,
+        /// Token name, as shown by `token list`
         token: String,
         #[command(flatten)]
         write: WriteArgs,
@@ -41,22 +41,21 @@ pub enum TokenCommand {
 impl Run for TokenCommand {
     async fn run(self, context: &Context) -> Result<(), CliError> {
         match self {
-            Self::List { one } => {
+            Self::List { target } => {
                 let tokens = |spec: &Value| spec["tokens"].as_array().cloned().unwrap_or_default();
-                resource::list_of(context, Kind::Account, &one.name, COLUMNS, tokens).await
+                resource::list_nested(context, Kind::Account, &target.name, COLUMNS, tokens).await
             }
-            Self::Delete { one, token, write } => {
-                let name = &one.name;
-                resource::modify(context, Kind::Account, name, &write, "has one token less", |spec| {
+            Self::Delete { target, token, write } => {
+                let name = &target.name;
+                resource::modify(context, Kind::Account, name, &write, "updated: token deleted", |spec| {
                     let tokens = spec["tokens"].as_array_mut();
                     let tokens = tokens
-                        .ok_or_else(|| CliError::failed("the node answered an account without a list of tokens"))?;
+                        .ok_or_else(|| CliError::failed("the node returned an account without a `tokens` list"))?;
                     let before = tokens.len();
-                    tokens.retain(|known| known["name"] != token.as_str());
+                    tokens.retain(|existing| existing["name"] != token.as_str());
                     if tokens.len() == before {
                         return Err(CliError::failed(format!(
-                            "account `{name}` has no token `{token}`; `argosy account token list {name}` shows its \
-                             tokens"
+                            "account `{name}` has no token `{token}`; see `argosy account token list {name}`"
                         )));
                     }
                     Ok(())

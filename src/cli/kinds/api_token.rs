@@ -8,13 +8,13 @@ use crate::cli::resource::edit::WriteArgs;
 use crate::cli::resource::{self, Fields, NameArg};
 use crate::cli::{Context, Run};
 
-/// Additional verbs of API tokens.
+/// Additional subcommands of `argosy api-token`.
 #[derive(Debug, Subcommand)]
 pub enum ApiTokenCommand {
-    /// Replace a token's secret and print the new one once; the old one stops working
+    /// Replace a token's secret and print the new one once; the old secret stops working
     Rotate {
         #[command(flatten)]
-        one: NameArg,
+        target: NameArg,
         #[command(flatten)]
         write: WriteArgs,
     },
@@ -22,8 +22,8 @@ pub enum ApiTokenCommand {
 
 impl Run for ApiTokenCommand {
     async fn run(self, context: &Context) -> Result<(), CliError> {
-        let Self::Rotate { one, write } = self;
+        let Self::Rotate { target, write } = self;
         let fields = Fields::from_iter([("rotate".to_owned(), true.into())]);
-        resource::patch(context, Kind::ApiToken, &one.name, fields, &write, "has a new secret").await
+        resource::patch(context, Kind::ApiToken, &target.name, fields, &write, "rotated").await
     }
 }

@@ -1,4 +1,4 @@
-//! `argosy authority ...`: whose certificates let accounts in, and which of them are revoked.
+//! `argosy authority ...`: manages trusted certificate authorities and their revocations.
 
 use std::path::PathBuf;
 
@@ -20,7 +20,7 @@ use crate::cli::{Context, Run, input};
     mut_arg("certificate_file", |arg| arg.required_if_eq("kind", "tls-client"))
 )]
 pub struct NewAuthorityArgs {
-    /// What it signs: OpenSSH user certificates or TLS client certificates [default: inferred from the files]
+    /// Whether the CA signs OpenSSH user certificates or TLS client certificates [default: inferred from the files]
     #[arg(long, value_parser = ["ssh-user", "tls-client"])]
     kind: Option<String>,
     #[command(flatten)]
@@ -30,19 +30,19 @@ pub struct NewAuthorityArgs {
 /// Hand-written flags of `authority set`.
 #[derive(Debug, Args)]
 pub struct AuthorityArgs {
-    /// A file with the signing public keys, one per line; can be repeated (SSH)
+    /// File with the CA's public keys, one per line; can be repeated (SSH)
     #[arg(long, value_name = "FILE", conflicts_with_all = ["certificate_file", "spec.allow_stale_crl"])]
     key_file: Vec<PathBuf>,
-    /// A file with the signing certificates, in PEM or DER; can be repeated (TLS)
+    /// File with the CA's certificates, in PEM or DER; can be repeated (TLS)
     #[arg(long, value_name = "FILE")]
     certificate_file: Vec<PathBuf>,
-    /// A file with a certificate revocation list, in PEM or DER; can be repeated (TLS)
+    /// File with a certificate revocation list (CRL), in PEM or DER; can be repeated (TLS)
     #[arg(long, value_name = "FILE", conflicts_with = "key_file")]
     crl_file: Vec<PathBuf>,
-    /// The http:// or https:// URL from which newer CRLs are fetched; `none` clears it (TLS)
+    /// The http:// or https:// URL to fetch CRL updates from; `none` clears it (TLS)
     #[arg(long, value_name = "URL", conflicts_with = "key_file")]
     revocation_url: Option<String>,
-    /// The time between two fetches [default: 1h]
+    /// Interval between CRL fetches [default: 1h]
     #[arg(long, value_name = "DURATION", requires = "revocation_url")]
     revocation_interval: Option<TimeSpan>,
 }
@@ -74,14 +74,14 @@ impl ToPatch for AuthorityArgs {
         let mut fields = Fields::new();
         let mut keys = Vec::new();
         for file in &self.key_file {
-            keys.extend(input::key_lines(file)?);
+            keys.extend(input::read_key_lines(file)?);
         }
         put(&mut fields, "keys", (!keys.is_empty()).then_some(keys));
         for (field, files, label) in [
             ("certificates", self.certificate_file, "CERTIFICATE"),
-            ("crls", self.crl_file, LIST_LABEL),
+            ("crls", self.crl_file, CRL_PEM_LABEL),
         ] {
-            let texts = files.iter().map(|file| input::pem(file, label));
+            let texts = files.iter().map(|file| input::read_pem(file, label));
             let texts = texts.collect::<Result<Vec<_>, _>>()?;
             put(&mut fields, field, (!texts.is_empty()).then_some(texts));
         }
@@ -95,72 +95,72 @@ impl ToPatch for AuthorityArgs {
     }
 }
 
-/// What PEM says of a revocation list.
-const LIST_LABEL: &str = "X509 CRL";
+/// The PEM label of a CRL.
+const CRL_PEM_LABEL: &str = "X509 CRL";
 
-/// Puts a list in the place of the one of the same issuer, or beside the others.
-fn bring(lists: &mut Vec<Value>, new: &str) -> Result<(), CliError> {
+/// Adds the CRL `new` to `crls`, replacing any CRL from the same issuer.
+fn upsert_crl(crls: &mut Vec<Value>, new: &str) -> Result<(), CliError> {
     let issuer = |text: &str| {
-        let invalid = |reason: &dyn std::fmt::Display| CliError::failed(format!("the revocation list {reason}"));
-        let list = pem::revocation_list(text).map_err(|error| invalid(&error))?;
-        let issuer = list.facts().map(|facts| facts.issuer_der.clone());
-        issuer.ok_or_else(|| invalid(&"cannot be read"))
+        let invalid = |reason: &dyn std::fmt::Display| CliError::failed(format!("the CRL {reason}"));
+        let list = pem::parse_crl(text).map_err(|error| invalid(&error))?;
+        let issuer = list.metadata().map(|metadata| metadata.issuer_der.clone());
+        issuer.ok_or_else(|| invalid(&"cannot be parsed"))
     };
-    let own = issuer(new)?;
-    lists.retain(|present| present.as_str().and_then(|text| issuer(text).ok()).as_ref() != Some(&own));
-    lists.push(new.into());
+    let new_issuer = issuer(new)?;
+    crls.retain(|existing| existing.as_str().and_then(|text| issuer(text).ok()).as_ref() != Some(&new_issuer));
+    crls.push(new.into());
     Ok(())
 }
 
-/// Additional verbs of authorities.
+/// Additional subcommands of `argosy authority`.
 #[derive(Debug, Subcommand)]
 pub enum AuthorityCommand {
-    /// Refuse SSH certificates from now on; sessions that came in by them are closed
+    /// Revoke SSH certificates and close their sessions
     Revoke {
         #[command(flatten)]
-        one: NameArg,
+        target: NameArg,
         #[command(flatten)]
-        which: RevokedArgs,
+        selector: RevocationArgs,
         #[command(flatten)]
         write: WriteArgs,
     },
-    /// Take a revocation back
+    /// Undo the revocation of SSH certificates
     Unrevoke {
         #[command(flatten)]
-        one: NameArg,
+        target: NameArg,
         #[command(flatten)]
-        which: RevokedArgs,
+        selector: RevocationArgs,
         #[command(flatten)]
         write: WriteArgs,
     },
-    /// Bring a revocation list (CRL) in place of the one of the same issuer; the next handshake on every node obeys it
+    /// Upload a CRL, replacing the one from the same issuer; it applies to the next handshake on every node
     RevocationList {
         #[command(flatten)]
-        one: NameArg,
-        /// In PEM or DER; `-` for standard input
+        target: NameArg,
+        /// CRL file in PEM or DER; `-` for standard input
         file: PathBuf,
         #[command(flatten)]
         write: WriteArgs,
     },
 }
 
-/// Which certificates.
+/// Flags that select SSH certificates to revoke or unrevoke.
 #[derive(Debug, Args)]
 #[group(required = true, multiple = true)]
-pub struct RevokedArgs {
-    /// By serial number; can be repeated
+pub struct RevocationArgs {
+    /// Certificate serial number; can be repeated
     #[arg(long, value_name = "NUMBER")]
     serial: Vec<u64>,
-    /// By key id, the text that ssh-keygen -I gave them; can be repeated
+    /// Certificate key ID, as set with ssh-keygen -I; can be repeated
     #[arg(long, value_name = "TEXT")]
     id: Vec<String>,
-    /// By the fingerprint (SHA256:...) of the certified key; can be repeated
+    /// Fingerprint (SHA256:...) of the certified key; can be repeated
     #[arg(long, value_name = "FINGERPRINT")]
     key: Vec<String>,
 }
 
-impl RevokedArgs {
-    fn lists(&self) -> [(&'static str, Vec<Value>); 3] {
+impl RevocationArgs {
+    fn values_by_field(&self) -> [(&'static str, Vec<Value>); 3] {
         let texts = |texts: &[String]| texts.iter().map(|text| json!(text)).collect();
         [
             (
@@ -175,21 +175,29 @@ impl RevokedArgs {
 
 impl Run for AuthorityCommand {
     async fn run(self, context: &Context) -> Result<(), CliError> {
-        let (one, which, write, revoke) = match self {
-            Self::Revoke { one, which, write } => (one, which, write, true),
-            Self::Unrevoke { one, which, write } => (one, which, write, false),
-            Self::RevocationList { one, file, write } => {
-                let new = input::pem(&file, LIST_LABEL)?;
+        let (target, selector, write, revoke) = match self {
+            Self::Revoke {
+                target,
+                selector,
+                write,
+            } => (target, selector, write, true),
+            Self::Unrevoke {
+                target,
+                selector,
+                write,
+            } => (target, selector, write, false),
+            Self::RevocationList { target, file, write } => {
+                let new = input::read_pem(&file, CRL_PEM_LABEL)?;
                 return resource::modify(
                     context,
                     Kind::Authority,
-                    &one.name,
+                    &target.name,
                     &write,
-                    "has a new revocation list",
+                    "updated: CRL uploaded",
                     |spec| {
-                        let mut lists = spec["crls"].as_array().cloned().unwrap_or_default();
-                        bring(&mut lists, &new)?;
-                        spec["crls"] = lists.into();
+                        let mut crls = spec["crls"].as_array().cloned().unwrap_or_default();
+                        upsert_crl(&mut crls, &new)?;
+                        spec["crls"] = crls.into();
                         Ok(())
                     },
                 )
@@ -199,15 +207,15 @@ impl Run for AuthorityCommand {
         resource::modify(
             context,
             Kind::Authority,
-            &one.name,
+            &target.name,
             &write,
-            "has changed revocations",
+            "updated: revocations changed",
             |spec| {
-                for (field, named) in which.lists() {
+                for (field, values) in selector.values_by_field() {
                     let mut list = spec[field].as_array().cloned().unwrap_or_default();
-                    list.retain(|present| !named.contains(present));
+                    list.retain(|existing| !values.contains(existing));
                     if revoke {
-                        list.extend(named);
+                        list.extend(values);
                     }
                     spec[field] = list.into();
                 }

@@ -1,4 +1,4 @@
-//! `argosy account|group|role grant ...`: what may be done below which path, or where a pattern matches.
+//! `argosy account|group|role grant ...`: manages the operations allowed or denied on a path or pattern.
 
 use argosy_model::catalog::Kind;
 use argosy_model::path::VirtualPath;
@@ -21,8 +21,8 @@ const COLUMNS: &[Column] = &[
 ];
 
 const EXAMPLES: &str = "\
-Denying wins over allowing; what no grant allows is denied. An account's home without any grant allows everything:
-its first grant by path ends that, so grant `/` first, then deny or allow below it.
+Deny takes precedence over allow, and operations that no grant allows are denied. As an exception, an account's home
+allows everything until it has a path grant, so grant `/` first and then allow or deny paths below it.
 
 Operations: all, read, list, write, overwrite, append, rename, delete, mkdir, rmdir, set-attributes, links
 
@@ -31,25 +31,25 @@ Examples:
   argosy account grant add alice --glob '/**/*.exe' --deny write
   argosy group grant add partners --path /shared --allow read,list";
 
-/// Commands on grants.
+/// The `grant` subcommands of accounts, groups and roles.
 #[derive(Debug, Subcommand)]
 pub enum GrantCommand {
-    /// List the grants
+    /// List grants
     List {
         #[command(flatten)]
-        one: NameArg,
+        target: NameArg,
     },
-    /// Say what may be done; replaces the grant for that very path or pattern
+    /// Add a grant, replacing any grant for the same path or pattern
     #[command(after_help = EXAMPLES)]
     Add {
         #[command(flatten)]
-        one: NameArg,
+        target: NameArg,
         #[command(flatten)]
         scope: ScopeArgs,
-        /// What is allowed, separated by commas
+        /// Operations to allow (comma-separated)
         #[arg(long, value_name = "OPERATIONS", value_delimiter = ',', value_parser = parse::operation)]
         allow: Vec<String>,
-        /// What is denied, separated by commas
+        /// Operations to deny (comma-separated)
         #[arg(long, value_name = "OPERATIONS", value_delimiter = ',', value_parser = parse::operation)]
         deny: Vec<String>,
         #[command(flatten)]
@@ -59,7 +59,7 @@ pub enum GrantCommand {
     #[command(alias = "delete")]
     Remove {
         #[command(flatten)]
-        one: NameArg,
+        target: NameArg,
         #[command(flatten)]
         scope: ScopeArgs,
         #[command(flatten)]
@@ -67,23 +67,23 @@ pub enum GrantCommand {
     },
 }
 
-/// Where a grant holds.
+/// Flags that select the paths that a grant applies to.
 #[derive(Debug, Args)]
 #[group(required = true, multiple = false)]
 pub struct ScopeArgs {
-    /// At this path and below, as it is seen after signing in
+    /// Match this virtual path and everything below it
     #[arg(long, value_name = "PATH", value_parser = parse::virtual_path)]
     path: Option<VirtualPath>,
-    /// Where this glob matches the whole path: `*` stops at `/`, `**` does not
+    /// Match the full path against this glob; `*` does not match `/`, but `**` does
     #[arg(long, value_name = "GLOB")]
     glob: Option<String>,
-    /// Where this regular expression matches the whole path
+    /// Match the full path against this regular expression
     #[arg(long, value_name = "REGEX")]
     regex: Option<String>,
 }
 
 impl ScopeArgs {
-    fn json(&self) -> Value {
+    fn to_json(&self) -> Value {
         match (&self.path, &self.glob, &self.regex) {
             (Some(path), ..) => json!({ "path": path.to_string() }),
             (_, Some(glob), _) => json!({ "glob": glob }),
@@ -91,8 +91,8 @@ impl ScopeArgs {
         }
     }
 
-    /// Whether `grant` holds just there.
-    fn is_of(&self, grant: &Value) -> bool {
+    /// Returns whether `grant` has exactly this scope.
+    fn matches(&self, grant: &Value) -> bool {
         let path = grant["path"].as_str().and_then(|text| parse::virtual_path(text).ok());
         path == self.path
             && grant["glob"].as_str() == self.glob.as_deref()
@@ -104,38 +104,38 @@ impl GrantCommand {
     /// Runs the command on an object of `kind`.
     pub async fn run(self, context: &Context, kind: Kind) -> Result<(), CliError> {
         match self {
-            Self::List { one } => resource::list_of(context, kind, &one.name, COLUMNS, listed).await,
+            Self::List { target } => resource::list_nested(context, kind, &target.name, COLUMNS, grant_rows).await,
             Self::Add {
-                one,
+                target,
                 scope,
                 allow,
                 deny,
                 write,
             } => {
                 if allow.is_empty() && deny.is_empty() {
-                    return Err(CliError::usage("give --allow, --deny, or both"));
+                    return Err(CliError::usage("at least one of --allow and --deny is required"));
                 }
-                let mut grant = scope.json();
+                let mut grant = scope.to_json();
                 grant["allow"] = json!(allow);
                 grant["deny"] = json!(deny);
-                resource::modify(context, kind, &one.name, &write, "has a changed grant", |spec| {
-                    let place = place_of(kind, spec, scope.path.as_ref());
-                    let mut grants = grants_of(place);
-                    grants.retain(|grant| !scope.is_of(grant));
+                resource::modify(context, kind, &target.name, &write, "updated: grant set", |spec| {
+                    let owner = grant_owner(kind, spec, scope.path.as_ref());
+                    let mut grants = grants_of(owner);
+                    grants.retain(|grant| !scope.matches(grant));
                     grants.push(grant.clone());
-                    place["grants"] = grants.into();
+                    owner["grants"] = grants.into();
                     Ok(())
                 })
                 .await
             }
-            Self::Remove { one, scope, write } => {
-                resource::modify(context, kind, &one.name, &write, "has one grant less", |spec| {
-                    if remove(spec, &scope) {
+            Self::Remove { target, scope, write } => {
+                resource::modify(context, kind, &target.name, &write, "updated: grant removed", |spec| {
+                    if remove_grant(spec, &scope) {
                         return Ok(());
                     }
-                    let label = resource::label(kind, &one.name);
+                    let label = resource::label(kind, &target.name);
                     Err(CliError::failed(format!(
-                        "{label} has no grant for that very path or pattern; `grant list` shows its grants"
+                        "{label} has no grant for exactly this path or pattern; see `grant list`"
                     )))
                 })
                 .await
@@ -144,16 +144,18 @@ impl GrantCommand {
     }
 }
 
-fn listed(spec: &Value) -> Vec<Value> {
+fn grant_rows(spec: &Value) -> Vec<Value> {
     let home = spec["home"].is_object().then_some(&spec["home"]);
     let mounts = home.into_iter().chain(spec["mounts"].as_array().into_iter().flatten());
     let mut rows = Vec::new();
     for mount in mounts {
-        let at = mount["path"].as_str().unwrap_or("/");
-        let shown = if at == "/" { "home" } else { at };
+        let mount_path = mount["path"].as_str().unwrap_or("/");
+        let location = if mount_path == "/" { "home" } else { mount_path };
         match mount["grants"].as_array() {
-            Some(grants) => rows.extend(grants.iter().map(|grant| row(shown, grant))),
-            None if at == "/" => rows.push(json!({ "in": shown, "path": at, "allow": ["all"], "deny": [] })),
+            Some(grants) => rows.extend(grants.iter().map(|grant| row(location, grant))),
+            None if mount_path == "/" => {
+                rows.push(json!({ "in": location, "path": mount_path, "allow": ["all"], "deny": [] }))
+            }
             None => {}
         }
     }
@@ -161,51 +163,52 @@ fn listed(spec: &Value) -> Vec<Value> {
     rows
 }
 
-fn row(place: &str, grant: &Value) -> Value {
+fn row(location: &str, grant: &Value) -> Value {
     let mut row = grant.clone();
-    row["in"] = place.into();
+    row["in"] = location.into();
     row
 }
 
-fn grants_of(place: &Value) -> Vec<Value> {
-    place["grants"].as_array().cloned().unwrap_or_default()
+fn grants_of(owner: &Value) -> Vec<Value> {
+    owner["grants"].as_array().cloned().unwrap_or_default()
 }
 
-/// Returns where a grant for `path` belongs: an account's innermost mount that contains it, or else the object itself.
-fn place_of<'a>(kind: Kind, spec: &'a mut Value, path: Option<&VirtualPath>) -> &'a mut Value {
+/// Returns the part of `spec` that stores a grant for `path`: an account's innermost mount that contains it (or its
+/// home), or else the object itself.
+fn grant_owner<'a>(kind: Kind, spec: &'a mut Value, path: Option<&VirtualPath>) -> &'a mut Value {
     let Some(path) = path.filter(|_| kind == Kind::Account) else {
         return spec;
     };
-    let places = spec["mounts"].as_array().cloned().unwrap_or_default();
-    let best = places
+    let mounts = spec["mounts"].as_array().cloned().unwrap_or_default();
+    let innermost = mounts
         .iter()
         .enumerate()
         .filter_map(|(index, mount)| Some((index, parse::virtual_path(mount["path"].as_str()?).ok()?)))
-        .filter(|(_, at)| path.is_within(at))
-        .max_by_key(|(_, at)| at.as_bytes().len());
-    match best {
+        .filter(|(_, mount_path)| path.is_within(mount_path))
+        .max_by_key(|(_, mount_path)| mount_path.as_bytes().len());
+    match innermost {
         Some((index, _)) => &mut spec["mounts"][index],
         None if spec["home"].is_object() => &mut spec["home"],
         None => spec,
     }
 }
 
-/// Takes the grant away wherever it stands; whether there was one.
-fn remove(spec: &mut Value, scope: &ScopeArgs) -> bool {
+/// Removes the grants with this scope from the object, its home and its mounts. Returns whether there were any.
+fn remove_grant(spec: &mut Value, scope: &ScopeArgs) -> bool {
     let mut found = false;
-    let mut take = |place: &mut Value| {
-        if let Some(grants) = place.get_mut("grants").and_then(Value::as_array_mut) {
+    let mut remove_from = |owner: &mut Value| {
+        if let Some(grants) = owner.get_mut("grants").and_then(Value::as_array_mut) {
             let before = grants.len();
-            grants.retain(|grant| !scope.is_of(grant));
+            grants.retain(|grant| !scope.matches(grant));
             found |= grants.len() < before;
         }
     };
-    take(spec);
+    remove_from(spec);
     if let Some(home) = spec.get_mut("home") {
-        take(home);
+        remove_from(home);
     }
     let mounts = spec.get_mut("mounts").and_then(Value::as_array_mut);
-    mounts.into_iter().flatten().for_each(take);
+    mounts.into_iter().flatten().for_each(remove_from);
     found
 }
 
@@ -213,7 +216,7 @@ fn remove(spec: &mut Value, scope: &ScopeArgs) -> bool {
 mod tests {
     use super::*;
 
-    fn below(path: &str) -> ScopeArgs {
+    fn path_scope(path: &str) -> ScopeArgs {
         ScopeArgs {
             path: Some(parse::virtual_path(path).unwrap()),
             glob: None,
@@ -222,13 +225,13 @@ mod tests {
     }
 
     #[test]
-    fn an_accounts_grant_goes_to_its_mount_with_the_longest_place_and_a_groups_to_the_group() {
+    fn grant_owner_is_innermost_mount_or_object() {
         let mut spec = json!({
             "name": "itself",
             "home": { "name": "home" },
             "mounts": [{ "path": "/a", "name": "a" }, { "path": "/a/b", "name": "b" }],
         });
-        for (path, place) in [
+        for (path, owner) in [
             ("/", "home"),
             ("/ab", "home"),
             ("/a", "a"),
@@ -236,26 +239,30 @@ mod tests {
             ("/a/b/c", "b"),
         ] {
             let path = parse::virtual_path(path).unwrap();
-            assert_eq!(place_of(Kind::Account, &mut spec, Some(&path))["name"], place, "{path}");
             assert_eq!(
-                place_of(Kind::Group, &mut spec, Some(&path))["name"],
+                grant_owner(Kind::Account, &mut spec, Some(&path))["name"],
+                owner,
+                "{path}"
+            );
+            assert_eq!(
+                grant_owner(Kind::Group, &mut spec, Some(&path))["name"],
                 "itself",
                 "{path}"
             );
         }
-        assert_eq!(place_of(Kind::Account, &mut spec, None)["name"], "itself");
-        let mut homeless = json!({ "name": "itself" });
+        assert_eq!(grant_owner(Kind::Account, &mut spec, None)["name"], "itself");
+        let mut without_home = json!({ "name": "itself" });
         assert_eq!(
-            place_of(Kind::Account, &mut homeless, below("/x").path.as_ref())["name"],
+            grant_owner(Kind::Account, &mut without_home, path_scope("/x").path.as_ref())["name"],
             "itself"
         );
     }
 
     #[test]
-    fn a_grant_is_found_however_its_path_is_written_and_wherever_it_stands() {
-        assert!(below("/in").is_of(&json!({ "path": "/in/" })));
-        assert!(!below("/in").is_of(&json!({ "path": "/inbox" })));
-        assert!(!below("/in").is_of(&json!({ "glob": "/in" })));
+    fn removes_grant_by_normalized_path_from_any_owner() {
+        assert!(path_scope("/in").matches(&json!({ "path": "/in/" })));
+        assert!(!path_scope("/in").matches(&json!({ "path": "/inbox" })));
+        assert!(!path_scope("/in").matches(&json!({ "glob": "/in" })));
         let mut spec = json!({
             "home": { "grants": [{ "path": "/a" }] },
             "mounts": [{ "path": "/m", "grants": [{ "path": "/m/b" }] }, { "path": "/n" }],
@@ -266,10 +273,10 @@ mod tests {
             glob: Some("/c".to_owned()),
             regex: None,
         };
-        for scope in [below("/a"), below("/m/b"), glob] {
-            assert!(remove(&mut spec, &scope));
-            assert!(!remove(&mut spec, &scope));
+        for scope in [path_scope("/a"), path_scope("/m/b"), glob] {
+            assert!(remove_grant(&mut spec, &scope));
+            assert!(!remove_grant(&mut spec, &scope));
         }
-        assert_eq!(listed(&spec), Vec::<Value>::new());
+        assert_eq!(grant_rows(&spec), Vec::<Value>::new());
     }
 }

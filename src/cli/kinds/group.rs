@@ -1,4 +1,4 @@
-//! `argosy group ...`: mounts and grants that many accounts have in common.
+//! `argosy group ...`: manages the mounts, grants and members of a group.
 
 use argosy_model::catalog::Kind;
 use clap::{Args, Subcommand};
@@ -12,41 +12,41 @@ use crate::cli::resource::read::{self, ListArgs};
 use crate::cli::resource::{self, NameArg};
 use crate::cli::{Context, Run, parse};
 
-/// Additional verbs of groups.
+/// Additional subcommands of `argosy group`.
 #[derive(Debug, Subcommand)]
 pub enum GroupCommand {
-    /// Folders that its members see
+    /// Manage the folders mounted for the group's members
     #[command(subcommand)]
     Mount(MountCommand),
-    /// What its members may do, on all that they see
+    /// Manage the grants that apply to all of a member's mounts
     #[command(subcommand)]
     Grant(GrantCommand),
-    /// Accounts that are members
+    /// Manage the group's members
     #[command(subcommand)]
     Member(MemberCommand),
 }
 
-/// Commands on a group's members.
+/// Subcommands of `argosy group member`.
 #[derive(Debug, Subcommand)]
 pub enum MemberCommand {
-    /// List the accounts that are members themselves, not by another group
+    /// List the accounts that are direct members of the group
     List {
         #[command(flatten)]
-        one: NameArg,
+        target: NameArg,
     },
-    /// Make accounts members: all of them, or none
+    /// Add accounts to the group; either all are added or none
     Add(MembersArgs),
-    /// End the membership of accounts: of all of them, or of none
+    /// Remove accounts from the group; either all are removed or none
     #[command(alias = "delete")]
     Remove(MembersArgs),
 }
 
-/// A group and accounts.
+/// Arguments of `argosy group member add` and `remove`.
 #[derive(Debug, Args)]
 pub struct MembersArgs {
     #[command(flatten)]
-    one: NameArg,
-    /// The accounts
+    target: NameArg,
+    /// Names of the accounts
     #[arg(required = true, value_name = "ACCOUNT", value_parser = parse::name)]
     accounts: Vec<String>,
     #[command(flatten)]
@@ -66,56 +66,57 @@ impl Run for GroupCommand {
 impl Run for MemberCommand {
     async fn run(self, context: &Context) -> Result<(), CliError> {
         match self {
-            Self::List { one } => {
-                read::get(context, Kind::Group, &one.name).await?;
-                let asked = ListArgs::only("group", &one.name);
-                resource::list(context, Kind::Account, &asked).await
+            Self::List { target } => {
+                read::get(context, Kind::Group, &target.name).await?;
+                let filter = ListArgs::with_filter("group", &target.name);
+                resource::list(context, Kind::Account, &filter).await
             }
-            Self::Add(args) => args.together(context, true).await,
-            Self::Remove(args) => args.together(context, false).await,
+            Self::Add(args) => args.set_membership(context, true).await,
+            Self::Remove(args) => args.set_membership(context, false).await,
         }
     }
 }
 
 impl MembersArgs {
-    /// Makes or ends all these memberships in one change.
-    async fn together(self, context: &Context, member: bool) -> Result<(), CliError> {
-        let group = &self.one.name;
+    /// Adds all accounts to the group, or removes them if `is_member` is false, in one transaction.
+    async fn set_membership(self, context: &Context, is_member: bool) -> Result<(), CliError> {
+        let group = &self.target.name;
         let change = |account: &str, spec: &mut Value| {
-            if holds(&spec["groups"], group) == member {
-                let not = if member { "already" } else { "not" };
-                let message = format!("account `{account}` is {not} a member of group `{group}`; nothing was changed");
+            if contains_name(&spec["groups"], group) == is_member {
+                let state = if is_member { "already" } else { "not" };
+                let message =
+                    format!("account `{account}` is {state} a member of group `{group}`; nothing was changed");
                 return Err(CliError::failed(message));
             }
             let mut groups = spec["groups"].as_array().cloned().unwrap_or_default();
-            match member {
+            match is_member {
                 true => groups.push(json!(group)),
                 false => groups.retain(|name| name != group.as_str()),
             }
             spec["groups"] = groups.into();
             Ok(())
         };
-        let answer = edit::modify(context, Kind::Account, &self.accounts, &self.write, change).await?;
-        edit::done(context, &self.said(member), &answer)
+        let response = edit::modify(context, Kind::Account, &self.accounts, &self.write, change).await?;
+        edit::print_result(context, &self.success_message(is_member), &response)
     }
 
-    fn said(&self, member: bool) -> String {
-        let (several, label) = match self.accounts.as_slice() {
+    fn success_message(&self, is_member: bool) -> String {
+        let (is_plural, label) = match self.accounts.as_slice() {
             [account] => (false, resource::label(Kind::Account, account)),
             accounts => (true, format!("{} accounts", accounts.len())),
         };
-        let said = match (several, member) {
-            (false, true) => "is a member",
+        let status = match (is_plural, is_member) {
+            (false, true) => "is now a member",
             (false, false) => "is no longer a member",
-            (true, true) => "are members",
+            (true, true) => "are now members",
             (true, false) => "are no longer members",
         };
-        format!("{label} {said} of group `{}`", self.one.name)
+        format!("{label} {status} of group `{}`", self.target.name)
     }
 }
 
-fn holds(names: &Value, name: &str) -> bool {
+fn contains_name(names: &Value, name: &str) -> bool {
     names
         .as_array()
-        .is_some_and(|names| names.iter().any(|found| found == name))
+        .is_some_and(|names| names.iter().any(|other| other == name))
 }

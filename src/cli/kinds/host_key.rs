@@ -1,4 +1,4 @@
-//! The flags of `argosy host-key create` and `set`.
+//! Flags of `argosy host-key create` and `set`.
 
 use std::path::PathBuf;
 
@@ -10,10 +10,10 @@ use crate::cli::error::CliError;
 use crate::cli::input;
 use crate::cli::resource::{Fields, ToPatch, put};
 
-/// What can be set of a host key.
+/// Flags of `argosy host-key set`.
 #[derive(Debug, Args)]
 pub struct CertificateArgs {
-    /// A file with its host certificate, as ssh-keygen -h made it; `none` for no certificate any more
+    /// File containing the host certificate, as created by `ssh-keygen -h`; `none` removes the certificate
     #[arg(long, value_name = "FILE", required = true)]
     certificate_file: PathBuf,
 }
@@ -24,19 +24,19 @@ impl ToPatch for CertificateArgs {
     fn to_patch(self, _label: &str) -> Result<Fields, CliError> {
         let certificate = match self.certificate_file.to_str() {
             Some("none") => Value::Null,
-            _ => input::text(&self.certificate_file)?.trim().into(),
+            _ => input::read_text(&self.certificate_file)?.trim().into(),
         };
         Ok(Fields::from_iter([("certificate".to_owned(), certificate)]))
     }
 }
 
-/// Options of a new host key.
+/// Flags of `argosy host-key create`.
 #[derive(Debug, Args)]
 pub struct HostKeyArgs {
-    /// Which kind to make
-    #[arg(long, default_value = "ed25519", value_parser = HostKeyAlgorithm::WORDS, conflicts_with = "private_file")]
+    /// Algorithm of the generated key
+    #[arg(long, default_value = "ed25519", value_parser = HostKeyAlgorithm::NAMES, conflicts_with = "private_file")]
     algorithm: String,
-    /// Take over this private key (PEM, without a passphrase), so that clients see no change
+    /// Import this private key (unencrypted PEM) so that clients keep seeing the same host key
     #[arg(long, value_name = "FILE")]
     private_file: Option<PathBuf>,
 }
@@ -47,7 +47,7 @@ impl ToPatch for HostKeyArgs {
     fn to_patch(self, _label: &str) -> Result<Fields, CliError> {
         let mut fields = Fields::new();
         match self.private_file {
-            Some(file) => put(&mut fields, "private", Some(input::text(&file)?)),
+            Some(file) => put(&mut fields, "private", Some(input::read_text(&file)?)),
             None => put(&mut fields, "algorithm", Some(self.algorithm)),
         }
         Ok(fields)

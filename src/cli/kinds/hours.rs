@@ -11,37 +11,37 @@ const DAYS: [&str; 7] = ["mon", "tue", "wed", "thu", "fri", "sat", "sun"];
 /// The times at which access is allowed.
 #[derive(Debug, Args)]
 pub struct HoursArgs {
-    /// When access is allowed: 'mon-fri 08:00-18:00 Europe/Berlin'; can be repeated; `none` for always
-    #[arg(long, value_name = "HOURS", value_parser = hours, help_heading = "Restrictions")]
+    /// Allowed access hours, such as 'mon-fri 08:00-18:00 Europe/Berlin'; can be repeated; `none` allows any time
+    #[arg(long, value_name = "HOURS", value_parser = parse_hours, help_heading = "Restrictions")]
     hours: Vec<Value>,
 }
 
 impl HoursArgs {
     /// Sets `restrictions.hours` if the flag was given.
     pub fn put(self, fields: &mut Fields) {
-        let given = !self.hours.is_empty();
+        let is_set = !self.hours.is_empty();
         let hours: Vec<_> = self.hours.into_iter().filter(|hours| !hours.is_null()).collect();
-        put(fields, "restrictions.hours", given.then_some(hours));
+        put(fields, "restrictions.hours", is_set.then_some(hours));
     }
 }
 
-/// `[DAYS] [FROM-TO] [ZONE]` as the API has it; `none` is null.
-fn hours(text: &str) -> Result<Value, ValueError> {
+/// Parses `[DAYS] [FROM-TO] [ZONE]` into its API representation, and `none` into null.
+fn parse_hours(text: &str) -> Result<Value, ValueError> {
     if text == NONE {
         return Ok(Value::Null);
     }
     let mut hours = Fields::new();
-    for word in text.split_whitespace() {
-        let (field, value) = if word.starts_with(|first: char| first.is_ascii_digit()) {
-            let (from, to) = word
+    for token in text.split_whitespace() {
+        let (field, value) = if token.starts_with(|first: char| first.is_ascii_digit()) {
+            let (from, to) = token
                 .split_once('-')
                 .ok_or(ValueError::Expected("a time range such as 08:00-18:00"))?;
             hours.insert("from".to_owned(), from.into());
             ("to", json!(to))
-        } else if word.contains('/') || word == "UTC" {
-            ("zone", json!(word))
+        } else if token.contains('/') || token == "UTC" {
+            ("zone", json!(token))
         } else {
-            ("days", json!(days(word)?))
+            ("days", json!(parse_days(token)?))
         };
         if hours.insert(field.to_owned(), value).is_some() {
             return Err(ValueError::Expected(
@@ -57,15 +57,15 @@ fn hours(text: &str) -> Result<Value, ValueError> {
     Ok(hours.into())
 }
 
-/// `mon-fri,sun` as days.
-fn days(text: &str) -> Result<Vec<&'static str>, ValueError> {
-    let refuse = || ValueError::Expected("days such as mon-fri or sat,sun");
-    let number = |word: &str| DAYS.iter().position(|day| *day == word).ok_or_else(refuse);
+/// Expands a list of days and day ranges, such as `mon-fri,sun`.
+fn parse_days(text: &str) -> Result<Vec<&'static str>, ValueError> {
+    let invalid = || ValueError::Expected("days such as mon-fri or sat,sun");
+    let day_index = |token: &str| DAYS.iter().position(|day| *day == token).ok_or_else(invalid);
     let mut days = Vec::new();
     for part in text.split(',') {
         let (first, last) = part.split_once('-').unwrap_or((part, part));
-        let (mut day, last) = (number(first)?, number(last)?);
-        // A span can lead over Sunday.
+        let (mut day, last) = (day_index(first)?, day_index(last)?);
+        // A range can wrap around the end of the week.
         loop {
             days.push(DAYS[day]);
             if day == last {
@@ -82,8 +82,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn hours_are_written_as_people_say_them() {
-        let check = |text: &str, expected: Value| assert_eq!(hours(text).unwrap(), expected, "{text}");
+    fn parses_days_times_and_zone() {
+        let check = |text: &str, expected: Value| assert_eq!(parse_hours(text).unwrap(), expected, "{text}");
         check(
             "mon-wed 08:00-18:00 Europe/Berlin",
             json!({ "days": ["mon", "tue", "wed"], "from": "08:00", "to": "18:00", "zone": "Europe/Berlin" }),
@@ -93,7 +93,7 @@ mod tests {
         check("22:00-06:00", json!({ "from": "22:00", "to": "06:00" }));
         check("none", Value::Null);
         for text in ["", "08:00", "weekend", "mon tue", "mon-"] {
-            assert!(hours(text).is_err(), "{text}");
+            assert!(parse_hours(text).is_err(), "{text}");
         }
     }
 }

@@ -20,7 +20,7 @@ use argosy_model::catalog::Kind;
 use super::input::PasswordArgs;
 use super::resource::{CustomFlags, CustomVerbs, Extension};
 
-/// Returns what `kind` adds to its derived commands.
+/// Returns the additions to the derived commands of `kind`.
 pub fn extension(kind: Kind) -> Extension {
     let mut extension = Extension::default();
     match kind {

@@ -1,4 +1,4 @@
-//! `argosy account|group mount ...`: folders of storages that are seen besides the home.
+//! `argosy account|group mount ...`: manages the storage folders that are mounted in addition to the home.
 
 use argosy_model::catalog::Kind;
 use argosy_model::path::VirtualPath;
@@ -18,43 +18,43 @@ const COLUMNS: &[Column] = &[
     ("GRANTS", "grants"),
 ];
 
-/// Commands on mounts.
+/// Subcommands of `argosy account mount` and `argosy group mount`.
 #[derive(Debug, Subcommand)]
 pub enum MountCommand {
-    /// List the mounts
+    /// List mounts
     List {
         #[command(flatten)]
-        one: NameArg,
+        target: NameArg,
     },
-    /// Show a storage's folder at a path; what no grant allows there is denied
+    /// Mount a storage folder at a virtual path; operations that no grant allows are denied
     #[command(after_help = "\
 Examples:
   argosy account mount add alice --path /shared --storage files --folder /shared --allow read,list
   argosy group mount add partners --path /shared --storage files --folder /shared --allow all")]
     Add {
         #[command(flatten)]
-        one: NameArg,
-        /// Where it is seen after signing in; not `/`, which is the home's place
+        target: NameArg,
+        /// Virtual path of the mount; must not be `/`, which is reserved for the home
         #[arg(long, value_name = "PATH", value_parser = parse::virtual_path)]
         path: VirtualPath,
-        /// The storage
+        /// Name of the storage
         #[arg(long, value_name = "STORAGE", value_parser = parse::name)]
         storage: String,
-        /// The folder in that storage; made when first needed
+        /// Folder in the storage; created on first use
         #[arg(long, value_name = "FOLDER", default_value = "/")]
         folder: String,
-        /// What is allowed in it, separated by commas; further grants by `grant add`
+        /// Operations to allow in the mount, comma-separated; use `grant add` for further grants
         #[arg(long, value_name = "OPERATIONS", value_delimiter = ',', value_parser = parse::operation)]
         allow: Vec<String>,
         #[command(flatten)]
         write: WriteArgs,
     },
-    /// Take a mount away with its grants; its files stay
+    /// Remove a mount and its grants; no files are deleted
     #[command(alias = "delete")]
     Remove {
         #[command(flatten)]
-        one: NameArg,
-        /// Its place
+        target: NameArg,
+        /// Virtual path of the mount
         #[arg(long, value_name = "PATH", value_parser = parse::virtual_path)]
         path: VirtualPath,
         #[command(flatten)]
@@ -66,9 +66,9 @@ impl MountCommand {
     /// Runs the command on an object of `kind`.
     pub async fn run(self, context: &Context, kind: Kind) -> Result<(), CliError> {
         match self {
-            Self::List { one } => resource::list_of(context, kind, &one.name, COLUMNS, listed).await,
+            Self::List { target } => resource::list_nested(context, kind, &target.name, COLUMNS, mount_rows).await,
             Self::Add {
-                one,
+                target,
                 path,
                 storage,
                 folder,
@@ -79,11 +79,11 @@ impl MountCommand {
                 if !allow.is_empty() {
                     mount["grants"] = json!([{ "path": path.to_string(), "allow": allow, "deny": [] }]);
                 }
-                resource::modify(context, kind, &one.name, &write, "has one mount more", |spec| {
+                resource::modify(context, kind, &target.name, &write, "updated: mount added", |spec| {
                     let mut mounts = mounts_of(spec);
-                    if mounts.iter().any(|mount| is_at(mount, &path)) {
-                        let label = resource::label(kind, &one.name);
-                        let message = format!("{label} has a mount at {path} already; remove it first");
+                    if mounts.iter().any(|mount| is_mounted_at(mount, &path)) {
+                        let label = resource::label(kind, &target.name);
+                        let message = format!("{label} already has a mount at {path}; remove it first");
                         return Err(CliError::new(Exit::Precondition, message));
                     }
                     mounts.push(mount.clone());
@@ -92,14 +92,14 @@ impl MountCommand {
                 })
                 .await
             }
-            Self::Remove { one, path, write } => {
-                resource::modify(context, kind, &one.name, &write, "has one mount less", |spec| {
+            Self::Remove { target, path, write } => {
+                resource::modify(context, kind, &target.name, &write, "updated: mount removed", |spec| {
                     let mut mounts = mounts_of(spec);
-                    let before = mounts.len();
-                    mounts.retain(|mount| !is_at(mount, &path));
-                    if mounts.len() == before {
-                        let label = resource::label(kind, &one.name);
-                        let message = format!("{label} has no mount at {path}; `mount list` shows its mounts");
+                    let old_len = mounts.len();
+                    mounts.retain(|mount| !is_mounted_at(mount, &path));
+                    if mounts.len() == old_len {
+                        let label = resource::label(kind, &target.name);
+                        let message = format!("{label} has no mount at {path}; run `mount list` to see its mounts");
                         return Err(CliError::failed(message));
                     }
                     spec["mounts"] = mounts.into();
@@ -111,8 +111,8 @@ impl MountCommand {
     }
 }
 
-/// The home, at `/`, and the further mounts.
-fn listed(spec: &Value) -> Vec<Value> {
+/// Returns the rows of `mount list`: the home at `/`, followed by the other mounts.
+fn mount_rows(spec: &Value) -> Vec<Value> {
     let mut home = spec["home"].clone();
     if home.is_object() {
         home["path"] = "/".into();
@@ -125,7 +125,7 @@ fn mounts_of(spec: &Value) -> Vec<Value> {
     spec["mounts"].as_array().cloned().unwrap_or_default()
 }
 
-fn is_at(mount: &Value, path: &VirtualPath) -> bool {
+fn is_mounted_at(mount: &Value, path: &VirtualPath) -> bool {
     mount["path"]
         .as_str()
         .and_then(|text| parse::virtual_path(text).ok())

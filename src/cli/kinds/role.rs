@@ -1,4 +1,4 @@
-//! Additional verbs of `argosy role`.
+//! Additional subcommands of `argosy role`.
 
 use argosy_model::catalog::Kind;
 use clap::Subcommand;
@@ -7,10 +7,10 @@ use super::grant::GrantCommand;
 use crate::cli::error::CliError;
 use crate::cli::{Context, Run};
 
-/// Additional verbs of roles.
+/// Additional subcommands of `argosy role`.
 #[derive(Debug, Subcommand)]
 pub enum RoleCommand {
-    /// Manage what the role allows and denies
+    /// Manage the role's grants
     #[command(subcommand)]
     Grant(GrantCommand),
 }

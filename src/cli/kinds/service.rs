@@ -1,4 +1,4 @@
-//! Additional verbs and flags of `argosy service`.
+//! Additional subcommands and flags of `argosy service`.
 
 use std::net::IpAddr;
 
@@ -13,60 +13,60 @@ use crate::cli::resource::edit::WriteArgs;
 use crate::cli::resource::{self, Fields, NameArg, ToPatch, put, read};
 use crate::cli::{Context, Run};
 
-/// Additional verbs of services.
+/// Additional subcommands of `argosy service`.
 #[derive(Debug, Subcommand)]
 pub enum ServiceCommand {
-    /// Say what differs on one node: its address, its port, its balancers, or that it is off there
+    /// Override the service's settings on one node, or disable it there
     #[command(
         after_help = "Example:\n  argosy service override sftp n2 --port 2222\n  argosy service override sftp n2 --clear"
     )]
     Override {
         #[command(flatten)]
-        one: NameArg,
-        /// The node's name
+        target: NameArg,
+        /// Name of the node
         #[arg(value_parser = parse::name)]
         node: String,
         #[command(flatten)]
-        differs: OverrideArgs,
+        overrides: OverrideArgs,
         #[command(flatten)]
         write: WriteArgs,
     },
 }
 
-/// What can differ on a node.
+/// Service settings that can be overridden per node.
 #[derive(Debug, Args)]
 #[group(required = true, multiple = true)]
 pub struct OverrideArgs {
-    /// Listen on this address there
+    /// Address to listen on
     #[arg(long, value_name = "ADDRESS")]
     address: Option<IpAddr>,
-    /// Listen on this port there
+    /// Port to listen on
     #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
     port: Option<u16>,
-    /// Whether it is on there (true or false)
+    /// Enable the service on this node; true or false
     #[arg(long, value_name = "BOOL")]
     enabled: Option<bool>,
-    /// A balancer's network there; can be repeated; `none` for none
+    /// Network of a trusted load balancer (PROXY protocol); can be repeated; `none` trusts no network
     #[arg(long, value_name = "NETWORK")]
     proxy_network: Vec<String>,
-    /// What clients are told to connect to there for passive data connections (FTP)
+    /// Address advertised to FTP clients for passive data connections
     #[arg(long, value_name = "ADDRESS")]
     passive_address: Option<String>,
-    /// Nothing differs there any more
+    /// Remove all overrides for this node
     #[arg(long, conflicts_with_all = ["address", "port", "enabled", "proxy_network", "passive_address"])]
     clear: bool,
 }
 
 impl OverrideArgs {
-    fn patch(self, node: String) -> Fields {
-        let mut differs = Fields::new();
-        put(&mut differs, "address", self.address.map(|address| json!(address)));
-        put(&mut differs, "port", self.port);
-        put(&mut differs, "enabled", self.enabled);
-        put(&mut differs, "proxy_networks", parse::list(self.proxy_network));
-        put(&mut differs, "passive_address", self.passive_address);
-        let differs = if self.clear { Value::Null } else { differs.into() };
-        let nodes = Fields::from_iter([(node, differs)]);
+    fn into_patch(self, node: String) -> Fields {
+        let mut overrides = Fields::new();
+        put(&mut overrides, "address", self.address.map(|address| json!(address)));
+        put(&mut overrides, "port", self.port);
+        put(&mut overrides, "enabled", self.enabled);
+        put(&mut overrides, "proxy_networks", parse::list(self.proxy_network));
+        put(&mut overrides, "passive_address", self.passive_address);
+        let overrides = if self.clear { Value::Null } else { overrides.into() };
+        let nodes = Fields::from_iter([(node, overrides)]);
         Fields::from_iter([("nodes".to_owned(), nodes.into())])
     }
 }
@@ -74,24 +74,32 @@ impl OverrideArgs {
 impl Run for ServiceCommand {
     async fn run(self, context: &Context) -> Result<(), CliError> {
         let Self::Override {
-            one,
+            target,
             node,
-            differs,
+            overrides,
             write,
         } = self;
-        let outcome = format!("has another override for node `{node}`");
-        resource::patch(context, Kind::Service, &one.name, differs.patch(node), &write, &outcome).await
+        let outcome = format!("updated: overrides changed for node `{node}`");
+        resource::patch(
+            context,
+            Kind::Service,
+            &target.name,
+            overrides.into_patch(node),
+            &write,
+            &outcome,
+        )
+        .await
     }
 }
 
 /// Hand-written flags of `service create` and `service set`.
 #[derive(Debug, Args)]
 pub struct ServiceArgs {
-    /// Listen on each node's own service address again
+    /// Clear the address so that each node listens on its own service address
     #[arg(long, conflicts_with = "spec.address")]
     reset_address: bool,
-    /// A different passive address for the clients of one network; can be repeated; `none` empties the list
-    #[arg(long, value_name = "NETWORK=ADDRESS", value_parser = passive_network, help_heading = "FTP")]
+    /// Passive address advertised to clients in one network; can be repeated; `none` empties the list
+    #[arg(long, value_name = "NETWORK=ADDRESS", value_parser = parse_passive_network, help_heading = "FTP")]
     passive_network: Vec<Value>,
     #[command(flatten)]
     hours: HoursArgs,
@@ -107,7 +115,7 @@ impl ToPatch for ServiceArgs {
     }
 }
 
-fn passive_network(text: &str) -> Result<Value, ValueError> {
+fn parse_passive_network(text: &str) -> Result<Value, ValueError> {
     match text.split_once('=') {
         Some((clients, address)) => Ok(json!({ "clients": clients, "address": address })),
         None if text == NONE => Ok(NONE.into()),
@@ -119,30 +127,33 @@ fn passive_network(text: &str) -> Result<Value, ValueError> {
 pub async fn add_defaults(context: &Context, spec: &mut Fields) -> Result<(), CliError> {
     let is_sftp = spec.get("kind").is_none_or(|kind| kind == "sftp");
     if is_sftp && !spec.contains_key("host_keys") {
-        put(spec, "host_keys", Some(usual_host_keys(context).await?));
+        put(spec, "host_keys", Some(default_host_keys(context).await?));
     }
     Ok(())
 }
 
-/// Without `--host-key`: what all other services show, or else the only one. Any other may be retired, or only announced.
-async fn usual_host_keys(context: &Context) -> Result<Value, CliError> {
-    let all = read::ListArgs::default();
-    let services = read::all(context, Kind::Service, &all).await?;
+/// Returns the host keys for a service that is created without `--host-key`: the list that all other services use, or
+/// else the only existing key.
+///
+/// It never guesses among several keys, because a key may be retired or only announced to clients so far.
+async fn default_host_keys(context: &Context) -> Result<Value, CliError> {
+    let no_filter = read::ListArgs::default();
+    let services = read::list_all(context, Kind::Service, &no_filter).await?;
     let lists = services.iter().map(|service| &service["spec"]["host_keys"]);
     let mut lists: Vec<&Value> = lists.filter(|list| !list[0].is_null()).collect();
     lists.dedup();
-    if let [usual] = lists[..] {
-        return Ok(usual.clone());
+    if let [shared] = lists[..] {
+        return Ok(shared.clone());
     }
-    let keys = read::all(context, Kind::HostKey, &all).await?;
+    let keys = read::list_all(context, Kind::HostKey, &no_filter).await?;
     let names: Vec<&str> = keys.iter().filter_map(|key| key["name"].as_str()).collect();
     match names[..] {
         [] => Err(CliError::failed(
-            "there is no host key yet; make one with `argosy host-key create main`",
+            "no host key exists; create one with `argosy host-key create main`",
         )),
         [only] => Ok(json!([only])),
         _ => Err(CliError::usage(format!(
-            "say with --host-key which the service shows; there are {}",
+            "select a host key with --host-key; available keys: {}",
             names.join(", ")
         ))),
     }

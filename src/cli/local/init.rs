@@ -1,6 +1,6 @@
-//! `argosy init`: makes the first node of a new cluster.
+//! `argosy init`: creates the first node of a new cluster.
 //!
-//! What the folder of a cluster holds is left to the cluster crate; the first objects are made here.
+//! The cluster crate initializes the `cluster` directory. This module creates the initial catalog objects.
 
 use std::fs::{File, TryLockError};
 use std::net::{IpAddr, SocketAddr};
@@ -24,49 +24,51 @@ use crate::cli::output::{self, Format};
 use crate::cli::{parse, sys};
 use crate::server::config::{self, LogFormat, NodeConfig};
 
-/// How long the first change of a cluster of one may take.
-const FIRST_CHANGE_MAX: Duration = Duration::from_secs(20);
+/// Timeout for committing the initial objects in the single-node cluster.
+const INITIAL_COMMIT_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// What is said when the only place where the token ever stands took nothing, such as a full disk.
-const TOKEN_LOST: &str = "the node is made, but its token could not be written; once the node runs, `argosy api-token \
-                          rotate first` makes another there";
+/// Error message for when the API token cannot be printed, for example because stdout is a file on a full disk. The
+/// token is not stored anywhere else.
+const TOKEN_LOST: &str = "the node was created, but its API token could not be printed; start the node and run `argosy api-token \
+     rotate first` on it to get a new token";
 
 /// Options of `argosy init`.
 #[derive(Debug, Clone, clap::Args)]
 pub struct InitArgs {
     #[command(flatten)]
     pub node: NewNodeArgs,
-    /// Port of the SFTP service that is made, on every node
+    /// Port of the initial SFTP service, used on every node
     #[arg(long, value_name = "PORT", default_value_t = 2022, value_parser = clap::value_parser!(u16).range(1..))]
     sftp_port: u16,
 }
 
-/// What a new node is called and where it listens.
+/// Name and addresses of a new node, shared by `argosy init` and `argosy join`.
 #[derive(Debug, Clone, clap::Args)]
 pub struct NewNodeArgs {
-    /// The node's name, unique in the cluster and fixed
+    /// Name of the node; must be unique in the cluster and cannot be changed
     #[arg(long, value_name = "NAME", value_parser = parse::name)]
     name: String,
-    /// Where the other nodes reach this one (mutual TLS)
+    /// Address at which other nodes reach this node (mutual TLS)
     #[arg(long, value_name = "IP:PORT")]
     peer: SocketAddr,
-    /// Where services such as SFTP listen on this node; 0.0.0.0 is every address
+    /// Address that services such as SFTP listen on; 0.0.0.0 listens on all addresses
     #[arg(long, value_name = "IP", default_value = "0.0.0.0")]
     service_address: IpAddr,
-    /// Where the admin API listens on this node (HTTPS)
+    /// Address that the admin API listens on (HTTPS)
     #[arg(long, value_name = "IP:PORT", default_value = "127.0.0.1:8443")]
     admin: SocketAddr,
-    // Where a passphrase comes from, the node's key file is sealed under it.
+    // If a passphrase is provided, the node's key file is sealed with it.
     #[command(flatten)]
     pub unlock: UnlockArgs,
 }
 
 impl NewNodeArgs {
-    /// The configuration of the node that these arguments describe, and what keeps `data` for who makes it; refuses a
-    /// folder that holds one.
+    /// Creates and locks the data directory, and returns the new node's configuration together with the lock.
+    ///
+    /// Fails if `data` already contains a node.
     pub fn prepare(&self, data: &Path) -> Result<(NodeConfig, File), CliError> {
         let config = NodeConfig {
-            data: data.to_owned(),
+            data_dir: data.to_owned(),
             name: self.name.clone(),
             peer_address: self.peer,
             peer_listen: self.peer,
@@ -74,76 +76,83 @@ impl NewNodeArgs {
             admin_address: self.admin,
             admin_proxy_networks: Vec::new(),
             log_format: LogFormat::Text,
-            log_filter: config::LOG_FILTER.to_owned(),
-            passphrase_file: self.unlock.file()?,
+            log_filter: config::DEFAULT_LOG_FILTER.to_owned(),
+            passphrase_file: self.unlock.absolute_passphrase_file()?,
             shutdown_delay: None,
         };
-        sys::make_private_folder(data)?;
-        // Before the looks: what another one has made so far is not broken off.
-        let alone = hold(data)?;
+        sys::create_private_dir(data)?;
+        // Lock first, so that a node that another command is still creating is not reported as unfinished.
+        let lock = lock_data_dir(data)?;
         if config::is_unfinished(data) {
             let file = data.join(config::FILE_NAME);
-            let message = format!("{} is missing; {}", file.display(), config::UNFINISHED);
+            let message = format!("{} is missing; {}", file.display(), config::UNFINISHED_INIT_HINT);
             return Err(CliError::new(Exit::Precondition, message));
         }
-        if config.cluster_folder().exists() {
+        if config.cluster_dir().exists() {
             let data = data.display();
             let message = format!(
-                "{data} holds a node already; start it with `argosy serve --data {data}`, or name another folder. One \
-                 that was removed from its cluster cannot come back: move this folder away, then begin again"
+                "{data} already contains a node; start it with `argosy serve --data {data}` or choose another \
+                     directory. If the node was removed from its cluster, it cannot rejoin: move the directory \
+                     away and try again"
             );
             return Err(CliError::new(Exit::Precondition, message));
         }
-        Ok((config, alone))
+        Ok((config, lock))
     }
 }
 
-/// Keeps other commands from making a node in `data` for as long as the result lives: one that fails takes away what is
-/// half made there, and it must be its own.
-fn hold(data: &Path) -> Result<File, CliError> {
-    let shown = data.display();
-    let folder = File::open(data)
-        .map_err(|error| CliError::failed(format!("the folder {shown} cannot be opened")).because(error))?;
-    match folder.try_lock() {
+/// Prevents other commands from creating a node in `data` until the returned file is dropped.
+///
+/// A command that fails deletes the partially created node, which must not belong to another command.
+fn lock_data_dir(data: &Path) -> Result<File, CliError> {
+    let path = data.display();
+    let dir = File::open(data)
+        .map_err(|error| CliError::failed(format!("failed to open directory {path}")).with_source(error))?;
+    match dir.try_lock() {
         Err(TryLockError::WouldBlock) => {
             let message =
-                format!("another `argosy init` or `argosy join` is making a node in {shown}; let it end first");
+                format!("another `argosy init` or `argosy join` is creating a node in {path}; wait for it to finish");
             Err(CliError::new(Exit::Precondition, message))
         }
-        // Not every file system can lock a folder; the cluster's own checks hold there as well.
-        Ok(()) | Err(TryLockError::Error(_)) => Ok(folder),
+        // Not every file system can lock a directory. The cluster crate's own checks still apply in that case.
+        Ok(()) | Err(TryLockError::Error(_)) => Ok(dir),
     }
 }
 
-/// Writes the node's configuration file; last, so that a folder without one is no node.
+/// Writes the node's configuration file. This must be the last step, because the file marks the node as complete.
 pub fn write_config(config: &NodeConfig) -> Result<(), sys::SysError> {
-    sys::write_file(&config.data.join(config::FILE_NAME), config.render().as_bytes(), 0o640)
+    sys::write_file(
+        &config.data_dir.join(config::FILE_NAME),
+        config.render().as_bytes(),
+        0o640,
+    )
 }
 
-/// Runs the command; the node's key file is sealed under `passphrase`, if there is one.
+/// Runs `argosy init`. The node's key file is sealed with `passphrase`, if there is one.
 pub fn run(data: &Path, args: &InitArgs, passphrase: Option<Passphrase>, format: Format) -> Result<(), CliError> {
-    let (config, _alone) = args.node.prepare(data)?;
+    let (config, _lock) = args.node.prepare(data)?;
     let sealed = passphrase.is_some();
-    let made = make(&config, args.sftp_port, passphrase);
-    if made.is_err() {
-        // Nothing was acknowledged: a half-made node must not stand in the way of the next try.
-        let _ = std::fs::remove_dir_all(config.cluster_folder());
+    let result = create_node(&config, args.sftp_port, passphrase);
+    if result.is_err() {
+        // Nothing has been acknowledged yet, and a partially created node would block the next attempt.
+        let _ = std::fs::remove_dir_all(config.cluster_dir());
     }
-    let token = made?;
-    let authority = trust::fingerprint_of_file(&config.cluster_folder().join("ca.crt")).ok();
+    let token = result?;
+    let authority = trust::fingerprint_of_file(&config.cluster_dir().join("ca.crt")).ok();
     let authority = authority.map(|fingerprint| fingerprint.to_string());
-    let (name, data) = (&config.name, config.data.display().to_string());
-    let mut said = format!("Node `{name}` is the first of a new cluster, in {data}.\n");
+    let (name, data) = (&config.name, config.data_dir.display().to_string());
+    let mut message = format!("Created node `{name}`, the first node of a new cluster, in {data}.\n");
     if sealed {
-        said += "Its key is sealed under the passphrase that was given; each start needs it.\n";
+        message += "The node key is sealed. The passphrase is required at every start.\n";
     }
-    said += &format!("administrator: admin\ntoken: {token}\n");
+    message += &format!("administrator: admin\ntoken: {token}\n");
     if let Some(fingerprint) = &authority {
-        said += &format!("authority: {fingerprint}\n");
+        message += &format!("authority: {fingerprint}\n");
     }
-    said += "The token is shown only now; --ca takes the authority, for commands from elsewhere. Next:\n";
-    said += &format!("  argosy serve --data {data}");
-    let whole = json!({
+    message += "The token will not be shown again. For remote commands, pass the authority to --ca. To start the node, \
+         run:\n";
+    message += &format!("  argosy serve --data {data}");
+    let output_value = json!({
         "node": name,
         "data": data,
         "sealed": sealed,
@@ -151,46 +160,50 @@ pub fn run(data: &Path, args: &InitArgs, passphrase: Option<Passphrase>, format:
         "token": token,
         "authority": authority,
     });
-    output::told(format, &said, &whole).map_err(|error| CliError {
+    output::print_message(format, &message, &output_value).map_err(|error| CliError {
         message: TOKEN_LOST.to_owned(),
         ..error
     })
 }
 
-fn make(config: &NodeConfig, sftp_port: u16, passphrase: Option<Passphrase>) -> Result<String, CliError> {
-    let folder = config.cluster_folder();
+fn create_node(config: &NodeConfig, sftp_port: u16, passphrase: Option<Passphrase>) -> Result<String, CliError> {
+    let dir = config.cluster_dir();
     let options = InitOptions {
-        folder,
+        dir,
         name: config.name.clone(),
         peer_address: config.peer_address,
         passphrase: passphrase.clone(),
     };
     Cluster::<Catalog>::init(&options).map_err(CliError::other)?;
     let runtime = sys::runtime()?;
-    let token = runtime.block_on(first_objects(config, sftp_port, passphrase))?;
+    let token = runtime.block_on(bootstrap_catalog(config, sftp_port, passphrase))?;
     write_config(config)?;
     Ok(token)
 }
 
-/// Starts the cluster of one for as long as its first change takes.
-async fn first_objects(
+/// Starts the single-node cluster, commits the initial objects and stops it again. Returns the API token.
+async fn bootstrap_catalog(
     config: &NodeConfig,
     sftp_port: u16,
     passphrase: Option<Passphrase>,
 ) -> Result<String, CliError> {
     let options = StartOptions {
         passphrase,
-        ..StartOptions::new(config.cluster_folder(), config.peer_listen)
+        ..StartOptions::new(config.cluster_dir(), config.peer_listen)
     };
     let cluster = Cluster::<Catalog>::start(options, Arc::new(sys::NoPeers))
         .await
         .map_err(CliError::other)?;
-    let result = propose_first(&cluster, config, sftp_port).await;
+    let result = propose_initial_objects(&cluster, config, sftp_port).await;
     cluster.stop().await;
     result
 }
 
-async fn propose_first(cluster: &Cluster<Catalog>, config: &NodeConfig, sftp_port: u16) -> Result<String, CliError> {
+async fn propose_initial_objects(
+    cluster: &Cluster<Catalog>,
+    config: &NodeConfig,
+    sftp_port: u16,
+) -> Result<String, CliError> {
     let name = |text: &str| Name::parse(text).map_err(CliError::other);
     let (admin, token_name, key_name) = (name("admin")?, name("first")?, name("ed25519")?);
     let now = Clock::system().now();
@@ -235,20 +248,20 @@ async fn propose_first(cluster: &Cluster<Catalog>, config: &NodeConfig, sftp_por
         },
     };
     let request = sys::new_request_id()?;
-    match cluster.propose(request, command.encode(), FIRST_CHANGE_MAX).await {
+    match cluster.propose(request, command.encode(), INITIAL_COMMIT_TIMEOUT).await {
         Ok(committed) => match committed.outcome {
             Outcome::Applied => Ok(secret.to_string()),
-            Outcome::Rejected(rejection) => {
-                Err(CliError::failed(format!("the first objects were refused: {rejection}")))
-            }
+            Outcome::Rejected(rejection) => Err(CliError::failed(format!(
+                "the initial objects were rejected: {rejection}"
+            ))),
         },
         Err(error) => Err(CliError::failed(format!(
-            "the first objects could not be written: {error}"
+            "failed to commit the initial objects: {error}"
         ))),
     }
 }
 
-/// Whether `data` holds a whole node.
+/// Returns whether `data` contains a fully initialized node.
 pub fn is_node(data: &Path) -> bool {
     data.join(config::FILE_NAME).exists()
 }
@@ -258,20 +271,24 @@ mod tests {
     use super::*;
 
     #[derive(clap::Parser)]
-    struct Line {
+    struct TestCli {
         #[command(flatten)]
         node: NewNodeArgs,
     }
 
     #[test]
-    fn a_folder_in_which_a_node_is_being_made_is_left_to_who_makes_it() {
+    fn data_dir_is_locked_during_node_creation() {
         let data = tempfile::tempdir().unwrap();
-        let line: Line = clap::Parser::parse_from(["x", "--name", "n1", "--peer", "127.0.0.1:7400"]);
-        let refused = || line.node.prepare(data.path()).unwrap_err();
-        let (config, _alone) = line.node.prepare(data.path()).unwrap();
-        assert_eq!(refused().exit, Exit::Precondition);
-        // Half made as it is, it is nothing to be removed.
-        std::fs::create_dir(config.cluster_folder()).unwrap();
-        assert!(refused().message.contains("let it end"), "{}", refused().message);
+        let cli: TestCli = clap::Parser::parse_from(["x", "--name", "n1", "--peer", "127.0.0.1:7400"]);
+        let prepare_error = || cli.node.prepare(data.path()).unwrap_err();
+        let (config, _lock) = cli.node.prepare(data.path()).unwrap();
+        assert_eq!(prepare_error().exit, Exit::Precondition);
+        // The error must not advise removing the node that is still being created.
+        std::fs::create_dir(config.cluster_dir()).unwrap();
+        assert!(
+            prepare_error().message.contains("wait for it to finish"),
+            "{}",
+            prepare_error().message
+        );
     }
 }

@@ -1,4 +1,5 @@
-//! `argosy join`: makes a node of an existing cluster. The private key is made here and stays here.
+//! `argosy join`: adds a new node to an existing cluster. The private key is generated locally and never leaves this
+//! machine.
 
 use std::path::Path;
 
@@ -16,13 +17,13 @@ use crate::cli::sys;
 pub struct JoinArgs {
     #[command(flatten)]
     pub node: NewNodeArgs,
-    /// Read the token of `argosy join-token create` from standard input (first line); or give --token-file
+    /// Read the token from `argosy join-token create` from the first line of standard input instead of --token-file
     #[arg(long, conflicts_with = "token_file")]
     pub token_stdin: bool,
 }
 
-/// Makes a node of an existing cluster in `data`, by the join token `token`; its key file is sealed under `passphrase`,
-/// if there is one.
+/// Creates a node in `data` and joins it to the cluster that issued `token`. The node's key file is sealed with
+/// `passphrase`, if there is one.
 pub fn run(
     data: &Path,
     args: &JoinArgs,
@@ -30,10 +31,10 @@ pub fn run(
     passphrase: Option<Passphrase>,
     format: Format,
 ) -> Result<(), CliError> {
-    let (config, _alone) = args.node.prepare(data)?;
+    let (config, _lock) = args.node.prepare(data)?;
     let sealed = passphrase.is_some();
     let options = JoinOptions {
-        folder: config.cluster_folder(),
+        dir: config.cluster_dir(),
         name: config.name.clone(),
         peer_address: config.peer_address,
         token: token.to_owned(),
@@ -44,17 +45,19 @@ pub fn run(
     let id = match joined {
         Ok(id) => id,
         Err(error) => {
-            let _ = std::fs::remove_dir_all(config.cluster_folder());
+            let _ = std::fs::remove_dir_all(config.cluster_dir());
             return Err(CliError::failed(error.to_string()));
         }
     };
     write_config(&config)?;
-    let (name, data) = (&config.name, config.data.display().to_string());
-    let mut said = format!("Node `{name}` has id {id}, in {data}. Next:\n  argosy serve --data {data}\n");
+    let (name, data) = (&config.name, config.data_dir.display().to_string());
+    let mut message = format!(
+        "Created node `{name}` with ID {id} in {data}. To start the node, run:\n  argosy serve --data {data}\n"
+    );
     if sealed {
-        said += "Its key is sealed under the passphrase that was given; each start needs it.\n";
+        message += "The node key is sealed. The passphrase is required at every start.\n";
     }
-    said += "It becomes a voter once it has caught up; `argosy status` shows it.";
-    let whole = json!({ "node": name, "id": id.0, "data": data, "sealed": sealed });
-    output::told(format, &said, &whole)
+    message += "The node becomes a voter once it has caught up. Check its progress with `argosy status`.";
+    let output_value = json!({ "node": name, "id": id.0, "data": data, "sealed": sealed });
+    output::print_message(format, &message, &output_value)
 }

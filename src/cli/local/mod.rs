@@ -1,4 +1,4 @@
-//! Commands that work on this machine's data folder and do not use the admin API.
+//! Commands that operate on the local data directory instead of using the admin API.
 
 pub mod init;
 pub mod join;

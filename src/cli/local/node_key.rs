@@ -1,4 +1,5 @@
-//! `argosy node-key ...`: the passphrase of the file that holds this machine's secrets. The node must be stopped.
+//! `argosy node-key ...`: manages the passphrase of the key file that contains this node's secrets. The node must be
+//! stopped.
 
 use std::path::{Path, PathBuf};
 
@@ -13,36 +14,36 @@ use crate::cli::input;
 use crate::cli::output::{self, Format};
 use crate::server::config::NodeConfig;
 
-/// Commands on this machine's node key.
+/// Subcommands of `argosy node-key`.
 #[derive(Debug, Subcommand)]
 pub enum NodeKeyCommand {
-    /// Seal it under a new passphrase, which `argosy serve` needs from then on
+    /// Seal the key file with a new passphrase, which `argosy serve` then requires
     #[command(after_help = "\
-The new passphrase is asked for on the terminal unless --new-file or --new-stdin is given; the one that the file is
-sealed under now, if it is, comes from where `argosy serve` takes it.
+Prompts for the new passphrase unless --new-file or --new-stdin is given. If the key file is already sealed, the
+current passphrase is read from the same sources as in `argosy serve`.
 
 Examples:
   argosy node-key seal
   argosy node-key seal --new-file /etc/argosy/unlock
 
-Then hand it over at each start, in one of these ways:
+Provide the passphrase at every start in one of these ways:
   LoadCredential=argosy-node-key:/etc/argosy/unlock       in the systemd unit, or LoadCredentialEncrypted=
-  passphrase_file = \"/etc/argosy/unlock\"                      in argosy.toml
+  passphrase_file = \"/etc/argosy/unlock\"                  in argosy.toml
   argosy serve --unlock-prompt
 
-Copies of the file from before, in backups and in free blocks of the disk, are not sealed by this.")]
+Earlier copies of the key file, in backups or in free disk blocks, are not sealed by this command.")]
     Seal(SealArgs),
-    /// Keep it in the clear again, in a file that only its owner can read
+    /// Remove the passphrase and store the key unencrypted, in a file readable only by its owner
     Unseal(UnlockArgs),
 }
 
 /// Options of `argosy node-key seal`.
 #[derive(Debug, Args)]
 pub struct SealArgs {
-    /// The new passphrase is in this file, which only its owner can read
+    /// Read the new passphrase from this file, which must be accessible only to its owner
     #[arg(long, value_name = "FILE", conflicts_with = "new_stdin")]
     new_file: Option<PathBuf>,
-    /// Read the new passphrase from standard input (one line, after that of --unlock-stdin)
+    /// Read the new passphrase from standard input (one line, after the line for --unlock-stdin)
     #[arg(long)]
     new_stdin: bool,
     #[command(flatten)]
@@ -53,30 +54,40 @@ pub struct SealArgs {
 pub fn run(data: &Path, command: &NodeKeyCommand, format: Format) -> Result<(), CliError> {
     let config = NodeConfig::load(data, &|key| std::env::var(key).ok());
     let config = config.map_err(|error| CliError::failed(error.to_string()))?;
-    let (unlock, next) = match command {
+    let (unlock, seal_args) = match command {
         NodeKeyCommand::Seal(args) => (&args.unlock, Some(args)),
         NodeKeyCommand::Unseal(unlock) => (unlock, None),
     };
-    let present = unlock.present(config.passphrase_file.as_deref())?;
-    let next = next.map(SealArgs::passphrase).transpose()?;
-    Cluster::<Catalog>::reseal(&config.cluster_folder(), present.as_ref(), next.as_ref())
-        .map_err(|error| CliError::failed(error.to_string()))?;
+    let current_passphrase = unlock.current_passphrase(config.passphrase_file.as_deref())?;
+    let new_passphrase = seal_args.map(SealArgs::passphrase).transpose()?;
+    Cluster::<Catalog>::reseal(
+        &config.cluster_dir(),
+        current_passphrase.as_ref(),
+        new_passphrase.as_ref(),
+    )
+    .map_err(|error| CliError::failed(error.to_string()))?;
     let name = &config.name;
-    let said = match next {
+    let message = match new_passphrase {
         Some(_) => format!(
-            "The key of node `{name}` is sealed. Each start needs the passphrase from now on; the ways to hand it over \
-             are in `argosy node-key seal --help`."
+            "Sealed the key of node `{name}`. The passphrase is now required at every start; see `argosy \
+                 node-key seal --help` for ways to provide it."
         ),
-        None => format!("The key of node `{name}` is in the clear, in a file that only its owner can read."),
+        None => format!(
+            "Unsealed the key of node `{name}`. It is stored unencrypted, in a file readable only by its owner."
+        ),
     };
-    output::told(format, &said, &json!({ "node": name, "sealed": next.is_some() }))
+    output::print_message(
+        format,
+        &message,
+        &json!({ "node": name, "sealed": new_passphrase.is_some() }),
+    )
 }
 
 impl SealArgs {
     fn passphrase(&self) -> Result<Passphrase, CliError> {
         match &self.new_file {
-            Some(file) => unlock::of_file(file),
-            None => unlock::typed(input::password(self.new_stdin, "this node's key")?),
+            Some(file) => unlock::read_private_file(file),
+            None => unlock::passphrase_from_text(input::read_new_password(self.new_stdin, "this node's key")?),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! `argosy serve`: runs a node until it is told to stop.
+//! `argosy serve`: runs a node until it receives a shutdown signal or fails.
 
 use std::error::Error;
 use std::path::Path;
@@ -11,25 +11,27 @@ use crate::cli::sys;
 use crate::server::Node;
 use crate::server::config::{LogFormat, NodeConfig};
 
-/// Why `argosy serve` failed, other than while starting the node.
+/// Errors of `argosy serve`, other than those from starting the node.
 #[derive(Debug, thiserror::Error)]
 enum ServeError {
-    #[error("cannot install a signal handler")]
+    #[error("failed to install a signal handler")]
     Signal(#[source] std::io::Error),
-    #[error("log_filter `{0}` is refused: {1}")]
+    #[error("invalid log_filter `{0}`: {1}")]
     LogFilter(String, tracing_subscriber::filter::ParseError),
-    #[error("logging cannot be set up: {0}")]
+    #[error("failed to initialize logging: {0}")]
     Logging(Box<dyn Error + Send + Sync>),
     #[error("the node stopped: {0}")]
     Stopped(String),
 }
 
-/// Runs the node in `data`. Logs go to standard error; SIGTERM and SIGINT stop it in order, a second one at once
-/// where the first still waits for balancers.
+/// Runs the node in `data`, logging to standard error.
+///
+/// SIGTERM or SIGINT starts a graceful shutdown. A second signal skips the rest of the shutdown delay, which gives load
+/// balancers time to notice.
 pub fn run(data: &Path, unlock: &UnlockArgs) -> Result<(), Box<dyn Error>> {
     let config = NodeConfig::load(data, &|key| std::env::var(key).ok())?;
     log_to_stderr(&config)?;
-    let passphrase = unlock.present(config.passphrase_file.as_deref())?;
+    let passphrase = unlock.current_passphrase(config.passphrase_file.as_deref())?;
     let runtime = sys::runtime()?;
     let result: Result<(), Box<dyn Error>> = runtime.block_on(async {
         let mut terminate = signal(SignalKind::terminate()).map_err(ServeError::Signal)?;
@@ -42,7 +44,7 @@ pub fn run(data: &Path, unlock: &UnlockArgs) -> Result<(), Box<dyn Error>> {
         };
         let reason = match reason {
             Ok(signal) => tokio::select! {
-                () = node.give_notice() => Ok(signal),
+                () = node.announce_shutdown() => Ok(signal),
                 _ = terminate.recv() => Ok(signal),
                 _ = interrupt.recv() => Ok(signal),
                 failure = node.failed() => Err(failure),
@@ -55,13 +57,13 @@ pub fn run(data: &Path, unlock: &UnlockArgs) -> Result<(), Box<dyn Error>> {
                 Ok(())
             }
             Err(failure) => {
-                tracing::error!(%failure, "the node stops: it can no longer keep what it promises");
-                node.give_up(&failure).await;
+                tracing::error!(%failure, "shutting down after a fatal error");
+                node.stop_after_failure(&failure).await;
                 Err(ServeError::Stopped(failure.to_string()).into())
             }
         }
     });
-    // A blocked disk must not keep a stopped node alive.
+    // Do not wait for blocking tasks: a hung disk must not keep the process alive.
     runtime.shutdown_background();
     result
 }
@@ -72,11 +74,11 @@ fn log_to_stderr(config: &NodeConfig) -> Result<(), ServeError> {
     let builder = tracing_subscriber::fmt()
         .with_env_filter(filter)
         .with_writer(std::io::stderr)
-        // A line that cannot be written is lost. To tell of it, on standard error too, would panic.
+        // Drop log lines that cannot be written. Reporting the failure on standard error as well would panic.
         .log_internal_errors(false);
-    let done = match config.log_format {
+    let result = match config.log_format {
         LogFormat::Text => builder.with_ansi(false).try_init(),
         LogFormat::Json => builder.json().flatten_event(true).try_init(),
     };
-    done.map_err(ServeError::Logging)
+    result.map_err(ServeError::Logging)
 }

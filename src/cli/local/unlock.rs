@@ -1,6 +1,6 @@
-//! Where the passphrase comes from that this machine's node key is sealed under. It never stands in argv.
+//! Reads the passphrase of the node's key file. The passphrase is never passed as a command-line argument.
 //!
-//! What is sealed, and how, is left to the cluster crate.
+//! Sealing itself is implemented in the cluster crate.
 
 use std::io::Read;
 use std::os::unix::fs::PermissionsExt;
@@ -12,30 +12,31 @@ use zeroize::Zeroizing;
 
 use crate::cli::error::CliError;
 use crate::cli::input;
-use crate::cli::limits::SECRET_BYTES_MAX;
+use crate::cli::limits::MAX_SECRET_BYTES;
 
-/// The name under which systemd hands it over.
-const CREDENTIAL: &str = "argosy-node-key";
-/// What is asked for on the terminal.
-const WHOSE: &str = "this node's key";
+/// Name of the systemd credential that contains the passphrase.
+const SYSTEMD_CREDENTIAL: &str = "argosy-node-key";
+/// Describes the key in terminal prompts.
+const PROMPT_LABEL: &str = "this node's key";
 
-/// Where the passphrase comes from; without a flag, from systemd or from the file that `argosy.toml` names.
+/// Source of the passphrase. Defaults to the systemd credential, then to the file named in `argosy.toml`.
 #[derive(Debug, Clone, Default, Args)]
 pub struct UnlockArgs {
-    /// The passphrase of this node's key file is in this file, which only its owner can read [env: ARGOSY_PASSPHRASE_FILE]
+    /// Read the node key passphrase from this file, which must be accessible only to its owner [env:
+    /// ARGOSY_PASSPHRASE_FILE]
     #[arg(long, value_name = "FILE", conflicts_with_all = ["unlock_prompt", "unlock_stdin"])]
     passphrase_file: Option<PathBuf>,
-    /// Ask on the terminal for the passphrase of this node's key file
+    /// Prompt for the node key passphrase
     #[arg(long, conflicts_with = "unlock_stdin")]
     unlock_prompt: bool,
-    /// Read the passphrase of this node's key file from standard input (one line)
+    /// Read the node key passphrase from standard input (one line)
     #[arg(long)]
     unlock_stdin: bool,
 }
 
 impl UnlockArgs {
-    /// The file that was named, from the root on, for `argosy.toml`.
-    pub fn file(&self) -> Result<Option<PathBuf>, CliError> {
+    /// Returns the absolute path of `--passphrase-file`, to be stored in `argosy.toml`.
+    pub fn absolute_passphrase_file(&self) -> Result<Option<PathBuf>, CliError> {
         let absolute = |file: &PathBuf| {
             std::path::absolute(file)
                 .map_err(|error| CliError::usage(format!("--passphrase-file {}: {error}", file.display())))
@@ -43,74 +44,75 @@ impl UnlockArgs {
         self.passphrase_file.as_ref().map(absolute).transpose()
     }
 
-    /// The passphrase that opens the file as it is: from where the flags say, else the credential of systemd, else the
-    /// file that the configuration names.
-    pub fn present(&self, configured: Option<&Path>) -> Result<Option<Passphrase>, CliError> {
+    /// Reads the passphrase of an existing key file from the source that the flags select. Falls back to the systemd
+    /// credential, then to the `configured` file.
+    pub fn current_passphrase(&self, configured: Option<&Path>) -> Result<Option<Passphrase>, CliError> {
         if self.unlock_prompt || self.unlock_stdin {
-            return typed(input::present_password(self.unlock_stdin, WHOSE)?).map(Some);
+            return passphrase_from_text(input::read_existing_password(self.unlock_stdin, PROMPT_LABEL)?).map(Some);
         }
-        self.handed_over(configured)
+        self.read_non_interactive(configured)
     }
 
-    /// The passphrase for a key that is being made.
-    pub fn first(&self) -> Result<Option<Passphrase>, CliError> {
+    /// Reads the passphrase for a new key file.
+    pub fn initial_passphrase(&self) -> Result<Option<Passphrase>, CliError> {
         if self.unlock_prompt || self.unlock_stdin {
-            return typed(input::password(self.unlock_stdin, WHOSE)?).map(Some);
+            return passphrase_from_text(input::read_new_password(self.unlock_stdin, PROMPT_LABEL)?).map(Some);
         }
         let configured = std::env::var_os("ARGOSY_PASSPHRASE_FILE").map(PathBuf::from);
-        self.handed_over(configured.as_deref())
+        self.read_non_interactive(configured.as_deref())
     }
 
-    fn handed_over(&self, configured: Option<&Path>) -> Result<Option<Passphrase>, CliError> {
+    fn read_non_interactive(&self, configured: Option<&Path>) -> Result<Option<Passphrase>, CliError> {
         if let Some(file) = &self.passphrase_file {
-            return of_file(file).map(Some);
+            return read_private_file(file).map(Some);
         }
-        // systemd alone writes there, and lets the service alone read.
-        let credential = std::env::var_os("CREDENTIALS_DIRECTORY").map(|folder| Path::new(&folder).join(CREDENTIAL));
+        // No permission check is needed: only systemd can write this directory, and only the service can read it.
+        let credential = std::env::var_os("CREDENTIALS_DIRECTORY").map(|dir| Path::new(&dir).join(SYSTEMD_CREDENTIAL));
         if let Some(credential) = credential.filter(|file| file.exists()) {
-            return content(&credential).map(Some);
+            return read_file(&credential).map(Some);
         }
-        configured.map(of_file).transpose()
+        configured.map(read_private_file).transpose()
     }
 }
 
-/// A passphrase that was typed.
-pub fn typed(text: Zeroizing<String>) -> Result<Passphrase, CliError> {
-    passphrase(Zeroizing::new(text.as_bytes().to_vec()))
+/// Converts text from a prompt or from standard input into a passphrase.
+pub fn passphrase_from_text(text: Zeroizing<String>) -> Result<Passphrase, CliError> {
+    passphrase_from_bytes(Zeroizing::new(text.as_bytes().to_vec()))
 }
 
-/// The passphrase in a file, which nobody but its owner may read.
-pub fn of_file(path: &Path) -> Result<Passphrase, CliError> {
-    let status = std::fs::metadata(path).map_err(|error| unreadable(path).because(error))?;
-    let mode = status.permissions().mode() & 0o777;
+/// Reads a passphrase from a file. Fails if the file is accessible to group or others.
+pub fn read_private_file(path: &Path) -> Result<Passphrase, CliError> {
+    let metadata = std::fs::metadata(path).map_err(|error| read_error(path).with_source(error))?;
+    let mode = metadata.permissions().mode() & 0o777;
     if mode & 0o077 != 0 {
         return Err(CliError::failed(format!(
-            "the passphrase file {0} has mode {mode:o}: others can read or change it. Make it yours alone: chmod 600 {0}",
+            "passphrase file {0} is accessible to other users (mode {mode:o}); run `chmod 600 {0}`",
             path.display()
         )));
     }
-    content(path)
+    read_file(path)
 }
 
-/// All that a file holds, but for the line break at its end: bytes, so that a random file will do.
-fn content(path: &Path) -> Result<Passphrase, CliError> {
+/// Reads a file as a passphrase, without its trailing line break. The content need not be UTF-8, so a file of random
+/// bytes works.
+fn read_file(path: &Path) -> Result<Passphrase, CliError> {
     let mut bytes = Zeroizing::new(Vec::new());
     std::fs::File::open(path)
-        .and_then(|file| file.take(SECRET_BYTES_MAX + 1).read_to_end(&mut bytes))
-        .map_err(|error| unreadable(path).because(error))?;
+        .and_then(|file| file.take(MAX_SECRET_BYTES + 1).read_to_end(&mut bytes))
+        .map_err(|error| read_error(path).with_source(error))?;
     if bytes.ends_with(b"\n") {
         bytes.pop();
         if bytes.ends_with(b"\r") {
             bytes.pop();
         }
     }
-    passphrase(bytes).map_err(|error| unreadable(path).because(error))
+    passphrase_from_bytes(bytes).map_err(|error| read_error(path).with_source(error))
 }
 
-fn passphrase(bytes: Zeroizing<Vec<u8>>) -> Result<Passphrase, CliError> {
+fn passphrase_from_bytes(bytes: Zeroizing<Vec<u8>>) -> Result<Passphrase, CliError> {
     Passphrase::new(bytes).map_err(|error| CliError::usage(error.to_string()))
 }
 
-fn unreadable(path: &Path) -> CliError {
-    CliError::failed(format!("no passphrase can be read from {}", path.display()))
+fn read_error(path: &Path) -> CliError {
+    CliError::failed(format!("failed to read the passphrase from {}", path.display()))
 }

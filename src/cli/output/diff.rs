@@ -1,4 +1,4 @@
-//! What a change does to objects, field by field, for people. What differs, a node says.
+//! Renders object changes as human-readable, field-by-field diffs. The server computes the differences.
 
 use std::collections::BTreeSet;
 
@@ -6,103 +6,105 @@ use serde_json::Value;
 
 use crate::cli::output;
 
-/// The change of one object as a node tells it (`kind`, `name`, `action`, `fields`, `secrets_changed`, and where it is
-/// known `after`): a sentence, then a line for each field.
-pub fn told(change: &Value) -> String {
-    let word = |field: &str| change[field].as_str().unwrap_or("?");
+/// Renders the change of one object as a heading followed by one line per field.
+///
+/// `change` comes from the admin API and has the keys `kind`, `name`, `action`, `fields`, `secrets_changed` and
+/// optionally `after`.
+pub fn render_change(change: &Value) -> String {
+    let string_field = |field: &str| change[field].as_str().unwrap_or("?");
     let mut rows: Vec<(String, String)> = Vec::new();
     for field in change["fields"].as_array().into_iter().flatten() {
         let path = field["field"].as_str().unwrap_or("?");
         let path = path.strip_prefix("spec.").unwrap_or(path);
-        gather(path, &field["before"], &field["after"], &mut rows);
+        diff_value(path, &field["before"], &field["after"], &mut rows);
     }
-    if word("action") == "create" {
-        gather("", &Value::Null, &change["after"]["spec"], &mut rows);
+    if string_field("action") == "create" {
+        diff_value("", &Value::Null, &change["after"]["spec"], &mut rows);
     }
     for secret in change["secrets_changed"].as_array().into_iter().flatten() {
-        rows.push((secret.as_str().unwrap_or("?").to_owned(), "(another)".to_owned()));
+        rows.push((secret.as_str().unwrap_or("?").to_owned(), "(changed)".to_owned()));
     }
     let width = rows.iter().map(|(field, _)| field.chars().count()).max().unwrap_or(0);
-    let done = done(word("action"));
-    let mut text = format!("{} `{}` is {done}\n", word("kind"), word("name"));
-    let mut last = "";
-    for (field, said) in &rows {
-        let shown = if field == last { "" } else { field.as_str() };
-        text += &format!("    {shown:<width$}  {said}\n");
-        last = field;
+    let verb = past_participle(string_field("action"));
+    let mut text = format!("{} `{}` {verb}\n", string_field("kind"), string_field("name"));
+    let mut previous_field = "";
+    for (field, description) in &rows {
+        let label = if field == previous_field { "" } else { field.as_str() };
+        text += &format!("    {label:<width$}  {description}\n");
+        previous_field = field;
     }
-    output::clean(&text)
+    output::sanitize(&text)
 }
 
-/// The changes of a plan, and how many objects stay as they are.
-pub fn all_told(plan: &Value) -> String {
+/// Renders the changes in a plan, followed by the number of unchanged objects.
+pub fn render_plan(plan: &Value) -> String {
     let changes = plan["changes"].as_array().map_or(&[][..], Vec::as_slice);
-    let (same, differ): (Vec<_>, Vec<_>) = changes.iter().partition(|change| change["action"] == "unchanged");
-    let mut text: String = differ.into_iter().map(told).collect();
-    match (text.is_empty(), same.len()) {
-        (true, _) => text.push_str("Nothing differs.\n"),
+    let (unchanged, changed): (Vec<_>, Vec<_>) = changes.iter().partition(|change| change["action"] == "unchanged");
+    let mut text: String = changed.into_iter().map(render_change).collect();
+    match (text.is_empty(), unchanged.len()) {
+        (true, _) => text.push_str("No changes.\n"),
         (false, 0) => {}
-        (false, same) => text.push_str(&format!("{same} more stay as they are.\n")),
+        (false, unchanged) => text.push_str(&format!("{unchanged} unchanged.\n")),
     }
     text
 }
 
-/// An action as a participle.
-pub fn done(action: &str) -> &str {
+/// Returns the past participle of an action.
+pub fn past_participle(action: &str) -> &str {
     match action {
-        "create" => "made",
-        "update" => "changed",
+        "create" => "created",
+        "update" => "updated",
         "delete" => "deleted",
         other => other,
     }
 }
 
-fn gather(field: &str, before: &Value, after: &Value, rows: &mut Vec<(String, String)>) {
-    if before == after || (is_nothing(before) && is_nothing(after)) {
+fn diff_value(field: &str, before: &Value, after: &Value, rows: &mut Vec<(String, String)>) {
+    if before == after || (is_blank(before) && is_blank(after)) {
         return;
     }
-    let nothing = serde_json::Map::new();
-    let said = match (before, after) {
-        (Value::Object(old), Value::Object(new)) => return within(field, old, new, rows),
-        // An object that is new is told by its fields.
-        (Value::Null, Value::Object(new)) => return within(field, &nothing, new, rows),
-        (Value::Array(old), Value::Array(new)) => listed(old, new),
-        (Value::Null, Value::Array(new)) => listed(&[], new),
-        (old, new) if is_nothing(old) => vec![shown(new)],
-        (old, new) => vec![format!("{} -> {}", shown(old), shown(new))],
+    let empty = serde_json::Map::new();
+    let lines = match (before, after) {
+        (Value::Object(old), Value::Object(new)) => return diff_object(field, old, new, rows),
+        // List the fields of a new object individually.
+        (Value::Null, Value::Object(new)) => return diff_object(field, &empty, new, rows),
+        (Value::Array(old), Value::Array(new)) => diff_list(old, new),
+        (Value::Null, Value::Array(new)) => diff_list(&[], new),
+        (old, new) if is_blank(old) => vec![format_value(new)],
+        (old, new) => vec![format!("{} -> {}", format_value(old), format_value(new))],
     };
-    rows.extend(said.into_iter().map(|said| (field.to_owned(), said)));
+    rows.extend(lines.into_iter().map(|line| (field.to_owned(), line)));
 }
 
 type Object = serde_json::Map<String, Value>;
 
-fn within(field: &str, old: &Object, new: &Object, rows: &mut Vec<(String, String)>) {
+fn diff_object(field: &str, old: &Object, new: &Object, rows: &mut Vec<(String, String)>) {
     let names: BTreeSet<_> = old.keys().chain(new.keys()).collect();
     for name in names {
         let path = match field {
             "" => name.clone(),
             field => format!("{field}.{name}"),
         };
-        let of = |object: &Object| object.get(name).cloned().unwrap_or_default();
-        gather(&path, &of(old), &of(new), rows);
+        let value_in = |object: &Object| object.get(name).cloned().unwrap_or_default();
+        diff_value(&path, &value_in(old), &value_in(new), rows);
     }
 }
 
-/// What left a list and what came into it; the same things in another order are said whole.
-fn listed(old: &[Value], new: &[Value]) -> Vec<String> {
-    let gone = old.iter().filter(|value| !new.contains(value));
-    let come = new.iter().filter(|value| !old.contains(value));
-    let gone = gone.map(|value| format!("- {}", shown(value)));
-    let come = come.map(|value| format!("+ {}", shown(value)));
-    let said: Vec<_> = gone.chain(come).collect();
-    if !said.is_empty() {
-        return said;
+/// Returns the removed and added items of a list. If there are none, as after reordering, returns both lists in full.
+fn diff_list(old: &[Value], new: &[Value]) -> Vec<String> {
+    let removed = old.iter().filter(|value| !new.contains(value));
+    let added = new.iter().filter(|value| !old.contains(value));
+    let removed = removed.map(|value| format!("- {}", format_value(value)));
+    let added = added.map(|value| format!("+ {}", format_value(value)));
+    let lines: Vec<_> = removed.chain(added).collect();
+    if !lines.is_empty() {
+        return lines;
     }
-    let whole = |values: &[Value]| values.iter().map(shown).collect::<Vec<_>>().join(", ");
-    vec![format!("{} -> {}", whole(old), whole(new))]
+    let format_list = |values: &[Value]| values.iter().map(format_value).collect::<Vec<_>>().join(", ");
+    vec![format!("{} -> {}", format_list(old), format_list(new))]
 }
 
-fn is_nothing(value: &Value) -> bool {
+fn is_blank(value: &Value) -> bool {
     match value {
         Value::Null => true,
         Value::Array(values) => values.is_empty(),
@@ -111,10 +113,10 @@ fn is_nothing(value: &Value) -> bool {
     }
 }
 
-fn shown(value: &Value) -> String {
+fn format_value(value: &Value) -> String {
     match value {
         Value::Array(_) | Value::Object(_) => value.to_string(),
-        plain => output::word(plain),
+        scalar => output::format_scalar(scalar),
     }
 }
 
@@ -125,7 +127,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_change_is_told_field_by_field_and_a_secret_only_as_another() {
+    fn renders_field_changes_without_secret_values() {
         let change = json!({
             "kind": "account", "name": "alice", "action": "update",
             "fields": [
@@ -139,8 +141,8 @@ mod tests {
             "secrets_changed": ["password"],
         });
         assert_eq!(
-            told(&change),
-            "account `alice` is changed\n    \
+            render_change(&change),
+            "account `alice` updated\n    \
              enabled       yes -> no\n    \
              groups        - a\n                  \
              + c\n    \
@@ -149,19 +151,19 @@ mod tests {
              keys          - {\"key\":1}\n    \
              expires_at    2027-01-31 12:00:00 UTC\n    \
              sources       1, 2 -> 2, 1\n    \
-             password      (another)\n"
+             password      (changed)\n"
         );
     }
 
     #[test]
-    fn a_plan_tells_what_is_made_and_deleted_and_counts_the_rest() {
-        let made = json!({ "kind": "group", "name": "g", "action": "create", "after": { "spec": { "mounts": [], "roles": ["r"] } } });
-        let gone = json!({ "kind": "group", "name": "x\u{1b}", "action": "delete" });
-        let same = json!({ "kind": "group", "name": "s", "action": "unchanged" });
+    fn plan_lists_changes_and_counts_unchanged_objects() {
+        let created = json!({ "kind": "group", "name": "g", "action": "create", "after": { "spec": { "mounts": [], "roles": ["r"] } } });
+        let deleted = json!({ "kind": "group", "name": "x\u{1b}", "action": "delete" });
+        let unchanged = json!({ "kind": "group", "name": "s", "action": "unchanged" });
         assert_eq!(
-            all_told(&json!({ "changes": [made, gone, same.clone()] })),
-            "group `g` is made\n    roles  + r\ngroup `x\u{FFFD}` is deleted\n1 more stay as they are.\n"
+            render_plan(&json!({ "changes": [created, deleted, unchanged.clone()] })),
+            "group `g` created\n    roles  + r\ngroup `x\u{FFFD}` deleted\n1 unchanged.\n"
         );
-        assert_eq!(all_told(&json!({ "changes": [same] })), "Nothing differs.\n");
+        assert_eq!(render_plan(&json!({ "changes": [unchanged] })), "No changes.\n");
     }
 }

@@ -123,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn a_document_is_read_back_unchanged() {
+    fn document_round_trips() {
         let texts = "a: b|a #b|a:|it's|'|\"|- a|*.exe|{a}| a|a |a\nb|a\n|a\n\n|\na| a\nb|a \nb|a\n\n  b\n|a\r\nb|a\tb|\
                      \\\u{1b}\"|a\u{85}b|a\u{2028}b|\u{feff}a|Z\u{fc}rich \u{1f600}|a\n---\n# b\n";
         for text in texts.split('|') {

@@ -8,13 +8,13 @@ use clap::{ArgGroup, ArgMatches, Args, Command, Subcommand};
 use serde_json::Value;
 
 use super::flags::{self, Flag};
-use super::{Fields, args, put};
+use super::{Fields, extract_args, put};
 use crate::cli::error::CliError;
 use crate::cli::{Context, Run};
 
 type Task<'a> = Pin<Box<dyn Future<Output = Result<(), CliError>> + 'a>>;
 
-/// What a kind adds to its derived commands. The default adds nothing.
+/// Additions of one kind to its derived commands. The default adds nothing.
 pub struct Extension {
     /// Additional flags of `create`.
     pub create: CustomFlags,
@@ -76,7 +76,7 @@ impl CustomFlags {
     pub fn of<A: Args + ToPatch>() -> Self {
         Self {
             augment: A::augment_args,
-            to_patch: |matches, label| args::<A>(matches)?.to_patch(label),
+            to_patch: |matches, label| extract_args::<A>(matches)?.to_patch(label),
             replaces: A::REPLACES,
         }
     }
@@ -84,7 +84,7 @@ impl CustomFlags {
     /// Returns the derived flags of `kind` that no hand-written flag replaces, by field or by name.
     fn derived(&self, kind: Kind) -> impl Iterator<Item = &'static Flag> {
         let (custom, replaces) = ((self.augment)(Command::new("custom")), self.replaces);
-        flags::of(kind).iter().filter(move |flag| {
+        flags::for_kind(kind).iter().filter(move |flag| {
             let same_name = custom.get_arguments().any(|arg| arg.get_long() == Some(flag.long()));
             !same_name && !replaces.iter().any(|field| *field == "*" || flag.is_within(field))
         })
@@ -105,7 +105,7 @@ impl CustomFlags {
         (self.augment)(command)
     }
 
-    /// Returns the fields that the derived and the hand-written flags set. A derived flag overrides the other.
+    /// Returns the fields that the derived and the hand-written flags set. A derived flag takes precedence.
     pub(super) fn read(&self, matches: &ArgMatches, kind: Kind, label: &str) -> Result<Fields, CliError> {
         let mut fields = (self.to_patch)(matches, label)?;
         for flag in self.derived(kind) {
@@ -126,7 +126,7 @@ impl CustomVerbs {
     pub fn of<S: Subcommand + Run + 'static>() -> Self {
         Self {
             add_to: S::augment_subcommands,
-            run: |context, matches| Box::pin(async move { args::<S>(matches)?.run(context).await }),
+            run: |context, matches| Box::pin(async move { extract_args::<S>(matches)?.run(context).await }),
         }
     }
 }

@@ -28,7 +28,7 @@ use crate::cli::error::CliError;
 use crate::cli::parse::{self, NONE, ValueError};
 use crate::cli::{input, output};
 
-/// Starts the argument ID of every derived flag, so that it cannot collide with that of another argument.
+/// Prefix of every derived flag's argument ID, which prevents collisions with other arguments.
 const ID_PREFIX: &str = "spec.";
 
 /// A flag that sets one field.
@@ -45,7 +45,7 @@ pub struct Flag {
 }
 
 /// Returns the flags of a kind in declaration order.
-pub fn of(kind: Kind) -> &'static [Flag] {
+pub fn for_kind(kind: Kind) -> &'static [Flag] {
     // clap needs names with a static lifetime.
     static FLAGS: [OnceLock<Vec<Flag>>; Kind::ALL.len()] = [const { OnceLock::new() }; Kind::ALL.len()];
     let slot = Kind::ALL.iter().zip(&FLAGS).find(|(other, _)| **other == kind);
@@ -61,16 +61,16 @@ fn derive(schema: &'static Value) -> Vec<Flag> {
 fn collect(object: &'static Value, id: &str, prefix: &str, heading: Option<&'static str>, flags: &mut Vec<Flag>) {
     let mut fields: Vec<_> = object["properties"].as_object().into_iter().flatten().collect();
     fields.sort_by_key(|(name, field)| {
-        let listed = strings(&object["x-order"]).position(|other| other == name.as_str());
-        (listed, field["x-order"].as_u64())
+        let position = strings(&object["x-order"]).position(|other| other == name.as_str());
+        (position, field["x-order"].as_u64())
     });
     for (name, field) in fields {
         if field["readOnly"] == true || field["x-flag"] == false {
             continue;
         }
         if field["properties"].is_object() {
-            let own = field["x-flag-prefix"].as_str();
-            let prefix = own.map_or_else(|| prefix.to_owned(), |own| format!("{prefix}{own}-"));
+            let own_prefix = field["x-flag-prefix"].as_str();
+            let prefix = own_prefix.map_or_else(|| prefix.to_owned(), |own_prefix| format!("{prefix}{own_prefix}-"));
             let heading = field["title"].as_str().or(heading);
             collect(field, &format!("{id}{name}."), &prefix, heading, flags);
             continue;
@@ -98,7 +98,7 @@ fn collect(object: &'static Value, id: &str, prefix: &str, heading: Option<&'sta
     }
 }
 
-/// Returns the schema of the form that fits into one argument, if there is one.
+/// Returns the variant of `schema` that can be passed as a single argument, if there is one.
 fn scalar(schema: &'static Value) -> Option<&'static Value> {
     let is_scalar = matches!(
         schema["type"].as_str(),
@@ -202,7 +202,9 @@ impl Flag {
         }
         // `set` leaves an omitted field unchanged, so a default would mislead there.
         match &self.field["default"] {
-            Value::String(text) if create && !text.is_empty() => format!("{help} [default: {}]", output::clean(text)),
+            Value::String(text) if create && !text.is_empty() => {
+                format!("{help} [default: {}]", output::sanitize(text))
+            }
             value @ (Value::Bool(_) | Value::Number(_)) if create => format!("{help} [default: {value}]"),
             _ => help,
         }
@@ -214,7 +216,7 @@ impl Flag {
             return ("FILE", ValueParser::path_buf());
         }
         let schema = self.scalar;
-        // What `none` parses into. For a list, `parse::list` interprets it later.
+        // The value that `none` parses into. For a list, `parse::list` interprets it later.
         let none = match self.is_list() {
             true => Some(Value::from(NONE)),
             false => (self.field["x-optional"] == true).then_some(Value::Null),
@@ -254,7 +256,7 @@ impl Flag {
     pub fn value(&self, matches: &ArgMatches) -> Result<Option<Value>, CliError> {
         let mut values: Vec<Value> = if is_secret(self.field) {
             let files = matches.get_many::<PathBuf>(&self.id).into_iter().flatten();
-            let secrets = files.map(|file| input::secret_file(file).map(Value::from));
+            let secrets = files.map(|file| input::read_secret_file(file).map(Value::from));
             secrets.collect::<Result<_, _>>()?
         } else {
             let values = matches.get_many::<Value>(&self.id).into_iter().flatten();
@@ -268,22 +270,22 @@ impl Flag {
     }
 }
 
-/// Parses an argument (the second parameter) for a schema (the first).
+/// Parses a command-line argument according to a schema.
 type ScalarParser = fn(&Value, &str) -> Result<Value, ValueError>;
 
 fn scalar_parser(schema: &Value) -> (&'static str, ScalarParser) {
     let unchecked: ScalarParser = |_, text| Ok(text.into());
     match (schema["format"].as_str(), schema["type"].as_str()) {
-        (Some("duration"), _) => ("DURATION", normalized::<TimeSpan>),
-        (Some("size"), _) => ("SIZE", normalized::<ByteSize>),
-        (Some("ip"), _) => ("ADDRESS", normalized::<IpAddr>),
+        (Some("duration"), _) => ("DURATION", parse_normalized::<TimeSpan>),
+        (Some("size"), _) => ("SIZE", parse_normalized::<ByteSize>),
+        (Some("ip"), _) => ("ADDRESS", parse_normalized::<IpAddr>),
         (Some("date-time"), _) => ("TIME", |_, text| parse::timestamp(text)),
         (Some("network"), _) => ("NETWORK", unchecked),
         (Some("path"), _) => ("PATH", unchecked),
         (format, _) if format == Some("name") || schema["x-ref"].is_string() => {
             ("NAME", |_, text| parse::name(text).map(Value::from))
         }
-        (_, Some("integer")) => ("NUMBER", integer),
+        (_, Some("integer")) => ("NUMBER", parse_integer),
         (_, Some("number")) => ("NUMBER", |_, text| {
             text.parse().map(Value::Number).map_err(ValueError::invalid)
         }),
@@ -291,15 +293,16 @@ fn scalar_parser(schema: &Value) -> (&'static str, ScalarParser) {
     }
 }
 
-fn normalized<T>(_schema: &Value, text: &str) -> Result<Value, ValueError>
+fn parse_normalized<T>(_schema: &Value, text: &str) -> Result<Value, ValueError>
 where
     T: std::str::FromStr<Err: Into<Box<dyn std::error::Error + Send + Sync>>> + ToString,
 {
     Ok(text.parse::<T>().map_err(ValueError::invalid)?.to_string().into())
 }
 
-/// Checks the range of a port. Of other integers it checks only the type, and leaves their limits to the server.
-fn integer(schema: &Value, text: &str) -> Result<Value, ValueError> {
+/// Parses an integer. Checks the minimum only for ports; other integers need only fit their type, and the server
+/// validates their limits.
+fn parse_integer(schema: &Value, text: &str) -> Result<Value, ValueError> {
     let value: i128 = text.parse().map_err(|_| ValueError::Expected("a whole number"))?;
     let (min, max) = match schema["format"].as_str() {
         Some("uint16") => (schema["minimum"].as_u64().unwrap_or(0).into(), u16::MAX.into()),
@@ -388,7 +391,7 @@ mod tests {
     }
 
     #[test]
-    fn invalid_values_and_fields_without_a_flag_are_rejected() {
+    fn rejects_invalid_values_and_fields_without_flags() {
         use clap::error::ErrorKind::{InvalidValue, UnknownArgument, ValueValidation};
         let check = |kind, flag: &str, values: &[&str]| {
             for value in values {
@@ -426,7 +429,7 @@ mod tests {
     }
 
     #[test]
-    fn a_secret_is_read_from_a_file() {
+    fn reads_secret_from_file() {
         let file = tempfile::NamedTempFile::new().unwrap();
         for (content, secret) in [("s3cret\r\n", "s3cret"), ("line 1\nline 2\n", "line 1\nline 2\n")] {
             std::fs::write(file.path(), content).unwrap();

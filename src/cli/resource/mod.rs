@@ -87,14 +87,14 @@ impl FromArgMatches for ResourceCommand {
 ///
 /// `about` is always set last, because clap's `augment_*` functions overwrite it with their type's doc comment.
 fn add_verbs(group: Command) -> Command {
-    const SET: &str = "Change the given fields; a repeatable option replaces its whole list";
+    const SET: &str = "Update the given fields; a repeatable flag replaces the whole list";
     let Some(kind) = Kind::parse(group.get_name()) else {
         return group;
     };
     let (metadata, extension) = (kind.metadata(), kinds::extension(kind));
-    let (noun, plural) = (prose(metadata.name), prose(metadata.plural));
-    let vowel = noun.to_lowercase().starts_with(['a', 'e', 'i', 'o', 'u']);
-    let one = format!("{} {noun}", if vowel { "an" } else { "a" });
+    let (singular, plural) = (display_name(metadata.name), display_name(metadata.plural));
+    let starts_with_vowel = singular.to_lowercase().starts_with(['a', 'e', 'i', 'o', 'u']);
+    let with_article = format!("{} {singular}", if starts_with_vowel { "an" } else { "a" });
     let named = |verb: &'static str| match metadata.singleton {
         Some(_) => Command::new(verb),
         None => NameArg::augment_args(Command::new(verb)),
@@ -109,8 +109,8 @@ fn add_verbs(group: Command) -> Command {
         let create = create.alias("add").after_help(metadata.example);
         verbs.extend([
             ListArgs::augment_args(Command::new("list")).about(format!("List {plural}")),
-            show.about(format!("Show {one}")),
-            create.about(format!("Create {one}")),
+            show.about(format!("Show {with_article}")),
+            create.about(format!("Create {with_article}")),
             set,
         ]);
         if input_schema(kind)["properties"]["enabled"]["type"] == "boolean" {
@@ -120,23 +120,23 @@ fn add_verbs(group: Command) -> Command {
             }
         }
         let delete = WriteArgs::augment_args(named("delete")).alias("remove");
-        verbs.push(delete.about(format!("Delete {one}")));
+        verbs.push(delete.about(format!("Delete {with_article}")));
     }
     let group = (extension.verbs.add_to)(group.subcommands(verbs));
-    describe_names(group, &noun)
+    describe_names(group, &singular)
         .about(metadata.summary)
         .subcommand_required(true)
         .arg_required_else_help(true)
 }
 
 /// Sets the help text of every [`NameArg`] in `command` and its subcommands.
-fn describe_names(command: Command, noun: &str) -> Command {
+fn describe_names(command: Command, singular: &str) -> Command {
     command
         .mut_args(|arg| match arg.get_id() == "name" && arg.is_positional() {
-            true => arg.help(format!("Name of the {noun}")),
+            true => arg.help(format!("Name of the {singular}")),
             false => arg,
         })
-        .mut_subcommands(|subcommand| describe_names(subcommand, noun))
+        .mut_subcommands(|subcommand| describe_names(subcommand, singular))
 }
 
 impl Run for ResourceCommand {
@@ -147,33 +147,33 @@ impl Run for ResourceCommand {
         };
         let name = || match metadata.singleton {
             Some(name) => Ok(name.to_owned()),
-            None => args(matches).map(|NameArg { name }| name),
+            None => extract_args(matches).map(|NameArg { name }| name),
         };
         match verb {
-            "list" => list(context, kind, &args(matches)?).await,
-            "show" => read::show(context, kind, &name()?, args(matches)?).await,
+            "list" => list(context, kind, &extract_args(matches)?).await,
+            "show" => read::show(context, kind, &name()?, extract_args(matches)?).await,
             "create" => {
                 let name = name()?;
                 let label = label(kind, &name);
                 let mut spec = extension.create.read(matches, kind, &label)?;
                 (extension.complete)(context, &mut spec).await?;
-                let answer = edit::create(context, kind, &name, spec.into(), &args(matches)?).await?;
-                edit::done(context, &format!("{label} is made"), &answer)
+                let response = edit::create(context, kind, &name, spec.into(), &extract_args(matches)?).await?;
+                edit::print_result(context, &format!("{label} created"), &response)
             }
             "set" => {
                 let name = name()?;
                 let fields = extension.set.read(matches, kind, &label(kind, &name))?;
-                let outcome = metadata.singleton.map_or("is changed", |_| "are changed");
-                patch(context, kind, &name, fields, &args(matches)?, outcome).await
+                let outcome = "updated";
+                patch(context, kind, &name, fields, &extract_args(matches)?, outcome).await
             }
             "enable" | "disable" => {
-                let NamesArg { names } = args(matches)?;
-                set_enabled(context, kind, &names, &args(matches)?, verb == "enable").await
+                let NamesArg { names } = extract_args(matches)?;
+                set_enabled(context, kind, &names, &extract_args(matches)?, verb == "enable").await
             }
             "delete" => {
                 let name = name()?;
-                let answer = edit::delete(context, kind, &name, &args(matches)?).await?;
-                edit::done(context, &format!("{} is deleted", label(kind, &name)), &answer)
+                let response = edit::delete(context, kind, &name, &extract_args(matches)?).await?;
+                edit::print_result(context, &format!("{} deleted", label(kind, &name)), &response)
             }
             _ => (extension.verbs.run)(context, &self.matches).await,
         }
@@ -181,8 +181,8 @@ impl Run for ResourceCommand {
 }
 
 /// Extracts typed arguments from a parsed command line.
-fn args<A: FromArgMatches>(matches: &ArgMatches) -> Result<A, CliError> {
-    A::from_arg_matches(matches).map_err(|error| CliError::usage("invalid arguments").because(error))
+fn extract_args<A: FromArgMatches>(matches: &ArgMatches) -> Result<A, CliError> {
+    A::from_arg_matches(matches).map_err(|error| CliError::usage("invalid arguments").with_source(error))
 }
 
 async fn set_enabled(
@@ -195,23 +195,23 @@ async fn set_enabled(
     let state = if enabled { "enabled" } else { "disabled" };
     if let [name] = names {
         let fields = Fields::from_iter([("enabled".to_owned(), enabled.into())]);
-        return patch(context, kind, name, fields, write, &format!("is {state}")).await;
+        return patch(context, kind, name, fields, write, state).await;
     }
     let change = |_: &str, spec: &mut Value| {
         spec["enabled"] = enabled.into();
         Ok(())
     };
-    let answer = edit::modify(context, kind, names, write, change).await?;
-    let plural = prose(kind.metadata().plural);
-    edit::done(context, &format!("{} {plural} are {state}", names.len()), &answer)
+    let response = edit::modify(context, kind, names, write, change).await?;
+    let plural = display_name(kind.metadata().plural);
+    edit::print_result(context, &format!("{} {plural} {state}", names.len()), &response)
 }
 
 /// Prints the objects of a kind that match `filter`.
 pub async fn list(context: &Context, kind: Kind, filter: &ListArgs) -> Result<(), CliError> {
-    let objects = read::all(context, kind, filter).await?;
+    let objects = read::list_all(context, kind, filter).await?;
     let mut rows = objects.clone();
     rows.iter_mut().for_each(kinds::extension(kind).row);
-    output::rows(context.format, kind.metadata().columns, &rows, &Value::Array(objects))
+    output::print_rows(context.format, kind.metadata().columns, &rows, &Value::Array(objects))
 }
 
 /// Merges `fields` into an object's spec, then prints the object's label followed by `outcome`.
@@ -223,8 +223,8 @@ pub async fn patch(
     write: &WriteArgs,
     outcome: &str,
 ) -> Result<(), CliError> {
-    let answer = edit::patch(context, kind, name, fields.into(), write).await?;
-    edit::done(context, &format!("{} {outcome}", label(kind, name)), &answer)
+    let response = edit::patch(context, kind, name, fields.into(), write).await?;
+    edit::print_result(context, &format!("{} {outcome}", label(kind, name)), &response)
 }
 
 /// Reads an object's spec, applies `change` and writes it back, then prints the object's label followed by `outcome`.
@@ -236,12 +236,12 @@ pub async fn modify(
     outcome: &str,
     mut change: impl FnMut(&mut Value) -> Result<(), CliError>,
 ) -> Result<(), CliError> {
-    let answer = edit::modify(context, kind, &[name.to_owned()], write, |_, spec| change(spec)).await?;
-    edit::done(context, &format!("{} {outcome}", label(kind, name)), &answer)
+    let response = edit::modify(context, kind, &[name.to_owned()], write, |_, spec| change(spec)).await?;
+    edit::print_result(context, &format!("{} {outcome}", label(kind, name)), &response)
 }
 
 /// Prints a list inside one object; `rows` extracts it from the spec.
-pub async fn list_of(
+pub async fn list_nested(
     context: &Context,
     kind: Kind,
     name: &str,
@@ -250,20 +250,20 @@ pub async fn list_of(
 ) -> Result<(), CliError> {
     let object = read::get(context, kind, name).await?.body;
     let rows = rows(&object["spec"]);
-    output::rows(context.format, columns, &rows, &Value::Array(rows.clone()))
+    output::print_rows(context.format, columns, &rows, &Value::Array(rows.clone()))
 }
 
-/// Returns how messages refer to an object: ``host key `main` ``, or `the settings`.
+/// Returns the name of an object for use in messages: ``host key `main` ``, or `settings` for a singleton.
 pub fn label(kind: Kind, name: &str) -> String {
     let metadata = kind.metadata();
     match metadata.singleton {
-        Some(_) => format!("the {}", prose(metadata.plural)),
-        None => format!("{} `{name}`", prose(metadata.name)),
+        Some(_) => display_name(metadata.plural),
+        None => format!("{} `{name}`", display_name(metadata.name)),
     }
 }
 
-/// Turns a kind's name into words: `api-token` becomes `API token`.
-fn prose(name: &str) -> String {
+/// Converts a kind's name for display: `api-token` becomes `API token`.
+fn display_name(name: &str) -> String {
     name.replace("api-", "API-").replace('-', " ")
 }
 

@@ -1,39 +1,39 @@
-//! Reading objects: one, or all of a kind that a list asks for, page by page.
+//! Reads single objects and paginated lists.
 
 use argosy_model::catalog::Kind;
 use clap::Args;
 use serde_json::Value;
 
-use super::edit::{path, with_query};
-use crate::cli::client::encoded;
-use crate::cli::client::endpoint::Reply;
+use super::edit::{object_path, with_query};
+use crate::cli::client::endpoint::ApiResponse;
+use crate::cli::client::percent_encode;
 use crate::cli::error::CliError;
 use crate::cli::parse::ValueError;
 use crate::cli::{Context, limits, output};
 
-/// Options of every reading.
+/// Options of every read command.
 #[derive(Debug, Clone, Copy, Default, Args)]
 pub struct ReadArgs {
-    /// Answer from what the node that is asked knows, also without a quorum
+    /// Read from the contacted node's local state; works without a quorum
     #[arg(long)]
     local: bool,
 }
 
-/// Options of every list.
+/// Options of every `list` command.
 #[derive(Debug, Clone, Default, Args)]
 pub struct ListArgs {
-    /// Only names like this: `*` stands for any characters, `?` for one
+    /// Filter by name; `*` matches any characters and `?` matches one
     #[arg(long, value_name = "PATTERN")]
     name: Option<String>,
-    /// Only where this holds, such as enabled=true; can be repeated; a wrong one lists what there is
-    #[arg(long = "where", value_name = "FILTER=VALUE", value_parser = condition)]
+    /// Filter by a condition such as enabled=true; can be repeated; an unknown filter prints the available ones
+    #[arg(long = "where", value_name = "FILTER=VALUE", value_parser = parse_condition)]
     conditions: Vec<(String, String)>,
     #[command(flatten)]
     read: ReadArgs,
 }
 
 impl ReadArgs {
-    /// As options of a request.
+    /// Returns the query parameters for these options.
     pub fn query(self) -> Vec<String> {
         match self.local {
             true => vec!["consistency=local".to_owned()],
@@ -43,8 +43,8 @@ impl ReadArgs {
 }
 
 impl ListArgs {
-    /// A list of those for which `name` is `value`.
-    pub fn only(name: &str, value: &str) -> Self {
+    /// Returns list options with the single filter `name=value`.
+    pub fn with_filter(name: &str, value: &str) -> Self {
         Self {
             conditions: vec![(name.to_owned(), value.to_owned())],
             ..Self::default()
@@ -57,112 +57,112 @@ impl ListArgs {
             .conditions
             .iter()
             .map(|(name, value)| (name.as_str(), value.as_str()));
-        let asked = name.chain(conditions);
-        let asked = asked.map(|(name, value)| format!("{}={}", encoded(name), encoded(value)));
-        self.read.query().into_iter().chain(asked).collect()
+        let filters = name.chain(conditions);
+        let filters = filters.map(|(name, value)| format!("{}={}", percent_encode(name), percent_encode(value)));
+        self.read.query().into_iter().chain(filters).collect()
     }
 }
 
-fn condition(text: &str) -> Result<(String, String), ValueError> {
+fn parse_condition(text: &str) -> Result<(String, String), ValueError> {
     match text.split_once('=') {
         Some((name, value)) if !name.is_empty() => Ok((name.replace('-', "_"), value.to_owned())),
         _ => Err(ValueError::Expected("the form FILTER=VALUE")),
     }
 }
 
-/// One object.
-pub async fn get(context: &Context, kind: Kind, name: &str) -> Result<Reply, CliError> {
-    context.client.get(&path(kind, name)).await
+/// Fetches one object.
+pub async fn get(context: &Context, kind: Kind, name: &str) -> Result<ApiResponse, CliError> {
+    context.client.get(&object_path(kind, name)).await
 }
 
-/// All objects of a kind that are asked for.
-pub async fn all(context: &Context, kind: Kind, asked: &ListArgs) -> Result<Vec<Value>, CliError> {
+/// Fetches all objects of a kind that match `filter`.
+pub async fn list_all(context: &Context, kind: Kind, filter: &ListArgs) -> Result<Vec<Value>, CliError> {
     let path = format!("/api/v1/{}", kind.metadata().plural);
-    let (objects, _) = pages(context, &path, asked.query(), "objects").await?;
+    let (objects, _) = fetch_pages(context, &path, filter.query(), "objects").await?;
     Ok(objects)
 }
 
-/// The rows named `field` of all pages at `path`, and the last page.
-pub async fn pages(
+/// Fetches all pages at `path`. Returns the concatenated `field` arrays and the rest of the last page.
+pub async fn fetch_pages(
     context: &Context,
     path: &str,
     query: Vec<String>,
     field: &str,
 ) -> Result<(Vec<Value>, Value), CliError> {
-    pages_of(context, path, query, field, limits::PAGE).await
+    fetch_pages_with_size(context, path, query, field, limits::PAGE_SIZE).await
 }
 
-/// The same by pages of `size` rows.
-pub async fn pages_of(
+/// Like [`fetch_pages`], but requests `page_size` rows per page.
+pub async fn fetch_pages_with_size(
     context: &Context,
     path: &str,
     query: Vec<String>,
     field: &str,
-    size: usize,
+    page_size: usize,
 ) -> Result<(Vec<Value>, Value), CliError> {
     let mut rows = Vec::new();
-    let mut last = Value::Null;
-    each_page(context, path, query, size, |mut page| {
-        if let Value::Array(found) = page[field].take() {
-            rows.extend(found);
+    let mut last_page = Value::Null;
+    for_each_page(context, path, query, page_size, |mut page| {
+        if let Value::Array(page_rows) = page[field].take() {
+            rows.extend(page_rows);
         }
-        last = page;
+        last_page = page;
         true
     })
     .await?;
-    Ok((rows, last))
+    Ok((rows, last_page))
 }
 
-/// The first `most` rows named `field` at `path`.
-pub async fn newest(
+/// Fetches the first `max_rows` rows of the paginated `field` array at `path`.
+pub async fn fetch_first(
     context: &Context,
     path: &str,
     query: Vec<String>,
     field: &str,
-    most: usize,
+    max_rows: usize,
 ) -> Result<Vec<Value>, CliError> {
     let mut rows = Vec::new();
-    each_page(context, path, query, most.min(limits::PAGE), |mut page| {
-        if let Value::Array(found) = page[field].take() {
-            rows.extend(found);
+    for_each_page(context, path, query, max_rows.min(limits::PAGE_SIZE), |mut page| {
+        if let Value::Array(page_rows) = page[field].take() {
+            rows.extend(page_rows);
         }
-        rows.len() < most
+        rows.len() < max_rows
     })
     .await?;
-    rows.truncate(most);
+    rows.truncate(max_rows);
     Ok(rows)
 }
 
-/// Reads page after page of `size` rows at `path`, as long as `take` wants more.
-pub async fn each_page(
+/// Passes each page of `page_size` rows at `path` to `on_page`, until it returns false or the list ends.
+pub async fn for_each_page(
     context: &Context,
     path: &str,
     mut query: Vec<String>,
-    size: usize,
-    mut take: impl FnMut(Value) -> bool,
+    page_size: usize,
+    mut on_page: impl FnMut(Value) -> bool,
 ) -> Result<(), CliError> {
-    query.push(format!("limit={size}"));
-    let begin = query.len();
-    for _ in 0..limits::PAGES_MAX {
+    query.push(format!("limit={page_size}"));
+    let base_len = query.len();
+    for _ in 0..limits::MAX_PAGES {
         let page = context.client.get(&with_query(path, &query)).await?.body;
-        query.truncate(begin);
+        query.truncate(base_len);
         match &page["next"] {
             Value::Null => {
-                take(page);
+                on_page(page);
                 return Ok(());
             }
-            Value::String(next) => query.push(format!("after={}", encoded(next))),
+            Value::String(next) => query.push(format!("after={}", percent_encode(next))),
             next => query.push(format!("after={next}")),
         }
-        if !take(page) {
+        if !on_page(page) {
             return Ok(());
         }
     }
-    Err(CliError::failed(format!("the list at {path} does not end")))
+    Err(CliError::failed(format!("the list at {path} has too many pages")))
 }
 
-/// Shows one object.
-pub async fn show(context: &Context, kind: Kind, name: &str, asked: ReadArgs) -> Result<(), CliError> {
-    let path = with_query(&path(kind, name), &asked.query());
-    output::value(context.format, &context.client.get(&path).await?.body)
+/// Prints one object.
+pub async fn show(context: &Context, kind: Kind, name: &str, options: ReadArgs) -> Result<(), CliError> {
+    let path = with_query(&object_path(kind, name), &options.query());
+    output::print_value(context.format, &context.client.get(&path).await?.body)
 }

@@ -1,55 +1,56 @@
-//! What the README and the help texts show to be typed.
+//! Tests of the example commands in the README and the help texts.
 
 use super::*;
 
-/// The texts below the help of each command.
+/// Returns the `after_help` text of every command.
 fn help_texts() -> Vec<String> {
-    fn gather(command: &clap::Command, texts: &mut Vec<String>) {
+    fn collect(command: &clap::Command, texts: &mut Vec<String>) {
         texts.extend(command.get_after_help().map(ToString::to_string));
-        command.get_subcommands().for_each(|within| gather(within, texts));
+        command
+            .get_subcommands()
+            .for_each(|subcommand| collect(subcommand, texts));
     }
     let (mut root, mut texts) = (Cli::command(), Vec::new());
     root.build();
-    gather(&root, &mut texts);
+    collect(&root, &mut texts);
     texts
 }
 
-/// The indented lines of a text that begin with this program, each with those that it goes on in, and without what
-/// explains it.
-fn commands(text: &str) -> Vec<String> {
-    let whole = text.replace("\\\n", "\\");
-    let lines = whole.lines().filter(|line| line.starts_with("  "));
+/// Extracts the indented `argosy` commands from `text`, joining continuation lines and dropping trailing explanations.
+fn extract_commands(text: &str) -> Vec<String> {
+    let joined = text.replace("\\\n", "\\");
+    let lines = joined.lines().filter(|line| line.starts_with("  "));
     let lines = lines.map(|line| line.split('\\').map(str::trim).collect::<Vec<_>>().join(" "));
-    let typed = lines.map(|line| line.split("  ").next().unwrap_or_default().to_owned());
-    typed.filter(|line| line.starts_with("argosy ")).collect()
+    let commands = lines.map(|line| line.split("  ").next().unwrap_or_default().to_owned());
+    commands.filter(|line| line.starts_with("argosy ")).collect()
 }
 
-/// A line's words as a shell has them, up to where its input or output goes elsewhere.
-fn words(line: &str) -> Vec<String> {
-    let mut words = vec![String::new()];
+/// Splits a line into arguments like a shell, stopping at the first redirection or pipe.
+fn split_args(line: &str) -> Vec<String> {
+    let mut args = vec![String::new()];
     let mut quote = None;
     for character in line.chars() {
         match character {
             '\'' | '"' if quote.is_none() => quote = Some(character),
             _ if quote == Some(character) => quote = None,
             '<' | '>' | '|' if quote.is_none() => break,
-            ' ' if quote.is_none() => words.push(String::new()),
-            other => words.last_mut().unwrap().push(other),
+            ' ' if quote.is_none() => args.push(String::new()),
+            other => args.last_mut().unwrap().push(other),
         }
     }
-    words.retain(|word| !word.is_empty());
-    words
+    args.retain(|arg| !arg.is_empty());
+    args
 }
 
 #[test]
-fn every_command_that_is_shown_is_one_that_is_taken() {
+fn documented_commands_parse() {
     let readme = include_str!("../../../README.md");
-    for (text, least) in [(readme.to_owned(), 20), (help_texts().join("\n"), 50)] {
-        let shown = commands(&text);
-        assert!(shown.len() > least, "only {shown:?} are found");
-        // Dots stand for what only the reader knows.
-        for line in shown.iter().filter(|line| !line.contains("...")) {
-            if let Err(error) = Cli::try_parse_from(words(line)) {
+    for (text, min_count) in [(readme.to_owned(), 20), (help_texts().join("\n"), 50)] {
+        let examples = extract_commands(&text);
+        assert!(examples.len() > min_count, "too few examples found: {examples:?}");
+        // `...` is a placeholder for a value that the user supplies.
+        for line in examples.iter().filter(|line| !line.contains("...")) {
+            if let Err(error) = Cli::try_parse_from(split_args(line)) {
                 assert!(!error.use_stderr(), "{line}: {error}");
             }
         }
@@ -57,29 +58,32 @@ fn every_command_that_is_shown_is_one_that_is_taken() {
 }
 
 #[test]
-fn no_example_leaves_a_token_where_others_can_read_it() {
+fn examples_write_tokens_to_private_files() {
     let texts = help_texts();
-    let writing: Vec<_> = texts.iter().filter(|text| text.contains("> anna.token")).collect();
-    assert!(!writing.is_empty());
-    assert!(writing.iter().all(|text| text.contains("umask 077")), "{writing:?}");
+    let token_examples: Vec<_> = texts.iter().filter(|text| text.contains("> anna.token")).collect();
+    assert!(!token_examples.is_empty());
+    assert!(
+        token_examples.iter().all(|text| text.contains("umask 077")),
+        "{token_examples:?}"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_host_key_that_is_made_to_be_announced_is_shown_by_no_service_before_it_is_named() {
-    let served = Served::new().await;
-    let shown = |service: &str| {
-        let view = served.node.cluster.view();
+async fn new_host_key_is_unused_until_selected() {
+    let server = TestServer::new().await;
+    let host_keys = |service: &str| {
+        let view = server.node.cluster.view();
         let keys = view.services.get(service).unwrap().spec.host_keys.clone();
         keys.iter().map(ToString::to_string).collect::<Vec<_>>()
     };
-    served.run("host-key create main", 0);
-    served.run("service create sftp --port 2022", 0);
-    served.run("host-key create next", 0);
-    served.run("host-key show next", 0);
-    served.run("service create second --port 2023", 0);
-    assert_eq!([shown("sftp"), shown("second")], [["main"]; 2]);
-    served.run("service set sftp --host-key next", 0);
-    assert_eq!(shown("sftp"), ["next"]);
-    // The others do not agree.
-    served.run("service create third --port 2024", 2);
+    server.run("host-key create main", 0);
+    server.run("service create sftp --port 2022", 0);
+    server.run("host-key create next", 0);
+    server.run("host-key show next", 0);
+    server.run("service create second --port 2023", 0);
+    assert_eq!([host_keys("sftp"), host_keys("second")], [["main"]; 2]);
+    server.run("service set sftp --host-key next", 0);
+    assert_eq!(host_keys("sftp"), ["next"]);
+    // The existing services use different keys, so there is no default.
+    server.run("service create third --port 2024", 2);
 }

@@ -1,4 +1,4 @@
-//! The commands and flags that are derived for the registered resource kinds.
+//! Tests of the commands and flags that are derived for the registered resource kinds.
 
 use std::collections::BTreeSet;
 
@@ -24,7 +24,7 @@ fn flags(command: &clap::Command) -> Vec<&str> {
 }
 
 #[test]
-fn every_kind_has_its_verbs_and_no_two_flags_collide() {
+fn every_kind_has_verbs_and_unique_flags() {
     for kind in Kind::ALL {
         let group = group(kind);
         for verb in ["list", "show", "create", "set", "delete"] {
@@ -32,9 +32,9 @@ fn every_kind_has_its_verbs_and_no_two_flags_collide() {
             assert_eq!(group.find_subcommand(verb).is_some(), expected, "{kind:?} {verb}");
         }
         for verb in group.get_subcommands() {
-            let mut seen = BTreeSet::new();
+            let mut unique = BTreeSet::new();
             for flag in flags(verb) {
-                assert!(seen.insert(flag), "{kind:?} {verb} has --{flag} twice");
+                assert!(unique.insert(flag), "{kind:?} {verb} has --{flag} twice");
             }
             for arg in verb.get_arguments() {
                 let help = arg.get_help().map(ToString::to_string).unwrap_or_default();
@@ -45,14 +45,14 @@ fn every_kind_has_its_verbs_and_no_two_flags_collide() {
 }
 
 #[test]
-fn only_kinds_with_an_enabled_field_can_be_disabled() {
+fn disable_requires_enabled_field() {
     for (kind, expected) in [(Kind::Account, true), (Kind::Service, true), (Kind::Storage, false)] {
         assert_eq!(group(kind).find_subcommand("disable").is_some(), expected, "{kind:?}");
     }
 }
 
 #[test]
-fn an_invocation_builds_only_the_commands_of_the_named_kind() {
+fn builds_commands_only_for_invoked_kind() {
     let mut root = Cli::command();
     root.try_get_matches_from_mut(["argosy", "role", "list"]).unwrap();
     assert!(root.find_subcommand("role").unwrap().has_subcommands());

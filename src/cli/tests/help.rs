@@ -1,17 +1,20 @@
-//! What the help texts say, in the same words everywhere.
+//! Tests that help texts are accurate and consistent.
 
 use super::*;
 
-/// Looks at every command below `command`, whose words are `words`.
-fn each(command: &clap::Command, words: &str, look: &mut dyn FnMut(&str, &clap::Command)) {
-    look(words, command);
-    for within in command.get_subcommands().filter(|within| within.get_name() != "help") {
-        each(within, &format!("{words} {}", within.get_name()), look);
+/// Calls `visit` for `command` and all of its descendants. `path` is the full name of `command`.
+fn walk(command: &clap::Command, path: &str, visit: &mut dyn FnMut(&str, &clap::Command)) {
+    visit(path, command);
+    for subcommand in command
+        .get_subcommands()
+        .filter(|subcommand| subcommand.get_name() != "help")
+    {
+        walk(subcommand, &format!("{path} {}", subcommand.get_name()), visit);
     }
 }
 
 #[test]
-fn the_length_of_a_password_is_told_in_what_it_is_counted_in() {
+fn password_length_is_documented_in_characters() {
     let mut root = Cli::command();
     root.build();
     let settings = root.find_subcommand("settings").unwrap();
@@ -20,20 +23,20 @@ fn the_length_of_a_password_is_told_in_what_it_is_counted_in() {
     let length = options.find(|option| option.get_long() == Some("password-min-length"));
     let help = length.unwrap().get_help().unwrap().to_string();
     assert!(help.contains("in characters"), "{help}");
-    let complaints = argosy_auth::password_policy::complaints(
+    let violations = argosy_auth::password_policy::violations(
         &argosy_model::catalog::PasswordRules::default(),
         "\u{e9}\u{fc}",
         "alice",
     );
-    assert!(complaints[0].contains("2 characters"), "{complaints:?}");
+    assert!(violations[0].contains("2 characters"), "{violations:?}");
 }
 
 #[test]
-fn whoever_sets_one_of_several_is_told_that_the_others_go() {
+fn set_help_mentions_that_lists_are_replaced() {
     let mut root = Cli::command();
     root.build();
     let mut lists = 0;
-    each(&root, "argosy", &mut |words: &str, command: &clap::Command| {
+    walk(&root, "argosy", &mut |path: &str, command: &clap::Command| {
         let help = |option: &clap::Arg| option.get_help().map(ToString::to_string).unwrap_or_default();
         let repeated = command
             .get_arguments()
@@ -41,21 +44,21 @@ fn whoever_sets_one_of_several_is_told_that_the_others_go() {
         if command.get_name() == "set" && repeated {
             lists += 1;
             let about = command.get_about().map(ToString::to_string).unwrap_or_default();
-            assert!(about.to_lowercase().contains("replace"), "{words}: {about}");
+            assert!(about.to_lowercase().contains("replace"), "{path}: {about}");
         }
     });
-    assert!(lists >= 5, "only {lists} have lists");
+    assert!(lists >= 5, "only {lists} `set` commands have repeatable flags");
 }
 
 #[test]
-fn what_can_be_removed_can_be_deleted_and_the_other_way_round() {
+fn remove_and_delete_are_aliases() {
     let mut root = Cli::command();
     root.build();
-    let mut both = 0;
-    each(&root, "argosy", &mut |words: &str, command: &clap::Command| {
-        let found = ["remove", "delete"].map(|word| command.find_subcommand(word).is_some());
-        assert_eq!(found[0], found[1], "{words}");
-        both += usize::from(found[0]);
+    let mut count = 0;
+    walk(&root, "argosy", &mut |path: &str, command: &clap::Command| {
+        let found = ["remove", "delete"].map(|verb| command.find_subcommand(verb).is_some());
+        assert_eq!(found[0], found[1], "{path}");
+        count += usize::from(found[0]);
     });
-    assert!(both > 15, "only {both} take something away");
+    assert!(count > 15, "only {count} commands have `remove` and `delete`");
 }

@@ -1,4 +1,4 @@
-//! The command line as a whole: what parses, what does not, and commands against a node, by socket and by TLS.
+//! Tests of argument parsing, and of commands run against a node over the local socket and over TLS.
 
 mod batches;
 mod copies;
@@ -13,10 +13,10 @@ use std::ffi::OsString;
 use std::path::Path;
 use std::sync::Arc;
 
-use argosy_admin::cluster_handle::ClusterPort;
+use argosy_admin::cluster_handle::ClusterHandle;
 use argosy_admin::crypto::{HostKeyAlgorithm, generate_host_key};
 use argosy_admin::serve;
-use argosy_admin::testing::Node;
+use argosy_admin::testing::TestNode;
 use argosy_cluster::NodeId;
 use argosy_events::Journal;
 use argosy_model::ids::Name;
@@ -28,18 +28,18 @@ use tokio::sync::watch;
 use super::*;
 
 #[test]
-fn the_arguments_do_not_contradict_each_other() {
+fn clap_definitions_are_consistent() {
     Cli::command().debug_assert();
 }
 
 #[test]
-fn arguments_are_parsed_or_refused_before_anything_is_sent() {
+fn validates_arguments_before_sending() {
     let check = |line: &str, expected: Result<(), &str>| {
         let parsed = Cli::try_parse_from(line.split(' '));
         match (parsed, expected) {
             (Ok(_), Ok(())) => {}
-            (Err(error), Err(word)) => assert!(error.to_string().contains(word), "{line}: {error}"),
-            (Ok(_), Err(_)) => panic!("{line} was taken"),
+            (Err(error), Err(fragment)) => assert!(error.to_string().contains(fragment), "{line}: {error}"),
+            (Ok(_), Err(_)) => panic!("{line} was accepted"),
             (Err(error), Ok(())) => panic!("{line}: {error}"),
         }
     };
@@ -52,7 +52,7 @@ fn arguments_are_parsed_or_refused_before_anything_is_sent() {
         "argosy account create alice --allowed-network 10.0.0.0/8 --allowed-network ::1 --expires 30d --max-sessions none",
         Ok(()),
     );
-    check("argosy account create a/b", Err("separates folders"));
+    check("argosy account create a/b", Err("path separator"));
     check("argosy account create --password-stdin", Err("required"));
     check(
         "argosy account create a --password --password-stdin",
@@ -189,43 +189,43 @@ fn arguments_are_parsed_or_refused_before_anything_is_sent() {
     check("argosy", Err("Usage"));
 }
 
-/// A node whose API is served on a local socket in a folder, and on a TLS port.
-struct Served {
-    node: Node,
-    folder: tempfile::TempDir,
+/// A test node that serves its admin API on a local socket in a temporary directory and on a TLS port.
+struct TestServer {
+    node: TestNode,
+    dir: tempfile::TempDir,
     url: String,
     _listener: Listener,
     _stop: watch::Sender<bool>,
 }
 
-impl Served {
+impl TestServer {
     async fn new() -> Self {
-        let node = Node::new();
-        let here = node.cluster.peers.lock()[&NodeId(1)].clone();
-        node.cluster.peers.lock().insert(NodeId(2), here);
-        let folder = tempfile::tempdir().unwrap();
+        let node = TestNode::new();
+        let first_peer = node.cluster.peers.lock()[&NodeId(1)].clone();
+        node.cluster.peers.lock().insert(NodeId(2), first_peer);
+        let dir = tempfile::tempdir().unwrap();
         let (stop, stopped) = watch::channel(false);
-        let socket = serve::bind_socket(&folder.path().join(SOCKET_NAME)).unwrap();
+        let socket = serve::bind_socket(&dir.path().join(SOCKET_NAME)).unwrap();
         tokio::spawn(serve::serve_socket(socket.into(), node.api.router(), stopped));
 
-        let made = rcgen::generate_simple_self_signed(vec!["localhost".to_owned()]).unwrap();
-        std::fs::write(folder.path().join("ca.crt"), made.cert.pem()).unwrap();
-        let key = rustls_pki_types::PrivateKeyDer::try_from(made.signing_key.serialize_der()).unwrap();
+        let certified = rcgen::generate_simple_self_signed(vec!["localhost".to_owned()]).unwrap();
+        std::fs::write(dir.path().join("ca.crt"), certified.cert.pem()).unwrap();
+        let key = rustls_pki_types::PrivateKeyDer::try_from(certified.signing_key.serialize_der()).unwrap();
         let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
         let tls = rustls::ServerConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
             .unwrap()
             .with_no_client_auth()
-            .with_single_cert(vec![made.cert.der().clone()], key)
+            .with_single_cert(vec![certified.cert.der().clone()], key)
             .unwrap();
         let tls = Arc::new(tls);
         let service = serve::AdminService::new(node.api.router(), Arc::new(move || Ok(tls.clone())), Vec::new());
-        let (any, name) = (([127, 0, 0, 1], 0).into(), Name::parse("admin").unwrap());
-        let listener = Listener::open(any, name, service, ListenerContext::alone(Journal::default())).unwrap();
+        let (address, name) = (([127, 0, 0, 1], 0).into(), Name::parse("admin").unwrap());
+        let listener = Listener::open(address, name, service, ListenerContext::standalone(Journal::default())).unwrap();
         let url = format!("https://localhost:{}", listener.local_addr().port());
         Self {
             node,
-            folder,
+            dir,
             url,
             _listener: listener,
             _stop: stop,
@@ -233,55 +233,55 @@ impl Served {
     }
 
     fn path(&self, name: &str) -> String {
-        self.folder.path().join(name).display().to_string()
+        self.dir.path().join(name).display().to_string()
     }
 
     fn write(&self, name: &str, text: &str) -> String {
-        std::fs::write(self.folder.path().join(name), text).unwrap();
+        std::fs::write(self.dir.path().join(name), text).unwrap();
         self.path(name)
     }
 
-    /// Runs a command on the local socket.
+    /// Runs a command over the local socket and asserts its exit code.
     #[track_caller]
-    fn run(&self, line: &str, expected: u8) {
+    fn run(&self, line: &str, expected_code: u8) {
         execute_line(
-            &format!("argosy --data {} {line}", self.folder.path().display()),
-            expected,
+            &format!("argosy --data {} {line}", self.dir.path().display()),
+            expected_code,
         );
     }
 }
 
 #[track_caller]
-fn execute_line(line: &str, expected: u8) {
+fn execute_line(line: &str, expected_code: u8) {
     let arguments: Vec<OsString> = line.split(' ').map(OsString::from).collect();
-    // The command has a runtime of its own.
+    // The command starts its own runtime, so it needs a separate thread.
     let code = std::thread::spawn(move || execute(arguments)).join().unwrap();
-    assert_eq!(code, expected, "{line}");
+    assert_eq!(code, expected_code, "{line}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_first_hour_of_commands_does_what_it_says() {
-    let served = Served::new().await;
+async fn basic_commands_update_catalog() {
+    let server = TestServer::new().await;
     let key = generate_host_key(HostKeyAlgorithm::Ed25519).unwrap().public;
-    let key_file = served.write("alice.pub", &format!("# a comment\n{key} alice@laptop\n"));
-    served.run("storage create files --root /srv/files --durability relaxed", 0);
-    served.run(
+    let key_file = server.write("alice.pub", &format!("# a comment\n{key} alice@laptop\n"));
+    server.run("storage create files --root /srv/files --durability relaxed", 0);
+    server.run(
         "account create alice --home-storage files --home-folder /alice --max-sessions 4 --wait",
         0,
     );
-    served.run("account create alice", 3);
-    served.run("account disable alice --if-revision 99", 3);
-    served.run("account delete alice --if-revision 99", 3);
-    served.run(&format!("account key add alice --file {key_file} --expires 30d"), 0);
-    served.run(&format!("account key add alice --file {key_file}"), 1);
-    served.run("account set alice --allowed-network 10.0.0.0/8 --max-sessions none", 0);
-    served.run("account set alice", 2);
-    served.run("account grant add alice --path / --allow all", 0);
-    served.run("account grant add alice --path /in --deny delete,rename", 0);
-    served.run("account grant remove alice --path /out", 1);
-    served.run("account grant list alice", 0);
-    served.run("account disable alice --wait", 0);
-    let view = served.node.cluster.view();
+    server.run("account create alice", 3);
+    server.run("account disable alice --if-revision 99", 3);
+    server.run("account delete alice --if-revision 99", 3);
+    server.run(&format!("account key add alice --file {key_file} --expires 30d"), 0);
+    server.run(&format!("account key add alice --file {key_file}"), 1);
+    server.run("account set alice --allowed-network 10.0.0.0/8 --max-sessions none", 0);
+    server.run("account set alice", 2);
+    server.run("account grant add alice --path / --allow all", 0);
+    server.run("account grant add alice --path /in --deny delete,rename", 0);
+    server.run("account grant remove alice --path /out", 1);
+    server.run("account grant list alice", 0);
+    server.run("account disable alice --wait", 0);
+    let view = server.node.cluster.view();
     let alice = view.accounts.get("alice").unwrap().spec.clone();
     assert!(!alice.enabled);
     assert_eq!(alice.keys[0].key, key);
@@ -291,16 +291,16 @@ async fn a_first_hour_of_commands_does_what_it_says() {
     assert_eq!(alice.max_sessions, None);
     assert_eq!(alice.home.as_ref().unwrap().grants.as_ref().unwrap().len(), 2);
     let fingerprint = argosy_admin::crypto::fingerprint(&key);
-    served.run(&format!("account key remove alice {fingerprint}"), 0);
-    served.run(&format!("account key remove alice {fingerprint}"), 1);
-    served.run("host-key create main", 0);
-    served.run("service create sftp --port 2022", 0);
-    served.run("service set sftp --port 22 --banner hello", 0);
-    served.run("service disable sftp", 0);
-    served.run("service create web --kind http --port 8080 --portal-name Smith", 0);
-    served.run("settings set --login-delay 100ms --failure-window 1m", 0);
-    served.run("settings set --login-delay 200ms", 0);
-    let view = served.node.cluster.view();
+    server.run(&format!("account key remove alice {fingerprint}"), 0);
+    server.run(&format!("account key remove alice {fingerprint}"), 1);
+    server.run("host-key create main", 0);
+    server.run("service create sftp --port 2022", 0);
+    server.run("service set sftp --port 22 --banner hello", 0);
+    server.run("service disable sftp", 0);
+    server.run("service create web --kind http --port 8080 --portal-name Smith", 0);
+    server.run("settings set --login-delay 100ms --failure-window 1m", 0);
+    server.run("settings set --login-delay 200ms", 0);
+    let view = server.node.cluster.view();
     let service = &view.services.get("sftp").unwrap().spec;
     assert_eq!(
         (service.port, service.enabled, service.banner.as_str()),
@@ -319,38 +319,38 @@ async fn a_first_hour_of_commands_does_what_it_says() {
         "status",
     ] {
         for output in ["table", "json", "yaml"] {
-            served.run(&format!("{list} --output {output}"), 0);
+            server.run(&format!("{list} --output {output}"), 0);
         }
     }
-    served.run("session list", 0);
-    served.run("session close 00112233445566778899aabbccddeeff", 1);
-    served.run("node list", 0);
-    served.run("node transfer-leader 2", 5);
-    served.run("join-token create --ttl 15m", 0);
+    server.run("session list", 0);
+    server.run("session close 00112233445566778899aabbccddeeff", 1);
+    server.run("node list", 0);
+    server.run("node transfer-leader 2", 5);
+    server.run("join-token create --ttl 15m", 0);
     let yaml = "kind: account\nname: bob\nspec:\n  home: {storage: files}\n---\nkind: account\nname: eve\nspec: {}\n";
-    let file = served.write("objects.yaml", yaml);
-    served.run(&format!("apply -f {file} --wait"), 0);
-    served.run("get account bob", 0);
-    served.run("account delete eve", 0);
-    served.run("account delete eve", 1);
-    served.run("storage delete files", 3);
-    served
+    let file = server.write("objects.yaml", yaml);
+    server.run(&format!("apply -f {file} --wait"), 0);
+    server.run("get account bob", 0);
+    server.run("account delete eve", 0);
+    server.run("account delete eve", 1);
+    server.run("storage delete files", 3);
+    server
         .node
         .cluster
         .quorum
         .store(false, std::sync::atomic::Ordering::SeqCst);
-    served.run("account enable alice", 5);
-    served.run("status", 0);
-    served.run("export", 5);
-    let file = served.path("catalog.yaml");
-    served.run(&format!("export --local --with-credentials --file {file}"), 0);
+    server.run("account enable alice", 5);
+    server.run("status", 0);
+    server.run("export", 5);
+    let file = server.path("catalog.yaml");
+    server.run(&format!("export --local --with-credentials --file {file}"), 0);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn groups_roles_bans_and_authorities_are_made_and_changed() {
-    let served = Served::new().await;
+async fn manages_groups_roles_bans_and_authorities() {
+    let server = TestServer::new().await;
     let key = generate_host_key(HostKeyAlgorithm::Ed25519).unwrap().public;
-    let key_file = served.write("ca.pub", &key);
+    let key_file = server.write("ca.pub", &key);
     for line in [
         "storage create files --root /srv/files",
         "role create reader --description looks",
@@ -368,12 +368,12 @@ async fn groups_roles_bans_and_authorities_are_made_and_changed() {
         "ban create gone --account bob",
         "settings set --password-min-length 12 --ban-duration 1m --throttle-allow 10.0.0.0/8",
     ] {
-        served.run(line, 0);
+        server.run(line, 0);
     }
-    served.run(&format!("authority create staff --key-file {key_file}"), 0);
-    served.run("authority revoke staff --serial 7 --serial 8 --id laptop", 0);
-    served.run("authority unrevoke staff --serial 8", 0);
-    let view = served.node.cluster.view();
+    server.run(&format!("authority create staff --key-file {key_file}"), 0);
+    server.run("authority revoke staff --serial 7 --serial 8 --id laptop", 0);
+    server.run("authority unrevoke staff --serial 8", 0);
+    let view = server.node.cluster.view();
     let bob = view.accounts.get("bob").unwrap().spec.clone();
     assert_eq!(bob.groups[0].as_str(), "partners");
     assert_eq!(bob.mounts[0].grants.as_ref().unwrap().len(), 2);
@@ -409,7 +409,7 @@ async fn groups_roles_bans_and_authorities_are_made_and_changed() {
             1,
         ),
     ] {
-        served.run(line, code);
+        server.run(line, code);
     }
     for list in [
         "account grant list bob",
@@ -417,28 +417,28 @@ async fn groups_roles_bans_and_authorities_are_made_and_changed() {
         "group member list partners",
         "ban list",
     ] {
-        served.run(list, 0);
+        server.run(list, 0);
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_command_works_from_elsewhere_with_a_token_and_the_authority() {
-    let served = Served::new().await;
-    served.run("administrator create anna --role owner", 0);
+async fn remote_command_needs_valid_token_and_ca() {
+    let server = TestServer::new().await;
+    server.run("administrator create anna --role owner", 0);
     let spec = serde_json::json!({ "administrator": "anna" });
-    let made = served.node.put("api-tokens/anna", spec).await;
-    let token = made.body["secrets"][0]["secret"].as_str().unwrap();
-    let token = served.write("token", &format!("{token}\n"));
-    let wrong = served.write("wrong", "argosy_wrong\n");
-    let ca = served.path("ca.crt");
+    let response = server.node.put("api-tokens/anna", spec).await;
+    let token = response.body["secrets"][0]["secret"].as_str().unwrap();
+    let token = server.write("token", &format!("{token}\n"));
+    let wrong = server.write("wrong", "argosy_wrong\n");
+    let ca = server.path("ca.crt");
     let other = rcgen::generate_simple_self_signed(vec!["localhost".to_owned()]).unwrap();
-    let other = served.write("other.crt", &other.cert.pem());
-    let url = &served.url;
+    let other = server.write("other.crt", &other.cert.pem());
+    let url = &server.url;
     execute_line(
         &format!("argosy --server {url} --ca {ca} --token-file {token} account create bob"),
         0,
     );
-    let bob = served.node.cluster.view().accounts.get("bob").unwrap();
+    let bob = server.node.cluster.view().accounts.get("bob").unwrap();
     assert_eq!(bob.changed_by, "anna");
     execute_line(
         &format!("argosy --server {url} --ca {ca} --token-file {wrong} account list"),
@@ -460,12 +460,12 @@ async fn a_command_works_from_elsewhere_with_a_token_and_the_authority() {
         &format!("argosy --server {url} --ca {pin} --token-file {token} account list"),
         0,
     );
-    let nobody = format!("sha256:{}", "00".repeat(32));
+    let wrong_pin = format!("sha256:{}", "00".repeat(32));
     execute_line(
-        &format!("argosy --server {url} --ca {nobody} --token-file {token} account list"),
+        &format!("argosy --server {url} --ca {wrong_pin} --token-file {token} account list"),
         5,
     );
-    // The next server is asked when one is down.
+    // The client fails over to the next server when one is down.
     let down = "https://localhost:1";
     execute_line(
         &format!("argosy --server {down} --server {url} --ca {ca} --token-file {token} account create eve"),
@@ -483,13 +483,13 @@ async fn a_command_works_from_elsewhere_with_a_token_and_the_authority() {
 }
 
 #[test]
-fn a_node_that_does_not_run_is_unavailable() {
-    let folder = tempfile::tempdir().unwrap();
-    execute_line(&format!("argosy --data {} status", folder.path().display()), 5);
-    // Left behind by a killed node: replaced by the next one.
-    let path = folder.path().join(SOCKET_NAME);
+fn stopped_node_is_unavailable() {
+    let dir = tempfile::tempdir().unwrap();
+    execute_line(&format!("argosy --data {} status", dir.path().display()), 5);
+    // A killed node leaves its socket file behind. The next node replaces it.
+    let path = dir.path().join(SOCKET_NAME);
     drop(std::os::unix::net::UnixListener::bind(&path).unwrap());
-    execute_line(&format!("argosy --data {} status", folder.path().display()), 5);
+    execute_line(&format!("argosy --data {} status", dir.path().display()), 5);
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()

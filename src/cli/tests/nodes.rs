@@ -1,45 +1,45 @@
-//! Nodes that are made and removed.
+//! Tests of commands that create, remove or connect to nodes.
 
 use std::sync::atomic::Ordering;
 
 use super::*;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_is_removed_in_part_as_long_as_host_keys_are_sealed_as_it_knows_them() {
-    let served = Served::new().await;
-    served.run("host-key create main", 0);
-    // What it was sealed with cannot be had just now.
-    served.node.cluster.oldest_data_key.store(2, Ordering::SeqCst);
-    served.run("node remove 2", 6);
-    served.run("node remove 2", 1);
+async fn node_removal_is_partial_until_host_keys_are_resealed() {
+    let server = TestServer::new().await;
+    server.run("host-key create main", 0);
+    // Make the data key that sealed the host key unavailable.
+    server.node.cluster.oldest_data_key.store(2, Ordering::SeqCst);
+    server.run("node remove 2", 6);
+    server.run("node remove 2", 1);
 
-    let served = Served::new().await;
-    served.node.cluster.deposed.store(true, Ordering::SeqCst);
-    served.run("node remove 2", 6);
+    let server = TestServer::new().await;
+    server.node.cluster.lose_quorum_on_removal.store(true, Ordering::SeqCst);
+    server.run("node remove 2", 6);
 }
 
 #[test]
-fn a_folder_that_holds_a_node_is_refused_for_what_it_is_by_now() {
-    let folder = tempfile::tempdir().unwrap();
-    let data = folder.path().display();
-    let token = folder.path().join("token");
+fn init_and_join_reject_existing_node() {
+    let dir = tempfile::tempdir().unwrap();
+    let data = dir.path().display();
+    let token = dir.path().join("token");
     std::fs::write(&token, "argosy-join-x\n").unwrap();
-    std::fs::create_dir(folder.path().join("cluster")).unwrap();
-    let refused = || {
-        let new = format!("--data {data} --name n1 --peer 10.0.0.1:7400");
-        execute_line(&format!("argosy init {new}"), 3);
-        execute_line(&format!("argosy join {new} --token-file {}", token.display()), 3);
+    std::fs::create_dir(dir.path().join("cluster")).unwrap();
+    let assert_rejected = || {
+        let args = format!("--data {data} --name n1 --peer 10.0.0.1:7400");
+        execute_line(&format!("argosy init {args}"), 3);
+        execute_line(&format!("argosy join {args} --token-file {}", token.display()), 3);
     };
-    // Broken off; then whole.
-    refused();
-    std::fs::write(folder.path().join(crate::server::config::FILE_NAME), "").unwrap();
-    refused();
+    // First with an unfinished node, then with a complete one.
+    assert_rejected();
+    std::fs::write(dir.path().join(crate::server::config::FILE_NAME), "").unwrap();
+    assert_rejected();
 }
 
 #[test]
-fn a_watch_that_never_ran_says_at_once_that_no_node_answers() {
-    let folder = tempfile::tempdir().unwrap();
-    let begun = std::time::Instant::now();
-    execute_line(&format!("argosy --data {} watch --from 7", folder.path().display()), 5);
-    assert!(begun.elapsed() < limits::RETRY_MAX);
+fn watch_fails_fast_if_first_connection_fails() {
+    let dir = tempfile::tempdir().unwrap();
+    let started = std::time::Instant::now();
+    execute_line(&format!("argosy --data {} watch --from 7", dir.path().display()), 5);
+    assert!(started.elapsed() < limits::RETRY_TIMEOUT);
 }

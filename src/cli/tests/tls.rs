@@ -1,4 +1,4 @@
-//! Certificates, authorities of TLS clients, and the services and accounts that name them, from the command line.
+//! Tests of the commands for certificates and TLS client CAs, and for the services and accounts that refer to them.
 
 use argosy_model::catalog::{CertificateRule, ClientCertificates, TlsVersion};
 use rcgen::{
@@ -9,13 +9,13 @@ use rcgen::{
 use super::*;
 
 #[test]
-fn arguments_of_tls_are_parsed_or_refused_before_anything_is_sent() {
+fn validates_tls_arguments_before_sending() {
     let check = |line: &str, expected: Result<(), &str>| {
         let parsed = Cli::try_parse_from(format!("argosy {line}").split(' '));
         match (parsed, expected) {
             (Ok(_), Ok(())) => {}
-            (Err(error), Err(word)) => assert!(error.to_string().contains(word), "{line}: {error}"),
-            (Ok(_), Err(_)) => panic!("{line} was taken"),
+            (Err(error), Err(fragment)) => assert!(error.to_string().contains(fragment), "{line}: {error}"),
+            (Ok(_), Err(_)) => panic!("{line} was accepted"),
             (Err(error), Ok(())) => panic!("{line}: {error}"),
         }
     };
@@ -96,64 +96,64 @@ fn arguments_of_tls_are_parsed_or_refused_before_anything_is_sent() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn certificates_are_made_brought_asked_for_and_shown_by_services() {
-    let served = Served::new().await;
-    let made = |name: &str| rcgen::generate_simple_self_signed(vec![name.to_owned()]).unwrap();
-    let (first, second) = (made("a.example"), made("b.example"));
-    let chain = served.write("a.pem", &first.cert.pem());
-    let private = served.write("a.key", &first.signing_key.serialize_pem());
-    let other = served.write("b.key", &second.signing_key.serialize_pem());
-    served.run("certificate create main --self-signed --name ftp.example --days 90", 0);
-    served.run("certificate create main --self-signed --name ftp.example", 3);
-    served.run(
-        &format!("certificate import brought --chain {chain} --private {other}"),
+async fn creates_imports_requests_and_assigns_certificates() {
+    let server = TestServer::new().await;
+    let self_signed = |name: &str| rcgen::generate_simple_self_signed(vec![name.to_owned()]).unwrap();
+    let (first, second) = (self_signed("a.example"), self_signed("b.example"));
+    let chain = server.write("a.pem", &first.cert.pem());
+    let private = server.write("a.key", &first.signing_key.serialize_pem());
+    let other = server.write("b.key", &second.signing_key.serialize_pem());
+    server.run("certificate create main --self-signed --name ftp.example --days 90", 0);
+    server.run("certificate create main --self-signed --name ftp.example", 3);
+    server.run(
+        &format!("certificate import imported --chain {chain} --private {other}"),
         1,
     );
-    served.run(
-        &format!("certificate import brought --chain {chain} --private {private}"),
+    server.run(
+        &format!("certificate import imported --chain {chain} --private {private}"),
         0,
     );
-    served.run("certificate request asked --name c.example --organization Example", 0);
+    server.run("certificate request pending --name c.example --organization Example", 0);
     for output in ["table", "json"] {
-        served.run(&format!("certificate list --output {output}"), 0);
+        server.run(&format!("certificate list --output {output}"), 0);
     }
-    served.run("service create ftps --kind ftps --port 21", 1);
-    served.run(
-        "service create ftps --kind ftps --port 21 --certificate main --certificate brought",
+    server.run("service create ftps --kind ftps --port 21", 1);
+    server.run(
+        "service create ftps --kind ftps --port 21 --certificate main --certificate imported",
         0,
     );
-    served.run("service set ftps --certificate asked", 1);
-    served.run("service set ftps --tls-min 1.3 --tls-group X25519MLKEM768", 0);
-    served.run("service set ftps --client-certificates required", 1);
-    served.run("certificate delete main", 3);
+    server.run("service set ftps --certificate pending", 1);
+    server.run("service set ftps --tls-min 1.3 --tls-group X25519MLKEM768", 0);
+    server.run("service set ftps --client-certificates required", 1);
+    server.run("certificate delete main", 3);
 
-    let view = served.node.cluster.view();
+    let view = server.node.cluster.view();
     let serial = |view: &argosy_model::catalog::View| {
         view.certificates
             .get("main")
             .unwrap()
             .spec
-            .facts()
+            .metadata()
             .unwrap()
             .serial
             .clone()
     };
-    assert!(view.certificates.get("asked").unwrap().spec.requested.is_some());
+    assert!(view.certificates.get("pending").unwrap().spec.requested.is_some());
     let tls = &view.services.get("ftps").unwrap().spec.tls;
     assert_eq!((tls.certificates.len(), tls.min_version), (2, TlsVersion::V13));
-    served.run("certificate set main --self-signed --name ftp.example", 0);
-    assert_ne!(serial(&served.node.cluster.view()), serial(&view));
+    server.run("certificate set main --self-signed --name ftp.example", 0);
+    assert_ne!(serial(&server.node.cluster.view()), serial(&view));
 
-    // The authority signs what was asked for.
+    // The CA signs the certificate signing request.
     let issuer = issuer("Example CA");
-    let asked = &view.certificates.get("asked").unwrap().spec;
-    let request = asked.requested.as_ref().unwrap().request.clone();
+    let pending = &view.certificates.get("pending").unwrap().spec;
+    let request = pending.requested.as_ref().unwrap().request.clone();
     let request = rcgen::CertificateSigningRequestParams::from_der(&request.into()).unwrap();
     let signed = request.signed_by(&issuer).unwrap();
-    let signed = served.write("signed.pem", &signed.pem());
-    served.run(&format!("certificate chain asked --chain {chain}"), 1);
-    served.run(&format!("certificate chain asked --chain {signed}"), 0);
-    served.run("service set ftps --certificate asked", 0);
+    let signed = server.write("signed.pem", &signed.pem());
+    server.run(&format!("certificate chain pending --chain {chain}"), 1);
+    server.run(&format!("certificate chain pending --chain {signed}"), 0);
+    server.run("service set ftps --certificate pending", 0);
 }
 
 type Issuer = CertifiedIssuer<'static, KeyPair>;
@@ -166,7 +166,7 @@ fn issuer(name: &str) -> Issuer {
     CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap()
 }
 
-fn list(issuer: &Issuer, number: u64) -> Vec<u8> {
+fn crl(issuer: &Issuer, number: u64) -> Vec<u8> {
     let params = CertificateRevocationListParams {
         this_update: date_time_ymd(2026, 1, 1),
         next_update: date_time_ymd(2036, 1, 1),
@@ -179,58 +179,58 @@ fn list(issuer: &Issuer, number: u64) -> Vec<u8> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn authorities_of_clients_are_trusted_by_services_and_accounts_name_certificates() {
-    let served = Served::new().await;
+async fn manages_client_cas_and_account_certificate_rules() {
+    let server = TestServer::new().await;
     let (partners, others) = (issuer("Partners"), issuer("Others"));
-    let both = served.write("ca.pem", &(partners.pem() + &others.pem()));
+    let both = server.write("ca.pem", &(partners.pem() + &others.pem()));
     let file = |name: &str, bytes: &[u8]| {
-        std::fs::write(served.path(name), bytes).unwrap();
-        served.path(name)
+        std::fs::write(server.path(name), bytes).unwrap();
+        server.path(name)
     };
-    let (one, two) = (file("1.crl", &list(&partners, 1)), file("2.crl", &list(&partners, 2)));
-    let foreign = file("3.crl", &list(&others, 1));
-    served.run(
-        &format!("authority create partners --kind tls-client --certificate-file {both} --crl-file {one}"),
+    let (older_crl, newer_crl) = (file("1.crl", &crl(&partners, 1)), file("2.crl", &crl(&partners, 2)));
+    let foreign = file("3.crl", &crl(&others, 1));
+    server.run(
+        &format!("authority create partners --kind tls-client --certificate-file {both} --crl-file {older_crl}"),
         0,
     );
-    served.run(&format!("authority revocation-list partners {two}"), 0);
-    served.run(&format!("authority revocation-list partners {one}"), 1);
-    served.run(&format!("authority revocation-list partners {foreign}"), 0);
-    served.run(&format!("authority revocation-list partners {both}"), 1);
-    served.run(
+    server.run(&format!("authority revocation-list partners {newer_crl}"), 0);
+    server.run(&format!("authority revocation-list partners {older_crl}"), 1);
+    server.run(&format!("authority revocation-list partners {foreign}"), 0);
+    server.run(&format!("authority revocation-list partners {both}"), 1);
+    server.run(
         "authority set partners --revocation-url http://crl.example/ca.crl --allow-stale-crl true",
         0,
     );
-    served.run("authority list", 0);
-    served.run("certificate create main --self-signed --name ftp.example", 0);
-    served.run(
+    server.run("authority list", 0);
+    server.run("certificate create main --self-signed --name ftp.example", 0);
+    server.run(
         "service create ftps --kind ftps-implicit --port 990 --certificate main --trust partners \
          --client-certificates optional"
             .replace("  ", " ")
             .as_str(),
         0,
     );
-    served.run("authority set partners --revocation-url none", 0);
-    served.run("account create alice", 0);
-    served.run("account certificate add alice --subject cn=alice,o=Example", 0);
-    served.run("account certificate add alice --subject CN=alice,O=Example", 1);
-    served.run(
+    server.run("authority set partners --revocation-url none", 0);
+    server.run("account create alice", 0);
+    server.run("account certificate add alice --subject cn=alice,o=Example", 0);
+    server.run("account certificate add alice --subject CN=alice,O=Example", 1);
+    server.run(
         "account certificate add alice --alternative-name email:alice@Example.org",
         0,
     );
     let fingerprint = "AB:".repeat(31) + "AB";
-    served.run(&format!("account certificate add alice --fingerprint {fingerprint}"), 0);
-    served.run("account certificate list alice", 0);
-    served.run(
+    server.run(&format!("account certificate add alice --fingerprint {fingerprint}"), 0);
+    server.run("account certificate list alice", 0);
+    server.run(
         "account certificate remove alice --alternative-name email:alice@example.org",
         0,
     );
-    served.run(
+    server.run(
         "account certificate remove alice --alternative-name email:alice@example.org",
         1,
     );
 
-    let view = served.node.cluster.view();
+    let view = server.node.cluster.view();
     let authority = &view.authorities.get("partners").unwrap().spec;
     assert_eq!((authority.certificates.len(), authority.crls.len()), (2, 2));
     assert!(authority.allow_stale_crl);
@@ -244,20 +244,20 @@ async fn authorities_of_clients_are_trusted_by_services_and_accounts_name_certif
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_waits_for_a_request_learns_that_a_node_is_behind() {
-    let served = Served::new().await;
-    served.run("certificate request main --name a.example --wait", 0);
-    served.node.cluster.peers.lock().remove(&NodeId(2));
-    served.run("certificate request main --name a.example --wait --wait-timeout 1", 6);
-    served.run("certificate request main --name a.example", 0);
+async fn certificate_request_wait_reports_lagging_node() {
+    let server = TestServer::new().await;
+    server.run("certificate request main --name a.example --wait", 0);
+    server.node.cluster.peers.lock().remove(&NodeId(2));
+    server.run("certificate request main --name a.example --wait --wait-timeout 1", 6);
+    server.run("certificate request main --name a.example", 0);
 }
 
 #[test]
-fn a_request_that_is_made_and_cannot_be_read_is_not_told_as_nothing_changed() {
+fn failed_csr_download_is_partial_success() {
     use std::io::{Read, Write};
 
-    let folder = tempfile::tempdir().unwrap();
-    let listener = std::os::unix::net::UnixListener::bind(folder.path().join(SOCKET_NAME)).unwrap();
+    let dir = tempfile::tempdir().unwrap();
+    let listener = std::os::unix::net::UnixListener::bind(dir.path().join(SOCKET_NAME)).unwrap();
     let node = std::thread::spawn(move || {
         for (status, body) in [(200, r#"{"revision":7}"#), (503, "{}")] {
             let (mut stream, _) = listener.accept().unwrap();
@@ -270,9 +270,9 @@ fn a_request_that_is_made_and_cannot_be_read_is_not_told_as_nothing_changed() {
             .unwrap();
         }
     });
-    let folder = folder.path().display();
+    let dir = dir.path().display();
     execute_line(
-        &format!("argosy --data {folder} certificate request main --name a.example"),
+        &format!("argosy --data {dir} certificate request main --name a.example"),
         6,
     );
     node.join().unwrap();

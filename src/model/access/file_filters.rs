@@ -1,65 +1,69 @@
-//! Which files may be carried in and out, and how large they may be: the limits of the account and of the service.
+//! File name filters and upload size limits of accounts and services.
 //!
-//! Where both say something, both hold. Hours and networks are judged by `auth`, rates are kept by `vfs`.
+//! If both the account and the service set a restriction, both apply. `auth` enforces access hours and networks, and
+//! `vfs` enforces transfer rates.
 
 use std::cell::LazyCell;
 
 use super::Access;
 use crate::catalog::{GrantScope, Pattern, Restrictions};
 use crate::ids::Name;
-use crate::path::{VirtualPath, folded};
+use crate::path::{VirtualPath, fold_case};
 
 /// A file name that the file filters reject.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[allow(missing_docs, reason = "the messages describe the variants")]
 pub enum FileFilterError {
-    #[error("files whose name matches `{0}` are not taken here")]
+    #[error("file names matching `{0}` are not allowed")]
     Denied(String),
-    #[error("files of this name are not taken here")]
+    #[error("this file name is not allowed")]
     NotAllowed,
 }
 
 impl Access {
-    /// The limits that hold for this account at `service`: its own, and the service's if there is one.
+    /// Iterates over the restrictions that apply on `service`: those of the account, then those of the service if it
+    /// exists.
     pub fn restrictions(&self, service: &Name) -> impl Iterator<Item = &Restrictions> {
-        let of_service = self.view.services.get(service).map(|object| &object.spec.restrictions);
-        std::iter::once(&*self.account.spec.restrictions).chain(of_service)
+        let service_restrictions = self.view.services.get(service).map(|object| &object.spec.restrictions);
+        std::iter::once(&*self.account.spec.restrictions).chain(service_restrictions)
     }
 
-    /// Whether any pattern has a say in what the account may do at `service`: then each name costs its matches.
-    pub fn goes_by_patterns(&self, service: &Name) -> bool {
-        let mut limits = self.restrictions(service);
+    /// Returns whether any grant or file filter that applies on `service` uses a pattern. If so, checking each name
+    /// involves pattern matching.
+    pub fn uses_patterns(&self, service: &Name) -> bool {
+        let mut restrictions = self.restrictions(service);
         self.grants()
-            .any(|grant| matches!(grant.reach, GrantScope::Matching(_)))
-            || limits.any(|limits| !limits.files_denied.is_empty() || !limits.files_allowed.is_empty())
+            .any(|grant| matches!(grant.scope, GrantScope::Matching(_)))
+            || restrictions
+                .any(|restrictions| !restrictions.files_denied.is_empty() || !restrictions.files_allowed.is_empty())
     }
 
-    /// The most bytes of one uploaded file.
+    /// Returns the maximum size of an uploaded file in bytes, if there is a limit.
     pub fn max_upload_size(&self, service: &Name) -> Option<u64> {
-        let limits = self.restrictions(service);
-        limits
-            .filter_map(|limits| limits.max_upload_size)
+        let restrictions = self.restrictions(service);
+        restrictions
+            .filter_map(|restrictions| restrictions.max_upload_size)
             .min()
             .map(|size| size.0)
     }
 
-    /// Whether a file of the name of `path` may be uploaded, downloaded or renamed to; else why not, as a clause.
+    /// Checks that the file name of `path` is allowed for an upload, a download or the target of a rename.
     pub fn check_file_filters(&self, service: &Name, path: &VirtualPath) -> Result<(), FileFilterError> {
         let Some(name) = path.file_name() else { return Ok(()) };
-        // Asked only where there are patterns.
-        let any_case = LazyCell::new(|| {
-            let (_, asked) = self.locate(path);
-            asked.case_insensitive().then(|| folded(name))
+        // Evaluated only if there are patterns to match.
+        let folded_name = LazyCell::new(|| {
+            let (_, match_path) = self.locate(path);
+            match_path.case_insensitive().then(|| fold_case(name))
         });
-        let matches = |pattern: &Pattern, denies: bool| match &*any_case {
+        let matches = |pattern: &Pattern, denies: bool| match &*folded_name {
             Some(name) => pattern.matches_folded(name, denies),
             None => pattern.matches(name),
         };
-        for limits in self.restrictions(service) {
-            if let Some(pattern) = limits.files_denied.iter().find(|pattern| matches(pattern, true)) {
+        for restrictions in self.restrictions(service) {
+            if let Some(pattern) = restrictions.files_denied.iter().find(|pattern| matches(pattern, true)) {
                 return Err(FileFilterError::Denied(pattern.source().to_owned()));
             }
-            let allowed = &limits.files_allowed;
+            let allowed = &restrictions.files_allowed;
             if !allowed.is_empty() && !allowed.iter().any(|pattern| matches(pattern, false)) {
                 return Err(FileFilterError::NotAllowed);
             }

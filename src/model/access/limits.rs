@@ -1,6 +1,7 @@
-//! Bounds of a decision. What an account inherits is bounded in [`crate::catalog::limits`].
+//! Limits on the cost of an authorization decision. Limits on inheritance are in [`crate::catalog::limits`].
 
-/// Patterns that are looked at for one move of a folder; with more it is refused.
-pub const MOVE_PATTERNS_MAX: usize = 64;
-/// How deep below a folder that is moved it is asked what may be done there: patterns without `**` name a depth each.
-pub const MOVE_DEPTH: usize = 3;
+/// Maximum number of patterns examined for one folder move. If there are more, the move is denied.
+pub const MAX_MOVE_PATTERNS: usize = 64;
+/// Number of levels below a moved folder at which permissions are compared. Each pattern without `**` matches at one
+/// depth.
+pub const MOVE_CHECK_DEPTH: usize = 3;

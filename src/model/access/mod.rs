@@ -1,35 +1,37 @@
-//! MAY: the one decision that every protocol asks for. Pure; silence means deny; deny beats allow.
+//! Authorization of file operations, shared by all protocols.
 //!
-//! Who somebody is, is left to `auth`; where a path leads, to `vfs`.
+//! Decisions are pure functions of a view. The default is to deny, and a denial overrides an allowance of the same
+//! tier. Authentication is in `auth`, and path resolution is in `vfs`.
 //!
 //! # Precedence
 //!
-//! Grants stand in three tiers. The first tier in which a grant speaks of the operation at the path decides; within a
-//! tier one denial beats every allowance; where all tiers are silent the answer is no.
+//! Grants are evaluated in three tiers. The first tier with a grant that covers both the operation and the path
+//! decides. Within a tier, one denial overrides every allowance. If no tier has such a grant, the operation is denied.
 //!
-//! 1. **The account's own**: the grants of the mount, if it is the account's, the account's `grants`, and those of its
-//!    roles with the roles that they include.
-//! 2. **Its groups'**, directly and through other groups, all alike: the grants of their mounts, their `grants`, and
-//!    those of their roles.
-//! 3. **The home's default**: an account's home that has no list of grants allows everything.
+//! 1. **Account grants**: the grants of the mount if it belongs to the account, the account's `grants`, and the grants
+//!    of its roles and of the roles that they include.
+//! 2. **Group grants**: for all direct and indirect groups equally, the grants of their mounts, their `grants`, and the
+//!    grants of their roles.
+//! 3. **Home default**: an account's home that has no list of grants allows everything.
 //!
-//! So what is said to the account itself wins over what is said to its groups, for better or worse; of two groups the
-//! stricter denial wins, and without one a member of both has what either gives.
+//! An account grant therefore overrides a group grant, whether it allows or denies. Between two groups a denial wins.
+//! Without a denial, a member of both may do whatever either of them allows.
 //!
 //! # Tokens
 //!
-//! Who comes by a token that the account made for a program may do what the account may, within the token's own scope.
+//! A client that authenticates with an account's token has the account's permissions, limited to the token's scope.
 //!
 //! # Mounts
 //!
-//! Of the mounts that hold a path the one with the longest `at` counts; at the same `at` the account's own, then its
-//! groups' in the order in which the account names them, then the groups of those, breadth first. A mount's grants
-//! reach no further than the mount. Where several groups mount the same folder at the same place it is one mount,
-//! and the grants of all of them count in tier 2; one that puts another folder there is hidden, with its grants.
+//! Of the mounts that contain a path, the one with the longest mount path applies. For equal mount paths the account's
+//! own mounts come first, then those of its groups in the order listed, then those of their parent groups, breadth
+//! first. A mount's grants apply only within that mount. If several groups mount the same folder at the same path, this
+//! counts as one mount, and all of their grants apply in tier 2. A later mount of a different folder at that path is
+//! shadowed, and its grants are ignored.
 //!
-//! # Case
+//! # Case sensitivity
 //!
-//! On a storage that ignores case names are held against grants and scopes without regard to it.
+//! On a case-insensitive storage, paths are compared with grants and token scopes without regard to case.
 
 mod file_filters;
 pub mod limits;
@@ -46,32 +48,34 @@ use crate::ids::Name;
 use crate::path::VirtualPath;
 pub use file_filters::FileFilterError;
 pub use move_check::may_move_folder;
-use path_match::Asked;
+use path_match::MatchPath;
 
-/// Stands for whatever is in a folder, where that is asked for without looking.
-const UNNAMED: &[u8] = b"a name that no grant names";
+/// A placeholder for the name of an arbitrary entry of a folder, to check permissions without listing the folder.
+const PLACEHOLDER_NAME: &[u8] = b"a name that no grant names";
 
-/// Whether an operation may be done at a path.
+/// The result of authorizing an operation on a path.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Decision {
-    /// It may.
+    /// The operation is allowed.
     Allow,
-    /// It may not, though the path lies in a mount.
+    /// The path is in a mount, but the operation is denied.
     Deny,
-    /// The account might, but the token that is used does not reach so far.
-    BeyondToken,
-    /// No mount holds the path. Folders that only lead to mounts can be listed, nothing else.
+    /// The operation is outside the scope of the token in use, whatever the account may do.
+    OutsideTokenScope,
+    /// No mount contains the path. Ancestor folders of mounts can be listed, but nothing else is allowed.
     NoMount,
 }
 
-/// The decision for one operation of `account` on one path. Who asks more than once takes [`Access::of`].
+/// Authorizes one operation of `account` on `path`. For repeated checks, use [`Access::new`].
 pub fn decide(view: &Arc<View>, account: &Arc<Object<Account>>, operation: Operation, path: &VirtualPath) -> Decision {
-    Access::of(view.clone(), account.clone()).decide(operation, path)
+    Access::new(view.clone(), account.clone()).decide(operation, path)
 }
 
-/// What an account has in one view: its own and all that it inherits. Cheap to make for who is in few groups, and
-/// bounded: who would inherit from more than [`INHERITED_MAX`](crate::catalog::limits::INHERITED_MAX) may do nothing,
-/// since a denial could be among what was left out.
+/// The effective permissions of an account in one view, including everything that it inherits.
+///
+/// Construction is cheap for an account with few groups, and its cost is bounded. An account that would inherit from
+/// more than [`MAX_INHERITED`](crate::catalog::limits::MAX_INHERITED) groups or roles is denied everything, because one
+/// of the omitted ones could contain a denial.
 #[derive(Debug, Clone)]
 pub struct Access {
     view: Arc<View>,
@@ -79,38 +83,38 @@ pub struct Access {
     groups: Vec<Arc<Object<Group>>>,
     roles: Vec<Arc<Object<Role>>>,
     group_roles: Vec<Arc<Object<Role>>>,
-    whole: bool,
-    /// What the token that is used may be used for; `None`: no token is.
+    is_valid: bool,
+    /// The scope of the token in use, or `None` if the session did not authenticate with a token.
     scope: Option<TokenScope>,
     expires_at: Option<UnixMillis>,
-    found_ignoring: Option<Arc<FoundIgnoring>>,
+    detected_case_insensitive: Option<Arc<CaseInsensitiveStorages>>,
 }
 
-/// Storages that were found to ignore case though their settings do not say so, with the roots that they had.
-pub type FoundIgnoring = BTreeMap<Name, String>;
+/// Storages that were detected to be case-insensitive although not configured as such, each with its root at the time.
+pub type CaseInsensitiveStorages = BTreeMap<Name, String>;
 
-/// A mount as an account has it.
+/// A mount, together with how the account obtained it.
 #[derive(Clone, Copy)]
-struct Seat<'a> {
+struct EffectiveMount<'a> {
     mount: &'a Mount,
-    whose: Whose,
+    origin: MountOrigin,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Whose {
+enum MountOrigin {
     Home,
-    Own,
+    Account,
     Group,
 }
 
 impl Access {
-    /// What `account`, an account of `view`, has in it.
-    pub fn of(view: Arc<View>, account: Arc<Object<Account>>) -> Self {
+    /// Computes the permissions of `account`, which must belong to `view`.
+    pub fn new(view: Arc<View>, account: Arc<Object<Account>>) -> Self {
         let groups = inherit::groups(&view, &account.spec);
         let roles = inherit::roles(&view, account.spec.roles.iter());
-        let named = groups.iter().flatten().flat_map(|group| &group.spec.roles);
-        let group_roles = inherit::roles(&view, named);
-        let whole = groups.is_ok() && roles.is_ok() && group_roles.is_ok();
+        let group_role_refs = groups.iter().flatten().flat_map(|group| &group.spec.roles);
+        let group_roles = inherit::roles(&view, group_role_refs);
+        let is_valid = groups.is_ok() && roles.is_ok() && group_roles.is_ok();
         let groups = groups.unwrap_or_default().into_iter().cloned().collect();
         let roles = roles.unwrap_or_default().into_iter().cloned().collect();
         let group_roles = group_roles.unwrap_or_default().into_iter().cloned().collect();
@@ -121,16 +125,16 @@ impl Access {
             groups,
             roles,
             group_roles,
-            whole,
+            is_valid,
             scope: None,
-            found_ignoring: None,
+            detected_case_insensitive: None,
         }
     }
 
-    /// The same where these storages ignore case, whatever their settings say.
+    /// Treats the given storages as case-insensitive, regardless of their settings.
     #[must_use]
-    pub fn knowing(mut self, found: Option<Arc<FoundIgnoring>>) -> Self {
-        self.found_ignoring = found;
+    pub fn with_case_insensitive(mut self, storages: Option<Arc<CaseInsensitiveStorages>>) -> Self {
+        self.detected_case_insensitive = storages;
         self
     }
 
@@ -140,188 +144,201 @@ impl Access {
         self.scope = Some(scope);
     }
 
-    /// The same for who came in by `credential`: a token never does more than its account, and no more than it was made
-    /// for. With one that is gone nothing may be done.
+    /// Applies the restrictions of `credential`.
+    ///
+    /// A token limits the account's permissions to the token's scope and lifetime. If the token no longer exists,
+    /// everything is denied.
     #[must_use]
-    pub fn by(mut self, credential: &Credential) -> Self {
-        let Some(secret_hash) = credential.token() else {
+    pub fn with_credential(mut self, credential: &Credential) -> Self {
+        let Some(secret_hash) = credential.token_hash() else {
             return self;
         };
         let mut tokens = self.account.spec.tokens.iter();
         match tokens.find(|token| token.secret_hash == *secret_hash) {
             Some(token) => {
-                let ends = [self.expires_at, token.expires_at];
-                self.expires_at = ends.into_iter().flatten().min();
+                let expiries = [self.expires_at, token.expires_at];
+                self.expires_at = expiries.into_iter().flatten().min();
                 self.scope = Some(token.scope.clone());
             }
             None => {
-                self.whole = false;
+                self.is_valid = false;
                 self.expires_at = Some(UnixMillis(i64::MIN));
             }
         }
         self
     }
 
-    /// From when on nothing may be done any more; `None`: there is no end.
+    /// Returns the time at which the account or its token expires, or `None` if neither does.
     pub fn expires_at(&self) -> Option<UnixMillis> {
         self.expires_at
     }
 
-    /// Whether `path` lies where something may be done, or on the way there, as far as a token decides it.
-    pub fn reaches(&self, path: &VirtualPath) -> bool {
+    /// Returns whether `path` is inside the token's scope or is an ancestor of it. Without a token, returns `true`.
+    pub fn is_visible_in_scope(&self, path: &VirtualPath) -> bool {
         self.scope.as_ref().is_none_or(|scope| {
-            let (_, asked) = self.locate(path);
-            scope.meets(&asked.as_in(&scope.folder))
+            let (_, match_path) = self.locate(path);
+            scope.overlaps(&match_path.spelled_like(&scope.folder))
         })
     }
 
-    /// The view.
+    /// Returns the view.
     pub fn view(&self) -> &View {
         &self.view
     }
 
-    /// The account.
+    /// Returns the account.
     pub fn account(&self) -> &Account {
         &self.account.spec
     }
 
-    /// All mounts, those that hide others at the same place first.
+    /// Iterates over all mounts. A mount precedes those that it shadows at the same path.
     pub fn mounts(&self) -> impl Iterator<Item = &Mount> {
-        self.seats().map(|seat| seat.mount)
+        self.effective_mounts().map(|effective| effective.mount)
     }
 
-    /// The mount that holds `path`.
+    /// Returns the mount that contains `path`.
     pub fn mount_of(&self, path: &VirtualPath) -> Option<&Mount> {
-        self.locate(path).0.map(|seat| seat.mount)
+        self.locate(path).0.map(|effective| effective.mount)
     }
 
-    /// The decision for one operation on one path.
+    /// Authorizes `operation` on `path`.
     pub fn decide(&self, operation: Operation, path: &VirtualPath) -> Decision {
-        let (seat, asked) = self.locate(path);
-        let is_beyond = |scope: &TokenScope| !scope.holds(operation, &asked.as_in(&scope.folder));
-        if self.scope.as_ref().is_some_and(is_beyond) {
-            return Decision::BeyondToken;
+        let (effective, match_path) = self.locate(path);
+        let is_outside = |scope: &TokenScope| !scope.allows(operation, &match_path.spelled_like(&scope.folder));
+        if self.scope.as_ref().is_some_and(is_outside) {
+            return Decision::OutsideTokenScope;
         }
-        let Some(seat) = seat else {
+        let Some(effective) = effective else {
             return Decision::NoMount;
         };
-        if !self.whole {
+        if !self.is_valid {
             return Decision::Deny;
         }
-        let said = said(self.own_grants(seat), operation, asked)
-            .or_else(|| said(self.group_grants(seat), operation, asked))
-            .unwrap_or(seat.whose == Whose::Home && seat.mount.grants.is_none());
-        if said { Decision::Allow } else { Decision::Deny }
+        let allowed = evaluate_tier(self.account_grants(effective), operation, match_path)
+            .or_else(|| evaluate_tier(self.group_grants(effective), operation, match_path))
+            .unwrap_or(effective.origin == MountOrigin::Home && effective.mount.grants.is_none());
+        if allowed { Decision::Allow } else { Decision::Deny }
     }
 
-    /// Whether `operation` may be done to something in `folder` or deeper: what is refused everywhere need not be
-    /// offered. Which names a pattern allows is not looked for; where one allows, the answer is yes.
+    /// Returns whether `operation` may be allowed anywhere below `folder`, so that callers need not offer an operation
+    /// that is denied everywhere.
+    ///
+    /// Patterns are not analyzed: any pattern grant that allows the operation yields `true`.
     pub fn may_within(&self, operation: Operation, folder: &VirtualPath) -> bool {
-        let may_in = |folder: &VirtualPath| {
-            let inner = folder.join(UNNAMED);
-            inner.is_ok_and(|inner| self.decide(operation, &inner) == Decision::Allow)
+        let allowed_in = |folder: &VirtualPath| {
+            let child = folder.join(PLACEHOLDER_NAME);
+            child.is_ok_and(|child| self.decide(operation, &child) == Decision::Allow)
         };
-        let (_, asked) = self.locate(folder);
-        let lies_in = |path: &VirtualPath| path.is_within(&asked.as_in(path));
-        // On the way down, what was denied begins to be allowed only where something is mounted or granted.
-        may_in(folder)
+        let (_, match_path) = self.locate(folder);
+        let is_inside = |path: &VirtualPath| path.is_within(&match_path.spelled_like(path));
+        // Further down, a denied operation can become allowed only at a mount, the token's folder or a granted path.
+        allowed_in(folder)
             || self
                 .mounts()
-                .any(|mount| mount.path.is_within(folder) && may_in(&mount.path))
+                .any(|mount| mount.path.is_within(folder) && allowed_in(&mount.path))
             || self
                 .scope
                 .as_ref()
-                .is_some_and(|scope| lies_in(&scope.folder) && may_in(&scope.folder))
+                .is_some_and(|scope| is_inside(&scope.folder) && allowed_in(&scope.folder))
             || self.grants().any(|grant| {
                 grant.allow.contains(operation)
-                    && match &grant.reach {
-                        GrantScope::Below(granted) => lies_in(granted) && may_in(granted),
-                        GrantScope::Matching(_) => self.whole,
+                    && match &grant.scope {
+                        GrantScope::Below(granted) => is_inside(granted) && allowed_in(granted),
+                        GrantScope::Matching(_) => self.is_valid,
                     }
             })
     }
 
-    fn seats(&self) -> impl Iterator<Item = Seat<'_>> {
-        let seat = |whose: Whose| move |mount| Seat { mount, whose };
+    fn effective_mounts(&self) -> impl Iterator<Item = EffectiveMount<'_>> {
+        let with_origin = |origin: MountOrigin| move |mount| EffectiveMount { mount, origin };
         let account = &self.account.spec;
-        let of_groups = self.groups.iter().flat_map(|group| &group.spec.mounts);
+        let group_mounts = self.groups.iter().flat_map(|group| &group.spec.mounts);
         account
             .home
             .iter()
-            .map(seat(Whose::Home))
-            .chain(account.mounts.iter().map(seat(Whose::Own)))
-            .chain(of_groups.map(seat(Whose::Group)))
+            .map(with_origin(MountOrigin::Home))
+            .chain(account.mounts.iter().map(with_origin(MountOrigin::Account)))
+            .chain(group_mounts.map(with_origin(MountOrigin::Group)))
     }
 
-    /// The seat whose place is the longest above `path`, byte for byte.
-    fn seat_above(&self, path: &VirtualPath) -> Option<Seat<'_>> {
-        let mut best: Option<Seat<'_>> = None;
-        for seat in self.seats().filter(|seat| path.is_within(&seat.mount.path)) {
-            let length = seat.mount.path.as_bytes().len();
+    /// Returns the mount with the longest mount path that contains `path`, comparing bytes exactly.
+    fn innermost_mount(&self, path: &VirtualPath) -> Option<EffectiveMount<'_>> {
+        let mut best: Option<EffectiveMount<'_>> = None;
+        for effective in self
+            .effective_mounts()
+            .filter(|effective| path.is_within(&effective.mount.path))
+        {
+            let length = effective.mount.path.as_bytes().len();
             if best.is_none_or(|best| best.mount.path.as_bytes().len() < length) {
-                best = Some(seat);
+                best = Some(effective);
             }
         }
         best
     }
 
-    /// All of them, wherever they speak.
+    /// Iterates over all grants of all tiers and mounts.
     fn grants(&self) -> impl Iterator<Item = &Grant> {
-        let of_mounts = self.mounts().filter_map(|mount| mount.grants.as_ref()).flatten();
-        of_mounts.chain(self.own_everywhere()).chain(self.group_everywhere())
+        let mount_grants = self.mounts().filter_map(|mount| mount.grants.as_ref()).flatten();
+        mount_grants
+            .chain(self.global_account_grants())
+            .chain(self.global_group_grants())
     }
 
-    /// Tier 1.
-    fn own_grants<'a>(&'a self, seat: Seat<'a>) -> impl Iterator<Item = &'a Grant> {
-        let of_mount = seat
+    /// Iterates over the grants of tier 1.
+    fn account_grants<'a>(&'a self, effective: EffectiveMount<'a>) -> impl Iterator<Item = &'a Grant> {
+        let mount_grants = effective
             .mount
             .grants
             .iter()
-            .filter(move |_| seat.whose != Whose::Group)
+            .filter(move |_| effective.origin != MountOrigin::Group)
             .flatten();
-        of_mount.chain(self.own_everywhere())
+        mount_grants.chain(self.global_account_grants())
     }
 
-    fn own_everywhere(&self) -> impl Iterator<Item = &Grant> {
-        let of_roles = self.roles.iter().flat_map(|role| &role.spec.grants);
-        self.account.spec.grants.iter().chain(of_roles)
+    fn global_account_grants(&self) -> impl Iterator<Item = &Grant> {
+        let role_grants = self.roles.iter().flat_map(|role| &role.spec.grants);
+        self.account.spec.grants.iter().chain(role_grants)
     }
 
-    /// Tier 2.
-    fn group_grants<'a>(&'a self, seat: Seat<'a>) -> impl Iterator<Item = &'a Grant> {
+    /// Iterates over the grants of tier 2.
+    fn group_grants<'a>(&'a self, effective: EffectiveMount<'a>) -> impl Iterator<Item = &'a Grant> {
         let mounts = self.groups.iter().flat_map(|group| &group.spec.mounts);
-        let of_mount = mounts
-            .filter(move |mount| same(mount, seat.mount))
+        let mount_grants = mounts
+            .filter(move |mount| is_same_mount(mount, effective.mount))
             .filter_map(|mount| mount.grants.as_ref())
             .flatten();
-        of_mount.chain(self.group_everywhere())
+        mount_grants.chain(self.global_group_grants())
     }
 
-    fn group_everywhere(&self) -> impl Iterator<Item = &Grant> {
-        let of_groups = self.groups.iter().flat_map(|group| &group.spec.grants);
-        let of_roles = self.group_roles.iter().flat_map(|role| &role.spec.grants);
-        of_groups.chain(of_roles)
+    fn global_group_grants(&self) -> impl Iterator<Item = &Grant> {
+        let group_grants = self.groups.iter().flat_map(|group| &group.spec.grants);
+        let role_grants = self.group_roles.iter().flat_map(|role| &role.spec.grants);
+        group_grants.chain(role_grants)
     }
 }
 
-/// Whether two mounts put the same folder at the same place.
-fn same(one: &Mount, other: &Mount) -> bool {
-    one.path == other.path && one.storage == other.storage && one.folder == other.folder
+/// Returns whether two mounts map the same storage folder to the same virtual path.
+fn is_same_mount(left: &Mount, right: &Mount) -> bool {
+    left.path == right.path && left.storage == right.storage && left.folder == right.folder
 }
 
-/// What one tier says: a denial, else an allowance, else nothing.
-fn said<'a>(grants: impl Iterator<Item = &'a Grant>, operation: Operation, asked: Asked<'_>) -> Option<bool> {
-    let mut said = None;
+/// Evaluates one tier. Returns `Some(false)` if a grant denies, else `Some(true)` if a grant allows, else `None`.
+fn evaluate_tier<'a>(
+    grants: impl Iterator<Item = &'a Grant>,
+    operation: Operation,
+    match_path: MatchPath<'_>,
+) -> Option<bool> {
+    let mut verdict = None;
     for grant in grants {
         let (allows, denies) = (grant.allow.contains(operation), grant.deny.contains(operation));
-        // What changes nothing is not matched: patterns cost more than bits.
-        if !(denies || allows && said.is_none()) || !asked.is_met_by(&grant.reach, denies) {
+        // Skip grants that cannot change the result, because matching a pattern costs more than testing a bit.
+        if !(denies || allows && verdict.is_none()) || !match_path.is_covered_by(&grant.scope, denies) {
             continue;
         }
         if denies {
             return Some(false);
         }
-        said = Some(true);
+        verdict = Some(true);
     }
-    said
+    verdict
 }

@@ -1,108 +1,136 @@
-//! Whether a folder may be moved as a whole, for what is denied below it.
+//! Checks that moving a folder does not bypass a denial below it.
 //!
-//! A moved folder takes its content to other paths, where other grants hold; what was denied below the old path must
-//! not be had by the way round the new one. Nobody looks at every name in the folder, so the rule is about grants:
-//! **neither end may have a denial below it that does not hold at the other end alike.**
+//! A move takes the folder's contents to paths where other grants apply. Anything denied below the old path must not
+//! become accessible through the new one. The folder is not scanned, so the rule is stated in terms of grants: **a
+//! denial below the source or the target must apply equally below the other.**
 //!
-//! - A denial below a path (`/in/secret`) is below `/in`, and is not at the other end.
-//! - A denial by pattern counts if the pattern can match anything below the folder: `/out/*.pdf` does not hinder a
-//!   move of `/in/a`. It holds alike at both ends if it can be continued by the same names there: `/**/*.exe` denies
-//!   in `/in/b` what it denied in `/in/a`, and hinders no move between them. Such a pattern must reach both ends:
-//!   a mount's pattern does so only within the mount, and a group's only where nothing of the account's own could
-//!   allow at the target what the group denies.
-//! - A denial that holds at the folder itself and everywhere below is no matter: who may rename there, may take away.
-//! - Silence is no: `/in/*` lets a folder in `/in` be renamed and nothing that is in it, which then must not come to where
-//!   more may be done with it, nor get there from elsewhere.
+//! - A denial of a path (`/in/secret`) is below `/in` and has no counterpart at the other end of the move.
+//! - A pattern denial counts if the pattern can match anything below the folder, so `/out/*.pdf` does not prevent
+//!   moving `/in/a`. It applies equally if it matches the same relative paths at both ends: `/**/*.exe` denies in
+//!   `/in/b` what it denied in `/in/a`, and does not prevent a move between them. The grant must also be in effect at
+//!   both ends. A mount's grant is in effect only within that mount, and a group's grant only if no account grant could
+//!   override it at the target.
+//! - A denial that covers the folder itself and everything below it is ignored, because permission to rename the folder
+//!   includes permission to move its contents away.
+//! - The default denial counts too. `/in/*` allows renaming a folder in `/in`, but not its contents. Those contents
+//!   must not be moved to or from a location where their permissions differ.
 //!
-//! Where case is ignored at one end, it must be at the other, and names are compared so.
+//! Both ends must have the same case sensitivity, and names are compared accordingly.
 //!
-//! Whether the pattern can go on is read off its automaton; where that grows too large the move is refused.
+//! The relative paths that a pattern can match are determined from its automaton. If the automaton grows too large, the
+//! move is denied.
 
-use super::limits::{MOVE_DEPTH, MOVE_PATTERNS_MAX};
-use super::{Access, Asked, Decision, Grant, Seat, UNNAMED, Whose};
+use super::limits::{MAX_MOVE_PATTERNS, MOVE_CHECK_DEPTH};
+use super::{Access, Decision, EffectiveMount, Grant, MatchPath, MountOrigin, PLACEHOLDER_NAME};
 use crate::catalog::{GrantScope, Operation, Operations};
 use crate::path::VirtualPath;
 
-/// Whether nothing that is denied below the folder `from`, or below `to`, is freed by moving the one to the other.
+/// Returns whether moving the folder `from` to `to` preserves every denial below either path.
 pub fn may_move_folder(access: &Access, from: &VirtualPath, to: &VirtualPath) -> bool {
-    let ((Some(source), begin), (Some(target), end)) = (access.locate(from), access.locate(to)) else {
+    let ((Some(source), source_path), (Some(target), target_path)) = (access.locate(from), access.locate(to)) else {
         return false;
     };
-    let ends = [begin, end];
-    if ends[0].case_insensitive() != ends[1].case_insensitive() {
+    let paths = [source_path, target_path];
+    if paths[0].case_insensitive() != paths[1].case_insensitive() {
         return false;
     }
-    let mut patterns = 0;
-    let mut frees = |own: bool, everywhere: bool, grant: &Grant| {
+    let mut pattern_count = 0;
+    let mut is_bypassed = |is_account_grant: bool, covers_both: bool, grant: &Grant| {
         if grant.deny == Operations::NONE {
             return false;
         }
-        let pattern = match &grant.reach {
-            GrantScope::Below(guarded) => return ends.iter().any(|end| strictly_below(guarded, &end.as_in(guarded))),
+        let pattern = match &grant.scope {
+            GrantScope::Below(denied) => {
+                return paths
+                    .iter()
+                    .any(|path| strictly_below(denied, &path.spelled_like(denied)));
+            }
             GrantScope::Matching(pattern) => pattern,
         };
-        patterns += 1;
-        if patterns > MOVE_PATTERNS_MAX {
+        pattern_count += 1;
+        if pattern_count > MAX_MOVE_PATTERNS {
             return true;
         }
-        let begun = ends.map(|end| end.below());
-        let Some([one, other]) = pattern.continued([&begun[0], &begun[1]], ends[0].case_insensitive()) else {
+        let prefixes = paths.map(|path| path.descendant_prefix());
+        let Some([source_state, target_state]) =
+            pattern.states_after([&prefixes[0], &prefixes[1]], paths[0].case_insensitive())
+        else {
             return true;
         };
-        if one.is_none() && other.is_none() {
+        if source_state.is_none() && target_state.is_none() {
             return false;
         }
-        let alike = one == other && everywhere && (own || !access.may_own_allow(target, grant.deny, ends[1]));
-        !alike
+        let applies_equally = source_state == target_state
+            && covers_both
+            && (is_account_grant || !access.account_grant_may_allow(target, grant.deny, paths[1]));
+        !applies_equally
     };
-    let one_mount = super::same(source.mount, target.mount) && source.whose == target.whose;
-    let of_mounts = [source, target].into_iter().any(|seat| {
-        let own = seat.whose != Whose::Group;
-        let of_seat = seat.mount.grants.iter().filter(|_| own).flatten();
-        let of_groups = access.groups.iter().flat_map(|group| &group.spec.mounts);
-        let of_groups = of_groups.filter(|mount| super::same(mount, seat.mount));
-        let of_groups = of_groups.filter_map(|mount| mount.grants.as_ref()).flatten();
-        of_seat.into_iter().any(|grant| frees(true, one_mount, grant))
-            || of_groups.into_iter().any(|grant| frees(false, one_mount, grant))
+    let same_mount = super::is_same_mount(source.mount, target.mount) && source.origin == target.origin;
+    let mount_denial_bypassed = [source, target].into_iter().any(|effective| {
+        let is_account_mount = effective.origin != MountOrigin::Group;
+        let account_grants = effective.mount.grants.iter().filter(|_| is_account_mount).flatten();
+        let group_mounts = access.groups.iter().flat_map(|group| &group.spec.mounts);
+        let group_mounts = group_mounts.filter(|mount| super::is_same_mount(mount, effective.mount));
+        let group_grants = group_mounts.filter_map(|mount| mount.grants.as_ref()).flatten();
+        account_grants
+            .into_iter()
+            .any(|grant| is_bypassed(true, same_mount, grant))
+            || group_grants
+                .into_iter()
+                .any(|grant| is_bypassed(false, same_mount, grant))
     });
-    let freed = of_mounts
-        || access.own_everywhere().any(|grant| frees(true, true, grant))
-        || access.group_everywhere().any(|grant| frees(false, true, grant));
-    access.whole && !freed && access.keeps_silence(from, to)
+    let bypassed = mount_denial_bypassed
+        || access
+            .global_account_grants()
+            .any(|grant| is_bypassed(true, true, grant))
+        || access
+            .global_group_grants()
+            .any(|grant| is_bypassed(false, true, grant));
+    access.is_valid && !bypassed && access.preserves_default_denials(from, to)
 }
 
 impl Access {
-    /// Whether what lies in a folder may be renamed itself at both ends, or has the same rights at both, as far as grants
-    /// tell it without names. Only where a pattern lets the folder be renamed can that be otherwise.
-    fn keeps_silence(&self, from: &VirtualPath, to: &VirtualPath) -> bool {
+    /// Returns whether the move preserves default denials: an arbitrary entry of the folder must either be renamable at
+    /// both ends or have the same permissions at both.
+    ///
+    /// Actual file names are not examined. The check can fail only if a pattern grant allows renaming.
+    fn preserves_default_denials(&self, from: &VirtualPath, to: &VirtualPath) -> bool {
         let allows = |operation, path: &VirtualPath| self.decide(operation, path) == Decision::Allow;
-        let by_pattern =
-            |grant: &Grant| grant.allow.contains(Operation::Rename) && matches!(grant.reach, GrantScope::Matching(_));
-        let (mut one, mut other) = (from.clone(), to.clone());
-        !self.grants().any(by_pattern)
-            || (0..MOVE_DEPTH).all(|_| {
-                let (Ok(inner), Ok(there)) = (one.join(UNNAMED), other.join(UNNAMED)) else {
+        let allows_rename_by_pattern =
+            |grant: &Grant| grant.allow.contains(Operation::Rename) && matches!(grant.scope, GrantScope::Matching(_));
+        let (mut source, mut target) = (from.clone(), to.clone());
+        !self.grants().any(allows_rename_by_pattern)
+            || (0..MOVE_CHECK_DEPTH).all(|_| {
+                let (Ok(source_child), Ok(target_child)) =
+                    (source.join(PLACEHOLDER_NAME), target.join(PLACEHOLDER_NAME))
+                else {
                     return false;
                 };
-                (one, other) = (inner, there);
-                allows(Operation::Rename, &one) && allows(Operation::Rename, &other)
+                (source, target) = (source_child, target_child);
+                allows(Operation::Rename, &source) && allows(Operation::Rename, &target)
                     || Operation::ALL
                         .into_iter()
-                        .all(|operation| allows(operation, &one) == allows(operation, &other))
+                        .all(|operation| allows(operation, &source) == allows(operation, &target))
             })
     }
 
-    /// Whether a grant of the account's own could allow one of `operations` somewhere at or below `end`.
-    fn may_own_allow(&self, seat: Seat<'_>, operations: Operations, end: Asked<'_>) -> bool {
-        self.own_grants(seat)
+    /// Returns whether an account grant could allow one of `operations` at or below `target_path`.
+    fn account_grant_may_allow(
+        &self,
+        effective: EffectiveMount<'_>,
+        operations: Operations,
+        target_path: MatchPath<'_>,
+    ) -> bool {
+        self.account_grants(effective)
             .filter(|grant| operations.iter().any(|operation| grant.allow.contains(operation)))
-            .any(|grant| match &grant.reach {
+            .any(|grant| match &grant.scope {
                 GrantScope::Below(granted) => {
-                    let path = end.as_in(granted);
+                    let path = target_path.spelled_like(granted);
                     granted.is_within(&path) || path.is_within(granted)
                 }
                 GrantScope::Matching(pattern) => {
-                    pattern.continued([&end.below()], end.case_insensitive()) != Some([None])
+                    pattern.states_after([&target_path.descendant_prefix()], target_path.case_insensitive())
+                        != Some([None])
                 }
             })
     }

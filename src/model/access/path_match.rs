@@ -1,51 +1,53 @@
-//! The path that is asked about, held against what grants and scopes name: byte for byte, or without regard to case where
-//! its storage ignores that. Then every spelling of a file has the same rights, and a denial of one denies all.
+//! Matches a requested path against grants and token scopes.
 //!
-//! Mounts are different: what leads to one has the mount's own spelling only, or a file beneath it could be reached
-//! beside it.
+//! Paths are compared byte for byte unless their storage is case-insensitive. In that case every spelling of a file has
+//! the same permissions, and denying one spelling denies all of them.
+//!
+//! Mount paths are the exception and must be spelled exactly. Otherwise a client could use another spelling to reach
+//! files that the mount shadows.
 
 use std::borrow::Cow;
 
-use super::{Access, Seat};
+use super::{Access, EffectiveMount};
 use crate::catalog::{GrantScope, Mount};
 use crate::path::VirtualPath;
 
-/// A path, and how the names in it are compared.
+/// A requested path, together with the case sensitivity with which it is matched.
 #[derive(Clone, Copy)]
-pub(super) struct Asked<'a> {
+pub(super) struct MatchPath<'a> {
     path: &'a VirtualPath,
-    /// Where its mount is seen, if case is ignored there: above, bytes count.
-    ignoring_below: Option<&'a VirtualPath>,
+    /// The mount path, if the mount is case-insensitive. Components up to the mount path are still compared exactly.
+    case_insensitive_below: Option<&'a VirtualPath>,
 }
 
-impl<'a> Asked<'a> {
-    /// The path as `other` writes it, as far as both name the same.
-    pub(super) fn as_in(&self, other: &VirtualPath) -> Cow<'a, VirtualPath> {
-        let ignores = self.ignoring_below.is_some_and(|mount| other.is_within(mount));
-        let spelled = ignores.then(|| self.path.spelled_as(other)).flatten();
+impl<'a> MatchPath<'a> {
+    /// Returns the path with the spelling of `other` for the leading components that refer to the same entries.
+    pub(super) fn spelled_like(&self, other: &VirtualPath) -> Cow<'a, VirtualPath> {
+        let ignore_case = self.case_insensitive_below.is_some_and(|mount| other.is_within(mount));
+        let spelled = ignore_case.then(|| self.path.with_case_of(other)).flatten();
         spelled.map_or(Cow::Borrowed(self.path), Cow::Owned)
     }
 
-    /// Whether a grant of this reach, which `denies` or allows, speaks of the path.
-    pub(super) fn is_met_by(&self, reach: &GrantScope, denies: bool) -> bool {
-        match reach {
-            GrantScope::Below(granted) => reach.holds_at(&self.as_in(granted)),
+    /// Returns whether a grant with this scope covers the path. `denies` is true if the grant is a denial.
+    pub(super) fn is_covered_by(&self, scope: &GrantScope, denies: bool) -> bool {
+        match scope {
+            GrantScope::Below(granted) => scope.contains(&self.spelled_like(granted)),
             GrantScope::Matching(pattern) if self.case_insensitive() => {
-                pattern.matches_folded(self.path.folded().as_bytes(), denies)
+                pattern.matches_folded(self.path.fold_case().as_bytes(), denies)
             }
-            GrantScope::Matching(_) => reach.holds_at(self.path),
+            GrantScope::Matching(_) => scope.contains(self.path),
         }
     }
 
-    /// Whether names that differ in case alone are one.
+    /// Returns whether names that differ only in case are treated as equal.
     pub(super) fn case_insensitive(&self) -> bool {
-        self.ignoring_below.is_some()
+        self.case_insensitive_below.is_some()
     }
 
-    /// How every path below it begins, as patterns are asked about it.
-    pub(super) fn below(&self) -> Vec<u8> {
+    /// Returns the prefix of all paths below this one, in the form in which patterns match it.
+    pub(super) fn descendant_prefix(&self) -> Vec<u8> {
         let mut prefix = match self.case_insensitive() {
-            true => self.path.folded().as_bytes().to_vec(),
+            true => self.path.fold_case().as_bytes().to_vec(),
             false => self.path.as_bytes().to_vec(),
         };
         if !self.path.is_root() {
@@ -56,37 +58,38 @@ impl<'a> Asked<'a> {
 }
 
 impl Access {
-    /// The seat in which `path` lies, and the path as it is held against grants there. In no seat lies what is another
-    /// spelling of a mount, or of a folder that leads to one.
-    pub(super) fn locate<'a: 'b, 'b>(&'a self, path: &'b VirtualPath) -> (Option<Seat<'a>>, Asked<'b>) {
-        let mut asked = Asked {
+    /// Returns the mount that contains `path`, and the path prepared for matching against grants.
+    ///
+    /// Returns no mount if `path` is a differently cased spelling of a mount path or of one of its ancestors.
+    pub(super) fn locate<'a: 'b, 'b>(&'a self, path: &'b VirtualPath) -> (Option<EffectiveMount<'a>>, MatchPath<'b>) {
+        let mut match_path = MatchPath {
             path,
-            ignoring_below: None,
+            case_insensitive_below: None,
         };
-        // Looked up once for each decision, and nothing more is done where case counts.
-        let seat = self.seat_above(path);
-        let Some(ignoring) = seat.filter(|seat| self.case_insensitive(seat.mount)) else {
-            return (seat, asked);
+        // This runs once per decision. A case-sensitive mount needs no work beyond the lookup.
+        let effective = self.innermost_mount(path);
+        let Some(insensitive) = effective.filter(|effective| self.case_insensitive(effective.mount)) else {
+            return (effective, match_path);
         };
-        if self.misspells_mount(ignoring, path) {
-            return (None, asked);
+        if self.misspells_mount(insensitive, path) {
+            return (None, match_path);
         }
-        asked.ignoring_below = Some(&ignoring.mount.path);
-        (seat, asked)
+        match_path.case_insensitive_below = Some(&insensitive.mount.path);
+        (effective, match_path)
     }
 
-    /// Whether the storage of a mount ignores case, by its setting or as this node has found.
+    /// Returns whether the mount's storage is case-insensitive, as configured or as detected by this node.
     fn case_insensitive(&self, mount: &Mount) -> bool {
         let storage = self.view.storages.get(mount.storage.name());
         storage.is_some_and(|storage| {
-            let found = self.found_ignoring.as_ref();
+            let detected = self.detected_case_insensitive.as_ref();
             storage.spec.case_insensitive
-                || found.is_some_and(|found| found.get(&storage.name) == Some(&storage.spec.root))
+                || detected.is_some_and(|detected| detected.get(&storage.name) == Some(&storage.spec.root))
         })
     }
 
-    fn misspells_mount(&self, seat: Seat<'_>, path: &VirtualPath) -> bool {
-        let mut others = self.mounts().filter(|mount| mount.path != seat.mount.path);
-        others.any(|mount| mount.path.is_within(&seat.mount.path) && path.spelled_as(&mount.path).is_some())
+    fn misspells_mount(&self, effective: EffectiveMount<'_>, path: &VirtualPath) -> bool {
+        let mut others = self.mounts().filter(|mount| mount.path != effective.mount.path);
+        others.any(|mount| mount.path.is_within(&effective.mount.path) && path.with_case_of(&mount.path).is_some())
     }
 }

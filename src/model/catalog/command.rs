@@ -1,4 +1,4 @@
-//! What can be asked of the catalog, and what it can answer.
+//! Commands that change the catalog, and their outcomes.
 
 use std::net::IpAddr;
 
@@ -8,88 +8,89 @@ use super::{EphemeralOp, ObjectKey, Rejection, Spec};
 use crate::clock::UnixMillis;
 use crate::ids::Name;
 
-/// A change, with who asks for it. Time, names, salts and hashes are fixed by the proposer.
+/// A transaction together with the actor that requested it. The proposer determines all times, names, salts and hashes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Command {
-    /// Who asks, and by which credential; judged again in apply.
+    /// The requester and its credential. Authorization is checked again when the command is applied.
     pub actor: Actor,
-    /// From which address it was asked; `None`: on the proposer's machine itself.
+    /// The client's address, or `None` if the request originated on the proposer's machine.
     pub from: Option<IpAddr>,
-    /// The proposer's clock.
+    /// The time of the request by the proposer's clock.
     pub at: UnixMillis,
-    /// What is to change.
+    /// The changes to apply.
     pub transaction: Transaction,
 }
 
-/// Who asks for a change.
+/// The requester of a change.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
 pub enum Actor {
-    /// The system's root on a node, through the local socket, `init` or the node's own tasks.
+    /// The root user of a node, acting through the local socket, `init` or the node's background tasks.
     Root {
         /// The node's name.
         node: String,
     },
-    /// An administrator by a bearer token.
+    /// An administrator who authenticated with a bearer token.
     Administrator {
-        /// Whose name stands in the change.
+        /// The administrator's name, which is recorded with the change.
         name: Name,
         /// The token's name.
         token: Name,
-        /// SHA-256 of the secret that was shown, so that a secret that was replaced since counts no more.
+        /// SHA-256 of the presented secret, so that the command is rejected if the secret has since been rotated.
         #[serde(with = "hex")]
         secret_hash: [u8; 32],
     },
-    /// An account for itself, after it proved who it is: it may change its own password, keys and
-    /// tokens, unless that is forbidden, and what it holds, nothing else.
+    /// An authenticated account acting on its own behalf. It may change only its own locks and web sessions, and those
+    /// of its password, keys and tokens that are not locked.
     Account {
-        /// Its name.
+        /// The account's name.
         name: Name,
     },
 }
 
-/// Several changes that are made together or not at all.
+/// A set of changes that is applied atomically.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Transaction {
-    /// What must hold before.
+    /// Preconditions that must be met before the changes are applied.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub expected: Vec<(ObjectKey, Expected)>,
+    pub expected: Vec<(ObjectKey, Precondition)>,
     /// Objects to create or replace. [`Command::encode`] encodes them separately.
     #[serde(skip)]
     pub puts: Vec<(Name, Spec)>,
-    /// Objects to remove; it is no error if one is not there, unless expected otherwise.
+    /// Objects to delete. A missing object is not an error unless a precondition requires it.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub deletes: Vec<ObjectKey>,
-    /// Accounts that were used on a day (days since 1970-01-01 UTC); only the nodes themselves report it. No
-    /// revision, no history; names that do not exist are passed over.
+    /// Accounts with the day on which each was used, in days since 1970-01-01 UTC. Only nodes may report usage. It
+    /// changes no object revision and is not recorded in the history. Unknown names are ignored.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub seen: Vec<(Name, u32)>,
-    /// Locks and ends of web sessions, which an account changes for itself. No revision, no history.
+    pub last_used: Vec<(Name, u32)>,
+    /// Changes to WebDAV locks and revoked web sessions, which an account requests for itself. They change no object
+    /// revision and are not recorded in the history.
     #[serde(rename = "ephemeral", skip_serializing_if = "Vec::is_empty")]
-    pub held: Vec<EphemeralOp>,
+    pub ephemeral_ops: Vec<EphemeralOp>,
 }
 
-/// What must hold of an object before a transaction.
+/// A precondition on an object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Expected {
+pub enum Precondition {
     /// It must not exist (`If-None-Match: *`).
     Absent,
     /// It must exist (`If-Match: *`).
     Present,
-    /// Its last change must be this one (`If-Match: "REVISION"`).
+    /// Its current revision must be this one (`If-Match: "REVISION"`).
     Revision(u64),
 }
 
-/// What a command did.
+/// The result of applying a command.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
 pub enum Outcome {
-    /// Everything was changed; the objects' revision is the command's.
+    /// All changes were applied. The changed objects have the command's revision.
     Applied,
-    /// Nothing was changed.
+    /// The command was rejected and changed nothing.
     Rejected(Rejection),
 }
 

@@ -1,7 +1,6 @@
-//! What is held for a while by all nodes together: locks of WebDAV, and the ends of web sessions. It has neither a
-//! revision of its own nor a history.
+//! Short-lived replicated state: WebDAV locks and revoked web sessions.
 //!
-//! What a lock forbids is left to the protocol; giving it to clients, too.
+//! Entries have no revision or history. The protocol layer issues locks to clients and enforces them.
 
 use std::ops::Bound;
 use std::sync::Arc;
@@ -10,183 +9,193 @@ use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Serialize};
 
 use super::limits::{
-    LOCK_OWNER_BYTES_MAX, LOCKS_MAX, LOCKS_PER_ACCOUNT_MAX, SIGNED_OUT_MAX, SIGNED_OUT_PER_ACCOUNT_MAX,
+    MAX_LOCK_OWNER_BYTES, MAX_LOCKS, MAX_LOCKS_PER_ACCOUNT, MAX_REVOKED_SESSIONS, MAX_REVOKED_SESSIONS_PER_ACCOUNT,
 };
 use super::{Rejection, Violation};
 use crate::clock::UnixMillis;
 use crate::ids::Name;
 use crate::path::VirtualPath;
 
-/// A place in a storage: two accounts that see one folder by different mounts mean the same by it.
+/// A path within a storage. It identifies the same file for accounts that reach it through different mounts.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct StoragePath {
-    /// The storage.
+    /// The name of the storage.
     pub storage: Name,
-    /// The path in it.
+    /// The path relative to the storage root.
     pub path: VirtualPath,
 }
 
-/// A lock (RFC 4918, 6).
+/// A WebDAV lock (RFC 4918, section 6).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Lock {
-    /// Names it.
+    /// The lock token, which identifies the lock.
     pub token: u128,
-    /// What it is on; it need not exist.
-    #[serde(rename = "location")]
-    pub place: StoragePath,
-    /// Everything under the place is locked too (`Depth: infinity`).
+    /// The locked path.
+    /// It need not exist.
+    pub location: StoragePath,
+    /// Whether everything below the path is locked too (`Depth: infinity`).
     pub infinite: bool,
-    /// Nobody else may have one; otherwise others may share it.
+    /// Whether the lock is exclusive rather than shared.
     pub exclusive: bool,
-    /// Whose it is.
+    /// The account that holds the lock.
     pub account: Name,
-    /// What the client said of its owner, as it was sent; at most [`LOCK_OWNER_BYTES_MAX`].
+    /// The owner information exactly as the client sent it, at most [`MAX_LOCK_OWNER_BYTES`] long.
     pub owner: String,
-    /// When it ends.
+    /// The time at which the lock expires.
     pub until: UnixMillis,
 }
 
-/// A web session that its person has ended. It is remembered until its cookie would have expired.
+/// A web session that was revoked by signing out. It is retained until its cookie expires.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct SignedOut {
-    /// Whose it was.
+pub struct RevokedSession {
+    /// The account that owned the session.
     pub account: Name,
-    /// When its cookie expires.
+    /// The time at which the session cookie expires.
     pub until: UnixMillis,
 }
 
-/// A change of what is held.
+/// A change to the [`EphemeralState`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
 pub enum EphemeralOp {
-    /// Takes a lock.
-    Take(Lock),
-    /// Gives a lock another end.
+    /// Acquires a lock.
+    Acquire(Lock),
+    /// Changes the expiry time of a lock.
     Renew {
-        /// Which.
+        /// The lock token.
         token: u128,
-        /// Whose.
+        /// The account that holds the lock.
         account: Name,
-        /// When it ends from now on.
+        /// The new expiry time.
         until: UnixMillis,
     },
-    /// Ends a lock; no error where it has ended.
+    /// Releases a lock. Succeeds even if the lock no longer exists.
     Release {
-        /// Which.
+        /// The lock token.
         token: u128,
-        /// Whose.
+        /// The account that holds the lock.
         account: Name,
     },
-    /// Ends a web session.
+    /// Revokes a web session.
     SignOut {
-        /// Which.
+        /// The session ID.
         session: u128,
-        /// Whose, and until when it is to be remembered.
-        ended: SignedOut,
+        /// The session's account and the time until which the revocation is retained.
+        revoked: RevokedSession,
     },
 }
 
 impl EphemeralOp {
-    /// In whose name.
+    /// Returns the account on whose behalf the change is made.
     pub fn account(&self) -> &Name {
         match self {
-            Self::Take(lock) => &lock.account,
+            Self::Acquire(lock) => &lock.account,
             Self::Renew { account, .. } | Self::Release { account, .. } => account,
-            Self::SignOut { ended, .. } => &ended.account,
+            Self::SignOut { revoked, .. } => &revoked.account,
         }
     }
 }
 
-/// Names one thing that is held.
+/// The key of an entry in the [`EphemeralState`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum EphemeralKey {
-    /// A lock by its token.
+    /// A lock, identified by its token.
     Lock(u128),
-    /// A web session that was ended.
-    SignedOut(u128),
+    /// A revoked web session, identified by its session ID.
+    RevokedSession(u128),
 }
 
-/// Everything that is held. Cloning is O(1).
+/// All WebDAV locks and revoked web sessions. Cloning is O(1).
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct EphemeralState {
     locks: OrdMap<u128, Arc<Lock>>,
-    places: OrdSet<(StoragePath, u128)>,
-    signed_out: OrdMap<u128, SignedOut>,
-    ends: OrdSet<(UnixMillis, EphemeralKey)>,
+    by_location: OrdSet<(StoragePath, u128)>,
+    revoked_sessions: OrdMap<u128, RevokedSession>,
+    by_expiry: OrdSet<(UnixMillis, EphemeralKey)>,
 }
 
 impl EphemeralState {
-    /// The lock `token`, whether or not it has ended.
+    /// Returns the lock with this token, even if it has expired.
     pub fn lock(&self, token: u128) -> Option<&Arc<Lock>> {
         self.locks.get(&token)
     }
 
-    /// Whether the web session was ended by its person.
+    /// Returns whether the web session was revoked by signing out.
     pub fn is_signed_out(&self, session: u128) -> bool {
-        self.signed_out.contains_key(&session)
+        self.revoked_sessions.contains_key(&session)
     }
 
-    /// Whether `account` may end one more web session. Asked by the node that proposes it: what apply takes is as it was
-    /// in every release, and a few more from nodes that ask at one moment do no harm.
+    /// Checks that `account` may revoke another web session.
+    ///
+    /// The proposing node checks this limit instead of the state machine, so that all releases apply the same commands.
+    /// Concurrent proposals from several nodes can exceed the limit slightly, which is harmless.
     ///
     /// # Errors
-    /// Too many of it are remembered.
-    pub fn may_sign_out(&self, account: &Name) -> Result<(), Rejection> {
-        let own = self.signed_out.values().filter(|ended| ended.account == *account);
-        if own.count() < SIGNED_OUT_PER_ACCOUNT_MAX {
+    /// Fails if the account already has the maximum number of revoked sessions.
+    pub fn check_sign_out_limit(&self, account: &Name) -> Result<(), Rejection> {
+        let account_sessions = self
+            .revoked_sessions
+            .values()
+            .filter(|revoked| revoked.account == *account);
+        if account_sessions.count() < MAX_REVOKED_SESSIONS_PER_ACCOUNT {
             return Ok(());
         }
         Err(Violation::TooManyAccountSignOuts.into())
     }
 
-    /// The locks that hold at `now` and concern `place`: on itself, on a folder above with everything under it, and,
-    /// where `below`, on whatever is under it.
-    pub fn locks_on(&self, place: &StoragePath, below: bool, now: UnixMillis) -> Vec<Arc<Lock>> {
+    /// Returns the locks that are unexpired at `now` and affect `location`: locks on the path itself, infinite-depth
+    /// locks on its ancestors and, if `include_descendants` is set, locks below it.
+    pub fn locks_on(&self, location: &StoragePath, include_descendants: bool, now: UnixMillis) -> Vec<Arc<Lock>> {
         let mut found = Vec::new();
-        let mut at = Some(place.path.clone());
-        while let Some(path) = at {
-            at = path.parent();
-            let own = path == place.path;
-            let here = StoragePath {
-                storage: place.storage.clone(),
+        let mut next = Some(location.path.clone());
+        while let Some(path) = next {
+            next = path.parent();
+            let is_exact = path == location.path;
+            let current = StoragePath {
+                storage: location.storage.clone(),
                 path,
             };
-            let locks = self.places.range((here.clone(), 0)..=(here, u128::MAX));
-            found.extend(locks.filter_map(|(_, token)| self.locks.get(token).filter(|lock| own || lock.infinite)));
+            let locks = self.by_location.range((current.clone(), 0)..=(current, u128::MAX));
+            found.extend(locks.filter_map(|(_, token)| self.locks.get(token).filter(|lock| is_exact || lock.infinite)));
         }
-        if below {
-            let start = Bound::Excluded((place.clone(), u128::MAX));
-            // Sorted by bytes, what is under `/a` stands behind `/a` with names such as `/a!` between.
-            let under = self.places.range((start, Bound::Unbounded)).take_while(|(one, _)| {
-                one.storage == place.storage && one.path.as_bytes().starts_with(place.path.as_bytes())
-            });
-            let under = under.filter(|(one, _)| one.path.is_within(&place.path));
-            found.extend(under.filter_map(|(_, token)| self.locks.get(token)));
+        if include_descendants {
+            let start = Bound::Excluded((location.clone(), u128::MAX));
+            // In byte order, the descendants of `/a` follow `/a`, but siblings such as `/a!` sort in between.
+            let descendants = self
+                .by_location
+                .range((start, Bound::Unbounded))
+                .take_while(|(locked, _)| {
+                    locked.storage == location.storage && locked.path.as_bytes().starts_with(location.path.as_bytes())
+                });
+            let descendants = descendants.filter(|(locked, _)| locked.path.is_within(&location.path));
+            found.extend(descendants.filter_map(|(_, token)| self.locks.get(token)));
         }
         found.into_iter().filter(|lock| now < lock.until).cloned().collect()
     }
 
-    /// What has ended by `now`, at most `max`: each as the change by which apply forgets it, and others with it.
-    pub fn ended(&self, now: UnixMillis, max: usize) -> Vec<EphemeralOp> {
-        let ended = self.ends.iter().take_while(|(until, _)| *until <= now);
-        let forgetting = |(_, key): &(UnixMillis, EphemeralKey)| match *key {
+    /// Returns one operation for each of up to `max` entries that have expired by `now`. Applying such an operation
+    /// makes the state machine purge that entry along with other expired ones.
+    pub fn cleanup_ops(&self, now: UnixMillis, max: usize) -> Vec<EphemeralOp> {
+        let expired = self.by_expiry.iter().take_while(|(until, _)| *until <= now);
+        let cleanup_op = |(_, key): &(UnixMillis, EphemeralKey)| match *key {
             EphemeralKey::Lock(token) => self.locks.get(&token).map(|lock| EphemeralOp::Release {
                 token,
                 account: lock.account.clone(),
             }),
-            EphemeralKey::SignedOut(session) => self.signed_out.get(&session).map(|ended| {
-                if self.signed_out.len() < SIGNED_OUT_MAX {
-                    let ended = ended.clone();
-                    return EphemeralOp::SignOut { session, ended };
+            EphemeralKey::RevokedSession(session) => self.revoked_sessions.get(&session).map(|revoked| {
+                if self.revoked_sessions.len() < MAX_REVOKED_SESSIONS {
+                    let revoked = revoked.clone();
+                    return EphemeralOp::SignOut { session, revoked };
                 }
-                // No further one is taken then. A lock that ends as it is taken has them forgotten too.
-                let account = ended.account.clone();
-                EphemeralOp::Take(Lock {
+                // At the limit a `SignOut` would be rejected. Acquiring a lock that has already expired also triggers
+                // the purge.
+                let account = revoked.account.clone();
+                EphemeralOp::Acquire(Lock {
                     token: session,
-                    place: StoragePath {
+                    location: StoragePath {
                         storage: account.clone(),
                         path: VirtualPath::root(),
                     },
@@ -198,37 +207,37 @@ impl EphemeralState {
                 })
             }),
         };
-        ended.take(max).filter_map(forgetting).collect()
+        expired.take(max).filter_map(cleanup_op).collect()
     }
 
-    /// Makes one change at the moment `now`; gives what it touched.
+    /// Applies one operation at the time `now`, and returns the keys of the changed entries.
     ///
     /// # Errors
-    /// Another lock is in the way, the one that is meant is gone, or there are too many.
-    pub fn change(&mut self, change: &EphemeralOp, now: UnixMillis) -> Result<Vec<EphemeralKey>, Rejection> {
+    /// Fails if a conflicting lock exists, the lock to renew has expired, or a limit would be exceeded.
+    pub fn apply(&mut self, apply: &EphemeralOp, now: UnixMillis) -> Result<Vec<EphemeralKey>, Rejection> {
         let invalid = |violation| Err(Rejection::Invalid(violation));
-        match change {
-            EphemeralOp::Take(lock) => {
-                if lock.owner.len() > LOCK_OWNER_BYTES_MAX {
+        match apply {
+            EphemeralOp::Acquire(lock) => {
+                if lock.owner.len() > MAX_LOCK_OWNER_BYTES {
                     return invalid(Violation::LockOwnerTooLong);
                 }
                 if self.locks.contains_key(&lock.token) {
                     return invalid(Violation::DuplicateLock);
                 }
-                let others = self.locks_on(&lock.place, lock.infinite, now);
+                let others = self.locks_on(&lock.location, lock.infinite, now);
                 if let Some(other) = others.iter().find(|other| lock.exclusive || other.exclusive) {
                     return Err(Rejection::Locked { token: other.token });
                 }
-                let own = self.locks.values().filter(|other| other.account == lock.account);
-                if self.locks.len() >= LOCKS_MAX || own.count() >= LOCKS_PER_ACCOUNT_MAX {
+                let account_locks = self.locks.values().filter(|other| other.account == lock.account);
+                if self.locks.len() >= MAX_LOCKS || account_locks.count() >= MAX_LOCKS_PER_ACCOUNT {
                     return invalid(Violation::TooManyLocks);
                 }
                 self.insert(Arc::new(lock.clone()));
                 Ok(vec![EphemeralKey::Lock(lock.token)])
             }
             EphemeralOp::Renew { token, account, until } => {
-                let present = self.locks.get(token);
-                let Some(lock) = present.filter(|lock| lock.account == *account && now < lock.until) else {
+                let existing = self.locks.get(token);
+                let Some(lock) = existing.filter(|lock| lock.account == *account && now < lock.until) else {
                     return invalid(Violation::LockExpired);
                 };
                 let renewed = Lock {
@@ -246,62 +255,65 @@ impl EphemeralState {
                 self.remove(EphemeralKey::Lock(*token));
                 Ok(vec![EphemeralKey::Lock(*token)])
             }
-            EphemeralOp::SignOut { session, ended } => {
-                if self.signed_out.len() >= SIGNED_OUT_MAX {
+            EphemeralOp::SignOut { session, revoked } => {
+                if self.revoked_sessions.len() >= MAX_REVOKED_SESSIONS {
                     return invalid(Violation::TooManySignOuts);
                 }
-                self.sign_out(*session, ended.clone());
-                Ok(vec![EphemeralKey::SignedOut(*session)])
+                self.sign_out(*session, revoked.clone());
+                Ok(vec![EphemeralKey::RevokedSession(*session)])
             }
         }
     }
 
-    /// Forgets what has ended by `now`, at most `max`; gives what it was.
-    pub(super) fn forget(&mut self, now: UnixMillis, max: usize) -> Vec<EphemeralKey> {
-        let ended = self.ends.iter().take_while(|(until, _)| *until <= now);
-        let ended: Vec<EphemeralKey> = ended.take(max).map(|(_, key)| *key).collect();
-        for key in &ended {
+    /// Removes up to `max` entries that have expired by `now`, and returns their keys.
+    pub(super) fn purge_expired(&mut self, now: UnixMillis, max: usize) -> Vec<EphemeralKey> {
+        let expired = self.by_expiry.iter().take_while(|(until, _)| *until <= now);
+        let expired: Vec<EphemeralKey> = expired.take(max).map(|(_, key)| *key).collect();
+        for key in &expired {
             self.remove(*key);
         }
-        ended
+        expired
     }
 
-    /// Releases all locks of `account`, which is gone.
+    /// Releases all locks of a deleted account, and returns their keys.
     pub(super) fn release_all(&mut self, account: &Name) -> Vec<EphemeralKey> {
-        let own = self.locks.values().filter(|lock| lock.account == *account);
-        let own: Vec<EphemeralKey> = own.map(|lock| EphemeralKey::Lock(lock.token)).collect();
-        for key in &own {
+        let account_locks = self.locks.values().filter(|lock| lock.account == *account);
+        let keys: Vec<EphemeralKey> = account_locks.map(|lock| EphemeralKey::Lock(lock.token)).collect();
+        for key in &keys {
             self.remove(*key);
         }
-        own
+        keys
     }
 
     pub(super) fn insert(&mut self, lock: Arc<Lock>) {
-        self.places.insert((lock.place.clone(), lock.token));
-        self.ends.insert((lock.until, EphemeralKey::Lock(lock.token)));
+        self.by_location.insert((lock.location.clone(), lock.token));
+        self.by_expiry.insert((lock.until, EphemeralKey::Lock(lock.token)));
         self.locks.insert(lock.token, lock);
     }
 
-    pub(super) fn sign_out(&mut self, session: u128, ended: SignedOut) {
-        self.remove(EphemeralKey::SignedOut(session));
-        self.ends.insert((ended.until, EphemeralKey::SignedOut(session)));
-        self.signed_out.insert(session, ended);
+    pub(super) fn sign_out(&mut self, session: u128, revoked: RevokedSession) {
+        self.remove(EphemeralKey::RevokedSession(session));
+        self.by_expiry
+            .insert((revoked.until, EphemeralKey::RevokedSession(session)));
+        self.revoked_sessions.insert(session, revoked);
     }
 
-    pub(super) fn signed_out(&self, session: u128) -> Option<&SignedOut> {
-        self.signed_out.get(&session)
+    pub(super) fn revoked_session(&self, session: u128) -> Option<&RevokedSession> {
+        self.revoked_sessions.get(&session)
     }
 
     fn remove(&mut self, key: EphemeralKey) {
         let until = match key {
             EphemeralKey::Lock(token) => self.locks.remove(&token).map(|lock| {
-                self.places.remove(&(lock.place.clone(), token));
+                self.by_location.remove(&(lock.location.clone(), token));
                 lock.until
             }),
-            EphemeralKey::SignedOut(session) => self.signed_out.remove(&session).map(|ended| ended.until),
+            EphemeralKey::RevokedSession(session) => {
+                self.revoked_sessions.remove(&session).map(|revoked| revoked.until)
+            }
         };
         if let Some(until) = until {
-            self.ends.remove(&(until, key));
+            self.by_expiry.remove(&(until, key));
         }
     }
 }
@@ -310,7 +322,7 @@ impl EphemeralState {
 mod tests {
     use super::*;
 
-    fn place(path: &str) -> StoragePath {
+    fn location(path: &str) -> StoragePath {
         StoragePath {
             storage: Name::parse("files").unwrap(),
             path: VirtualPath::parse(path.as_bytes()).unwrap(),
@@ -320,7 +332,7 @@ mod tests {
     fn lock(token: u128, path: &str, infinite: bool, exclusive: bool) -> Lock {
         Lock {
             token,
-            place: place(path),
+            location: location(path),
             infinite,
             exclusive,
             account: Name::parse("alice").unwrap(),
@@ -330,9 +342,9 @@ mod tests {
     }
 
     #[test]
-    fn a_lock_is_refused_where_another_is_in_the_way_and_nowhere_else() {
-        // Held, then asked for: path, infinite, exclusive; whether it is in the way.
-        for (held, asked, in_the_way) in [
+    fn rejects_only_conflicting_locks() {
+        // Existing lock, requested lock (each as path, infinite, exclusive), and whether they conflict.
+        for (existing, requested, conflicts) in [
             (("/a", false, true), ("/a", false, true), true),
             (("/a", false, true), ("/a", false, false), true),
             (("/a", false, false), ("/a", false, true), true),
@@ -347,92 +359,104 @@ mod tests {
             (("/a!/b", true, true), ("/a", true, true), false),
             (("/a", true, true), ("/a!", true, true), false),
         ] {
-            let mut all = EphemeralState::default();
-            let take = |token, (path, infinite, exclusive)| EphemeralOp::Take(lock(token, path, infinite, exclusive));
-            all.change(&take(1, held), UnixMillis(1)).unwrap();
-            let taken = all.change(&take(2, asked), UnixMillis(1));
-            assert_eq!(taken.is_err(), in_the_way, "{held:?}, then {asked:?}: {taken:?}");
-            // What has ended is in nobody's way, even before it is forgotten.
+            let mut state = EphemeralState::default();
+            let acquire =
+                |token, (path, infinite, exclusive)| EphemeralOp::Acquire(lock(token, path, infinite, exclusive));
+            state.apply(&acquire(1, existing), UnixMillis(1)).unwrap();
+            let result = state.apply(&acquire(2, requested), UnixMillis(1));
+            assert_eq!(
+                result.is_err(),
+                conflicts,
+                "{existing:?}, then {requested:?}: {result:?}"
+            );
+            // An expired lock never conflicts, even before it is purged.
             let mut later = EphemeralState::default();
-            later.change(&take(1, held), UnixMillis(1)).unwrap();
-            later.change(&take(2, asked), UnixMillis(100)).unwrap();
+            later.apply(&acquire(1, existing), UnixMillis(1)).unwrap();
+            later.apply(&acquire(2, requested), UnixMillis(100)).unwrap();
         }
     }
 
     #[test]
-    fn an_account_that_signs_out_without_end_keeps_nobody_else_from_it() {
-        let mut all = EphemeralState::default();
+    fn sign_out_limit_applies_per_account() {
+        let mut state = EphemeralState::default();
         let [alice, bob] = ["alice", "bob"].map(|name| Name::parse(name).unwrap());
-        for session in 0..SIGNED_OUT_PER_ACCOUNT_MAX as u128 {
-            all.may_sign_out(&alice).unwrap();
+        for session in 0..MAX_REVOKED_SESSIONS_PER_ACCOUNT as u128 {
+            state.check_sign_out_limit(&alice).unwrap();
             let (account, until) = (alice.clone(), UnixMillis(100));
-            let ended = SignedOut { account, until };
-            all.change(&EphemeralOp::SignOut { session, ended }, UnixMillis(1))
+            let revoked = RevokedSession { account, until };
+            state
+                .apply(&EphemeralOp::SignOut { session, revoked }, UnixMillis(1))
                 .unwrap();
         }
-        all.may_sign_out(&alice).unwrap_err();
-        all.may_sign_out(&bob).unwrap();
-        all.forget(UnixMillis(100), 1);
-        all.may_sign_out(&alice).unwrap();
+        state.check_sign_out_limit(&alice).unwrap_err();
+        state.check_sign_out_limit(&bob).unwrap();
+        state.purge_expired(UnixMillis(100), 1);
+        state.check_sign_out_limit(&alice).unwrap();
     }
 
     #[test]
-    fn what_has_ended_can_be_forgotten_where_it_takes_all_the_room() {
-        let mut all = EphemeralState::default();
-        for token in 0..LOCKS_PER_ACCOUNT_MAX as u128 {
+    fn expired_locks_can_be_purged_at_limit() {
+        let mut state = EphemeralState::default();
+        for token in 0..MAX_LOCKS_PER_ACCOUNT as u128 {
             let path = format!("/{token}");
-            all.change(&EphemeralOp::Take(lock(token, &path, false, true)), UnixMillis(1))
+            state
+                .apply(&EphemeralOp::Acquire(lock(token, &path, false, true)), UnixMillis(1))
                 .unwrap();
         }
-        let ended = SignedOut {
+        let revoked = RevokedSession {
             account: Name::parse("alice").unwrap(),
             until: UnixMillis(100),
         };
-        all.change(&EphemeralOp::SignOut { session: 7, ended }, UnixMillis(1))
+        state
+            .apply(&EphemeralOp::SignOut { session: 7, revoked }, UnixMillis(1))
             .unwrap();
-        let one_more = EphemeralOp::Take(lock(u128::MAX, "/one-more", false, true));
-        all.change(&one_more, UnixMillis(100)).unwrap_err();
-        assert!(all.ended(UnixMillis(99), usize::MAX).is_empty());
-        for ended in all.ended(UnixMillis(100), usize::MAX) {
-            all.change(&ended, UnixMillis(100)).unwrap();
+        let one_more = EphemeralOp::Acquire(lock(u128::MAX, "/one-more", false, true));
+        state.apply(&one_more, UnixMillis(100)).unwrap_err();
+        assert!(state.cleanup_ops(UnixMillis(99), usize::MAX).is_empty());
+        for op in state.cleanup_ops(UnixMillis(100), usize::MAX) {
+            state.apply(&op, UnixMillis(100)).unwrap();
         }
-        assert_eq!(all.forget(UnixMillis(100), usize::MAX), [EphemeralKey::SignedOut(7)]);
-        all.change(&one_more, UnixMillis(100)).unwrap();
+        assert_eq!(
+            state.purge_expired(UnixMillis(100), usize::MAX),
+            [EphemeralKey::RevokedSession(7)]
+        );
+        state.apply(&one_more, UnixMillis(100)).unwrap();
     }
 
     #[test]
-    fn web_sessions_whose_cookies_have_expired_are_forgotten_where_they_take_all_the_room() {
-        let mut all = EphemeralState::default();
+    fn expired_sessions_can_be_purged_at_limit() {
+        let mut state = EphemeralState::default();
         let account = Name::parse("alice").unwrap();
         let sign_out = |session, until| EphemeralOp::SignOut {
             session,
-            ended: SignedOut {
+            revoked: RevokedSession {
                 account: account.clone(),
                 until: UnixMillis(until),
             },
         };
-        for session in 0..SIGNED_OUT_MAX as u128 {
-            all.change(&sign_out(session, 100), UnixMillis(1)).unwrap();
+        for session in 0..MAX_REVOKED_SESSIONS as u128 {
+            state.apply(&sign_out(session, 100), UnixMillis(1)).unwrap();
         }
         let now = UnixMillis(101);
-        let refused = all.change(&sign_out(u128::MAX, 200), now).unwrap_err();
-        let words = "too many web sessions were ended; change the password to end this one";
-        assert_eq!(refused.to_string(), words, "every release must say the same");
+        let rejection = state.apply(&sign_out(u128::MAX, 200), now).unwrap_err();
+        let expected = "too many web sessions have been signed out; change the password to revoke this one";
+        assert_eq!(rejection.to_string(), expected, "unexpected rejection message");
         for _ in 0..2 {
-            for ended in all.ended(now, 100) {
-                all.change(&ended, now).unwrap();
+            for op in state.cleanup_ops(now, 100) {
+                state.apply(&op, now).unwrap();
             }
-            all.forget(now, 100);
+            state.purge_expired(now, 100);
         }
-        all.change(&sign_out(u128::MAX, 200), now).unwrap();
+        state.apply(&sign_out(u128::MAX, 200), now).unwrap();
     }
 
     #[test]
-    fn what_has_ended_is_forgotten_step_by_step() {
-        let mut all = EphemeralState::default();
+    fn purges_expired_entries_in_batches() {
+        let mut state = EphemeralState::default();
         for token in 0..10 {
             let path = format!("/{token}");
-            all.change(&EphemeralOp::Take(lock(token, &path, false, true)), UnixMillis(1))
+            state
+                .apply(&EphemeralOp::Acquire(lock(token, &path, false, true)), UnixMillis(1))
                 .unwrap();
         }
         let account = Name::parse("alice").unwrap();
@@ -442,22 +466,30 @@ mod tests {
             account: account.clone(),
             until,
         };
-        all.change(&renew(3, &account), UnixMillis(50)).unwrap();
-        all.change(&renew(4, &Name::parse("bob").unwrap()), UnixMillis(50))
+        state.apply(&renew(3, &account), UnixMillis(50)).unwrap();
+        state
+            .apply(&renew(4, &Name::parse("bob").unwrap()), UnixMillis(50))
             .unwrap_err();
-        all.change(&renew(5, &account), UnixMillis(100)).unwrap_err();
-        let ended = SignedOut {
+        state.apply(&renew(5, &account), UnixMillis(100)).unwrap_err();
+        let revoked = RevokedSession {
             account,
             until: UnixMillis(90),
         };
-        all.change(&EphemeralOp::SignOut { session: 7, ended }, UnixMillis(1))
+        state
+            .apply(&EphemeralOp::SignOut { session: 7, revoked }, UnixMillis(1))
             .unwrap();
-        assert!(all.is_signed_out(7));
-        assert_eq!(all.forget(UnixMillis(99), 100), [EphemeralKey::SignedOut(7)]);
-        assert_eq!(all.forget(UnixMillis(100), 4).len(), 4);
-        assert_eq!(all.forget(UnixMillis(100), 100).len(), 5);
-        assert!(all.lock(3).is_some() && all.lock(4).is_none());
-        assert_eq!(all.release_all(&Name::parse("alice").unwrap()), [EphemeralKey::Lock(3)]);
-        assert_eq!(all, EphemeralState::default());
+        assert!(state.is_signed_out(7));
+        assert_eq!(
+            state.purge_expired(UnixMillis(99), 100),
+            [EphemeralKey::RevokedSession(7)]
+        );
+        assert_eq!(state.purge_expired(UnixMillis(100), 4).len(), 4);
+        assert_eq!(state.purge_expired(UnixMillis(100), 100).len(), 5);
+        assert!(state.lock(3).is_some() && state.lock(4).is_none());
+        assert_eq!(
+            state.release_all(&Name::parse("alice").unwrap()),
+            [EphemeralKey::Lock(3)]
+        );
+        assert_eq!(state, EphemeralState::default());
     }
 }

@@ -1,66 +1,68 @@
-//! What an account inherits: its groups and roles, and those that they are in or include, in their order.
+//! Resolves the groups and roles that an account inherits, in order of precedence.
 //!
-//! What may be done with them is left to `access`.
+//! The `access` module derives permissions from them.
 
 use std::sync::Arc;
 
-use super::limits::INHERITED_MAX;
+use super::limits::MAX_INHERITED;
 use super::{Account, Group, Object, ObjectMap, Ref, Role, View};
 use crate::ids::Name;
 
-/// More than [`INHERITED_MAX`] are inherited. Whoever decides must then refuse: among those left out may be the one
-/// that denies.
+/// More than [`MAX_INHERITED`] groups or roles are inherited. The caller must deny access, because one of the omitted
+/// ones could contain a denial.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct TooMany;
+pub struct InheritanceLimitError;
 
-/// The groups that `account` is in: those that it names in their order, then the groups of those, breadth first, each
-/// once. No allocation where it names none.
-pub fn groups<'a>(view: &'a View, account: &Account) -> Result<Vec<&'a Arc<Object<Group>>>, TooMany> {
+/// Returns the groups of `account` without duplicates: its direct groups in the order listed, then their ancestors,
+/// breadth first. Does not allocate if the account has no groups.
+pub fn groups<'a>(view: &'a View, account: &Account) -> Result<Vec<&'a Arc<Object<Group>>>, InheritanceLimitError> {
     breadth_first(&view.groups, account.groups.iter(), |group| &group.groups)
 }
 
-/// The roles `named` with all that they include, breadth first, each once.
+/// Returns the `direct` roles and all roles that they include, breadth first and without duplicates.
 pub fn roles<'a, 'n>(
     view: &'a View,
-    named: impl Iterator<Item = &'n Ref<Role>>,
-) -> Result<Vec<&'a Arc<Object<Role>>>, TooMany> {
-    breadth_first(&view.roles, named, |role| &role.roles)
+    direct: impl Iterator<Item = &'n Ref<Role>>,
+) -> Result<Vec<&'a Arc<Object<Role>>>, InheritanceLimitError> {
+    breadth_first(&view.roles, direct, |role| &role.roles)
 }
 
-/// Whether an account inherits from no more than may be. No change that breaks this is applied; who decides refuses all
-/// the same where it is broken.
-pub fn is_bounded(view: &View, account: &Account) -> bool {
+/// Returns whether `account` is within the inheritance limit.
+///
+/// The state machine rejects changes that exceed the limit. As a safeguard, authorization also denies such an account.
+pub fn is_within_limit(view: &View, account: &Account) -> bool {
     let Ok(groups) = groups(view, account) else {
         return false;
     };
-    let of_groups = groups.iter().flat_map(|group| &group.spec.roles);
-    roles(view, account.roles.iter()).is_ok() && roles(view, of_groups).is_ok()
+    let group_roles = groups.iter().flat_map(|group| &group.spec.roles);
+    roles(view, account.roles.iter()).is_ok() && roles(view, group_roles).is_ok()
 }
 
 fn breadth_first<'a, 'n, T: 'n>(
     objects: &'a ObjectMap<T>,
-    named: impl Iterator<Item = &'n Ref<T>>,
-    further: impl Fn(&'a T) -> &'a [Ref<T>],
-) -> Result<Vec<&'a Arc<Object<T>>>, TooMany> {
+    direct: impl Iterator<Item = &'n Ref<T>>,
+    parents: impl Fn(&'a T) -> &'a [Ref<T>],
+) -> Result<Vec<&'a Arc<Object<T>>>, InheritanceLimitError> {
     let mut found: Vec<&'a Arc<Object<T>>> = Vec::new();
     let add = |found: &mut Vec<&'a Arc<Object<T>>>, name: &Name| {
-        // The catalog keeps references whole: a name that is not there is of an object that was just removed with it.
+        // The catalog enforces referential integrity, so an object can be missing only if it was just deleted along
+        // with its referrer.
         let Some(object) = objects.get(name) else { return Ok(()) };
         if found.iter().any(|known| Arc::ptr_eq(known, object)) {
             return Ok(());
         }
-        if found.len() >= INHERITED_MAX {
-            return Err(TooMany);
+        if found.len() >= MAX_INHERITED {
+            return Err(InheritanceLimitError);
         }
         found.push(object);
         Ok(())
     };
-    for name in named {
+    for name in direct {
         add(&mut found, name)?;
     }
     let mut next = 0;
     while let Some(object) = found.get(next).copied() {
-        for name in further(&object.spec) {
+        for name in parents(&object.spec) {
             add(&mut found, name)?;
         }
         next += 1;
@@ -79,9 +81,9 @@ mod tests {
 
     fn view(groups: &[(&str, &[&str])]) -> View {
         let mut view = View::default();
-        for (group, of) in groups {
+        for (group, parents) in groups {
             let spec = Group {
-                groups: of.iter().map(|of| name(of).into()).collect(),
+                groups: parents.iter().map(|parent| name(parent).into()).collect(),
                 ..Group::default()
             };
             let object = Object {
@@ -96,7 +98,7 @@ mod tests {
         view
     }
 
-    fn of(names: &[&str]) -> Account {
+    fn member_of(names: &[&str]) -> Account {
         Account {
             groups: names.iter().map(|group| name(group).into()).collect(),
             ..Account::default()
@@ -104,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn groups_come_breadth_first_in_the_order_in_which_they_are_named() {
+    fn groups_are_breadth_first_in_listed_order() {
         let view = view(&[
             ("a", &["c", "d"]),
             ("b", &["c", "e"]),
@@ -112,19 +114,19 @@ mod tests {
             ("d", &[]),
             ("e", &[]),
         ]);
-        let found = groups(&view, &of(&["b", "a"])).unwrap();
+        let found = groups(&view, &member_of(&["b", "a"])).unwrap();
         let names: Vec<&str> = found.iter().map(|group| group.name.as_str()).collect();
         assert_eq!(names, ["b", "a", "c", "e", "d"]);
-        assert!(groups(&view, &of(&[])).unwrap().is_empty());
+        assert!(groups(&view, &member_of(&[])).unwrap().is_empty());
     }
 
     #[test]
-    fn too_many_are_told_from_as_many_as_may_be() {
-        let names: Vec<String> = (0..=INHERITED_MAX).map(|number| format!("g{number}")).collect();
+    fn inheritance_limit_is_inclusive() {
+        let names: Vec<String> = (0..=MAX_INHERITED).map(|number| format!("g{number}")).collect();
         let names: Vec<&str> = names.iter().map(String::as_str).collect();
         let rows: Vec<(&str, &[&str])> = names.iter().map(|name| (*name, &[][..])).collect();
         let view = view(&rows);
-        assert!(is_bounded(&view, &of(&names[..INHERITED_MAX])));
-        assert!(!is_bounded(&view, &of(&names)));
+        assert!(is_within_limit(&view, &member_of(&names[..MAX_INHERITED])));
+        assert!(!is_within_limit(&view, &member_of(&names)));
     }
 }

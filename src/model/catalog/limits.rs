@@ -1,81 +1,83 @@
-//! Bounds of what is replicated; each keeps one object well below the largest command.
+//! Limits on replicated data. They keep each object well below the maximum command size.
 
-/// Authorized keys of an account.
-pub const KEYS_MAX: usize = 100;
-/// Tokens that an account has made.
-pub const TOKENS_MAX: usize = 50;
-/// Further mounts of an account, mounts of a group.
-pub const MOUNTS_MAX: usize = 100;
-/// Grants of a mount, an account, a group or a role.
-pub const GRANTS_MAX: usize = 200;
-/// Networks in one list.
-pub const SOURCES_MAX: usize = 200;
-/// Bytes of a key's line.
-pub const KEY_BYTES_MAX: usize = 16 * 1024;
-/// Bytes of a comment, a description or a banner.
-pub const TEXT_BYTES_MAX: usize = 4 * 1024;
-/// The highest value of a limit on sessions or connections.
-pub const CONNECTIONS_MAX: u32 = 1_000_000;
-/// Puts and deletes in one transaction.
-pub const STEPS_MAX: usize = 10_000;
-/// Per-node differences of an object.
-pub const OVERRIDES_MAX: usize = 32;
-/// Groups or roles that one object names.
-pub const MEMBERSHIPS_MAX: usize = 50;
-/// Groups that an account is in, directly and through other groups; the same for roles.
-pub const INHERITED_MAX: usize = 200;
-/// Bytes of a pattern as it is written.
-pub const PATTERN_BYTES_MAX: usize = 1024;
-/// Bytes of a compiled pattern.
-pub const PATTERN_PROGRAM_BYTES_MAX: usize = 256 * 1024;
-/// The same of one that was taken once: another release may compile it to more.
-pub const PATTERN_KEPT_PROGRAM_BYTES_MAX: usize = 4 * PATTERN_PROGRAM_BYTES_MAX;
-/// Brackets within brackets in a regular expression.
-pub const PATTERN_NESTING_MAX: u32 = 50;
-/// File patterns in one list of limits.
-pub const FILE_PATTERNS_MAX: usize = 100;
-/// Allowed hours in one list of limits.
-pub const HOURS_MAX: usize = 50;
-/// Names of principals that an account answers to in certificates.
-pub const PRINCIPALS_MAX: usize = 50;
-/// Former password hashes kept; the rules may ask for fewer.
-pub const FORMER_PASSWORDS_MAX: usize = 24;
-/// Keys of an authority.
-pub const AUTHORITY_KEYS_MAX: usize = 20;
-/// Revoked serials, ids or keys of an authority, each.
-pub const REVOKED_MAX: usize = 5_000;
-/// Accounts or groups that a service names.
-pub const SERVICE_LIST_MAX: usize = 1_000;
-/// Algorithms in one list of a service.
-pub const ALGORITHMS_MAX: usize = 50;
-/// Bans at one time; when they are as many, a new one is refused.
-pub const BANS_MAX: usize = 20_000;
-/// Automatic ones among them. The one that ends first makes room: a stranger with many addresses neither keeps
-/// administrators from banning nor goes on unbanned.
-pub const AUTOMATIC_BANS_MAX: usize = 10_000;
-/// Locks of all accounts at one time.
-pub const LOCKS_MAX: usize = 20_000;
-/// Locks of one account at one time.
-pub const LOCKS_PER_ACCOUNT_MAX: usize = 2_000;
-/// Bytes of what a client says of a lock's owner.
-pub const LOCK_OWNER_BYTES_MAX: usize = 1024;
-/// Web sessions that were ended by their people and whose cookies have not expired.
-pub const SIGNED_OUT_MAX: usize = 100_000;
-/// The same of one account, so that none keeps the others from signing out.
-pub const SIGNED_OUT_PER_ACCOUNT_MAX: usize = 5_000;
-/// Changes of what is held in one transaction.
-pub const HOLDINGS_MAX: usize = 100;
-/// What has ended and is forgotten with one change of what is held.
-pub const FORGOTTEN_AT_ONCE: usize = 100;
-/// Accounts in one report of who was seen.
-pub const SEEN_MAX: usize = 10_000;
-/// Accounts that a node keeps unpacked, of those that were asked for last. It is to hold those of all sessions.
-pub const ACCOUNTS_UNPACKED_MAX: usize = 8_192;
-/// Places in which one of them may be.
-pub const ACCOUNTS_UNPACKED_WAYS: usize = 4;
-/// Deletions that a node remembers for those who look at the catalog now and then; two of the largest transactions.
-pub const DELETED_MAX: usize = 20_000;
-/// Revisions that the history keeps.
-pub const HISTORY_REVISIONS_MAX: usize = 10_000;
-/// Rows besides, of bans that the cluster made and removed by itself.
-pub const HISTORY_BANS_MAX: usize = 2_000;
+/// Maximum number of authorized keys per account.
+pub const MAX_KEYS: usize = 100;
+/// Maximum number of tokens per account.
+pub const MAX_TOKENS: usize = 50;
+/// Maximum number of mounts per group, or per account in addition to its home.
+pub const MAX_MOUNTS: usize = 100;
+/// Maximum number of grants per mount, account, group or role.
+pub const MAX_GRANTS: usize = 200;
+/// Maximum number of networks in one list.
+pub const MAX_NETWORKS: usize = 200;
+/// Maximum length of a public key line, in bytes.
+pub const MAX_KEY_BYTES: usize = 16 * 1024;
+/// Maximum length of a comment, description or banner, in bytes.
+pub const MAX_TEXT_BYTES: usize = 4 * 1024;
+/// Highest configurable limit on sessions or connections.
+pub const MAX_CONNECTION_LIMIT: u32 = 1_000_000;
+/// Maximum number of puts and deletes in one transaction.
+pub const MAX_TRANSACTION_STEPS: usize = 10_000;
+/// Maximum number of per-node overrides in one object.
+pub const MAX_OVERRIDES: usize = 32;
+/// Maximum number of groups or roles that one object lists directly.
+pub const MAX_MEMBERSHIPS: usize = 50;
+/// Maximum number of direct and indirect groups of an account. The same limit applies to roles.
+pub const MAX_INHERITED: usize = 200;
+/// Maximum length of a pattern's source text, in bytes.
+pub const MAX_PATTERN_BYTES: usize = 1024;
+/// Maximum size of a compiled pattern, in bytes.
+pub const MAX_COMPILED_PATTERN_BYTES: usize = 256 * 1024;
+/// Maximum compiled size of a pattern that is already stored, in bytes. It is higher because another release may
+/// compile the same pattern to a larger program.
+pub const MAX_COMPILED_STORED_PATTERN_BYTES: usize = 4 * MAX_COMPILED_PATTERN_BYTES;
+/// Maximum nesting depth of a regular expression.
+pub const MAX_PATTERN_NESTING: u32 = 50;
+/// Maximum number of file name patterns in one list of restrictions.
+pub const MAX_FILE_PATTERNS: usize = 100;
+/// Maximum number of access hour ranges in one list of restrictions.
+pub const MAX_HOUR_RANGES: usize = 50;
+/// Maximum number of certificate principal names per account.
+pub const MAX_PRINCIPALS: usize = 50;
+/// Maximum number of previous password hashes retained. The password policy may retain fewer.
+pub const MAX_PASSWORD_HISTORY: usize = 24;
+/// Maximum number of keys per CA.
+pub const MAX_AUTHORITY_KEYS: usize = 20;
+/// Maximum length of each of a CA's lists of revoked serial numbers, IDs and keys.
+pub const MAX_REVOKED: usize = 5_000;
+/// Maximum number of accounts or groups that a service lists.
+pub const MAX_SERVICE_MEMBERS: usize = 1_000;
+/// Maximum number of algorithms in one list of a service.
+pub const MAX_ALGORITHMS: usize = 50;
+/// Maximum number of bans. At the limit, new bans are rejected.
+pub const MAX_BANS: usize = 20_000;
+/// Maximum number of automatic bans. At the limit, the one that expires first is evicted, so an attacker with many
+/// addresses can neither crowd out manual bans nor avoid being banned.
+pub const MAX_AUTOMATIC_BANS: usize = 10_000;
+/// Maximum number of WebDAV locks across all accounts.
+pub const MAX_LOCKS: usize = 20_000;
+/// Maximum number of WebDAV locks per account.
+pub const MAX_LOCKS_PER_ACCOUNT: usize = 2_000;
+/// Maximum length of the client-supplied owner of a lock, in bytes.
+pub const MAX_LOCK_OWNER_BYTES: usize = 1024;
+/// Maximum number of revoked web sessions whose cookies have not expired yet.
+pub const MAX_REVOKED_SESSIONS: usize = 100_000;
+/// Maximum number of revoked web sessions per account, so that one account cannot prevent others from signing out.
+pub const MAX_REVOKED_SESSIONS_PER_ACCOUNT: usize = 5_000;
+/// Maximum number of changes to locks and web sessions in one transaction.
+pub const MAX_EPHEMERAL_OPS: usize = 100;
+/// Maximum number of expired locks and web sessions purged by one transaction that changes the ephemeral state.
+pub const PURGE_BATCH_SIZE: usize = 100;
+/// Maximum number of accounts in one usage report.
+pub const MAX_USAGE_REPORT_ACCOUNTS: usize = 10_000;
+/// Capacity of a node's cache of recently decoded accounts. It is sized to fit the accounts of all sessions.
+pub const ACCOUNT_CACHE_CAPACITY: usize = 8_192;
+/// Associativity of the account cache: the number of slots in which a given account can be stored.
+pub const ACCOUNT_CACHE_WAYS: usize = 4;
+/// Maximum number of deletions that a node retains for readers that poll the catalog. Fits two transactions of maximum
+/// size.
+pub const MAX_TOMBSTONES: usize = 20_000;
+/// Maximum number of revisions retained in the history.
+pub const MAX_HISTORY_REVISIONS: usize = 10_000;
+/// Maximum number of additional history rows for bans that the cluster created or removed automatically.
+pub const MAX_HISTORY_BANS: usize = 2_000;

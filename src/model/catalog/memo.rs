@@ -1,43 +1,45 @@
-//! What is made of a part of the latest view: once per change of that part, not whenever somebody asks.
-//!
-//! What is made of which part is left to who asks.
+//! Caches a value derived from part of the latest view, so that it is computed once per change instead of once per use.
 
 use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-/// What was made last, with the part that it was made of: as long as that is held, no other one is taken for it.
+/// A single-entry cache of a value `T` and the part `P` of a view from which it was computed.
+///
+/// Retaining the part keeps it alive, so a different part cannot be mistaken for it.
 #[derive(Debug)]
-pub struct Latest<P, T> {
-    made: Mutex<Option<(P, Arc<T>)>>,
+pub struct Memo<P, T> {
+    cached: Mutex<Option<(P, Arc<T>)>>,
 }
 
-impl<P, T> Default for Latest<P, T> {
+impl<P, T> Default for Memo<P, T> {
     fn default() -> Self {
-        Self { made: Mutex::new(None) }
+        Self {
+            cached: Mutex::new(None),
+        }
     }
 }
 
-impl<P, T> Latest<P, T> {
-    /// What was made last, if `is_same` says that the part is still the one it was made of; else what `make` gives,
-    /// with the part.
-    pub fn of(&self, is_same: impl FnOnce(&P) -> bool, make: impl FnOnce() -> (P, T)) -> Arc<T> {
-        let mut latest = self.made.lock();
-        if let Some((part, made)) = &*latest
+impl<P, T> Memo<P, T> {
+    /// Returns the cached value if `is_same` reports that its part is still current. Otherwise calls `compute`, and
+    /// caches the part and value that it returns.
+    pub fn get_or_compute(&self, is_same: impl FnOnce(&P) -> bool, compute: impl FnOnce() -> (P, T)) -> Arc<T> {
+        let mut cached = self.cached.lock();
+        if let Some((part, value)) = &*cached
             && is_same(part)
         {
-            return made.clone();
+            return value.clone();
         }
-        let (part, made) = make();
-        let made = Arc::new(made);
-        *latest = Some((part, made.clone()));
-        made
+        let (part, value) = compute();
+        let value = Arc::new(value);
+        *cached = Some((part, value.clone()));
+        value
     }
 
-    /// What was made last, whoever asked for it.
+    /// Returns the cached value without checking that it is current.
     #[cfg(any(test, feature = "testing"))]
-    pub fn known(&self) -> Option<Arc<T>> {
-        let latest = self.made.lock();
-        latest.as_ref().map(|(_, made)| made.clone())
+    pub fn peek(&self) -> Option<Arc<T>> {
+        let cached = self.cached.lock();
+        cached.as_ref().map(|(_, value)| value.clone())
     }
 }

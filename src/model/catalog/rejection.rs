@@ -6,37 +6,37 @@
 use serde::{Deserialize, Serialize};
 
 use super::limits::{
-    BANS_MAX, HOLDINGS_MAX, INHERITED_MAX, LOCK_OWNER_BYTES_MAX, LOCKS_MAX, LOCKS_PER_ACCOUNT_MAX, SEEN_MAX,
-    SIGNED_OUT_PER_ACCOUNT_MAX, STEPS_MAX,
+    MAX_BANS, MAX_EPHEMERAL_OPS, MAX_INHERITED, MAX_LOCK_OWNER_BYTES, MAX_LOCKS, MAX_LOCKS_PER_ACCOUNT,
+    MAX_REVOKED_SESSIONS_PER_ACCOUNT, MAX_TRANSACTION_STEPS, MAX_USAGE_REPORT_ACCOUNTS,
 };
 use super::{AdminRole, AuthorityKind, Kind, ObjectKey, OwnCredential};
 use crate::ids::Name;
 
-/// Why a command changed nothing.
+/// The reason why a command was rejected.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[serde(rename_all = "kebab-case")]
 pub enum Rejection {
     /// A precondition failed (HTTP 412 or 404).
     #[error("{key} {}", match current {
-        Some(revision) => format!("was changed meanwhile: its revision is {revision}; read it again and repeat the change"),
+        Some(revision) => format!("was modified concurrently and is now at revision {revision}; reload it and retry"),
         None => "does not exist".to_owned(),
     })]
-    Stale {
+    PreconditionFailed {
         /// The object.
         key: ObjectKey,
         /// Its current revision, or `None` if it does not exist.
         current: Option<u64>,
     },
     /// An object refers to one that does not exist (HTTP 422).
-    #[error("{from} refers to {to}, which does not exist; make that first")]
-    Dangling {
+    #[error("{from} refers to {to}, which does not exist; create it first")]
+    MissingReference {
         /// The object with the reference.
         from: ObjectKey,
         /// The missing object.
         to: ObjectKey,
     },
     /// An object cannot be deleted because another refers to it (HTTP 409).
-    #[error("{key} is in use by {by}; change that first")]
+    #[error("{key} is in use by {by}; remove that reference first")]
     InUse {
         /// The object to delete.
         key: ObjectKey,
@@ -44,7 +44,7 @@ pub enum Rejection {
         by: ObjectKey,
     },
     /// A conflicting WebDAV lock exists (HTTP 423).
-    #[error("another lock is in the way; wait for its end")]
+    #[error("a conflicting lock exists; wait until it is released or expires")]
     Locked {
         /// The token of that lock.
         token: u128,
@@ -57,39 +57,39 @@ pub enum Rejection {
     Invalid(#[from] Violation),
 }
 
-/// Why an actor is not authorized.
+/// The reason why an actor is not authorized.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[serde(rename_all = "kebab-case")]
 #[expect(missing_docs, reason = "the messages describe the variants")]
 pub enum Denial {
     #[error("an account cannot administer the cluster")]
     NotAdministrator,
-    #[error("{key} does not exist any more")]
+    #[error("{key} no longer exists")]
     ActorDeleted { key: ObjectKey },
     #[error("{key} is disabled")]
     ActorDisabled { key: ObjectKey },
     #[error("token `{token}` was deleted")]
     TokenDeleted { token: Name },
-    #[error("token `{token}` is not one of administrator `{administrator}`")]
+    #[error("token `{token}` does not belong to administrator `{administrator}`")]
     TokenReassigned { token: Name, administrator: Name },
-    #[error("the secret of token `{token}` was replaced")]
+    #[error("the secret of token `{token}` was rotated")]
     TokenRotated { token: Name },
     #[error("token `{token}` has expired")]
     TokenExpired { token: Name },
-    #[error("changing the kind `{kind}` needs the role `{}`; {actor} has `{}`", needed.as_str(), role.as_str())]
+    #[error("changing `{kind}` objects requires the role `{}`; {actor} has `{}`", needed.as_str(), role.as_str())]
     RoleTooLow {
         kind: Kind,
         needed: AdminRole,
         actor: String,
         role: AdminRole,
     },
-    #[error("only the nodes report which accounts were used")]
+    #[error("only nodes may report account usage")]
     UsageReportByNonNode,
     #[error("{actor} may not change the locks or web sessions of accounts")]
     EphemeralByViewer { actor: String },
     #[error("account `{account}` may change only its own locks and web sessions, and nothing else in the same change")]
     EphemeralOfOthers { account: Name },
-    #[error("account `{account}` may change its own password, keys and tokens, nothing else")]
+    #[error("account `{account}` may change only its own password, keys and tokens")]
     NotSelfService { account: Name },
     #[error("account `{account}` may not change its own {}", credential.as_str())]
     CredentialLocked { account: Name, credential: OwnCredential },
@@ -97,62 +97,62 @@ pub enum Denial {
     TooManyCredentials { account: Name },
 }
 
-/// A rule about the catalog as a whole, or a limit, that a command would break.
+/// A catalog-wide rule or limit that a command would violate.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[serde(rename_all = "kebab-case")]
 #[expect(missing_docs, reason = "the messages describe the variants")]
 pub enum Violation {
-    #[error("{steps} changes at a time are over the limit of {STEPS_MAX}")]
+    #[error("{steps} changes in one transaction exceed the limit of {MAX_TRANSACTION_STEPS}")]
     TooManySteps { steps: usize },
-    #[error("a report of more than {SEEN_MAX} accounts is refused")]
+    #[error("a usage report must not contain more than {MAX_USAGE_REPORT_ACCOUNTS} accounts")]
     UsageReportTooLarge,
-    #[error("more than {HOLDINGS_MAX} changes of locks or web sessions at a time are refused")]
+    #[error("a transaction must not contain more than {MAX_EPHEMERAL_OPS} changes to locks or web sessions")]
     TooManyEphemeralOps,
-    #[error("{key} is named twice in one change")]
+    #[error("{key} appears twice in one transaction")]
     DuplicateKey { key: ObjectKey },
-    #[error("there is one {kind} object, and its name is `{}`", kind.metadata().singleton.unwrap_or_default())]
+    #[error("only one {kind} object can exist, and it must be named `{}`", kind.metadata().singleton.unwrap_or_default())]
     SingletonName { kind: Kind },
-    #[error("{key} would inherit from more than {INHERITED_MAX} groups or roles; name fewer")]
+    #[error("{key} would inherit from more than {MAX_INHERITED} groups or roles; remove some of them")]
     InheritsTooMany { key: ObjectKey },
     #[error(
-        "account `{account}` would inherit from more than {INHERITED_MAX} groups or roles, and so be denied \
-         everything; take it out of some first, or name fewer here"
+        "account `{account}` would inherit from more than {MAX_INHERITED} groups or roles and be denied all \
+             access; remove some from the account or from this object"
     )]
     MemberInheritsTooMany { account: Name },
-    #[error("{key} would inherit from itself, through `{through}`; break the circle")]
+    #[error("{key} would inherit from itself through `{through}`; break the cycle")]
     InheritanceCycle { key: ObjectKey, through: Name },
-    #[error("services `{first}` and `{second}` both want port {port}")]
+    #[error("services `{first}` and `{second}` both use port {port}")]
     PortConflict { first: Name, second: Name, port: u16 },
-    #[error("service `{service}` has no certificate; name one in `tls.certificates`, or disable the service")]
+    #[error("service `{service}` has no certificate; add one to `tls.certificates`, or disable the service")]
     NoCertificate { service: Name },
     #[error("service `{service}` would use certificate `{certificate}`, which is not signed yet; add its chain first")]
     UnsignedCertificate { service: Name, certificate: Name },
-    #[error("service `{service}` would trust authority `{authority}` here, which is not of the kind `{}`", needed.as_str())]
+    #[error("service `{service}` cannot trust authority `{authority}` here; an authority of kind `{}` is required", needed.as_str())]
     WrongAuthorityKind {
         service: Name,
         authority: Name,
         needed: AuthorityKind,
     },
-    #[error("more than {BANS_MAX} bans are not kept; remove some, or ban networks")]
+    #[error("the limit of {MAX_BANS} bans has been reached; remove some, or ban whole networks")]
     TooManyBans,
-    #[error("no enabled administrator with the role `owner` would be left; make another owner first")]
+    #[error("no enabled administrator with the role `owner` would remain; create another owner first")]
     LastOwner,
-    #[error("a lock's owner has more than {LOCK_OWNER_BYTES_MAX} bytes")]
+    #[error("the lock owner must not exceed {MAX_LOCK_OWNER_BYTES} bytes")]
     LockOwnerTooLong,
-    #[error("there is a lock with this token already")]
+    #[error("a lock with this token already exists")]
     DuplicateLock,
     #[error(
-        "there are too many locks ({LOCKS_PER_ACCOUNT_MAX} of an account, {LOCKS_MAX} of all); release some or wait \
-         for their end"
+        "too many locks (the limit is {MAX_LOCKS_PER_ACCOUNT} per account and {MAX_LOCKS} in total); release \
+             some or wait until they expire"
     )]
     TooManyLocks,
-    #[error("the lock has ended")]
+    #[error("the lock has expired")]
     LockExpired,
-    #[error("too many web sessions were ended; change the password to end this one")]
+    #[error("too many web sessions have been signed out; change the password to revoke this one")]
     TooManySignOuts,
     #[error(
-        "{SIGNED_OUT_PER_ACCOUNT_MAX} web sessions of the account were ended already; change the password to end this \
-         one"
+        "{MAX_REVOKED_SESSIONS_PER_ACCOUNT} web sessions of this account have already been signed out; change \
+             the password to revoke this one"
     )]
     TooManyAccountSignOuts,
 }

@@ -64,7 +64,7 @@ pub struct KindMetadata {
     pub write_role: AdminRole,
     /// The name of the only object, if there can be only one.
     pub singleton: Option<&'static str>,
-    /// Whether a rollback leaves these objects alone unless it is asked to restore credentials.
+    /// Whether a rollback skips these objects unless restoring credentials is requested.
     pub is_credential: bool,
     /// The feature level that introduced the kind.
     pub since: u32,
@@ -237,7 +237,7 @@ macro_rules! registry {
             /// The history of automatic bans, of which less is retained, is complete after this revision.
             pub bans_told_after: u64,
             /// Recently deleted objects.
-            pub deleted: Deleted,
+            pub deleted: Tombstones,
         }
 
         impl View {
@@ -332,7 +332,7 @@ impl<'de> serde::Deserialize<'de> for Kind {
     fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         Self::parse(&String::deserialize(deserializer)?).ok_or_else(|| {
             let known = Self::ALL.map(Self::as_str).join(", ");
-            serde::de::Error::custom(format_args!("unknown kind; known are {known}"))
+            serde::de::Error::custom(format_args!("unknown kind; expected one of {known}"))
         })
     }
 }

@@ -1,4 +1,4 @@
-//! Objects for the tests of every room.
+//! Catalog fixtures for the tests of all crates.
 
 use std::sync::Arc;
 
@@ -6,7 +6,7 @@ use super::Object;
 use crate::clock::UnixMillis;
 use crate::ids::Name;
 
-/// An object of the first revision.
+/// Creates an object at revision 1.
 pub fn object<T>(name: &str, spec: T) -> Arc<Object<T>> {
     Arc::new(Object {
         name: Name::parse(name).unwrap(),

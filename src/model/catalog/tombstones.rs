@@ -1,53 +1,60 @@
-//! What was deleted lately. Who looks at views now and then would not notice what came and went between two looks, and
-//! others may have heard of it.
+//! A record of recently deleted objects, which `admin::watch` reports to clients.
 //!
-//! Telling it is left to `admin::watch`.
+//! A reader that polls views would otherwise miss an object that was created and deleted between two polls, although
+//! its clients may have learned of that object elsewhere.
 
 use imbl::Vector;
 
 use super::ObjectKey;
-use super::limits::DELETED_MAX;
+use super::limits::MAX_TOMBSTONES;
 
-/// The last deletions. No part of the state: each node remembers its own, and none from before its catalog was restored.
+/// The most recent deletions.
+///
+/// They are not part of the replicated state. Each node records its own, starting from when its catalog was restored.
 #[derive(Debug, Clone, Default)]
-pub struct Deleted {
-    /// Ascending revisions.
-    last: Vector<(u64, ObjectKey)>,
-    /// Every deletion after this revision is there.
-    whole_after: u64,
+pub struct Tombstones {
+    /// Deletions in ascending order of revision.
+    entries: Vector<(u64, ObjectKey)>,
+    /// The list contains every deletion after this revision.
+    complete_after: u64,
 }
 
-impl PartialEq for Deleted {
+impl PartialEq for Tombstones {
     fn eq(&self, _: &Self) -> bool {
         true
     }
 }
 
-impl Eq for Deleted {}
+impl Eq for Tombstones {}
 
-impl Deleted {
-    /// Remembers what is deleted from now on, in a catalog whose last change was `revision`.
-    pub fn after(revision: u64) -> Self {
+impl Tombstones {
+    /// Creates an empty record for a catalog whose last change was at `revision`.
+    pub fn starting_after(revision: u64) -> Self {
         Self {
-            last: Vector::new(),
-            whole_after: revision,
+            entries: Vector::new(),
+            complete_after: revision,
         }
     }
 
-    /// Takes a deletion of the newest revision.
+    /// Records a deletion at the newest revision.
     pub(super) fn add(&mut self, revision: u64, key: ObjectKey) {
-        self.last.push_back((revision, key));
-        while self.last.len() > DELETED_MAX {
-            if let Some((forgotten, _)) = self.last.pop_front() {
-                self.whole_after = forgotten;
+        self.entries.push_back((revision, key));
+        while self.entries.len() > MAX_TOMBSTONES {
+            if let Some((evicted, _)) = self.entries.pop_front() {
+                self.complete_after = evicted;
             }
         }
     }
 
-    /// What was deleted after `revision`, and at which one, the last first; `None`: not all of it is remembered.
+    /// Iterates over the deletions after `revision` with their revisions, newest first. Returns `None` if some of them
+    /// are not retained.
     pub fn since(&self, revision: u64) -> Option<impl Iterator<Item = &(u64, ObjectKey)>> {
-        let newer = self.last.iter().rev().take_while(move |(at, _)| *at > revision);
-        (revision >= self.whole_after).then_some(newer)
+        let newer = self
+            .entries
+            .iter()
+            .rev()
+            .take_while(move |(deleted_at, _)| *deleted_at > revision);
+        (revision >= self.complete_after).then_some(newer)
     }
 }
 
@@ -58,24 +65,30 @@ mod tests {
     use crate::ids::Name;
 
     #[test]
-    fn the_last_deletions_are_remembered_and_how_far_they_go_back() {
+    fn retains_recent_deletions_and_detects_gaps() {
         let key = |number: usize| ObjectKey {
             kind: Kind::Ban,
             name: Name::parse(&format!("b{number}")).unwrap(),
         };
-        let mut deleted = Deleted::after(7);
-        assert!(deleted.since(6).is_none(), "from before the catalog was restored");
-        assert_eq!(deleted.since(7).unwrap().count(), 0);
-        for number in 0..=DELETED_MAX {
-            deleted.add(8 + number as u64, key(number));
-        }
-        assert!(deleted.since(7).is_none(), "one too many");
-        assert_eq!(deleted.since(8).unwrap().count(), DELETED_MAX);
-        let newest = 8 + DELETED_MAX as u64;
-        assert_eq!(
-            deleted.since(newest - 1).unwrap().collect::<Vec<_>>(),
-            [&(newest, key(DELETED_MAX))]
+        let mut tombstones = Tombstones::starting_after(7);
+        assert!(
+            tombstones.since(6).is_none(),
+            "deletions before the restore must be unknown"
         );
-        assert_eq!(deleted.since(newest).unwrap().count(), 0);
+        assert_eq!(tombstones.since(7).unwrap().count(), 0);
+        for number in 0..=MAX_TOMBSTONES {
+            tombstones.add(8 + number as u64, key(number));
+        }
+        assert!(
+            tombstones.since(7).is_none(),
+            "the oldest deletion must have been evicted"
+        );
+        assert_eq!(tombstones.since(8).unwrap().count(), MAX_TOMBSTONES);
+        let newest = 8 + MAX_TOMBSTONES as u64;
+        assert_eq!(
+            tombstones.since(newest - 1).unwrap().collect::<Vec<_>>(),
+            [&(newest, key(MAX_TOMBSTONES))]
+        );
+        assert_eq!(tombstones.since(newest).unwrap().count(), 0);
     }
 }

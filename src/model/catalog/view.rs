@@ -11,12 +11,12 @@ use super::{Account, Kind, Registered, SETTINGS_NAME, Settings, Spec, View};
 use crate::clock::UnixMillis;
 use crate::ids::Name;
 
-/// Names one object.
+/// The identifier of an object.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, serde::Serialize, serde::Deserialize)]
 pub struct ObjectKey {
-    /// Its kind.
+    /// The object's kind.
     pub kind: Kind,
-    /// Its name, unique within the kind.
+    /// The object's name, which is unique within the kind.
     pub name: Name,
 }
 
@@ -26,35 +26,35 @@ impl std::fmt::Display for ObjectKey {
     }
 }
 
-/// What an object says, with who said it when.
+/// A named spec, with metadata about its last change.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Object<T> {
-    /// Its name.
+    /// The object's name.
     pub name: Name,
-    /// What it says.
+    /// The object's configuration.
     pub spec: T,
-    /// The revision of its last change; its ETag.
+    /// The revision of the last change, which also serves as the ETag.
     pub revision: u64,
-    /// Who changed it last: an administrator's name, or `root@NODE`.
+    /// The author of the last change: an administrator's name, or `root@NODE`.
     pub changed_by: String,
-    /// When, by the clock of the node that proposed it.
+    /// The time of the last change, by the clock of the proposing node.
     pub changed_at: UnixMillis,
 }
 
 impl<T> Object<T> {
-    /// The same object with its content in another form.
-    pub fn with<U>(self, form: impl FnOnce(T) -> U) -> Object<U> {
-        let formed: Result<_, std::convert::Infallible> = self.try_with(|spec| Ok(form(spec)));
-        match formed {
+    /// Converts the spec and keeps the name and metadata.
+    pub fn map_spec<U>(self, convert: impl FnOnce(T) -> U) -> Object<U> {
+        let converted: Result<_, std::convert::Infallible> = self.try_map_spec(|spec| Ok(convert(spec)));
+        match converted {
             Ok(object) => object,
         }
     }
 
-    /// The same object with its content in another form, where it has one.
-    pub fn try_with<U, E>(self, form: impl FnOnce(T) -> Result<U, E>) -> Result<Object<U>, E> {
+    /// Like [`Self::map_spec`], for a conversion that can fail.
+    pub fn try_map_spec<U, E>(self, convert: impl FnOnce(T) -> Result<U, E>) -> Result<Object<U>, E> {
         Ok(Object {
             name: self.name,
-            spec: form(self.spec)?,
+            spec: convert(self.spec)?,
             revision: self.revision,
             changed_by: self.changed_by,
             changed_at: self.changed_at,
@@ -103,7 +103,7 @@ pub trait ObjectStore {
 
 impl<T: Registered> ObjectStore for ObjectMap<T> {
     fn object(&self, name: &str) -> Option<Object<Spec>> {
-        self.get(name).map(|object| Object::clone(object).with(Into::into))
+        self.get(name).map(|object| Object::clone(object).map_spec(Into::into))
     }
 
     fn revision(&self, name: &str) -> Option<u64> {
@@ -117,7 +117,7 @@ impl<T: Registered> ObjectStore for ObjectMap<T> {
 
     fn store(&mut self, object: &Object<Spec>, _row: &Arc<[u8]>) {
         if let Some(spec) = T::from_spec(&object.spec) {
-            self.insert(object.name.clone(), Arc::new(object.clone().with(|_| spec.clone())));
+            self.insert(object.name.clone(), Arc::new(object.clone().map_spec(|_| spec.clone())));
         }
     }
 
@@ -157,12 +157,13 @@ impl View {
     }
 
     /// Explains why the view is too old to be used, if it is. `age` is called only if a limit is set.
-    pub fn stale(&self, age: impl FnOnce() -> Duration) -> Option<String> {
+    pub fn staleness_error(&self, age: impl FnOnce() -> Duration) -> Option<String> {
         let max = self.settings.get(SETTINGS_NAME)?.spec.max_staleness?.0;
         let age = age();
         (age > max).then(|| {
             format!(
-                "this node has had no confirmed leader for {} s, over the limit of {} s; use another node",
+                "this node has had no confirmed leader for {} s, which exceeds the limit of {} s; use another \
+                     node",
                 age.as_secs(),
                 max.as_secs()
             )

@@ -1,18 +1,18 @@
-//! Names as file systems that ignore case compare them.
+//! Case folding, for comparing names the way case-insensitive file systems do.
 //!
-//! Which storages do so is left to the catalog; that a name is none of the other sorts by which a file can be reached, to
-//! `vfs`.
+//! The catalog records which storages are case-insensitive. `vfs` guards against other aliases by which a file can be
+//! reached.
 
 use super::VirtualPath;
 
 impl VirtualPath {
-    /// The one spelling that stands for all that differ in case alone.
+    /// Returns the case-folded path, which is the same for all paths that differ only in case.
     #[must_use]
-    pub fn folded(&self) -> Self {
+    pub fn fold_case(&self) -> Self {
         let mut bytes = Vec::with_capacity(self.0.len());
         for name in self.components() {
             bytes.push(b'/');
-            bytes.extend(folded(name));
+            bytes.extend(fold_case(name));
         }
         if bytes.is_empty() {
             return self.clone();
@@ -20,17 +20,22 @@ impl VirtualPath {
         Self(bytes.into())
     }
 
-    /// This path with its first names written as in `other`, as far as only their case differs. `None`: they are.
-    pub fn spelled_as(&self, other: &Self) -> Option<Self> {
-        let same = |(own, other): &(&[u8], &[u8])| own == other || folded(own) == folded(other);
-        let shared = self.components().zip(other.components()).take_while(same).count();
-        let others = || other.components().take(shared);
-        if self.components().take(shared).eq(others()) {
+    /// Returns this path with its leading components replaced by those of `other`, for as long as they differ only in
+    /// case. Returns `None` if that changes nothing.
+    pub fn with_case_of(&self, other: &Self) -> Option<Self> {
+        let eq_ignore_case = |(ours, theirs): &(&[u8], &[u8])| ours == theirs || fold_case(ours) == fold_case(theirs);
+        let shared = self
+            .components()
+            .zip(other.components())
+            .take_while(eq_ignore_case)
+            .count();
+        let other_prefix = || other.components().take(shared);
+        if self.components().take(shared).eq(other_prefix()) {
             return None;
         }
-        // Not measured anew: a path that is judged must not become none for its length.
+        // The length limit is not checked again, because a path that is being authorized must not become invalid here.
         let mut bytes = Vec::with_capacity(self.0.len() + other.0.len());
-        for name in others().chain(self.components().skip(shared)) {
+        for name in other_prefix().chain(self.components().skip(shared)) {
             bytes.push(b'/');
             bytes.extend_from_slice(name);
         }
@@ -38,38 +43,42 @@ impl VirtualPath {
     }
 }
 
-/// The one spelling of a name that stands for all that differ in case alone. What is no UTF-8 has the case of ASCII only.
-pub fn folded(name: &[u8]) -> Vec<u8> {
-    let folded = folded_part(name);
-    // A name of little but what is ignored is left as it is: it must not vanish from its path, nor lead out of it.
+/// Returns the case-folded name, which is the same for all names that differ only in case. Bytes that are not valid
+/// UTF-8 are left unchanged.
+pub fn fold_case(name: &[u8]) -> Vec<u8> {
+    let folded = fold_case_fragment(name);
+    // Keep the original name if dropping ignorable characters leaves an empty name, `.` or `..`. The component would
+    // otherwise disappear from its path or escape from it.
     match folded.as_slice() {
         b"" | b"." | b".." => name.to_vec(),
         _ => folded,
     }
 }
 
-/// The same of what is no whole name, as a piece of a pattern. It is empty where nothing is left.
-pub fn folded_part(part: &[u8]) -> Vec<u8> {
+/// Case-folds part of a name, such as a literal in a pattern. The result is empty if `part` has only ignorable
+/// characters.
+pub fn fold_case_fragment(part: &[u8]) -> Vec<u8> {
     if part.is_ascii() {
         return part.to_ascii_lowercase();
     }
     let mut folded = Vec::with_capacity(part.len());
     for chunk in part.utf8_chunks() {
-        let seen = chunk.valid().chars().filter(|letter| !is_ignored(*letter));
-        // There and back: some small letters share a capital (`σ` and `ς`, `s` and `ſ`), and some have none (`ß`).
-        let large = seen.flat_map(char::to_lowercase).flat_map(char::to_uppercase);
-        let small: String = large.flat_map(char::to_lowercase).collect();
-        folded.extend(small.into_bytes());
+        let visible = chunk.valid().chars().filter(|character| !is_ignorable(*character));
+        // Round-trip through upper case: some lower-case letters share an upper-case form (`σ` and `ς`, `s` and `ſ`),
+        // and some have no single upper-case letter (`ß`).
+        let upper = visible.flat_map(char::to_lowercase).flat_map(char::to_uppercase);
+        let lower: String = upper.flat_map(char::to_lowercase).collect();
+        folded.extend(lower.into_bytes());
         folded.extend_from_slice(chunk.invalid());
     }
     folded
 }
 
-/// Whether file systems that go by Unicode take a name with this character and one without it for the same: the
-/// characters that are shown as nothing (`Default_Ignorable_Code_Point`).
-fn is_ignored(letter: char) -> bool {
+/// Returns whether `character` is an invisible `Default_Ignorable_Code_Point`, which Unicode-aware file systems skip
+/// when they compare names.
+fn is_ignorable(character: char) -> bool {
     matches!(
-        letter,
+        character,
         '\u{ad}'
             | '\u{34f}'
             | '\u{61c}'
@@ -95,8 +104,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn spellings_of_one_name_are_folded_alike_and_other_names_are_not() {
-        for (one, other, same) in [
+    fn only_case_variants_fold_to_same_name() {
+        for (left, right, same) in [
             (&b"SECRET"[..], &b"secret"[..], true),
             ("Äpfel".as_bytes(), "äPFEL".as_bytes(), true),
             ("ΟΔΟΣ".as_bytes(), "οδος".as_bytes(), true),
@@ -110,16 +119,16 @@ mod tests {
             ("..\u{200b}".as_bytes(), b"..", false),
             (b"a.", b"a", false),
         ] {
-            let alike = folded(one) == folded(other);
-            assert_eq!(alike, same, "{} and {}", one.escape_ascii(), other.escape_ascii());
-            assert_eq!(folded(&folded(one)), folded(one), "{}", one.escape_ascii());
+            let is_equal = fold_case(left) == fold_case(right);
+            assert_eq!(is_equal, same, "{} and {}", left.escape_ascii(), right.escape_ascii());
+            assert_eq!(fold_case(&fold_case(left)), fold_case(left), "{}", left.escape_ascii());
         }
     }
 
     #[test]
-    fn a_path_takes_the_spelling_of_another_as_far_as_both_are_the_same() {
+    fn with_case_of_copies_case_of_shared_prefix() {
         let path = |text: &str| VirtualPath::parse(text.as_bytes()).unwrap();
-        for (own, other, expected) in [
+        for (original, other, expected) in [
             ("/IN/Secret/A", "/in/secret", Some("/in/secret/A")),
             ("/IN", "/in/secret", Some("/in")),
             ("/IN/B", "/in/secret", Some("/in/B")),
@@ -129,12 +138,12 @@ mod tests {
             ("/IN", "/", None),
         ] {
             assert_eq!(
-                path(own).spelled_as(&path(other)),
+                path(original).with_case_of(&path(other)),
                 expected.map(path),
-                "{own} as {other}"
+                "{original} as {other}"
             );
         }
-        assert_eq!(path("/A/Ä").folded(), path("/a/ä"));
-        assert_eq!(path("/").folded(), path("/"));
+        assert_eq!(path("/A/Ä").fold_case(), path("/a/ä"));
+        assert_eq!(path("/").fold_case(), path("/"));
     }
 }

@@ -1,6 +1,6 @@
-//! The one path type that clients can name: absolute, normalised once, bytes.
+//! Virtual paths: absolute, normalized byte strings. Every path that a client sends is parsed into this type.
 //!
-//! Where a path leads on a storage is left to `vfs`; whether it may be touched, to `access`.
+//! `vfs` maps virtual paths to storage locations, and `access` checks permissions on them.
 
 mod case;
 
@@ -8,29 +8,31 @@ use std::fmt;
 
 use bytes::Bytes;
 
-pub use case::{folded, folded_part};
+pub use case::{fold_case, fold_case_fragment};
 
-/// The longest virtual path, in bytes (Linux's PATH_MAX).
-pub const PATH_BYTES_MAX: usize = 4096;
-/// The longest component, in bytes (NAME_MAX of the usual file systems).
-pub const COMPONENT_BYTES_MAX: usize = 255;
+/// Maximum length of a virtual path in bytes (`PATH_MAX` on Linux).
+pub const MAX_PATH_BYTES: usize = 4096;
+/// Maximum length of a path component in bytes (`NAME_MAX` on common file systems).
+pub const MAX_COMPONENT_BYTES: usize = 255;
 
-/// An absolute path in an account's virtual tree: starts with `/`, no empty, `.` or `..` component, no NUL, no
-/// trailing `/` (but for the root itself). Any other byte is ordinary, the backslash included.
+/// An absolute path in an account's virtual file tree.
+///
+/// It starts with `/` and has no empty, `.` or `..` component, no NUL byte, and no trailing `/` unless it is the root.
+/// No other byte is special, not even the backslash.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct VirtualPath(Bytes);
 
-/// Why bytes are not a valid path.
+/// An invalid path.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum PathError {
-    /// It contains a NUL byte.
-    #[error("the path holds a NUL byte")]
+    /// The path contains a NUL byte.
+    #[error("the path contains a NUL byte")]
     Nul,
-    /// It is longer than [`PATH_BYTES_MAX`].
-    #[error("the path is longer than {PATH_BYTES_MAX} bytes")]
+    /// The path is longer than [`MAX_PATH_BYTES`].
+    #[error("the path is longer than {MAX_PATH_BYTES} bytes")]
     TooLong,
-    /// A component is longer than [`COMPONENT_BYTES_MAX`].
-    #[error("a part of the path is longer than {COMPONENT_BYTES_MAX} bytes")]
+    /// A component is longer than [`MAX_COMPONENT_BYTES`].
+    #[error("a path component is longer than {MAX_COMPONENT_BYTES} bytes")]
     ComponentTooLong,
 }
 
@@ -77,41 +79,43 @@ impl schemars::JsonSchema for VirtualPath {
 }
 
 impl VirtualPath {
-    /// `/`.
+    /// Returns the root path, `/`.
     pub fn root() -> Self {
         Self(Bytes::from_static(b"/"))
     }
 
-    /// Normalises what a client sent. A relative path starts at `base`; `.` and empty components vanish; `..` drops
-    /// the component before it and stops at the root, as in a changed root.
-    pub fn resolve(base: &Self, sent: &[u8]) -> Result<Self, PathError> {
-        if sent.contains(&0) {
+    /// Normalizes a path that a client sent.
+    ///
+    /// A relative path is resolved against `base`. Empty and `.` components are dropped. `..` removes the preceding
+    /// component and stops at the root, as in a chroot.
+    pub fn resolve(base: &Self, input: &[u8]) -> Result<Self, PathError> {
+        if input.contains(&0) {
             return Err(PathError::Nul);
         }
-        if sent.len() > PATH_BYTES_MAX {
+        if input.len() > MAX_PATH_BYTES {
             return Err(PathError::TooLong);
         }
-        let mut parts: Vec<&[u8]> = if sent.first() == Some(&b'/') {
+        let mut parts: Vec<&[u8]> = if input.first() == Some(&b'/') {
             Vec::new()
         } else {
             base.components().collect()
         };
-        for part in sent.split(|byte| *byte == b'/') {
+        for part in input.split(|byte| *byte == b'/') {
             match part {
                 b"" | b"." => {}
                 b".." => {
                     parts.pop();
                 }
-                _ if part.len() > COMPONENT_BYTES_MAX => return Err(PathError::ComponentTooLong),
+                _ if part.len() > MAX_COMPONENT_BYTES => return Err(PathError::ComponentTooLong),
                 _ => parts.push(part),
             }
         }
         Self::from_parts(&parts)
     }
 
-    /// [`resolve`](Self::resolve) from the root.
-    pub fn parse(sent: &[u8]) -> Result<Self, PathError> {
-        Self::resolve(&Self::root(), sent)
+    /// Normalizes `input` relative to the root. See [`resolve`](Self::resolve).
+    pub fn parse(input: &[u8]) -> Result<Self, PathError> {
+        Self::resolve(&Self::root(), input)
     }
 
     fn from_parts(parts: &[&[u8]]) -> Result<Self, PathError> {
@@ -123,57 +127,58 @@ impl VirtualPath {
         if joined.is_empty() {
             joined.push(b'/');
         }
-        if joined.len() > PATH_BYTES_MAX {
+        if joined.len() > MAX_PATH_BYTES {
             return Err(PathError::TooLong);
         }
         Ok(Self(joined.into()))
     }
 
-    /// The bytes, `/` first.
+    /// Returns the path as bytes, including the leading `/`.
     pub fn as_bytes(&self) -> &[u8] {
         &self.0
     }
 
-    /// Whether this is `/`.
+    /// Returns whether the path is `/`.
     pub fn is_root(&self) -> bool {
         self.0.len() == 1
     }
 
-    /// The components, outermost first; none for the root.
+    /// Iterates over the components, outermost first. The root has none.
     pub fn components(&self) -> impl DoubleEndedIterator<Item = &[u8]> {
         self.0.split(|byte| *byte == b'/').filter(|part| !part.is_empty())
     }
 
-    /// The last component; `None` for the root.
+    /// Returns the last component, or `None` for the root.
     pub fn file_name(&self) -> Option<&[u8]> {
         self.components().next_back()
     }
 
-    /// The folder that holds it; `None` for the root.
+    /// Returns the parent folder, or `None` for the root.
     pub fn parent(&self) -> Option<Self> {
         if self.is_root() {
             return None;
         }
-        let cut = self.0.iter().rposition(|byte| *byte == b'/').unwrap_or(0);
-        Some(if cut == 0 {
+        let last_slash = self.0.iter().rposition(|byte| *byte == b'/').unwrap_or(0);
+        Some(if last_slash == 0 {
             Self::root()
         } else {
-            Self(self.0.slice(..cut))
+            Self(self.0.slice(..last_slash))
         })
     }
 
-    /// The path of `component` in this folder. `component` must be one name: no `/`, not `.`, `..` or empty.
+    /// Appends `component`, which must be a single name: not empty, `.` or `..`, and without `/`.
     pub fn join(&self, component: &[u8]) -> Result<Self, PathError> {
         Self::resolve(self, component)
     }
 
-    /// Whether this path is `ancestor` or lies below it.
+    /// Returns whether this path is `ancestor` or one of its descendants.
     pub fn is_within(&self, ancestor: &Self) -> bool {
-        self.below(ancestor).is_some()
+        self.relative_to(ancestor).is_some()
     }
 
-    /// What is left of this path below `ancestor`, without a leading `/`; empty where they are equal.
-    pub fn below(&self, ancestor: &Self) -> Option<&[u8]> {
+    /// Returns this path relative to `ancestor`, without a leading `/`. The result is empty if the paths are equal, and
+    /// `None` if this path is not within `ancestor`.
+    pub fn relative_to(&self, ancestor: &Self) -> Option<&[u8]> {
         if ancestor.is_root() {
             return Some(&self.0[1..]);
         }
@@ -186,7 +191,8 @@ impl VirtualPath {
 }
 
 impl fmt::Display for VirtualPath {
-    /// Lossy and with control characters escaped: for logs and messages, never for a decision.
+    /// Formats the path lossily, with control characters escaped. Use it only for logs and messages, never for access
+    /// decisions.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for character in String::from_utf8_lossy(&self.0).chars() {
             if character.is_control() {
@@ -210,13 +216,13 @@ mod tests {
     use super::*;
 
     #[track_caller]
-    fn check(base: &str, sent: &[u8], expected: &[u8]) {
+    fn check(base: &str, input: &[u8], expected: &[u8]) {
         let base = VirtualPath::parse(base.as_bytes()).unwrap();
-        assert_eq!(VirtualPath::resolve(&base, sent).unwrap().as_bytes(), expected);
+        assert_eq!(VirtualPath::resolve(&base, input).unwrap().as_bytes(), expected);
     }
 
     #[test]
-    fn a_path_is_normalised_as_in_a_changed_root() {
+    fn normalizes_like_chroot() {
         check("/", b"", b"/");
         check("/", b"a", b"/a");
         check("/a/b", b"c", b"/a/b/c");
@@ -230,19 +236,19 @@ mod tests {
     }
 
     #[test]
-    fn a_path_with_a_nul_or_over_a_limit_is_refused() {
+    fn rejects_nul_and_overlong_paths() {
         assert_eq!(VirtualPath::parse(b"/a\0b"), Err(PathError::Nul));
         assert_eq!(VirtualPath::parse(&[b'a'; 256]), Err(PathError::ComponentTooLong));
         assert_eq!(VirtualPath::parse(&b"a/".repeat(3000)), Err(PathError::TooLong));
     }
 
     #[test]
-    fn a_neighbour_with_the_same_prefix_is_not_within() {
+    fn sibling_with_same_prefix_is_not_within() {
         let path = |text: &str| VirtualPath::parse(text.as_bytes()).unwrap();
         assert!(path("/a/b").is_within(&path("/a")));
         assert!(path("/a").is_within(&path("/a")));
         assert!(!path("/ab").is_within(&path("/a")));
-        assert_eq!(path("/a/b/c").below(&path("/a")), Some(&b"b/c"[..]));
+        assert_eq!(path("/a/b/c").relative_to(&path("/a")), Some(&b"b/c"[..]));
         assert_eq!(path("/a/b").parent(), Some(path("/a")));
         assert_eq!(path("/a").parent(), Some(VirtualPath::root()));
     }

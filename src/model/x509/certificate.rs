@@ -1,76 +1,76 @@
-//! A certificate: its bytes, and the facts that are asked of it, read once.
+//! A DER-encoded certificate with cached metadata.
 
 use std::sync::{Arc, OnceLock};
 
 use x509_parser::extensions::ParsedExtension;
 use x509_parser::prelude::{FromDer, X509Certificate};
 
-use super::limits::{CERTIFICATE_BYTES_MAX, NAME_BYTES_MAX, NAMES_MAX};
+use super::limits::{MAX_ALT_NAMES, MAX_CERTIFICATE_BYTES, MAX_NAME_BYTES};
 use super::{der, name, signature};
 use crate::clock::UnixMillis;
 
-/// An invalid DER certificate or revocation list. The message follows a field name.
+/// An invalid DER certificate or CRL. The message follows a field name.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[allow(missing_docs, reason = "the messages describe the variants")]
 pub enum X509ParseError {
-    #[error("has {0} bytes, over the limit of {CERTIFICATE_BYTES_MAX} for a certificate")]
+    #[error("is {0} bytes long; the limit for a certificate is {MAX_CERTIFICATE_BYTES}")]
     CertificateTooLarge(usize),
     #[error("is not a certificate")]
     NotCertificate,
-    #[error("has bytes after the certificate")]
+    #[error("has trailing data after the certificate")]
     DataAfterCertificate,
-    #[error("has more than {NAMES_MAX} alternative names, or one of over {NAME_BYTES_MAX} bytes")]
+    #[error("has more than {MAX_ALT_NAMES} alternative names, or a name longer than {MAX_NAME_BYTES} bytes")]
     TooManyNames,
-    #[error("has {0} bytes, over the limit of {max} for a revocation list", max = super::limits::REVOCATION_BYTES_MAX)]
+    #[error("is {0} bytes long; the limit for a CRL is {max}", max = super::limits::MAX_CRL_BYTES)]
     CrlTooLarge(usize),
     #[error("is not a certificate revocation list")]
     NotCrl,
-    #[error("has bytes after the revocation list")]
+    #[error("has trailing data after the CRL")]
     DataAfterCrl,
 }
 
-/// A certificate in DER. Two are the same if their bytes are.
+/// A DER-encoded certificate. Certificates are equal if their bytes are equal.
 #[derive(Clone)]
 pub struct Certificate {
     der: Arc<[u8]>,
-    facts: OnceLock<Option<Arc<Facts>>>,
+    metadata: OnceLock<Option<Arc<CertificateMetadata>>>,
 }
 
-/// What a certificate says.
+/// The parsed fields of a certificate.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Facts {
-    /// Whose it is, as [`name::show`] writes it.
+pub struct CertificateMetadata {
+    /// The subject, formatted by [`name::format_dn`].
     pub subject: String,
-    /// The same in DER.
+    /// The subject in DER.
     pub subject_der: Vec<u8>,
-    /// Who signed it, as [`name::show`] writes it.
+    /// The issuer, formatted by [`name::format_dn`].
     pub issuer: String,
-    /// The same in DER.
+    /// The issuer in DER.
     pub issuer_der: Vec<u8>,
-    /// Its serial number, big endian, as it stands there.
+    /// The serial number, big-endian, exactly as it is encoded in the certificate.
     pub serial: Vec<u8>,
-    /// Its alternative names, as [`name::alternative`] writes them.
+    /// The subject alternative names, formatted by [`name::format_alt_name`].
     pub names: Vec<String>,
-    /// From then on it holds.
+    /// The start of the validity period.
     pub not_before: UnixMillis,
-    /// Until then it holds, this second included.
+    /// The end of the validity period. This second is included.
     pub not_after: UnixMillis,
-    /// SHA-256 of the whole certificate.
+    /// SHA-256 of the entire certificate.
     pub fingerprint: [u8; 32],
     /// SubjectPublicKeyInfo in DER.
     pub spki: Vec<u8>,
-    /// Whether it may sign others.
+    /// Whether the certificate may sign other certificates.
     pub is_ca: bool,
-    /// Whether it may be shown by a server; a certificate that names no purpose may.
-    pub for_servers: bool,
-    /// Whether it may be shown by a client; a certificate that names no purpose may.
-    pub for_clients: bool,
+    /// Whether a TLS server may present the certificate. True if it has no extended key usage extension.
+    pub allows_server_auth: bool,
+    /// Whether a TLS client may present the certificate. True if it has no extended key usage extension.
+    pub allows_client_auth: bool,
 }
 
-/// What kind of key a SubjectPublicKeyInfo holds.
+/// The type of key in a SubjectPublicKeyInfo.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum KeyKind {
-    /// RSA, with so many bits.
+    /// RSA, with the modulus size in bits.
     Rsa(usize),
     /// ECDSA on P-256.
     P256,
@@ -78,13 +78,13 @@ pub enum KeyKind {
     P384,
     /// Ed25519.
     Ed25519,
-    /// Another.
+    /// Any other type.
     Other,
 }
 
 impl KeyKind {
-    /// The kind of the key `spki` (SubjectPublicKeyInfo in DER).
-    pub fn of(spki: &[u8]) -> Self {
+    /// Returns the type of the key in `spki`, a SubjectPublicKeyInfo in DER.
+    pub fn from_spki(spki: &[u8]) -> Self {
         const RSA: &[u8] = b"\x06\x09\x2a\x86\x48\x86\xf7\x0d\x01\x01\x01";
         const P256: &[u8] = b"\x06\x07\x2a\x86\x48\xce\x3d\x02\x01\x06\x08\x2a\x86\x48\xce\x3d\x03\x01\x07";
         const P384: &[u8] = b"\x06\x07\x2a\x86\x48\xce\x3d\x02\x01\x06\x05\x2b\x81\x04\x00\x22";
@@ -106,8 +106,8 @@ impl KeyKind {
         }
     }
 
-    /// For people and the API: `rsa-3072`, `ecdsa-p256`, `ecdsa-p384`, `ed25519`.
-    pub fn word(self) -> String {
+    /// Returns the name used in the API and in messages, such as `rsa-3072`, `ecdsa-p256` or `ed25519`.
+    pub fn name(self) -> String {
         match self {
             Self::Rsa(bits) => format!("rsa-{bits}"),
             Self::P256 => "ecdsa-p256".to_owned(),
@@ -119,41 +119,42 @@ impl KeyKind {
 }
 
 impl Certificate {
-    /// Keeps bytes that were read once already; of bytes that are no certificate nothing is known.
-    pub fn kept(der: &[u8]) -> Self {
+    /// Wraps bytes that were validated before they were stored. They are parsed on first use; if that fails, the
+    /// certificate has no metadata.
+    pub fn from_stored(der: &[u8]) -> Self {
         Self {
             der: der.into(),
-            facts: OnceLock::new(),
+            metadata: OnceLock::new(),
         }
     }
 
-    /// Reads a certificate.
+    /// Parses a DER-encoded certificate.
     ///
     /// # Errors
-    /// A clause that says what is wrong: `is not a certificate`.
-    pub fn read(der: &[u8]) -> Result<Self, X509ParseError> {
-        let facts = Facts::read(der)?;
-        let certificate = Self::kept(der);
-        let _ = certificate.facts.set(Some(Arc::new(facts)));
+    /// Fails if `der` is not exactly one certificate, or exceeds a limit on its size or names.
+    pub fn parse(der: &[u8]) -> Result<Self, X509ParseError> {
+        let metadata = CertificateMetadata::parse(der)?;
+        let certificate = Self::from_stored(der);
+        let _ = certificate.metadata.set(Some(Arc::new(metadata)));
         Ok(certificate)
     }
 
-    /// Its bytes.
+    /// Returns the DER encoding.
     pub fn der(&self) -> &[u8] {
         &self.der
     }
 
-    /// What it says; `None`: it was never read, and cannot be.
-    pub fn facts(&self) -> Option<&Facts> {
-        self.facts
-            .get_or_init(|| Facts::read(&self.der).ok().map(Arc::new))
+    /// Returns the parsed fields, or `None` if the certificate was loaded from the store and cannot be parsed.
+    pub fn metadata(&self) -> Option<&CertificateMetadata> {
+        self.metadata
+            .get_or_init(|| CertificateMetadata::parse(&self.der).ok().map(Arc::new))
             .as_deref()
     }
 }
 
-impl Facts {
-    fn read(der: &[u8]) -> Result<Self, X509ParseError> {
-        if der.len() > CERTIFICATE_BYTES_MAX {
+impl CertificateMetadata {
+    fn parse(der: &[u8]) -> Result<Self, X509ParseError> {
+        if der.len() > MAX_CERTIFICATE_BYTES {
             return Err(X509ParseError::CertificateTooLarge(der.len()));
         }
         let (rest, parsed) = X509Certificate::from_der(der).map_err(|_| X509ParseError::NotCertificate)?;
@@ -162,21 +163,21 @@ impl Facts {
         }
         let mut names = Vec::new();
         if let Ok(Some(alternative)) = parsed.subject_alternative_name() {
-            names.extend(alternative.value.general_names.iter().filter_map(name::alternative));
+            names.extend(alternative.value.general_names.iter().filter_map(name::format_alt_name));
         }
-        let (subject, issuer) = (name::show(parsed.subject()), name::show(parsed.issuer()));
-        let long = |name: &String| name.len() > NAME_BYTES_MAX;
-        if names.len() > NAMES_MAX || names.iter().any(long) || long(&subject) || long(&issuer) {
+        let (subject, issuer) = (name::format_dn(parsed.subject()), name::format_dn(parsed.issuer()));
+        let too_long = |name: &String| name.len() > MAX_NAME_BYTES;
+        if names.len() > MAX_ALT_NAMES || names.iter().any(too_long) || too_long(&subject) || too_long(&issuer) {
             return Err(X509ParseError::TooManyNames);
         }
-        let (mut for_servers, mut for_clients) = (true, true);
+        let (mut allows_server_auth, mut allows_client_auth) = (true, true);
         for extension in parsed.extensions() {
             if let ParsedExtension::ExtendedKeyUsage(usage) = extension.parsed_extension() {
-                for_servers = usage.any || usage.server_auth;
-                for_clients = usage.any || usage.client_auth;
+                allows_server_auth = usage.any || usage.server_auth;
+                allows_client_auth = usage.any || usage.client_auth;
             }
         }
-        let moment = |time: x509_parser::time::ASN1Time| UnixMillis(time.timestamp().saturating_mul(1000));
+        let to_millis = |time: x509_parser::time::ASN1Time| UnixMillis(time.timestamp().saturating_mul(1000));
         Ok(Self {
             subject,
             subject_der: parsed.subject().as_raw().to_vec(),
@@ -184,22 +185,22 @@ impl Facts {
             issuer_der: parsed.issuer().as_raw().to_vec(),
             serial: parsed.raw_serial().to_vec(),
             names,
-            not_before: moment(parsed.validity().not_before),
-            not_after: moment(parsed.validity().not_after),
+            not_before: to_millis(parsed.validity().not_before),
+            not_after: to_millis(parsed.validity().not_after),
             fingerprint: super::sha256(der),
             spki: parsed.public_key().raw.to_vec(),
             is_ca: parsed.is_ca(),
-            for_servers,
-            for_clients,
+            allows_server_auth,
+            allows_client_auth,
         })
     }
 
-    /// SHA-256 of whose it is and of its key: an authority stays the same when its certificate is renewed.
-    pub fn name_and_key(&self) -> [u8; 32] {
+    /// Returns the SHA-256 of the subject and public key, which identifies a CA across renewals of its certificate.
+    pub fn subject_and_key_hash(&self) -> [u8; 32] {
         super::sha256(&[&self.subject_der[..], &self.spki[..]].concat())
     }
 
-    /// Whether its issuer is itself.
+    /// Returns whether the subject and the issuer are the same.
     pub fn is_self_issued(&self) -> bool {
         self.subject_der == self.issuer_der
     }
@@ -215,7 +216,7 @@ impl Eq for Certificate {}
 
 impl std::fmt::Debug for Certificate {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let subject = self.facts().map(|facts| facts.subject.as_str());
+        let subject = self.metadata().map(|metadata| metadata.subject.as_str());
         f.debug_tuple("Certificate").field(&subject).finish()
     }
 }

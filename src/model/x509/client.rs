@@ -1,6 +1,4 @@
-//! A client's certificate after a handshake: what an account is found by, and what its session is judged by.
-//!
-//! Judging is left to `auth`.
+//! A client certificate after the TLS handshake. `auth` uses it to find the account and to revalidate the session.
 
 use super::Certificate;
 use crate::clock::UnixMillis;
@@ -10,100 +8,111 @@ use crate::ids::Name;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[allow(missing_docs, reason = "the messages describe the variants")]
 pub enum TrustPathError {
-    #[error("the certificate cannot be read")]
+    #[error("the certificate cannot be parsed")]
     Unreadable,
-    #[error("the certificate leads to no authority that the service trusts")]
+    #[error("the certificate does not chain to a CA that the service trusts")]
     UnknownIssuer,
 }
 
-/// A certificate that a client has shown in a handshake, with the way from it to an authority that was trusted then.
+/// A certificate that a client presented, with its certification path to a CA that was trusted during the handshake.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ClientCertificate {
-    /// Whose it is: `CN=alice,O=Example,C=DE`.
+    /// The subject, such as `CN=alice,O=Example,C=DE`.
     pub subject: String,
-    /// Its alternative names: `email:alice@example.org`, `dns:...`, `uri:...`, `ip:...`, `upn:...`.
+    /// The subject alternative names: `email:alice@example.org`, `dns:...`, `uri:...`, `ip:...` or `upn:...`.
     pub names: Vec<String>,
     /// SHA-256 of the certificate.
     pub fingerprint: [u8; 32],
-    /// Its serial number, in hexadecimal.
+    /// The serial number in hexadecimal.
     pub serial: String,
-    /// Who signed it: `CN=Example CA,O=Example,C=DE`.
+    /// The issuer, such as `CN=Example CA,O=Example,C=DE`.
     pub issuer: String,
-    /// The authority (an object's name) that it leads to.
+    /// The name of the `authority` object that the certificate chains to.
     pub authority: Name,
-    /// That authority's [name and key](super::Facts::name_and_key).
+    /// The [subject and key hash](super::CertificateMetadata::subject_and_key_hash) of the trust anchor.
     pub anchor: [u8; 32],
-    /// The certificates below the authority's, the client's own first: issuer in DER, and serial number.
+    /// The issuer (in DER) and serial number of each certificate below the trust anchor, leaf first.
     pub path: Vec<(Vec<u8>, Vec<u8>)>,
-    /// From then on all of `path` hold.
+    /// The start of the period in which all certificates in `path` are valid.
     pub not_before: UnixMillis,
-    /// Until then all of `path` hold.
+    /// The end of the period in which all certificates in `path` are valid.
     pub not_after: UnixMillis,
 }
 
 impl ClientCertificate {
-    /// Finds the way from the certificates that a client has shown, its own first, to one of `anchors` (an authority's
-    /// name and one of its certificates). Each on the way must be signed by the next; who may sign was judged in the
+    /// Builds a certification path from the certificates that a client presented (leaf first) to one of `anchors`,
+    /// which are pairs of a CA's name and one of its certificates.
+    ///
+    /// Each certificate in the path must be signed by the next. Constraints on the signers were already checked in the
     /// handshake.
     ///
-    /// An authority may have several certificates for one name and one key, by others that signed it too or from before
-    /// it was renewed. Not each leads on: the one that holds longest is followed first, then the others.
+    /// A CA can have several certificates with the same subject and key because of cross-signing or renewal, and not
+    /// all of them necessarily chain to an anchor. The one that expires last is tried first, then the others.
     ///
     /// # Errors
-    /// A clause: `the certificate ...`.
-    pub fn find<'a>(
-        shown: &[Certificate],
+    /// Fails if the leaf certificate is missing or cannot be parsed, or if there is no path to an anchor.
+    pub fn from_chain<'a>(
+        presented: &[Certificate],
         anchors: impl Iterator<Item = (&'a Name, &'a Certificate)> + Clone,
     ) -> Result<Self, TrustPathError> {
-        let first = shown.first().ok_or(TrustPathError::Unreadable)?;
-        let own = first.facts().ok_or(TrustPathError::Unreadable)?;
-        let mut above: Vec<&Certificate> = shown.iter().skip(1).take(super::limits::CHAIN_MAX).collect();
-        above.sort_by_key(|one| one.facts().map(|facts| facts.not_after));
-        // What was reached, each with the place of the one that it signed; and the places that are still to be followed.
-        let mut reached: Vec<(&Certificate, Option<usize>)> = vec![(first, None)];
-        let mut open: Vec<usize> = vec![0];
-        while let Some(at) = open.pop() {
-            let last = reached[at].0;
-            let facts = last.facts().ok_or(TrustPathError::Unreadable)?;
+        let leaf_certificate = presented.first().ok_or(TrustPathError::Unreadable)?;
+        let leaf = leaf_certificate.metadata().ok_or(TrustPathError::Unreadable)?;
+        let mut intermediates: Vec<&Certificate> =
+            presented.iter().skip(1).take(super::limits::MAX_CHAIN_LENGTH).collect();
+        intermediates.sort_by_key(|certificate| certificate.metadata().map(|metadata| metadata.not_after));
+        // A depth-first search. `visited` pairs each certificate with the index of the one that it signed, and
+        // `pending` has the indexes that remain to be explored.
+        let mut visited: Vec<(&Certificate, Option<usize>)> = vec![(leaf_certificate, None)];
+        let mut pending: Vec<usize> = vec![0];
+        while let Some(index) = pending.pop() {
+            let current = visited[index].0;
+            let metadata = current.metadata().ok_or(TrustPathError::Unreadable)?;
             let signed_by = |candidate: &Certificate| {
-                candidate.facts().is_some_and(|signer| {
-                    signer.subject_der == facts.issuer_der && super::is_signed_by(last.der(), &signer.spki).is_ok()
+                candidate.metadata().is_some_and(|signer| {
+                    signer.subject_der == metadata.issuer_der
+                        && super::verify_signature(current.der(), &signer.spki).is_ok()
                 })
             };
-            // An authority's certificate may be shown, and trusted, as it is.
-            let anchor = anchors.clone().find(|(_, anchor)| *anchor == last || signed_by(anchor));
-            if let Some((authority, anchor)) = anchor.and_then(|(name, anchor)| Some((name, anchor.facts()?))) {
-                let way = std::iter::successors(Some(at), |at| reached[*at].1);
-                let mut way: Vec<_> = way.filter_map(|at| reached[at].0.facts()).collect();
-                way.reverse();
+            // The presented certificate may itself be a trust anchor.
+            let anchor = anchors
+                .clone()
+                .find(|(_, anchor)| *anchor == current || signed_by(anchor));
+            if let Some((authority, anchor)) = anchor.and_then(|(name, anchor)| Some((name, anchor.metadata()?))) {
+                let path = std::iter::successors(Some(index), |index| visited[*index].1);
+                let mut path: Vec<_> = path.filter_map(|index| visited[index].0.metadata()).collect();
+                path.reverse();
                 return Ok(Self {
-                    subject: own.subject.clone(),
-                    names: own.names.clone(),
-                    fingerprint: own.fingerprint,
-                    serial: super::hex(&own.serial),
-                    issuer: own.issuer.clone(),
+                    subject: leaf.subject.clone(),
+                    names: leaf.names.clone(),
+                    fingerprint: leaf.fingerprint,
+                    serial: super::hex(&leaf.serial),
+                    issuer: leaf.issuer.clone(),
                     authority: authority.clone(),
-                    anchor: anchor.name_and_key(),
-                    path: way
+                    anchor: anchor.subject_and_key_hash(),
+                    path: path
                         .iter()
-                        .map(|facts| (facts.issuer_der.clone(), facts.serial.clone()))
+                        .map(|metadata| (metadata.issuer_der.clone(), metadata.serial.clone()))
                         .collect(),
-                    not_before: way.iter().fold(own.not_before, |last, one| last.max(one.not_before)),
-                    not_after: way.iter().fold(own.not_after, |first, one| first.min(one.not_after)),
+                    not_before: path.iter().fold(leaf.not_before, |latest, certificate| {
+                        latest.max(certificate.not_before)
+                    }),
+                    not_after: path.iter().fold(leaf.not_after, |earliest, certificate| {
+                        earliest.min(certificate.not_after)
+                    }),
                 });
             }
-            for &next in &above {
-                let is_new = reached.iter().all(|(known, _)| *known != next);
-                if is_new && next.facts().is_some_and(|facts| facts.is_ca) && signed_by(next) {
-                    open.push(reached.len());
-                    reached.push((next, Some(at)));
+            for &next in &intermediates {
+                let is_new = visited.iter().all(|(known, _)| *known != next);
+                if is_new && next.metadata().is_some_and(|metadata| metadata.is_ca) && signed_by(next) {
+                    pending.push(visited.len());
+                    visited.push((next, Some(index)));
                 }
             }
         }
         Err(TrustPathError::UnknownIssuer)
     }
 
-    /// The fingerprint in hexadecimal.
+    /// Returns the fingerprint in hexadecimal.
     pub fn fingerprint_hex(&self) -> String {
         super::hex(&self.fingerprint)
     }

@@ -1,6 +1,6 @@
-//! X.509: certificates and revocation lists as the facts that are asked of them, and who signed them. Pure.
+//! Parses X.509 certificates and certificate revocation lists (CRLs), and verifies their signatures. Performs no I/O.
 //!
-//! Whom a certificate lets in is left to `auth`; which are shown and asked for in a handshake, to `listener`.
+//! Mapping certificates to accounts is in `auth`, and TLS handshakes are in `net`.
 
 mod certificate;
 mod client;
@@ -14,24 +14,24 @@ mod signature;
 #[allow(clippy::unwrap_used, reason = "test support")]
 pub mod testing;
 
-pub use certificate::{Certificate, Facts, KeyKind, X509ParseError};
+pub use certificate::{Certificate, CertificateMetadata, KeyKind, X509ParseError};
 pub use client::{ClientCertificate, TrustPathError};
-pub use revocation::{RevocationFacts, RevocationList, is_taken_back};
-pub use signature::{SignatureError, is_signed_by, is_soundly_signed};
+pub use revocation::{CrlMetadata, RevocationList, is_anchor_revoked};
+pub use signature::{SignatureError, check_signature_algorithm, verify_signature};
 
-/// SHA-256.
+/// Returns the SHA-256 digest of `bytes`.
 pub fn sha256(bytes: &[u8]) -> [u8; 32] {
     let mut hash = [0; 32];
     hash.copy_from_slice(aws_lc_rs::digest::digest(&aws_lc_rs::digest::SHA256, bytes).as_ref());
     hash
 }
 
-/// Bytes in hexadecimal, as fingerprints and serial numbers are written here: small letters, no colons.
+/// Formats a fingerprint or serial number as lower-case hexadecimal without colons.
 pub fn hex(bytes: &[u8]) -> String {
     hex::encode(bytes)
 }
 
-/// A fingerprint (SHA-256) as people write it: hexadecimal, with colons or without, with `SHA256:` before it or not.
+/// Parses a hexadecimal SHA-256 fingerprint. Colons and a `SHA256:` prefix are optional.
 pub fn parse_fingerprint(text: &str) -> Option<[u8; 32]> {
     let text = text.trim();
     let text = text

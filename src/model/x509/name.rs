@@ -1,4 +1,4 @@
-//! Names as text: subjects as RFC 4514 writes them, alternative names with their kind before them.
+//! Text forms of X.509 names: distinguished names as in RFC 4514, and subject alternative names as `KIND:VALUE`.
 
 use x509_parser::extensions::GeneralName;
 use x509_parser::x509::X509Name;
@@ -11,18 +11,18 @@ use super::der;
 pub enum X509NameError {
     #[error("is not a subject such as `CN=alice,O=Example,C=DE`")]
     NotSubject,
-    #[error("has a part without a type or without a value")]
+    #[error("has an attribute with an empty type or value")]
     IncompletePart,
     #[error("must be `KIND:VALUE`, where KIND is one of {}", KINDS.join(", "))]
     UnknownKind,
-    #[error("has no value, or one with a control character")]
+    #[error("has a value that is empty or contains a control character")]
     InvalidValue,
-    #[error("holds no IP address")]
+    #[error("is not a valid IP address")]
     InvalidIpAddress,
 }
 
-/// Attribute types that have a word (RFC 4514, section 3, and what certificates have besides).
-const WORDS: [(&str, &str); 12] = [
+/// OIDs and short names of attribute types: those in RFC 4514, section 3, and others that are common in certificates.
+const ATTRIBUTE_NAMES: [(&str, &str); 12] = [
     ("2.5.4.3", "CN"),
     ("2.5.4.7", "L"),
     ("2.5.4.8", "ST"),
@@ -37,39 +37,42 @@ const WORDS: [(&str, &str); 12] = [
     ("2.5.4.4", "SN"),
 ];
 
-/// The kinds of alternative names that are read.
+/// The supported kinds of subject alternative name.
 pub const KINDS: [&str; 5] = ["dns", "email", "uri", "ip", "upn"];
 
-/// A user principal name, as directories of Microsoft put it into certificates.
-const UPN: &str = "1.3.6.1.4.1.311.20.2.3";
+/// The OID of a Microsoft user principal name (UPN).
+const UPN_OID: &str = "1.3.6.1.4.1.311.20.2.3";
 
-/// A distinguished name, the most special part first: `CN=alice,OU=Sales,O=Example,C=DE`.
-pub fn show(name: &X509Name<'_>) -> String {
-    let relative = name.iter_rdn().map(|relative| {
-        let attributes = relative.iter().map(|attribute| {
+/// Formats a distinguished name, most specific part first: `CN=alice,OU=Sales,O=Example,C=DE`.
+pub fn format_dn(name: &X509Name<'_>) -> String {
+    let rdns = name.iter_rdn().map(|rdn| {
+        let attributes = rdn.iter().map(|attribute| {
             let id = attribute.attr_type().to_id_string();
-            let word = WORDS.iter().find(|(known, _)| *known == id).map(|(_, word)| *word);
+            let short_name = ATTRIBUTE_NAMES
+                .iter()
+                .find(|(known, _)| *known == id)
+                .map(|(_, short_name)| *short_name);
             let value = match attribute.as_str() {
                 Ok(text) => escape(text),
                 Err(_) => format!("#{}", super::hex(attribute.as_slice())),
             };
-            format!("{}={value}", word.unwrap_or(&id))
+            format!("{}={value}", short_name.unwrap_or(&id))
         });
         attributes.collect::<Vec<_>>().join("+")
     });
-    let mut relative: Vec<_> = relative.collect();
-    relative.reverse();
-    relative.join(",")
+    let mut rdns: Vec<_> = rdns.collect();
+    rdns.reverse();
+    rdns.join(",")
 }
 
 fn escape(text: &str) -> String {
     let last = text.chars().count().saturating_sub(1);
     let mut escaped = String::with_capacity(text.len());
-    for (at, character) in text.chars().enumerate() {
-        let edge = (at == 0 && matches!(character, ' ' | '#')) || (at == last && character == ' ');
+    for (index, character) in text.chars().enumerate() {
+        let is_special_at_edge = (index == 0 && matches!(character, ' ' | '#')) || (index == last && character == ' ');
         match character {
             '"' | '+' | ',' | ';' | '<' | '>' | '\\' => escaped.extend(['\\', character]),
-            _ if edge => escaped.extend(['\\', character]),
+            _ if is_special_at_edge => escaped.extend(['\\', character]),
             character if character.is_control() => {
                 let mut bytes = [0; 4];
                 for byte in character.encode_utf8(&mut bytes).bytes() {
@@ -82,27 +85,29 @@ fn escape(text: &str) -> String {
     escaped
 }
 
-/// A subject as somebody wrote it, in the one spelling of [`show`]: no blanks round `,` and `=`, types in their own
-/// case. The order is kept: the most special part must come first.
+/// Converts a user-supplied subject to the form that [`format_dn`] produces.
+///
+/// Removes whitespace around `,` and `=`, and corrects the case of attribute types. The order is preserved, so the most
+/// specific part must come first.
 ///
 /// # Errors
-/// A clause that says what is wrong.
-pub fn canonical(text: &str) -> Result<String, X509NameError> {
+/// Fails if a part is not `TYPE=VALUE` with a non-empty type and value.
+pub fn normalize_dn(text: &str) -> Result<String, X509NameError> {
     let mut parts = Vec::new();
-    let mut begin = 0;
+    let mut start = 0;
     let mut escaped = false;
-    for (at, character) in text.char_indices() {
+    for (index, character) in text.char_indices() {
         if character == ',' && !escaped {
-            parts.push(&text[begin..at]);
-            begin = at + 1;
+            parts.push(&text[start..index]);
+            start = index + 1;
         }
         escaped = character == '\\' && !escaped;
     }
-    parts.push(&text[begin..]);
+    parts.push(&text[start..]);
     let part = |part: &&str| {
         let (kind, value) = part.split_once('=').ok_or(X509NameError::NotSubject)?;
         let (kind, value) = (kind.trim(), value.trim_start());
-        // A blank at the end that is escaped belongs to the value.
+        // An escaped trailing space is part of the value.
         let trimmed = value.trim_end();
         let value = match value[trimmed.len()..].chars().next() {
             Some(blank) if trimmed.ends_with('\\') => &value[..trimmed.len() + blank.len_utf8()],
@@ -111,17 +116,22 @@ pub fn canonical(text: &str) -> Result<String, X509NameError> {
         if kind.is_empty() || value.is_empty() {
             return Err(X509NameError::IncompletePart);
         }
-        let word = WORDS.iter().find(|(_, word)| word.eq_ignore_ascii_case(kind));
-        Ok(format!("{}={value}", word.map_or(kind, |(_, word)| word)))
+        let short_name = ATTRIBUTE_NAMES
+            .iter()
+            .find(|(_, short_name)| short_name.eq_ignore_ascii_case(kind));
+        Ok(format!(
+            "{}={value}",
+            short_name.map_or(kind, |(_, short_name)| short_name)
+        ))
     };
     Ok(parts.iter().map(part).collect::<Result<Vec<_>, _>>()?.join(","))
 }
 
-/// An alternative name as `KIND:VALUE`; `None`: of a kind that is not read.
-pub fn alternative(name: &GeneralName<'_>) -> Option<String> {
+/// Formats a subject alternative name as `KIND:VALUE`. Returns `None` if it is malformed or of an unsupported kind.
+pub fn format_alt_name(name: &GeneralName<'_>) -> Option<String> {
     Some(match name {
         GeneralName::DNSName(name) => format!("dns:{}", name.to_ascii_lowercase()),
-        GeneralName::RFC822Name(name) => format!("email:{}", mail(name)),
+        GeneralName::RFC822Name(name) => format!("email:{}", normalize_email(name)),
         GeneralName::URI(uri) => format!("uri:{uri}"),
         GeneralName::IPAddress(bytes) => {
             let address: std::net::IpAddr = match bytes.len() {
@@ -131,8 +141,8 @@ pub fn alternative(name: &GeneralName<'_>) -> Option<String> {
             };
             format!("ip:{address}")
         }
-        GeneralName::OtherName(id, value) if id.to_id_string() == UPN => {
-            // [0] EXPLICIT UTF8String, with or without the outer tag, as the parser left it.
+        GeneralName::OtherName(id, value) if id.to_id_string() == UPN_OID => {
+            // `[0] EXPLICIT UTF8String`. The parser may or may not have removed the outer tag.
             let first = der::element(value)?;
             let inner = if first.tag == 0xa0 {
                 der::element(first.contents)?
@@ -145,19 +155,19 @@ pub fn alternative(name: &GeneralName<'_>) -> Option<String> {
     })
 }
 
-/// An address's domain has no case; its local part does.
-fn mail(address: &str) -> String {
+/// Converts the domain to lower case. The local part is case-sensitive.
+fn normalize_email(address: &str) -> String {
     match address.rsplit_once('@') {
         Some((local, domain)) => format!("{local}@{}", domain.to_ascii_lowercase()),
         None => address.to_owned(),
     }
 }
 
-/// An alternative name as somebody wrote it, in the one spelling of [`alternative`].
+/// Converts a user-supplied subject alternative name to the form that [`format_alt_name`] produces.
 ///
 /// # Errors
-/// A clause that says what is wrong.
-pub fn canonical_alternative(text: &str) -> Result<String, X509NameError> {
+/// Fails if the kind is missing or unknown, or if the value is invalid.
+pub fn normalize_alt_name(text: &str) -> Result<String, X509NameError> {
     let (kind, value) = text.trim().split_once(':').ok_or(X509NameError::UnknownKind)?;
     let (kind, value) = (kind.trim().to_ascii_lowercase(), value.trim());
     if value.is_empty() || value.chars().any(char::is_control) {
@@ -165,7 +175,7 @@ pub fn canonical_alternative(text: &str) -> Result<String, X509NameError> {
     }
     let value = match kind.as_str() {
         "dns" => value.to_ascii_lowercase(),
-        "email" => mail(value),
+        "email" => normalize_email(value),
         "uri" | "upn" => value.to_owned(),
         "ip" => {
             let address: std::net::IpAddr = value.parse().map_err(|_| X509NameError::InvalidIpAddress)?;

@@ -1,80 +1,81 @@
-//! Who signed a certificate or a revocation list, by the algorithms that rustls takes.
+//! Verifies signatures on certificates and CRLs, using the algorithms that rustls supports.
 
 use rustls::crypto::aws_lc_rs;
 use rustls_pki_types::SignatureVerificationAlgorithm;
 
 use super::der::{self, SEQUENCE};
 
-/// An unacceptable signature on a certificate or revocation list. The message follows a field name.
+/// An unacceptable signature on a certificate or CRL. The message follows a field name.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[allow(missing_docs, reason = "the messages describe the variants")]
 pub enum SignatureError {
-    #[error("is cut or broken")]
+    #[error("is truncated or malformed")]
     Malformed,
-    #[error(
-        "is signed with an algorithm that is too weak or not known; sign with SHA-256 or better and RSA, ECDSA or Ed25519"
-    )]
+    #[error("has a weak or unknown signature algorithm; use SHA-256 or better with RSA, ECDSA or Ed25519")]
     WeakAlgorithm,
     #[error("is not signed by that key")]
     WrongKey,
 }
 
-/// What was signed, by which algorithm, and the signature.
-struct Signed<'a> {
+/// The outer structure of a certificate or CRL: the signed data, the signature algorithm and the signature.
+struct SignedData<'a> {
     message: &'a [u8],
     algorithm: &'a [u8],
     signature: &'a [u8],
 }
 
-impl<'a> Signed<'a> {
-    fn read(bytes: &'a [u8]) -> Option<Self> {
+impl<'a> SignedData<'a> {
+    fn parse(bytes: &'a [u8]) -> Option<Self> {
         let outer = der::expect(bytes, SEQUENCE)?;
         let message = der::expect(outer.contents, SEQUENCE)?;
         let algorithm = der::expect(message.rest, SEQUENCE)?;
         Some(Self {
-            message: message.whole,
+            message: message.raw,
             algorithm: algorithm.contents,
             signature: der::bit_string(algorithm.rest)?,
         })
     }
 
-    /// The known ways to verify it; none: its algorithm is weak or not known.
-    fn ways(&self) -> impl Iterator<Item = &'static dyn SignatureVerificationAlgorithm> {
+    /// Returns the verifiers for the signature algorithm. There are none if it is weak or unknown.
+    fn verifiers(&self) -> impl Iterator<Item = &'static dyn SignatureVerificationAlgorithm> {
         let known = aws_lc_rs::default_provider().signature_verification_algorithms.all;
         known
             .iter()
             .copied()
-            .filter(|way| way.signature_alg_id().as_ref() == self.algorithm)
+            .filter(|verifier| verifier.signature_alg_id().as_ref() == self.algorithm)
     }
 }
 
-/// Whether `signed` (a certificate or a revocation list in DER) is signed by an algorithm that clients take, by
-/// whomever.
+/// Checks that `signed`, a certificate or CRL in DER, uses a signature algorithm that clients accept. Does not verify
+/// the signature.
 ///
 /// # Errors
-/// A clause: `is signed with an algorithm that ...`.
-pub fn is_soundly_signed(signed: &[u8]) -> Result<(), SignatureError> {
-    let signed = Signed::read(signed).ok_or(SignatureError::Malformed)?;
-    signed.ways().next().map(|_| ()).ok_or(SignatureError::WeakAlgorithm)
+/// Fails if `signed` is malformed, or if the algorithm is weak or unknown.
+pub fn check_signature_algorithm(signed: &[u8]) -> Result<(), SignatureError> {
+    let signed = SignedData::parse(signed).ok_or(SignatureError::Malformed)?;
+    signed
+        .verifiers()
+        .next()
+        .map(|_| ())
+        .ok_or(SignatureError::WeakAlgorithm)
 }
 
-/// Whether `signed` (a certificate or a revocation list in DER) bears a signature by the key `spki`
-/// (SubjectPublicKeyInfo in DER).
+/// Verifies that `signed`, a certificate or CRL in DER, is signed by the key `spki`, a SubjectPublicKeyInfo in DER.
 ///
 /// # Errors
-/// A clause: `is signed with an algorithm that ...`, `is not signed by ...`.
-pub fn is_signed_by(signed: &[u8], spki: &[u8]) -> Result<(), SignatureError> {
-    is_soundly_signed(signed)?;
-    let signed = Signed::read(signed).ok_or(SignatureError::Malformed)?;
+/// Fails if either input is malformed, the algorithm is weak or unknown, or the signature does not match.
+pub fn verify_signature(signed: &[u8], spki: &[u8]) -> Result<(), SignatureError> {
+    check_signature_algorithm(signed)?;
+    let signed = SignedData::parse(signed).ok_or(SignatureError::Malformed)?;
     let (key_algorithm, key) = public_key(spki).ok_or(SignatureError::Malformed)?;
-    let holds = signed
-        .ways()
-        .filter(|way| way.public_key_alg_id().as_ref() == key_algorithm)
-        .any(|way| way.verify_signature(key, signed.message, signed.signature).is_ok());
-    holds.then_some(()).ok_or(SignatureError::WrongKey)
+    let is_valid = signed
+        .verifiers()
+        .filter(|verifier| verifier.public_key_alg_id().as_ref() == key_algorithm)
+        .any(|verifier| verifier.verify_signature(key, signed.message, signed.signature).is_ok());
+    is_valid.then_some(()).ok_or(SignatureError::WrongKey)
 }
 
-/// The algorithm (the contents of its SEQUENCE) and the key itself.
+/// Splits a SubjectPublicKeyInfo into the contents of its AlgorithmIdentifier and the public key.
 pub(super) fn public_key(spki: &[u8]) -> Option<(&[u8], &[u8])> {
     let outer = der::expect(spki, SEQUENCE)?;
     let algorithm = der::expect(outer.contents, SEQUENCE)?;

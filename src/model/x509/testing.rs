@@ -1,4 +1,4 @@
-//! Authorities, certificates and revocation lists for tests. Keys are new each time; moments are fixed.
+//! Generates CAs, certificates and CRLs for tests. Keys are random and timestamps are fixed.
 
 use rcgen::{
     BasicConstraints, CertificateParams, CertificateRevocationListParams, CertifiedIssuer, DistinguishedName, DnType,
@@ -11,21 +11,21 @@ use super::{Certificate, RevocationList};
 pub type Issuer = CertifiedIssuer<'static, KeyPair>;
 
 /// A certificate with its key.
-pub struct Made {
-    /// As it is read.
+pub struct CertificateWithKey {
+    /// The parsed certificate.
     pub certificate: Certificate,
-    /// Its key.
+    /// The certificate's key pair.
     pub key: KeyPair,
 }
 
-fn authority(name: &str) -> CertificateParams {
+fn ca_params(name: &str) -> CertificateParams {
     let mut params = params(name);
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
     params
 }
 
-/// Of `CN=name`, serial number 1, in force from 2020 until 2090.
+/// Returns the parameters of a certificate for `CN=name` with serial number 1, valid from 2020 to 2090.
 pub fn params(name: &str) -> CertificateParams {
     let mut params = CertificateParams::default();
     params.distinguished_name = DistinguishedName::new();
@@ -36,47 +36,48 @@ pub fn params(name: &str) -> CertificateParams {
     params
 }
 
-/// A new authority that trusts itself.
+/// Creates a self-signed root CA.
 pub fn issuer(name: &str) -> Issuer {
-    CertifiedIssuer::self_signed(authority(name), KeyPair::generate().unwrap()).unwrap()
+    CertifiedIssuer::self_signed(ca_params(name), KeyPair::generate().unwrap()).unwrap()
 }
 
-/// A new authority below another.
-pub fn issuer_below(above: &Issuer, name: &str) -> Issuer {
-    CertifiedIssuer::signed_by(authority(name), KeyPair::generate().unwrap(), above).unwrap()
+/// Creates an intermediate CA that `parent` signs.
+pub fn intermediate_issuer(parent: &Issuer, name: &str) -> Issuer {
+    CertifiedIssuer::signed_by(ca_params(name), KeyPair::generate().unwrap(), parent).unwrap()
 }
 
-/// Another certificate of the authority `CN=name`, for its same key: by `above`, until the end of the year before `end`.
-pub fn signed_anew(issuer: &Issuer, name: &str, above: &Issuer, end: i32) -> Certificate {
-    let mut params = authority(name);
-    params.not_after = date_time_ymd(end, 1, 1);
-    Certificate::read(params.signed_by(issuer.key(), above).unwrap().der()).unwrap()
+/// Has `parent` sign another certificate for the key of `issuer`, with the subject `CN=name`. It expires on 1 January
+/// of `expiry_year`.
+pub fn cross_sign(issuer: &Issuer, name: &str, parent: &Issuer, expiry_year: i32) -> Certificate {
+    let mut params = ca_params(name);
+    params.not_after = date_time_ymd(expiry_year, 1, 1);
+    Certificate::parse(params.signed_by(issuer.key(), parent).unwrap().der()).unwrap()
 }
 
-/// An authority's certificate.
+/// Returns the CA's own certificate.
 pub fn anchor(issuer: &Issuer) -> Certificate {
-    Certificate::read(issuer.der()).unwrap()
+    Certificate::parse(issuer.der()).unwrap()
 }
 
-/// A certificate of `CN=name`, as `change` will have it.
-pub fn issued(issuer: &Issuer, name: &str, change: impl FnOnce(&mut CertificateParams)) -> Made {
+/// Issues a certificate for `CN=name`. `customize` can change its parameters before it is signed.
+pub fn issue(issuer: &Issuer, name: &str, customize: impl FnOnce(&mut CertificateParams)) -> CertificateWithKey {
     let mut params = params(name);
-    change(&mut params);
+    customize(&mut params);
     let key = KeyPair::generate().unwrap();
-    let made = params.signed_by(&key, issuer).unwrap();
-    Made {
-        certificate: Certificate::read(made.der()).unwrap(),
+    let signed = params.signed_by(&key, issuer).unwrap();
+    CertificateWithKey {
+        certificate: Certificate::parse(signed.der()).unwrap(),
         key,
     }
 }
 
-/// The list with this number, which revokes these serial numbers; made in 2024, due in 2090.
-pub fn revoking(issuer: &Issuer, number: u64, serials: &[u64]) -> RevocationList {
-    revoking_until(issuer, number, serials, 2090)
+/// Creates a CRL with this number that revokes `serials`. It is issued in 2024, and its next update is in 2090.
+pub fn crl_revoking(issuer: &Issuer, number: u64, serials: &[u64]) -> RevocationList {
+    crl_revoking_until(issuer, number, serials, 2090)
 }
 
-/// The same, with the year in which the next one is due.
-pub fn revoking_until(issuer: &Issuer, number: u64, serials: &[u64], due: i32) -> RevocationList {
+/// Like [`crl_revoking`], but with the next update on 1 January of `next_update_year`.
+pub fn crl_revoking_until(issuer: &Issuer, number: u64, serials: &[u64], next_update_year: i32) -> RevocationList {
     let revoked = |serial: &u64| RevokedCertParams {
         serial_number: SerialNumber::from(*serial),
         revocation_time: date_time_ymd(2024, 1, 1),
@@ -85,11 +86,11 @@ pub fn revoking_until(issuer: &Issuer, number: u64, serials: &[u64], due: i32) -
     };
     let params = CertificateRevocationListParams {
         this_update: date_time_ymd(2024, 1, 1),
-        next_update: date_time_ymd(due, 1, 1),
+        next_update: date_time_ymd(next_update_year, 1, 1),
         crl_number: number.into(),
         issuing_distribution_point: None,
         revoked_certs: serials.iter().map(revoked).collect(),
         key_identifier_method: KeyIdMethod::Sha256,
     };
-    RevocationList::read(params.signed_by(issuer).unwrap().der()).unwrap()
+    RevocationList::parse(params.signed_by(issuer).unwrap().der()).unwrap()
 }

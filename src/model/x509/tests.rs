@@ -1,31 +1,31 @@
-//! Tables over names, fingerprints, certificates, revocation lists and the way from a certificate to an authority.
+//! Table-driven tests of names, fingerprints, certificates, CRLs and certification paths.
 
 use rcgen::{DnType, ExtendedKeyUsagePurpose, KeyPair, SanType, SerialNumber, date_time_ymd};
 use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject;
 
-use super::testing::{Issuer, anchor, issued, issuer, issuer_below, params, revoking, signed_anew};
+use super::testing::{Issuer, anchor, crl_revoking, cross_sign, intermediate_issuer, issue, issuer, params};
 use super::*;
 use crate::ids::Name;
 
 fn fixture(pem: &str) -> Certificate {
-    Certificate::read(&CertificateDer::from_pem_slice(pem.as_bytes()).unwrap()).unwrap()
+    Certificate::parse(&CertificateDer::from_pem_slice(pem.as_bytes()).unwrap()).unwrap()
 }
 
 fn sha1() -> Certificate {
     fixture(include_str!("fixtures/sha1.pem"))
 }
 
-fn facts(certificate: &Certificate) -> &Facts {
-    certificate.facts().unwrap()
+fn metadata(certificate: &Certificate) -> &CertificateMetadata {
+    certificate.metadata().unwrap()
 }
 
 #[test]
-fn a_subject_has_one_spelling_however_it_is_written() {
-    let check = |text: &str, expected: Result<&str, &str>| match (name::canonical(text), expected) {
-        (Ok(found), Ok(expected)) => assert_eq!(found, expected, "{text}"),
-        (Err(reason), Err(word)) => assert!(reason.to_string().contains(word), "{text}: {reason}"),
-        (found, _) => panic!("{text}: {found:?}"),
+fn normalizes_subjects() {
+    let check = |text: &str, expected: Result<&str, &str>| match (name::normalize_dn(text), expected) {
+        (Ok(actual), Ok(expected)) => assert_eq!(actual, expected, "{text}"),
+        (Err(error), Err(message)) => assert!(error.to_string().contains(message), "{text}: {error}"),
+        (actual, _) => panic!("{text}: {actual:?}"),
     };
     check("CN=alice", Ok("CN=alice"));
     check("cn = alice , o= Example Ltd ,C=DE", Ok("CN=alice,O=Example Ltd,C=DE"));
@@ -38,16 +38,16 @@ fn a_subject_has_one_spelling_however_it_is_written() {
     check("1.2.3.4=x", Ok("1.2.3.4=x"));
     check("alice", Err("is not a subject"));
     check("", Err("is not a subject"));
-    check("CN=", Err("without a type or without a value"));
-    check("=alice", Err("without a type or without a value"));
+    check("CN=", Err("empty type or value"));
+    check("=alice", Err("empty type or value"));
     check("CN=alice,,O=x", Err("is not a subject"));
 }
 
 #[test]
-fn an_alternative_name_has_one_spelling_however_it_is_written() {
+fn normalizes_alternative_names() {
     let check = |text: &str, expected: Option<&str>| {
-        let found = name::canonical_alternative(text).ok();
-        assert_eq!(found.as_deref(), expected, "{text:?}");
+        let actual = name::normalize_alt_name(text).ok();
+        assert_eq!(actual.as_deref(), expected, "{text:?}");
     };
     check("dns:Files.Example.ORG", Some("dns:files.example.org"));
     check("DNS: a.example ", Some("dns:a.example"));
@@ -71,12 +71,12 @@ fn an_alternative_name_has_one_spelling_however_it_is_written() {
 }
 
 #[test]
-fn a_fingerprint_is_read_as_people_write_it() {
+fn parses_fingerprint_formats() {
     let digits = "00112233445566778899aabbccddeeff00112233445566778899aabbccddeeff";
-    let colons: Vec<&str> = (0..32).map(|at| &digits[at * 2..at * 2 + 2]).collect();
-    let check = |text: &str, is_one: bool| {
-        let found = parse_fingerprint(text).map(|found| hex(&found));
-        assert_eq!(found.as_deref(), is_one.then_some(digits), "{text:?}");
+    let colons: Vec<&str> = (0..32).map(|index| &digits[index * 2..index * 2 + 2]).collect();
+    let check = |text: &str, is_valid: bool| {
+        let actual = parse_fingerprint(text).map(|actual| hex(&actual));
+        assert_eq!(actual.as_deref(), is_valid.then_some(digits), "{text:?}");
     };
     check(digits, true);
     check(&digits.to_ascii_uppercase(), true);
@@ -93,9 +93,9 @@ fn a_fingerprint_is_read_as_people_write_it() {
 }
 
 #[test]
-fn a_certificate_says_what_stands_in_it() {
+fn parses_certificate_fields() {
     let authority = issuer("Example CA");
-    let made = issued(&authority, "x", |params| {
+    let leaf = issue(&authority, "x", |params| {
         let subject = &mut params.distinguished_name;
         subject.push(DnType::CountryName, "DE");
         subject.push(DnType::OrganizationName, " Smith, Son & \"Co\" ");
@@ -113,15 +113,15 @@ fn a_certificate_says_what_stands_in_it() {
         params.serial_number = Some(SerialNumber::from_slice(&[0x7f, 0, 1]));
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
     });
-    let found = facts(&made.certificate);
-    // The order is the certificate's, the most special part first; what is no plain character is escaped.
+    let parsed = metadata(&leaf.certificate);
+    // Attributes follow the certificate's order, most specific first, and special characters are escaped.
     assert_eq!(
-        found.subject,
+        parsed.subject,
         r#"O=\ Smith\, Son & \"Co\"\ ,C=DE,CN=alice\00.example.org\0a"#
     );
-    assert_eq!(name::canonical(&found.subject).unwrap(), found.subject);
+    assert_eq!(name::normalize_dn(&parsed.subject).unwrap(), parsed.subject);
     assert_eq!(
-        found.names,
+        parsed.names,
         [
             "dns:files.example.org",
             "dns:a\0.example.org",
@@ -132,66 +132,66 @@ fn a_certificate_says_what_stands_in_it() {
             "ip:2001:db8::1"
         ]
     );
-    assert_eq!(found.issuer, "CN=Example CA");
-    assert_eq!(hex(&found.serial), "7f0001");
-    assert_eq!(found.fingerprint, sha256(made.certificate.der()));
+    assert_eq!(parsed.issuer, "CN=Example CA");
+    assert_eq!(hex(&parsed.serial), "7f0001");
+    assert_eq!(parsed.fingerprint, sha256(leaf.certificate.der()));
     assert_eq!(
-        (found.for_clients, found.for_servers, found.is_ca),
+        (parsed.allows_client_auth, parsed.allows_server_auth, parsed.is_ca),
         (true, false, false)
     );
-    assert_eq!(found.not_before.to_rfc3339(), "2020-01-01T00:00:00.000Z");
-    assert_eq!(found.not_after.to_rfc3339(), "2090-01-01T00:00:00.000Z");
-    assert!(!found.is_self_issued());
-    let above = anchor(&authority);
-    let above = facts(&above);
-    assert!(above.is_ca && above.is_self_issued() && above.for_clients && above.for_servers);
-    // As directories of Microsoft write it.
+    assert_eq!(parsed.not_before.to_rfc3339(), "2020-01-01T00:00:00.000Z");
+    assert_eq!(parsed.not_after.to_rfc3339(), "2090-01-01T00:00:00.000Z");
+    assert!(!parsed.is_self_issued());
+    let ca = anchor(&authority);
+    let ca = metadata(&ca);
+    assert!(ca.is_ca && ca.is_self_issued() && ca.allows_client_auth && ca.allows_server_auth);
+    // A user principal name as Microsoft directories encode it.
     let upn = fixture(include_str!("fixtures/upn.pem"));
-    assert_eq!(facts(&upn).names, ["upn:alice@example.org"]);
+    assert_eq!(metadata(&upn).names, ["upn:alice@example.org"]);
 }
 
 #[test]
-fn keys_are_told_by_their_kind_and_length() {
-    let of = |certificate: Certificate| KeyKind::of(&facts(&certificate).spki);
+fn detects_key_type_and_size() {
+    let kind_of = |certificate: Certificate| KeyKind::from_spki(&metadata(&certificate).spki);
     let generated = |algorithm| {
         let key = KeyPair::generate_for(algorithm).unwrap();
-        of(Certificate::read(params("x").self_signed(&key).unwrap().der()).unwrap())
+        kind_of(Certificate::parse(params("x").self_signed(&key).unwrap().der()).unwrap())
     };
-    for (found, expected, word) in [
+    for (actual, expected, name) in [
         (generated(&rcgen::PKCS_ECDSA_P256_SHA256), KeyKind::P256, "ecdsa-p256"),
         (generated(&rcgen::PKCS_ECDSA_P384_SHA384), KeyKind::P384, "ecdsa-p384"),
         (generated(&rcgen::PKCS_ED25519), KeyKind::Ed25519, "ed25519"),
         (
-            of(fixture(include_str!("fixtures/rsa.pem"))),
+            kind_of(fixture(include_str!("fixtures/rsa.pem"))),
             KeyKind::Rsa(2048),
             "rsa-2048",
         ),
         (
-            of(fixture(include_str!("fixtures/weak.pem"))),
+            kind_of(fixture(include_str!("fixtures/weak.pem"))),
             KeyKind::Rsa(1024),
             "rsa-1024",
         ),
         (
-            of(fixture(include_str!("fixtures/p521.pem"))),
+            kind_of(fixture(include_str!("fixtures/p521.pem"))),
             KeyKind::Other,
             "unknown",
         ),
     ] {
-        assert_eq!((found, found.word().as_str()), (expected, word));
+        assert_eq!((actual, actual.name().as_str()), (expected, name));
     }
-    assert_eq!(KeyKind::of(b""), KeyKind::Other);
+    assert_eq!(KeyKind::from_spki(b""), KeyKind::Other);
 }
 
 #[test]
-fn what_is_no_certificate_and_no_list_is_refused() {
+fn rejects_malformed_certificates_and_crls() {
     let authority = issuer("Example CA");
-    let (certificate, list) = (anchor(&authority), revoking(&authority, 1, &[7]));
-    let mut many = params("x");
-    let name = |at: usize| SanType::DnsName(format!("{at}.example").try_into().unwrap());
-    many.subject_alt_names = (0..=limits::NAMES_MAX).map(name).collect();
-    let many = many.self_signed(&KeyPair::generate().unwrap()).unwrap();
-    let with = |bytes: &[u8], rest: &[u8]| [bytes, rest].concat();
-    for (bytes, word) in [
+    let (certificate, crl) = (anchor(&authority), crl_revoking(&authority, 1, &[7]));
+    let mut too_many_names = params("x");
+    let name = |index: usize| SanType::DnsName(format!("{index}.example").try_into().unwrap());
+    too_many_names.subject_alt_names = (0..=limits::MAX_ALT_NAMES).map(name).collect();
+    let too_many_names = too_many_names.self_signed(&KeyPair::generate().unwrap()).unwrap();
+    let concat = |bytes: &[u8], rest: &[u8]| [bytes, rest].concat();
+    for (bytes, message) in [
         (Vec::new(), "is not a certificate"),
         (b"-----BEGIN CERTIFICATE-----".to_vec(), "is not a certificate"),
         (certificate.der()[1..].to_vec(), "is not a certificate"),
@@ -199,44 +199,47 @@ fn what_is_no_certificate_and_no_list_is_refused() {
             certificate.der()[..certificate.der().len() - 1].to_vec(),
             "is not a certificate",
         ),
-        (with(certificate.der(), b"\0"), "bytes after the certificate"),
-        (vec![0x30; limits::CERTIFICATE_BYTES_MAX + 1], "over the limit"),
-        (list.der().to_vec(), "is not a certificate"),
+        (concat(certificate.der(), b"\0"), "trailing data after the certificate"),
+        (
+            vec![0x30; limits::MAX_CERTIFICATE_BYTES + 1],
+            "the limit for a certificate",
+        ),
+        (crl.der().to_vec(), "is not a certificate"),
     ] {
-        let reason = Certificate::read(&bytes).unwrap_err();
-        assert!(reason.to_string().contains(word), "{reason}");
+        let error = Certificate::parse(&bytes).unwrap_err();
+        assert!(error.to_string().contains(message), "{error}");
     }
     assert!(
-        Certificate::read(many.der())
+        Certificate::parse(too_many_names.der())
             .unwrap_err()
             .to_string()
             .contains("alternative names")
     );
-    for (bytes, word) in [
+    for (bytes, message) in [
         (Vec::new(), "is not a certificate revocation list"),
         (certificate.der().to_vec(), "is not a certificate revocation list"),
         (
-            list.der()[..list.der().len() - 1].to_vec(),
+            crl.der()[..crl.der().len() - 1].to_vec(),
             "is not a certificate revocation list",
         ),
-        (with(list.der(), b"\0"), "bytes after the revocation list"),
-        (vec![0x30; limits::REVOCATION_BYTES_MAX + 1], "over the limit"),
+        (concat(crl.der(), b"\0"), "trailing data after the CRL"),
+        (vec![0x30; limits::MAX_CRL_BYTES + 1], "the limit for a CRL"),
     ] {
-        let reason = RevocationList::read(&bytes).unwrap_err();
-        assert!(reason.to_string().contains(word), "{reason}");
+        let error = RevocationList::parse(&bytes).unwrap_err();
+        assert!(error.to_string().contains(message), "{error}");
     }
-    // What is kept unread and cannot be read says nothing, and revokes everything.
-    assert!(Certificate::kept(b"x").facts().is_none());
-    assert!(RevocationList::kept(b"x").revokes(b"anybody", b"\x01"));
-    assert_eq!(RevocationList::kept(b"x").issuer(), None);
-    assert_eq!(RevocationList::kept(certificate.der()).issuer(), None);
+    // Stored bytes that cannot be parsed have no metadata, and such a CRL revokes every certificate.
+    assert!(Certificate::from_stored(b"x").metadata().is_none());
+    assert!(RevocationList::from_stored(b"x").revokes(b"any issuer", b"\x01"));
+    assert_eq!(RevocationList::from_stored(b"x").issuer(), None);
+    assert_eq!(RevocationList::from_stored(certificate.der()).issuer(), None);
 }
 
 #[test]
-fn a_list_revokes_the_serial_numbers_of_its_own_issuer() {
+fn crl_revokes_only_serials_of_its_issuer() {
     let (ours, theirs) = (issuer("Ours"), issuer("Theirs"));
-    let list = revoking(&ours, 3, &[7, 300]);
-    let name_of = |issuer: &Issuer| facts(&anchor(issuer)).subject_der.clone();
+    let crl = crl_revoking(&ours, 3, &[7, 300]);
+    let name_of = |issuer: &Issuer| metadata(&anchor(issuer)).subject_der.clone();
     for (issuer, serial, revoked) in [
         (&ours, &[7][..], true),
         (&ours, &[1, 44], true),
@@ -245,168 +248,190 @@ fn a_list_revokes_the_serial_numbers_of_its_own_issuer() {
         (&ours, &[], false),
         (&theirs, &[7], false),
     ] {
-        assert_eq!(list.revokes(&name_of(issuer), serial), revoked, "{serial:?}");
+        assert_eq!(crl.revokes(&name_of(issuer), serial), revoked, "{serial:?}");
     }
-    let found = list.facts().unwrap();
-    assert_eq!(list.issuer(), Some(&found.issuer_der[..]));
+    let parsed = crl.metadata().unwrap();
+    assert_eq!(crl.issuer(), Some(&parsed.issuer_der[..]));
     assert_eq!(
-        (found.issuer.as_str(), found.number.as_deref()),
+        (parsed.issuer.as_str(), parsed.number.as_deref()),
         ("CN=Ours", Some(&[3][..]))
     );
-    assert_eq!(found.next_update.unwrap().to_rfc3339(), "2090-01-01T00:00:00.000Z");
-    assert!(is_signed_by(list.der(), &facts(&anchor(&ours)).spki).is_ok());
-    assert!(is_signed_by(list.der(), &facts(&anchor(&theirs)).spki).is_err());
+    assert_eq!(parsed.next_update.unwrap().to_rfc3339(), "2090-01-01T00:00:00.000Z");
+    assert!(verify_signature(crl.der(), &metadata(&anchor(&ours)).spki).is_ok());
+    assert!(verify_signature(crl.der(), &metadata(&anchor(&theirs)).spki).is_err());
 }
 
 #[test]
-fn a_list_is_newer_by_its_number_however_many_bytes_that_has() {
+fn compares_crl_numbers_numerically() {
     let authority = issuer("Example CA");
-    let of = |number: u64| revoking(&authority, number, &[]).facts().unwrap().clone();
-    for (one, other, newer) in [
+    let numbered = |number: u64| crl_revoking(&authority, number, &[]).metadata().unwrap().clone();
+    for (first, second, newer) in [
         (2, 1, true),
         (1, 1, false),
         (1, 2, false),
         (256, 255, true),
         (255, 256, false),
     ] {
-        assert_eq!(of(one).is_newer_than(&of(other)), newer, "{one} {other}");
+        assert_eq!(
+            numbered(first).is_newer_than(&numbered(second)),
+            newer,
+            "{first} {second}"
+        );
     }
-    // One of the two without a number: by when it was made.
-    let (mut old, new) = (of(9), of(1));
+    // If either CRL has no number, the issue times are compared.
+    let (mut old, new) = (numbered(9), numbered(1));
     old.number = None;
-    assert!(!new.is_newer_than(&old), "made at the same time");
+    assert!(
+        !new.is_newer_than(&old),
+        "a CRL with the same issue time must not be newer"
+    );
     old.this_update.0 -= 1;
     assert!(new.is_newer_than(&old) && !old.is_newer_than(&new));
 }
 
 #[test]
-fn a_signature_holds_by_its_own_key_over_its_own_bytes_and_a_sound_algorithm() {
-    let (ours, namesake) = (issuer("Example CA"), issuer("Example CA"));
-    let made = issued(&ours, "alice", |_| {});
-    let der = made.certificate.der();
+fn signature_requires_matching_key_data_and_strong_algorithm() {
+    let (ours, impostor) = (issuer("Example CA"), issuer("Example CA"));
+    let leaf = issue(&ours, "alice", |_| {});
+    let der = leaf.certificate.der();
     let mut changed = der.to_vec();
-    let at = der.len() / 3;
-    changed[at] ^= 1;
-    let spki = |issuer: &Issuer| facts(&anchor(issuer)).spki.clone();
+    let offset = der.len() / 3;
+    changed[offset] ^= 1;
+    let spki = |issuer: &Issuer| metadata(&anchor(issuer)).spki.clone();
     let old = sha1();
     for (signed, key, expected) in [
         (der, spki(&ours), Ok(())),
-        (der, spki(&namesake), Err("is not signed by that key")),
+        (der, spki(&impostor), Err("is not signed by that key")),
         (&changed[..], spki(&ours), Err("")),
-        (&der[..at], spki(&ours), Err("is cut or broken")),
-        (b"", spki(&ours), Err("is cut or broken")),
-        (der, b"no key".to_vec(), Err("is cut or broken")),
-        (old.der(), facts(&old).spki.clone(), Err("too weak or not known")),
+        (&der[..offset], spki(&ours), Err("is truncated or malformed")),
+        (b"", spki(&ours), Err("is truncated or malformed")),
+        (der, b"no key".to_vec(), Err("is truncated or malformed")),
+        (
+            old.der(),
+            metadata(&old).spki.clone(),
+            Err("weak or unknown signature algorithm"),
+        ),
     ] {
-        match (is_signed_by(signed, &key), expected) {
+        match (verify_signature(signed, &key), expected) {
             (Ok(()), Ok(())) => {}
-            (Err(reason), Err(word)) => assert!(reason.to_string().contains(word), "{reason}"),
-            (found, _) => panic!("{found:?}, expected {expected:?}"),
+            (Err(error), Err(message)) => assert!(error.to_string().contains(message), "{error}"),
+            (actual, _) => panic!("{actual:?}, expected {expected:?}"),
         }
     }
 }
 
-/// What is found of these certificates with these authorities, by name.
-fn found(shown: &[Certificate], anchors: &[(&str, Certificate)]) -> Result<ClientCertificate, TrustPathError> {
+/// Builds the certification path from `presented` to the named trust anchors.
+fn build_path(presented: &[Certificate], anchors: &[(&str, Certificate)]) -> Result<ClientCertificate, TrustPathError> {
     let names: Vec<Name> = anchors.iter().map(|(name, _)| Name::parse(name).unwrap()).collect();
     let anchors = names.iter().zip(anchors.iter().map(|(_, anchor)| anchor));
-    ClientCertificate::find(shown, anchors)
+    ClientCertificate::from_chain(presented, anchors)
 }
 
 #[test]
-fn the_way_to_an_authority_is_found_in_whatever_order_certificates_are_shown() {
+fn builds_path_from_certificates_in_any_order() {
     let top = issuer("Top");
-    let middle = issuer_below(&top, "Middle");
+    let middle = intermediate_issuer(&top, "Middle");
     let other = issuer("Other");
-    let alice = issued(&middle, "alice", |params| params.not_after = date_time_ymd(2030, 1, 1)).certificate;
-    let (above, roots) = (anchor(&middle), [("other", anchor(&other)), ("top", anchor(&top))]);
-    for shown in [
-        vec![alice.clone(), above.clone()],
-        vec![alice.clone(), anchor(&other), above.clone()],
-        vec![alice.clone(), anchor(&top), above.clone(), above.clone()],
+    let alice = issue(&middle, "alice", |params| params.not_after = date_time_ymd(2030, 1, 1)).certificate;
+    let (intermediate, roots) = (anchor(&middle), [("other", anchor(&other)), ("top", anchor(&top))]);
+    for presented in [
+        vec![alice.clone(), intermediate.clone()],
+        vec![alice.clone(), anchor(&other), intermediate.clone()],
+        vec![alice.clone(), anchor(&top), intermediate.clone(), intermediate.clone()],
     ] {
-        let way = found(&shown, &roots).unwrap();
-        assert_eq!((way.subject.as_str(), way.authority.as_str()), ("CN=alice", "top"));
-        assert_eq!(way.anchor, facts(&anchor(&top)).name_and_key());
-        assert_eq!(way.path.len(), 2, "its own and the middle one");
-        assert_eq!(way.not_after.to_rfc3339(), "2030-01-01T00:00:00.000Z");
-        assert_eq!(way.fingerprint_hex(), hex(&sha256(alice.der())));
+        let client = build_path(&presented, &roots).unwrap();
+        assert_eq!(
+            (client.subject.as_str(), client.authority.as_str()),
+            ("CN=alice", "top")
+        );
+        assert_eq!(client.anchor, metadata(&anchor(&top)).subject_and_key_hash());
+        assert_eq!(
+            client.path.len(),
+            2,
+            "expected the leaf and the intermediate certificate"
+        );
+        assert_eq!(client.not_after.to_rfc3339(), "2030-01-01T00:00:00.000Z");
+        assert_eq!(client.fingerprint_hex(), hex(&sha256(alice.der())));
     }
-    // The nearest authority that is trusted ends the way.
-    let way = found(
-        &[alice.clone(), above.clone()],
-        &[("middle", above.clone()), roots[1].clone()],
+    // The path ends at the nearest trusted CA.
+    let client = build_path(
+        &[alice.clone(), intermediate.clone()],
+        &[("middle", intermediate.clone()), roots[1].clone()],
     )
     .unwrap();
-    assert_eq!((way.authority.as_str(), way.path.len()), ("middle", 1));
-    // A certificate may be trusted as it is.
-    let way = found(std::slice::from_ref(&alice), &[("alice", alice.clone())]).unwrap();
-    assert_eq!(way.authority.as_str(), "alice");
+    assert_eq!((client.authority.as_str(), client.path.len()), ("middle", 1));
+    // A leaf certificate can itself be a trust anchor.
+    let client = build_path(std::slice::from_ref(&alice), &[("alice", alice.clone())]).unwrap();
+    assert_eq!(client.authority.as_str(), "alice");
 }
 
 #[test]
-fn of_several_certificates_of_one_authority_the_one_that_leads_on_longest_is_followed() {
+fn prefers_cross_signed_certificate_that_expires_last() {
     let (old, new) = (issuer("Old"), issuer("New"));
-    let middle = issuer_below(&old, "Middle");
-    let alice = issued(&middle, "alice", |_| {}).certificate;
-    let by_old = signed_anew(&middle, "Middle", &old, 2025);
-    let by_new = signed_anew(&middle, "Middle", &new, 2080);
+    let middle = intermediate_issuer(&old, "Middle");
+    let alice = issue(&middle, "alice", |_| {}).certificate;
+    let by_old = cross_sign(&middle, "Middle", &old, 2025);
+    let by_new = cross_sign(&middle, "Middle", &new, 2080);
     let (old, new) = (("old", anchor(&old)), ("new", anchor(&new)));
-    for shown in [
+    for presented in [
         [alice.clone(), by_old.clone(), by_new.clone()],
         [alice.clone(), by_new.clone(), by_old.clone()],
     ] {
-        for (trusted, authority, end) in [
+        for (trusted, authority, expiry) in [
             (vec![old.clone()], "old", "2025-01-01T00:00:00.000Z"),
             (vec![new.clone()], "new", "2080-01-01T00:00:00.000Z"),
             (vec![old.clone(), new.clone()], "new", "2080-01-01T00:00:00.000Z"),
         ] {
-            let way = found(&shown, &trusted).unwrap();
-            assert_eq!((way.authority.as_str(), way.path.len()), (authority, 2));
-            assert_eq!(way.not_after.to_rfc3339(), end);
+            let client = build_path(&presented, &trusted).unwrap();
+            assert_eq!((client.authority.as_str(), client.path.len()), (authority, 2));
+            assert_eq!(client.not_after.to_rfc3339(), expiry);
         }
     }
-    // Two that signed each other lead round, and to nobody.
+    // Two CAs that signed each other form a cycle that reaches no trust anchor.
     let (one, other) = (issuer("One"), issuer("Other"));
-    let round = [
-        issued(&one, "eve", |_| {}).certificate,
-        signed_anew(&one, "One", &other, 2080),
-        signed_anew(&other, "Other", &one, 2080),
+    let cycle = [
+        issue(&one, "eve", |_| {}).certificate,
+        cross_sign(&one, "One", &other, 2080),
+        cross_sign(&other, "Other", &one, 2080),
     ];
-    assert!(found(&round, &[new]).is_err());
+    assert!(build_path(&cycle, &[new]).is_err());
 }
 
 #[test]
-fn a_certificate_that_leads_to_no_authority_is_refused() {
+fn rejects_certificate_without_path_to_anchor() {
     let top = issuer("Top");
-    let (middle, namesake) = (issuer_below(&top, "Middle"), issuer("Top"));
-    let alice = issued(&middle, "alice", |_| {}).certificate;
+    let (middle, impostor) = (intermediate_issuer(&top, "Middle"), issuer("Top"));
+    let alice = issue(&middle, "alice", |_| {}).certificate;
     let trusted = [("top", anchor(&top))];
-    let no_way = "leads to no authority";
-    let refused = |shown: &[Certificate], anchors: &[(&str, Certificate)], word: &str| {
-        let reason = found(shown, anchors).unwrap_err();
-        assert!(reason.to_string().contains(word), "{reason}");
+    let no_path = "does not chain to a CA";
+    let assert_rejected = |presented: &[Certificate], anchors: &[(&str, Certificate)], message: &str| {
+        let error = build_path(presented, anchors).unwrap_err();
+        assert!(error.to_string().contains(message), "{error}");
     };
-    refused(&[], &trusted, "cannot be read");
-    refused(&[Certificate::kept(b"x")], &trusted, "cannot be read");
-    refused(std::slice::from_ref(&alice), &trusted, no_way);
-    refused(&[alice.clone(), anchor(&middle)], &[], no_way);
-    refused(&[alice.clone(), anchor(&middle)], &[("top", anchor(&namesake))], no_way);
-    // Who is no authority signs for nobody, whatever name it has.
-    let bob = issued(&top, "bob", |_| {});
-    let bobs = params("bob");
-    let by_bob = rcgen::Issuer::from_params(&bobs, &bob.key);
+    assert_rejected(&[], &trusted, "cannot be parsed");
+    assert_rejected(&[Certificate::from_stored(b"x")], &trusted, "cannot be parsed");
+    assert_rejected(std::slice::from_ref(&alice), &trusted, no_path);
+    assert_rejected(&[alice.clone(), anchor(&middle)], &[], no_path);
+    assert_rejected(
+        &[alice.clone(), anchor(&middle)],
+        &[("top", anchor(&impostor))],
+        no_path,
+    );
+    // A certificate that is not a CA cannot be an issuer in the path, even if its name and signature match.
+    let bob = issue(&top, "bob", |_| {});
+    let bob_params = params("bob");
+    let by_bob = rcgen::Issuer::from_params(&bob_params, &bob.key);
     let key = KeyPair::generate().unwrap();
     let eve = params("eve").signed_by(&key, &by_bob).unwrap();
-    let eve = Certificate::read(eve.der()).unwrap();
-    assert!(is_signed_by(eve.der(), &facts(&bob.certificate).spki).is_ok());
-    refused(&[eve, bob.certificate], &trusted, no_way);
-    // Nor does a chain go on for ever.
-    let mut chain = vec![issuer_below(&top, "1")];
-    for _ in 0..=limits::CHAIN_MAX {
-        chain.push(issuer_below(chain.last().unwrap(), "x"));
+    let eve = Certificate::parse(eve.der()).unwrap();
+    assert!(verify_signature(eve.der(), &metadata(&bob.certificate).spki).is_ok());
+    assert_rejected(&[eve, bob.certificate], &trusted, no_path);
+    // The length of a chain is limited.
+    let mut chain = vec![intermediate_issuer(&top, "1")];
+    for _ in 0..=limits::MAX_CHAIN_LENGTH {
+        chain.push(intermediate_issuer(chain.last().unwrap(), "x"));
     }
-    let mut shown: Vec<_> = chain.iter().map(anchor).collect();
-    shown.reverse();
-    assert!(found(&shown, &trusted).is_err());
+    let mut presented: Vec<_> = chain.iter().map(anchor).collect();
+    presented.reverse();
+    assert!(build_path(&presented, &trusted).is_err());
 }

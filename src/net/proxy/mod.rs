@@ -1,6 +1,6 @@
-//! The PROXY protocol, versions 1 and 2 (the HAProxy specification, 2020/03/05): bytes to a header, pure.
+//! Parser for versions 1 and 2 of the PROXY protocol (HAProxy specification, 2020/03/05).
 //!
-//! Who may send one, and reading it from a socket, are left to [`read`](super::proxy::read).
+//! The parser does no I/O. [`read`](super::proxy::read) reads a header from a socket.
 
 pub(super) mod read;
 mod v1;
@@ -10,75 +10,76 @@ use std::net::SocketAddr;
 
 pub use v2::SIGNATURE as V2_SIGNATURE;
 
-/// How a header of version 1 begins.
+/// The signature at the start of a version 1 header.
 pub const V1_SIGNATURE: &[u8] = b"PROXY ";
 
-/// What a header says of the connection behind it.
+/// The connection addresses reported by a PROXY header.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Claim {
-    /// The balancer speaks for itself (a health check), or does not know for whom: the socket's own addresses count.
-    Own,
-    /// The balancer speaks for a client.
+pub enum ProxyHeader {
+    /// The load balancer made the connection on its own behalf (a health check) or does not know the client. The
+    /// socket's addresses apply.
+    Local,
+    /// The load balancer relays a client's connection.
     Client {
-        /// Where the client is; an IPv4 address never comes as a mapped IPv6 one.
+        /// The client's address. Never an IPv4-mapped IPv6 address.
         source: SocketAddr,
-        /// Where it connected to.
+        /// The address that the client connected to.
         destination: SocketAddr,
     },
 }
 
-/// How far the bytes go.
+/// The result of parsing the first bytes of a connection.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Parsed {
-    /// So far it could be a header; more bytes are needed.
+pub enum ParseStatus {
+    /// The input may be the start of a header, but more bytes are needed.
     Incomplete,
-    /// A whole header; the connection's own bytes begin at `length`.
-    Whole {
-        /// What it says.
-        claim: Claim,
-        /// Its bytes.
+    /// The input starts with a complete header.
+    Complete {
+        /// The parsed header.
+        header: ProxyHeader,
+        /// The header's length in bytes. Application data starts at this offset.
         length: usize,
     },
 }
 
-/// Why a header is not taken.
+/// The reason why a PROXY header was rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
 pub enum ProxyError {
-    /// The first bytes are no header.
+    /// The connection does not start with a header.
     #[error(
-        "no PROXY header came from a network that must send one; switch it on in the balancer, or take its \
-                 network out of the service's `proxy_networks`"
+        "missing PROXY header from a network that must send one; enable the PROXY protocol on the load \
+             balancer, or remove its network from the service's `proxy_networks`"
     )]
     Missing,
-    /// It is longer than its limit.
-    #[error("the PROXY header is longer than its limit")]
+    /// The header exceeds the maximum length.
+    #[error("the PROXY header is too long")]
     TooLong,
-    /// It breaks the specification; the text says where.
+    /// The header violates the specification in the way described.
     #[error("the PROXY header is malformed: {0}")]
     Malformed(&'static str),
-    /// It is for something other than TCP over IP, or of another version.
-    #[error("the PROXY header is of an unknown version, or not for TCP over IP")]
+    /// The header has an unknown version or describes a transport other than TCP over IP.
+    #[error("the PROXY header has an unknown version or a transport other than TCP over IP")]
     Unsupported,
-    /// Its checksum is wrong.
-    #[error("the checksum of the PROXY header is wrong")]
+    /// The CRC32C checksum does not match.
+    #[error("the PROXY header has an invalid checksum")]
     Checksum,
-    /// The connection ended within it.
-    #[error("the connection ended within the PROXY header")]
-    Ended,
-    /// It did not come in time.
-    #[error("the PROXY header did not come in time")]
-    Late,
-    /// A client that is no trusted balancer sent one.
+    /// The connection closed in the middle of the header.
+    #[error("the connection closed before the PROXY header was complete")]
+    UnexpectedEof,
+    /// The header did not arrive in time.
+    #[error("timed out waiting for the PROXY header")]
+    Timeout,
+    /// A peer that is not a trusted load balancer sent a header.
     #[error(
-        "a PROXY header came from an address that is not trusted to send one; if it is a balancer's, add its \
-                 network to the service's `proxy_networks`"
+        "received a PROXY header from an untrusted address; if it belongs to a load balancer, add its network \
+             to the service's `proxy_networks`"
     )]
-    Stranger,
+    Untrusted,
 }
 
 impl ProxyError {
-    /// All kinds, for metrics.
-    pub const WORDS: [&'static str; 8] = [
+    /// All values of the `kind` label in metrics.
+    pub const LABELS: [&'static str; 8] = [
         "missing",
         "too-long",
         "malformed",
@@ -86,41 +87,43 @@ impl ProxyError {
         "checksum",
         "ended",
         "late",
-        "stranger",
+        "untrusted",
     ];
 
-    /// Its kind in one word.
-    pub fn word(self) -> &'static str {
+    /// Returns the value of the `kind` label in metrics.
+    pub fn label(self) -> &'static str {
         match self {
             Self::Missing => "missing",
             Self::TooLong => "too-long",
             Self::Malformed(_) => "malformed",
             Self::Unsupported => "unsupported",
             Self::Checksum => "checksum",
-            Self::Ended => "ended",
-            Self::Late => "late",
-            Self::Stranger => "stranger",
+            Self::UnexpectedEof => "ended",
+            Self::Timeout => "late",
+            Self::Untrusted => "untrusted",
         }
     }
 }
 
-/// Reads a header from the first bytes of a connection. Bytes after it are not looked at. Never asks for more once
-/// what is there cannot become a header, so that a peer that speaks something else is refused at once.
+/// Parses a header from the first bytes of a connection, ignoring any bytes after it.
+///
+/// Input that cannot be the start of a header is an error rather than incomplete, so a peer that uses another protocol
+/// is rejected immediately.
 ///
 /// # Errors
-/// The bytes are no header, or one that must not be believed.
-pub fn parse(bytes: &[u8]) -> Result<Parsed, ProxyError> {
-    if begins(bytes, V2_SIGNATURE) {
+/// Fails if the input is not a header, or if the header is invalid or unsupported.
+pub fn parse(bytes: &[u8]) -> Result<ParseStatus, ProxyError> {
+    if matches_signature(bytes, V2_SIGNATURE) {
         v2::parse(bytes)
-    } else if begins(bytes, V1_SIGNATURE) {
+    } else if matches_signature(bytes, V1_SIGNATURE) {
         v1::parse(bytes)
     } else {
         Err(ProxyError::Missing)
     }
 }
 
-/// Whether what is there so far may begin with `signature`.
-fn begins(bytes: &[u8], signature: &[u8]) -> bool {
+/// Returns `true` if `bytes` matches `signature` up to the length of the shorter of the two.
+fn matches_signature(bytes: &[u8], signature: &[u8]) -> bool {
     let length = bytes.len().min(signature.len());
     bytes[..length] == signature[..length]
 }

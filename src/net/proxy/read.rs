@@ -1,54 +1,58 @@
-//! Reads a PROXY header from a socket, within a deadline and a bound; what comes after it is kept.
-//!
-//! What a header may hold is left to `proxy`.
+//! Reads a PROXY header from a socket, with time and size limits. Any data read past the header is preserved.
 
 use std::net::SocketAddr;
 
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::time::{Instant, timeout_at};
 
-use super::{Claim, Parsed, ProxyError, parse};
-use crate::limits::{HEADER_READ_BYTES, PROXY_V2_BYTES_MAX};
+use super::{ParseStatus, ProxyError, ProxyHeader, parse};
+use crate::limits::{HEADER_READ_BYTES, MAX_PROXY_V2_BYTES};
 
-/// Reads the header that must come first; also gives the connection's own bytes that came with it.
-/// `Ok(None)`: the peer closed without a byte, as a balancer that only tries the port.
+/// Reads the header at the start of a connection and returns it with any application data that was read along with it.
+///
+/// Returns `Ok(None)` if the peer closed without sending anything, as a load balancer's TCP health check does.
 pub(crate) async fn read(
     socket: &mut (impl AsyncRead + Unpin),
-    until: Instant,
-) -> Result<Option<(Claim, Vec<u8>)>, ProxyError> {
-    timeout_at(until, whole(socket)).await.unwrap_or(Err(ProxyError::Late))
+    deadline: Instant,
+) -> Result<Option<(ProxyHeader, Vec<u8>)>, ProxyError> {
+    timeout_at(deadline, read_until_complete(socket))
+        .await
+        .unwrap_or(Err(ProxyError::Timeout))
 }
 
-/// Reads the header of a connection that belongs to another one, as FTP's data connections do: the client that it
-/// names (`None`: the balancer speaks for itself), and the connection's own bytes that came with it. `Ok(None)`: the
-/// peer closed without a byte.
+/// Reads the header of a secondary connection, such as an FTP data connection.
+///
+/// Returns the client's address (`None` if the load balancer connected on its own behalf) and any application data that
+/// was read along with the header. Returns `Ok(None)` if the peer closed without sending anything.
 ///
 /// # Errors
-/// There is no header, a wrong one, or none in time.
+/// Fails if the header is missing or invalid, or does not arrive by `deadline`.
 pub async fn read_proxy_header(
     socket: &mut (impl AsyncRead + Unpin),
-    until: Instant,
+    deadline: Instant,
 ) -> Result<Option<(Option<SocketAddr>, Vec<u8>)>, ProxyError> {
-    let read = read(socket, until).await?;
-    Ok(read.map(|(claim, early)| match claim {
-        Claim::Own => (None, early),
-        Claim::Client { source, .. } => (Some(source), early),
+    let read = read(socket, deadline).await?;
+    Ok(read.map(|(header, buffered)| match header {
+        ProxyHeader::Local => (None, buffered),
+        ProxyHeader::Client { source, .. } => (Some(source), buffered),
     }))
 }
 
-async fn whole(socket: &mut (impl AsyncRead + Unpin)) -> Result<Option<(Claim, Vec<u8>)>, ProxyError> {
+async fn read_until_complete(
+    socket: &mut (impl AsyncRead + Unpin),
+) -> Result<Option<(ProxyHeader, Vec<u8>)>, ProxyError> {
     let mut bytes = Vec::with_capacity(HEADER_READ_BYTES);
     loop {
-        let mut piece = [0; HEADER_READ_BYTES];
-        match socket.read(&mut piece).await {
+        let mut chunk = [0; HEADER_READ_BYTES];
+        match socket.read(&mut chunk).await {
             Ok(0) | Err(_) if bytes.is_empty() => return Ok(None),
-            Ok(0) | Err(_) => return Err(ProxyError::Ended),
-            Ok(length) => bytes.extend_from_slice(&piece[..length]),
+            Ok(0) | Err(_) => return Err(ProxyError::UnexpectedEof),
+            Ok(length) => bytes.extend_from_slice(&chunk[..length]),
         }
         match parse(&bytes)? {
-            Parsed::Whole { claim, length } => return Ok(Some((claim, bytes.split_off(length)))),
-            Parsed::Incomplete if bytes.len() > PROXY_V2_BYTES_MAX => return Err(ProxyError::TooLong),
-            Parsed::Incomplete => {}
+            ParseStatus::Complete { header, length } => return Ok(Some((header, bytes.split_off(length)))),
+            ParseStatus::Incomplete if bytes.len() > MAX_PROXY_V2_BYTES => return Err(ProxyError::TooLong),
+            ParseStatus::Incomplete => {}
         }
     }
 }
@@ -61,39 +65,39 @@ mod tests {
 
     use super::*;
 
-    async fn check(pieces: &[&[u8]], expected: Result<Option<usize>, ProxyError>) {
-        let (mut there, mut here) = tokio::io::duplex(64);
-        let until = Instant::now() + Duration::from_secs(60);
-        let reading = tokio::spawn(async move { read(&mut here, until).await });
-        for piece in pieces {
-            let _ = there.write_all(piece).await;
+    async fn check(chunks: &[&[u8]], expected: Result<Option<usize>, ProxyError>) {
+        let (mut client, mut server) = tokio::io::duplex(64);
+        let deadline = Instant::now() + Duration::from_secs(60);
+        let reading = tokio::spawn(async move { read(&mut server, deadline).await });
+        for chunk in chunks {
+            let _ = client.write_all(chunk).await;
             tokio::task::yield_now().await;
         }
-        drop(there);
+        drop(client);
         let read = reading.await.unwrap();
         assert_eq!(
             read.map(|read| read.map(|(_, rest)| rest.len())),
             expected,
-            "{pieces:?}"
+            "{chunks:?}"
         );
     }
 
     #[tokio::test]
-    async fn a_header_is_read_in_any_pieces_and_what_follows_is_kept() {
+    async fn reads_fragmented_header_and_preserves_trailing_data() {
         check(&[b"PROXY UNKNOWN\r\nSSH-2.0-x"], Ok(Some(9))).await;
         check(&[b"PRO", b"XY UNKN", b"OWN\r", b"\nSSH"], Ok(Some(3))).await;
         check(&[b"PROXY UNKNOWN\r\n"], Ok(Some(0))).await;
         check(&[], Ok(None)).await;
-        check(&[b"PROXY"], Err(ProxyError::Ended)).await;
+        check(&[b"PROXY"], Err(ProxyError::UnexpectedEof)).await;
         check(&[b"S"], Err(ProxyError::Missing)).await;
         check(&[b"PROXY ", &[b'x'; 200]], Err(ProxyError::TooLong)).await;
     }
 
     #[tokio::test]
-    async fn a_header_that_drips_is_late() {
-        let (mut there, mut here) = tokio::io::duplex(64);
-        there.write_all(b"PROXY").await.unwrap();
-        let until = Instant::now() + Duration::from_millis(50);
-        assert_eq!(read(&mut here, until).await, Err(ProxyError::Late));
+    async fn incomplete_header_times_out() {
+        let (mut client, mut server) = tokio::io::duplex(64);
+        client.write_all(b"PROXY").await.unwrap();
+        let deadline = Instant::now() + Duration::from_millis(50);
+        assert_eq!(read(&mut server, deadline).await, Err(ProxyError::Timeout));
     }
 }

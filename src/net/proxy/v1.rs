@@ -1,61 +1,62 @@
-//! Version 1: one line of text, `PROXY TCP4 192.0.2.1 198.51.100.1 56324 22`.
-//!
-//! Version 2 is left to `v2`.
+//! Version 1 of the PROXY protocol: one line of text, such as `PROXY TCP4 192.0.2.1 198.51.100.1 56324 22`.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
-use super::{Claim, Parsed, ProxyError, V1_SIGNATURE, canonical};
-use crate::limits::PROXY_V1_BYTES_MAX;
+use super::{ParseStatus, ProxyError, ProxyHeader, V1_SIGNATURE, canonical};
+use crate::limits::MAX_PROXY_V1_BYTES;
 
-pub(super) fn parse(bytes: &[u8]) -> Result<Parsed, ProxyError> {
-    let within = &bytes[..bytes.len().min(PROXY_V1_BYTES_MAX)];
-    let Some(end) = within.windows(2).position(|pair| pair == b"\r\n") else {
-        return if within.len() < PROXY_V1_BYTES_MAX {
-            Ok(Parsed::Incomplete)
+pub(super) fn parse(bytes: &[u8]) -> Result<ParseStatus, ProxyError> {
+    let input = &bytes[..bytes.len().min(MAX_PROXY_V1_BYTES)];
+    let Some(end) = input.windows(2).position(|pair| pair == b"\r\n") else {
+        return if input.len() < MAX_PROXY_V1_BYTES {
+            Ok(ParseStatus::Incomplete)
         } else {
             Err(ProxyError::TooLong)
         };
     };
-    let line = within
+    let line = input
         .get(V1_SIGNATURE.len()..end)
         .and_then(|line| std::str::from_utf8(line).ok())
-        .ok_or(ProxyError::Malformed("the line is not text"))?;
-    let claim = claim(line)?;
-    Ok(Parsed::Whole { claim, length: end + 2 })
+        .ok_or(ProxyError::Malformed("invalid UTF-8"))?;
+    let header = parse_line(line)?;
+    Ok(ParseStatus::Complete {
+        header,
+        length: end + 2,
+    })
 }
 
-fn claim(line: &str) -> Result<Claim, ProxyError> {
-    let mut words = line.split(' ');
-    let family = words.next().unwrap_or_default();
+fn parse_line(line: &str) -> Result<ProxyHeader, ProxyError> {
+    let mut fields = line.split(' ');
+    let family = fields.next().unwrap_or_default();
     if family == "UNKNOWN" {
-        // What follows is to be ignored.
-        return Ok(Claim::Own);
+        // The specification requires the rest of the line to be ignored.
+        return Ok(ProxyHeader::Local);
     }
-    let mut next = || words.next().ok_or(ProxyError::Malformed("the line has too few words"));
+    let mut next = || fields.next().ok_or(ProxyError::Malformed("too few fields"));
     let (source, destination) = (next()?, next()?);
-    let (source_port, destination_port) = (port(next()?)?, port(next()?)?);
-    if words.next().is_some() {
-        return Err(ProxyError::Malformed("the line has too many words"));
+    let (source_port, destination_port) = (parse_port(next()?)?, parse_port(next()?)?);
+    if fields.next().is_some() {
+        return Err(ProxyError::Malformed("too many fields"));
     }
-    let (source, destination) = (address(family, source)?, address(family, destination)?);
-    Ok(Claim::Client {
+    let (source, destination) = (parse_address(family, source)?, parse_address(family, destination)?);
+    Ok(ProxyHeader::Client {
         source: canonical(SocketAddr::new(source, source_port)),
         destination: canonical(SocketAddr::new(destination, destination_port)),
     })
 }
 
-fn address(family: &str, word: &str) -> Result<IpAddr, ProxyError> {
-    let malformed = ProxyError::Malformed("an address is not of its family");
+fn parse_address(family: &str, field: &str) -> Result<IpAddr, ProxyError> {
+    let malformed = ProxyError::Malformed("address is not valid for the address family");
     match family {
-        "TCP4" => word.parse::<Ipv4Addr>().map(IpAddr::V4).map_err(|_| malformed),
-        "TCP6" => word.parse::<Ipv6Addr>().map(IpAddr::V6).map_err(|_| malformed),
-        _ => Err(ProxyError::Malformed("the family is none of TCP4, TCP6, UNKNOWN")),
+        "TCP4" => field.parse::<Ipv4Addr>().map(IpAddr::V4).map_err(|_| malformed),
+        "TCP6" => field.parse::<Ipv6Addr>().map(IpAddr::V6).map_err(|_| malformed),
+        _ => Err(ProxyError::Malformed("address family must be TCP4, TCP6 or UNKNOWN")),
     }
 }
 
-/// Digits alone, without leading zeros, as the specification wants them.
-fn port(word: &str) -> Result<u16, ProxyError> {
-    let plain = word.bytes().all(|byte| byte.is_ascii_digit()) && (word == "0" || !word.starts_with('0'));
-    let number = plain.then(|| word.parse().ok()).flatten();
-    number.ok_or(ProxyError::Malformed("a port is not a number from 0 to 65535"))
+/// Parses a port. The specification allows only digits, without leading zeros.
+fn parse_port(field: &str) -> Result<u16, ProxyError> {
+    let well_formed = field.bytes().all(|byte| byte.is_ascii_digit()) && (field == "0" || !field.starts_with('0'));
+    let number = well_formed.then(|| field.parse().ok()).flatten();
+    number.ok_or(ProxyError::Malformed("port is not a number from 0 to 65535"))
 }

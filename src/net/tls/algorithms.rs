@@ -1,4 +1,4 @@
-//! Cipher suites and key exchange groups by their names, and whether a choice leaves something to agree upon.
+//! Looks up cipher suites and key exchange groups by name, and checks that a selection allows a handshake.
 
 use std::sync::Arc;
 
@@ -7,21 +7,21 @@ use argosy_model::x509::KeyKind;
 use rustls::crypto::{CryptoProvider, SupportedKxGroup, aws_lc_rs};
 use rustls::{SupportedCipherSuite, SupportedProtocolVersion};
 
-/// Why settings cannot be used.
+/// An invalid TLS setting.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Unfit {
-    /// The field of the settings.
+pub struct TlsSettingError {
+    /// The name of the invalid field.
     pub field: &'static str,
-    /// What is wrong with it, as a clause.
+    /// A description of the problem, worded to follow the field name.
     pub reason: String,
 }
 
-fn unfit(field: &'static str, reason: impl Into<String>) -> Unfit {
+fn invalid(field: &'static str, reason: impl Into<String>) -> TlsSettingError {
     let reason = reason.into();
-    Unfit { field, reason }
+    TlsSettingError { field, reason }
 }
 
-/// All suites, the preferred one first: those with AEAD and ephemeral key exchange, which are all that there are.
+/// Returns all supported cipher suites, most preferred first. All of them use AEAD and ephemeral key exchange.
 fn suites() -> &'static [SupportedCipherSuite] {
     aws_lc_rs::DEFAULT_CIPHER_SUITES
 }
@@ -30,54 +30,54 @@ fn groups() -> &'static [&'static dyn SupportedKxGroup] {
     aws_lc_rs::ALL_KX_GROUPS
 }
 
-/// A suite's IANA name: `TLS_AES_256_GCM_SHA384`.
+/// Returns the IANA name of a cipher suite, such as `TLS_AES_256_GCM_SHA384`.
 pub fn suite_name(suite: SupportedCipherSuite) -> String {
     let name = suite.suite().as_str().unwrap_or_default();
-    // rustls tells the suites of TLS 1.3 apart by the number.
+    // Unlike IANA, rustls prefixes the TLS 1.3 suites with `TLS13_`.
     name.replace("TLS13_", "TLS_")
 }
 
-/// A group's IANA name, but for capitals: `X25519MLKEM768`, `X25519`, `secp256r1`.
+/// Returns the IANA name of a group, apart from capitalization: `X25519MLKEM768`, `X25519`, `secp256r1`.
 pub fn group_name(group: &dyn SupportedKxGroup) -> String {
     group.name().as_str().unwrap_or_default().to_owned()
 }
 
-/// The names of all suites, the preferred one first.
+/// Returns the names of all supported cipher suites, most preferred first.
 pub fn suite_names() -> Vec<String> {
     suites().iter().map(|suite| suite_name(*suite)).collect()
 }
 
-/// The names of all groups, in rustls's order.
+/// Returns the names of all supported key exchange groups, in the order that rustls lists them.
 pub fn group_names() -> Vec<String> {
     groups().iter().map(|group| group_name(*group)).collect()
 }
 
-/// The versions of the settings.
+/// Returns the protocol versions that `settings` enables.
 pub fn versions(settings: &TlsSettings) -> Vec<&'static SupportedProtocolVersion> {
     let all = [
         (TlsVersion::V12, &rustls::version::TLS12),
         (TlsVersion::V13, &rustls::version::TLS13),
     ];
-    let within = |version: &TlsVersion| (settings.min_version..=settings.max_version).contains(version);
+    let enabled = |version: &TlsVersion| (settings.min_version..=settings.max_version).contains(version);
     all.into_iter()
-        .filter(|(version, _)| within(version))
+        .filter(|(version, _)| enabled(version))
         .map(|(_, version)| version)
         .collect()
 }
 
-/// The provider with the suites and groups of the settings.
+/// Builds a crypto provider with the cipher suites and groups in `settings`.
 ///
 /// # Errors
-/// A name is not known or stands twice, or nothing is left for a version that is to be spoken, or for the keys of
-/// certificates that are known.
-pub fn provider(settings: &TlsSettings, keys: &[KeyKind]) -> Result<Arc<CryptoProvider>, Unfit> {
+/// Fails if a name is unknown or repeated, or if the selection has nothing for an enabled TLS version or for the
+/// certificate key types in `keys`.
+pub fn provider(settings: &TlsSettings, keys: &[KeyKind]) -> Result<Arc<CryptoProvider>, TlsSettingError> {
     let versions = versions(settings);
     if versions.is_empty() {
-        return Err(unfit("min_version", "is newer than `max_version`; nothing is left"));
+        return Err(invalid("min_version", "must not be newer than `max_version`"));
     }
     let mut provider = aws_lc_rs::default_provider();
     if !settings.cipher_suites.is_empty() {
-        provider.cipher_suites = chosen("cipher_suites", &settings.cipher_suites, suites(), |suite| {
+        provider.cipher_suites = select_by_name("cipher_suites", &settings.cipher_suites, suites(), |suite| {
             suite_name(*suite)
         })?;
     }
@@ -87,42 +87,44 @@ pub fn provider(settings: &TlsSettings, keys: &[KeyKind]) -> Result<Arc<CryptoPr
             .any(|version| version.version == suite.version().version)
     });
     for version in &versions {
-        let spoken = |suite: &SupportedCipherSuite| suite.version().version == version.version;
-        if !provider.cipher_suites.iter().any(spoken) {
-            let word = if version.version == rustls::ProtocolVersion::TLSv1_3 {
+        let matches_version = |suite: &SupportedCipherSuite| suite.version().version == version.version;
+        if !provider.cipher_suites.iter().any(matches_version) {
+            let version_name = if version.version == rustls::ProtocolVersion::TLSv1_3 {
                 "1.3"
             } else {
                 "1.2"
             };
-            return Err(unfit(
+            return Err(invalid(
                 "cipher_suites",
-                format!("leaves nothing for TLS {word}; add one of its suites, or leave the version out"),
+                format!("contains no cipher suite for TLS {version_name}; add one or disable that version"),
             ));
         }
     }
     if !settings.groups.is_empty() {
-        provider.kx_groups = chosen("groups", &settings.groups, groups(), |group| group_name(*group))?;
+        provider.kx_groups = select_by_name("groups", &settings.groups, groups(), |group| group_name(*group))?;
     }
-    let classic = |group: &&'static dyn SupportedKxGroup| group.usable_for_version(rustls::ProtocolVersion::TLSv1_2);
-    if settings.min_version == TlsVersion::V12 && !provider.kx_groups.iter().any(classic) {
-        return Err(unfit(
+    let supports_tls12 =
+        |group: &&'static dyn SupportedKxGroup| group.usable_for_version(rustls::ProtocolVersion::TLSv1_2);
+    if settings.min_version == TlsVersion::V12 && !provider.kx_groups.iter().any(supports_tls12) {
+        return Err(invalid(
             "groups",
-            "leaves nothing for TLS 1.2, which knows no post-quantum group; add `X25519`, or begin with 1.3",
+            "contains no group for TLS 1.2, which does not support post-quantum groups; add `X25519` or set \
+                 `min_version` to 1.3",
         ));
     }
     if versions
         .iter()
         .all(|version| version.version == rustls::ProtocolVersion::TLSv1_2)
     {
-        signable(&provider, keys)?;
+        check_key_types(&provider, keys)?;
     }
     Ok(Arc::new(provider))
 }
 
-/// TLS 1.2 suites name the kind of key that signs.
-fn signable(provider: &CryptoProvider, keys: &[KeyKind]) -> Result<(), Unfit> {
-    let fits = |kind: &KeyKind| {
-        let word = if matches!(kind, KeyKind::Rsa(_)) {
+/// Checks that a cipher suite matches one of `keys`. Each TLS 1.2 suite requires a specific type of signing key.
+fn check_key_types(provider: &CryptoProvider, keys: &[KeyKind]) -> Result<(), TlsSettingError> {
+    let has_suite = |kind: &KeyKind| {
+        let key_exchange = if matches!(kind, KeyKind::Rsa(_)) {
             "ECDHE_RSA"
         } else {
             "ECDHE_ECDSA"
@@ -130,41 +132,42 @@ fn signable(provider: &CryptoProvider, keys: &[KeyKind]) -> Result<(), Unfit> {
         provider
             .cipher_suites
             .iter()
-            .any(|suite| suite_name(*suite).contains(word))
+            .any(|suite| suite_name(*suite).contains(key_exchange))
     };
-    match keys.is_empty() || keys.iter().any(fits) {
+    match keys.is_empty() || keys.iter().any(has_suite) {
         true => Ok(()),
-        false => Err(unfit(
+        false => Err(invalid(
             "cipher_suites",
-            "leaves nothing for the keys of the certificates (RSA needs `..._ECDHE_RSA_...`, other keys \
-             `..._ECDHE_ECDSA_...`)",
+            "contains no cipher suite for the keys of the certificates (RSA keys need `..._ECDHE_RSA_...`, \
+                 other keys need `..._ECDHE_ECDSA_...`)",
         )),
     }
 }
 
-fn chosen<T: Copy>(
+fn select_by_name<T: Copy>(
     field: &'static str,
     names: &[String],
-    known: &[T],
+    supported: &[T],
     name_of: impl Fn(&T) -> String,
-) -> Result<Vec<T>, Unfit> {
-    let mut found = Vec::new();
-    for (at, name) in names.iter().enumerate() {
-        if names[..at].contains(name) {
-            return Err(unfit(field, format!("names `{name}` twice")));
+) -> Result<Vec<T>, TlsSettingError> {
+    let mut selected = Vec::new();
+    for (index, name) in names.iter().enumerate() {
+        if names[..index].contains(name) {
+            return Err(invalid(field, format!("contains `{name}` twice")));
         }
-        let one = known.iter().find(|one| name_of(one) == *name);
-        let known = || known.iter().map(&name_of).collect::<Vec<_>>().join(", ");
-        let shown: String = name.chars().take(64).collect();
-        found.push(*one.ok_or_else(|| {
-            unfit(
+        let item = supported.iter().find(|item| name_of(item) == *name);
+        let supported_names = || supported.iter().map(&name_of).collect::<Vec<_>>().join(", ");
+        let truncated: String = name.chars().take(64).collect();
+        selected.push(*item.ok_or_else(|| {
+            invalid(
                 field,
                 format!(
-                    "names `{shown}`, which is not offered (old ones are not): known are {}",
-                    known()
+                    "contains `{truncated}`, which is not offered (legacy algorithms are not supported); use \
+                         one of {}",
+                    supported_names()
                 ),
             )
         })?);
     }
-    Ok(found)
+    Ok(selected)
 }

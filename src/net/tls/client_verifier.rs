@@ -1,15 +1,15 @@
-//! Judges client certificates in a handshake: chain, purpose, time, revocation.
+//! Verifies client certificates during the handshake: chain, key usage, validity period and revocation.
 //!
-//! webpki does the work but for revocation. It takes a list only with the key that signed it, and refuses whoever was
-//! certified by another key of the same authority, as after each renewal with a new one. A list names certificates by
-//! issuer and number (RFC 5280, 5.3); that its authority signed it was judged when it came. Who may be late with a new one
-//! is an authority's own setting.
+//! webpki checks everything except revocation. It accepts a CRL only with the key that signed it, so it would reject
+//! certificates issued by another key of the same CA, as happens after every CA key rollover. Instead, this module
+//! matches CRL entries by issuer and serial number (RFC 5280, section 5.3). The signature of a CRL was verified when
+//! the CRL was added. Each authority has a setting that determines whether a stale CRL is accepted.
 
 use std::sync::Arc;
 
 use argosy_model::catalog::{Authority, ClientCertificates};
 use argosy_model::clock::UnixMillis;
-use argosy_model::x509::{Certificate, Facts, RevocationList, is_taken_back};
+use argosy_model::x509::{Certificate, CertificateMetadata, RevocationList, is_anchor_revoked};
 use rustls::client::danger::HandshakeSignatureValid;
 use rustls::crypto::CryptoProvider;
 use rustls::server::WebPkiClientVerifier;
@@ -19,20 +19,20 @@ use rustls_pki_types::{CertificateDer, UnixTime};
 
 use crate::tls::TlsConfigError;
 
-/// Judges by these authorities. A certificate authority without a list revokes nothing: what its certificates are
-/// is then not known, and taken as good.
+/// A client certificate verifier that adds CRL checks. If a CA has no CRL, the revocation status of its certificates is
+/// unknown and they are accepted.
 #[derive(Debug)]
-struct Clients {
+struct CrlVerifier {
     inner: Arc<dyn ClientCertVerifier>,
-    lists: Vec<RevocationList>,
-    /// Issuers (in DER) whose lists may not be stale, and from when on they are.
-    due: Vec<(Vec<u8>, UnixMillis)>,
+    crls: Vec<RevocationList>,
+    /// The issuer (in DER) and next update time of each CRL that must not be stale.
+    next_updates: Vec<(Vec<u8>, UnixMillis)>,
 }
 
-/// The verifier that settings ask for.
+/// Builds the client certificate verifier for `mode`.
 ///
 /// # Errors
-/// No authority is left, or one cannot be used.
+/// Fails if there is no unrevoked CA certificate, or if one is unusable.
 pub(super) fn verifier(
     mode: ClientCertificates,
     authorities: &[&Authority],
@@ -41,10 +41,13 @@ pub(super) fn verifier(
     if mode == ClientCertificates::Off {
         return Ok(WebPkiClientVerifier::no_client_auth());
     }
-    let lists = || authorities.iter().flat_map(|authority| &authority.crls);
+    let crls = || authorities.iter().flat_map(|authority| &authority.crls);
     let mut roots = RootCertStore::empty();
     for certificate in authorities.iter().flat_map(|authority| &authority.certificates) {
-        if certificate.facts().is_some_and(|facts| is_taken_back(facts, lists())) {
+        if certificate
+            .metadata()
+            .is_some_and(|metadata| is_anchor_revoked(metadata, crls()))
+        {
             continue;
         }
         roots
@@ -57,26 +60,28 @@ pub(super) fn verifier(
         _ => builder.allow_unauthenticated(),
     };
     let inner = builder.build().map_err(TlsConfigError::Verifier)?;
-    let due = authorities.iter().flat_map(|authority| authority.lists_due());
-    Ok(Arc::new(Clients {
+    let next_updates = authorities.iter().flat_map(|authority| authority.crl_deadlines());
+    Ok(Arc::new(CrlVerifier {
         inner,
-        lists: lists().cloned().collect(),
-        due: due.map(|(issuer, due)| (issuer.to_vec(), due)).collect(),
+        crls: crls().cloned().collect(),
+        next_updates: next_updates
+            .map(|(issuer, next_update)| (issuer.to_vec(), next_update))
+            .collect(),
     }))
 }
 
-impl Clients {
-    fn revokes(&self, certificate: &Certificate) -> bool {
-        let named = |facts: &Facts| {
-            self.lists
+impl CrlVerifier {
+    fn is_revoked(&self, certificate: &Certificate) -> bool {
+        let is_listed = |metadata: &CertificateMetadata| {
+            self.crls
                 .iter()
-                .any(|list| list.revokes(&facts.issuer_der, &facts.serial))
+                .any(|crl| crl.revokes(&metadata.issuer_der, &metadata.serial))
         };
-        certificate.facts().is_some_and(named)
+        certificate.metadata().is_some_and(is_listed)
     }
 }
 
-impl ClientCertVerifier for Clients {
+impl ClientCertVerifier for CrlVerifier {
     fn offer_client_auth(&self) -> bool {
         self.inner.offer_client_auth()
     }
@@ -95,25 +100,26 @@ impl ClientCertVerifier for Clients {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        // An authority between that is revoked leads nowhere; another certificate of it may.
-        let is_good = |one: &&CertificateDer<'_>| !self.revokes(&Certificate::kept(one));
-        let above: Vec<CertificateDer<'_>> = intermediates.iter().filter(is_good).cloned().collect();
-        let verified = self.inner.verify_client_cert(end_entity, &above, now);
-        let verified = verified.map_err(|error| match above.len() < intermediates.len() {
+        // Skip revoked intermediates. The chain may still verify through another certificate of the same CA.
+        let not_revoked = |certificate: &&CertificateDer<'_>| !self.is_revoked(&Certificate::from_stored(certificate));
+        let unrevoked: Vec<CertificateDer<'_>> = intermediates.iter().filter(not_revoked).cloned().collect();
+        let verified = self.inner.verify_client_cert(end_entity, &unrevoked, now);
+        let verified = verified.map_err(|error| match unrevoked.len() < intermediates.len() {
             true => CertificateError::Revoked.into(),
             false => error,
         })?;
         let now = UnixMillis(i64::try_from(now.as_secs().saturating_mul(1000)).unwrap_or(i64::MAX));
-        for der in std::iter::once(end_entity).chain(&above) {
-            let certificate = Certificate::kept(der);
-            let Some(facts) = certificate.facts() else {
+        for der in std::iter::once(end_entity).chain(&unrevoked) {
+            let certificate = Certificate::from_stored(der);
+            let Some(metadata) = certificate.metadata() else {
                 return Err(CertificateError::BadEncoding.into());
             };
-            if self.revokes(&certificate) {
+            if self.is_revoked(&certificate) {
                 return Err(CertificateError::Revoked.into());
             }
-            let is_late = |(issuer, due): &(Vec<u8>, UnixMillis)| *issuer == facts.issuer_der && *due < now;
-            if self.due.iter().any(is_late) {
+            let is_stale =
+                |(issuer, next_update): &(Vec<u8>, UnixMillis)| *issuer == metadata.issuer_der && *next_update < now;
+            if self.next_updates.iter().any(is_stale) {
                 return Err(CertificateError::ExpiredRevocationList.into());
             }
         }

@@ -1,4 +1,4 @@
-//! A service's configuration for handshakes, made of what it shows, what it asks for and what it trusts.
+//! Assembles the rustls configuration of a service from its certificates, settings and trusted CAs.
 
 use std::sync::Arc;
 
@@ -8,79 +8,80 @@ use argosy_model::ids::Name;
 use argosy_model::x509::sha256;
 use rustls::ServerConfig;
 
-use super::identity::{Chooser, Identity};
-use super::tickets::{Sessions, SharedSecret, Tickets};
+use super::identity::{CertResolver, Identity};
+use super::tickets::{SharedSecret, Ticketer, TlsSessionCache};
 use super::{algorithms, client_verifier};
 use crate::tls::TlsConfigError;
 
-/// What a configuration is made of.
-pub struct Ingredients<'a> {
+/// The inputs to a TLS configuration.
+pub struct TlsConfigParams<'a> {
     /// The service's name.
     pub service: &'a Name,
-    /// What is spoken inside, the preferred first (ALPN); none: it is not asked.
-    pub protocols: &'a [&'a [u8]],
-    /// Its settings.
+    /// The ALPN protocols, most preferred first. Empty disables ALPN.
+    pub alpn_protocols: &'a [&'a [u8]],
+    /// The service's TLS settings.
     pub settings: &'a TlsSettings,
-    /// The certificates of the settings that could be opened, in their order.
+    /// The certificates in the settings that could be loaded, in the configured order.
     pub identities: Vec<Arc<Identity>>,
-    /// The authorities of the settings.
+    /// The CAs that the settings refer to.
     pub authorities: Vec<&'a Authority>,
-    /// For tickets.
+    /// The source of session ticket keys.
     pub secret: SharedSecret,
-    /// For tickets' age.
+    /// The clock that determines the age of session tickets.
     pub clock: Clock,
 }
 
-/// A configuration, and what the next one keeps of it.
+/// A rustls configuration and the state that carries over when it is rebuilt.
 #[derive(Clone)]
-pub struct Built {
-    /// For handshakes.
+pub struct ServiceTlsConfig {
+    /// The configuration for handshakes.
     pub config: Arc<ServerConfig>,
-    trust: [u8; 32],
-    sessions: Arc<Sessions>,
+    trust_digest: [u8; 32],
+    sessions: Arc<TlsSessionCache>,
 }
 
-impl Built {
-    /// Makes a configuration. Stored sessions of `former` stay as long as the same is trusted.
+impl ServiceTlsConfig {
+    /// Builds a configuration. The session cache of `previous` is retained if the trust settings are unchanged.
     ///
     /// # Errors
-    /// A clause that says what is missing.
-    pub fn new(ingredients: Ingredients<'_>, former: Option<&Self>) -> Result<Self, TlsConfigError> {
-        let settings = ingredients.settings;
-        if ingredients.identities.is_empty() {
+    /// Fails if there is no usable certificate, or if the settings or CAs are invalid.
+    pub fn new(params: TlsConfigParams<'_>, previous: Option<&Self>) -> Result<Self, TlsConfigError> {
+        let settings = params.settings;
+        if params.identities.is_empty() {
             return Err(TlsConfigError::NoUsableCertificate);
         }
-        let provider = algorithms::provider(settings, &[]).map_err(|unfit| TlsConfigError::Setting {
-            field: unfit.field.to_string(),
-            reason: unfit.reason,
+        let provider = algorithms::provider(settings, &[]).map_err(|error| TlsConfigError::Setting {
+            field: error.field.to_string(),
+            reason: error.reason,
         })?;
-        let verifier = client_verifier::verifier(settings.client_certificates, &ingredients.authorities, &provider)?;
-        let trust = trust(settings.client_certificates, &ingredients.authorities);
+        let verifier = client_verifier::verifier(settings.client_certificates, &params.authorities, &provider)?;
+        let digest = trust_digest(settings.client_certificates, &params.authorities);
         let mut config = ServerConfig::builder_with_provider(provider)
             .with_protocol_versions(&algorithms::versions(settings))
             .map_err(TlsConfigError::Versions)?
             .with_client_cert_verifier(verifier)
-            .with_cert_resolver(Arc::new(Chooser(ingredients.identities)));
-        let sessions = match former {
-            Some(former) if former.trust == trust => former.sessions.clone(),
-            _ => Arc::new(Sessions::default()),
+            .with_cert_resolver(Arc::new(CertResolver(params.identities)));
+        let sessions = match previous {
+            Some(previous) if previous.trust_digest == digest => previous.sessions.clone(),
+            _ => Arc::new(TlsSessionCache::default()),
         };
         config.session_storage = sessions.clone();
-        let service = ingredients.service.as_str();
-        config.ticketer = Arc::new(Tickets::new(ingredients.secret, ingredients.clock, service, &trust));
-        config.alpn_protocols = ingredients.protocols.iter().map(|one| one.to_vec()).collect();
-        // The lists are ours, the preferred one first.
+        let service = params.service.as_str();
+        config.ticketer = Arc::new(Ticketer::new(params.secret, params.clock, service, &digest));
+        config.alpn_protocols = params.alpn_protocols.iter().map(|protocol| protocol.to_vec()).collect();
+        // Use the server's order of preference.
         config.ignore_client_order = true;
         Ok(Self {
             config: Arc::new(config),
-            trust,
+            trust_digest: digest,
             sessions,
         })
     }
 }
 
-/// A digest of what a service trusts: any change of it is another digest.
-fn trust(mode: ClientCertificates, authorities: &[&Authority]) -> [u8; 32] {
+/// Returns a digest of the trust settings: the client certificate mode, and the certificates, CRLs and stale CRL policy
+/// of each CA.
+fn trust_digest(mode: ClientCertificates, authorities: &[&Authority]) -> [u8; 32] {
     let mut bytes = vec![match mode {
         ClientCertificates::Off => 0,
         ClientCertificates::Optional => 1,
@@ -89,7 +90,7 @@ fn trust(mode: ClientCertificates, authorities: &[&Authority]) -> [u8; 32] {
     if mode == ClientCertificates::Off {
         return sha256(&bytes);
     }
-    let mut each: Vec<Vec<u8>> = authorities
+    let mut authority_digests: Vec<Vec<u8>> = authorities
         .iter()
         .map(|authority| {
             let mut digests: Vec<Vec<u8>> = Vec::new();
@@ -97,20 +98,20 @@ fn trust(mode: ClientCertificates, authorities: &[&Authority]) -> [u8; 32] {
                 authority
                     .certificates
                     .iter()
-                    .map(|one| [&b"c"[..], &sha256(one.der())].concat()),
+                    .map(|certificate| [&b"c"[..], &sha256(certificate.der())].concat()),
             );
             digests.extend(
                 authority
                     .crls
                     .iter()
-                    .map(|one| [&b"r"[..], &sha256(one.der())].concat()),
+                    .map(|crl| [&b"r"[..], &sha256(crl.der())].concat()),
             );
             digests.sort();
             digests.push(vec![u8::from(authority.allow_stale_crl)]);
             sha256(&digests.concat()).to_vec()
         })
         .collect();
-    each.sort();
-    bytes.extend(each.concat());
+    authority_digests.sort();
+    bytes.extend(authority_digests.concat());
     sha256(&bytes)
 }

@@ -1,4 +1,4 @@
-//! What a service shows: certificates with their opened keys, chosen by the name that the client asks for.
+//! Server certificates with their private keys, and certificate selection by SNI.
 
 use std::sync::Arc;
 
@@ -13,68 +13,83 @@ use rustls_pki_types::pem::PemObject;
 #[derive(Debug, Clone, PartialEq, thiserror::Error)]
 #[allow(missing_docs, reason = "the messages describe the variants")]
 pub enum TlsIdentityError {
-    #[error("the opened key is no private key")]
+    #[error("the unsealed key is not a valid private key")]
     InvalidKey,
-    #[error("the opened key cannot be used: {0}")]
+    #[error("the private key is not supported: {0}")]
     UnsupportedKey(#[source] rustls::Error),
-    #[error("its certificate cannot be read")]
+    #[error("failed to parse the certificate")]
     InvalidCertificate,
-    #[error("the opened key is not the certificate's")]
+    #[error("the private key does not match the certificate")]
     KeyMismatch,
 }
 
-/// A certificate that can be shown.
+/// A certificate chain and private key that a server can present.
 #[derive(Debug)]
 pub struct Identity {
     key: Arc<CertifiedKey>,
-    /// Names for which it stands, in small letters; `*.` before one stands for one label.
+    /// The certificate's DNS names in lower case. A leading `*.` matches exactly one label.
     names: Vec<String>,
 }
 
 impl Identity {
-    /// Opens a chain with its private key in PEM.
+    /// Loads a certificate chain and its PEM-encoded private key.
     ///
     /// # Errors
-    /// A clause that says why it cannot be shown.
-    pub fn open(chain: &[Certificate], private: &[u8]) -> Result<Self, TlsIdentityError> {
-        let key = PrivateKeyDer::from_pem_slice(private).map_err(|_| TlsIdentityError::InvalidKey)?;
-        let signing = any_supported_type(&key).map_err(TlsIdentityError::UnsupportedKey)?;
-        let facts = chain.first().and_then(Certificate::facts);
-        let facts = facts.ok_or(TlsIdentityError::InvalidCertificate)?;
-        // rustls would first read the certificate as a client does, and knows no version 1 and not every critical
-        // extension: what was taken as this key's own must be shown, whatever else a client makes of it.
-        if signing.public_key().is_some_and(|public| public[..] != facts.spki[..]) {
+    /// Fails if the key or the leaf certificate is invalid or unsupported, or if they do not match.
+    pub fn load(chain: &[Certificate], key_pem: &[u8]) -> Result<Self, TlsIdentityError> {
+        let key = PrivateKeyDer::from_pem_slice(key_pem).map_err(|_| TlsIdentityError::InvalidKey)?;
+        let signing_key = any_supported_type(&key).map_err(TlsIdentityError::UnsupportedKey)?;
+        let metadata = chain.first().and_then(Certificate::metadata);
+        let metadata = metadata.ok_or(TlsIdentityError::InvalidCertificate)?;
+        // Compare the keys here, because rustls would parse the certificate as a client does, rejecting X.509 v1 and
+        // some critical extensions. A certificate that was accepted for this key must be presented, and it is up to the
+        // client to validate it.
+        if signing_key
+            .public_key()
+            .is_some_and(|public| public[..] != metadata.spki[..])
+        {
             return Err(TlsIdentityError::KeyMismatch);
         }
-        let ders = chain.iter().map(|one| one.der().to_vec().into()).collect();
-        let key = CertifiedKey::new(ders, signing);
-        let names = facts.names.iter().filter_map(|name| name.strip_prefix("dns:"));
+        let ders = chain
+            .iter()
+            .map(|certificate| certificate.der().to_vec().into())
+            .collect();
+        let key = CertifiedKey::new(ders, signing_key);
+        let names = metadata.names.iter().filter_map(|name| name.strip_prefix("dns:"));
         Ok(Self {
             key: Arc::new(key),
             names: names.map(str::to_owned).collect(),
         })
     }
 
-    fn stands_for(&self, asked: &str) -> bool {
+    fn matches_name(&self, server_name: &str) -> bool {
         self.names.iter().any(|name| match name.strip_prefix("*.") {
-            Some(above) => asked.split_once('.').is_some_and(|(_, rest)| rest == above),
-            None => name == asked,
+            Some(parent) => server_name.split_once('.').is_some_and(|(_, rest)| rest == parent),
+            None => name == server_name,
         })
     }
 }
 
-/// Chooses among the certificates of a service.
+/// Selects one of a service's certificates for a handshake.
 #[derive(Debug)]
-pub(super) struct Chooser(pub(super) Vec<Arc<Identity>>);
+pub(super) struct CertResolver(pub(super) Vec<Arc<Identity>>);
 
-impl ResolvesServerCert for Chooser {
-    /// The first that stands for the asked name and whose key the client can check; then the first that it can check.
+impl ResolvesServerCert for CertResolver {
+    /// Returns the first certificate that matches the SNI name and uses a signature scheme that the client supports.
+    /// Falls back to the first certificate with a supported scheme.
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
-        let asked = hello.server_name().map(str::to_ascii_lowercase);
-        let checkable = |identity: &&Arc<Identity>| identity.key.key.choose_scheme(hello.signature_schemes()).is_some();
-        let named = |identity: &&Arc<Identity>| asked.as_ref().is_some_and(|asked| identity.stands_for(asked));
-        let mut all = self.0.iter().filter(checkable);
-        let by_name = all.clone().find(named);
-        by_name.or_else(|| all.next()).map(|identity| identity.key.clone())
+        let server_name = hello.server_name().map(str::to_ascii_lowercase);
+        let is_supported =
+            |identity: &&Arc<Identity>| identity.key.key.choose_scheme(hello.signature_schemes()).is_some();
+        let matches_sni = |identity: &&Arc<Identity>| {
+            server_name
+                .as_ref()
+                .is_some_and(|server_name| identity.matches_name(server_name))
+        };
+        let mut candidates = self.0.iter().filter(is_supported);
+        let by_name = candidates.clone().find(matches_sni);
+        by_name
+            .or_else(|| candidates.next())
+            .map(|identity| identity.key.clone())
     }
 }

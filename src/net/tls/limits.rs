@@ -1,12 +1,13 @@
-//! Bounds of resumption.
+//! Limits of TLS session resumption.
 
-/// Seconds for which a session can be resumed: as long as an FTP session of a working day opens data connections.
-pub const TICKET_SECONDS: u32 = 12 * 3600;
-/// Seconds after which tickets are made with another key; the one before is still read.
-pub const TICKET_KEY_SECONDS: u64 = 24 * 3600;
-/// Seconds by which another node's clock may be ahead.
-pub const TICKET_AHEAD_SECONDS_MAX: u64 = 300;
-/// Sessions that a service stores on one node, for clients that know no tickets.
-pub const SESSIONS_STORED_MAX: usize = 2_000;
-/// Bytes of one of them: the client's certificates are part of it.
-pub const SESSION_BYTES_MAX: usize = 32 * 1024;
+/// How long a session can be resumed, in seconds. Long enough for an FTP session to open data connections throughout a
+/// working day.
+pub const TICKET_LIFETIME_SECONDS: u32 = 12 * 3600;
+/// Rotation interval of the ticket key, in seconds. Tickets encrypted with the previous key are still accepted.
+pub const TICKET_KEY_ROTATION_SECONDS: u64 = 24 * 3600;
+/// How far the clock of the node that issued a ticket may be ahead, in seconds.
+pub const MAX_CLOCK_SKEW_SECONDS: u64 = 300;
+/// Maximum number of sessions cached per service and node, for clients that do not support tickets.
+pub const MAX_CACHED_SESSIONS: usize = 2_000;
+/// Maximum size of a cached session, including the client's certificates.
+pub const MAX_CACHED_SESSION_BYTES: usize = 32 * 1024;

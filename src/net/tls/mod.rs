@@ -1,7 +1,7 @@
-//! TLS of services: from the catalog's settings to a configuration for handshakes.
+//! Builds the TLS server configuration of a service from its settings in the catalog.
 //!
-//! Opening sealed keys and keeping configurations as the view has them is left to `reconcile`; whose a client's
-//! certificate is, to `auth`.
+//! The server's reconcilers unseal private keys and keep configurations up to date with the view. `argosy-auth` maps
+//! client certificates to accounts.
 
 pub mod algorithms;
 mod client_verifier;
@@ -17,7 +17,7 @@ use argosy_model::x509::{Certificate, RevocationList};
 #[cfg(test)]
 mod tests;
 
-pub use config::{Built, Ingredients};
+pub use config::{ServiceTlsConfig, TlsConfigParams};
 pub use identity::{Identity, TlsIdentityError};
 pub use tickets::SharedSecret;
 
@@ -29,48 +29,48 @@ pub enum TlsConfigError {
     NoCertificate,
     #[error("{0}")]
     Issue(#[source] Arc<dyn std::error::Error + Send + Sync>),
-    #[error("an authority's certificate cannot be used: {0}")]
+    #[error("invalid CA certificate: {0}")]
     Authority(#[source] rustls::Error),
-    #[error("client certificates cannot be judged: {0}")]
+    #[error("failed to set up client certificate verification: {0}")]
     Verifier(#[source] rustls::server::VerifierBuilderError),
-    #[error("none of its certificates is usable; give it one: argosy certificate create")]
+    #[error("the service has no usable certificate; create one with `argosy certificate create`")]
     NoUsableCertificate,
-    #[error("its settings cannot be used: `tls.{field}` {reason}")]
+    #[error("invalid TLS settings: `tls.{field}` {reason}")]
     Setting { field: String, reason: String },
-    #[error("its settings cannot be used: {0}")]
+    #[error("invalid TLS settings: {0}")]
     Versions(#[source] rustls::Error),
 }
 
-/// A CA certificate or revocation list that rustls rejects. The message follows a field name.
+/// A CA certificate or CRL that rustls rejects. The message is worded to follow a field name.
 #[derive(Debug, thiserror::Error)]
 #[allow(missing_docs, reason = "the messages describe the variants")]
 pub enum TrustMaterialError {
-    #[error("is of a form that is not supported: {0}")]
+    #[error("has an unsupported format: {0}")]
     UnsupportedCrl(#[source] rustls::server::VerifierBuilderError),
-    #[error("is of a form that is not supported: {0}")]
+    #[error("has an unsupported format: {0}")]
     UnsupportedCertificate(#[source] rustls::Error),
-    #[error("cannot be used with a certificate of its authority: {0}")]
+    #[error("cannot be used with one of the authority's certificates: {0}")]
     UnsupportedIssuer(#[source] rustls::Error),
 }
 
-/// Gives the configuration for the next handshake of a service, read at each; `Err` says why there is none.
+/// A callback that returns the current TLS configuration of a service. Called for every handshake.
 pub type TlsSource = Arc<dyn Fn() -> Result<Arc<rustls::ServerConfig>, TlsConfigError> + Send + Sync>;
 
-/// Whether handshakes can be made with this certificate of an authority.
+/// Checks that rustls can use a CA certificate as a trust anchor.
 ///
 /// # Errors
-/// A clause: `is of a form that ...`.
-pub fn takes_authority(certificate: &Certificate) -> Result<(), TrustMaterialError> {
+/// Fails if rustls does not support the certificate's format.
+pub fn check_ca_certificate(certificate: &Certificate) -> Result<(), TrustMaterialError> {
     rustls::RootCertStore::empty()
         .add(certificate.der().to_vec().into())
         .map_err(TrustMaterialError::UnsupportedCertificate)
 }
 
-/// Whether handshakes can be made with this revocation list of an authority.
+/// Checks that rustls can use a CRL together with the certificates of its CA.
 ///
 /// # Errors
-/// A clause: `is of a form that ...`.
-pub fn takes_list(certificates: &[Certificate], list: &RevocationList) -> Result<(), TrustMaterialError> {
+/// Fails if rustls does not support the format of the CRL or of one of the certificates.
+pub fn check_crl(certificates: &[Certificate], crl: &RevocationList) -> Result<(), TrustMaterialError> {
     let mut roots = rustls::RootCertStore::empty();
     for certificate in certificates {
         roots
@@ -79,7 +79,7 @@ pub fn takes_list(certificates: &[Certificate], list: &RevocationList) -> Result
     }
     let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
     rustls::server::WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider)
-        .with_crls([list.der().to_vec().into()])
+        .with_crls([crl.der().to_vec().into()])
         .build()
         .map(|_| ())
         .map_err(TrustMaterialError::UnsupportedCrl)

@@ -1,9 +1,9 @@
-//! What lets a client resume a session: tickets that any node reads, and a store for clients that know no tickets.
+//! TLS session resumption: tickets that every node can decrypt, and a session cache for clients without ticket support.
 //!
-//! A ticket's key is derived from a secret that all nodes share, the day, and what the service trusts: authorities,
-//! revocation lists, whether clients are asked. So a session resumes on another node; the keys change every day by
-//! themselves; and once anything of the trust is changed, or a node is removed, former tickets are noise everywhere,
-//! and each client has to show its certificate again.
+//! A ticket key is derived from the cluster's shared secret, the current day and the service's trust settings (CAs,
+//! CRLs and client certificate mode). Sessions therefore resume on any node, and keys rotate daily without
+//! coordination. Changing the trust settings or removing a node invalidates existing tickets everywhere, so every
+//! client must present its certificate again.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
@@ -16,28 +16,30 @@ use tokio::time::Instant;
 use zeroize::Zeroizing;
 
 use super::limits::{
-    SESSION_BYTES_MAX, SESSIONS_STORED_MAX, TICKET_AHEAD_SECONDS_MAX, TICKET_KEY_SECONDS, TICKET_SECONDS,
+    MAX_CACHED_SESSION_BYTES, MAX_CACHED_SESSIONS, MAX_CLOCK_SKEW_SECONDS, TICKET_KEY_ROTATION_SECONDS,
+    TICKET_LIFETIME_SECONDS,
 };
 
-/// Derives a secret for a context that all nodes derive alike; `None`: not yet.
+/// A callback that derives a secret from a context, with the same result on every node. Returns `None` if the cluster's
+/// secret is not available yet.
 pub type SharedSecret = Arc<dyn Fn(&[u8]) -> Option<Zeroizing<[u8; 32]>> + Send + Sync>;
 
 const DAY_BYTES: usize = 4;
 const NONCE_BYTES: usize = 12;
 const TIME_BYTES: usize = 8;
 
-/// Tickets of one service while it trusts the same.
-pub struct Tickets {
+/// Encrypts and decrypts the session tickets of one service under one set of trust settings.
+pub struct Ticketer {
     secret: SharedSecret,
     clock: Clock,
     context: Vec<u8>,
 }
 
-impl Tickets {
-    /// Those of `service` while its trust has the digest `trust`.
-    pub fn new(secret: SharedSecret, clock: Clock, service: &str, trust: &[u8; 32]) -> Self {
+impl Ticketer {
+    /// Creates a ticketer for `service`, bound to the digest of its trust settings.
+    pub fn new(secret: SharedSecret, clock: Clock, service: &str, trust_digest: &[u8; 32]) -> Self {
         let mut context = b"tls-ticket\0".to_vec();
-        context.extend_from_slice(trust);
+        context.extend_from_slice(trust_digest);
         context.extend_from_slice(service.as_bytes());
         Self { secret, clock, context }
     }
@@ -55,99 +57,108 @@ impl Tickets {
 }
 
 fn day_of(seconds: u64) -> u32 {
-    u32::try_from(seconds / TICKET_KEY_SECONDS).unwrap_or(u32::MAX)
+    u32::try_from(seconds / TICKET_KEY_ROTATION_SECONDS).unwrap_or(u32::MAX)
 }
 
-impl ProducesTickets for Tickets {
+impl ProducesTickets for Ticketer {
     fn enabled(&self) -> bool {
         true
     }
 
     fn lifetime(&self) -> u32 {
-        TICKET_SECONDS
+        TICKET_LIFETIME_SECONDS
     }
 
-    fn encrypt(&self, plain: &[u8]) -> Option<Vec<u8>> {
+    fn encrypt(&self, plaintext: &[u8]) -> Option<Vec<u8>> {
         let now = self.now();
         let day = day_of(now);
-        let mut body = Zeroizing::new(Vec::with_capacity(TIME_BYTES + plain.len() + AES_256_GCM.tag_len()));
+        let mut body = Zeroizing::new(Vec::with_capacity(TIME_BYTES + plaintext.len() + AES_256_GCM.tag_len()));
         body.extend_from_slice(&now.to_be_bytes());
-        body.extend_from_slice(plain);
-        let head = day.to_be_bytes();
+        body.extend_from_slice(plaintext);
+        let header = day.to_be_bytes();
         let nonce = self
             .key(day)?
-            .seal_in_place_append_tag(Aad::from(head), &mut *body)
+            .seal_in_place_append_tag(Aad::from(header), &mut *body)
             .ok()?;
         let mut ticket = Vec::with_capacity(DAY_BYTES + NONCE_BYTES + body.len());
-        ticket.extend_from_slice(&head);
+        ticket.extend_from_slice(&header);
         ticket.extend_from_slice(nonce.as_ref());
         ticket.extend_from_slice(&body);
         Some(ticket)
     }
 
     fn decrypt(&self, ticket: &[u8]) -> Option<Vec<u8>> {
-        let (head, rest) = ticket.split_first_chunk::<DAY_BYTES>()?;
+        let (header, rest) = ticket.split_first_chunk::<DAY_BYTES>()?;
         let (nonce, body) = rest.split_at_checked(NONCE_BYTES)?;
-        let (day, now) = (u32::from_be_bytes(*head), self.now());
-        // Of another day's key nothing is derived: a stranger must not cause work without end.
+        let (day, now) = (u32::from_be_bytes(*header), self.now());
+        // Reject other days before deriving a key, so that an unauthenticated client cannot trigger arbitrary key
+        // derivations.
         if day.abs_diff(day_of(now)) > 1 {
             return None;
         }
         let nonce = Nonce::try_assume_unique_for_key(nonce).ok()?;
         let mut body = Zeroizing::new(body.to_vec());
-        let plain = self.key(day)?.open_in_place(nonce, Aad::from(*head), &mut body).ok()?;
-        let (made, plain) = plain.split_first_chunk::<TIME_BYTES>()?;
-        let made = u64::from_be_bytes(*made);
-        let fresh = made <= now.saturating_add(TICKET_AHEAD_SECONDS_MAX)
-            && now <= made.saturating_add(u64::from(TICKET_SECONDS));
-        fresh.then(|| plain.to_vec())
+        let plaintext = self
+            .key(day)?
+            .open_in_place(nonce, Aad::from(*header), &mut body)
+            .ok()?;
+        let (issued_at, plaintext) = plaintext.split_first_chunk::<TIME_BYTES>()?;
+        let issued_at = u64::from_be_bytes(*issued_at);
+        let fresh = issued_at <= now.saturating_add(MAX_CLOCK_SKEW_SECONDS)
+            && now <= issued_at.saturating_add(u64::from(TICKET_LIFETIME_SECONDS));
+        fresh.then(|| plaintext.to_vec())
     }
 }
 
-impl std::fmt::Debug for Tickets {
+impl std::fmt::Debug for Ticketer {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("Tickets(..)")
+        f.write_str("Ticketer(..)")
     }
 }
 
-/// Sessions by their ids, for clients of TLS 1.2 that know no tickets; on this node alone. One that is resumed stays:
-/// FTP clients open many data connections from one session.
+/// A node-local cache of sessions by ID, for TLS 1.2 clients without ticket support.
+///
+/// A session stays cached after it is resumed, because FTP clients resume one session for many data connections.
 #[derive(Default)]
-pub struct Sessions(Mutex<Stored>);
+pub struct TlsSessionCache(Mutex<CacheEntries>);
 
 #[derive(Default)]
-struct Stored {
+struct CacheEntries {
     by_id: HashMap<Vec<u8>, (Instant, Zeroizing<Vec<u8>>)>,
     order: VecDeque<Vec<u8>>,
 }
 
-impl Sessions {
-    fn lock(&self) -> parking_lot::MutexGuard<'_, Stored> {
+impl TlsSessionCache {
+    fn lock(&self) -> parking_lot::MutexGuard<'_, CacheEntries> {
         self.0.lock()
     }
 }
 
-impl StoresServerSessions for Sessions {
+impl StoresServerSessions for TlsSessionCache {
     fn put(&self, key: Vec<u8>, value: Vec<u8>) -> bool {
-        if value.len() > SESSION_BYTES_MAX {
+        if value.len() > MAX_CACHED_SESSION_BYTES {
             return false;
         }
-        let mut stored = self.lock();
-        while stored.order.len() >= SESSIONS_STORED_MAX {
-            let Some(oldest) = stored.order.pop_front() else { break };
-            stored.by_id.remove(&oldest);
+        let mut entries = self.lock();
+        while entries.order.len() >= MAX_CACHED_SESSIONS {
+            let Some(oldest) = entries.order.pop_front() else { break };
+            entries.by_id.remove(&oldest);
         }
         let now = Instant::now();
-        if stored.by_id.insert(key.clone(), (now, Zeroizing::new(value))).is_none() {
-            stored.order.push_back(key);
+        if entries
+            .by_id
+            .insert(key.clone(), (now, Zeroizing::new(value)))
+            .is_none()
+        {
+            entries.order.push_back(key);
         }
         true
     }
 
     fn get(&self, key: &[u8]) -> Option<Vec<u8>> {
-        let stored = self.lock();
-        let (since, value) = stored.by_id.get(key)?;
-        (since.elapsed().as_secs() <= u64::from(TICKET_SECONDS)).then(|| value.to_vec())
+        let entries = self.lock();
+        let (cached_at, value) = entries.by_id.get(key)?;
+        (cached_at.elapsed().as_secs() <= u64::from(TICKET_LIFETIME_SECONDS)).then(|| value.to_vec())
     }
 
     fn take(&self, key: &[u8]) -> Option<Vec<u8>> {
@@ -159,9 +170,9 @@ impl StoresServerSessions for Sessions {
     }
 }
 
-impl std::fmt::Debug for Sessions {
+impl std::fmt::Debug for TlsSessionCache {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("Sessions(..)")
+        f.write_str("TlsSessionCache(..)")
     }
 }
 
@@ -174,112 +185,121 @@ mod tests {
 
     use super::*;
 
-    const DAY: i64 = TICKET_KEY_SECONDS as i64;
+    const DAY: i64 = TICKET_KEY_ROTATION_SECONDS as i64;
     const HOUR: i64 = 3600;
-    /// The midnight after which the tickets of these tests are made.
+    /// The midnight that the times in these tests are relative to.
     const MIDNIGHT: i64 = 20_000 * DAY;
 
     fn secret() -> SharedSecret {
         Arc::new(|context| Some(Zeroizing::new(sha256(context))))
     }
 
-    /// Tickets of a node whose clock stands at `seconds`.
-    fn at(seconds: i64) -> Tickets {
-        Tickets::new(secret(), Clock::fixed(UnixMillis(seconds * 1000)), "ftps", &[1; 32])
+    /// Returns the ticketer of a node whose clock reads `seconds`.
+    fn ticketer_at(seconds: i64) -> Ticketer {
+        Ticketer::new(secret(), Clock::fixed(UnixMillis(seconds * 1000)), "ftps", &[1; 32])
     }
 
     #[test]
-    fn a_ticket_is_read_for_twelve_hours_by_every_node_also_after_the_key_has_changed() {
-        let life = i64::from(TICKET_SECONDS);
-        let ahead = TICKET_AHEAD_SECONDS_MAX as i64;
-        for (what, made, read, expected) in [
-            ("at once", HOUR, HOUR, true),
-            ("at the end of its life", HOUR, HOUR + life, true),
-            ("after it", HOUR, HOUR + life + 1, false),
+    fn ticket_is_valid_for_12_hours_across_key_rotation() {
+        let lifetime = i64::from(TICKET_LIFETIME_SECONDS);
+        let skew = MAX_CLOCK_SKEW_SECONDS as i64;
+        for (case, issued_at, resumed_at, expected) in [
+            ("immediately", HOUR, HOUR, true),
+            ("at the end of its lifetime", HOUR, HOUR + lifetime, true),
+            ("after its lifetime", HOUR, HOUR + lifetime + 1, false),
             ("with yesterday's key", DAY - HOUR, DAY + HOUR, true),
-            ("with yesterday's key, at the end", DAY - 1, DAY - 1 + life, true),
             (
-                "with yesterday's key, too late",
+                "with yesterday's key, at the end of its lifetime",
+                DAY - 1,
+                DAY - 1 + lifetime,
+                true,
+            ),
+            (
+                "with yesterday's key, expired",
                 DAY - HOUR,
-                DAY - HOUR + life + 1,
+                DAY - HOUR + lifetime + 1,
                 false,
             ),
-            ("with a key of before yesterday", DAY - 1, 2 * DAY, false),
-            ("by a clock that is behind", HOUR + ahead, HOUR, true),
-            ("by one that is too far behind", HOUR + ahead + 1, HOUR, false),
-            ("by one that is behind by a day's end", DAY + 1, DAY - 1, true),
+            ("with a key from two days ago", DAY - 1, 2 * DAY, false),
+            ("clock behind by the maximum skew", HOUR + skew, HOUR, true),
+            ("clock too far behind", HOUR + skew + 1, HOUR, false),
+            ("clock behind across midnight", DAY + 1, DAY - 1, true),
         ] {
-            let ticket = at(MIDNIGHT + made).encrypt(b"session").unwrap();
-            let found = at(MIDNIGHT + read).decrypt(&ticket);
-            assert_eq!(found, expected.then(|| b"session".to_vec()), "{what}");
+            let ticket = ticketer_at(MIDNIGHT + issued_at).encrypt(b"session").unwrap();
+            let decrypted = ticketer_at(MIDNIGHT + resumed_at).decrypt(&ticket);
+            assert_eq!(decrypted, expected.then(|| b"session".to_vec()), "{case}");
         }
     }
 
     #[test]
-    fn a_ticket_of_another_service_trust_or_secret_is_noise_and_so_is_a_changed_one() {
-        let ticket = at(MIDNIGHT).encrypt(b"session").unwrap();
+    fn rejects_foreign_and_tampered_tickets() {
+        let ticket = ticketer_at(MIDNIGHT).encrypt(b"session").unwrap();
         let clock = || Clock::fixed(UnixMillis(MIDNIGHT * 1000));
         let other: SharedSecret = Arc::new(|_| Some(Zeroizing::new([9; 32])));
         let none: SharedSecret = Arc::new(|_| None);
-        for (what, tickets) in [
-            ("service", Tickets::new(secret(), clock(), "https", &[1; 32])),
-            ("trust", Tickets::new(secret(), clock(), "ftps", &[2; 32])),
-            ("secret", Tickets::new(other, clock(), "ftps", &[1; 32])),
-            ("no secret", Tickets::new(none, clock(), "ftps", &[1; 32])),
+        for (case, ticketer) in [
+            ("service", Ticketer::new(secret(), clock(), "https", &[1; 32])),
+            ("trust", Ticketer::new(secret(), clock(), "ftps", &[2; 32])),
+            ("secret", Ticketer::new(other, clock(), "ftps", &[1; 32])),
+            ("no secret", Ticketer::new(none, clock(), "ftps", &[1; 32])),
         ] {
-            assert_eq!(tickets.decrypt(&ticket), None, "{what}");
+            assert_eq!(ticketer.decrypt(&ticket), None, "{case}");
         }
         for byte in 0..ticket.len() {
             let mut changed = ticket.clone();
             changed[byte] ^= 1;
-            assert_eq!(at(MIDNIGHT).decrypt(&changed), None, "byte {byte}");
-            assert_eq!(at(MIDNIGHT).decrypt(&ticket[..byte]), None, "{byte} bytes");
+            assert_eq!(ticketer_at(MIDNIGHT).decrypt(&changed), None, "byte {byte}");
+            assert_eq!(ticketer_at(MIDNIGHT).decrypt(&ticket[..byte]), None, "{byte} bytes");
         }
-        assert_ne!(at(MIDNIGHT).encrypt(b"session").unwrap(), ticket, "a nonce came twice");
+        assert_ne!(
+            ticketer_at(MIDNIGHT).encrypt(b"session").unwrap(),
+            ticket,
+            "a nonce was reused"
+        );
     }
 
     #[test]
-    fn a_strangers_ticket_of_any_other_day_costs_no_key() {
+    fn ticket_from_distant_day_derives_no_key() {
         let keys = Arc::new(AtomicUsize::new(0));
-        let counted = keys.clone();
+        let counter = keys.clone();
         let counting: SharedSecret = Arc::new(move |context| {
-            counted.fetch_add(1, Ordering::SeqCst);
+            counter.fetch_add(1, Ordering::SeqCst);
             Some(Zeroizing::new(sha256(context)))
         });
         let clock = Clock::fixed(UnixMillis(MIDNIGHT * 1000));
-        let tickets = Tickets::new(counting, clock, "ftps", &[1; 32]);
+        let ticketer = Ticketer::new(counting, clock, "ftps", &[1; 32]);
         let today = u32::try_from(MIDNIGHT / DAY).unwrap();
         for day in [0, today - 2, today + 2, u32::MAX] {
             let ticket = [&day.to_be_bytes()[..], &[0; 100]].concat();
-            assert_eq!(tickets.decrypt(&ticket), None);
+            assert_eq!(ticketer.decrypt(&ticket), None);
         }
         assert_eq!(keys.load(Ordering::SeqCst), 0);
     }
 
     #[test]
-    fn stored_sessions_are_so_many_and_so_long_and_the_oldest_go_first() {
-        let sessions = Sessions::default();
-        assert!(!sessions.put(b"long".to_vec(), vec![0; SESSION_BYTES_MAX + 1]));
+    fn cache_limits_count_and_size_and_evicts_oldest() {
+        let sessions = TlsSessionCache::default();
+        assert!(!sessions.put(b"long".to_vec(), vec![0; MAX_CACHED_SESSION_BYTES + 1]));
         assert_eq!(sessions.get(b"long"), None);
         let key = |number: usize| number.to_be_bytes().to_vec();
-        for number in 0..SESSIONS_STORED_MAX - 1 {
+        for number in 0..MAX_CACHED_SESSIONS - 1 {
             assert!(sessions.put(key(number), vec![1; 10]));
         }
-        // One that is told anew takes no second place, and one that was used stays for the next data connection.
+        // Storing a key again adds no second entry, and a resumed session remains for the next data connection.
         assert!(sessions.put(key(5), vec![2; 10]));
-        assert!(sessions.put(key(SESSIONS_STORED_MAX - 1), vec![1; 10]));
+        assert!(sessions.put(key(MAX_CACHED_SESSIONS - 1), vec![1; 10]));
         assert_eq!(sessions.take(&key(0)), Some(vec![1; 10]));
         assert_eq!(sessions.take(&key(0)), Some(vec![1; 10]));
-        assert!(sessions.put(key(SESSIONS_STORED_MAX), vec![3; 10]));
+        assert!(sessions.put(key(MAX_CACHED_SESSIONS), vec![3; 10]));
         assert_eq!(
             (sessions.get(&key(0)), sessions.get(&key(1))),
             (None, Some(vec![1; 10]))
         );
         assert_eq!(sessions.get(&key(5)), Some(vec![2; 10]));
-        let stored = sessions.lock();
+        let entries = sessions.lock();
         assert_eq!(
-            (stored.by_id.len(), stored.order.len()),
-            (SESSIONS_STORED_MAX, SESSIONS_STORED_MAX)
+            (entries.by_id.len(), entries.order.len()),
+            (MAX_CACHED_SESSIONS, MAX_CACHED_SESSIONS)
         );
     }
 }

@@ -1,75 +1,79 @@
-//! Bounds of an FTP session.
+//! Size limits and timeouts of FTP sessions.
 
 use std::time::Duration;
 
-/// Bytes of a command line, its end included: a path of 4096 bytes with every byte doubled would not fit, and no
-/// client sends one.
-pub const LINE_BYTES_MAX: usize = 8 * 1024;
-/// Bytes of a line that is too long, read to find its end; with more the connection ends.
-pub const LINE_DISCARD_BYTES_MAX: usize = 8 * 1024 * 1024;
-/// Bytes of one read of the control connection.
+/// Maximum length of a command line, including its terminator. A 4096-byte path with every byte escaped by doubling
+/// would not fit, but no client sends one.
+pub const MAX_LINE_BYTES: usize = 8 * 1024;
+/// Maximum number of bytes discarded while searching for the end of an overlong line. Beyond this the connection is
+/// closed.
+pub const MAX_LINE_DISCARD_BYTES: usize = 8 * 1024 * 1024;
+/// Buffer size for one read from the control connection.
 pub const CONTROL_READ_BYTES: usize = 1024;
-/// Reads of what follows an urgent byte, before other things get their turn.
-pub const URGENT_READS_MAX: usize = 16;
-/// Command lines that wait while a command is being done; then no more are read.
-pub const QUEUE_MAX: usize = 32;
-/// Lines that were too long or held a NUL, or unknown commands, before the connection ends.
-pub const BAD_LINES_MAX: u32 = 100;
-/// How long a client may take nothing of a reply.
-pub const REPLY_MAX: Duration = Duration::from_secs(30);
-/// From AUTH, or from the first byte of an implicit service, to the end of the TLS handshake.
-pub const CONTROL_HANDSHAKE_MAX: Duration = Duration::from_secs(15);
-/// How long a data connection is waited for, or tried.
-pub const DATA_CONNECT_MAX: Duration = Duration::from_secs(20);
-/// Connections to a passive port that are tried at one time, where TLS has to tell which is the client's.
-pub const DATA_CANDIDATES_MAX: usize = 8;
-/// How long another one is awaited once all of them were refused.
+/// Maximum number of extra reads that collect the input after a TCP urgent byte before other work gets to run.
+pub const MAX_URGENT_READS: usize = 16;
+/// Maximum number of command lines queued behind a running command. Reading pauses while the queue is full.
+pub const MAX_QUEUED_LINES: usize = 32;
+/// Number of bad lines (overlong, containing NUL, or an unknown command) tolerated before the connection is closed.
+pub const MAX_BAD_LINES: u32 = 100;
+/// Timeout for writing a reply to the client.
+pub const REPLY_TIMEOUT: Duration = Duration::from_secs(30);
+/// Timeout for the control connection's TLS handshake, measured from AUTH or, with implicit TLS, from the start of the
+/// connection.
+pub const CONTROL_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(15);
+/// Timeout for accepting (passive mode) or opening (active mode) a data connection.
+pub const DATA_CONNECT_TIMEOUT: Duration = Duration::from_secs(20);
+/// Maximum number of concurrent handshakes on a passive port when only TLS can identify the client's connection.
+pub const MAX_DATA_CANDIDATES: usize = 8;
+/// Time to wait for another connection after all candidates have been rejected.
 pub const DATA_CANDIDATE_WAIT: Duration = Duration::from_secs(2);
-/// Data connections of one session whose TLS sessions can be resumed by others, where that has to be: the last used.
-pub const DATA_MARKS_MAX: usize = 16;
-/// The TLS handshake of a data connection, once a transfer waits for it.
-pub const DATA_HANDSHAKE_MAX: Duration = Duration::from_secs(15);
-/// The end of a download: from the last byte handed over to the client's own end.
-pub const DATA_CLOSE_MAX: Duration = Duration::from_secs(10);
-/// Private data connections of one session that stay open for that; the next download's end waits for one of them.
-pub const LINGERING_MAX: usize = 16;
-/// Bytes of one read of a file, of one write of an upload, and of one read of a data connection.
-pub const TRANSFER_BYTES: usize = 256 * 1024;
-/// Bytes of the first reads of a private data connection.
-pub const GATHERED_BYTES_MIN: usize = 16 * 1024;
-/// Reads of a file that run at one time once the storage is seen to wait.
-pub const READS_AHEAD: usize = 6;
-/// Bytes of an upload that wait to be written.
-pub const WRITES_BEHIND_BYTES_MAX: usize = 4 * 1024 * 1024;
-/// Bytes of an upload that are worth a write though more may come at once.
-pub const WRITE_EARLY_BYTES: usize = 64 * 1024;
-/// How long fewer bytes than that wait for more.
-pub const WRITE_EARLY_AFTER: Duration = Duration::from_millis(250);
-/// Bytes that TLS may hold before they are sent.
-pub const TLS_UNSENT_BYTES_MAX: usize = 512 * 1024;
-/// Entries of a folder that are asked for at one time.
-pub const ENTRIES_PER_STEP: usize = 256;
-/// Bytes of a listing in an answer on the control connection (STAT); what is beyond is cut, and said.
-pub const STATUS_BYTES_MAX: usize = 64 * 1024;
-/// The seconds over which a transfer's rate is judged.
-pub const RATE_SECONDS: u32 = 30;
-/// How often a transfer is looked at.
-pub const WATCH_EVERY: Duration = Duration::from_secs(1);
-/// Data connections of a port that came from a balancer and whose PROXY header is being read.
-pub const HEADERS_MAX: usize = 64;
-/// A passive port that nobody waits on is closed after this time.
-pub const PORT_IDLE: Duration = Duration::from_secs(30);
-/// Connections that the kernel holds for a passive port.
+/// Maximum number of data connections per FTP session whose TLS sessions stay resumable when resumption is required.
+/// The least recently used is evicted.
+pub const MAX_DATA_SESSION_TAGS: usize = 16;
+/// Timeout for a data connection's TLS handshake, measured from when a transfer needs the connection.
+pub const DATA_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(15);
+/// Time to wait for the client to close the data connection after the last byte of a download.
+pub const DATA_CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Maximum number of TLS data connections per session that are waiting for the client to close them. At the limit, the
+/// next download does not complete until one of them closes.
+pub const MAX_LINGERING_CONNECTIONS: usize = 16;
+/// Chunk size for file reads, upload writes and data connection reads.
+pub const TRANSFER_CHUNK_BYTES: usize = 256 * 1024;
+/// Initial size of a TLS data connection's read buffer.
+pub const INITIAL_READ_BUFFER_BYTES: usize = 16 * 1024;
+/// Number of concurrent file reads once a read has had to wait for the storage.
+pub const READ_AHEAD_CHUNKS: usize = 6;
+/// Maximum number of uploaded bytes waiting to be written.
+pub const MAX_WRITE_BEHIND_BYTES: usize = 4 * 1024 * 1024;
+/// Number of buffered upload bytes that justifies writing a partial chunk when no more input is ready.
+pub const EARLY_WRITE_BYTES: usize = 64 * 1024;
+/// Maximum time that upload bytes stay buffered while waiting for more input.
+pub const EARLY_WRITE_DELAY: Duration = Duration::from_millis(250);
+/// Maximum number of unsent bytes that the TLS layer may buffer.
+pub const MAX_TLS_BUFFER_BYTES: usize = 512 * 1024;
+/// Number of folder entries read per batch.
+pub const ENTRIES_PER_BATCH: usize = 256;
+/// Maximum size of a listing in a STAT reply. A longer listing is truncated, and the reply says so.
+pub const MAX_STAT_LISTING_BYTES: usize = 64 * 1024;
+/// Length of the window over which the transfer rate is measured, in seconds.
+pub const RATE_WINDOW_SECONDS: u32 = 30;
+/// Interval between progress checks of a transfer.
+pub const PROGRESS_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// Maximum number of data connections from load balancers whose PROXY header is being read concurrently.
+pub const MAX_PENDING_PROXY_HEADERS: usize = 64;
+/// Idle time after which a passive port with no waiting session is closed.
+pub const PORT_IDLE_TIMEOUT: Duration = Duration::from_secs(30);
+/// Listen backlog of a passive port.
 pub const DATA_BACKLOG: u32 = 64;
-/// What has come on the control connection at the end of an upload is read for this time at most, piece by piece.
-pub const LAST_WORD_MAX: Duration = Duration::from_secs(1);
-/// The longest look-up of a name that stands as a passive address.
-pub const LOOKUP_MAX: Duration = Duration::from_secs(5);
-/// Bits of the network that counts as the same, of IPv4.
-pub const NETWORK_BITS_V4: u8 = 24;
-/// The same of IPv6.
-pub const NETWORK_BITS_V6: u8 = 64;
-/// Tries at a name for STOU that nothing has.
-pub const UNIQUE_TRIES: usize = 8;
-/// From the reply 421 to the end of the connection.
-pub const GOODBYE: Duration = Duration::from_millis(500);
+/// Timeout for each read of pending control connection input before an upload is published.
+pub const PENDING_INPUT_TIMEOUT: Duration = Duration::from_secs(1);
+/// Timeout for resolving a host name configured as the passive address.
+pub const DNS_LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
+/// Prefix length within which two IPv4 addresses count as the same network.
+pub const NETWORK_PREFIX_LEN_V4: u8 = 24;
+/// Prefix length within which two IPv6 addresses count as the same network.
+pub const NETWORK_PREFIX_LEN_V6: u8 = 64;
+/// Maximum number of attempts to find an unused file name for STOU.
+pub const MAX_UNIQUE_NAME_ATTEMPTS: usize = 8;
+/// Timeout for shutting down the control connection after its final reply.
+pub const CONTROL_SHUTDOWN_TIMEOUT: Duration = Duration::from_millis(500);

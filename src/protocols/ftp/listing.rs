@@ -1,112 +1,117 @@
-//! Folders as FTP shows them: LIST in the form of `ls -l`, NLST, MLSD's facts. In batches: memory does not grow with
-//! the folder.
+//! Folder listings for LIST (`ls -l` format), NLST (names) and MLSD (RFC 3659 facts).
 //!
-//! Reading folders is left to `vfs`.
+//! Listings are produced in batches, so memory use does not grow with the size of the folder.
 
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
 use argosy_model::catalog::Operation;
 use argosy_model::path::VirtualPath;
-use argosy_vfs::{Attributes, Entry, FileType, Listing, Permissions, VfsError, long_line, put_name};
+use argosy_vfs::{Attributes, Entry, FileType, Listing, Permissions, VfsError, long_line, push_name};
 use bytes::Bytes;
 use globset::{GlobBuilder, GlobMatcher};
 
-use super::limits::ENTRIES_PER_STEP;
-use super::verbs::Context;
+use super::limits::ENTRIES_PER_BATCH;
+use super::verbs::CommandContext;
 use super::wire::time;
 
-/// How a folder is shown.
+/// Output format of a listing.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Form {
-    /// As `ls -l` does.
+pub enum ListFormat {
+    /// The format of `ls -l`.
     Long,
-    /// Names alone, of what the client has named so.
+    /// Names only. Holds the path argument as the client sent it.
     Names(Vec<u8>),
-    /// RFC 3659's facts.
-    Facts(Facts),
+    /// Machine-readable facts (RFC 3659).
+    Facts(FactSet),
 }
 
-/// Which facts MLST and MLSD show.
+/// The set of RFC 3659 facts that MLST and MLSD report.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Facts([bool; FACTS.len()]);
+pub struct FactSet([bool; FACT_NAMES.len()]);
 
-/// `perm` stands before `UNIX.mode`: lftp makes a mode of either, and the last one counts.
-const FACTS: [&str; 6] = ["type", "perm", "size", "modify", "UNIX.mode", "UNIX.owner"];
+/// Supported facts in output order. `perm` must precede `UNIX.mode`: lftp derives a file mode from both and uses the
+/// last.
+const FACT_NAMES: [&str; 6] = ["type", "perm", "size", "modify", "UNIX.mode", "UNIX.owner"];
 
-impl Default for Facts {
+impl Default for FactSet {
     fn default() -> Self {
-        // What takes a decision for each entry is for who asks for it.
+        // `perm` needs permission checks for every entry, so clients have to opt in.
         Self([true, false, true, true, true, false])
     }
 }
 
-impl Facts {
-    /// Those of the names that are known.
-    pub fn of(names: &[String]) -> Self {
-        Self(FACTS.map(|fact| names.iter().any(|name| name.eq_ignore_ascii_case(fact))))
+impl FactSet {
+    /// Selects the named facts, ignoring unknown names.
+    pub fn from_names(names: &[String]) -> Self {
+        Self(FACT_NAMES.map(|fact| names.iter().any(|name| name.eq_ignore_ascii_case(fact))))
     }
 
-    /// As FEAT shows them: those that are on with an asterisk.
-    pub fn marked(&self) -> String {
-        let pairs = FACTS.iter().zip(self.0);
+    /// Formats all supported facts for FEAT, marking the enabled ones with an asterisk.
+    pub fn format_for_feat(&self) -> String {
+        let pairs = FACT_NAMES.iter().zip(self.0);
         pairs
-            .map(|(fact, on)| format!("{fact}{};", if on { "*" } else { "" }))
+            .map(|(fact, enabled)| format!("{fact}{};", if enabled { "*" } else { "" }))
             .collect()
     }
 
-    /// Whether `perm` is on.
+    /// Returns whether the `perm` fact is enabled.
     pub fn has_perm(&self) -> bool {
-        FACTS.iter().zip(self.0).any(|(fact, on)| on && *fact == "perm")
+        FACT_NAMES
+            .iter()
+            .zip(self.0)
+            .any(|(fact, enabled)| enabled && *fact == "perm")
     }
 
-    /// Those that are on.
-    pub fn shown(&self) -> String {
-        let on = FACTS.iter().zip(self.0).filter(|(_, on)| *on);
-        on.map(|(fact, _)| format!("{fact};")).collect()
+    /// Formats the enabled facts for the reply to OPTS MLST.
+    pub fn format_enabled(&self) -> String {
+        let enabled = FACT_NAMES.iter().zip(self.0).filter(|(_, enabled)| *enabled);
+        enabled.map(|(fact, _)| format!("{fact};")).collect()
     }
 }
 
-/// What may be done to what lies at `path`, in the letters of RFC 3659 (7.5.5). `None`: it is not known of a link, which
-/// may lead to anything, nor of what is no file yet.
-pub(super) fn perm(permissions: &Permissions, attributes: &Attributes, path: &VirtualPath) -> Option<String> {
+/// Returns the value of the `perm` fact for `path` (RFC 3659, section 7.5.5).
+///
+/// Returns `None` if it is unknown: for a symlink, whose target can be anything, for a special file and for a partial
+/// upload.
+pub(super) fn perm_fact(permissions: &Permissions, attributes: &Attributes, path: &VirtualPath) -> Option<String> {
     match attributes.file_type {
-        FileType::File if !attributes.partial => Some(letters([
-            ('a', permissions.carries(Operation::Append, path)),
-            ('d', permissions.allow(Operation::Delete, path)),
-            ('f', permissions.carries(Operation::Rename, path)),
-            ('r', permissions.reads(path)),
-            ('w', permissions.carries(Operation::Overwrite, path)),
+        FileType::File if !attributes.partial => Some(perm_letters([
+            ('a', permissions.allows_file(Operation::Append, path)),
+            ('d', permissions.allows(Operation::Delete, path)),
+            ('f', permissions.allows_file(Operation::Rename, path)),
+            ('r', permissions.can_read(path)),
+            ('w', permissions.allows_file(Operation::Overwrite, path)),
         ])),
         FileType::Folder => {
-            // Stands for whatever the folder may hold.
-            let inside = path.join(b"any").ok()?;
-            // A folder that leads to mounts shows them.
-            let lists = permissions.allow(Operation::List, path) || permissions.has_mounts_in(path);
-            Some(letters([
-                ('c', permissions.allow(Operation::Write, &inside)),
-                ('d', permissions.allow(Operation::RemoveFolder, path)),
-                // Whoever may see a folder may enter it.
+            // A placeholder for an arbitrary entry of the folder.
+            let child = path.join(b"any").ok()?;
+            // A folder that contains mount points can always be listed to show them.
+            let can_list = permissions.allows(Operation::List, path) || permissions.has_mounts_in(path);
+            Some(perm_letters([
+                ('c', permissions.allows(Operation::Write, &child)),
+                ('d', permissions.allows(Operation::RemoveFolder, path)),
+                // Any visible folder can be entered.
                 ('e', true),
-                ('f', permissions.allow(Operation::Rename, path)),
-                ('l', lists),
-                ('m', permissions.allow(Operation::MakeFolder, &inside)),
-                ('p', permissions.allow(Operation::Delete, &inside)),
+                ('f', permissions.allows(Operation::Rename, path)),
+                ('l', can_list),
+                ('m', permissions.allows(Operation::MakeFolder, &child)),
+                ('p', permissions.allows(Operation::Delete, &child)),
             ]))
         }
         FileType::File | FileType::Link | FileType::Other => None,
     }
 }
 
-fn letters<const N: usize>(may: [(char, bool); N]) -> String {
-    let may = may.into_iter().filter(|(_, may)| *may);
-    may.map(|(letter, _)| letter).collect()
+fn perm_letters<const N: usize>(flags: [(char, bool); N]) -> String {
+    let allowed = flags.into_iter().filter(|(_, allowed)| *allowed);
+    allowed.map(|(letter, _)| letter).collect()
 }
 
-/// `type=file;size=3;modify=...; name`. Facts that are not known are left out.
-pub fn facts_line(attributes: &Attributes, facts: Facts, perm: Option<&str>, name: &[u8]) -> Vec<u8> {
+/// Formats one entry as `type=file;size=3;modify=...; name`, omitting facts that are unknown.
+pub fn format_facts(attributes: &Attributes, facts: FactSet, perm: Option<&str>, name: &[u8]) -> Vec<u8> {
     let mut line = String::new();
-    for (fact, _) in FACTS.iter().zip(facts.0).filter(|(_, on)| *on) {
+    for (fact, _) in FACT_NAMES.iter().zip(facts.0).filter(|(_, enabled)| *enabled) {
         let value = match *fact {
             "type" => match attributes.file_type {
                 FileType::File => "file".to_owned(),
@@ -120,7 +125,7 @@ pub fn facts_line(attributes: &Attributes, facts: Facts, perm: Option<&str>, nam
             },
             "size" if attributes.file_type != FileType::File => continue,
             "size" => attributes.size.to_string(),
-            "modify" => time::show(attributes.modified),
+            "modify" => time::format(attributes.modified),
             "UNIX.mode" => format!("{:04o}", attributes.mode & 0o7777),
             _ => attributes.uid.to_string(),
         };
@@ -128,74 +133,90 @@ pub fn facts_line(attributes: &Attributes, facts: Facts, perm: Option<&str>, nam
     }
     line.push(' ');
     let mut line = line.into_bytes();
-    put_name(&mut line, name);
+    push_name(&mut line, name);
     line
 }
 
-/// The lines of a listing, batch by batch.
-pub(super) struct Lines {
-    context: Context,
+/// Produces the lines of a listing in batches.
+pub(super) struct ListingReader {
+    context: CommandContext,
     folder: VirtualPath,
-    form: Form,
-    /// Stands before each name of NLST.
-    before: Vec<u8>,
-    source: Source,
-    only: Option<GlobMatcher>,
+    format: ListFormat,
+    /// Prepended to each name in NLST output.
+    prefix: Vec<u8>,
+    source: ListingSource,
+    glob_filter: Option<GlobMatcher>,
 }
 
-enum Source {
-    /// A file: LIST and NLST show it by itself.
-    One(Option<Entry>),
+enum ListingSource {
+    /// A single file named in LIST or NLST.
+    File(Option<Entry>),
     Folder(Box<Listing>),
 }
 
-impl Lines {
-    /// Of a folder, of a file, or of what a pattern in the last part of the path (`*.txt`) matches in its folder.
-    pub(super) async fn open(context: &Context, path: &VirtualPath, form: &Form) -> Result<Self, VfsError> {
+impl ListingReader {
+    /// Opens a listing of a folder, of a single file, or of the entries that match a glob (`*.txt`) in the last path
+    /// component.
+    pub(super) async fn open(
+        context: &CommandContext,
+        path: &VirtualPath,
+        format: &ListFormat,
+    ) -> Result<Self, VfsError> {
         let (vfs, session) = (&context.vfs, &context.session);
-        let lines = |folder: &VirtualPath, source: Source, only: Option<GlobMatcher>| Self {
+        let new_reader = |folder: &VirtualPath, source: ListingSource, glob_filter: Option<GlobMatcher>| Self {
             context: context.clone(),
             folder: folder.clone(),
-            before: match form {
-                Form::Names(named) => before(named, matches!(source, Source::Folder(_)) && only.is_none()),
-                Form::Long | Form::Facts(_) => Vec::new(),
+            prefix: match format {
+                ListFormat::Names(argument) => nlst_prefix(
+                    argument,
+                    matches!(source, ListingSource::Folder(_)) && glob_filter.is_none(),
+                ),
+                ListFormat::Long | ListFormat::Facts(_) => Vec::new(),
             },
-            form: form.clone(),
+            format: format.clone(),
             source,
-            only,
+            glob_filter,
         };
-        let of_folder = matches!(form, Form::Facts(_));
-        let found = if of_folder {
+        let folder_only = matches!(format, ListFormat::Facts(_));
+        let attributes = if folder_only {
             None
         } else {
             match vfs.attributes(session, path, true).await {
                 Ok(attributes) => Some(attributes),
                 Err(VfsError::NotFound) => {
-                    if let (Some(only), Some(folder)) = (pattern(path), path.parent()) {
+                    if let (Some(glob_filter), Some(folder)) = (parse_glob(path), path.parent()) {
                         let listing = vfs.list(session, &folder).await?;
-                        return Ok(lines(&folder, Source::Folder(Box::new(listing)), Some(only)));
+                        return Ok(new_reader(
+                            &folder,
+                            ListingSource::Folder(Box::new(listing)),
+                            Some(glob_filter),
+                        ));
                     }
                     return Err(VfsError::NotFound);
                 }
-                // Who may not look may still be told so by the listing itself.
+                // Stat may be denied where listing is allowed. The list call below reports any error.
                 Err(_) => None,
             }
         };
-        if let Some(attributes) = found.filter(|found| found.file_type != FileType::Folder) {
+        if let Some(attributes) = attributes.filter(|attributes| attributes.file_type != FileType::Folder) {
             let name = Bytes::copy_from_slice(path.file_name().unwrap_or_default());
             let folder = path.parent().unwrap_or_else(VirtualPath::root);
-            return Ok(lines(&folder, Source::One(Some(Entry { name, attributes })), None));
+            return Ok(new_reader(
+                &folder,
+                ListingSource::File(Some(Entry { name, attributes })),
+                None,
+            ));
         }
         let listing = vfs.list(session, path).await?;
-        Ok(lines(path, Source::Folder(Box::new(listing)), None))
+        Ok(new_reader(path, ListingSource::Folder(Box::new(listing)), None))
     }
 
-    /// Further lines, each with its end; none: the end.
-    pub(super) async fn next(&mut self) -> Result<Vec<u8>, VfsError> {
+    /// Returns the next batch of CRLF-terminated lines, or an empty vector at the end.
+    pub(super) async fn next_batch(&mut self) -> Result<Vec<u8>, VfsError> {
         loop {
             let entries = match &mut self.source {
-                Source::One(entry) => entry.take().into_iter().collect(),
-                Source::Folder(listing) => listing.next(ENTRIES_PER_STEP).await?,
+                ListingSource::File(entry) => entry.take().into_iter().collect(),
+                ListingSource::Folder(listing) => listing.next(ENTRIES_PER_BATCH).await?,
             };
             if entries.is_empty() {
                 return Ok(Vec::new());
@@ -206,23 +227,27 @@ impl Lines {
             for entry in entries {
                 let name = Path::new(std::ffi::OsStr::from_bytes(&entry.name));
                 let hidden = entry.name.first() == Some(&b'.');
-                if self.only.as_ref().is_some_and(|only| hidden || !only.is_match(name)) {
+                if self
+                    .glob_filter
+                    .as_ref()
+                    .is_some_and(|glob_filter| hidden || !glob_filter.is_match(name))
+                {
                     continue;
                 }
-                match &self.form {
-                    Form::Names(_) => {
-                        put_name(&mut lines, &self.before);
-                        put_name(&mut lines, &entry.name);
+                match &self.format {
+                    ListFormat::Names(_) => {
+                        push_name(&mut lines, &self.prefix);
+                        push_name(&mut lines, &entry.name);
                     }
-                    Form::Facts(facts) => {
+                    ListFormat::Facts(facts) => {
                         let perm = permissions.as_ref().and_then(|permissions| {
                             let path = self.folder.join(&entry.name).ok()?;
-                            perm(permissions, &entry.attributes, &path)
+                            perm_fact(permissions, &entry.attributes, &path)
                         });
-                        lines.extend(facts_line(&entry.attributes, *facts, perm.as_deref(), &entry.name));
+                        lines.extend(format_facts(&entry.attributes, *facts, perm.as_deref(), &entry.name));
                     }
-                    Form::Long => {
-                        let target = self.target(&entry).await;
+                    ListFormat::Long => {
+                        let target = self.link_target(&entry).await;
                         lines.extend(long_line(&entry, target.as_deref(), now));
                     }
                 }
@@ -234,18 +259,20 @@ impl Lines {
         }
     }
 
-    /// For the fact `perm`, if it is asked for. Not where patterns have a say: a million names would be matched several
-    /// times each. MLST tells it of one.
+    /// Returns the permissions needed for the `perm` fact, if that fact is enabled.
+    ///
+    /// Returns `None` if permissions depend on patterns, because every name in a possibly huge folder would be matched
+    /// several times. MLST still reports `perm` for a single path.
     fn permissions(&self) -> Result<Option<Permissions>, VfsError> {
-        if !matches!(&self.form, Form::Facts(facts) if facts.has_perm()) {
+        if !matches!(&self.format, ListFormat::Facts(facts) if facts.has_perm()) {
             return Ok(None);
         }
         let permissions = self.context.vfs.permissions(&self.context.session)?;
-        Ok(Some(permissions).filter(|permissions| !permissions.go_by_patterns()))
+        Ok(Some(permissions).filter(|permissions| !permissions.uses_patterns()))
     }
 
-    /// Where a link points, if that may be seen.
-    async fn target(&self, entry: &Entry) -> Option<Bytes> {
+    /// Returns the target of a symlink, if the account may read it.
+    async fn link_target(&self, entry: &Entry) -> Option<Bytes> {
         if entry.attributes.file_type != FileType::Link {
             return None;
         }
@@ -254,19 +281,19 @@ impl Lines {
     }
 }
 
-/// What has to stand before names, so that the client can ask for each as it is told (RFC 1123, 4.1.2.7): the folder
-/// that it has named, or that of the file or the pattern.
-fn before(named: &[u8], is_folder: bool) -> Vec<u8> {
-    match named.iter().rposition(|byte| *byte == b'/') {
-        _ if is_folder && matches!(named, b"" | b".") => Vec::new(),
-        Some(slash) if !is_folder || slash + 1 == named.len() => named[..=slash].to_vec(),
+/// Returns the prefix that makes each NLST name usable as a path in later commands (RFC 1123, section 4.1.2.7): the
+/// folder given in `argument`, or the parent of the file or glob given there.
+fn nlst_prefix(argument: &[u8], is_folder: bool) -> Vec<u8> {
+    match argument.iter().rposition(|byte| *byte == b'/') {
+        _ if is_folder && matches!(argument, b"" | b".") => Vec::new(),
+        Some(slash) if !is_folder || slash + 1 == argument.len() => argument[..=slash].to_vec(),
         None if !is_folder => Vec::new(),
-        _ => [named, b"/"].concat(),
+        _ => [argument, b"/"].concat(),
     }
 }
 
-/// The last part of a path as a pattern; `None`: it is none.
-fn pattern(path: &VirtualPath) -> Option<GlobMatcher> {
+/// Compiles the last component of `path` as a glob. Returns `None` if it has no wildcard or is not a valid glob.
+fn parse_glob(path: &VirtualPath) -> Option<GlobMatcher> {
     let name = std::str::from_utf8(path.file_name()?).ok()?;
     if !name.contains(['*', '?', '[']) {
         return None;
@@ -291,43 +318,44 @@ mod tests {
             accessed: UnixMillis(0),
             modified: UnixMillis::from_rfc3339("2026-11-23T10:05:00Z").unwrap(),
             links: 1,
-            mark: 0,
+            version_tag: 0,
             partial: false,
         }
     }
 
     #[test]
-    fn facts_are_those_that_were_chosen() {
-        let chosen = |names: &[&str]| Facts::of(&names.iter().map(|name| (*name).to_owned()).collect::<Vec<_>>());
+    fn formats_only_selected_facts() {
+        let select =
+            |names: &[&str]| FactSet::from_names(&names.iter().map(|name| (*name).to_owned()).collect::<Vec<_>>());
         for (facts, file_type, expected) in [
             (
-                Facts::default(),
+                FactSet::default(),
                 FileType::File,
                 "type=file;size=123;modify=20261123100500;UNIX.mode=0644; a b",
             ),
             (
-                Facts::default(),
+                FactSet::default(),
                 FileType::Folder,
                 "type=dir;modify=20261123100500;UNIX.mode=0644; a b",
             ),
-            (chosen(&["SIZE", "unique"]), FileType::File, "size=123; a b"),
+            (select(&["SIZE", "unique"]), FileType::File, "size=123; a b"),
             (
-                chosen(&["UNIX.mode", "perm"]),
+                select(&["UNIX.mode", "perm"]),
                 FileType::File,
                 "perm=r;UNIX.mode=0644; a b",
             ),
-            (chosen(&["type"]), FileType::Link, "type=OS.unix=symlink; a b"),
-            (chosen(&[]), FileType::File, " a b"),
+            (select(&["type"]), FileType::Link, "type=OS.unix=symlink; a b"),
+            (select(&[]), FileType::File, " a b"),
         ] {
-            let line = facts_line(&attributes(file_type, 0o644), facts, Some("r"), b"a b");
+            let line = format_facts(&attributes(file_type, 0o644), facts, Some("r"), b"a b");
             assert_eq!(String::from_utf8(line).unwrap(), expected);
         }
-        let unknown = facts_line(&attributes(FileType::Link, 0o777), chosen(&["perm"]), None, b"a b");
+        let unknown = format_facts(&attributes(FileType::Link, 0o777), select(&["perm"]), None, b"a b");
         assert_eq!(unknown, b" a b");
         assert_eq!(
-            Facts::default().marked(),
+            FactSet::default().format_for_feat(),
             "type*;perm;size*;modify*;UNIX.mode*;UNIX.owner;"
         );
-        assert_eq!(chosen(&["size"]).shown(), "size;");
+        assert_eq!(select(&["size"]).format_enabled(), "size;");
     }
 }

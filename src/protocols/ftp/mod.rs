@@ -1,7 +1,7 @@
-//! FTP and FTPS: plain, explicit (AUTH TLS) and implicit, one engine for the three.
+//! FTP server: plain FTP, explicit FTPS (AUTH TLS) and implicit FTPS share one implementation.
 //!
-//! `wire` turns bytes into commands, `state` and `verbs` decide, `connection` carries, `data` and `transfer` move
-//! bytes. Accepting connections is left to `listener`, proofs to `auth`, files to `vfs`.
+//! `wire` parses commands and encodes replies, `state` and `verbs` interpret commands, `connection` drives the control
+//! connection, and `data` and `transfer` handle data connections.
 
 mod connection;
 mod data;
@@ -19,48 +19,49 @@ use std::sync::Arc;
 use argosy_model::catalog::ServiceKind;
 use argosy_model::ids::Name;
 use argosy_net::tls::TlsConfigError;
-use argosy_net::{Accepted, AdmissionPolicy, LogLimiter, Serve, ServeError, Serving, TlsSource};
+use argosy_net::{AcceptedConnection, AdmissionPolicy, LogLimiter, Serve, ServeError, ServeFuture, TlsSource};
 use argosy_service::ServiceContext;
-use argosy_vfs::Buffers;
+use argosy_vfs::BufferPool;
 
-pub use data::passive::Passive;
+pub use data::passive::PassivePorts;
 
-/// What all FTP services of a node share.
+/// Resources shared by all FTP services on a node.
 #[derive(Clone, Default)]
-pub struct Shared {
-    /// The ports of passive data connections.
-    pub passive: Arc<Passive>,
-    /// For bytes on their way.
-    pub buffers: Arc<Buffers>,
+pub struct SharedResources {
+    /// Listeners for passive data connections.
+    pub passive_ports: Arc<PassivePorts>,
+    /// Pool of transfer buffers.
+    pub buffers: Arc<BufferPool>,
 }
 
-/// One service of the kinds `ftp`, `ftps` and `ftps-implicit`.
+/// A service of kind `ftp`, `ftps` or `ftps-implicit`.
 pub struct FtpService {
     name: Name,
     node: ServiceContext,
-    shared: Shared,
-    /// `None`: the service has no certificate.
+    shared: SharedResources,
+    /// `None` if the service has no certificate.
     tls: Option<TlsSource>,
-    refusals: LogLimiter,
-    refused_logins: LogLimiter,
+    rejection_log: LogLimiter,
+    failed_login_log: LogLimiter,
 }
 
 impl FtpService {
-    /// The service `name` of the catalog; its settings are read from the view at each accept.
-    pub fn new(name: Name, node: ServiceContext, shared: Shared, tls: Option<TlsSource>) -> Arc<Self> {
+    /// Creates the service for the catalog object `name`. Its settings are read from the latest view for each accepted
+    /// connection.
+    pub fn new(name: Name, node: ServiceContext, shared: SharedResources, tls: Option<TlsSource>) -> Arc<Self> {
         Arc::new(Self {
             name,
             node,
             shared,
             tls,
-            refusals: LogLimiter::default(),
-            refused_logins: LogLimiter::default(),
+            rejection_log: LogLimiter::default(),
+            failed_login_log: LogLimiter::default(),
         })
     }
 }
 
 impl Serve for FtpService {
-    fn terms(&self) -> Result<AdmissionPolicy, ServeError> {
+    fn admission_policy(&self) -> Result<AdmissionPolicy, ServeError> {
         let settings = self.node.settings(&self.name).ok_or(ServeError::Removed)?;
         if settings.spec.kind != ServiceKind::Ftp {
             match &self.tls {
@@ -68,10 +69,10 @@ impl Serve for FtpService {
                 Some(source) => source().map(drop)?,
             }
         }
-        Ok(self.node.terms(&settings.spec))
+        Ok(self.node.admission_policy(&settings.spec))
     }
 
-    fn serve(self: Arc<Self>, accepted: Accepted) -> Serving {
+    fn serve(self: Arc<Self>, accepted: AcceptedConnection) -> ServeFuture {
         Box::pin(async move {
             if let Some(settings) = self.node.settings(&self.name) {
                 connection::serve(self, settings, accepted).await;

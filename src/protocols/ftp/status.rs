@@ -1,6 +1,4 @@
-//! What the storage answers, in FTP's words: a code and a text.
-//!
-//! How a reply is written is left to `wire`.
+//! Maps VFS errors to FTP replies.
 
 use argosy_service::error_log;
 use argosy_session::Session;
@@ -8,8 +6,8 @@ use argosy_vfs::VfsError;
 
 use super::wire::Reply;
 
-/// The code and the text for the peer. The inner text of a storage's failure stays in the log.
-pub fn of(error: &VfsError) -> Reply {
+/// Returns the reply for `error`. The details of a storage I/O error are never sent to the client.
+pub fn error_reply(error: &VfsError) -> Reply {
     let code = match error {
         VfsError::NotFound
         | VfsError::NotFolder
@@ -17,11 +15,11 @@ pub fn of(error: &VfsError) -> Reply {
         | VfsError::NotEmpty
         | VfsError::Exists
         | VfsError::Denied(_)
-        | VfsError::BeyondToken(_)
+        | VfsError::OutOfTokenScope(_)
         | VfsError::OutOfMount
         | VfsError::CrossesStorages
         | VfsError::Interrupted(_) => 550,
-        VfsError::InvalidName(_) | VfsError::NotTaken(_) => 553,
+        VfsError::InvalidName(_) | VfsError::Filtered(_) => 553,
         VfsError::Full => 452,
         VfsError::Limit(_) => 552,
         VfsError::Unsupported(_) => 504,
@@ -30,28 +28,28 @@ pub fn of(error: &VfsError) -> Reply {
         VfsError::TakenOver | VfsError::Io(_) => 451,
     };
     let text = match error {
-        VfsError::Io(_) => "the storage failed; the server's log says why".to_owned(),
-        VfsError::Revoked(_) => "the session has ended".to_owned(),
+        VfsError::Io(_) => "storage error; see the server log for details".to_owned(),
+        VfsError::Revoked(_) => "session closed".to_owned(),
         other => other.to_string(),
     };
-    Reply::new(code, sentence(&text))
+    Reply::new(code, to_sentence(&text))
 }
 
-/// The reply to what was refused; a failure of a storage is logged.
-pub fn refusal(error: &VfsError, session: &Session) -> Reply {
-    error_log::note(error, session);
-    of(error)
+/// Logs `error` if it is a storage failure, and returns its reply.
+pub fn log_and_reply(error: &VfsError, session: &Session) -> Reply {
+    error_log::log_storage_error(error, session);
+    error_reply(error)
 }
 
-/// With a capital and a full stop.
-pub fn sentence(text: &str) -> String {
-    let mut letters = text.chars();
-    let first: String = letters
+/// Capitalizes `text` and appends a period unless it already ends a sentence.
+pub fn to_sentence(text: &str) -> String {
+    let mut chars = text.chars();
+    let first: String = chars
         .next()
         .map(|first| first.to_uppercase().collect())
         .unwrap_or_default();
     let end = if text.ends_with(['.', '!', '?']) { "" } else { "." };
-    format!("{first}{}{end}", letters.as_str())
+    format!("{first}{}{end}", chars.as_str())
 }
 
 #[cfg(test)]
@@ -62,37 +60,37 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_refusal_has_its_code_and_a_text() {
-        let text = || "why".to_owned();
-        for (error, code, word) in [
+    fn maps_errors_to_codes_and_messages() {
+        let text = || "reason".to_owned();
+        for (error, code, fragment) in [
             (VfsError::NotFound, 550, "No such"),
-            (VfsError::NotFolder, 550, "no folder"),
+            (VfsError::NotFolder, 550, "not a folder"),
             (VfsError::IsFolder, 550, "is a folder"),
             (VfsError::NotEmpty, 550, "not empty"),
             (VfsError::Exists, 550, "exists"),
             (VfsError::Denied(Operation::Write), 550, "write"),
-            (VfsError::OutOfMount, 550, "leads out"),
+            (VfsError::OutOfMount, 550, "leads outside"),
             (VfsError::CrossesStorages, 550, "different storages"),
             (VfsError::Interrupted(7), 550, "after 7 bytes"),
-            (VfsError::InvalidName(text()), 553, "Why."),
-            (VfsError::NotTaken(text()), 553, "Why."),
-            (VfsError::Full, 452, "no room"),
-            (VfsError::Limit(text()), 552, "Why."),
-            (VfsError::Unsupported(text()), 504, "Why."),
-            (VfsError::Revoked(CloseReason::Administrator), 421, "ended"),
-            (VfsError::Stale(text()), 450, "Why."),
-            (VfsError::Busy(text()), 450, "Why."),
+            (VfsError::InvalidName(text()), 553, "Reason."),
+            (VfsError::Filtered(text()), 553, "Reason."),
+            (VfsError::Full, 452, "No space left"),
+            (VfsError::Limit(text()), 552, "Reason."),
+            (VfsError::Unsupported(text()), 504, "Reason."),
+            (VfsError::Revoked(CloseReason::Administrator), 421, "closed"),
+            (VfsError::Stale(text()), 450, "Reason."),
+            (VfsError::Busy(text()), 450, "Reason."),
             (VfsError::TakenOver, 451, "taken over"),
         ] {
-            let reply = of(&error);
+            let reply = error_reply(&error);
             assert_eq!(reply.code, code, "{error:?}");
-            assert!(reply.text().contains(word), "{error:?}: {}", reply.text());
+            assert!(reply.text().contains(fragment), "{error:?}: {}", reply.text());
         }
     }
 
     #[test]
-    fn what_a_storage_says_of_its_inside_is_not_told_to_the_peer() {
-        let reply = of(&VfsError::Io("/srv/secret/disk: EIO".to_owned()));
+    fn hides_io_error_details_from_client() {
+        let reply = error_reply(&VfsError::Io("/srv/secret/disk: EIO".to_owned()));
         assert_eq!(reply.code, 451);
         assert!(!reply.text().contains("secret"), "{}", reply.text());
     }

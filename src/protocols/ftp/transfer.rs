@@ -1,6 +1,6 @@
-//! Transfers: from a file to a data connection and back, in large pieces, several under way at a time.
+//! Copies data between files and data connections in large chunks, with read-ahead and write-behind.
 //!
-//! Whether one may begin is left to `state`, what is published to `connection`; files, to `vfs`.
+//! `state` decides whether a transfer may start, and `connection` decides whether a received upload is published.
 
 use std::future::{Future, ready};
 use std::io;
@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use argosy_model::path::VirtualPath;
 use argosy_session::Session;
-use argosy_vfs::{Buffers, Chunk, OpenFile, OpenOptions, VfsError};
+use argosy_vfs::{BufferPool, Chunk, OpenFile, OpenOptions, VfsError};
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::stream::{FuturesOrdered, StreamExt};
@@ -17,177 +17,195 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::{Semaphore, mpsc};
 use tokio::time::{Instant, sleep_until, timeout};
 
-use super::data::stream::{DataStream, Gauge};
-use super::data::{self, Direction, Met, Opening, Privacy};
+use super::data::stream::{DataStream, TransferProgress};
+use super::data::{self, DataEndpoint, DataTls, Direction, PendingConnection};
 use super::limits::{
-    DATA_CLOSE_MAX, READS_AHEAD, TRANSFER_BYTES, UNIQUE_TRIES, WRITE_EARLY_AFTER, WRITE_EARLY_BYTES,
-    WRITES_BEHIND_BYTES_MAX,
+    DATA_CLOSE_TIMEOUT, EARLY_WRITE_BYTES, EARLY_WRITE_DELAY, MAX_UNIQUE_NAME_ATTEMPTS, MAX_WRITE_BEHIND_BYTES,
+    READ_AHEAD_CHUNKS, TRANSFER_CHUNK_BYTES,
 };
-use super::listing::{Form, Lines};
+use super::listing::{ListFormat, ListingReader};
 use super::state::{Transfer, TransferKind};
 use super::status;
-use super::verbs::Context;
+use super::verbs::CommandContext;
 use super::wire::Reply;
 
-/// All that a transfer needs.
-pub(super) struct Work {
-    pub(super) context: Context,
+/// Parameters and resources of one transfer.
+pub(super) struct TransferContext {
+    pub(super) context: CommandContext,
     pub(super) transfer: Transfer,
-    /// `None`: the data connection is clear.
-    pub(super) privacy: Option<Privacy>,
-    pub(super) gauge: Arc<Gauge>,
-    pub(super) buffers: Arc<Buffers>,
-    /// Places for private data connections after a download.
-    pub(super) lingering: Arc<Semaphore>,
-    /// An upload whose TLS ends without close_notify is judged like one in clear.
-    pub(super) lenient: bool,
-    /// For the reply that says that it begins.
-    pub(super) say: mpsc::Sender<Reply>,
+    /// `None` if the data connection is unencrypted.
+    pub(super) data_tls: Option<DataTls>,
+    pub(super) progress: Arc<TransferProgress>,
+    pub(super) buffers: Arc<BufferPool>,
+    /// Limits the TLS data connections that stay open after a download.
+    pub(super) linger_slots: Arc<Semaphore>,
+    /// If set, an upload whose TLS stream ends without close_notify is treated like an unencrypted upload.
+    pub(super) allow_missing_close_notify: bool,
+    /// Sends the preliminary 150 reply to the control connection.
+    pub(super) reply_tx: mpsc::Sender<Reply>,
 }
 
-/// How a transfer came out.
-pub(super) enum Ended {
-    /// With this reply.
+/// Result of a transfer.
+pub(super) enum TransferOutcome {
+    /// The transfer has finished or failed, with this final reply.
     Reply(Reply),
-    /// All bytes of an upload have come; it is not published yet.
-    Received(Received),
+    /// An upload has been received completely but is not published yet.
+    Received(ReceivedUpload),
 }
 
-/// A whole upload that waits to be published.
-pub(super) struct Received {
+/// A completely received upload that is waiting to be published.
+pub(super) struct ReceivedUpload {
     pub(super) file: OpenFile,
-    /// The client said by TLS that this was all: nothing else needs to be asked.
-    pub(super) is_sure: bool,
-    /// The reply once it is published.
+    /// The client sent a TLS close_notify, which confirms that the upload is complete.
+    pub(super) got_close_notify: bool,
+    /// The reply to send after publishing.
     pub(super) reply: Reply,
 }
 
-/// Why a transfer stopped.
-enum Stop {
-    /// The storage.
+/// Cause of a failed transfer.
+enum TransferError {
+    /// A file operation failed.
     Vfs(VfsError),
-    /// The data connection.
+    /// The data connection failed.
     Connection(std::io::Error),
 }
 
-impl From<VfsError> for Stop {
+impl From<VfsError> for TransferError {
     fn from(error: VfsError) -> Self {
         Self::Vfs(error)
     }
 }
 
-/// Does a transfer from its beginning to its last byte.
-pub(super) async fn run(work: Work, opening: Opening) -> Ended {
-    let ended = match work.transfer.kind.clone() {
-        TransferKind::Retrieve(path) => retrieve(work, opening, &path).await.map(Ended::Reply),
-        TransferKind::List { path, form } => list(work, opening, &path, form).await.map(Ended::Reply),
-        TransferKind::Store { path, append } => store(work, opening, path, append).await,
-        TransferKind::StoreUnique { path } => store_unique(work, opening, path).await,
+/// Runs a transfer until its last byte has been sent or received.
+pub(super) async fn run(task: TransferContext, endpoint: DataEndpoint) -> TransferOutcome {
+    let outcome = match task.transfer.kind.clone() {
+        TransferKind::Retrieve(path) => retrieve(task, endpoint, &path).await.map(TransferOutcome::Reply),
+        TransferKind::List { path, format } => list(task, endpoint, &path, format).await.map(TransferOutcome::Reply),
+        TransferKind::Store { path, append } => store(task, endpoint, path, append).await,
+        TransferKind::StoreUnique { path } => store_unique(task, endpoint, path).await,
     };
-    ended.unwrap_or_else(Ended::Reply)
+    outcome.unwrap_or_else(TransferOutcome::Reply)
 }
 
-impl Work {
-    fn refusal(&self, error: &VfsError) -> Reply {
-        refusal(error, &self.context.session)
+impl TransferContext {
+    fn vfs_error_reply(&self, error: &VfsError) -> Reply {
+        transfer_error_reply(error, &self.context.session)
     }
 
-    fn stopped(&self, stop: &Stop) -> Reply {
-        match stop {
-            Stop::Vfs(error) => self.refusal(error),
-            Stop::Connection(error) => Reply::new(426, format!("The data connection broke: {}.", error.kind())),
+    fn error_reply(&self, error: &TransferError) -> Reply {
+        match error {
+            TransferError::Vfs(error) => self.vfs_error_reply(error),
+            TransferError::Connection(error) => Reply::new(426, format!("Data connection failed: {}.", error.kind())),
         }
     }
 
-    async fn begin(&self, what: &str) {
+    async fn send_opening_reply(&self, suffix: &str) {
         let mode = if self.transfer.ascii { "ASCII" } else { "BINARY" };
-        let reply = Reply::new(150, format!("Opening {mode} mode data connection{what}."));
-        let _ = self.say.send(reply).await;
+        let reply = Reply::new(150, format!("Opening {mode} mode data connection{suffix}."));
+        let _ = self.reply_tx.send(reply).await;
     }
 }
 
-/// That the session has ended is said once, by the connection: here it is a transfer that was ended.
-fn refusal(error: &VfsError, session: &Session) -> Reply {
+/// Returns the reply for a VFS error during a transfer. A closed session yields 426, because the control connection
+/// sends the single 421 reply.
+fn transfer_error_reply(error: &VfsError, session: &Session) -> Reply {
     match error {
-        VfsError::Revoked(_) => Reply::new(426, "The session has ended, and this transfer with it."),
-        error => status::refusal(error, session),
+        VfsError::Revoked(_) => Reply::new(426, "Session closed; transfer aborted."),
+        error => status::log_and_reply(error, session),
     }
 }
 
-async fn prepared(work: &Work, met: Met, direction: Direction) -> Result<DataStream, Reply> {
-    data::prepare(met, work.privacy.as_ref(), direction, work.gauge.clone()).await
+async fn prepare_stream(
+    task: &TransferContext,
+    connection: PendingConnection,
+    direction: Direction,
+) -> Result<DataStream, Reply> {
+    data::prepare(connection, task.data_tls.as_ref(), direction, task.progress.clone()).await
 }
 
-async fn retrieve(work: Work, opening: Opening, path: &VirtualPath) -> Result<Reply, Reply> {
+async fn retrieve(task: TransferContext, endpoint: DataEndpoint, path: &VirtualPath) -> Result<Reply, Reply> {
     let options = OpenOptions {
         read: true,
         ..OpenOptions::default()
     };
-    let context = &work.context;
+    let context = &task.context;
     let opened = context.vfs.open(&context.session, path, &options).await;
-    let file = opened.map_err(|error| work.refusal(&error))?;
-    let size = file.attributes().await.map_err(|error| work.refusal(&error))?.size;
-    let offset = work.transfer.offset;
+    let file = opened.map_err(|error| task.vfs_error_reply(&error))?;
+    let size = file
+        .attributes()
+        .await
+        .map_err(|error| task.vfs_error_reply(&error))?
+        .size;
+    let offset = task.transfer.offset;
     if offset > size {
         return Err(Reply::new(
             554,
-            format!("The file has {size} bytes; it cannot begin at {offset}."),
+            format!("Restart offset {offset} is beyond the end of the file ({size} bytes)."),
         ));
     }
-    let met = data::connect(opening).await?;
-    work.begin(&format!(" ({} bytes)", size - offset)).await;
-    let mut stream = prepared(&work, met, Direction::Down).await?;
-    let sent = send(&file, &mut stream, offset, work.transfer.ascii).await;
+    let connection = data::connect(endpoint).await?;
+    task.send_opening_reply(&format!(" ({} bytes)", size - offset)).await;
+    let mut stream = prepare_stream(&task, connection, Direction::Download).await?;
+    let sent = send_file(&file, &mut stream, offset, task.transfer.ascii).await;
     let sent = match sent {
-        // Its end is not said in TLS either.
+        // Return without close_notify, so that a TLS client also detects the truncation.
         Ok(sent) if sent < size - offset => {
-            let text = format!("The file became shorter meanwhile: only {sent} bytes were sent.");
+            let text = format!("File was truncated during the transfer; only {sent} bytes sent.");
             return Err(Reply::new(451, text));
         }
-        Ok(sent) => close(&mut stream).await.map(|()| sent).map_err(Stop::Connection),
-        Err(stop) => Err(stop),
+        Ok(sent) => close(&mut stream)
+            .await
+            .map(|()| sent)
+            .map_err(TransferError::Connection),
+        Err(error) => Err(error),
     };
     match sent {
         Ok(sent) => {
-            file.commit().await.map_err(|error| work.refusal(&error))?;
-            linger(stream, &work.lingering).await;
-            Ok(Reply::new(226, format!("{sent} bytes were sent.")))
+            file.commit().await.map_err(|error| task.vfs_error_reply(&error))?;
+            linger(stream, &task.linger_slots).await;
+            Ok(Reply::new(226, format!("Transfer complete: {sent} bytes sent.")))
         }
-        Err(stop) => Err(work.stopped(&stop)),
+        Err(error) => Err(task.error_reply(&error)),
     }
 }
 
-async fn list(work: Work, opening: Opening, path: &VirtualPath, form: Form) -> Result<Reply, Reply> {
-    let opened = Lines::open(&work.context, path, &form).await;
-    let mut lines = opened.map_err(|error| match (&error, &form) {
-        // RFC 3659, 7.2.1.
-        (VfsError::NotFolder, Form::Facts(_)) => Reply::new(501, "That is no folder; MLST tells of a file."),
-        _ => work.refusal(&error),
+async fn list(
+    task: TransferContext,
+    endpoint: DataEndpoint,
+    path: &VirtualPath,
+    format: ListFormat,
+) -> Result<Reply, Reply> {
+    let opened = ListingReader::open(&task.context, path, &format).await;
+    let mut lines = opened.map_err(|error| match (&error, &format) {
+        // RFC 3659, section 7.2.1.
+        (VfsError::NotFolder, ListFormat::Facts(_)) => Reply::new(501, "Not a directory; use MLST for a file."),
+        _ => task.vfs_error_reply(&error),
     })?;
-    let met = data::connect(opening).await?;
-    work.begin("").await;
-    let mut stream = prepared(&work, met, Direction::Down).await?;
+    let connection = data::connect(endpoint).await?;
+    task.send_opening_reply("").await;
+    let mut stream = prepare_stream(&task, connection, Direction::Download).await?;
     let listed = async {
         loop {
-            let batch = lines.next().await?;
+            let batch = lines.next_batch().await?;
             if batch.is_empty() {
-                return close(&mut stream).await.map_err(Stop::Connection);
+                return close(&mut stream).await.map_err(TransferError::Connection);
             }
-            stream.write_all(&batch).await.map_err(Stop::Connection)?;
+            stream.write_all(&batch).await.map_err(TransferError::Connection)?;
         }
     };
     let listed = listed.await;
     match listed {
         Ok(()) => {
-            linger(stream, &work.lingering).await;
-            Ok(Reply::new(226, "The listing was sent."))
+            linger(stream, &task.linger_slots).await;
+            Ok(Reply::new(226, "Directory listing sent."))
         }
-        Err(stop) => Err(work.stopped(&stop)),
+        Err(error) => Err(task.error_reply(&error)),
     }
 }
 
-/// How STOR and APPE open a file: a new or emptied one is staged, one that goes on is written in place.
-fn storing(append: bool, offset: u64) -> OpenOptions {
+/// Returns the open options for STOR and APPE. A new or truncated file is staged; a resumed or appended one is written
+/// in place.
+fn upload_options(append: bool, offset: u64) -> OpenOptions {
     OpenOptions {
         write: true,
         append,
@@ -197,30 +215,43 @@ fn storing(append: bool, offset: u64) -> OpenOptions {
     }
 }
 
-async fn store(work: Work, opening: Opening, path: VirtualPath, append: bool) -> Result<Ended, Reply> {
-    let met = data::connect(opening).await?;
-    let options = storing(append, work.transfer.offset);
-    let context = &work.context;
+async fn store(
+    task: TransferContext,
+    endpoint: DataEndpoint,
+    path: VirtualPath,
+    append: bool,
+) -> Result<TransferOutcome, Reply> {
+    let connection = data::connect(endpoint).await?;
+    let options = upload_options(append, task.transfer.offset);
+    let context = &task.context;
     let opened = context.vfs.open(&context.session, &path, &options).await;
-    let file = opened.map_err(|error| work.refusal(&error))?;
-    let offset = work.transfer.offset;
+    let file = opened.map_err(|error| task.vfs_error_reply(&error))?;
+    let offset = task.transfer.offset;
     if offset > 0 {
-        let size = file.attributes().await.map_err(|error| work.refusal(&error))?.size;
+        let size = file
+            .attributes()
+            .await
+            .map_err(|error| task.vfs_error_reply(&error))?
+            .size;
         if offset > size {
             return Err(Reply::new(
                 554,
-                format!("The file has {size} bytes; it cannot go on at {offset}."),
+                format!("Restart offset {offset} is beyond the end of the file ({size} bytes)."),
             ));
         }
-        let cut = file.resume_at(offset).await;
-        cut.map_err(|error| work.refusal(&error))?;
+        let resumed = file.resume_at(offset).await;
+        resumed.map_err(|error| task.vfs_error_reply(&error))?;
     }
-    work.begin("").await;
-    receive(work, file, met, b"").await
+    task.send_opening_reply("").await;
+    receive(task, file, connection, b"").await
 }
 
-async fn store_unique(work: Work, opening: Opening, path: VirtualPath) -> Result<Ended, Reply> {
-    let met = data::connect(opening).await?;
+async fn store_unique(
+    task: TransferContext,
+    endpoint: DataEndpoint,
+    path: VirtualPath,
+) -> Result<TransferOutcome, Reply> {
+    let connection = data::connect(endpoint).await?;
     let options = OpenOptions {
         write: true,
         create: true,
@@ -228,24 +259,25 @@ async fn store_unique(work: Work, opening: Opening, path: VirtualPath) -> Result
         exclusive: true,
         ..OpenOptions::default()
     };
-    for _ in 0..UNIQUE_TRIES {
-        let path = unique(&path).ok_or_else(|| Reply::new(553, "No unique name can be made of this."))?;
-        let context = &work.context;
+    for _ in 0..MAX_UNIQUE_NAME_ATTEMPTS {
+        let path = with_random_suffix(&path)
+            .ok_or_else(|| Reply::new(553, "Cannot derive a unique file name from this name."))?;
+        let context = &task.context;
         match context.vfs.open(&context.session, &path, &options).await {
             Err(VfsError::Exists) => {}
-            Err(error) => return Err(work.refusal(&error)),
+            Err(error) => return Err(task.vfs_error_reply(&error)),
             Ok(file) => {
-                // The form that RFC 1123, 4.1.2.9 asks for.
-                let named = [b" FILE: ", path.file_name().unwrap_or_default()].concat();
-                let _ = work.say.send(Reply::new(150, &named[1..])).await;
-                return receive(work, file, met, &named).await;
+                // The reply format required by RFC 1123, section 4.1.2.9.
+                let name_suffix = [b" FILE: ", path.file_name().unwrap_or_default()].concat();
+                let _ = task.reply_tx.send(Reply::new(150, &name_suffix[1..])).await;
+                return receive(task, file, connection, &name_suffix).await;
             }
         }
     }
-    Err(Reply::new(450, "No unique name was found; try again."))
+    Err(Reply::new(450, "Failed to find a unique file name; try again."))
 }
 
-fn unique(path: &VirtualPath) -> Option<VirtualPath> {
+fn with_random_suffix(path: &VirtualPath) -> Option<VirtualPath> {
     let mut random = [0; 8];
     aws_lc_rs::rand::fill(&mut random).ok()?;
     let name = format!(".{:016x}", u64::from_le_bytes(random));
@@ -253,74 +285,84 @@ fn unique(path: &VirtualPath) -> Option<VirtualPath> {
     path.parent().unwrap_or_else(VirtualPath::root).join(&name).ok()
 }
 
-/// Takes all bytes of an upload in. Nothing is published here.
-async fn receive(work: Work, file: OpenFile, met: Met, named: &[u8]) -> Result<Ended, Reply> {
-    let mut stream = prepared(&work, met, Direction::Up).await?;
-    let offset = work.transfer.offset;
-    let mut upload = Upload::new(&file, work.buffers.clone(), offset, work.transfer.ascii);
-    let received = upload.take(&mut stream, work.lenient).await;
+/// Receives a complete upload without publishing it.
+async fn receive(
+    task: TransferContext,
+    file: OpenFile,
+    connection: PendingConnection,
+    name_suffix: &[u8],
+) -> Result<TransferOutcome, Reply> {
+    let mut stream = prepare_stream(&task, connection, Direction::Upload).await?;
+    let offset = task.transfer.offset;
+    let mut upload = Upload::new(&file, task.buffers.clone(), offset, task.transfer.ascii);
+    let received = upload.receive_all(&mut stream, task.allow_missing_close_notify).await;
     drop(upload);
-    let Taken {
+    let UploadSummary {
         bytes: received,
-        is_sure,
-    } = received.map_err(|stop| work.stopped(&stop))?;
-    if let Some(announced) = work.transfer.announced.filter(|_| !is_sure)
+        got_close_notify,
+    } = received.map_err(|error| task.error_reply(&error))?;
+    if let Some(announced) = task.transfer.announced_size.filter(|_| !got_close_notify)
         && announced != received
         && announced != offset + received
     {
-        let text = format!("{announced} bytes were announced and {received} came: nothing was published.");
+        let text = format!("Received {received} bytes, but ALLO announced {announced}; file not stored.");
         return Err(Reply::new(426, text));
     }
     if stream.tls().is_some() {
-        // The client waits for our own close_notify; whether it takes it changes nothing for the file.
+        // The client waits for our close_notify. Failing to deliver it does not affect the file.
         let _ = close(&mut stream).await;
     }
-    let stored = format!("{received} bytes are stored.");
-    Ok(Ended::Received(Received {
+    let stored = format!("Transfer complete: {received} bytes stored.");
+    Ok(TransferOutcome::Received(ReceivedUpload {
         file,
-        is_sure,
-        reply: Reply::new(226, [stored.as_bytes(), named].concat()),
+        got_close_notify,
+        reply: Reply::new(226, [stored.as_bytes(), name_suffix].concat()),
     }))
 }
 
-/// Says that this was all. A client that knows the size may close before it reads our close_notify, which then meets a
-/// reset: it has everything all the same, for all was sent before.
+/// Flushes and shuts down the data connection.
+///
+/// TLS shutdown errors are ignored: a client that knows the size may close before reading our close_notify. That resets
+/// the connection, but all data was sent before it.
 async fn close(stream: &mut DataStream) -> std::io::Result<()> {
     stream.flush().await?;
-    let closed = timeout(DATA_CLOSE_MAX, stream.shutdown()).await.unwrap_or(Ok(()));
+    let closed = timeout(DATA_CLOSE_TIMEOUT, stream.shutdown()).await.unwrap_or(Ok(()));
     if stream.tls().is_some() { Ok(()) } else { closed }
 }
 
-/// Keeps a private connection until the client has ended it too: closed before, its own close_notify would meet a
-/// reset, which can take away what it has not read yet. Where many are kept for it, waits until it has ended one.
-async fn linger(mut stream: DataStream, lingering: &Arc<Semaphore>) {
+/// Keeps a TLS data connection open in the background until the client closes it.
+///
+/// If the server closed first, the client's close_notify would trigger a TCP reset, which can discard data that the
+/// client has not read yet. Waits for a free slot if too many connections are lingering.
+async fn linger(mut stream: DataStream, linger_slots: &Arc<Semaphore>) {
     if stream.tls().is_none() {
         return;
     }
-    let place = lingering.clone().acquire_owned().await;
+    let permit = linger_slots.clone().acquire_owned().await;
     tokio::spawn(async move {
-        let _place = place;
-        let mut rest = [0; 64];
-        let ended = async {
-            while tokio::io::AsyncReadExt::read(&mut stream, &mut rest)
+        let _permit = permit;
+        let mut discarded = [0; 64];
+        let wait_for_eof = async {
+            while tokio::io::AsyncReadExt::read(&mut stream, &mut discarded)
                 .await
                 .is_ok_and(|read| read > 0)
             {}
         };
-        let _ = timeout(DATA_CLOSE_MAX, ended).await;
+        let _ = timeout(DATA_CLOSE_TIMEOUT, wait_for_eof).await;
     });
 }
 
-/// Publishes an upload.
-pub(super) async fn publish(received: Received, session: &Session) -> Reply {
+/// Publishes an upload and returns the final reply.
+pub(super) async fn publish(received: ReceivedUpload, session: &Session) -> Reply {
     match received.file.commit().await {
         Ok(()) => received.reply,
-        Err(error) => refusal(&error, session),
+        Err(error) => transfer_error_reply(&error, session),
     }
 }
 
-/// Line feeds of the file as the network has them (RFC 959, 3.1.1.1); those that have their carriage return keep it.
-fn to_network(bytes: &[u8], last: &mut u8) -> Bytes {
+/// Converts LF to CRLF (RFC 959, section 3.1.1.1), leaving existing CRLF pairs unchanged. `last` carries the previous
+/// byte across chunks.
+fn lf_to_crlf(bytes: &[u8], last: &mut u8) -> Bytes {
     let mut lines = Vec::with_capacity(bytes.len() + bytes.len() / 16 + 16);
     for byte in bytes {
         if *byte == b'\n' && *last != b'\r' {
@@ -332,41 +374,41 @@ fn to_network(bytes: &[u8], last: &mut u8) -> Bytes {
     lines.into()
 }
 
-/// Ends of lines of the network as the file has them, in place; `held`: a carriage return that came last and may
-/// belong to a line feed. Gives the new length.
-fn from_network(bytes: &mut [u8], length: usize, held: &mut bool) -> usize {
-    let mut to = 0;
-    for at in 0..length {
-        let byte = bytes[at];
-        if std::mem::take(held) && byte != b'\n' {
-            // There is room: the carriage return itself was left out before.
-            bytes[to] = b'\r';
-            to += 1;
+/// Converts CRLF to LF in place and returns the new length. `pending_cr` is set while a trailing CR is withheld because
+/// an LF may follow.
+fn crlf_to_lf(bytes: &mut [u8], length: usize, pending_cr: &mut bool) -> usize {
+    let mut write_index = 0;
+    for read_index in 0..length {
+        let byte = bytes[read_index];
+        if std::mem::take(pending_cr) && byte != b'\n' {
+            // This cannot overtake the read position, because the CR was skipped earlier.
+            bytes[write_index] = b'\r';
+            write_index += 1;
         }
         if byte == b'\r' {
-            *held = true;
+            *pending_cr = true;
         } else {
-            bytes[to] = byte;
-            to += 1;
+            bytes[write_index] = byte;
+            write_index += 1;
         }
     }
-    to
+    write_index
 }
 
-/// Sends all from `offset` to the end; how many bytes of the file that were.
-async fn send(file: &OpenFile, stream: &mut DataStream, offset: u64, ascii: bool) -> Result<u64, Stop> {
+/// Sends the file from `offset` to its end and returns the number of file bytes sent.
+async fn send_file(file: &OpenFile, stream: &mut DataStream, offset: u64, ascii: bool) -> Result<u64, TransferError> {
     let mut reads = FuturesOrdered::new();
-    let (mut next, mut sent, mut ahead) = (offset, 0, 1);
+    let (mut next_offset, mut sent, mut read_ahead) = (offset, 0, 1);
     let mut last = 0;
     loop {
-        while reads.len() < ahead {
-            reads.push_back(file.read_chunk(next, TRANSFER_BYTES));
-            next += TRANSFER_BYTES as u64;
+        while reads.len() < read_ahead {
+            reads.push_back(file.read_chunk(next_offset, TRANSFER_CHUNK_BYTES));
+            next_offset += TRANSFER_CHUNK_BYTES as u64;
         }
         let read = match reads.next().now_or_never() {
             Some(read) => read,
             None => {
-                ahead = READS_AHEAD;
+                read_ahead = READ_AHEAD_CHUNKS;
                 reads.next().await
             }
         };
@@ -375,148 +417,161 @@ async fn send(file: &OpenFile, stream: &mut DataStream, offset: u64, ascii: bool
         };
         let bytes = chunk.as_ref();
         if ascii {
-            let lines = to_network(bytes, &mut last);
-            stream.write_all(&lines).await.map_err(Stop::Connection)?;
+            let lines = lf_to_crlf(bytes, &mut last);
+            stream.write_all(&lines).await.map_err(TransferError::Connection)?;
         } else {
-            stream.write_all(bytes).await.map_err(Stop::Connection)?;
+            stream.write_all(bytes).await.map_err(TransferError::Connection)?;
         }
         sent += bytes.len() as u64;
-        if bytes.len() < TRANSFER_BYTES {
+        if bytes.len() < TRANSFER_CHUNK_BYTES {
             return Ok(sent);
         }
     }
 }
 
-type Write<'a> = Pin<Box<dyn Future<Output = Result<(), VfsError>> + Send + 'a>>;
+type PendingWrite<'a> = Pin<Box<dyn Future<Output = Result<(), VfsError>> + Send + 'a>>;
 
-/// An upload that runs.
+/// An upload in progress.
 struct Upload<'a> {
     file: &'a OpenFile,
-    buffers: Arc<Buffers>,
-    /// Where the next piece goes.
-    at: u64,
+    buffers: Arc<BufferPool>,
+    /// File offset of the next write.
+    offset: u64,
     received: u64,
-    writes: FuturesOrdered<Write<'a>>,
+    writes: FuturesOrdered<PendingWrite<'a>>,
     ascii: bool,
-    /// A carriage return that may belong to a line feed.
-    held: bool,
+    /// In ASCII mode, a trailing CR has been withheld because an LF may follow.
+    pending_cr: bool,
 }
 
-/// A whole upload, as far as its data connection tells.
+/// Summary of an upload whose data connection has reached EOF.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Taken {
-    /// How many bytes came.
+struct UploadSummary {
+    /// Number of bytes received.
     bytes: u64,
-    /// The client has said by TLS that this was all. Without that word an end may as well be a break.
-    is_sure: bool,
+    /// The client sent a TLS close_notify. Without it, EOF cannot be distinguished from an interrupted upload.
+    got_close_notify: bool,
 }
 
-/// What a reading of the data connection came to.
-enum Piece {
-    /// More follows.
+/// State of the data connection after filling a chunk.
+enum FillStatus {
+    /// More data may follow.
     More,
-    /// It ended as it should.
-    End,
+    /// The stream ended cleanly.
+    Eof,
 }
 
-/// `length` bytes after the first one of `room`, converted; the first one is room for what was held.
-fn converted<'a>(room: &'a mut [u8], length: usize, held: &mut bool) -> &'a [u8] {
-    if *held && length > 0 && room[1] != b'\n' {
-        *held = false;
-        room[0] = b'\r';
-        let more = from_network(&mut room[1..], length, held);
-        return &room[..=more];
+/// Converts CRLF to LF in `buffer[1..=length]` and returns the result. `buffer[0]` is reserved for a CR withheld from
+/// the previous chunk.
+fn convert_ascii_chunk<'a>(buffer: &'a mut [u8], length: usize, pending_cr: &mut bool) -> &'a [u8] {
+    if *pending_cr && length > 0 && buffer[1] != b'\n' {
+        *pending_cr = false;
+        buffer[0] = b'\r';
+        let converted_len = crlf_to_lf(&mut buffer[1..], length, pending_cr);
+        return &buffer[..=converted_len];
     }
-    let length = from_network(&mut room[1..], length, held);
-    &room[1..=length]
+    let length = crlf_to_lf(&mut buffer[1..], length, pending_cr);
+    &buffer[1..=length]
 }
 
 impl<'a> Upload<'a> {
-    fn new(file: &'a OpenFile, buffers: Arc<Buffers>, offset: u64, ascii: bool) -> Self {
+    fn new(file: &'a OpenFile, buffers: Arc<BufferPool>, offset: u64, ascii: bool) -> Self {
         Self {
             file,
             buffers,
-            at: offset,
+            offset,
             received: 0,
             writes: FuturesOrdered::new(),
             ascii,
-            held: false,
+            pending_cr: false,
         }
     }
 
-    /// Takes everything in and writes it. What came before a break is written too: who resumes finds it.
-    async fn take(&mut self, stream: &mut DataStream, lenient: bool) -> Result<Taken, Stop> {
+    /// Receives and writes the whole upload. Data received before a connection failure is also written, so that the
+    /// client can resume.
+    async fn receive_all(
+        &mut self,
+        stream: &mut DataStream,
+        allow_missing_close_notify: bool,
+    ) -> Result<UploadSummary, TransferError> {
         loop {
-            let mut chunk = self.buffers.take(TRANSFER_BYTES);
+            let mut chunk = self.buffers.take(TRANSFER_CHUNK_BYTES);
             let mut filled = 0;
-            let piece = self.fill(stream, &mut chunk, &mut filled).await;
+            let status = self.fill(stream, &mut chunk, &mut filled).await;
             self.received += filled as u64;
-            self.write(chunk, filled).await?;
-            match piece {
-                Ok(Piece::More) => {}
-                Ok(Piece::End) => return self.end(stream.tls().is_some()).await,
-                Err(Stop::Connection(error)) if lenient && error.kind() == io::ErrorKind::UnexpectedEof => {
-                    return self.end(false).await;
+            self.write_chunk(chunk, filled).await?;
+            match status {
+                Ok(FillStatus::More) => {}
+                Ok(FillStatus::Eof) => return self.finish(stream.tls().is_some()).await,
+                Err(TransferError::Connection(error))
+                    if allow_missing_close_notify && error.kind() == io::ErrorKind::UnexpectedEof =>
+                {
+                    return self.finish(false).await;
                 }
-                Err(stop) => {
-                    self.finish().await?;
-                    return Err(stop);
+                Err(error) => {
+                    self.flush_writes().await?;
+                    return Err(error);
                 }
             }
         }
     }
 
-    /// Reads until the chunk is full, or is worth a write while nothing more is there.
-    async fn fill(&mut self, stream: &mut DataStream, chunk: &mut Chunk, filled: &mut usize) -> Result<Piece, Stop> {
-        let mut first_at = None;
-        while *filled < TRANSFER_BYTES {
-            let worth = *filled >= WRITE_EARLY_BYTES && self.writes.is_empty();
-            let due = first_at.map(|at: Instant| at + WRITE_EARLY_AFTER);
+    /// Reads until the chunk is full, the stream ends, or an early write is due while no more input is ready.
+    async fn fill(
+        &mut self,
+        stream: &mut DataStream,
+        chunk: &mut Chunk,
+        filled: &mut usize,
+    ) -> Result<FillStatus, TransferError> {
+        let mut first_byte_at = None;
+        while *filled < TRANSFER_CHUNK_BYTES {
+            let write_early = *filled >= EARLY_WRITE_BYTES && self.writes.is_empty();
+            let deadline = first_byte_at.map(|start: Instant| start + EARLY_WRITE_DELAY);
             tokio::select! {
                 biased;
-                read = stream.read(&mut chunk.room()[*filled..]) => match read.map_err(Stop::Connection)? {
-                    0 => return Ok(Piece::End),
+                read = stream.read(&mut chunk.as_mut_slice()[*filled..]) => match read.map_err(TransferError::Connection)? {
+                    0 => return Ok(FillStatus::Eof),
                     read => {
                         *filled += read;
-                        first_at.get_or_insert_with(Instant::now);
+                        first_byte_at.get_or_insert_with(Instant::now);
                     }
                 },
-                () = ready(()), if worth => return Ok(Piece::More),
+                () = ready(()), if write_early => return Ok(FillStatus::More),
                 Some(written) = self.writes.next(), if !self.writes.is_empty() => written?,
-                () = sleep_until(due.unwrap_or_else(Instant::now)), if due.is_some() => return Ok(Piece::More),
+                () = sleep_until(deadline.unwrap_or_else(Instant::now)), if deadline.is_some() => return Ok(FillStatus::More),
             }
         }
-        Ok(Piece::More)
+        Ok(FillStatus::More)
     }
 
-    /// Begins to write the piece; waits while too much is under way.
-    async fn write(&mut self, mut chunk: Chunk, filled: usize) -> Result<(), VfsError> {
+    /// Starts writing the chunk. Waits while too many writes are in flight.
+    async fn write_chunk(&mut self, mut chunk: Chunk, filled: usize) -> Result<(), VfsError> {
         if filled == 0 {
             return Ok(());
         }
         let bytes = if self.ascii {
-            let mut room = vec![0];
-            room.extend_from_slice(&chunk.room()[..filled]);
-            Bytes::copy_from_slice(converted(&mut room, filled, &mut self.held))
+            let mut buffer = vec![0];
+            buffer.extend_from_slice(&chunk.as_mut_slice()[..filled]);
+            Bytes::copy_from_slice(convert_ascii_chunk(&mut buffer, filled, &mut self.pending_cr))
         } else {
             chunk.truncate(filled);
             Bytes::from(chunk)
         };
-        self.put(bytes).await
+        self.queue_write(bytes).await
     }
 
-    async fn put(&mut self, bytes: Bytes) -> Result<(), VfsError> {
+    async fn queue_write(&mut self, bytes: Bytes) -> Result<(), VfsError> {
         if bytes.is_empty() {
             return Ok(());
         }
-        let at = self.at;
-        self.at += bytes.len() as u64;
-        self.writes.push_back(Box::pin(self.file.write_at(at, bytes)));
-        // A write begins when it is polled.
+        let offset = self.offset;
+        self.offset += bytes.len() as u64;
+        self.writes.push_back(Box::pin(self.file.write_at(offset, bytes)));
+        // A write does not start until it is polled.
         while let Some(Some(written)) = self.writes.next().now_or_never() {
             written?;
         }
-        while self.writes.len() * TRANSFER_BYTES > WRITES_BEHIND_BYTES_MAX {
+        while self.writes.len() * TRANSFER_CHUNK_BYTES > MAX_WRITE_BEHIND_BYTES {
             if let Some(written) = self.writes.next().await {
                 written?;
             }
@@ -524,18 +579,18 @@ impl<'a> Upload<'a> {
         Ok(())
     }
 
-    async fn end(&mut self, is_sure: bool) -> Result<Taken, Stop> {
-        if std::mem::take(&mut self.held) {
-            self.put(Bytes::from_static(b"\r")).await?;
+    async fn finish(&mut self, got_close_notify: bool) -> Result<UploadSummary, TransferError> {
+        if std::mem::take(&mut self.pending_cr) {
+            self.queue_write(Bytes::from_static(b"\r")).await?;
         }
-        self.finish().await?;
-        Ok(Taken {
+        self.flush_writes().await?;
+        Ok(UploadSummary {
             bytes: self.received,
-            is_sure,
+            got_close_notify,
         })
     }
 
-    async fn finish(&mut self) -> Result<(), VfsError> {
+    async fn flush_writes(&mut self) -> Result<(), VfsError> {
         while let Some(written) = self.writes.next().await {
             written?;
         }
@@ -549,23 +604,23 @@ mod tests {
 
     use super::*;
 
-    /// As an upload does it, one byte of room before each piece.
-    fn received(pieces: &[&[u8]]) -> Vec<u8> {
-        let (mut held, mut all) = (false, Vec::new());
-        for piece in pieces {
-            let mut room = vec![0];
-            room.extend_from_slice(piece);
-            all.extend(converted(&mut room, piece.len(), &mut held));
+    /// Converts `chunks` as an ASCII upload does, with one spare byte before each chunk.
+    fn convert_upload(chunks: &[&[u8]]) -> Vec<u8> {
+        let (mut pending_cr, mut output) = (false, Vec::new());
+        for chunk in chunks {
+            let mut buffer = vec![0];
+            buffer.extend_from_slice(chunk);
+            output.extend(convert_ascii_chunk(&mut buffer, chunk.len(), &mut pending_cr));
         }
-        if held {
-            all.push(b'\r');
+        if pending_cr {
+            output.push(b'\r');
         }
-        all
+        output
     }
 
     #[test]
-    fn ends_of_lines_are_converted_over_the_border_of_two_pieces() {
-        for (pieces, expected) in [
+    fn converts_crlf_across_chunk_boundaries() {
+        for (chunks, expected) in [
             (&[&b"a\r\nb\r\n"[..]][..], &b"a\nb\n"[..]),
             (&[b"a\r", b"\nb"], b"a\nb"),
             (&[b"a\r", b"b"], b"a\rb"),
@@ -574,21 +629,21 @@ mod tests {
             (&[b"\n\n"], b"\n\n"),
             (&[b"\r", b"x", b"\r\n"], b"\rx\n"),
         ] {
-            assert_eq!(received(pieces), expected, "{pieces:?}");
+            assert_eq!(convert_upload(chunks), expected, "{chunks:?}");
         }
     }
 
     proptest! {
         #[test]
-        fn what_has_unix_ends_of_lines_comes_back_as_it_went(text in "[a-z\n ]{0,300}", at in 1usize..50) {
+        fn unix_text_survives_ascii_round_trip(text in "[a-z\n ]{0,300}", chunk_size in 1usize..50) {
             let mut last = 0;
             let sent: Vec<u8> = text
                 .as_bytes()
-                .chunks(at)
-                .flat_map(|piece| to_network(piece, &mut last).to_vec())
+                .chunks(chunk_size)
+                .flat_map(|chunk| lf_to_crlf(chunk, &mut last).to_vec())
                 .collect();
-            let pieces: Vec<&[u8]> = sent.chunks(at + 1).collect();
-            prop_assert_eq!(received(&pieces), text.as_bytes());
+            let chunks: Vec<&[u8]> = sent.chunks(chunk_size + 1).collect();
+            prop_assert_eq!(convert_upload(&chunks), text.as_bytes());
         }
     }
 }

@@ -1,65 +1,63 @@
-//! Which program a command line asks for: scp on the server's side, or one of the hash commands. There is no other.
-//!
-//! Words are left to `shell_words`, patterns to `glob`; what a program does, to `sink`, `source` and `hash`.
+//! Parses the command line of an exec request. Only server-side `scp` and the hash commands are supported.
 
 use argosy_model::path::VirtualPath;
-use argosy_vfs::Hash;
+use argosy_vfs::HashAlgorithm;
 
-use super::shell_words::{self, Word};
+use super::shell_words::{self, ShellWord};
 
-/// A program that runs here.
+/// A built-in program and its arguments.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Program {
-    /// `scp -t`: takes files.
+    /// `scp -t`: receives files from the client.
     Sink {
-        /// `-r`: folders too.
+        /// `-r`: accept folders.
         recursive: bool,
-        /// `-p`: times and modes as the client sends them.
+        /// `-p`: apply the times and modes that the client sends.
         preserve: bool,
         /// `-d`: the target must be a folder.
-        into_folder: bool,
-        /// Where to.
-        target: Word,
+        require_folder: bool,
+        /// The destination path.
+        target: ShellWord,
     },
-    /// `scp -f`: gives files.
+    /// `scp -f`: sends files to the client.
     Source {
-        /// `-r`: folders too.
+        /// `-r`: send folders recursively.
         recursive: bool,
-        /// `-p`: times too.
+        /// `-p`: send modification and access times.
         preserve: bool,
-        /// Which, at least one.
-        paths: Vec<Word>,
+        /// The paths or glob patterns to send. Never empty.
+        paths: Vec<ShellWord>,
     },
-    /// `md5sum` and the like.
+    /// `md5sum`, `sha1sum`, `sha256sum` or `sha512sum`.
     Hash {
         /// The program's name.
         name: &'static str,
-        /// The function.
-        hash: Hash,
-        /// `-b`: a `*` before the name.
+        /// The hash algorithm.
+        hash: HashAlgorithm,
+        /// `-b`: print `*` before the file name.
         binary: bool,
-        /// Of which files; none, or `-`: of the standard input.
-        paths: Vec<Word>,
+        /// The files to hash. An empty list or `-` means standard input.
+        paths: Vec<ShellWord>,
     },
-    /// WinSCP's SCP mode, which sends commands line by line. No command line asks for it.
+    /// WinSCP's SCP mode, which sends one command per line. Started by a shell request, never by [`parse`].
     WinScp,
 }
 
 impl Program {
-    /// The same, with what it names named from the root instead of from `folder`.
-    pub fn within(self, folder: &VirtualPath) -> Self {
-        let all = |paths: Vec<Word>| paths.into_iter().map(|path| path.within(folder)).collect();
+    /// Makes all relative paths absolute by resolving them against `folder`.
+    pub fn resolve_paths(self, folder: &VirtualPath) -> Self {
+        let resolve_all = |paths: Vec<ShellWord>| paths.into_iter().map(|path| path.into_absolute(folder)).collect();
         match self {
             Self::Sink {
                 recursive,
                 preserve,
-                into_folder,
+                require_folder,
                 target,
             } => Self::Sink {
                 recursive,
                 preserve,
-                into_folder,
-                target: target.within(folder),
+                require_folder,
+                target: target.into_absolute(folder),
             },
             Self::Source {
                 recursive,
@@ -68,7 +66,7 @@ impl Program {
             } => Self::Source {
                 recursive,
                 preserve,
-                paths: all(paths),
+                paths: resolve_all(paths),
             },
             Self::Hash {
                 name,
@@ -79,116 +77,124 @@ impl Program {
                 name,
                 hash,
                 binary,
-                paths: all(paths),
+                paths: resolve_all(paths),
             },
             Self::WinScp => Self::WinScp,
         }
     }
 }
 
-/// Why a command is not run.
+/// A command line that cannot be run.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Refused {
-    /// What the program ends with.
+pub struct CommandError {
+    /// The exit status.
     pub status: u32,
-    /// For the peer's terminal.
-    pub text: String,
+    /// The message for the client's standard error.
+    pub message: String,
 }
 
-/// As a shell that finds no such program.
-const NOT_FOUND: u32 = 127;
-/// As a program that does not know an option.
-const USAGE: u32 = 2;
+/// Exit status of a shell for an unknown command.
+const EXIT_NOT_FOUND: u32 = 127;
+/// Conventional exit status for invalid arguments.
+const EXIT_USAGE: u32 = 2;
 
-/// What there is, for refusals.
-pub const OFFERED: &str =
-    "this service offers SFTP, scp, md5sum, sha1sum, sha256sum and sha512sum; it has no shell and no other program";
+/// Lists the supported commands. Appended to error messages.
+pub const SUPPORTED_COMMANDS: &str =
+    "this service offers SFTP, scp, md5sum, sha1sum, sha256sum and sha512sum only; no shell is available";
 
-const HASHES: [(&str, Hash); 4] = [
-    ("md5sum", Hash::Md5),
-    ("sha1sum", Hash::Sha1),
-    ("sha256sum", Hash::Sha256),
-    ("sha512sum", Hash::Sha512),
+const HASHES: [(&str, HashAlgorithm); 4] = [
+    ("md5sum", HashAlgorithm::Md5),
+    ("sha1sum", HashAlgorithm::Sha1),
+    ("sha256sum", HashAlgorithm::Sha256),
+    ("sha512sum", HashAlgorithm::Sha512),
 ];
 
-/// Reads a command line.
-pub fn parse(command: &[u8]) -> Result<Program, Refused> {
-    let words = shell_words::split(command).map_err(|unreadable| Refused {
-        status: USAGE,
-        text: format!("{unreadable}; {OFFERED}"),
+/// Parses a command line.
+pub fn parse(command: &[u8]) -> Result<Program, CommandError> {
+    let args = shell_words::split(command).map_err(|error| CommandError {
+        status: EXIT_USAGE,
+        message: format!("{error}; {SUPPORTED_COMMANDS}"),
     })?;
-    let mut words = words.into_iter();
-    let program = words.next().map(|word| word.bytes).unwrap_or_default();
-    // Some clients name the whole path of the program that they expect.
+    let mut args = args.into_iter();
+    let program = args.next().map(|arg| arg.bytes).unwrap_or_default();
+    // Some clients send the full path of the program.
     let name = program.rsplit(|byte| *byte == b'/').next().unwrap_or_default();
     if name == b"scp" {
-        return scp(words);
+        return parse_scp(args);
     }
     match HASHES.into_iter().find(|(known, _)| known.as_bytes() == name) {
-        Some((name, hash)) => hash_command(name, hash, words),
-        None => Err(Refused {
-            status: NOT_FOUND,
-            text: format!("`{}`: {OFFERED}", name.escape_ascii()),
+        Some((name, hash)) => parse_hash_command(name, hash, args),
+        None => Err(CommandError {
+            status: EXIT_NOT_FOUND,
+            message: format!("`{}`: {SUPPORTED_COMMANDS}", name.escape_ascii()),
         }),
     }
 }
 
-fn usage(text: String) -> Refused {
-    Refused { status: USAGE, text }
+fn usage_error(message: String) -> CommandError {
+    CommandError {
+        status: EXIT_USAGE,
+        message,
+    }
 }
 
-/// Splits options from what follows them: each cluster goes to `take`.
-pub(super) fn operands(
-    words: impl Iterator<Item = Word>,
-    mut take: impl FnMut(&[u8]) -> Result<(), Refused>,
-) -> Result<Vec<Word>, Refused> {
-    let mut words = words.peekable();
-    while let Some(word) = words.peek() {
-        match word.bytes.as_slice() {
+/// Passes each leading option group (without its first `-`) to `on_option` and returns the remaining operands.
+pub(super) fn parse_options(
+    args: impl Iterator<Item = ShellWord>,
+    mut on_option: impl FnMut(&[u8]) -> Result<(), CommandError>,
+) -> Result<Vec<ShellWord>, CommandError> {
+    let mut args = args.peekable();
+    while let Some(arg) = args.peek() {
+        match arg.bytes.as_slice() {
             b"--" => {
-                words.next();
+                args.next();
                 break;
             }
             [b'-', letters @ ..] if !letters.is_empty() => {
-                take(letters)?;
-                words.next();
+                on_option(letters)?;
+                args.next();
             }
             _ => break,
         }
     }
-    Ok(words.collect())
+    Ok(args.collect())
 }
 
-fn scp(words: impl Iterator<Item = Word>) -> Result<Program, Refused> {
-    let (mut to, mut from, mut recursive, mut preserve, mut into_folder) = (false, false, false, false, false);
-    let mut paths = operands(words, |letters| {
+fn parse_scp(args: impl Iterator<Item = ShellWord>) -> Result<Program, CommandError> {
+    let (mut is_sink, mut is_source, mut recursive, mut preserve, mut require_folder) =
+        (false, false, false, false, false);
+    let mut paths = parse_options(args, |letters| {
         for letter in letters {
             match letter {
-                b't' => to = true,
-                b'f' => from = true,
+                b't' => is_sink = true,
+                b'f' => is_source = true,
                 b'r' => recursive = true,
                 b'p' => preserve = true,
-                b'd' => into_folder = true,
-                // Of the client's own terminal.
+                b'd' => require_folder = true,
+                // These only affect output on the client's side.
                 b'v' | b'q' => {}
                 other => {
                     let other = other.escape_ascii();
-                    return Err(usage(format!("scp: the option -{other} is not known here; {OFFERED}")));
+                    return Err(usage_error(format!(
+                        "scp: unknown option -{other}; {SUPPORTED_COMMANDS}"
+                    )));
                 }
             }
         }
         Ok(())
     })?;
-    match (to, from) {
+    match (is_sink, is_source) {
         (true, false) => match (paths.pop(), paths.is_empty()) {
             (Some(target), true) => Ok(Program::Sink {
                 recursive,
                 preserve,
-                into_folder,
+                require_folder,
                 target,
             }),
-            _ => Err(usage(
-                "scp: ambiguous target: name one file or folder, and quote blanks once more for this side".to_owned(),
+            _ => Err(usage_error(
+                "scp: ambiguous target: specify one file or folder, and quote spaces a second time for the \
+                     remote side"
+                    .to_owned(),
             )),
         },
         (false, true) if !paths.is_empty() => Ok(Program::Source {
@@ -196,16 +202,20 @@ fn scp(words: impl Iterator<Item = Word>) -> Result<Program, Refused> {
             preserve,
             paths,
         }),
-        (false, true) => Err(usage("scp: no file is named".to_owned())),
-        _ => Err(usage(
-            "scp: only a client's scp, which says -t or -f, has something to talk to here".to_owned(),
+        (false, true) => Err(usage_error("scp: no file specified".to_owned())),
+        _ => Err(usage_error(
+            "scp: exactly one of -t or -f is required; run scp on the client, not as a remote command".to_owned(),
         )),
     }
 }
 
-fn hash_command(name: &'static str, hash: Hash, words: impl Iterator<Item = Word>) -> Result<Program, Refused> {
+fn parse_hash_command(
+    name: &'static str,
+    hash: HashAlgorithm,
+    args: impl Iterator<Item = ShellWord>,
+) -> Result<Program, CommandError> {
     let mut binary = false;
-    let paths = operands(words, |letters| {
+    let paths = parse_options(args, |letters| {
         match letters {
             b"-binary" => binary = true,
             b"-text" => binary = false,
@@ -216,8 +226,8 @@ fn hash_command(name: &'static str, hash: Hash, words: impl Iterator<Item = Word
                         b't' => binary = false,
                         other => {
                             let other = other.escape_ascii();
-                            return Err(usage(format!(
-                                "{name}: the option -{other} is not known here, only -b and -t are"
+                            return Err(usage_error(format!(
+                                "{name}: unknown option -{other}; only -b and -t are supported"
                             )));
                         }
                     }
@@ -238,8 +248,8 @@ fn hash_command(name: &'static str, hash: Hash, words: impl Iterator<Item = Word
 mod tests {
     use super::*;
 
-    fn word(text: &str) -> Word {
-        Word {
+    fn word(text: &str) -> ShellWord {
+        ShellWord {
             bytes: text.as_bytes().to_vec(),
             quoted: vec![false; text.len()],
         }
@@ -249,13 +259,13 @@ mod tests {
         Program::Sink {
             recursive: flags.contains('r'),
             preserve: flags.contains('p'),
-            into_folder: flags.contains('d'),
+            require_folder: flags.contains('d'),
             target: word(target),
         }
     }
 
     #[test]
-    fn commands_are_read_as_clients_send_them() {
+    fn parses_client_commands() {
         let source = |flags: &str, paths: &[&str]| Program::Source {
             recursive: flags.contains('r'),
             preserve: flags.contains('p'),
@@ -274,38 +284,44 @@ mod tests {
             ("/usr/bin/scp -q -t a", sink("", "a")),
             ("scp -f a b*", source("", &["a", "b*"])),
             ("scp -r -p -f -- -", source("rp", &["-"])),
-            ("md5sum", hash("md5sum", Hash::Md5, false, &[])),
-            ("sha1sum -b -- -b", hash("sha1sum", Hash::Sha1, true, &["-b"])),
-            ("sha256sum - a", hash("sha256sum", Hash::Sha256, false, &["-", "a"])),
-            ("sha512sum --binary a", hash("sha512sum", Hash::Sha512, true, &["a"])),
-            ("md5sum -bt a", hash("md5sum", Hash::Md5, false, &["a"])),
+            ("md5sum", hash("md5sum", HashAlgorithm::Md5, false, &[])),
+            ("sha1sum -b -- -b", hash("sha1sum", HashAlgorithm::Sha1, true, &["-b"])),
+            (
+                "sha256sum - a",
+                hash("sha256sum", HashAlgorithm::Sha256, false, &["-", "a"]),
+            ),
+            (
+                "sha512sum --binary a",
+                hash("sha512sum", HashAlgorithm::Sha512, true, &["a"]),
+            ),
+            ("md5sum -bt a", hash("md5sum", HashAlgorithm::Md5, false, &["a"])),
         ] {
             assert_eq!(parse(command.as_bytes()), Ok(expected), "{command}");
         }
     }
 
     #[test]
-    fn everything_else_is_refused_with_what_is_possible() {
-        for (command, status, says) in [
-            ("", NOT_FOUND, "SFTP, scp, md5sum"),
-            ("ls -la", NOT_FOUND, "`ls`: this service offers SFTP, scp, md5sum"),
-            ("sh -c 'scp -t .'", NOT_FOUND, "`sh`"),
-            ("scpx -t .", NOT_FOUND, "`scpx`"),
-            ("echo $HOME", USAGE, "no shell"),
-            ("scp -t .; id", USAGE, "`;`"),
-            ("scp a b", USAGE, "-t or -f"),
-            ("scp -t -f a", USAGE, "-t or -f"),
-            ("scp -t a b", USAGE, "ambiguous target"),
-            ("scp -t", USAGE, "ambiguous target"),
-            ("scp -f", USAGE, "no file"),
-            ("scp -S /bin/sh -t a", USAGE, "-S"),
-            ("scp -oProxyCommand=id -t a", USAGE, "-o"),
-            ("md5sum -c sums", USAGE, "-c"),
-            ("md5sum --check", USAGE, "--"),
+    fn rejects_unsupported_commands() {
+        for (command, status, expected) in [
+            ("", EXIT_NOT_FOUND, "SFTP, scp, md5sum"),
+            ("ls -la", EXIT_NOT_FOUND, "`ls`: this service offers SFTP, scp, md5sum"),
+            ("sh -c 'scp -t .'", EXIT_NOT_FOUND, "`sh`"),
+            ("scpx -t .", EXIT_NOT_FOUND, "`scpx`"),
+            ("echo $HOME", EXIT_USAGE, "no shell"),
+            ("scp -t .; id", EXIT_USAGE, "`;`"),
+            ("scp a b", EXIT_USAGE, "-t or -f"),
+            ("scp -t -f a", EXIT_USAGE, "-t or -f"),
+            ("scp -t a b", EXIT_USAGE, "ambiguous target"),
+            ("scp -t", EXIT_USAGE, "ambiguous target"),
+            ("scp -f", EXIT_USAGE, "no file"),
+            ("scp -S /bin/sh -t a", EXIT_USAGE, "-S"),
+            ("scp -oProxyCommand=id -t a", EXIT_USAGE, "-o"),
+            ("md5sum -c sums", EXIT_USAGE, "-c"),
+            ("md5sum --check", EXIT_USAGE, "--"),
         ] {
-            let refused = parse(command.as_bytes()).unwrap_err();
-            assert_eq!(refused.status, status, "{command}: {}", refused.text);
-            assert!(refused.text.contains(says), "{command}: {}", refused.text);
+            let error = parse(command.as_bytes()).unwrap_err();
+            assert_eq!(error.status, status, "{command}: {}", error.message);
+            assert!(error.message.contains(expected), "{command}: {}", error.message);
         }
     }
 }

@@ -1,41 +1,41 @@
-//! Patterns in paths, as a shell reads them: `*`, `?` and `[...]` within one name, where they were not quoted; and `~`.
+//! Shell-style path expansion: unquoted `*`, `?` and `[...]` within a path component, and a leading `~`.
 //!
-//! A pattern is held against names with two marks and no recursion, so it takes at most pattern times name steps.
+//! Matching is iterative and backtracks only to the last `*`, so it takes O(pattern length × name length) steps.
 
 use std::ops::RangeInclusive;
 
 use argosy_model::path::VirtualPath;
 use argosy_vfs::{FileType, VfsError};
 
-use super::Context;
-use super::limits::{LOOKED_AT_MAX, MATCHES_BYTES_MAX, MATCHES_MAX};
-use super::shell_words::Word;
+use super::ScpContext;
+use super::limits::{MAX_GLOB_MATCH_BYTES, MAX_GLOB_MATCHES, MAX_GLOB_SCANNED};
+use super::shell_words::ShellWord;
 
-/// A part of a pattern.
+/// An element of a pattern.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Token {
-    /// This byte.
+    /// A literal byte.
     Byte(u8),
     /// `?`
-    Any,
+    AnyByte,
     /// `*`
-    Many,
+    Star,
     /// `[...]`
-    Set(Set),
+    Set(ByteSet),
 }
 
-/// The bytes that fit, a bit each: a name takes no longer where a client writes the same set with thousands of ranges.
+/// A set of bytes stored as a bitmap, so that matching takes constant time even if a client sends thousands of ranges.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-struct Set([u64; 4]);
+struct ByteSet([u64; 4]);
 
-impl Set {
-    fn add(&mut self, range: RangeInclusive<u8>) {
+impl ByteSet {
+    fn insert_range(&mut self, range: RangeInclusive<u8>) {
         for byte in range {
             self.0[usize::from(byte / 64)] |= 1_u64 << (byte % 64);
         }
     }
 
-    fn has(&self, byte: u8) -> bool {
+    fn contains(&self, byte: u8) -> bool {
         (self.0[usize::from(byte / 64)] >> (byte % 64)) & 1 == 1
     }
 
@@ -44,18 +44,18 @@ impl Set {
     }
 }
 
-/// One name of a path.
+/// One component of a path.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Name {
-    /// As it was written, quotes taken off.
+struct Component {
+    /// The component with quotes removed.
     bytes: Vec<u8>,
-    /// `None`: it stands for itself.
+    /// `None` if the component has no wildcards.
     pattern: Option<Vec<Token>>,
 }
 
-impl Name {
+impl Component {
     fn new(bytes: &[u8], quoted: &[bool]) -> Self {
-        let tokens = tokens(bytes, quoted);
+        let tokens = tokenize(bytes, quoted);
         let is_pattern = tokens.iter().any(|token| !matches!(token, Token::Byte(_)));
         Self {
             bytes: bytes.to_vec(),
@@ -64,197 +64,199 @@ impl Name {
     }
 }
 
-fn tokens(bytes: &[u8], quoted: &[bool]) -> Vec<Token> {
-    let mut found = Vec::with_capacity(bytes.len());
-    let mut at = 0;
-    // Where one bracket is never closed none behind it is: the rest is looked through once, not for each.
-    let mut closes = true;
-    while at < bytes.len() {
-        let token = match bytes[at] {
-            byte if quoted[at] => Token::Byte(byte),
-            b'?' => Token::Any,
-            b'*' => Token::Many,
-            b'[' if closes => match set(&bytes[at + 1..], &quoted[at + 1..]) {
+fn tokenize(bytes: &[u8], quoted: &[bool]) -> Vec<Token> {
+    let mut tokens = Vec::with_capacity(bytes.len());
+    let mut index = 0;
+    // If one `[` is unclosed, all later ones are too. Remembering this avoids rescanning the rest for each bracket.
+    let mut may_close = true;
+    while index < bytes.len() {
+        let token = match bytes[index] {
+            byte if quoted[index] => Token::Byte(byte),
+            b'?' => Token::AnyByte,
+            b'*' => Token::Star,
+            b'[' if may_close => match parse_set(&bytes[index + 1..], &quoted[index + 1..]) {
                 Some((set, length)) => {
-                    at += length;
+                    index += length;
                     Token::Set(set)
                 }
                 None => {
-                    closes = false;
+                    may_close = false;
                     Token::Byte(b'[')
                 }
             },
             byte => Token::Byte(byte),
         };
-        // Two of them stand for no more than one.
-        if token != Token::Many || found.last() != Some(&Token::Many) {
-            found.push(token);
+        // Consecutive stars are equivalent to one.
+        if token != Token::Star || tokens.last() != Some(&Token::Star) {
+            tokens.push(token);
         }
-        at += 1;
+        index += 1;
     }
-    found
+    tokens
 }
 
-/// A set and its length without the bracket that opens it; `None`: no bracket closes it.
-fn set(bytes: &[u8], quoted: &[bool]) -> Option<(Set, usize)> {
-    let bare = |at: usize, byte: u8| bytes.get(at) == Some(&byte) && !quoted[at];
-    let negated = bare(0, b'!') || bare(0, b'^');
+/// Parses a bracket expression, starting after its `[`. Returns the set and the number of bytes consumed, or `None` if
+/// there is no closing `]`.
+fn parse_set(bytes: &[u8], quoted: &[bool]) -> Option<(ByteSet, usize)> {
+    let is_unquoted = |index: usize, byte: u8| bytes.get(index) == Some(&byte) && !quoted[index];
+    let negated = is_unquoted(0, b'!') || is_unquoted(0, b'^');
     let first = usize::from(negated);
-    let mut set = Set::default();
-    let mut at = first;
+    let mut set = ByteSet::default();
+    let mut index = first;
     loop {
-        let byte = *bytes.get(at)?;
-        // The first place is for a bracket that is meant itself.
-        if bare(at, b']') && at > first {
-            return Some((if negated { set.negated() } else { set }, at + 1));
+        let byte = *bytes.get(index)?;
+        // A `]` in the first position is a literal.
+        if is_unquoted(index, b']') && index > first {
+            return Some((if negated { set.negated() } else { set }, index + 1));
         }
-        if bare(at + 1, b'-') && at + 2 < bytes.len() && !bare(at + 2, b']') {
-            set.add(byte..=bytes[at + 2]);
-            at += 3;
+        if is_unquoted(index + 1, b'-') && index + 2 < bytes.len() && !is_unquoted(index + 2, b']') {
+            set.insert_range(byte..=bytes[index + 2]);
+            index += 3;
         } else {
-            set.add(byte..=byte);
-            at += 1;
+            set.insert_range(byte..=byte);
+            index += 1;
         }
     }
 }
 
-/// Whether a name matches as a whole. A dot at its beginning must be written out.
+/// Returns `true` if all of `name` matches `pattern`. A leading dot matches only a literal dot.
 fn matches(pattern: &[Token], name: &[u8]) -> bool {
     if name.first() == Some(&b'.') && pattern.first() != Some(&Token::Byte(b'.')) {
         return false;
     }
     let (mut token, mut byte) = (0, 0);
-    // Where to go back to: the last `*`, and how far it reaches.
-    let mut mark = None;
+    // Positions of the last `*` in the pattern and of the end of its current match in the name.
+    let mut backtrack = None;
     while byte < name.len() {
-        let fits = match pattern.get(token) {
-            Some(Token::Many) => {
-                mark = Some((token, byte));
+        let matched = match pattern.get(token) {
+            Some(Token::Star) => {
+                backtrack = Some((token, byte));
                 token += 1;
                 continue;
             }
-            Some(Token::Any) => true,
+            Some(Token::AnyByte) => true,
             Some(Token::Byte(expected)) => *expected == name[byte],
-            Some(Token::Set(set)) => set.has(name[byte]),
+            Some(Token::Set(set)) => set.contains(name[byte]),
             None => false,
         };
-        if fits {
+        if matched {
             (token, byte) = (token + 1, byte + 1);
-        } else if let Some((many, reached)) = mark {
-            mark = Some((many, reached + 1));
-            (token, byte) = (many + 1, reached + 1);
+        } else if let Some((star, star_end)) = backtrack {
+            backtrack = Some((star, star_end + 1));
+            (token, byte) = (star + 1, star_end + 1);
         } else {
             return false;
         }
     }
-    pattern[token..].iter().all(|token| *token == Token::Many)
+    pattern[token..].iter().all(|token| *token == Token::Star)
 }
 
-/// What is left of the bounds of one command.
-pub struct Allowance {
+/// The remaining glob expansion budget of one command.
+pub struct GlobBudget {
     matches: usize,
     bytes: usize,
-    looked_at: usize,
+    scanned: usize,
 }
 
-impl Default for Allowance {
+impl Default for GlobBudget {
     fn default() -> Self {
         Self {
-            matches: MATCHES_MAX,
-            bytes: MATCHES_BYTES_MAX,
-            looked_at: LOOKED_AT_MAX,
+            matches: MAX_GLOB_MATCHES,
+            bytes: MAX_GLOB_MATCH_BYTES,
+            scanned: MAX_GLOB_SCANNED,
         }
     }
 }
 
-impl Allowance {
-    fn take(&mut self, matches: usize, looked_at: usize) -> Result<(), VfsError> {
-        let left = |left: usize, taken| left.checked_sub(taken);
-        match (left(self.matches, matches), left(self.looked_at, looked_at)) {
-            (Some(matches), Some(looked_at)) => {
-                (self.matches, self.looked_at) = (matches, looked_at);
+impl GlobBudget {
+    fn consume(&mut self, matches: usize, scanned: usize) -> Result<(), VfsError> {
+        let left = |left: usize, used| left.checked_sub(used);
+        match (left(self.matches, matches), left(self.scanned, scanned)) {
+            (Some(matches), Some(scanned)) => {
+                (self.matches, self.scanned) = (matches, scanned);
                 Ok(())
             }
             (None, _) => Err(VfsError::Limit(format!(
-                "the patterns stand for more than {MATCHES_MAX} paths: copy the folder instead"
+                "the patterns match more than {MAX_GLOB_MATCHES} paths; copy the folder instead"
             ))),
             (_, None) => Err(VfsError::Limit(format!(
-                "the patterns look at more than {LOOKED_AT_MAX} names: copy the folder instead"
+                "the patterns require scanning more than {MAX_GLOB_SCANNED} entries; copy the folder instead"
             ))),
         }
     }
 
-    /// Paths of so many bytes are held.
-    fn hold(&mut self, bytes: usize) -> Result<(), VfsError> {
+    /// Accounts for `bytes` of matched paths kept in memory.
+    fn reserve(&mut self, bytes: usize) -> Result<(), VfsError> {
         let left = self.bytes.checked_sub(bytes);
         self.bytes = left.ok_or_else(|| {
             VfsError::Limit(format!(
-                "the patterns stand for paths of more than {MATCHES_BYTES_MAX} bytes: copy the folder instead"
+                "the matching paths exceed {MAX_GLOB_MATCH_BYTES} bytes in total; copy the folder instead"
             ))
         })?;
         Ok(())
     }
 
-    /// These are held no more.
-    fn let_go(&mut self, paths: &[Vec<u8>]) {
+    /// Returns the memory reserved for `paths` to the budget.
+    fn release(&mut self, paths: &[Vec<u8>]) {
         let bytes: usize = paths.iter().map(Vec::len).sum();
-        self.bytes = MATCHES_BYTES_MAX.min(self.bytes + bytes);
+        self.bytes = MAX_GLOB_MATCH_BYTES.min(self.bytes + bytes);
     }
 }
 
-/// The paths that a word stands for, in the order of their bytes; the word itself where it is no pattern or where
-/// nothing matches.
+/// Expands `word` to the matching paths, sorted bytewise. Returns the word itself if it has no wildcards or nothing
+/// matches.
 pub(super) async fn expand(
-    context: &Context,
-    word: &Word,
-    allowance: &mut Allowance,
+    context: &ScpContext,
+    word: &ShellWord,
+    budget: &mut GlobBudget,
 ) -> Result<Vec<Vec<u8>>, VfsError> {
-    let word = at_home(word, context.session.account().as_str());
-    let names = names(&word);
-    if names.iter().all(|name| name.pattern.is_none()) {
-        allowance.take(1, 0)?;
+    let word = expand_tilde(word, context.session.account().as_str());
+    let components = split_components(&word);
+    if components.iter().all(|component| component.pattern.is_none()) {
+        budget.consume(1, 0)?;
         return Ok(vec![word.bytes]);
     }
     let root: &[u8] = if word.bytes.first() == Some(&b'/') { b"/" } else { b"" };
-    let mut found = vec![root.to_vec()];
-    let mut certain = true;
-    for name in &names {
+    let mut paths = vec![root.to_vec()];
+    let mut in_literal_prefix = true;
+    for component in &components {
         let mut next = Vec::new();
-        for folder in &found {
-            match &name.pattern {
-                Some(pattern) => next.extend(matching(context, folder, pattern, allowance).await?),
+        for folder in &paths {
+            match &component.pattern {
+                Some(pattern) => next.extend(list_matches(context, folder, pattern, budget).await?),
                 None => {
-                    let path = joined(folder, &name.bytes);
-                    if certain || look(context, &path, allowance).await?.is_some() {
-                        allowance.hold(path.len())?;
+                    let path = join_path(folder, &component.bytes);
+                    if in_literal_prefix || stat_file_type(context, &path, budget).await?.is_some() {
+                        budget.reserve(path.len())?;
                         next.push(path);
                     }
                 }
             }
         }
-        certain &= name.pattern.is_none();
-        allowance.let_go(&found);
-        found = next;
+        in_literal_prefix &= component.pattern.is_none();
+        budget.release(&paths);
+        paths = next;
     }
     if word.bytes.last() == Some(&b'/') {
         let mut folders = Vec::new();
-        for path in found {
-            if look(context, &path, allowance).await? == Some(FileType::Folder) {
+        for path in paths {
+            if stat_file_type(context, &path, budget).await? == Some(FileType::Folder) {
                 folders.push(path);
             }
         }
-        found = folders;
+        paths = folders;
     }
-    found.sort();
-    if found.is_empty() {
-        found.push(word.bytes);
+    paths.sort();
+    if paths.is_empty() {
+        paths.push(word.bytes);
     }
-    Ok(found)
+    Ok(paths)
 }
 
-/// `~` and `~NAME` at the beginning are the account's own home, the root of what it sees.
-pub(super) fn at_home(word: &Word, account: &str) -> Word {
-    if !word.is_from_home() {
+/// Replaces a leading `~` or `~ACCOUNT` with the virtual root, which is the account's home. Other user names are not
+/// expanded.
+pub(super) fn expand_tilde(word: &ShellWord, account: &str) -> ShellWord {
+    if !word.starts_with_tilde() {
         return word.clone();
     }
     let end = word.bytes.iter().position(|byte| *byte == b'/');
@@ -263,7 +265,7 @@ pub(super) fn at_home(word: &Word, account: &str) -> Word {
     if !name.is_empty() && name != account.as_bytes() {
         return word.clone();
     }
-    let mut home = Word::default();
+    let mut home = ShellWord::default();
     home.push(b'/', true);
     for (byte, quoted) in word.bytes[end..].iter().zip(&word.quoted[end..]).skip(1) {
         home.push(*byte, *quoted);
@@ -271,66 +273,71 @@ pub(super) fn at_home(word: &Word, account: &str) -> Word {
     home
 }
 
-fn names(word: &Word) -> Vec<Name> {
-    let mut names = Vec::new();
+fn split_components(word: &ShellWord) -> Vec<Component> {
+    let mut components = Vec::new();
     let mut start = 0;
     let ends = word.bytes.iter().enumerate().filter(|(_, byte)| **byte == b'/');
-    for end in ends.map(|(at, _)| at).chain([word.bytes.len()]) {
+    for end in ends.map(|(index, _)| index).chain([word.bytes.len()]) {
         if end > start {
-            names.push(Name::new(&word.bytes[start..end], &word.quoted[start..end]));
+            components.push(Component::new(&word.bytes[start..end], &word.quoted[start..end]));
         }
         start = end + 1;
     }
-    names
+    components
 }
 
-fn joined(folder: &[u8], name: &[u8]) -> Vec<u8> {
-    let between: &[u8] = match folder.last() {
+fn join_path(folder: &[u8], name: &[u8]) -> Vec<u8> {
+    let separator: &[u8] = match folder.last() {
         None | Some(b'/') => b"",
         Some(_) => b"/",
     };
-    [folder, between, name].concat()
+    [folder, separator, name].concat()
 }
 
-/// What is there, if anything is and may be seen.
-async fn look(context: &Context, path: &[u8], allowance: &mut Allowance) -> Result<Option<FileType>, VfsError> {
-    allowance.take(0, 1)?;
-    // What memory knows is told without a wait: others get their turn all the same.
+/// Returns the file type at `path`, or `None` if it does not exist or is not accessible.
+async fn stat_file_type(
+    context: &ScpContext,
+    path: &[u8],
+    budget: &mut GlobBudget,
+) -> Result<Option<FileType>, VfsError> {
+    budget.consume(0, 1)?;
+    // A cached lookup completes without yielding, so give other tasks a chance to run.
     tokio::task::coop::consume_budget().await;
     let Ok(path) = VirtualPath::parse(path) else {
         return Ok(None);
     };
-    let found = context.vfs.attributes(&context.session, &path, true).await;
-    Ok(found.ok().map(|found| found.file_type))
+    let attributes = context.vfs.attributes(&context.session, &path, true).await;
+    Ok(attributes.ok().map(|attributes| attributes.file_type))
 }
 
-/// The paths in `folder` whose names match; none where it is no folder or may not be listed.
-async fn matching(
-    context: &Context,
+/// Returns the paths in `folder` whose names match `pattern`. The result is empty if `folder` is not a folder or may
+/// not be listed.
+async fn list_matches(
+    context: &ScpContext,
     folder: &[u8],
     pattern: &[Token],
-    allowance: &mut Allowance,
+    budget: &mut GlobBudget,
 ) -> Result<Vec<Vec<u8>>, VfsError> {
-    let mut found = Vec::new();
+    let mut paths = Vec::new();
     let Ok(path) = VirtualPath::parse(folder) else {
-        return Ok(found);
+        return Ok(paths);
     };
     let mut listing = match context.vfs.list(&context.session, &path).await {
         Ok(listing) => listing,
         Err(error @ (VfsError::Revoked(_) | VfsError::Io(_) | VfsError::Busy(_))) => return Err(error),
-        Err(_) => return Ok(found),
+        Err(_) => return Ok(paths),
     };
     loop {
-        let entries = listing.next(argosy_vfs::limits::ENTRIES_MAX).await?;
+        let entries = listing.next(argosy_vfs::limits::MAX_BATCH_ENTRIES).await?;
         if entries.is_empty() {
-            return Ok(found);
+            return Ok(paths);
         }
-        let before = found.len();
+        let before = paths.len();
         let names = entries.iter().map(|entry| &entry.name);
         let matching = names.filter(|name| matches(pattern, name));
-        found.extend(matching.map(|name| joined(folder, name)));
-        allowance.take(found.len() - before, entries.len())?;
-        allowance.hold(found[before..].iter().map(Vec::len).sum())?;
+        paths.extend(matching.map(|name| join_path(folder, name)));
+        budget.consume(paths.len() - before, entries.len())?;
+        budget.reserve(paths[before..].iter().map(Vec::len).sum())?;
     }
 }
 
@@ -341,19 +348,19 @@ mod tests {
     use super::*;
     use crate::scp::shell_words;
 
-    fn first(text: &str) -> Word {
+    fn first_word(text: &str) -> ShellWord {
         shell_words::split(text.as_bytes()).unwrap().remove(0)
     }
 
     fn check(pattern: &str, name: &str, expected: bool) {
-        let word = first(pattern);
-        let tokens = tokens(&word.bytes, &word.quoted);
+        let word = first_word(pattern);
+        let tokens = tokenize(&word.bytes, &word.quoted);
         assert_eq!(matches(&tokens, name.as_bytes()), expected, "{pattern} {name}");
     }
 
     #[test]
-    fn names_match_as_in_a_shell() {
-        for (pattern, fitting, others) in [
+    fn matches_like_shell() {
+        for (pattern, matching, non_matching) in [
             (
                 "*.txt",
                 &["a.txt", "a.b.txt"][..],
@@ -378,8 +385,8 @@ mod tests {
             ("**", &["a", "ab"], &[".a"]),
             ("n*", &["n", "nn"], &["a"]),
         ] {
-            fitting.iter().for_each(|name| check(pattern, name, true));
-            others
+            matching.iter().for_each(|name| check(pattern, name, true));
+            non_matching
                 .iter()
                 .filter(|name| !name.is_empty())
                 .for_each(|name| check(pattern, name, false));
@@ -387,24 +394,24 @@ mod tests {
     }
 
     #[test]
-    fn a_pattern_that_would_never_end_ends() {
-        let word = first(&"a*".repeat(2_000));
-        let tokens = tokens(&word.bytes, &word.quoted);
+    fn pathological_pattern_terminates() {
+        let word = first_word(&"a*".repeat(2_000));
+        let tokens = tokenize(&word.bytes, &word.quoted);
         assert!(!matches(&tokens, &[b'a'; 255]));
     }
 
     #[test]
-    fn a_set_costs_a_name_no_more_where_it_is_written_at_length() {
-        let tokens = |text: &str| tokens(text.as_bytes(), &vec![false; text.len()]);
+    fn long_sets_and_unclosed_brackets_are_cheap() {
+        let tokens = |text: &str| tokenize(text.as_bytes(), &vec![false; text.len()]);
         let long = format!("*[{}a]", "b-c".repeat(10_000));
         assert_eq!(tokens(&long), tokens("*[abc]"));
-        // Were the rest looked through for each bracket, this would take minutes.
+        // This would take minutes if the rest were rescanned for each bracket.
         assert_eq!(tokens(&"[".repeat(300_000)).len(), 300_000);
     }
 
     #[test]
-    fn a_tilde_is_the_accounts_own_home_unless_it_is_quoted() {
-        for (sent, expected) in [
+    fn expands_unquoted_tilde_to_own_home() {
+        for (input, expected) in [
             ("~", "/"),
             ("~/", "/"),
             ("~/a/*", "/a/*"),
@@ -413,28 +420,32 @@ mod tests {
             ("'~'/a", "~/a"),
             ("a/~", "a/~"),
         ] {
-            assert_eq!(at_home(&first(sent), "alice").bytes, expected.as_bytes(), "{sent}");
+            assert_eq!(
+                expand_tilde(&first_word(input), "alice").bytes,
+                expected.as_bytes(),
+                "{input}"
+            );
         }
     }
 
     #[test]
-    fn what_patterns_may_ask_for_is_bounded() {
-        let mut allowance = Allowance::default();
-        assert!(allowance.take(MATCHES_MAX, LOOKED_AT_MAX).is_ok());
-        assert!(allowance.take(0, 0).is_ok());
-        assert!(matches!(allowance.take(1, 0), Err(VfsError::Limit(_))));
-        assert!(matches!(allowance.take(0, 1), Err(VfsError::Limit(_))));
-        assert!(allowance.hold(MATCHES_BYTES_MAX).is_ok());
-        assert!(matches!(allowance.hold(1), Err(VfsError::Limit(_))));
-        allowance.let_go(&[b"/a".to_vec()]);
-        assert!(allowance.hold(2).is_ok() && allowance.hold(1).is_err());
+    fn budget_enforces_limits() {
+        let mut budget = GlobBudget::default();
+        assert!(budget.consume(MAX_GLOB_MATCHES, MAX_GLOB_SCANNED).is_ok());
+        assert!(budget.consume(0, 0).is_ok());
+        assert!(matches!(budget.consume(1, 0), Err(VfsError::Limit(_))));
+        assert!(matches!(budget.consume(0, 1), Err(VfsError::Limit(_))));
+        assert!(budget.reserve(MAX_GLOB_MATCH_BYTES).is_ok());
+        assert!(matches!(budget.reserve(1), Err(VfsError::Limit(_))));
+        budget.release(&[b"/a".to_vec()]);
+        assert!(budget.reserve(2).is_ok() && budget.reserve(1).is_err());
     }
 
     proptest! {
         #[test]
-        fn a_quoted_name_matches_itself_alone(name in "[^/\0']{1,20}", other in "[^/\0']{1,20}") {
-            let word = first(&format!("'{name}'"));
-            let tokens = tokens(&word.bytes, &word.quoted);
+        fn quoted_name_matches_only_itself(name in "[^/\0']{1,20}", other in "[^/\0']{1,20}") {
+            let word = first_word(&format!("'{name}'"));
+            let tokens = tokenize(&word.bytes, &word.quoted);
             prop_assert!(matches(&tokens, name.as_bytes()));
             prop_assert_eq!(matches(&tokens, other.as_bytes()), name == other);
         }

@@ -1,67 +1,67 @@
-//! `md5sum` and the like: reads files and prints their hashes as coreutils print them.
+//! `md5sum` and the `sha*sum` commands, with output in the format of GNU coreutils.
 //!
-//! Hashing itself is left to `vfs`; it runs in steps, each under the decision of its moment.
+//! The VFS hashes a file in chunks and checks the current permissions for each chunk.
 
 use argosy_model::path::VirtualPath;
-use argosy_vfs::{Hash, Hashing, RunningHash, VfsError};
+use argosy_vfs::{HashAlgorithm, HashRequest, IncrementalHash, VfsError};
 
-use super::glob::{self, Allowance};
-use super::input::Input;
-use super::limits::INPUT_BYTES_MAX;
-use super::shell_words::Word;
-use super::{Channel, Context, Gone, status};
+use super::glob::{self, GlobBudget};
+use super::input::InputReader;
+use super::limits::MAX_STDIN_BYTES;
+use super::shell_words::ShellWord;
+use super::{Channel, DisconnectedError, ScpContext, status};
 
-/// Which command.
-pub(super) struct Command {
+/// A hash command and its options.
+pub(super) struct HashCommand {
     pub(super) name: &'static str,
-    pub(super) hash: Hash,
-    /// A `*` before the name.
+    pub(super) hash: HashAlgorithm,
+    /// Whether to print `*` before the file name.
     pub(super) binary: bool,
 }
 
-/// The most bytes that a hash has.
-const HASH_BYTES_MAX: usize = 64;
+/// Size of the longest digest (SHA-512), in bytes.
+const MAX_DIGEST_BYTES: usize = 64;
 
-/// Runs the command; what it ends with.
+/// Runs the command and returns its exit status.
 pub(super) async fn run<C: Channel>(
-    context: &Context,
-    input: &Input<'_, C>,
-    command: &Command,
-    words: &[Word],
-) -> Result<u32, Gone> {
+    context: &ScpContext,
+    input: &InputReader<'_, C>,
+    command: &HashCommand,
+    args: &[ShellWord],
+) -> Result<u32, DisconnectedError> {
     let channel = input.channel();
     let mut status = 0;
-    let mut allowance = Allowance::default();
-    let standard_input = Word {
+    let mut budget = GlobBudget::default();
+    let standard_input = ShellWord {
         bytes: b"-".to_vec(),
         quoted: vec![true],
     };
-    let words = if words.is_empty() {
+    let args = if args.is_empty() {
         std::slice::from_ref(&standard_input)
     } else {
-        words
+        args
     };
-    for word in words {
+    for arg in args {
         let expanded = {
-            let _held = channel.hold(0);
-            glob::expand(context, word, &mut allowance).await
+            let _busy = channel.mark_busy(0);
+            glob::expand(context, arg, &mut budget).await
         };
         let names = match expanded {
             Ok(names) => names,
             Err(error) => {
-                complain(context, channel, command, &word.bytes, &error).await?;
+                report_error(context, channel, command, &arg.bytes, &error).await?;
                 status = 1;
                 continue;
             }
         };
         for name in names {
-            match hashed(context, channel, command, &name).await {
+            match hash_path(context, channel, command, &name).await {
                 Ok(hash) => {
-                    let line = input.unmarked(line(command, &hash, &name));
+                    let line = input.mask_markers(format_line(command, &hash, &name));
                     channel.send(line.into()).await?;
                 }
                 Err(error) => {
-                    complain(context, channel, command, &name, &error).await?;
+                    report_error(context, channel, command, &name, &error).await?;
                     status = 1;
                 }
             }
@@ -70,60 +70,60 @@ pub(super) async fn run<C: Channel>(
     Ok(status)
 }
 
-async fn complain<C: Channel>(
-    context: &Context,
+async fn report_error<C: Channel>(
+    context: &ScpContext,
     channel: &C,
-    command: &Command,
+    command: &HashCommand,
     name: &[u8],
     error: &VfsError,
-) -> Result<(), Gone> {
-    context.note(error);
-    let line = status::line(command.name, name, &status::text(error));
-    channel.complain(line.into()).await
+) -> Result<(), DisconnectedError> {
+    context.log_error(error);
+    let line = status::error_line(command.name, name, &status::error_message(error));
+    channel.send_stderr(line.into()).await
 }
 
-async fn hashed<C: Channel>(
-    context: &Context,
+async fn hash_path<C: Channel>(
+    context: &ScpContext,
     channel: &C,
-    command: &Command,
+    command: &HashCommand,
     name: &[u8],
 ) -> Result<Vec<u8>, VfsError> {
     if name == b"-" {
-        return of_input(channel, command.hash).await;
+        return hash_stdin(channel, command.hash).await;
     }
     let path = VirtualPath::parse(name).map_err(|error| VfsError::InvalidName(error.to_string()))?;
-    let hashing = Hashing {
+    let request = HashRequest {
         hash: command.hash,
         start: 0,
         length: None,
-        piece: None,
-        answer_bytes_max: HASH_BYTES_MAX,
+        block_size: None,
+        max_output_bytes: MAX_DIGEST_BYTES,
     };
-    let _held = channel.hold(0);
-    context.vfs.hashes(&context.session, &path, hashing).await
+    let _busy = channel.mark_busy(0);
+    context.vfs.hashes(&context.session, &path, request).await
 }
 
-/// The hash of what the peer sends: some clients ask for that of nothing, to see whether the command is there.
-async fn of_input<C: Channel>(channel: &C, hash: Hash) -> Result<Vec<u8>, VfsError> {
-    let mut running = RunningHash::new(hash);
-    let mut taken = 0;
+/// Hashes standard input. Some clients hash empty input to find out whether the command exists.
+async fn hash_stdin<C: Channel>(channel: &C, hash: HashAlgorithm) -> Result<Vec<u8>, VfsError> {
+    let mut hasher = IncrementalHash::new(hash);
+    let mut total = 0;
     while let Some(bytes) = channel.receive().await {
-        taken += bytes.len() as u64;
-        if taken > INPUT_BYTES_MAX {
+        total += bytes.len() as u64;
+        if total > MAX_STDIN_BYTES {
             return Err(VfsError::Limit(format!(
-                "the standard input is hashed up to {INPUT_BYTES_MAX} bytes only; name a file"
+                "standard input exceeds {MAX_STDIN_BYTES} bytes; specify a file instead"
             )));
         }
-        running.update(&bytes);
+        hasher.update(&bytes);
     }
     let mut hash = Vec::new();
-    running.finish(&mut hash);
+    hasher.finish(&mut hash);
     Ok(hash)
 }
 
-/// `HASH  NAME`; where the name holds a backslash or a line end these are written `\\`, `\n` and `\r`, and the line
-/// begins with a backslash.
-fn line(command: &Command, hash: &[u8], name: &[u8]) -> Vec<u8> {
+/// Formats `HASH  NAME`. Backslashes and line breaks in the name are escaped as `\\`, `\n` and `\r`, in which case the
+/// line starts with a backslash.
+fn format_line(command: &HashCommand, hash: &[u8], name: &[u8]) -> Vec<u8> {
     let mut escaped = Vec::with_capacity(name.len());
     for byte in name {
         match byte {
@@ -149,14 +149,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_line_is_as_coreutils_write_it() {
+    fn output_matches_coreutils() {
         let check = |name: &[u8], binary: bool, expected: &[u8]| {
-            let command = Command {
+            let command = HashCommand {
                 name: "md5sum",
-                hash: Hash::Md5,
+                hash: HashAlgorithm::Md5,
                 binary,
             };
-            assert_eq!(line(&command, &[0xd4, 0x01], name), expected);
+            assert_eq!(format_line(&command, &[0xd4, 0x01], name), expected);
         };
         check(b"a b", false, b"d401  a b\n");
         check(b"a", true, b"d401 *a\n");

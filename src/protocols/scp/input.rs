@@ -1,138 +1,156 @@
-//! What the peer sends, taken out as lines, single bytes and the bytes of files.
-//!
-//! What a line means is left to `wire`.
+//! Buffered reader that splits the client's input into lines, acknowledgements and file data.
 
 use bytes::{Buf, Bytes};
 
-use super::limits::LINE_BYTES_MAX;
-use super::wire::{self, ERROR, Malformed};
-use super::{Channel, Stop};
+use super::limits::MAX_LINE_BYTES;
+use super::wire::{self, ERROR, RecordError};
+use super::{Channel, ScpError};
 
-/// The peer's bytes, in the order of their arrival.
-pub(super) struct Input<'a, C> {
+/// Buffered reader for a channel's standard input.
+pub(super) struct InputReader<'a, C> {
     channel: &'a C,
-    rest: Bytes,
-    /// What the peer takes for the end of an answer, wherever in a line it stands; `None`: nothing.
-    pub(super) mark: Option<&'static [u8]>,
+    buffer: Bytes,
+    /// In WinSCP mode, the text that the client treats as the end of a response, wherever it appears in a line.
+    pub(super) end_marker: Option<&'static [u8]>,
 }
 
-/// What the side that takes files says to a record or to a file.
+/// The client's acknowledgement of a record or of a file's data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Answer {
-    /// All is well.
+pub(super) enum Ack {
+    /// Success.
     Ok,
-    /// It refuses this one.
-    Refused,
-    /// It gives up.
+    /// This file or folder failed, but the transfer continues.
+    Error,
+    /// The client aborts the transfer.
     Fatal,
 }
 
-impl<'a, C: Channel> Input<'a, C> {
+impl<'a, C: Channel> InputReader<'a, C> {
     pub(super) fn new(channel: &'a C) -> Self {
         Self {
             channel,
-            rest: Bytes::new(),
-            mark: None,
+            buffer: Bytes::new(),
+            end_marker: None,
         }
     }
 
-    /// Where the bytes come from.
+    /// Returns the underlying channel.
     pub(super) fn channel(&self) -> &'a C {
         self.channel
     }
 
-    /// Whether the peer stays when a program has ended, and so says itself where a copy to here is over.
-    pub(super) fn goes_on(&self) -> bool {
-        self.mark.is_some()
+    /// Returns `true` if the channel stays open after a program exits (WinSCP mode). The client then ends an upload
+    /// with an extra `E` record instead of EOF.
+    pub(super) fn is_persistent(&self) -> bool {
+        self.end_marker.is_some()
     }
 
-    /// Whether the peer would take a record with this name for the end of an answer.
-    pub(super) fn is_marked(&self, name: &[u8]) -> bool {
-        let mark = self.mark;
-        mark.is_some_and(|mark| name.windows(mark.len()).any(|part| part == mark))
+    /// Returns `true` if `name` contains the end marker, so the client would mistake its record for the end of the
+    /// response.
+    pub(super) fn contains_marker(&self, name: &[u8]) -> bool {
+        let end_marker = self.end_marker;
+        end_marker.is_some_and(|end_marker| name.windows(end_marker.len()).any(|window| window == end_marker))
     }
 
-    /// Lines for people, changed where a name in them would be taken for the end of the answer.
-    pub(super) fn unmarked(&self, mut lines: Vec<u8>) -> Vec<u8> {
-        let Some(mark) = self.mark else { return lines };
-        let mut from = 0;
-        while let Some(at) = lines[from..].windows(mark.len()).position(|part| part == mark) {
-            lines[from + at] = b'?';
-            from += at + 1;
+    /// Replaces the first byte of each end marker in `lines` with `?`, so that a file name cannot end the response
+    /// early.
+    pub(super) fn mask_markers(&self, mut lines: Vec<u8>) -> Vec<u8> {
+        let Some(end_marker) = self.end_marker else {
+            return lines;
+        };
+        let mut start = 0;
+        while let Some(index) = lines[start..]
+            .windows(end_marker.len())
+            .position(|window| window == end_marker)
+        {
+            lines[start + index] = b'?';
+            start += index + 1;
         }
         lines
     }
 
-    /// Waits until there is something; `false`: the peer sends no more.
+    /// Waits until the buffer is not empty. Returns `false` at EOF.
     async fn fill(&mut self) -> bool {
-        while self.rest.is_empty() {
-            // What was taken to its end is not held while nothing comes: who is silent is idle.
-            self.rest = Bytes::new();
+        while self.buffer.is_empty() {
+            // Release the consumed buffer before waiting. Otherwise a silent client would not count as idle.
+            self.buffer = Bytes::new();
             match self.channel.receive().await {
-                Some(received) => self.rest = received,
+                Some(received) => self.buffer = received,
                 None => return false,
             }
         }
         true
     }
 
-    /// The next byte; `None`: the peer sends no more.
-    async fn byte(&mut self) -> Option<u8> {
-        self.fill().await.then(|| self.rest.get_u8())
+    /// Reads one byte. Returns `None` at EOF.
+    async fn read_byte(&mut self) -> Option<u8> {
+        self.fill().await.then(|| self.buffer.get_u8())
     }
 
-    /// At most `max` bytes, at least one; `None`: the peer sends no more.
-    pub(super) async fn some(&mut self, max: u64) -> Option<Bytes> {
+    /// Reads between 1 and `max` bytes. Returns `None` at EOF.
+    pub(super) async fn read_chunk(&mut self, max: u64) -> Option<Bytes> {
         if !self.fill().await {
             return None;
         }
-        let length = usize::try_from(max).map_or(self.rest.len(), |max| max.min(self.rest.len()));
-        Some(self.rest.split_to(length))
+        let length = usize::try_from(max).map_or(self.buffer.len(), |max| max.min(self.buffer.len()));
+        Some(self.buffer.split_to(length))
     }
 
-    /// The next record without its end; `None`: the peer sends no more.
-    pub(super) async fn line(&mut self) -> Result<Option<Vec<u8>>, Stop> {
-        self.line_within(LINE_BYTES_MAX, Malformed::TooLong).await
+    /// Reads a record line without its newline. Returns `None` at EOF.
+    pub(super) async fn read_line(&mut self) -> Result<Option<Vec<u8>>, ScpError> {
+        self.read_line_limited(MAX_LINE_BYTES, RecordError::TooLong).await
     }
 
-    /// The next line without its end; `None`: the peer sends no more. One of `max` bytes or more is `too_long`. A line
-    /// without an end is no line, and who leaves within one is gone.
-    pub(super) async fn line_within(&mut self, max: usize, too_long: impl ToString) -> Result<Option<Vec<u8>>, Stop> {
+    /// Reads a line without its newline. Returns `None` at EOF.
+    ///
+    /// A line of `max` bytes or more fails with the message `too_long`. EOF in the middle of a line counts as a
+    /// disconnect.
+    pub(super) async fn read_line_limited(
+        &mut self,
+        max: usize,
+        too_long: impl ToString,
+    ) -> Result<Option<Vec<u8>>, ScpError> {
         let mut line = Vec::new();
         while self.fill().await {
-            let end = self.rest.iter().position(|byte| *byte == b'\n');
-            let length = end.unwrap_or(self.rest.len());
+            let end = self.buffer.iter().position(|byte| *byte == b'\n');
+            let length = end.unwrap_or(self.buffer.len());
             if line.len() + length >= max {
-                return Err(Stop::Broken(too_long.to_string()));
+                return Err(ScpError::Fatal(too_long.to_string()));
             }
-            line.extend_from_slice(&self.rest[..length]);
-            self.rest.advance(length + usize::from(end.is_some()));
+            line.extend_from_slice(&self.buffer[..length]);
+            self.buffer.advance(length + usize::from(end.is_some()));
             if end.is_some() {
                 return Ok(Some(line));
             }
         }
-        if line.is_empty() { Ok(None) } else { Err(Stop::Gone) }
-    }
-
-    /// The next answer.
-    pub(super) async fn answer(&mut self) -> Result<Answer, Stop> {
-        let answer = match self.byte().await.ok_or(Stop::Gone)? {
-            wire::OK => return Ok(Answer::Ok),
-            ERROR => Answer::Refused,
-            _ => Answer::Fatal,
-        };
-        // The text is for people at the other end.
-        self.line().await?;
-        Ok(answer)
-    }
-
-    /// What the side that sends a file says of it once all of its bytes are here. Everything built on libssh2, curl too, and
-    /// phpseclib say only that no more comes, which a connection that breaks does not.
-    pub(super) async fn verdict(&mut self) -> Result<Answer, Stop> {
-        if self.fill().await {
-            self.answer().await
+        if line.is_empty() {
+            Ok(None)
         } else {
-            Ok(Answer::Ok)
+            Err(ScpError::Disconnected)
+        }
+    }
+
+    /// Reads an acknowledgement.
+    pub(super) async fn read_ack(&mut self) -> Result<Ack, ScpError> {
+        let ack = match self.read_byte().await.ok_or(ScpError::Disconnected)? {
+            wire::OK => return Ok(Ack::Ok),
+            ERROR => Ack::Error,
+            _ => Ack::Fatal,
+        };
+        // Discard the human-readable error message.
+        self.read_line().await?;
+        Ok(ack)
+    }
+
+    /// Reads the status that the sender appends to a file's data.
+    ///
+    /// EOF counts as success, because phpseclib and all libssh2-based clients (including curl) send only EOF here. A
+    /// broken connection does not produce an EOF.
+    pub(super) async fn read_file_status(&mut self) -> Result<Ack, ScpError> {
+        if self.fill().await {
+            self.read_ack().await
+        } else {
+            Ok(Ack::Ok)
         }
     }
 }
@@ -146,40 +164,40 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::scp::Gone;
+    use crate::scp::DisconnectedError;
 
-    /// A peer that has sent all that it will.
-    struct Sent(Mutex<VecDeque<Bytes>>);
+    /// A channel that yields fixed chunks of input and then EOF.
+    struct FakeChannel(Mutex<VecDeque<Bytes>>);
 
-    impl Sent {
-        fn new<'a>(pieces: impl IntoIterator<Item = &'a [u8]>) -> Self {
-            Self(Mutex::new(pieces.into_iter().map(Bytes::copy_from_slice).collect()))
+    impl FakeChannel {
+        fn new<'a>(chunks: impl IntoIterator<Item = &'a [u8]>) -> Self {
+            Self(Mutex::new(chunks.into_iter().map(Bytes::copy_from_slice).collect()))
         }
     }
 
-    impl Channel for Sent {
-        type Held = ();
+    impl Channel for FakeChannel {
+        type BusyGuard = ();
 
         async fn receive(&self) -> Option<Bytes> {
             self.0.lock().pop_front()
         }
 
-        async fn send(&self, _bytes: Bytes) -> Result<(), Gone> {
-            Err(Gone)
+        async fn send(&self, _bytes: Bytes) -> Result<(), DisconnectedError> {
+            Err(DisconnectedError)
         }
 
-        async fn complain(&self, _text: Bytes) -> Result<(), Gone> {
-            Err(Gone)
+        async fn send_stderr(&self, _text: Bytes) -> Result<(), DisconnectedError> {
+            Err(DisconnectedError)
         }
 
-        fn hold(&self, _bytes: usize) {}
+        fn mark_busy(&self, _bytes: usize) {}
 
-        fn is_crowded(&self) -> bool {
+        fn is_overloaded(&self) -> bool {
             false
         }
     }
 
-    fn block<T>(future: impl Future<Output = T>) -> T {
+    fn block_on<T>(future: impl Future<Output = T>) -> T {
         tokio::runtime::Builder::new_current_thread()
             .build()
             .unwrap()
@@ -187,82 +205,88 @@ mod tests {
     }
 
     #[test]
-    fn lines_bytes_and_answers_come_in_their_order() {
-        block(async {
-            let channel = Sent::new([&b"C06"[..], b"44 3 a\nab", b"c\0\x01no", b" room\n\x02\nE\n"]);
-            let mut input = Input::new(&channel);
-            assert_eq!(input.line().await.ok().unwrap().unwrap(), b"C0644 3 a");
-            assert_eq!(input.some(3).await.unwrap(), &b"ab"[..]);
-            assert_eq!(input.some(1).await.unwrap(), &b"c"[..]);
-            for expected in [Answer::Ok, Answer::Refused, Answer::Fatal] {
-                assert_eq!(input.answer().await.ok().unwrap(), expected);
+    fn reads_lines_data_and_acks_in_order() {
+        block_on(async {
+            let channel = FakeChannel::new([&b"C06"[..], b"44 3 a\nab", b"c\0\x01no", b" room\n\x02\nE\n"]);
+            let mut input = InputReader::new(&channel);
+            assert_eq!(input.read_line().await.ok().unwrap().unwrap(), b"C0644 3 a");
+            assert_eq!(input.read_chunk(3).await.unwrap(), &b"ab"[..]);
+            assert_eq!(input.read_chunk(1).await.unwrap(), &b"c"[..]);
+            for expected in [Ack::Ok, Ack::Error, Ack::Fatal] {
+                assert_eq!(input.read_ack().await.ok().unwrap(), expected);
             }
-            assert_eq!(input.line().await.ok().unwrap().unwrap(), b"E");
-            assert!(input.line().await.ok().unwrap().is_none());
-            assert!(input.some(1).await.is_none());
-            assert!(matches!(input.answer().await, Err(Stop::Gone)));
+            assert_eq!(input.read_line().await.ok().unwrap().unwrap(), b"E");
+            assert!(input.read_line().await.ok().unwrap().is_none());
+            assert!(input.read_chunk(1).await.is_none());
+            assert!(matches!(input.read_ack().await, Err(ScpError::Disconnected)));
         });
     }
 
     #[test]
-    fn a_line_has_a_bound_and_an_end() {
-        block(async {
-            let longest = [vec![b'n'; LINE_BYTES_MAX - 1], b"\n".to_vec()].concat();
-            let channel = Sent::new([&longest[..]]);
-            let line = Input::new(&channel).line().await.ok().unwrap();
-            assert_eq!(line.unwrap().len(), LINE_BYTES_MAX - 1);
-            for piece in [1, 1_000, LINE_BYTES_MAX] {
-                let endless = vec![b'n'; LINE_BYTES_MAX];
-                let channel = Sent::new(endless.chunks(piece));
-                assert!(matches!(Input::new(&channel).line().await, Err(Stop::Broken(_))));
+    fn rejects_overlong_and_unterminated_lines() {
+        block_on(async {
+            let longest = [vec![b'n'; MAX_LINE_BYTES - 1], b"\n".to_vec()].concat();
+            let channel = FakeChannel::new([&longest[..]]);
+            let line = InputReader::new(&channel).read_line().await.ok().unwrap();
+            assert_eq!(line.unwrap().len(), MAX_LINE_BYTES - 1);
+            for chunk_size in [1, 1_000, MAX_LINE_BYTES] {
+                let endless = vec![b'n'; MAX_LINE_BYTES];
+                let channel = FakeChannel::new(endless.chunks(chunk_size));
+                assert!(matches!(
+                    InputReader::new(&channel).read_line().await,
+                    Err(ScpError::Fatal(_))
+                ));
             }
-            let channel = Sent::new([&b"C0644 1 a"[..]]);
-            assert!(matches!(Input::new(&channel).line().await, Err(Stop::Gone)));
+            let channel = FakeChannel::new([&b"C0644 1 a"[..]]);
+            assert!(matches!(
+                InputReader::new(&channel).read_line().await,
+                Err(ScpError::Disconnected)
+            ));
         });
     }
 
     #[test]
-    fn no_name_ends_an_answer() {
-        let channel = Sent::new([]);
-        let mut input = Input::new(&channel);
+    fn detects_and_masks_end_marker() {
+        let channel = FakeChannel::new([]);
+        let mut input = InputReader::new(&channel);
         let lines = b"an end\n-the end- the end".to_vec();
-        assert!(!input.is_marked(&lines));
-        assert_eq!(input.unmarked(lines.clone()), lines);
-        input.mark = Some(b"the end");
-        assert!(input.is_marked(&lines) && !input.is_marked(b"an end") && !input.is_marked(b""));
-        assert_eq!(input.unmarked(lines), b"an end\n-?he end- ?he end");
-        assert_eq!(input.unmarked(Vec::new()), b"");
+        assert!(!input.contains_marker(&lines));
+        assert_eq!(input.mask_markers(lines.clone()), lines);
+        input.end_marker = Some(b"the end");
+        assert!(input.contains_marker(&lines) && !input.contains_marker(b"an end") && !input.contains_marker(b""));
+        assert_eq!(input.mask_markers(lines), b"an end\n-?he end- ?he end");
+        assert_eq!(input.mask_markers(Vec::new()), b"");
     }
 
     #[test]
-    fn nothing_is_held_for_a_peer_that_is_silent() {
-        block(async {
-            let piece: Arc<[u8]> = Arc::from(&b"E\n"[..]);
-            let channel = Sent(Mutex::new(VecDeque::from([Bytes::from_owner(piece.clone())])));
-            let mut input = Input::new(&channel);
-            assert_eq!(input.line().await.ok().unwrap().unwrap(), b"E");
-            assert!(input.line().await.ok().unwrap().is_none());
-            assert_eq!(Arc::strong_count(&piece), 1);
+    fn releases_consumed_buffer() {
+        block_on(async {
+            let chunk: Arc<[u8]> = Arc::from(&b"E\n"[..]);
+            let channel = FakeChannel(Mutex::new(VecDeque::from([Bytes::from_owner(chunk.clone())])));
+            let mut input = InputReader::new(&channel);
+            assert_eq!(input.read_line().await.ok().unwrap().unwrap(), b"E");
+            assert!(input.read_line().await.ok().unwrap().is_none());
+            assert_eq!(Arc::strong_count(&chunk), 1);
         });
     }
 
     proptest! {
         #[test]
-        fn lines_are_the_same_however_they_are_cut(
+        fn lines_are_independent_of_chunking(
             lines in prop::collection::vec("[a-z]{0,20}", 0..10),
-            cut in 1_usize..50,
+            chunk_size in 1_usize..50,
         ) {
             let sent: String = lines.iter().map(|line| format!("{line}\n")).collect();
-            let channel = Sent::new(sent.as_bytes().chunks(cut));
-            let found: Vec<_> = block(async {
-                let mut input = Input::new(&channel);
-                let mut found = Vec::new();
-                while let Some(line) = input.line().await.ok().flatten() {
-                    found.push(String::from_utf8(line).unwrap());
+            let channel = FakeChannel::new(sent.as_bytes().chunks(chunk_size));
+            let actual: Vec<_> = block_on(async {
+                let mut input = InputReader::new(&channel);
+                let mut actual = Vec::new();
+                while let Some(line) = input.read_line().await.ok().flatten() {
+                    actual.push(String::from_utf8(line).unwrap());
                 }
-                found
+                actual
             });
-            prop_assert_eq!(found, lines);
+            prop_assert_eq!(actual, lines);
         }
     }
 }

@@ -1,8 +1,8 @@
-//! What runs on an exec request: scp as it was before it became SFTP (`scp -O`, `scp -t`, `scp -f`), and the commands
-//! by which transfer clients compare hashes. Nothing else, and never a shell: what WinSCP's SCP mode asks of one is
-//! looked up in a table.
+//! Built-in programs for SSH exec requests: legacy SCP (`scp -O`, `scp -t`, `scp -f`) and the hash commands that
+//! transfer clients use to verify files.
 //!
-//! The channel itself is left to `ssh`; files, to `vfs`. One command runs at a time in one channel.
+//! No other program and no shell is ever run. The shell commands of WinSCP's SCP mode are emulated from a fixed table.
+//! A channel runs one command at a time.
 
 pub mod command;
 mod glob;
@@ -26,139 +26,142 @@ use argosy_session::Session;
 use argosy_vfs::{FileType, Vfs, VfsError};
 use bytes::Bytes;
 
-pub use command::{Program, Refused};
+pub use command::{CommandError, Program};
 pub use winscp::is_winscp;
 
-use input::Input;
+use input::InputReader;
 
-/// What copies are called in sessions and events.
-const COPY: &str = "scp";
-/// What the other programs are called there.
-const EXEC: &str = "exec";
+/// Protocol name of SCP transfers in sessions and events.
+const PROTOCOL_SCP: &str = "scp";
+/// Protocol name of the hash commands in sessions and events.
+const PROTOCOL_EXEC: &str = "exec";
 
-/// The peer, or its connection, is gone.
+/// The client closed the channel or the connection was lost.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Gone;
+pub struct DisconnectedError;
 
-/// A channel, as a program sees it: standard input, output and error.
+/// The standard input, output and error of a program, backed by an SSH channel.
 pub trait Channel: Send + Sync + 'static {
-    /// Says that something is done for the peer, until it is dropped.
-    type Held: Send;
+    /// Guard that marks the connection as busy until it is dropped.
+    type BusyGuard: Send;
 
-    /// What the peer sent next; `None`: it sends no more.
+    /// Returns the next chunk of standard input, or `None` at EOF.
     fn receive(&self) -> impl Future<Output = Option<Bytes>> + Send;
-    /// Sends; waits while the peer takes nothing.
-    fn send(&self, bytes: Bytes) -> impl Future<Output = Result<(), Gone>> + Send;
-    /// Sends to the peer's standard error.
-    fn complain(&self, text: Bytes) -> impl Future<Output = Result<(), Gone>> + Send;
-    /// Notes that the peer is being served, with so many bytes in memory.
-    fn hold(&self, bytes: usize) -> Self::Held;
-    /// Whether the node holds so much that little must do.
-    fn is_crowded(&self) -> bool;
+    /// Writes to standard output. Waits while the client is not reading.
+    fn send(&self, bytes: Bytes) -> impl Future<Output = Result<(), DisconnectedError>> + Send;
+    /// Writes to standard error.
+    fn send_stderr(&self, text: Bytes) -> impl Future<Output = Result<(), DisconnectedError>> + Send;
+    /// Marks the connection as busy and counts `bytes` of read buffer against the node's memory use.
+    fn mark_busy(&self, bytes: usize) -> Self::BusyGuard;
+    /// Returns `true` if the node has so much data buffered that reads should be small.
+    fn is_overloaded(&self) -> bool;
 }
 
-/// Who asks whom.
+/// The VFS and the session that a program runs with.
 #[derive(Clone)]
-pub struct Context {
-    /// The files.
+pub struct ScpContext {
+    /// The virtual file system.
     pub vfs: Vfs,
-    /// Who asks.
+    /// The client's session.
     pub session: Arc<Session>,
 }
 
-impl Context {
-    /// Notes in the log what the peer is not told.
-    fn note(&self, error: &VfsError) {
-        error_log::note(error, &self.session);
+impl ScpContext {
+    /// Logs the details of a storage failure, which are not sent to the client.
+    fn log_error(&self, error: &VfsError) {
+        error_log::log_storage_error(error, &self.session);
     }
 
-    /// Whether the path leads to a folder, as far as the account may look.
+    /// Returns `true` if `path` resolves to a folder that the account may stat.
     async fn is_folder(&self, path: &VirtualPath) -> bool {
-        let found = self.vfs.attributes(&self.session, path, true).await;
-        found.is_ok_and(|found| found.file_type == FileType::Folder)
+        let attributes = self.vfs.attributes(&self.session, path, true).await;
+        attributes.is_ok_and(|attributes| attributes.file_type == FileType::Folder)
     }
 }
 
-/// Why a program ends before its end.
-enum Stop {
-    /// The peer, or its connection, is gone.
-    Gone,
-    /// The peer gives up this copy.
-    GivenUp,
-    /// It is not begun; the text is for the peer.
-    Refused(String),
-    /// What the peer sends next may be part of it; the text is for the peer.
-    Broken(String),
+/// The reason why a program ended early.
+enum ScpError {
+    /// The client closed the channel or the connection was lost.
+    Disconnected,
+    /// The client aborted the transfer.
+    Aborted,
+    /// The transfer was rejected before it started. The message is sent to the client.
+    Rejected(String),
+    /// The transfer failed midway, so further input may still belong to it. The message is sent to the client.
+    Fatal(String),
 }
 
-/// How a program has ended.
-struct Ended {
-    /// What it ends with.
+/// The outcome of a program.
+struct ProgramExit {
+    /// The exit status.
     status: u32,
-    /// Whatever the peer sends next is for the next program.
-    in_step: bool,
+    /// Whether all of the program's input was consumed, so that further input belongs to the next program.
+    in_sync: bool,
 }
 
-/// What a program ends with that could not do all.
-const FAILED: u32 = 1;
+/// Exit status of a program that failed fully or in part.
+const EXIT_FAILURE: u32 = 1;
 
-/// Ends scp: with what stopped it, told where somebody listens, or with whether there were errors.
-async fn end<C: Channel>(channel: &C, result: Result<(), Stop>, errors: u64) -> Ended {
-    let in_step = matches!(result, Ok(()) | Err(Stop::GivenUp | Stop::Refused(_)));
+/// Finishes an SCP transfer. Sends the fatal error to the client, if there is one to report, and derives the exit
+/// status from `result` and the number of per-file `errors`.
+async fn finish<C: Channel>(channel: &C, result: Result<(), ScpError>, errors: u64) -> ProgramExit {
+    let in_sync = matches!(result, Ok(()) | Err(ScpError::Aborted | ScpError::Rejected(_)));
     let status = match result {
         Ok(()) if errors == 0 => 0,
-        Err(Stop::Refused(reason) | Stop::Broken(reason)) => {
-            let line = status::line("scp", b"", &reason);
-            let _ = channel.send(wire::refusal(wire::FATAL, &line).into()).await;
-            FAILED
+        Err(ScpError::Rejected(reason) | ScpError::Fatal(reason)) => {
+            let line = status::error_line("scp", b"", &reason);
+            let _ = channel.send(wire::encode_error(wire::FATAL, &line).into()).await;
+            EXIT_FAILURE
         }
-        Ok(()) | Err(Stop::Gone | Stop::GivenUp) => FAILED,
+        Ok(()) | Err(ScpError::Disconnected | ScpError::Aborted) => EXIT_FAILURE,
     };
-    Ended { status, in_step }
+    ProgramExit { status, in_sync }
 }
 
-impl From<Gone> for Stop {
-    fn from(_: Gone) -> Self {
-        Self::Gone
+impl From<DisconnectedError> for ScpError {
+    fn from(_: DisconnectedError) -> Self {
+        Self::Disconnected
     }
 }
 
 impl Program {
-    /// What sessions and events call what it speaks.
+    /// Returns the protocol name recorded in sessions and events.
     pub fn protocol(&self) -> &'static str {
         match self {
-            Self::Sink { .. } | Self::Source { .. } | Self::WinScp => COPY,
-            Self::Hash { .. } => EXEC,
+            Self::Sink { .. } | Self::Source { .. } | Self::WinScp => PROTOCOL_SCP,
+            Self::Hash { .. } => PROTOCOL_EXEC,
         }
     }
 }
 
-/// Runs a program to its end; what it ends with. Dropping the future drops all open files: an upload is interrupted.
-pub async fn run<C: Channel>(program: Program, context: Context, channel: &C) -> u32 {
-    let context = Context {
-        vfs: context.vfs.speaking(program.protocol()),
+/// Runs a program to completion and returns its exit status.
+///
+/// Dropping the future drops all open files, which interrupts any upload.
+pub async fn run<C: Channel>(program: Program, context: ScpContext, channel: &C) -> u32 {
+    let context = ScpContext {
+        vfs: context.vfs.with_protocol(program.protocol()),
         ..context
     };
-    let mut input = Input::new(channel);
+    let mut input = InputReader::new(channel);
     match program {
         Program::WinScp => winscp::run(&context, &mut input).await,
         program => run_one(program, &context, &mut input).await.status,
     }
 }
 
-/// Runs a program that has the peer for itself until it ends.
-async fn run_one<C: Channel>(program: Program, context: &Context, input: &mut Input<'_, C>) -> Ended {
+/// Runs a single program, which has exclusive use of `input` until it exits.
+async fn run_one<C: Channel>(program: Program, context: &ScpContext, input: &mut InputReader<'_, C>) -> ProgramExit {
     match program {
         Program::Sink {
             recursive,
             preserve,
-            into_folder,
+            require_folder: into_folder,
             target,
         } => {
-            let flags = sink::Flags {
+            let flags = sink::SinkOptions {
                 recursive,
                 preserve,
-                into_folder,
+                require_folder: into_folder,
             };
             sink::run(context, input, flags, &target).await
         }
@@ -173,17 +176,17 @@ async fn run_one<C: Channel>(program: Program, context: &Context, input: &mut In
             binary,
             paths,
         } => {
-            let command = hash::Command { name, hash, binary };
+            let command = hash::HashCommand { name, hash, binary };
             let status = hash::run(context, input, &command, &paths).await;
-            Ended {
-                status: status.unwrap_or(FAILED),
-                in_step: status.is_ok(),
+            ProgramExit {
+                status: status.unwrap_or(EXIT_FAILURE),
+                in_sync: status.is_ok(),
             }
         }
-        // It runs the others.
-        Program::WinScp => Ended {
-            status: FAILED,
-            in_step: false,
+        // WinSCP mode calls this function and cannot be nested.
+        Program::WinScp => ProgramExit {
+            status: EXIT_FAILURE,
+            in_sync: false,
         },
     }
 }

@@ -1,140 +1,141 @@
-//! A command line into words, as a POSIX shell splits one that asks for nothing but words: quotes and backslashes.
+//! Splits a command line into words using the quoting rules of a POSIX shell.
 //!
-//! What a shell would run, expand or redirect is refused, never guessed at. Patterns are left to `glob`.
+//! Substitutions, redirections and command separators are rejected. Wildcards are expanded later, by `glob`.
 
 use std::fmt;
 
 use argosy_model::path::VirtualPath;
 
-use super::limits::{COMMAND_BYTES_MAX, WORDS_MAX};
+use super::limits::{MAX_ARGS, MAX_COMMAND_BYTES};
 
-/// One word, quotes taken off.
+/// A shell word with its quotes removed.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Word {
-    /// Its bytes.
+pub struct ShellWord {
+    /// The word's bytes.
     pub bytes: Vec<u8>,
-    /// For each byte whether it was quoted and so stands for itself.
+    /// For each byte, whether it was quoted and is therefore a literal.
     pub quoted: Vec<bool>,
 }
 
-impl Word {
-    /// Adds one byte.
+impl ShellWord {
+    /// Appends one byte.
     pub fn push(&mut self, byte: u8, quoted: bool) {
         self.bytes.push(byte);
         self.quoted.push(quoted);
     }
 
-    /// Whether it begins with a `~` that is not quoted: it is named from a home.
-    pub fn is_from_home(&self) -> bool {
+    /// Returns `true` if the word starts with an unquoted `~`.
+    pub fn starts_with_tilde(&self) -> bool {
         self.bytes.first() == Some(&b'~') && self.quoted.first() == Some(&false)
     }
 
-    /// The same, named from the root instead of from `folder`.
-    pub fn within(self, folder: &VirtualPath) -> Self {
-        if self.is_from_home() || self.bytes.first() == Some(&b'/') {
+    /// Resolves a relative path against `folder`. Paths that start with `/` or an unquoted `~` are returned unchanged.
+    pub fn into_absolute(self, folder: &VirtualPath) -> Self {
+        if self.starts_with_tilde() || self.bytes.first() == Some(&b'/') {
             return self;
         }
-        let mut whole = Self::default();
+        let mut absolute = Self::default();
         if !folder.is_root() {
-            folder.as_bytes().iter().for_each(|byte| whole.push(*byte, true));
+            folder.as_bytes().iter().for_each(|byte| absolute.push(*byte, true));
         }
-        whole.push(b'/', true);
-        whole.bytes.extend(self.bytes);
-        whole.quoted.extend(self.quoted);
-        whole
+        absolute.push(b'/', true);
+        absolute.bytes.extend(self.bytes);
+        absolute.quoted.extend(self.quoted);
+        absolute
     }
 }
 
-/// Why a command line is none.
+/// Error returned when a command line cannot be split.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Unreadable {
-    /// Over [`COMMAND_BYTES_MAX`].
+pub enum SplitError {
+    /// The command is longer than [`MAX_COMMAND_BYTES`].
     TooLong,
-    /// Over [`WORDS_MAX`].
-    TooManyWords,
-    /// It holds a NUL byte.
+    /// The command has more than [`MAX_ARGS`] arguments.
+    TooManyArgs,
+    /// The command contains a NUL byte.
     Nul,
-    /// A quote or a backslash has no end.
-    Open,
-    /// A byte by which a shell does more than split words.
-    Shell(u8),
+    /// A quote is not closed, or the command ends with a backslash.
+    Unterminated,
+    /// The command contains a shell metacharacter that is not escaped.
+    Metacharacter(u8),
 }
 
-impl fmt::Display for Unreadable {
+impl fmt::Display for SplitError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::TooLong => write!(f, "the command is longer than {COMMAND_BYTES_MAX} bytes"),
-            Self::TooManyWords => write!(f, "the command has more than {WORDS_MAX} words"),
-            Self::Nul => f.write_str("the command holds a NUL byte"),
-            Self::Open => f.write_str("a quote or a backslash of the command has no end"),
-            Self::Shell(byte) => write!(
+            Self::TooLong => write!(f, "the command is longer than {MAX_COMMAND_BYTES} bytes"),
+            Self::TooManyArgs => write!(f, "the command has more than {MAX_ARGS} arguments"),
+            Self::Nul => f.write_str("the command contains a NUL byte"),
+            Self::Unterminated => f.write_str("the command has an unterminated quote or a trailing backslash"),
+            Self::Metacharacter(byte) => write!(
                 f,
-                "there is no shell here that would understand `{}`: put a backslash before it, or single quotes round the name",
+                "no shell is available to interpret `{}`: escape it with a backslash or put the name in \
+                     single quotes",
                 byte.escape_ascii()
             ),
         }
     }
 }
 
-/// Bytes that a shell acts upon where they are not quoted.
-const ACTED_UPON: &[u8] = b"$`;|&<>()\n\r";
-/// What a backslash quotes within double quotes.
-const QUOTED_IN_DOUBLE: &[u8] = b"$`\"\\";
+/// Bytes that are special to a shell unless they are quoted.
+const METACHARACTERS: &[u8] = b"$`;|&<>()\n\r";
+/// Bytes that a backslash escapes inside double quotes.
+const DOUBLE_QUOTE_ESCAPES: &[u8] = b"$`\"\\";
 
-/// The words of a command line.
-pub fn split(command: &[u8]) -> Result<Vec<Word>, Unreadable> {
-    if command.len() > COMMAND_BYTES_MAX {
-        return Err(Unreadable::TooLong);
+/// Splits a command line into words.
+pub fn split(command: &[u8]) -> Result<Vec<ShellWord>, SplitError> {
+    if command.len() > MAX_COMMAND_BYTES {
+        return Err(SplitError::TooLong);
     }
     if command.contains(&0) {
-        return Err(Unreadable::Nul);
+        return Err(SplitError::Nul);
     }
-    let mut words = Vec::new();
-    let mut word: Option<Word> = None;
+    let mut args = Vec::new();
+    let mut word: Option<ShellWord> = None;
     let mut rest = command.iter().copied();
     while let Some(byte) = rest.next() {
         match byte {
-            b' ' | b'\t' => words.extend(word.take()),
-            b'\'' => in_single(&mut rest, word.get_or_insert_default())?,
-            b'"' => in_double(&mut rest, word.get_or_insert_default())?,
-            b'\\' => match rest.next().ok_or(Unreadable::Open)? {
-                // A line that goes on.
+            b' ' | b'\t' => args.extend(word.take()),
+            b'\'' => read_single_quoted(&mut rest, word.get_or_insert_default())?,
+            b'"' => read_double_quoted(&mut rest, word.get_or_insert_default())?,
+            b'\\' => match rest.next().ok_or(SplitError::Unterminated)? {
+                // Line continuation.
                 b'\n' => {}
                 quoted => word.get_or_insert_default().push(quoted, true),
             },
-            // The line's own end.
+            // Trailing line ending.
             b'\r' | b'\n' if rest.clone().all(|byte| byte.is_ascii_whitespace()) => break,
-            byte if ACTED_UPON.contains(&byte) => return Err(Unreadable::Shell(byte)),
+            byte if METACHARACTERS.contains(&byte) => return Err(SplitError::Metacharacter(byte)),
             byte => word.get_or_insert_default().push(byte, false),
         }
-        if words.len() > WORDS_MAX {
-            return Err(Unreadable::TooManyWords);
+        if args.len() > MAX_ARGS {
+            return Err(SplitError::TooManyArgs);
         }
     }
-    words.extend(word);
-    if words.len() > WORDS_MAX {
-        return Err(Unreadable::TooManyWords);
+    args.extend(word);
+    if args.len() > MAX_ARGS {
+        return Err(SplitError::TooManyArgs);
     }
-    Ok(words)
+    Ok(args)
 }
 
-fn in_single(rest: &mut impl Iterator<Item = u8>, word: &mut Word) -> Result<(), Unreadable> {
+fn read_single_quoted(rest: &mut impl Iterator<Item = u8>, word: &mut ShellWord) -> Result<(), SplitError> {
     loop {
-        match rest.next().ok_or(Unreadable::Open)? {
+        match rest.next().ok_or(SplitError::Unterminated)? {
             b'\'' => return Ok(()),
             byte => word.push(byte, true),
         }
     }
 }
 
-fn in_double(rest: &mut impl Iterator<Item = u8>, word: &mut Word) -> Result<(), Unreadable> {
+fn read_double_quoted(rest: &mut impl Iterator<Item = u8>, word: &mut ShellWord) -> Result<(), SplitError> {
     loop {
-        match rest.next().ok_or(Unreadable::Open)? {
+        match rest.next().ok_or(SplitError::Unterminated)? {
             b'"' => return Ok(()),
-            byte @ (b'$' | b'`') => return Err(Unreadable::Shell(byte)),
-            b'\\' => match rest.next().ok_or(Unreadable::Open)? {
+            byte @ (b'$' | b'`') => return Err(SplitError::Metacharacter(byte)),
+            b'\\' => match rest.next().ok_or(SplitError::Unterminated)? {
                 b'\n' => {}
-                byte if QUOTED_IN_DOUBLE.contains(&byte) => word.push(byte, true),
+                byte if DOUBLE_QUOTE_ESCAPES.contains(&byte) => word.push(byte, true),
                 byte => {
                     word.push(b'\\', true);
                     word.push(byte, true);
@@ -151,15 +152,15 @@ mod tests {
 
     use super::*;
 
-    fn texts(command: &[u8]) -> Result<Vec<Vec<u8>>, Unreadable> {
-        split(command).map(|words| words.into_iter().map(|word| word.bytes).collect())
+    fn split_to_bytes(command: &[u8]) -> Result<Vec<Vec<u8>>, SplitError> {
+        split(command).map(|args| args.into_iter().map(|word| word.bytes).collect())
     }
 
     #[test]
-    fn words_are_split_as_a_shell_splits_them() {
+    fn splits_like_shell() {
         let check = |command: &str, expected: &[&str]| {
             let expected: Vec<_> = expected.iter().map(|word| word.as_bytes().to_vec()).collect();
-            assert_eq!(texts(command.as_bytes()), Ok(expected), "{command}");
+            assert_eq!(split_to_bytes(command.as_bytes()), Ok(expected), "{command}");
         };
         check("", &[]);
         check("  \t ", &[]);
@@ -178,60 +179,60 @@ mod tests {
     }
 
     #[test]
-    fn words_are_named_from_the_root() {
+    fn makes_relative_paths_absolute() {
         let folder = VirtualPath::parse(b"/a").unwrap();
-        for (sent, expected) in [
+        for (input, expected) in [
             ("b*", "/a/b*"),
             ("/b", "/b"),
             ("~/b", "~/b"),
             ("'~'", "/a/~"),
             (".", "/a/."),
         ] {
-            let word = split(sent.as_bytes()).unwrap().remove(0).within(&folder);
-            assert_eq!(word.bytes, expected.as_bytes(), "{sent}");
-            assert_eq!(word.quoted.len(), word.bytes.len(), "{sent}");
-            assert_eq!(word.quoted.last(), Some(&sent.starts_with('\'')), "{sent}");
+            let word = split(input.as_bytes()).unwrap().remove(0).into_absolute(&folder);
+            assert_eq!(word.bytes, expected.as_bytes(), "{input}");
+            assert_eq!(word.quoted.len(), word.bytes.len(), "{input}");
+            assert_eq!(word.quoted.last(), Some(&input.starts_with('\'')), "{input}");
         }
-        let word = split(b"b").unwrap().remove(0).within(&VirtualPath::root());
+        let word = split(b"b").unwrap().remove(0).into_absolute(&VirtualPath::root());
         assert_eq!(word.bytes, b"/b");
     }
 
     #[test]
-    fn what_only_a_shell_could_do_is_refused() {
+    fn rejects_shell_syntax_and_invalid_input() {
         for (command, expected) in [
-            (&b"md5sum $HOME"[..], Unreadable::Shell(b'$')),
-            (b"md5sum \"$HOME\"", Unreadable::Shell(b'$')),
-            (b"md5sum \"`id`\"", Unreadable::Shell(b'`')),
-            (b"md5sum a; id", Unreadable::Shell(b';')),
-            (b"md5sum a\nid", Unreadable::Shell(b'\n')),
-            (b"md5sum a | sort", Unreadable::Shell(b'|')),
-            (b"md5sum a && id", Unreadable::Shell(b'&')),
-            (b"md5sum a > b", Unreadable::Shell(b'>')),
-            (b"md5sum < b", Unreadable::Shell(b'<')),
-            (b"(md5sum a)", Unreadable::Shell(b'(')),
-            (b"md5sum 'a", Unreadable::Open),
-            (b"md5sum \"a", Unreadable::Open),
-            (b"md5sum \"a\\", Unreadable::Open),
-            (b"md5sum a\\", Unreadable::Open),
-            (b"md5sum a\0b", Unreadable::Nul),
+            (&b"md5sum $HOME"[..], SplitError::Metacharacter(b'$')),
+            (b"md5sum \"$HOME\"", SplitError::Metacharacter(b'$')),
+            (b"md5sum \"`id`\"", SplitError::Metacharacter(b'`')),
+            (b"md5sum a; id", SplitError::Metacharacter(b';')),
+            (b"md5sum a\nid", SplitError::Metacharacter(b'\n')),
+            (b"md5sum a | sort", SplitError::Metacharacter(b'|')),
+            (b"md5sum a && id", SplitError::Metacharacter(b'&')),
+            (b"md5sum a > b", SplitError::Metacharacter(b'>')),
+            (b"md5sum < b", SplitError::Metacharacter(b'<')),
+            (b"(md5sum a)", SplitError::Metacharacter(b'(')),
+            (b"md5sum 'a", SplitError::Unterminated),
+            (b"md5sum \"a", SplitError::Unterminated),
+            (b"md5sum \"a\\", SplitError::Unterminated),
+            (b"md5sum a\\", SplitError::Unterminated),
+            (b"md5sum a\0b", SplitError::Nul),
         ] {
             assert_eq!(split(command), Err(expected), "{}", command.escape_ascii());
         }
-        assert_eq!(split(&vec![b'a'; COMMAND_BYTES_MAX + 1]), Err(Unreadable::TooLong));
-        assert_eq!(split(&b"a ".repeat(WORDS_MAX + 1)), Err(Unreadable::TooManyWords));
-        assert_eq!(split(&b"a ".repeat(WORDS_MAX)).map(|words| words.len()), Ok(WORDS_MAX));
+        assert_eq!(split(&vec![b'a'; MAX_COMMAND_BYTES + 1]), Err(SplitError::TooLong));
+        assert_eq!(split(&b"a ".repeat(MAX_ARGS + 1)), Err(SplitError::TooManyArgs));
+        assert_eq!(split(&b"a ".repeat(MAX_ARGS)).map(|args| args.len()), Ok(MAX_ARGS));
     }
 
     #[test]
-    fn what_was_quoted_is_remembered() {
-        let words = split(br#"*'*'\*"*"a"#).unwrap();
-        assert_eq!(words[0].bytes, b"****a");
-        assert_eq!(words[0].quoted, [false, true, true, true, false]);
+    fn tracks_quoted_bytes() {
+        let args = split(br#"*'*'\*"*"a"#).unwrap();
+        assert_eq!(args[0].bytes, b"****a");
+        assert_eq!(args[0].quoted, [false, true, true, true, false]);
     }
 
     proptest! {
         #[test]
-        fn any_bytes_are_read_or_refused_and_single_quotes_keep_all(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
+        fn never_panics_and_single_quotes_round_trip(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
             let _ = split(&bytes);
             let name: Vec<u8> = bytes.into_iter().filter(|byte| *byte != 0).collect();
             let mut quoted = b"md5sum '".to_vec();
@@ -242,8 +243,8 @@ mod tests {
                 }
             }
             quoted.push(b'\'');
-            let words = texts(&quoted).unwrap();
-            prop_assert_eq!(&words[1], &name);
+            let args = split_to_bytes(&quoted).unwrap();
+            prop_assert_eq!(&args[1], &name);
         }
     }
 }

@@ -1,192 +1,196 @@
-//! `scp -t`: takes files from the peer.
+//! `scp -t`: receives files from the client.
 //!
-//! What a record asks for is left to `state`. A file is staged and gets its name only once all of its bytes are here
-//! and the peer has said that they are right, or in order that it sends no more.
+//! [`SinkState`] decides what to do with each record, and this module performs the I/O. Each file is staged, and
+//! published only after all of its data has arrived and the client has confirmed it or sent a clean EOF.
 
 use argosy_model::path::VirtualPath;
 use argosy_vfs::{AttributeChange, FileType, OpenFile, OpenOptions, VfsError};
 use bytes::Bytes;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 
-use super::glob::{self, Allowance};
-use super::input::{Answer, Input};
-use super::limits::{SKIPPED_BYTES_MAX, WRITES_MAX};
-use super::shell_words::Word;
-use super::state::{File, Folder, Sink, Step, Target};
+use super::glob::{self, GlobBudget};
+use super::input::{Ack, InputReader};
+use super::limits::{MAX_PENDING_WRITES, MAX_SKIPPED_BYTES};
+use super::shell_words::ShellWord;
+use super::state::{IncomingFile, IncomingFolder, SinkAction, SinkState, SinkTarget};
 use super::wire::{self, ERROR};
-use super::{Channel, Context, Ended, Stop, end, status};
+use super::{Channel, ProgramExit, ScpContext, ScpError, finish, status};
 
-/// The program's flags.
+/// The options of `scp -t`.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Flags {
+pub(super) struct SinkOptions {
     pub(super) recursive: bool,
     pub(super) preserve: bool,
-    pub(super) into_folder: bool,
+    pub(super) require_folder: bool,
 }
 
-/// Runs the program; what it ends with.
-pub(super) async fn run<C: Channel>(context: &Context, input: &mut Input<'_, C>, flags: Flags, target: &Word) -> Ended {
+/// Runs `scp -t` to completion.
+pub(super) async fn run<C: Channel>(
+    context: &ScpContext,
+    input: &mut InputReader<'_, C>,
+    options: SinkOptions,
+    target: &ShellWord,
+) -> ProgramExit {
     let channel = input.channel();
-    let mut taking = Taking {
+    let mut receiver = Receiver {
         context,
         channel,
         input,
-        preserve: flags.preserve,
+        preserve: options.preserve,
         errors: 0,
     };
-    let result = taking.all(flags, target).await;
-    end(channel, result, taking.errors).await
+    let result = receiver.receive_all(options, target).await;
+    finish(channel, result, receiver.errors).await
 }
 
-struct Taking<'a, 'c, C> {
-    context: &'a Context,
+struct Receiver<'a, 'c, C> {
+    context: &'a ScpContext,
     channel: &'c C,
-    input: &'a mut Input<'c, C>,
+    input: &'a mut InputReader<'c, C>,
     preserve: bool,
     errors: u64,
 }
 
-impl<C: Channel> Taking<'_, '_, C> {
-    async fn all(&mut self, flags: Flags, target: &Word) -> Result<(), Stop> {
-        let target = self.target(flags, target).await?;
-        let mut state = Sink::new(target, flags.recursive, flags.preserve);
-        self.ok().await?;
-        while let Some(line) = self.input.line().await? {
-            let record =
-                wire::parse(&line).map_err(|malformed| Stop::Broken(format!("protocol error: {malformed}")))?;
-            match state.take(record) {
-                Step::Answer => self.ok().await?,
-                Step::Noted => self.errors += 1,
-                Step::Refuse { name, reason } => self.refuse(&name, &reason).await?,
-                Step::Take(file) => self.file(&file).await?,
-                Step::Enter(folder) => match self.enter(&folder).await {
+impl<C: Channel> Receiver<'_, '_, C> {
+    async fn receive_all(&mut self, options: SinkOptions, target: &ShellWord) -> Result<(), ScpError> {
+        let target = self.resolve_target(options, target).await?;
+        let mut state = SinkState::new(target, options.recursive, options.preserve);
+        self.send_ok().await?;
+        while let Some(line) = self.input.read_line().await? {
+            let record = wire::parse(&line).map_err(|error| ScpError::Fatal(format!("protocol error: {error}")))?;
+            match state.handle_record(record) {
+                SinkAction::Ack => self.send_ok().await?,
+                SinkAction::ClientError => self.errors += 1,
+                SinkAction::Reject { name, reason } => self.send_error(&name, &reason).await?,
+                SinkAction::ReceiveFile(file) => self.receive_file(&file).await?,
+                SinkAction::EnterFolder(folder) => match self.enter_folder(&folder).await {
                     Ok(is_new) => {
-                        state.entered(Folder { is_new, ..folder });
-                        self.ok().await?;
+                        state.push_folder(IncomingFolder { is_new, ..folder });
+                        self.send_ok().await?;
                     }
-                    Err(error) => self.refuse_for(&folder.path, &error).await?,
+                    Err(error) => self.send_vfs_error(&folder.path, &error).await?,
                 },
-                Step::Leave(folder) => match self.leave(&folder).await {
-                    Ok(()) => self.ok().await?,
-                    Err(error) => self.refuse_for(&folder.path, &error).await?,
+                SinkAction::LeaveFolder(folder) => match self.leave_folder(&folder).await {
+                    Ok(()) => self.send_ok().await?,
+                    Err(error) => self.send_vfs_error(&folder.path, &error).await?,
                 },
-                Step::Done if self.input.goes_on() => return self.ok().await,
-                Step::Done => {
-                    let reason = "protocol error: a folder ends that was not begun";
-                    return Err(Stop::Broken(reason.to_owned()));
+                SinkAction::Done if self.input.is_persistent() => return self.send_ok().await,
+                SinkAction::Done => {
+                    let reason = "protocol error: unexpected end-of-folder record";
+                    return Err(ScpError::Fatal(reason.to_owned()));
                 }
-                Step::End(None) => return Err(Stop::GivenUp),
-                Step::End(Some(reason)) => return Err(Stop::Broken(format!("protocol error: {reason}"))),
+                SinkAction::Abort(None) => return Err(ScpError::Aborted),
+                SinkAction::Abort(Some(reason)) => return Err(ScpError::Fatal(format!("protocol error: {reason}"))),
             }
         }
-        // It went away inside of a folder: not all of it can be here.
-        self.errors += u64::from(state.is_inside());
+        // EOF inside a folder means that the transfer is incomplete.
+        self.errors += u64::from(state.is_inside_folder());
         Ok(())
     }
 
-    async fn target(&self, flags: Flags, word: &Word) -> Result<Target, Stop> {
-        let refused = |name: &[u8], text: &str| {
-            let line = status::line("scp", name, text);
-            // The program's name is put before it once more.
-            Stop::Refused(String::from_utf8_lossy(&line[5..line.len() - 1]).into_owned())
+    async fn resolve_target(&self, options: SinkOptions, word: &ShellWord) -> Result<SinkTarget, ScpError> {
+        let reject = |name: &[u8], text: &str| {
+            let line = status::error_line("scp", name, text);
+            // Strip the `scp: ` prefix and the newline, which `finish` adds again.
+            ScpError::Rejected(String::from_utf8_lossy(&line[5..line.len() - 1]).into_owned())
         };
-        let _held = self.channel.hold(0);
-        let mut allowance = Allowance::default();
-        let paths = glob::expand(self.context, word, &mut allowance).await;
-        let paths = paths.map_err(|error| refused(&word.bytes, &status::text(&error)))?;
-        let [sent] = paths.as_slice() else {
-            return Err(refused(&word.bytes, "ambiguous target: more than one path matches"));
+        let _busy = self.channel.mark_busy(0);
+        let mut budget = GlobBudget::default();
+        let paths = glob::expand(self.context, word, &mut budget).await;
+        let paths = paths.map_err(|error| reject(&word.bytes, &status::error_message(&error)))?;
+        let [raw_path] = paths.as_slice() else {
+            return Err(reject(&word.bytes, "ambiguous target: more than one path matches"));
         };
-        let path = VirtualPath::parse(sent).map_err(|error| refused(sent, &error.to_string()))?;
+        let path = VirtualPath::parse(raw_path).map_err(|error| reject(raw_path, &error.to_string()))?;
         let is_folder = self.context.is_folder(&path).await;
-        if flags.into_folder && !is_folder {
-            return Err(refused(sent, &status::text(&VfsError::NotFolder)));
+        if options.require_folder && !is_folder {
+            return Err(reject(raw_path, &status::error_message(&VfsError::NotFolder)));
         }
-        Ok(Target {
+        Ok(SinkTarget {
             path,
             is_folder,
-            named_as_folder: sent.last() == Some(&b'/'),
+            has_trailing_slash: raw_path.last() == Some(&b'/'),
         })
     }
 
-    async fn ok(&self) -> Result<(), Stop> {
+    async fn send_ok(&self) -> Result<(), ScpError> {
         Ok(self.channel.send(Bytes::from_static(&[wire::OK])).await?)
     }
 
-    async fn refuse(&mut self, name: &[u8], reason: &str) -> Result<(), Stop> {
+    async fn send_error(&mut self, name: &[u8], reason: &str) -> Result<(), ScpError> {
         self.errors += 1;
-        let line = status::line("scp", name, reason);
-        Ok(self.channel.send(wire::refusal(ERROR, &line).into()).await?)
+        let line = status::error_line("scp", name, reason);
+        Ok(self.channel.send(wire::encode_error(ERROR, &line).into()).await?)
     }
 
-    async fn refuse_for(&mut self, path: &VirtualPath, error: &VfsError) -> Result<(), Stop> {
-        self.context.note(error);
-        self.refuse(path.as_bytes(), &status::text(error)).await
+    async fn send_vfs_error(&mut self, path: &VirtualPath, error: &VfsError) -> Result<(), ScpError> {
+        self.context.log_error(error);
+        self.send_error(path.as_bytes(), &status::error_message(error)).await
     }
 
-    /// Makes a folder, or finds that it is there; whether it is new.
-    async fn enter(&self, folder: &Folder) -> Result<bool, VfsError> {
-        let Context { vfs, session } = self.context;
-        let _held = self.channel.hold(0);
-        let mode = folder.mode_at_first(self.preserve);
+    /// Creates the folder unless it exists. Returns `true` if it was created.
+    async fn enter_folder(&self, folder: &IncomingFolder) -> Result<bool, VfsError> {
+        let ScpContext { vfs, session } = self.context;
+        let _busy = self.channel.mark_busy(0);
+        let mode = folder.initial_mode(self.preserve);
         match vfs.attributes(session, &folder.path, true).await {
-            Ok(found) if found.file_type == FileType::Folder => Ok(false),
+            Ok(attributes) if attributes.file_type == FileType::Folder => Ok(false),
             Ok(_) => Err(VfsError::NotFolder),
-            Err(VfsError::NotFound) => match vfs.make_folder(session, &folder.path, Some(mode)).await {
-                // Somebody else was faster.
+            Err(VfsError::NotFound) => match vfs.create_folder(session, &folder.path, Some(mode)).await {
+                // Another session created it concurrently.
                 Err(VfsError::Exists) => Ok(false),
-                made => made.map(|()| true),
+                result => result.map(|()| true),
             },
             Err(error) => Err(error),
         }
     }
 
-    /// Gives a folder what could not be given while it was being filled. One that was there before keeps its mode
-    /// unless the client sends its own (`-p`), as with OpenSSH.
-    async fn leave(&self, folder: &Folder) -> Result<(), VfsError> {
-        let _held = self.channel.hold(0);
-        let mode = folder.mode_at_last(self.preserve);
-        let is_due = folder.is_new && mode != folder.mode_at_first(self.preserve);
+    /// Applies the folder's final mode and times, which cannot be set until its contents are written. As in OpenSSH, an
+    /// existing folder keeps its mode unless `-p` was given.
+    async fn leave_folder(&self, folder: &IncomingFolder) -> Result<(), VfsError> {
+        let _busy = self.channel.mark_busy(0);
+        let mode = folder.final_mode(self.preserve);
+        let needs_final_mode = folder.is_new && mode != folder.initial_mode(self.preserve);
         let change = AttributeChange {
-            mode: (self.preserve || is_due).then_some(mode),
+            mode: (self.preserve || needs_final_mode).then_some(mode),
             times: folder.times.map(|times| (times.accessed, times.modified)),
             ..AttributeChange::default()
         };
         if change == AttributeChange::default() {
             return Ok(());
         }
-        let Context { vfs, session } = self.context;
+        let ScpContext { vfs, session } = self.context;
         vfs.set_attributes(session, &folder.path, &change).await
     }
 
-    /// Takes one file, or says why not.
-    async fn file(&mut self, file: &File) -> Result<(), Stop> {
+    /// Receives one file, or reports to the client why it failed.
+    async fn receive_file(&mut self, file: &IncomingFile) -> Result<(), ScpError> {
         let opened = self.open(file).await;
-        let open = match opened {
-            Ok(open) => open,
-            Err(error) => return self.refuse_for(&file.path, &error).await,
+        let handle = match opened {
+            Ok(handle) => handle,
+            Err(error) => return self.send_vfs_error(&file.path, &error).await,
         };
-        self.ok().await?;
-        let received = self.bytes(&open, file.size).await?;
-        let answer = self.input.verdict().await?;
-        let result = match (received, answer) {
+        self.send_ok().await?;
+        let received = self.receive_data(&handle, file.size).await?;
+        let sender_status = self.input.read_file_status().await?;
+        let result = match (received, sender_status) {
             (Err(error), _) => Err(error),
-            (Ok(()), Answer::Ok) => self.publish(open, file).await,
-            (Ok(()), Answer::Refused) => {
-                self.throw_away(open).await;
-                let text = "not published: the other side could not read all of it";
-                return self.refuse(file.path.as_bytes(), text).await;
+            (Ok(()), Ack::Ok) => self.publish(handle, file).await,
+            (Ok(()), Ack::Error) => {
+                self.discard(handle).await;
+                let text = "not published: the client failed to read the complete file";
+                return self.send_error(file.path.as_bytes(), text).await;
             }
-            (Ok(()), Answer::Fatal) => return Err(Stop::GivenUp),
+            (Ok(()), Ack::Fatal) => return Err(ScpError::Aborted),
         };
         match result {
-            Ok(()) => self.ok().await,
-            Err(error) => self.refuse_for(&file.path, &error).await,
+            Ok(()) => self.send_ok().await,
+            Err(error) => self.send_vfs_error(&file.path, &error).await,
         }
     }
 
-    async fn open(&self, file: &File) -> Result<OpenFile, VfsError> {
-        let _held = self.channel.hold(0);
+    async fn open(&self, file: &IncomingFile) -> Result<OpenFile, VfsError> {
+        let _busy = self.channel.mark_busy(0);
         let options = OpenOptions {
             write: true,
             create: true,
@@ -194,56 +198,59 @@ impl<C: Channel> Taking<'_, '_, C> {
             mode: Some(file.mode),
             ..OpenOptions::default()
         };
-        let open = self
+        let handle = self
             .context
             .vfs
             .open(&self.context.session, &file.path, &options)
             .await?;
-        open.announce(file.size).await?;
-        Ok(open)
+        handle.check_announced_size(file.size).await?;
+        Ok(handle)
     }
 
-    /// Writes what arrives, a few pieces at a time. What cannot be written is taken all the same, so that the copy can
-    /// go on with the next file, unless that would be very much.
-    async fn bytes(&mut self, open: &OpenFile, size: u64) -> Result<Result<(), VfsError>, Stop> {
+    /// Receives `size` bytes and writes them to the file, with several writes in flight.
+    ///
+    /// After a write error, the remaining data is discarded so that the transfer can continue with the next file, and
+    /// the error is returned in the inner result. If more than [`MAX_SKIPPED_BYTES`] remain, the transfer is aborted
+    /// instead.
+    async fn receive_data(&mut self, handle: &OpenFile, size: u64) -> Result<Result<(), VfsError>, ScpError> {
         let mut offset = 0;
-        let mut gone = false;
-        let mut failed: Option<VfsError> = None;
-        let mut writing = FuturesUnordered::new();
+        let mut disconnected = false;
+        let mut first_error: Option<VfsError> = None;
+        let mut pending_writes = FuturesUnordered::new();
         while offset < size {
-            if failed.is_some() && size - offset > SKIPPED_BYTES_MAX {
+            if first_error.is_some() && size - offset > MAX_SKIPPED_BYTES {
                 break;
             }
             let received = tokio::select! {
-                Some(written) = writing.next(), if !writing.is_empty() => {
-                    failed = failed.or(Result::err(written));
+                Some(result) = pending_writes.next(), if !pending_writes.is_empty() => {
+                    first_error = first_error.or(Result::err(result));
                     continue;
                 }
-                received = self.input.some(size - offset), if writing.len() < WRITES_MAX => received,
+                received = self.input.read_chunk(size - offset), if pending_writes.len() < MAX_PENDING_WRITES => received,
             };
             let Some(chunk) = received else {
-                gone = true;
+                disconnected = true;
                 break;
             };
             let length = chunk.len() as u64;
-            if failed.is_none() {
-                writing.push(write(self.channel, open, offset, chunk));
+            if first_error.is_none() {
+                pending_writes.push(write(self.channel, handle, offset, chunk));
             }
             offset += length;
         }
-        while let Some(written) = writing.next().await {
-            failed = failed.or(written.err());
+        while let Some(result) = pending_writes.next().await {
+            first_error = first_error.or(result.err());
         }
-        if gone {
-            // What has arrived is written all the same: where it is kept, somebody may go on with it.
-            return Err(Stop::Gone);
+        if disconnected {
+            // Pending writes were completed first, so a partial upload that is kept can be resumed.
+            return Err(ScpError::Disconnected);
         }
-        match failed {
+        match first_error {
             Some(error) if offset < size => {
-                self.context.note(&error);
-                Err(Stop::Broken(format!(
-                    "{}; too much is left to go on",
-                    status::text(&error)
+                self.context.log_error(&error);
+                Err(ScpError::Fatal(format!(
+                    "{}; aborting because too much data remains to skip",
+                    status::error_message(&error)
                 )))
             }
             Some(error) => Ok(Err(error)),
@@ -251,31 +258,31 @@ impl<C: Channel> Taking<'_, '_, C> {
         }
     }
 
-    async fn publish(&self, open: OpenFile, file: &File) -> Result<(), VfsError> {
-        let _held = self.channel.hold(0);
+    async fn publish(&self, handle: OpenFile, file: &IncomingFile) -> Result<(), VfsError> {
+        let _busy = self.channel.mark_busy(0);
         let change = AttributeChange {
             mode: self.preserve.then_some(file.mode),
             times: file.times.map(|times| (times.accessed, times.modified)),
             ..AttributeChange::default()
         };
         if change != AttributeChange::default() {
-            open.set_attributes(&change).await?;
+            handle.set_attributes(&change).await?;
         }
-        open.commit().await
+        handle.commit().await
     }
 
-    /// Ends an upload of which it is not known which bytes are right: none is kept for somebody to go on with.
-    async fn throw_away(&self, open: OpenFile) {
-        let _held = self.channel.hold(0);
-        let nothing = AttributeChange {
+    /// Discards an upload whose data may be corrupt. Truncates it so that no partial upload is kept for resuming.
+    async fn discard(&self, handle: OpenFile) {
+        let _busy = self.channel.mark_busy(0);
+        let truncate = AttributeChange {
             size: Some(0),
             ..AttributeChange::default()
         };
-        let _ = open.set_attributes(&nothing).await;
+        let _ = handle.set_attributes(&truncate).await;
     }
 }
 
-async fn write<C: Channel>(channel: &C, open: &OpenFile, offset: u64, chunk: Bytes) -> Result<(), VfsError> {
-    let _held = channel.hold(0);
-    open.write_at(offset, chunk).await
+async fn write<C: Channel>(channel: &C, handle: &OpenFile, offset: u64, chunk: Bytes) -> Result<(), VfsError> {
+    let _busy = channel.mark_busy(0);
+    handle.write_at(offset, chunk).await
 }

@@ -1,27 +1,25 @@
-//! `scp -f`: gives files to the peer.
-//!
-//! How a record is written is left to `wire`, which paths a pattern stands for, to `glob`.
+//! `scp -f`: sends files to the client.
 
 use argosy_model::path::VirtualPath;
 use argosy_vfs::{Attributes, FileType, Listing, OpenFile, OpenOptions, VfsError};
 use bytes::Bytes;
 
-use super::glob::{self, Allowance};
-use super::input::{Answer, Input};
-use super::limits::{DEPTH_MAX, ENTRIES_PER_BATCH, READ_BYTES, READ_BYTES_CROWDED, SKIPPED_BYTES_MAX};
-use super::shell_words::Word;
+use super::glob::{self, GlobBudget};
+use super::input::{Ack, InputReader};
+use super::limits::{ENTRIES_PER_BATCH, MAX_DEPTH, MAX_SKIPPED_BYTES, OVERLOADED_READ_BYTES, READ_BYTES};
+use super::shell_words::ShellWord;
 use super::wire::{self, ERROR, Record, Times};
-use super::{Channel, Context, Ended, Stop, end, status};
+use super::{Channel, ProgramExit, ScpContext, ScpError, finish, status};
 
-/// Runs the program with its flags `-r` and `-p`; what it ends with.
+/// Runs `scp -f` to completion. `recursive` and `preserve` are the options `-r` and `-p`.
 pub(super) async fn run<C: Channel>(
-    context: &Context,
-    input: &mut Input<'_, C>,
+    context: &ScpContext,
+    input: &mut InputReader<'_, C>,
     (recursive, preserve): (bool, bool),
-    paths: &[Word],
-) -> Ended {
+    paths: &[ShellWord],
+) -> ProgramExit {
     let channel = input.channel();
-    let mut giving = Giving {
+    let mut sender = Sender {
         context,
         channel,
         input,
@@ -29,86 +27,86 @@ pub(super) async fn run<C: Channel>(
         preserve,
         errors: 0,
     };
-    let result = giving.all(paths).await;
-    end(channel, result, giving.errors).await
+    let result = sender.send_all(paths).await;
+    finish(channel, result, sender.errors).await
 }
 
 /// A folder that is being sent.
-struct Walk {
+struct OpenFolder {
     path: VirtualPath,
     listing: Listing,
-    /// Entries that were read and not sent yet, the next one last.
+    /// Names that have been listed but not yet sent, in reverse order.
     batch: Vec<Bytes>,
-    /// It was reached by a symbolic link, or lies below one that was.
-    linked: bool,
+    /// Whether this folder or one of its ancestors was reached through a symbolic link.
+    via_link: bool,
 }
 
-struct Giving<'a, 'c, C> {
-    context: &'a Context,
+struct Sender<'a, 'c, C> {
+    context: &'a ScpContext,
     channel: &'c C,
-    input: &'a mut Input<'c, C>,
+    input: &'a mut InputReader<'c, C>,
     recursive: bool,
     preserve: bool,
     errors: u64,
 }
 
-impl<C: Channel> Giving<'_, '_, C> {
-    async fn all(&mut self, words: &[Word]) -> Result<(), Stop> {
-        if self.input.answer().await? == Answer::Fatal {
-            return Err(Stop::GivenUp);
+impl<C: Channel> Sender<'_, '_, C> {
+    async fn send_all(&mut self, args: &[ShellWord]) -> Result<(), ScpError> {
+        if self.input.read_ack().await? == Ack::Fatal {
+            return Err(ScpError::Aborted);
         }
-        let mut allowance = Allowance::default();
-        for word in words {
+        let mut budget = GlobBudget::default();
+        for arg in args {
             let expanded = {
-                let _held = self.channel.hold(0);
-                glob::expand(self.context, word, &mut allowance).await
+                let _busy = self.channel.mark_busy(0);
+                glob::expand(self.context, arg, &mut budget).await
             };
             match expanded {
                 Ok(paths) => {
                     for path in paths {
-                        self.named(&path).await?;
+                        self.send_path(&path).await?;
                     }
                 }
-                Err(error) => self.fail_for(&word.bytes, &error).await?,
+                Err(error) => self.send_vfs_error(&arg.bytes, &error).await?,
             }
         }
         Ok(())
     }
 
-    async fn send(&self, bytes: Vec<u8>) -> Result<(), Stop> {
+    async fn send(&self, bytes: Vec<u8>) -> Result<(), ScpError> {
         Ok(self.channel.send(bytes.into()).await?)
     }
 
-    /// Tells of one thing that is not sent.
-    async fn fail(&mut self, name: &[u8], text: &str) -> Result<(), Stop> {
+    /// Reports that one file or folder could not be sent.
+    async fn send_error(&mut self, name: &[u8], text: &str) -> Result<(), ScpError> {
         self.errors += 1;
-        let line = status::line("scp", name, text);
-        self.send(wire::refusal(ERROR, &line)).await
+        let line = status::error_line("scp", name, text);
+        self.send(wire::encode_error(ERROR, &line)).await
     }
 
-    async fn fail_for(&mut self, name: &[u8], error: &VfsError) -> Result<(), Stop> {
-        self.context.note(error);
-        self.fail(name, &status::text(error)).await
+    async fn send_vfs_error(&mut self, name: &[u8], error: &VfsError) -> Result<(), ScpError> {
+        self.context.log_error(error);
+        self.send_error(name, &status::error_message(error)).await
     }
 
-    /// Sends a record; whether the peer takes it.
-    async fn offer(&mut self, record: &Record) -> Result<bool, Stop> {
-        self.send(wire::write(record)).await?;
-        self.accepted().await
+    /// Sends a record and returns `true` if the client accepts it.
+    async fn send_record(&mut self, record: &Record) -> Result<bool, ScpError> {
+        self.send(wire::encode(record)).await?;
+        self.await_ack().await
     }
 
-    async fn accepted(&mut self) -> Result<bool, Stop> {
-        match self.input.answer().await? {
-            Answer::Ok => Ok(true),
-            Answer::Refused => {
+    async fn await_ack(&mut self) -> Result<bool, ScpError> {
+        match self.input.read_ack().await? {
+            Ack::Ok => Ok(true),
+            Ack::Error => {
                 self.errors += 1;
                 Ok(false)
             }
-            Answer::Fatal => Err(Stop::GivenUp),
+            Ack::Fatal => Err(ScpError::Aborted),
         }
     }
 
-    async fn offer_times(&mut self, attributes: &Attributes) -> Result<bool, Stop> {
+    async fn send_times(&mut self, attributes: &Attributes) -> Result<bool, ScpError> {
         if !self.preserve {
             return Ok(true);
         }
@@ -116,118 +114,123 @@ impl<C: Channel> Giving<'_, '_, C> {
             modified: attributes.modified,
             accessed: attributes.accessed,
         };
-        self.offer(&Record::Times(times)).await
+        self.send_record(&Record::Times(times)).await
     }
 
-    async fn look(&self, path: &VirtualPath) -> Result<Attributes, VfsError> {
-        let _held = self.channel.hold(0);
+    async fn stat(&self, path: &VirtualPath) -> Result<Attributes, VfsError> {
+        let _busy = self.channel.mark_busy(0);
         self.context.vfs.attributes(&self.context.session, path, true).await
     }
 
-    /// Sends what the client has named, a tree if it is one.
-    async fn named(&mut self, sent: &[u8]) -> Result<(), Stop> {
-        let path = match VirtualPath::parse(sent) {
+    /// Sends a path that the client requested, recursively if it is a folder.
+    async fn send_path(&mut self, raw_path: &[u8]) -> Result<(), ScpError> {
+        let path = match VirtualPath::parse(raw_path) {
             Ok(path) => path,
-            Err(error) => return self.fail(sent, &error.to_string()).await,
+            Err(error) => return self.send_error(raw_path, &error.to_string()).await,
         };
         let mut stack = Vec::new();
-        if let Some(walk) = self.entry(path, false, 0).await? {
-            stack.push(walk);
+        if let Some(folder) = self.send_entry(path, false, 0).await? {
+            stack.push(folder);
         }
-        while let Some(walk) = stack.last_mut() {
-            let next = match walk.batch.pop() {
+        while let Some(folder) = stack.last_mut() {
+            let next = match folder.batch.pop() {
                 Some(name) => Ok(Some(name)),
-                None => self.more(walk).await,
+                None => self.next_batch(folder).await,
             };
             match next {
                 Ok(Some(name)) => {
-                    let (path, linked) = (walk.path.join(&name), walk.linked);
+                    let (path, via_link) = (folder.path.join(&name), folder.via_link);
                     let depth = stack.len();
                     match path {
-                        Ok(path) => stack.extend(self.entry(path, linked, depth).await?),
-                        Err(error) => self.fail(&name, &error.to_string()).await?,
+                        Ok(path) => stack.extend(self.send_entry(path, via_link, depth).await?),
+                        Err(error) => self.send_error(&name, &error.to_string()).await?,
                     }
                 }
-                ended => {
-                    if let Err(error) = ended {
-                        let path = walk.path.clone();
-                        self.fail_for(path.as_bytes(), &error).await?;
+                result => {
+                    if let Err(error) = result {
+                        let path = folder.path.clone();
+                        self.send_vfs_error(path.as_bytes(), &error).await?;
                     }
                     stack.pop();
-                    self.offer(&Record::Leave).await?;
+                    self.send_record(&Record::EndFolder).await?;
                 }
             }
         }
         Ok(())
     }
 
-    /// Reads on in a folder.
-    async fn more(&self, walk: &mut Walk) -> Result<Option<Bytes>, VfsError> {
-        let _held = self.channel.hold(0);
-        let entries = walk.listing.next(ENTRIES_PER_BATCH).await?;
-        walk.batch = entries.into_iter().rev().map(|entry| entry.name).collect();
-        Ok(walk.batch.pop())
+    /// Lists the next batch of entries and returns its first name, or `None` at the end of the folder.
+    async fn next_batch(&self, folder: &mut OpenFolder) -> Result<Option<Bytes>, VfsError> {
+        let _busy = self.channel.mark_busy(0);
+        let entries = folder.listing.next(ENTRIES_PER_BATCH).await?;
+        folder.batch = entries.into_iter().rev().map(|entry| entry.name).collect();
+        Ok(folder.batch.pop())
     }
 
-    /// Sends a file, or the beginning of a folder, which is then to be walked through.
-    async fn entry(&mut self, path: VirtualPath, linked: bool, depth: usize) -> Result<Option<Walk>, Stop> {
-        if self.input.is_marked(path.file_name().unwrap_or_default()) {
-            let text = "the client would take the name for the end of the copy";
-            self.fail(path.as_bytes(), text).await?;
+    /// Sends a file, or the record that starts a folder. Returns the folder if the caller must send its contents.
+    async fn send_entry(
+        &mut self,
+        path: VirtualPath,
+        via_link: bool,
+        depth: usize,
+    ) -> Result<Option<OpenFolder>, ScpError> {
+        if self.input.contains_marker(path.file_name().unwrap_or_default()) {
+            let text = "the client would mistake this name for the end of the copy";
+            self.send_error(path.as_bytes(), text).await?;
             return Ok(None);
         }
-        let attributes = match self.look(&path).await {
+        let attributes = match self.stat(&path).await {
             Ok(attributes) => attributes,
             Err(error) => {
-                self.fail_for(path.as_bytes(), &error).await?;
+                self.send_vfs_error(path.as_bytes(), &error).await?;
                 return Ok(None);
             }
         };
         match attributes.file_type {
             FileType::File => {
-                self.file(&path).await?;
+                self.send_file(&path).await?;
                 Ok(None)
             }
-            FileType::Folder if self.recursive => self.folder(path, &attributes, linked, depth).await,
+            FileType::Folder if self.recursive => self.start_folder(path, &attributes, via_link, depth).await,
             _ => {
-                self.fail(path.as_bytes(), "not a regular file").await?;
+                self.send_error(path.as_bytes(), "not a regular file").await?;
                 Ok(None)
             }
         }
     }
 
-    async fn folder(
+    async fn start_folder(
         &mut self,
         path: VirtualPath,
         attributes: &Attributes,
-        linked: bool,
+        via_link: bool,
         depth: usize,
-    ) -> Result<Option<Walk>, Stop> {
+    ) -> Result<Option<OpenFolder>, ScpError> {
         let is_link = depth > 0 && self.is_link(&path).await;
         let Some(name) = path.file_name().map(<[u8]>::to_vec) else {
-            let text = "the topmost folder has no name to be copied under: name what is in it, such as '*'";
-            self.fail(b"/", text).await?;
+            let text = "the root folder has no name and cannot be copied; specify its contents instead, such as '*'";
+            self.send_error(b"/", text).await?;
             return Ok(None);
         };
-        if depth >= DEPTH_MAX {
-            let text = format!("over {DEPTH_MAX} folders within one another");
-            self.fail(path.as_bytes(), &text).await?;
+        if depth >= MAX_DEPTH {
+            let text = format!("folders are nested more than {MAX_DEPTH} levels deep");
+            self.send_error(path.as_bytes(), &text).await?;
             return Ok(None);
         }
-        // One that leads back to where it lies would be copied for ever.
-        if is_link && linked {
-            let text = "a link to a folder below another link to a folder is not followed";
-            self.fail(path.as_bytes(), text).await?;
+        // Follow at most one folder link per path, because a link to an ancestor would be copied endlessly.
+        if is_link && via_link {
+            let text = "not following a folder link below another folder link";
+            self.send_error(path.as_bytes(), text).await?;
             return Ok(None);
         }
         let opened = {
-            let _held = self.channel.hold(0);
+            let _busy = self.channel.mark_busy(0);
             self.context.vfs.list(&self.context.session, &path).await
         };
         let listing = match opened {
             Ok(listing) => listing,
             Err(error) => {
-                self.fail_for(path.as_bytes(), &error).await?;
+                self.send_vfs_error(path.as_bytes(), &error).await?;
                 return Ok(None);
             }
         };
@@ -235,113 +238,117 @@ impl<C: Channel> Giving<'_, '_, C> {
             mode: attributes.mode,
             name,
         };
-        let taken = self.offer_times(attributes).await? && self.offer(&record).await?;
-        Ok(taken.then(|| Walk {
+        let accepted = self.send_times(attributes).await? && self.send_record(&record).await?;
+        Ok(accepted.then(|| OpenFolder {
             path,
             listing,
             batch: Vec::new(),
-            linked: linked || is_link,
+            via_link: via_link || is_link,
         }))
     }
 
     async fn is_link(&self, path: &VirtualPath) -> bool {
-        let Context { vfs, session } = self.context;
-        let found = vfs.attributes(session, path, false).await;
-        found.is_ok_and(|found| found.file_type == FileType::Link)
+        let ScpContext { vfs, session } = self.context;
+        let attributes = vfs.attributes(session, path, false).await;
+        attributes.is_ok_and(|attributes| attributes.file_type == FileType::Link)
     }
 
-    async fn file(&mut self, path: &VirtualPath) -> Result<(), Stop> {
+    async fn send_file(&mut self, path: &VirtualPath) -> Result<(), ScpError> {
         let opened = self.open(path).await;
-        let (open, attributes) = match opened {
+        let (handle, attributes) = match opened {
             Ok(opened) => opened,
-            Err(error) => return self.fail_for(path.as_bytes(), &error).await,
+            Err(error) => return self.send_vfs_error(path.as_bytes(), &error).await,
         };
         let record = Record::File {
             mode: attributes.mode,
             size: attributes.size,
             name: path.file_name().unwrap_or_default().to_vec(),
         };
-        if !(self.offer_times(&attributes).await? && self.offer(&record).await?) {
+        if !(self.send_times(&attributes).await? && self.send_record(&record).await?) {
             return Ok(());
         }
-        let sent = self.bytes(&open, attributes.size).await?;
-        let ended = match sent {
-            Ok(()) => open.commit().await,
+        let sent = self.send_data(&handle, attributes.size).await?;
+        let result = match sent {
+            Ok(()) => handle.commit().await,
             Err(error) => Err(error),
         };
-        match ended {
+        match result {
             Ok(()) => self.send(vec![wire::OK]).await?,
-            Err(error) => self.fail_for(path.as_bytes(), &error).await?,
+            Err(error) => self.send_vfs_error(path.as_bytes(), &error).await?,
         }
-        self.accepted().await?;
+        self.await_ack().await?;
         Ok(())
     }
 
     async fn open(&self, path: &VirtualPath) -> Result<(OpenFile, Attributes), VfsError> {
-        let _held = self.channel.hold(0);
+        let _busy = self.channel.mark_busy(0);
         let options = OpenOptions {
             read: true,
             ..OpenOptions::default()
         };
-        let open = self.context.vfs.open(&self.context.session, path, &options).await?;
-        let attributes = open.attributes().await?;
-        Ok((open, attributes))
+        let handle = self.context.vfs.open(&self.context.session, path, &options).await?;
+        let attributes = handle.attributes().await?;
+        Ok((handle, attributes))
     }
 
-    /// Sends exactly `size` bytes, the next piece being read while one is sent. What cannot be read is sent as zeros,
-    /// so that the copy can go on, and is told after; unless that would be very much.
-    async fn bytes(&mut self, open: &OpenFile, size: u64) -> Result<Result<(), VfsError>, Stop> {
+    /// Sends exactly `size` bytes, reading the next chunk while the current one is sent.
+    ///
+    /// After a read error, the rest is padded with zeros so that the transfer can continue, and the error is returned
+    /// in the inner result. If more than [`MAX_SKIPPED_BYTES`] remain, the transfer is aborted instead.
+    async fn send_data(&mut self, handle: &OpenFile, size: u64) -> Result<Result<(), VfsError>, ScpError> {
         let mut offset = 0;
-        let mut next = self.piece(open, offset, size).await;
+        let mut next = self.read_chunk(handle, offset, size).await;
         while offset < size {
-            let piece = match next {
-                Ok(piece) => piece,
-                Err(error) => return self.zeros(size - offset, error).await.map(Err),
+            let chunk = match next {
+                Ok(chunk) => chunk,
+                Err(error) => return self.pad_with_zeros(size - offset, error).await.map(Err),
             };
-            offset += piece.len() as u64;
-            let (sent, read) = tokio::join!(self.channel.send(piece), self.piece(open, offset, size));
+            offset += chunk.len() as u64;
+            let (sent, read) = tokio::join!(self.channel.send(chunk), self.read_chunk(handle, offset, size));
             sent?;
             next = read;
         }
         Ok(Ok(()))
     }
 
-    /// The piece at `offset`; of what lies beyond `size` nothing.
-    async fn piece(&self, open: &OpenFile, offset: u64, size: u64) -> Result<Bytes, VfsError> {
+    /// Reads the chunk at `offset`, without reading past `size`.
+    async fn read_chunk(&self, handle: &OpenFile, offset: u64, size: u64) -> Result<Bytes, VfsError> {
         if offset >= size {
             return Ok(Bytes::new());
         }
-        let most = if self.channel.is_crowded() {
-            READ_BYTES_CROWDED
+        let max_length = if self.channel.is_overloaded() {
+            OVERLOADED_READ_BYTES
         } else {
             READ_BYTES
         };
-        let length = usize::try_from(size - offset).map_or(most, |left| left.min(most));
-        let _held = self.channel.hold(length);
-        let piece = open.read_at(offset, length).await?;
-        if piece.is_empty() {
+        let length = usize::try_from(size - offset).map_or(max_length, |remaining| remaining.min(max_length));
+        let _busy = self.channel.mark_busy(length);
+        let chunk = handle.read_at(offset, length).await?;
+        if chunk.is_empty() {
             return Err(VfsError::Unsupported(
-                "the file became shorter while it was sent".to_owned(),
+                "the file was truncated during the transfer".to_owned(),
             ));
         }
-        Ok(piece)
+        Ok(chunk)
     }
 
-    async fn zeros(&self, mut left: u64, error: VfsError) -> Result<VfsError, Stop> {
-        if left > SKIPPED_BYTES_MAX || matches!(error, VfsError::Revoked(_)) {
-            self.context.note(&error);
-            let text = format!("{}; the file is not whole", status::text(&error));
-            self.channel.complain(status::line("scp", b"", &text).into()).await?;
-            // Within a file the protocol has no word for it: the end itself must say so.
-            return Err(Stop::Gone);
+    async fn pad_with_zeros(&self, mut remaining: u64, error: VfsError) -> Result<VfsError, ScpError> {
+        if remaining > MAX_SKIPPED_BYTES || matches!(error, VfsError::Revoked(_)) {
+            self.context.log_error(&error);
+            let text = format!("{}; the file is incomplete", status::error_message(&error));
+            self.channel
+                .send_stderr(status::error_line("scp", b"", &text).into())
+                .await?;
+            // SCP cannot report an error in the middle of file data, so the only option is to close the channel.
+            return Err(ScpError::Disconnected);
         }
-        let zeros = Bytes::from(vec![0; READ_BYTES_CROWDED]);
-        while left > 0 {
-            let length = left.min(zeros.len() as u64);
+        let zeros = Bytes::from(vec![0; OVERLOADED_READ_BYTES]);
+        while remaining > 0 {
+            let length = remaining.min(zeros.len() as u64);
             self.channel
                 .send(zeros.slice(..usize::try_from(length).unwrap_or(0)))
                 .await?;
-            left -= length;
+            remaining -= length;
         }
         Ok(error)
     }

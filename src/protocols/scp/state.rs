@@ -1,116 +1,114 @@
-//! What a side that takes files does with each record, without sockets and without files.
-//!
-//! Doing it is left to `sink`; how a record is written, to `wire`.
+//! State machine of the receiving side (`scp -t`). It maps each record to an action and performs no I/O.
 
 use argosy_model::path::{PathError, VirtualPath};
 
-use super::limits::DEPTH_MAX;
+use super::limits::MAX_DEPTH;
 use super::wire::{Record, Times};
 
 /// An invalid destination for a received file or folder.
 #[derive(Debug, thiserror::Error)]
 enum ScpTargetError {
-    #[error("the target was named as a folder and is none")]
+    #[error("the target ends with a slash but is not a folder")]
     NotFolder,
-    #[error("the name is not one name")]
+    #[error("the name must be a single path component")]
     NotSingleComponent,
     #[error(transparent)]
     Path(#[from] PathError),
 }
 
-/// Bits that a mode of files and folders loses unless the client asks for its own: others may not write.
-const MASK: u32 = 0o022;
-/// What the owner of a folder may always do while files are put in.
-const OWNER: u32 = 0o700;
+/// Permission bits cleared on files and folders unless `-p` is given (write access for group and others).
+const UMASK: u32 = 0o022;
+/// Permission bits that a new folder always has while its contents are written.
+const OWNER_RWX: u32 = 0o700;
 
-/// Where a copy goes to.
+/// The destination of an upload.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Target {
-    /// What was named.
+pub struct SinkTarget {
+    /// The path given on the command line.
     pub path: VirtualPath,
-    /// It is a folder: what is sent goes into it, under its own name.
+    /// Whether the path is an existing folder. If so, received entries are created inside it under their own names.
     pub is_folder: bool,
-    /// It was named as a folder (by a slash at its end).
-    pub named_as_folder: bool,
+    /// Whether the path was given with a trailing slash.
+    pub has_trailing_slash: bool,
 }
 
-/// A folder that is being filled.
+/// A folder that is being received.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Folder {
-    /// Where.
+pub struct IncomingFolder {
+    /// The destination path.
     pub path: VirtualPath,
-    /// Permission bits as sent.
+    /// The permission bits sent by the client.
     pub mode: u32,
-    /// Times as sent.
+    /// The times sent by the client, if any.
     pub times: Option<Times>,
-    /// It was not there before.
+    /// Whether this transfer created the folder.
     pub is_new: bool,
 }
 
-impl Folder {
-    /// The mode with which it is made, so that it can be filled.
-    pub fn mode_at_first(&self, preserve: bool) -> u32 {
-        self.mode_at_last(preserve) | OWNER
+impl IncomingFolder {
+    /// Returns the mode to create the folder with, which always lets the owner add entries.
+    pub fn initial_mode(&self, preserve: bool) -> u32 {
+        self.final_mode(preserve) | OWNER_RWX
     }
 
-    /// The mode that it is to have in the end.
-    pub fn mode_at_last(&self, preserve: bool) -> u32 {
-        if preserve { self.mode } else { self.mode & !MASK }
+    /// Returns the mode to apply once the folder is complete.
+    pub fn final_mode(&self, preserve: bool) -> u32 {
+        if preserve { self.mode } else { self.mode & !UMASK }
     }
 }
 
-/// A file that is to be taken.
+/// A file that is about to be received.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct File {
-    /// Where.
+pub struct IncomingFile {
+    /// The destination path.
     pub path: VirtualPath,
     /// Permission bits for a new file.
     pub mode: u32,
-    /// Bytes that follow.
+    /// The number of data bytes that follow the record.
     pub size: u64,
-    /// Times as sent.
+    /// The times sent by the client, if any.
     pub times: Option<Times>,
 }
 
-/// What a record asks for.
+/// The action to perform for a record.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Step {
-    /// Nothing but an answer.
-    Answer,
-    /// Take this file.
-    Take(File),
-    /// Make or enter this folder, then say [`Sink::entered`].
-    Enter(Folder),
-    /// Finish this folder.
-    Leave(Folder),
-    /// The other side tells of an error; no answer.
-    Noted,
-    /// This one file or folder is refused.
-    Refuse {
-        /// As it was sent.
+pub enum SinkAction {
+    /// Acknowledge the record.
+    Ack,
+    /// Receive this file.
+    ReceiveFile(IncomingFile),
+    /// Create or enter this folder, then call [`SinkState::push_folder`].
+    EnterFolder(IncomingFolder),
+    /// Apply the final attributes of this folder.
+    LeaveFolder(IncomingFolder),
+    /// The client reported an error, which is not acknowledged.
+    ClientError,
+    /// Reject this file or folder and continue.
+    Reject {
+        /// The name sent by the client.
         name: Vec<u8>,
-        /// Why.
+        /// The error message.
         reason: String,
     },
-    /// More folders end than were begun: the copy is over, if the other side is one that stays.
+    /// An `E` record arrived outside any folder. It ends the transfer in WinSCP mode and is a protocol error otherwise.
     Done,
-    /// The copy ends: the other side gave up, or breaks the protocol.
-    End(Option<String>),
+    /// Abort the transfer, because the client aborted (`None`) or violated the protocol (`Some`).
+    Abort(Option<String>),
 }
 
-/// The state of a copy to here.
+/// The state of an SCP upload.
 #[derive(Debug)]
-pub struct Sink {
-    target: Target,
+pub struct SinkState {
+    target: SinkTarget,
     recursive: bool,
     preserve: bool,
-    folders: Vec<Folder>,
+    folders: Vec<IncomingFolder>,
     times: Option<Times>,
 }
 
-impl Sink {
-    /// Of a new copy.
-    pub fn new(target: Target, recursive: bool, preserve: bool) -> Self {
+impl SinkState {
+    /// Creates the state for a new transfer.
+    pub fn new(target: SinkTarget, recursive: bool, preserve: bool) -> Self {
         Self {
             target,
             recursive,
@@ -120,90 +118,88 @@ impl Sink {
         }
     }
 
-    /// Whether a folder is still being filled.
-    pub fn is_inside(&self) -> bool {
+    /// Returns `true` if a folder has been entered and not yet left.
+    pub fn is_inside_folder(&self) -> bool {
         !self.folders.is_empty()
     }
 
-    /// What to do with a record.
-    pub fn take(&mut self, record: Record) -> Step {
+    /// Processes a record and returns the action to perform.
+    pub fn handle_record(&mut self, record: Record) -> SinkAction {
         match record {
             Record::Times(times) => {
                 self.times = Some(times);
-                Step::Answer
+                SinkAction::Ack
             }
             Record::File { mode, size, name } => {
                 let times = self.times.take();
-                match self.path_of(&name, false) {
-                    Ok(path) => Step::Take(File {
+                match self.destination(&name, false) {
+                    Ok(path) => SinkAction::ReceiveFile(IncomingFile {
                         path,
-                        mode: if self.preserve { mode } else { mode & !MASK },
+                        mode: if self.preserve { mode } else { mode & !UMASK },
                         size,
                         times,
                     }),
-                    Err(error) => Step::Refuse {
+                    Err(error) => SinkAction::Reject {
                         name,
                         reason: error.to_string(),
                     },
                 }
             }
-            Record::Folder { mode, name } => self.folder(mode, name),
-            Record::Leave => match self.folders.pop() {
-                Some(folder) => Step::Leave(folder),
-                None => Step::Done,
+            Record::Folder { mode, name } => self.handle_folder(mode, name),
+            Record::EndFolder => match self.folders.pop() {
+                Some(folder) => SinkAction::LeaveFolder(folder),
+                None => SinkAction::Done,
             },
             Record::Error => {
-                // Whatever the times were for does not come.
+                // The entry that the times belonged to will not be sent.
                 self.times = None;
-                Step::Noted
+                SinkAction::ClientError
             }
-            Record::Fatal => Step::End(None),
+            Record::Fatal => SinkAction::Abort(None),
         }
     }
 
-    fn folder(&mut self, mode: u32, name: Vec<u8>) -> Step {
+    fn handle_folder(&mut self, mode: u32, name: Vec<u8>) -> SinkAction {
         let times = self.times.take();
         if !self.recursive {
-            return Step::End(Some(
-                "a folder was sent, but folders were not asked for (-r)".to_owned(),
-            ));
+            return SinkAction::Abort(Some("received a folder without -r".to_owned()));
         }
-        if self.folders.len() >= DEPTH_MAX {
-            let reason = format!("over {DEPTH_MAX} folders within one another");
-            return Step::Refuse { name, reason };
+        if self.folders.len() >= MAX_DEPTH {
+            let reason = format!("folders are nested more than {MAX_DEPTH} levels deep");
+            return SinkAction::Reject { name, reason };
         }
-        match self.path_of(&name, true) {
-            Ok(path) => Step::Enter(Folder {
+        match self.destination(&name, true) {
+            Ok(path) => SinkAction::EnterFolder(IncomingFolder {
                 path,
                 mode,
                 times,
                 is_new: false,
             }),
-            Err(error) => Step::Refuse {
+            Err(error) => SinkAction::Reject {
                 name,
                 reason: error.to_string(),
             },
         }
     }
 
-    /// A folder of [`Step::Enter`] is there: what comes next goes into it.
-    pub fn entered(&mut self, folder: Folder) {
+    /// Makes the folder from [`SinkAction::EnterFolder`] the current one. Call this once the folder exists.
+    pub fn push_folder(&mut self, folder: IncomingFolder) {
         self.folders.push(folder);
     }
 
-    /// Where a name goes.
-    fn path_of(&self, name: &[u8], folder: bool) -> Result<VirtualPath, ScpTargetError> {
-        let inside = match self.folders.last() {
+    /// Returns the destination path of a received file or folder.
+    fn destination(&self, name: &[u8], is_folder: bool) -> Result<VirtualPath, ScpTargetError> {
+        let parent = match self.folders.last() {
             Some(open) => &open.path,
             None if self.target.is_folder => &self.target.path,
-            None if self.target.named_as_folder && !folder => {
+            None if self.target.has_trailing_slash && !is_folder => {
                 return Err(ScpTargetError::NotFolder);
             }
             None => return Ok(self.target.path.clone()),
         };
-        let joined = inside.join(name)?;
-        // A name is one name: `wire` has seen to it, and this would be the place where it mattered.
-        if joined.parent().as_ref() != Some(inside) {
+        let joined = parent.join(name)?;
+        // `wire` has already validated the name. Check again, because a bad name could escape the target here.
+        if joined.parent().as_ref() != Some(parent) {
             return Err(ScpTargetError::NotSingleComponent);
         }
         Ok(joined)
@@ -226,13 +222,13 @@ mod tests {
         VirtualPath::parse(text.as_bytes()).unwrap()
     }
 
-    fn sink(is_folder: bool, recursive: bool, preserve: bool) -> Sink {
-        let target = Target {
+    fn sink(is_folder: bool, recursive: bool, preserve: bool) -> SinkState {
+        let target = SinkTarget {
             path: path("/t"),
             is_folder,
-            named_as_folder: false,
+            has_trailing_slash: false,
         };
-        Sink::new(target, recursive, preserve)
+        SinkState::new(target, recursive, preserve)
     }
 
     fn file(name: &str) -> Record {
@@ -250,89 +246,102 @@ mod tests {
         }
     }
 
-    fn taken(step: Step) -> File {
-        match step {
-            Step::Take(file) => file,
+    fn expect_file(action: SinkAction) -> IncomingFile {
+        match action {
+            SinkAction::ReceiveFile(file) => file,
             other => panic!("{other:?}"),
         }
     }
 
     #[test]
-    fn a_file_goes_into_a_folder_or_becomes_the_target() {
+    fn file_goes_into_folder_or_becomes_target() {
         for (is_folder, expected) in [(true, "/t/a"), (false, "/t")] {
-            let file = taken(sink(is_folder, false, false).take(file("a")));
+            let file = expect_file(sink(is_folder, false, false).handle_record(file("a")));
             assert_eq!(file.path, path(expected));
             assert_eq!((file.mode, file.size, file.times), (0o644, 7, None));
         }
         let mut named = sink(false, true, true);
-        named.target.named_as_folder = true;
-        assert!(matches!(named.take(file("a")), Step::Refuse { .. }));
-        assert!(matches!(named.take(folder("a")), Step::Enter(_)));
+        named.target.has_trailing_slash = true;
+        assert!(matches!(named.handle_record(file("a")), SinkAction::Reject { .. }));
+        assert!(matches!(named.handle_record(folder("a")), SinkAction::EnterFolder(_)));
     }
 
     #[test]
-    fn times_are_for_what_comes_next_and_for_nothing_after() {
+    fn times_apply_only_to_next_entry() {
         let mut sink = sink(true, true, true);
-        assert_eq!(sink.take(Record::Times(TIMES)), Step::Answer);
-        assert_eq!(taken(sink.take(file("a"))).times, Some(TIMES));
-        assert_eq!(taken(sink.take(file("b"))).times, None);
-        sink.take(Record::Times(TIMES));
-        assert_eq!(sink.take(Record::Error), Step::Noted);
-        assert_eq!(taken(sink.take(file("c"))).times, None);
-        assert_eq!(taken(sink.take(file("c"))).mode, 0o666, "-p keeps the mode");
+        assert_eq!(sink.handle_record(Record::Times(TIMES)), SinkAction::Ack);
+        assert_eq!(expect_file(sink.handle_record(file("a"))).times, Some(TIMES));
+        assert_eq!(expect_file(sink.handle_record(file("b"))).times, None);
+        sink.handle_record(Record::Times(TIMES));
+        assert_eq!(sink.handle_record(Record::Error), SinkAction::ClientError);
+        assert_eq!(expect_file(sink.handle_record(file("c"))).times, None);
+        assert_eq!(
+            expect_file(sink.handle_record(file("c"))).mode,
+            0o666,
+            "-p did not preserve the mode"
+        );
     }
 
     #[test]
-    fn folders_are_entered_and_left_in_order() {
+    fn enters_and_leaves_folders_in_order() {
         let mut sink = sink(true, true, false);
-        sink.take(Record::Times(TIMES));
-        let Step::Enter(outer) = sink.take(folder("d")) else {
-            panic!("it was not entered");
+        sink.handle_record(Record::Times(TIMES));
+        let SinkAction::EnterFolder(outer) = sink.handle_record(folder("d")) else {
+            panic!("the folder was not entered");
         };
         assert_eq!((outer.path.clone(), outer.times), (path("/t/d"), Some(TIMES)));
-        assert_eq!((outer.mode_at_first(false), outer.mode_at_last(false)), (0o755, 0o555));
-        assert_eq!((outer.mode_at_first(true), outer.mode_at_last(true)), (0o777, 0o577));
-        sink.entered(outer.clone());
-        assert!(sink.is_inside());
-        assert_eq!(taken(sink.take(file("a"))).path, path("/t/d/a"));
-        assert_eq!(sink.take(Record::Leave), Step::Leave(outer));
-        assert!(!sink.is_inside());
-        assert_eq!(sink.take(Record::Leave), Step::Done);
+        assert_eq!((outer.initial_mode(false), outer.final_mode(false)), (0o755, 0o555));
+        assert_eq!((outer.initial_mode(true), outer.final_mode(true)), (0o777, 0o577));
+        sink.push_folder(outer.clone());
+        assert!(sink.is_inside_folder());
+        assert_eq!(expect_file(sink.handle_record(file("a"))).path, path("/t/d/a"));
+        assert_eq!(sink.handle_record(Record::EndFolder), SinkAction::LeaveFolder(outer));
+        assert!(!sink.is_inside_folder());
+        assert_eq!(sink.handle_record(Record::EndFolder), SinkAction::Done);
     }
 
     #[test]
-    fn a_folder_needs_the_flag_and_may_not_lie_too_deep() {
-        assert!(matches!(sink(true, false, false).take(folder("d")), Step::End(Some(_))));
+    fn folders_require_recursive_and_respect_max_depth() {
+        assert!(matches!(
+            sink(true, false, false).handle_record(folder("d")),
+            SinkAction::Abort(Some(_))
+        ));
         let mut sink = sink(true, true, false);
-        for _ in 0..DEPTH_MAX {
-            let Step::Enter(folder) = sink.take(folder("d")) else {
-                panic!("it was not entered");
+        for _ in 0..MAX_DEPTH {
+            let SinkAction::EnterFolder(folder) = sink.handle_record(folder("d")) else {
+                panic!("the folder was not entered");
             };
-            sink.entered(folder);
+            sink.push_folder(folder);
         }
-        assert!(matches!(sink.take(folder("d")), Step::Refuse { .. }));
-        assert!(matches!(sink.take(file("f")), Step::Take(_)), "files still are taken");
+        assert!(matches!(sink.handle_record(folder("d")), SinkAction::Reject { .. }));
+        assert!(
+            matches!(sink.handle_record(file("f")), SinkAction::ReceiveFile(_)),
+            "a file at the maximum depth was rejected"
+        );
     }
 
-    /// Systems that count letters have names of more bytes than a folder here takes.
+    /// Systems that limit names by characters can send names that exceed the byte limit here.
     #[test]
-    fn a_name_that_is_too_long_is_refused_alone() {
+    fn overlong_name_rejects_only_that_entry() {
         let mut sink = sink(true, true, false);
         let long = "n".repeat(256);
         for record in [file(&long), folder(&long)] {
-            assert!(matches!(sink.take(record), Step::Refuse { .. }));
+            assert!(matches!(sink.handle_record(record), SinkAction::Reject { .. }));
         }
-        assert_eq!(taken(sink.take(file("a"))).path, path("/t/a"));
+        assert_eq!(expect_file(sink.handle_record(file("a"))).path, path("/t/a"));
     }
 
     #[test]
-    fn the_other_sides_end_is_the_end() {
-        assert_eq!(sink(true, true, true).take(Record::Fatal), Step::End(None));
+    fn fatal_record_aborts_transfer() {
+        assert_eq!(
+            sink(true, true, true).handle_record(Record::Fatal),
+            SinkAction::Abort(None)
+        );
     }
 
     proptest! {
         #[test]
-        fn nothing_ever_lies_outside_of_the_target(names in prop::collection::vec((any::<bool>(), prop::collection::vec(any::<u8>(), 0..8)), 0..50)) {
+        fn paths_never_escape_target(names in prop::collection::vec((any::<bool>(), prop::collection::vec(any::<u8>(), 0..8)), 0..50)) {
             let mut sink = sink(true, true, false);
             for (is_folder, name) in names {
                 let record = if is_folder {
@@ -340,13 +349,13 @@ mod tests {
                 } else {
                     Record::File { mode: 0, size: 0, name }
                 };
-                match sink.take(record) {
-                    Step::Take(file) => prop_assert!(file.path.is_within(&path("/t")) && file.path != path("/t")),
-                    Step::Enter(folder) => {
+                match sink.handle_record(record) {
+                    SinkAction::ReceiveFile(file) => prop_assert!(file.path.is_within(&path("/t")) && file.path != path("/t")),
+                    SinkAction::EnterFolder(folder) => {
                         prop_assert!(folder.path.is_within(&path("/t")) && folder.path != path("/t"));
-                        sink.entered(folder);
+                        sink.push_folder(folder);
                     }
-                    Step::Refuse { .. } => {}
+                    SinkAction::Reject { .. } => {}
                     other => prop_assert!(false, "{other:?}"),
                 }
             }

@@ -1,26 +1,29 @@
-//! What the storage answers, in the words of the programs that clients believe to talk to.
-//!
-//! How a text is sent is left to `wire` and to the hash commands.
+//! Formats VFS errors in the style of `scp` and coreutils.
 
 use argosy_vfs::VfsError;
 
-use super::limits::TEXT_BYTES_MAX;
+use super::limits::MAX_MESSAGE_BYTES;
 
-/// The text for the peer; where a system has words of its own these, which scripts look for. The inner text of a
-/// storage's failure stays in the log.
-pub fn text(error: &VfsError) -> String {
+/// Returns the error message for the client.
+///
+/// Uses the `strerror` wording where there is one, because scripts match on it. The details of a storage failure are
+/// only logged.
+pub fn error_message(error: &VfsError) -> String {
     match error {
         VfsError::NotFound => "No such file or directory".to_owned(),
-        VfsError::Denied(operation) => format!("Permission denied: `{}` is not granted here", operation.as_str()),
+        VfsError::Denied(operation) => format!(
+            "Permission denied: `{}` is not granted for this path",
+            operation.as_str()
+        ),
         VfsError::IsFolder => "Is a directory".to_owned(),
         VfsError::NotFolder => "Not a directory".to_owned(),
         VfsError::Exists => "File exists".to_owned(),
         VfsError::Full => "No space left on device".to_owned(),
-        VfsError::Io(_) => "Input/output error; the server's log says more".to_owned(),
+        VfsError::Io(_) => "Input/output error; see the server log for details".to_owned(),
         VfsError::OutOfMount
-        | VfsError::BeyondToken(_)
+        | VfsError::OutOfTokenScope(_)
         | VfsError::Revoked(_)
-        | VfsError::NotTaken(_)
+        | VfsError::Filtered(_)
         | VfsError::Stale(_)
         | VfsError::TakenOver => format!("Permission denied: {error}"),
         VfsError::NotEmpty
@@ -33,15 +36,16 @@ pub fn text(error: &VfsError) -> String {
     }
 }
 
-/// One line for the peer: control characters, which could end it or forge another, become `?`.
-pub fn line(program: &str, name: &[u8], text: &str) -> Vec<u8> {
+/// Formats a `PROGRAM: NAME: MESSAGE` line. Control characters are replaced with `?` so that they cannot end the line
+/// or forge another one.
+pub fn error_line(program: &str, name: &[u8], message: &str) -> Vec<u8> {
     let mut line = format!("{program}: ").into_bytes();
     if !name.is_empty() {
-        line.extend(name.iter().take(TEXT_BYTES_MAX / 2));
+        line.extend(name.iter().take(MAX_MESSAGE_BYTES / 2));
         line.extend_from_slice(b": ");
     }
-    line.extend_from_slice(text.as_bytes());
-    line.truncate(TEXT_BYTES_MAX);
+    line.extend_from_slice(message.as_bytes());
+    line.truncate(MAX_MESSAGE_BYTES);
     for byte in &mut line {
         if byte.is_ascii_control() {
             *byte = b'?';
@@ -59,28 +63,28 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_refusal_has_the_words_that_scripts_know() {
+    fn errors_use_strerror_wording() {
         for (error, expected) in [
             (VfsError::NotFound, "No such file or directory"),
             (VfsError::Denied(Operation::Write), "Permission denied"),
-            (VfsError::NotTaken("a rule".to_owned()), "Permission denied: a rule"),
+            (VfsError::Filtered("a rule".to_owned()), "Permission denied: a rule"),
             (VfsError::Revoked(CloseReason::Administrator), "Permission denied"),
             (VfsError::IsFolder, "Is a directory"),
             (VfsError::NotFolder, "Not a directory"),
             (VfsError::Full, "No space left on device"),
             (VfsError::Limit("at most 3".to_owned()), "at most 3"),
         ] {
-            assert!(text(&error).contains(expected), "{error:?}");
+            assert!(error_message(&error).contains(expected), "{error:?}");
         }
-        assert!(!text(&VfsError::Io("/srv/secret/disk: EIO".to_owned())).contains("secret"));
+        assert!(!error_message(&VfsError::Io("/srv/secret/disk: EIO".to_owned())).contains("secret"));
     }
 
     #[test]
-    fn no_name_can_forge_a_second_line() {
-        let found = line("scp", b"a\n\x01scp: forged\xff", "text");
-        assert_eq!(found, b"scp: a??scp: forged\xff: text\n");
-        assert_eq!(line("scp", b"", "x"), b"scp: x\n");
-        let long = line("scp", &[b'n'; 5000], &"t".repeat(5000));
-        assert_eq!(long.len(), TEXT_BYTES_MAX + 1);
+    fn name_cannot_inject_line() {
+        let actual = error_line("scp", b"a\n\x01scp: forged\xff", "text");
+        assert_eq!(actual, b"scp: a??scp: forged\xff: text\n");
+        assert_eq!(error_line("scp", b"", "x"), b"scp: x\n");
+        let long = error_line("scp", &[b'n'; 5000], &"t".repeat(5000));
+        assert_eq!(long.len(), MAX_MESSAGE_BYTES + 1);
     }
 }

@@ -1,175 +1,177 @@
-//! The lines of the scp protocol: records and answers, from bytes and into bytes.
-//!
-//! Which record may come when is left to `state`; where bytes come from, to `input`.
+//! Parses and encodes the records and acknowledgements of the SCP protocol.
 
 use std::fmt;
 
 use argosy_model::clock::UnixMillis;
 
-use super::limits::{LINE_BYTES_MAX, TIME_SECONDS_MAX};
+use super::limits::{MAX_LINE_BYTES, MAX_TIMESTAMP_SECS};
 
-/// The answer that all is well.
+/// Status byte for success.
 pub const OK: u8 = 0;
-/// Begins an answer or a record that tells of an error; the copy goes on.
+/// Status byte that starts an error message, after which the transfer continues.
 pub const ERROR: u8 = 1;
-/// Begins one after which the copy ends.
+/// Status byte that starts an error message, after which the transfer ends.
 pub const FATAL: u8 = 2;
 
-/// Permission bits that are sent and taken: those of set-id and the like never are.
+/// Permission bits that are transferred. The setuid, setgid and sticky bits never are.
 pub const MODE_MASK: u32 = 0o777;
 
-/// Times that a client sends along.
+/// The timestamps of a `T` record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Times {
-    /// Last change of the content.
+    /// Modification time.
     pub modified: UnixMillis,
-    /// Last access.
+    /// Access time.
     pub accessed: UnixMillis,
 }
 
-/// A line of the side that sends files.
+/// A control line from the sending side.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Record {
-    /// `C`: a file; its bytes follow.
+    /// `C`: a file, followed by its data.
     File {
         /// Permission bits, 0 to 0o777.
         mode: u32,
-        /// Bytes, 0 to `i64::MAX`.
+        /// Size in bytes, 0 to `i64::MAX`.
         size: u64,
-        /// One name.
+        /// A single path component.
         name: Vec<u8>,
     },
-    /// `D`: what follows lies in this folder.
+    /// `D`: the start of a folder, which contains the entries that follow.
     Folder {
         /// Permission bits, 0 to 0o777.
         mode: u32,
-        /// One name.
+        /// A single path component.
         name: Vec<u8>,
     },
-    /// `E`: the folder ends.
-    Leave,
+    /// `E`: the end of the current folder.
+    EndFolder,
     /// `T`: times for the next file or folder.
     Times(Times),
-    /// The other side could not send something; the copy goes on.
+    /// The sender failed to send an entry. The transfer continues.
     Error,
-    /// The other side gives up.
+    /// The sender aborts the transfer.
     Fatal,
 }
 
-/// Why a line is no record.
+/// Error returned for a malformed record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Malformed {
-    /// Over [`LINE_BYTES_MAX`].
+pub enum RecordError {
+    /// The line exceeds [`MAX_LINE_BYTES`].
     TooLong,
-    /// It begins with none of the letters.
-    Letter,
+    /// The line does not start with a known record type.
+    UnknownType,
     /// The mode is not four octal digits.
-    Mode,
-    /// The size is no decimal number, or none that a file can have.
-    Size,
-    /// The times are no four numbers, or later than the year 9999.
-    Times,
-    /// `E` is followed by something.
-    Leave,
-    /// The name is empty, `.` or `..`, or holds `/` or NUL.
-    Name,
+    InvalidMode,
+    /// The size is not a decimal number or exceeds `i64::MAX`.
+    InvalidSize,
+    /// The times are not four numbers or are after the year 9999.
+    InvalidTimes,
+    /// An `E` record has trailing data.
+    TrailingData,
+    /// The name is empty, `.` or `..`, or contains `/` or NUL.
+    InvalidName,
 }
 
-impl fmt::Display for Malformed {
+impl fmt::Display for RecordError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::TooLong => write!(f, "a record is longer than {LINE_BYTES_MAX} bytes"),
-            Self::Letter => f.write_str("a record begins with none of C, D, E and T"),
-            Self::Mode => f.write_str("a record's mode is not four octal digits"),
-            Self::Size => f.write_str("a record's size is no number that a file's size can be"),
-            Self::Times => f.write_str("a record's times cannot be read or lie beyond the year 9999"),
-            Self::Leave => f.write_str("a record that ends a folder is followed by something"),
-            Self::Name => f.write_str("a record's name must be one name, without `/`, and not `.` or `..`"),
+            Self::TooLong => write!(f, "record is longer than {MAX_LINE_BYTES} bytes"),
+            Self::UnknownType => f.write_str("record does not start with C, D, E or T"),
+            Self::InvalidMode => f.write_str("mode is not four octal digits"),
+            Self::InvalidSize => f.write_str("size is not a valid file size"),
+            Self::InvalidTimes => f.write_str("times are malformed or after the year 9999"),
+            Self::TrailingData => f.write_str("unexpected data after the end-of-folder record"),
+            Self::InvalidName => f.write_str("name must be a single path component, without `/`, and not `.` or `..`"),
         }
     }
 }
 
-/// Reads a line, its end taken off.
-pub fn parse(line: &[u8]) -> Result<Record, Malformed> {
-    let (letter, rest) = line.split_first().ok_or(Malformed::Letter)?;
+/// Parses a record from a line without its newline.
+pub fn parse(line: &[u8]) -> Result<Record, RecordError> {
+    let (letter, rest) = line.split_first().ok_or(RecordError::UnknownType)?;
     match *letter {
         b'C' => {
-            let (mode, size, name) = entry(rest)?;
+            let (mode, size, name) = parse_entry(rest)?;
             Ok(Record::File { mode, size, name })
         }
         b'D' => {
-            let (mode, _, name) = entry(rest)?;
+            let (mode, _, name) = parse_entry(rest)?;
             Ok(Record::Folder { mode, name })
         }
-        b'E' if rest.is_empty() => Ok(Record::Leave),
-        b'E' => Err(Malformed::Leave),
-        b'T' => times(rest).map(Record::Times).ok_or(Malformed::Times),
+        b'E' if rest.is_empty() => Ok(Record::EndFolder),
+        b'E' => Err(RecordError::TrailingData),
+        b'T' => parse_times(rest).map(Record::Times).ok_or(RecordError::InvalidTimes),
         ERROR => Ok(Record::Error),
         FATAL => Ok(Record::Fatal),
-        _ => Err(Malformed::Letter),
+        _ => Err(RecordError::UnknownType),
     }
 }
 
-/// `MODE SIZE NAME`.
-fn entry(rest: &[u8]) -> Result<(u32, u64, Vec<u8>), Malformed> {
-    let (mode, rest) = rest.split_at_checked(4).ok_or(Malformed::Mode)?;
+/// Parses `MODE SIZE NAME`.
+fn parse_entry(rest: &[u8]) -> Result<(u32, u64, Vec<u8>), RecordError> {
+    let (mode, rest) = rest.split_at_checked(4).ok_or(RecordError::InvalidMode)?;
     if !mode.iter().all(|digit| (b'0'..=b'7').contains(digit)) {
-        return Err(Malformed::Mode);
+        return Err(RecordError::InvalidMode);
     }
     let mode = mode.iter().fold(0, |mode, digit| mode << 3 | u32::from(digit - b'0'));
-    let rest = rest.strip_prefix(b" ").ok_or(Malformed::Mode)?;
-    let end = rest.iter().position(|byte| *byte == b' ').ok_or(Malformed::Size)?;
-    let size = number(&rest[..end]).filter(|size| i64::try_from(*size).is_ok());
-    let size = size.ok_or(Malformed::Size)?;
+    let rest = rest.strip_prefix(b" ").ok_or(RecordError::InvalidMode)?;
+    let end = rest
+        .iter()
+        .position(|byte| *byte == b' ')
+        .ok_or(RecordError::InvalidSize)?;
+    let size = parse_decimal(&rest[..end]).filter(|size| i64::try_from(*size).is_ok());
+    let size = size.ok_or(RecordError::InvalidSize)?;
     let name = &rest[end + 1..];
-    let is_one = !matches!(name, b"" | b"." | b"..") && !name.iter().any(|byte| matches!(byte, b'/' | 0));
-    // One that is too long for a folder is a name all the same: it is refused alone, and the copy goes on.
-    if !is_one {
-        return Err(Malformed::Name);
+    let is_single_component = !matches!(name, b"" | b"." | b"..") && !name.iter().any(|byte| matches!(byte, b'/' | 0));
+    // The length is not checked here. An overlong name is rejected later, without ending the transfer.
+    if !is_single_component {
+        return Err(RecordError::InvalidName);
     }
     Ok((mode & MODE_MASK, size, name.to_vec()))
 }
 
-/// Digits alone: no sign, no blank.
-fn number(text: &[u8]) -> Option<u64> {
+/// Parses a decimal number. Signs and whitespace are not allowed.
+fn parse_decimal(text: &[u8]) -> Option<u64> {
     if text.is_empty() || !text.iter().all(u8::is_ascii_digit) {
         return None;
     }
     std::str::from_utf8(text).ok()?.parse().ok()
 }
 
-/// `MODIFIED MICROSECONDS ACCESSED MICROSECONDS`.
-fn times(rest: &[u8]) -> Option<Times> {
+/// Parses `MODIFIED MICROSECONDS ACCESSED MICROSECONDS`.
+fn parse_times(rest: &[u8]) -> Option<Times> {
     let mut numbers = [0; 4];
     let mut parts = rest.split(|byte| *byte == b' ');
     for slot in &mut numbers {
-        *slot = number(parts.next()?)?;
+        *slot = parse_decimal(parts.next()?)?;
     }
     let [modified, modified_micros, accessed, accessed_micros] = numbers;
     if parts.next().is_some() {
         return None;
     }
     Some(Times {
-        modified: millis(modified, modified_micros)?,
-        accessed: millis(accessed, accessed_micros)?,
+        modified: to_millis(modified, modified_micros)?,
+        accessed: to_millis(accessed, accessed_micros)?,
     })
 }
 
-fn millis(seconds: u64, micros: u64) -> Option<UnixMillis> {
-    if seconds > TIME_SECONDS_MAX || micros >= 1_000_000 {
+fn to_millis(seconds: u64, micros: u64) -> Option<UnixMillis> {
+    if seconds > MAX_TIMESTAMP_SECS || micros >= 1_000_000 {
         return None;
     }
     i64::try_from(seconds * 1000 + micros / 1000).ok().map(UnixMillis)
 }
 
-/// The line of a record. A line end in a name is written `\^J`, as OpenSSH writes it: the protocol has no other way.
-pub fn write(record: &Record) -> Vec<u8> {
+/// Encodes a record as a line. The protocol cannot represent a newline in a name, so it is written as `\^J`, as OpenSSH
+/// does.
+pub fn encode(record: &Record) -> Vec<u8> {
     let mut line = match record {
-        Record::File { mode, size, name } => named(format!("C{:04o} {size} ", mode & MODE_MASK), name),
-        Record::Folder { mode, name } => named(format!("D{:04o} 0 ", mode & MODE_MASK), name),
-        Record::Leave => b"E".to_vec(),
+        Record::File { mode, size, name } => append_name(format!("C{:04o} {size} ", mode & MODE_MASK), name),
+        Record::Folder { mode, name } => append_name(format!("D{:04o} 0 ", mode & MODE_MASK), name),
+        Record::EndFolder => b"E".to_vec(),
         Record::Times(times) => {
-            let seconds = |at: UnixMillis| at.0.div_euclid(1000).max(0);
+            let seconds = |time: UnixMillis| time.0.div_euclid(1000).max(0);
             format!("T{} 0 {} 0", seconds(times.modified), seconds(times.accessed)).into_bytes()
         }
         Record::Error => vec![ERROR],
@@ -179,7 +181,7 @@ pub fn write(record: &Record) -> Vec<u8> {
     line
 }
 
-fn named(head: String, name: &[u8]) -> Vec<u8> {
+fn append_name(head: String, name: &[u8]) -> Vec<u8> {
     let mut line = head.into_bytes();
     for byte in name {
         match byte {
@@ -190,8 +192,8 @@ fn named(head: String, name: &[u8]) -> Vec<u8> {
     line
 }
 
-/// An answer, or a record, that tells of an error by the line `text`.
-pub fn refusal(kind: u8, text: &[u8]) -> Vec<u8> {
+/// Encodes an error: the status byte `kind` followed by the message line `text`.
+pub fn encode_error(kind: u8, text: &[u8]) -> Vec<u8> {
     [&[kind], text].concat()
 }
 
@@ -209,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn records_are_read_as_clients_write_them() {
+    fn parses_client_records() {
         let file = |mode, size, name: &[u8]| Record::File {
             mode,
             size,
@@ -229,7 +231,7 @@ mod tests {
                     name: b"d".to_vec(),
                 },
             ),
-            (b"E", Record::Leave),
+            (b"E", Record::EndFolder),
             (
                 b"T1700000000 0 1700000001 999999",
                 times(1_700_000_000_000, 1_700_000_001_999),
@@ -243,64 +245,64 @@ mod tests {
     }
 
     #[test]
-    fn bad_records_are_refused_each_for_its_reason() {
+    fn rejects_malformed_records() {
         for (line, expected) in [
-            (&b""[..], Malformed::Letter),
-            (b"c0644 1 a", Malformed::Letter),
-            (b"-rw-r--r-- 1 a", Malformed::Letter),
-            (b"\0", Malformed::Letter),
-            (b"C", Malformed::Mode),
-            (b"C644 1 a", Malformed::Mode),
-            (b"C00644 1 a", Malformed::Mode),
-            (b"C0648 1 a", Malformed::Mode),
-            (b"C-644 1 a", Malformed::Mode),
-            (b"C0644", Malformed::Mode),
-            (b"C0644  1 a", Malformed::Size),
-            (b"C0644 a", Malformed::Size),
-            (b"C0644 -1 a", Malformed::Size),
-            (b"C0644 +1 a", Malformed::Size),
-            (b"C0644 0x1 a", Malformed::Size),
-            (b"C0644 1.5 a", Malformed::Size),
-            (b"C0644 9223372036854775808 a", Malformed::Size),
-            (b"C0644 99999999999999999999999999 a", Malformed::Size),
-            (b"C0644 1 ", Malformed::Name),
-            (b"C0644 1 .", Malformed::Name),
-            (b"C0644 1 ..", Malformed::Name),
-            (b"D0755 0 ..", Malformed::Name),
-            (b"C0644 1 a/b", Malformed::Name),
-            (b"C0644 1 ../a", Malformed::Name),
-            (b"C0644 1 /etc/passwd", Malformed::Name),
-            (b"D0755 0 a/", Malformed::Name),
-            (b"C0644 1 a\0b", Malformed::Name),
-            (b"EE", Malformed::Leave),
-            (b"E 0", Malformed::Leave),
-            (b"T", Malformed::Times),
-            (b"T1 0 1", Malformed::Times),
-            (b"T1 0 1 0 0", Malformed::Times),
-            (b"T-1 0 1 0", Malformed::Times),
-            (b"T1 1000000 1 0", Malformed::Times),
-            (b"T253402300800 0 1 0", Malformed::Times),
-            (b"T1 0 99999999999999999999 0", Malformed::Times),
+            (&b""[..], RecordError::UnknownType),
+            (b"c0644 1 a", RecordError::UnknownType),
+            (b"-rw-r--r-- 1 a", RecordError::UnknownType),
+            (b"\0", RecordError::UnknownType),
+            (b"C", RecordError::InvalidMode),
+            (b"C644 1 a", RecordError::InvalidMode),
+            (b"C00644 1 a", RecordError::InvalidMode),
+            (b"C0648 1 a", RecordError::InvalidMode),
+            (b"C-644 1 a", RecordError::InvalidMode),
+            (b"C0644", RecordError::InvalidMode),
+            (b"C0644  1 a", RecordError::InvalidSize),
+            (b"C0644 a", RecordError::InvalidSize),
+            (b"C0644 -1 a", RecordError::InvalidSize),
+            (b"C0644 +1 a", RecordError::InvalidSize),
+            (b"C0644 0x1 a", RecordError::InvalidSize),
+            (b"C0644 1.5 a", RecordError::InvalidSize),
+            (b"C0644 9223372036854775808 a", RecordError::InvalidSize),
+            (b"C0644 99999999999999999999999999 a", RecordError::InvalidSize),
+            (b"C0644 1 ", RecordError::InvalidName),
+            (b"C0644 1 .", RecordError::InvalidName),
+            (b"C0644 1 ..", RecordError::InvalidName),
+            (b"D0755 0 ..", RecordError::InvalidName),
+            (b"C0644 1 a/b", RecordError::InvalidName),
+            (b"C0644 1 ../a", RecordError::InvalidName),
+            (b"C0644 1 /etc/passwd", RecordError::InvalidName),
+            (b"D0755 0 a/", RecordError::InvalidName),
+            (b"C0644 1 a\0b", RecordError::InvalidName),
+            (b"EE", RecordError::TrailingData),
+            (b"E 0", RecordError::TrailingData),
+            (b"T", RecordError::InvalidTimes),
+            (b"T1 0 1", RecordError::InvalidTimes),
+            (b"T1 0 1 0 0", RecordError::InvalidTimes),
+            (b"T-1 0 1 0", RecordError::InvalidTimes),
+            (b"T1 1000000 1 0", RecordError::InvalidTimes),
+            (b"T253402300800 0 1 0", RecordError::InvalidTimes),
+            (b"T1 0 99999999999999999999 0", RecordError::InvalidTimes),
         ] {
             assert_eq!(parse(line), Err(expected), "{}", line.escape_ascii());
         }
     }
 
     #[test]
-    fn a_name_with_a_line_end_stays_one_record() {
+    fn encoding_escapes_newlines_and_clamps_times() {
         let record = Record::File {
             mode: 0o100_644,
             size: 3,
             name: b"a\nE\nb".to_vec(),
         };
-        assert_eq!(write(&record), b"C0644 3 a\\^JE\\^Jb\n");
-        let before = times(-5_000, 1_500);
-        assert_eq!(write(&before), b"T0 0 1 0\n");
+        assert_eq!(encode(&record), b"C0644 3 a\\^JE\\^Jb\n");
+        let before_epoch = times(-5_000, 1_500);
+        assert_eq!(encode(&before_epoch), b"T0 0 1 0\n");
     }
 
     proptest! {
         #[test]
-        fn any_line_is_read_or_refused_and_a_name_is_always_one(line in prop::collection::vec(any::<u8>(), 0..400)) {
+        fn parsed_name_is_always_single_component(line in prop::collection::vec(any::<u8>(), 0..400)) {
             if let Ok(Record::File { name, mode, .. } | Record::Folder { name, mode }) = parse(&line) {
                 prop_assert!(!name.is_empty() && !name.contains(&b'/') && !name.contains(&0));
                 prop_assert!(name != b"." && name != b".." && mode <= MODE_MASK);
@@ -308,7 +310,7 @@ mod tests {
         }
 
         #[test]
-        fn what_is_written_is_read_back(
+        fn records_round_trip(
             mode in 0_u32..=0o777,
             size in 0_u64..=i64::MAX as u64,
             name in prop::collection::vec(any::<u8>(), 1..=255),
@@ -317,7 +319,7 @@ mod tests {
             prop_assume!(!name.iter().any(|byte| matches!(byte, b'/' | 0 | b'\n')));
             prop_assume!(name != b"." && name != b"..");
             let record = if folder { Record::Folder { mode, name } } else { Record::File { mode, size, name } };
-            let line = write(&record);
+            let line = encode(&record);
             let (end, line) = line.split_last().unwrap();
             prop_assert_eq!(*end, b'\n');
             prop_assert_eq!(parse(line), Ok(record));

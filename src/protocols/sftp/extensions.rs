@@ -1,25 +1,30 @@
-//! What the EXTENDED requests do that version 3 itself does not have: hashes and copies on the server, names, homes.
-//!
-//! Their bytes are left to `wire`; everything else, to `operations`.
+//! Handlers for SFTP extensions such as server-side hashing and copying, user name lookup and `~` expansion.
 
-use argosy_vfs::{Hash, Hashing, VfsError};
+use argosy_vfs::{HashAlgorithm, HashRequest, VfsError};
 use bytes::Bytes;
 
 use super::limits::{
-    HANDLES_MAX, HASHED_PIECE_BYTES_MIN, HASHES_BYTES_MAX, PACKET_BYTES, QUICK_CHECK_BYTES, TRANSFER_BYTES_MAX,
-    WRITE_BYTES_ANNOUNCED,
+    ADVERTISED_PACKET_BYTES, ADVERTISED_WRITE_BYTES, MAX_HANDLES, MAX_HASH_REPLY_BYTES, MAX_TRANSFER_BYTES,
+    MIN_HASH_BLOCK_BYTES, QUICK_CHECK_BYTES,
 };
 use super::listing;
-use super::operations::{Answer, Context, Done, Open, Opens, no_such_handle, ok, path_of};
-use super::wire::{self, Extended, Named, Status};
+use super::operations::{
+    OpenHandle, RequestHandles, RequestOutcome, RequestResult, SftpContext, no_such_handle, ok, parse_path,
+};
+use super::wire::{self, Extended, FileRef, Status};
 
-/// Does one request; `opens` is what its handles name.
-pub(super) async fn perform(context: &Context, id: u32, request: Extended, opens: Opens) -> Answer {
+/// Executes an extended request. `handles` holds the files that its handles refer to.
+pub(super) async fn execute(
+    context: &SftpContext,
+    id: u32,
+    request: Extended,
+    handles: RequestHandles,
+) -> RequestResult {
     match request {
-        Extended::Limits => Ok(Done::Reply(wire::numbers(id, &announced()))),
+        Extended::Limits => Ok(RequestOutcome::Reply(wire::numbers(id, &advertised_limits()))),
         Extended::Lsetstat { path, attributes } => {
             let change = listing::to_change(&attributes);
-            let path = path_of(&path)?;
+            let path = parse_path(&path)?;
             context
                 .vfs
                 .set_link_attributes(&context.session, &path, &change)
@@ -27,173 +32,186 @@ pub(super) async fn perform(context: &Context, id: u32, request: Extended, opens
             Ok(ok(id))
         }
         Extended::ExpandPath { path } => {
-            let path = expanded(&path, context.session.account().as_str())?;
-            let path = Bytes::copy_from_slice(path_of(&path)?.as_bytes());
-            Ok(Done::Reply(wire::names(id, &[listing::bare_name(path)])))
+            let path = expand_tilde(&path, context.session.account().as_str())?;
+            let path = Bytes::copy_from_slice(parse_path(&path)?.as_bytes());
+            Ok(RequestOutcome::Reply(wire::names(id, &[listing::bare_name(path)])))
         }
         Extended::HomeDirectory { user } => {
             if !user.is_empty() && *user != *context.session.account().as_str().as_bytes() {
                 return Err(VfsError::NotFound);
             }
             let home = Bytes::from_static(b"/");
-            Ok(Done::Reply(wire::names(id, &[listing::bare_name(home)])))
+            Ok(RequestOutcome::Reply(wire::names(id, &[listing::bare_name(home)])))
         }
         Extended::NamesById { users, groups } => {
             let (user, group) = context.vfs.owner();
             let name = context.session.account().as_str().as_bytes();
-            let names = |numbers: &[u32], own| {
-                let name = move |number: &u32| if *number == own { name } else { b"" };
-                wire::concatenated(numbers.iter().map(name))
+            let names = |ids: &[u32], own_id| {
+                let name = move |owner_id: &u32| if *owner_id == own_id { name } else { b"" };
+                wire::concat_strings(ids.iter().map(name))
             };
             let (users, groups) = (names(&users, user), names(&groups, group));
-            Ok(Done::Reply(wire::strings(id, &[&users, &groups], b"")))
+            Ok(RequestOutcome::Reply(wire::strings(id, &[&users, &groups], b"")))
         }
         Extended::CopyData {
             from_offset,
             length,
             to_offset,
             ..
-        } => copy(id, opens, from_offset, length, to_offset).await,
+        } => copy_data(id, handles, from_offset, length, to_offset).await,
         Extended::CheckFile {
             file,
             hashes,
             start,
             length,
-            piece,
+            block_size,
         } => {
-            let (name, hash) = chosen(&hashes)?;
-            let hashing = hashing(hash, start, length, piece)?;
-            let Some(found) = hashes_of(context, file, opens.open, hashing).await? else {
-                return Ok(Done::Reply(no_such_handle(id)));
+            let (name, hash) = select_algorithm(&hashes)?;
+            let hash_request = build_hash_request(hash, start, length, block_size)?;
+            let Some(digest) = hash_file(context, file, handles.primary, hash_request).await? else {
+                return Ok(RequestOutcome::Reply(no_such_handle(id)));
             };
-            let reply = wire::strings(id, &[b"check-file", name.as_bytes()], &found);
-            Ok(Done::Reply(reply))
+            let reply = wire::strings(id, &[b"check-file", name.as_bytes()], &digest);
+            Ok(RequestOutcome::Reply(reply))
         }
         Extended::Md5Hash {
             file,
             start,
             length,
-            quick,
-        } => md5_hash(context, id, file, opens.open, (start, length, quick)).await,
+            quick_check_hash: quick_check,
+        } => md5_hash(context, id, file, handles.primary, (start, length, quick_check)).await,
     }
 }
 
-/// The answer to limits@openssh.com: bytes of a packet, of a READ and of a WRITE, and open handles.
-fn announced() -> [u64; 4] {
+/// Returns the values for limits@openssh.com: the maximum packet, READ and WRITE lengths, and the maximum number of
+/// open handles.
+fn advertised_limits() -> [u64; 4] {
     [
-        PACKET_BYTES.into(),
-        TRANSFER_BYTES_MAX.into(),
-        WRITE_BYTES_ANNOUNCED.into(),
-        HANDLES_MAX as u64,
+        ADVERTISED_PACKET_BYTES.into(),
+        MAX_TRANSFER_BYTES.into(),
+        ADVERTISED_WRITE_BYTES.into(),
+        MAX_HANDLES as u64,
     ]
 }
 
-/// `~` and `~/` are the account's home, which is the root of what it sees; so is `~` with its own name.
-fn expanded(path: &Bytes, account: &str) -> Result<Bytes, VfsError> {
+/// Replaces a leading `~` or `~ACCOUNT` with the virtual root, which is the account's home. Any other user name is
+/// reported as not found.
+fn expand_tilde(path: &Bytes, account: &str) -> Result<Bytes, VfsError> {
     let Some(rest) = path.strip_prefix(b"~") else {
         return Ok(path.clone());
     };
     let end = rest.iter().position(|byte| *byte == b'/').unwrap_or(rest.len());
-    let (name, below) = rest.split_at(end);
+    let (name, subpath) = rest.split_at(end);
     if !name.is_empty() && name != account.as_bytes() {
         return Err(VfsError::NotFound);
     }
-    Ok([b"/", below].concat().into())
+    Ok([b"/", subpath].concat().into())
 }
 
-/// A copy that ends before the bytes asked for is answered as a read beyond the end, as OpenSSH does.
-async fn copy(id: u32, opens: Opens, from: u64, length: u64, at: u64) -> Answer {
-    let (from_file, to_file) = match (opens.open, opens.to) {
-        (Some(Open::File { file: from, .. }), Some(Open::File { file: to, .. })) => (from, to),
+/// Handles `copy-data`. As in OpenSSH, the status is EOF if the source ends before `length` bytes are copied.
+async fn copy_data(id: u32, handles: RequestHandles, from_offset: u64, length: u64, to_offset: u64) -> RequestResult {
+    let (from_file, to_file) = match (handles.primary, handles.destination) {
+        (Some(OpenHandle::File { file: from, .. }), Some(OpenHandle::File { file: to, .. })) => (from, to),
         (Some(_), Some(_)) => return Err(VfsError::IsFolder),
-        _ => return Ok(Done::Reply(no_such_handle(id))),
+        _ => return Ok(RequestOutcome::Reply(no_such_handle(id))),
     };
-    let wanted = (length > 0).then_some(length);
-    let copied = from_file.copy_to(from, wanted, &to_file, at).await?;
-    Ok(match wanted {
-        Some(wanted) if copied < wanted => Done::Reply(wire::status(id, Status::Eof, "the file ended before")),
+    let requested = (length > 0).then_some(length);
+    let copied = from_file.copy_to(from_offset, requested, &to_file, to_offset).await?;
+    Ok(match requested {
+        Some(requested) if copied < requested => RequestOutcome::Reply(wire::status(id, Status::Eof, "End of file")),
         _ => ok(id),
     })
 }
 
-/// The first hash of the client's list that this server has.
-fn chosen(list: &[u8]) -> Result<(&'static str, Hash), VfsError> {
-    const KNOWN: [(&str, Hash); 5] = [
-        ("md5", Hash::Md5),
-        ("sha1", Hash::Sha1),
-        ("sha256", Hash::Sha256),
-        ("sha384", Hash::Sha384),
-        ("sha512", Hash::Sha512),
+/// Returns the first supported algorithm in the client's comma-separated list.
+fn select_algorithm(list: &[u8]) -> Result<(&'static str, HashAlgorithm), VfsError> {
+    const KNOWN: [(&str, HashAlgorithm); 5] = [
+        ("md5", HashAlgorithm::Md5),
+        ("sha1", HashAlgorithm::Sha1),
+        ("sha256", HashAlgorithm::Sha256),
+        ("sha384", HashAlgorithm::Sha384),
+        ("sha512", HashAlgorithm::Sha512),
     ];
     list.split(|byte| *byte == b',')
-        .find_map(|wanted| KNOWN.into_iter().find(|(name, _)| name.as_bytes() == wanted))
+        .find_map(|requested| KNOWN.into_iter().find(|(name, _)| name.as_bytes() == requested))
         .ok_or_else(|| {
             let known = KNOWN.map(|(name, _)| name).join(", ");
-            VfsError::Limit(format!("none of these hashes is known here; known are {known}"))
+            VfsError::Limit(format!(
+                "no supported hash algorithm was requested; supported algorithms: {known}"
+            ))
         })
 }
 
-fn hashing(hash: Hash, start: u64, length: u64, piece: u32) -> Result<Hashing, VfsError> {
-    if piece > 0 && piece < HASHED_PIECE_BYTES_MIN {
+fn build_hash_request(hash: HashAlgorithm, start: u64, length: u64, block_size: u32) -> Result<HashRequest, VfsError> {
+    if block_size > 0 && block_size < MIN_HASH_BLOCK_BYTES {
         return Err(VfsError::Limit(format!(
-            "a piece to be hashed by itself has at least {HASHED_PIECE_BYTES_MIN} bytes"
+            "the block size must be at least {MIN_HASH_BLOCK_BYTES} bytes"
         )));
     }
-    Ok(Hashing {
+    Ok(HashRequest {
         hash,
         start,
         length: (length > 0).then_some(length),
-        piece: (piece > 0).then_some(piece.into()),
-        answer_bytes_max: HASHES_BYTES_MAX,
+        block_size: (block_size > 0).then_some(block_size.into()),
+        max_output_bytes: MAX_HASH_REPLY_BYTES,
     })
 }
 
-/// The hashes of a file by its handle or its path; `None`: there is no such handle.
-async fn hashes_of(
-    context: &Context,
-    file: Named,
-    open: Option<Open>,
-    hashing: Hashing,
+/// Hashes a file given by handle or by path. Returns `None` if the handle is invalid.
+async fn hash_file(
+    context: &SftpContext,
+    file: FileRef,
+    open: Option<OpenHandle>,
+    hash_request: HashRequest,
 ) -> Result<Option<Vec<u8>>, VfsError> {
     match (file, open) {
-        (Named::Path(path), _) => {
-            let path = path_of(&path)?;
-            context.vfs.hashes(&context.session, &path, hashing).await.map(Some)
+        (FileRef::Path(path), _) => {
+            let path = parse_path(&path)?;
+            context
+                .vfs
+                .hashes(&context.session, &path, hash_request)
+                .await
+                .map(Some)
         }
-        (Named::Handle(_), Some(Open::File { file, .. })) => file.hashes(hashing).await.map(Some),
-        (Named::Handle(_), Some(Open::Folder(_))) => Err(VfsError::IsFolder),
-        (Named::Handle(_), None) => Ok(None),
+        (FileRef::Handle(_), Some(OpenHandle::File { file, .. })) => file.hashes(hash_request).await.map(Some),
+        (FileRef::Handle(_), Some(OpenHandle::Folder(_))) => Err(VfsError::IsFolder),
+        (FileRef::Handle(_), None) => Ok(None),
     }
 }
 
-/// The draft's quick check comes first: where the beginning differs already, the answer is an empty hash.
+/// Handles `md5-hash`. The draft's quick check runs first, and the reply is an empty hash if the start of the range
+/// does not match it.
 async fn md5_hash(
-    context: &Context,
+    context: &SftpContext,
     id: u32,
-    file: Named,
-    open: Option<Open>,
-    (start, length, quick): (u64, u64, Bytes),
-) -> Answer {
-    let whole = hashing(Hash::Md5, start, length, 0)?;
-    let answer = |hash: &[u8]| {
+    file: FileRef,
+    open: Option<OpenHandle>,
+    (start, length, quick_check): (u64, u64, Bytes),
+) -> RequestResult {
+    let full_range = build_hash_request(HashAlgorithm::Md5, start, length, 0)?;
+    let reply = |hash: &[u8]| {
         let mut bytes = (hash.len() as u32).to_be_bytes().to_vec();
         bytes.extend_from_slice(hash);
-        Ok(Done::Reply(wire::strings(id, &[b"md5-hash"], &bytes)))
+        Ok(RequestOutcome::Reply(wire::strings(id, &[b"md5-hash"], &bytes)))
     };
-    if !quick.is_empty() {
-        let beginning = Hashing {
-            length: Some(whole.length.map_or(QUICK_CHECK_BYTES, |all| all.min(QUICK_CHECK_BYTES))),
-            ..whole
+    if !quick_check.is_empty() {
+        let prefix_range = HashRequest {
+            length: Some(
+                full_range
+                    .length
+                    .map_or(QUICK_CHECK_BYTES, |all| all.min(QUICK_CHECK_BYTES)),
+            ),
+            ..full_range
         };
-        match hashes_of(context, file.clone(), open.clone(), beginning).await? {
-            None => return Ok(Done::Reply(no_such_handle(id))),
-            Some(found) if found != *quick => return answer(b""),
+        match hash_file(context, file.clone(), open.clone(), prefix_range).await? {
+            None => return Ok(RequestOutcome::Reply(no_such_handle(id))),
+            Some(digest) if digest != *quick_check => return reply(b""),
             Some(_) => {}
         }
     }
-    match hashes_of(context, file, open, whole).await? {
-        None => Ok(Done::Reply(no_such_handle(id))),
-        Some(found) => answer(&found),
+    match hash_file(context, file, open, full_range).await? {
+        None => Ok(RequestOutcome::Reply(no_such_handle(id))),
+        Some(digest) => reply(&digest),
     }
 }
 
@@ -202,16 +220,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_file_in_writes_of_the_announced_length_has_few_that_begin_with_a_page() {
-        let [packet, _, write, _] = announced();
-        assert!(write <= u64::from(TRANSFER_BYTES_MAX) && write < packet);
-        let with_a_page = (1..=128_u64).filter(|count| count * write % 4096 == 0);
-        assert_eq!(with_a_page.count(), 1);
+    fn advertised_write_size_is_rarely_page_aligned() {
+        let [packet, _, write, _] = advertised_limits();
+        assert!(write <= u64::from(MAX_TRANSFER_BYTES) && write < packet);
+        let page_aligned = (1..=128_u64).filter(|count| count * write % 4096 == 0);
+        assert_eq!(page_aligned.count(), 1);
     }
 
     #[test]
-    fn a_tilde_is_the_accounts_own_home_and_nobody_elses() {
-        for (sent, expected) in [
+    fn expands_tilde_only_for_own_account() {
+        for (input, expected) in [
             (&b"~"[..], Ok(&b"/"[..])),
             (b"~/", Ok(b"//")),
             (b"~/a/b", Ok(b"//a/b")),
@@ -223,31 +241,35 @@ mod tests {
             (b"a/~alice", Ok(b"a/~alice")),
             (b"", Ok(b"")),
         ] {
-            let found = expanded(&Bytes::from_static(sent), "alice");
-            assert_eq!(found, expected.map(Bytes::from_static), "{sent:?}");
+            let actual = expand_tilde(&Bytes::from_static(input), "alice");
+            assert_eq!(actual, expected.map(Bytes::from_static), "{input:?}");
         }
     }
 
     #[test]
-    fn the_first_known_hash_of_the_clients_list_is_taken() {
+    fn selects_first_supported_algorithm() {
         for (list, expected) in [
-            (&b"md5"[..], Some(Hash::Md5)),
-            (b"crc32,sha512,md5", Some(Hash::Sha512)),
-            (b"sha1", Some(Hash::Sha1)),
-            (b"sha256,sha1", Some(Hash::Sha256)),
-            (b"sha384", Some(Hash::Sha384)),
+            (&b"md5"[..], Some(HashAlgorithm::Md5)),
+            (b"crc32,sha512,md5", Some(HashAlgorithm::Sha512)),
+            (b"sha1", Some(HashAlgorithm::Sha1)),
+            (b"sha256,sha1", Some(HashAlgorithm::Sha256)),
+            (b"sha384", Some(HashAlgorithm::Sha384)),
             (b"sha224,crc32", None),
             (b"SHA256", None),
             (b"", None),
         ] {
-            assert_eq!(chosen(list).ok().map(|(_, hash)| hash), expected, "{list:?}");
+            assert_eq!(select_algorithm(list).ok().map(|(_, hash)| hash), expected, "{list:?}");
         }
     }
 
     #[test]
-    fn a_piece_is_none_at_all_or_at_least_as_long_as_the_draft_says() {
-        for (piece, accepted) in [(0, true), (1, false), (255, false), (256, true), (u32::MAX, true)] {
-            assert_eq!(hashing(Hash::Md5, 0, 0, piece).is_ok(), accepted, "{piece}");
+    fn block_size_is_zero_or_at_least_minimum() {
+        for (block_size, accepted) in [(0, true), (1, false), (255, false), (256, true), (u32::MAX, true)] {
+            assert_eq!(
+                build_hash_request(HashAlgorithm::Md5, 0, 0, block_size).is_ok(),
+                accepted,
+                "{block_size}"
+            );
         }
     }
 }

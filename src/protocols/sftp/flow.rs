@@ -1,174 +1,180 @@
-//! How much a connection, and the node, may hold of what peers sent and of what they asked for.
+//! Flow control that limits the memory used for request data and file reads, per connection and per node.
 //!
-//! russh tops a channel's window up by itself as soon as half of it is used. So a connection that holds too much is
-//! told a tiny window (see [`Flow::window`]) and is read slowly ([`Gate::Slow`]): requests trickle, window
-//! adjustments of the peer still come through, and nothing can lock up. At the hard bound reading stops.
+//! russh automatically refills a channel's window once half of it is used. A connection that has buffered too much is
+//! therefore throttled: it is granted a tiny window (see [`FlowControl::window`]) and its socket is read slowly
+//! ([`ReadMode::Throttled`]). Requests then arrive slowly, but the client's window adjustments still get through, which
+//! prevents a deadlock. At the hard limit, reading stops.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::task::Waker;
 
-use argosy_vfs::Buffers;
+use argosy_vfs::BufferPool;
 use futures_util::task::AtomicWaker;
 
-/// Window of a new channel, and while the connection is at ease, in bytes.
-pub const WINDOW_FULL: u32 = 8 * 1024 * 1024;
-/// Window while it is strained, in bytes: enough to notice when it is at ease again.
-pub const WINDOW_STRAINED: u32 = 64;
-/// Bytes held at which a connection is strained.
-pub const HELD_HIGH: u64 = 4 * 1024 * 1024;
-/// Bytes held at which it is at ease again.
-pub const HELD_LOW: u64 = 2 * 1024 * 1024;
-/// Bytes held at which reading stops.
-pub const HELD_MAX: u64 = 24 * 1024 * 1024;
-/// Bytes held by all connections of the node at which each is strained at [`HELD_HIGH_CROWDED`].
-pub const NODE_HELD_HIGH: u64 = 512 * 1024 * 1024;
-/// Bytes held at which a connection is strained while the node is crowded.
-pub const HELD_HIGH_CROWDED: u64 = 512 * 1024;
-/// Bytes being read for all connections at which each is allowed one read at a time.
-pub const NODE_READING_HIGH: u64 = 256 * 1024 * 1024;
+/// Window size of a new channel and of a connection that is not throttled, in bytes.
+pub const FULL_WINDOW: u32 = 8 * 1024 * 1024;
+/// Window size of a throttled connection, in bytes. It is just large enough to trigger a new window adjustment after
+/// throttling ends.
+pub const THROTTLED_WINDOW: u32 = 64;
+/// Buffered bytes at which a connection is throttled.
+pub const HIGH_WATERMARK: u64 = 4 * 1024 * 1024;
+/// Buffered bytes at which throttling ends.
+pub const LOW_WATERMARK: u64 = 2 * 1024 * 1024;
+/// Buffered bytes at which reading from the socket stops.
+pub const MAX_BUFFERED_BYTES: u64 = 24 * 1024 * 1024;
+/// Bytes buffered by all connections at which the node is overloaded and [`OVERLOADED_HIGH_WATERMARK`] applies.
+pub const NODE_HIGH_WATERMARK: u64 = 512 * 1024 * 1024;
+/// Buffered bytes at which a connection is throttled while the node is overloaded.
+pub const OVERLOADED_HIGH_WATERMARK: u64 = 512 * 1024;
+/// Bytes of in-flight file reads across all connections at which each channel is limited to one read at a time.
+pub const NODE_READ_HIGH_WATERMARK: u64 = 256 * 1024 * 1024;
 
-/// What all connections of a node hold.
+/// Memory use of all SSH connections on a node.
 #[derive(Debug, Default)]
-pub struct NodeFlow {
-    held: AtomicU64,
-    reading: AtomicU64,
-    /// For what peers send.
-    buffers: Arc<Buffers>,
+pub struct NodeFlowControl {
+    buffered: AtomicU64,
+    read_bytes: AtomicU64,
+    /// Reusable buffers for incoming packets.
+    buffers: Arc<BufferPool>,
 }
 
-/// How a connection's socket is read.
+/// The rate at which a connection's socket may be read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Gate {
-    /// As fast as it comes.
-    Open,
-    /// A little at a time.
-    Slow,
-    /// Not now.
-    Shut,
+pub enum ReadMode {
+    /// Read at full speed.
+    Unlimited,
+    /// Read a small amount at a time.
+    Throttled,
+    /// Do not read.
+    Paused,
 }
 
-/// What one connection holds.
+/// Flow control state of one connection.
 #[derive(Debug)]
-pub struct Flow {
-    held: AtomicU64,
-    strained: AtomicBool,
-    node: Arc<NodeFlow>,
-    reader: AtomicWaker,
+pub struct FlowControl {
+    buffered: AtomicU64,
+    throttled: AtomicBool,
+    node: Arc<NodeFlowControl>,
+    read_waker: AtomicWaker,
 }
 
-/// Bytes held; given back when dropped.
+/// Counts bytes as buffered by a connection until it is dropped.
 #[derive(Debug)]
-pub struct Held {
-    flow: Arc<Flow>,
+pub struct BufferGuard {
+    flow: Arc<FlowControl>,
     bytes: u64,
 }
 
-/// Bytes being read from files; given back when dropped.
+/// Counts bytes as an in-flight file read until it is dropped.
 #[derive(Debug)]
-pub struct Reading {
-    node: Arc<NodeFlow>,
+pub struct ReadGuard {
+    node: Arc<NodeFlowControl>,
     bytes: u64,
 }
 
-impl Flow {
-    /// Of a new connection.
-    pub fn new(node: Arc<NodeFlow>) -> Arc<Self> {
+impl FlowControl {
+    /// Creates the state for a new connection.
+    pub fn new(node: Arc<NodeFlowControl>) -> Arc<Self> {
         Arc::new(Self {
-            held: AtomicU64::new(0),
-            strained: AtomicBool::new(false),
+            buffered: AtomicU64::new(0),
+            throttled: AtomicBool::new(false),
             node,
-            reader: AtomicWaker::new(),
+            read_waker: AtomicWaker::new(),
         })
     }
 
-    /// The buffers for long packets.
-    pub fn buffers(&self) -> &Arc<Buffers> {
+    /// Returns the buffer pool for large packets.
+    pub fn buffers(&self) -> &Arc<BufferPool> {
         &self.node.buffers
     }
 
-    /// Notes that `bytes` of the peer's are held.
-    pub fn hold(self: &Arc<Self>, bytes: u64) -> Held {
-        let held = self.held.fetch_add(bytes, Ordering::AcqRel) + bytes;
-        let node = self.node.held.fetch_add(bytes, Ordering::AcqRel) + bytes;
-        let high = if node >= NODE_HELD_HIGH {
-            HELD_HIGH_CROWDED
+    /// Counts `bytes` received from the client as buffered, and throttles the connection at the high watermark.
+    pub fn track_buffered(self: &Arc<Self>, bytes: u64) -> BufferGuard {
+        let buffered = self.buffered.fetch_add(bytes, Ordering::AcqRel) + bytes;
+        let node_buffered = self.node.buffered.fetch_add(bytes, Ordering::AcqRel) + bytes;
+        let high = if node_buffered >= NODE_HIGH_WATERMARK {
+            OVERLOADED_HIGH_WATERMARK
         } else {
-            HELD_HIGH
+            HIGH_WATERMARK
         };
-        if held >= high {
-            self.strained.store(true, Ordering::Release);
+        if buffered >= high {
+            self.throttled.store(true, Ordering::Release);
         }
-        Held {
+        BufferGuard {
             flow: self.clone(),
             bytes,
         }
     }
 
-    /// Notes that `bytes` are being read for the peer.
-    pub fn read(&self, bytes: u64) -> Reading {
-        self.node.reading.fetch_add(bytes, Ordering::AcqRel);
-        Reading {
+    /// Counts `bytes` as being read from a file for the client.
+    pub fn track_read(&self, bytes: u64) -> ReadGuard {
+        self.node.read_bytes.fetch_add(bytes, Ordering::AcqRel);
+        ReadGuard {
             node: self.node.clone(),
             bytes,
         }
     }
 
-    /// Whether the node is so busy reading that one read at a time must do.
-    pub fn reads_are_scarce(&self) -> bool {
-        self.node.reading.load(Ordering::Acquire) >= NODE_READING_HIGH
+    /// Returns `true` if so many reads are in flight on the node that each channel is limited to one at a time.
+    pub fn reads_are_limited(&self) -> bool {
+        self.node.read_bytes.load(Ordering::Acquire) >= NODE_READ_HIGH_WATERMARK
     }
 
-    /// Whether a request of the peer is waiting or being done.
+    /// Returns `true` if a client request is queued or in flight.
     pub fn is_busy(&self) -> bool {
-        self.held.load(Ordering::Acquire) > 0
+        self.buffered.load(Ordering::Acquire) > 0
     }
 
-    /// The window to grant next.
+    /// Returns the window size to grant next.
     pub fn window(&self) -> u32 {
-        if self.strained.load(Ordering::Acquire) {
-            WINDOW_STRAINED
+        if self.throttled.load(Ordering::Acquire) {
+            THROTTLED_WINDOW
         } else {
-            WINDOW_FULL
+            FULL_WINDOW
         }
     }
 
-    /// How the socket is read now. `waker` is woken when it may be read faster.
-    pub fn gate(&self, waker: &Waker) -> Gate {
-        if !self.strained.load(Ordering::Acquire) {
-            return Gate::Open;
+    /// Returns the current read mode. If reading is restricted, `waker` is woken when the restriction eases.
+    pub fn read_mode(&self, waker: &Waker) -> ReadMode {
+        if !self.throttled.load(Ordering::Acquire) {
+            return ReadMode::Unlimited;
         }
-        self.reader.register(waker);
-        if !self.strained.load(Ordering::Acquire) {
-            Gate::Open
-        } else if self.held.load(Ordering::Acquire) >= HELD_MAX {
-            Gate::Shut
+        self.read_waker.register(waker);
+        if !self.throttled.load(Ordering::Acquire) {
+            ReadMode::Unlimited
+        } else if self.buffered.load(Ordering::Acquire) >= MAX_BUFFERED_BYTES {
+            ReadMode::Paused
         } else {
-            Gate::Slow
+            ReadMode::Throttled
         }
     }
 
     fn release(&self, bytes: u64) {
-        let before = self.held.fetch_sub(bytes, Ordering::AcqRel);
-        self.node.held.fetch_sub(bytes, Ordering::AcqRel);
-        let left = before - bytes;
-        let crowded = self.node.held.load(Ordering::Acquire) >= NODE_HELD_HIGH;
-        let low = if crowded { HELD_HIGH_CROWDED / 2 } else { HELD_LOW };
-        let relieved = left <= low && self.strained.swap(false, Ordering::AcqRel);
-        if relieved || (before >= HELD_MAX && left < HELD_MAX) {
-            self.reader.wake();
+        let before = self.buffered.fetch_sub(bytes, Ordering::AcqRel);
+        self.node.buffered.fetch_sub(bytes, Ordering::AcqRel);
+        let remaining = before - bytes;
+        let overloaded = self.node.buffered.load(Ordering::Acquire) >= NODE_HIGH_WATERMARK;
+        let low = if overloaded {
+            OVERLOADED_HIGH_WATERMARK / 2
+        } else {
+            LOW_WATERMARK
+        };
+        let unthrottled = remaining <= low && self.throttled.swap(false, Ordering::AcqRel);
+        if unthrottled || (before >= MAX_BUFFERED_BYTES && remaining < MAX_BUFFERED_BYTES) {
+            self.read_waker.wake();
         }
     }
 }
 
-impl Drop for Held {
+impl Drop for BufferGuard {
     fn drop(&mut self) {
         self.flow.release(self.bytes);
     }
 }
 
-impl Drop for Reading {
+impl Drop for ReadGuard {
     fn drop(&mut self) {
-        self.node.reading.fetch_sub(self.bytes, Ordering::AcqRel);
+        self.node.read_bytes.fetch_sub(self.bytes, Ordering::AcqRel);
     }
 }

@@ -1,6 +1,4 @@
-//! The requests of one channel that run side by side, and what each of them touches.
-//!
-//! Which request waits for which is left to `state`; what a request does, to `operations`.
+//! Tracks the concurrently running requests of a channel and the resources that each one accesses.
 
 use std::future::{Future, pending};
 
@@ -10,16 +8,17 @@ use futures_util::stream::{FuturesUnordered, StreamExt};
 
 use super::state::Footprint;
 
-/// Requests under their tokens; each ends with a `T`.
-pub(super) struct Running<T> {
-    /// With one more that never ends. Once the set has polled all that it holds, it wakes its own task, for which the
-    /// runtime wakes another thread: so it would for each request of a client that sends one at a time.
+/// In-flight requests, identified by sequence number. Each resolves to a `T`.
+pub(super) struct InFlightRequests<T> {
+    /// Always contains one extra future that never completes. After polling all of its futures, `FuturesUnordered`
+    /// wakes its own task, which makes the runtime wake another thread. Without the extra future, this would happen for
+    /// every request of a client that sends one at a time.
     requests: FuturesUnordered<BoxFuture<'static, (u64, T)>>,
     footprints: Vec<(u64, Footprint)>,
 }
 
-impl<T: Send + 'static> Running<T> {
-    /// Nothing runs.
+impl<T: Send + 'static> InFlightRequests<T> {
+    /// Creates an empty set.
     pub(super) fn new() -> Self {
         Self {
             requests: FuturesUnordered::from_iter([pending().boxed()]),
@@ -27,30 +26,32 @@ impl<T: Send + 'static> Running<T> {
         }
     }
 
-    /// How many run.
+    /// Returns the number of in-flight requests.
     pub(super) fn count(&self) -> usize {
         self.footprints.len()
     }
 
-    /// Whether a request with this footprint has to wait for one of them.
-    pub(super) fn holds_up(&self, footprint: Footprint) -> bool {
+    /// Returns `true` if a request with this footprint must wait for an in-flight request.
+    pub(super) fn blocks(&self, footprint: Footprint) -> bool {
         self.footprints.iter().any(|(_, other)| footprint.waits_for(*other))
     }
 
-    /// One more. They begin in the order in which they were added, and go on while [`next`](Self::next) is polled.
-    pub(super) fn add(&mut self, token: u64, footprint: Footprint, request: impl Future<Output = T> + Send + 'static) {
-        self.footprints.push((token, footprint));
-        self.requests.push(request.map(move |done| (token, done)).boxed());
+    /// Adds a request. Requests start in the order added and make progress only while [`next`](Self::next) is polled.
+    pub(super) fn add(&mut self, seq: u64, footprint: Footprint, request: impl Future<Output = T> + Send + 'static) {
+        self.footprints.push((seq, footprint));
+        self.requests.push(request.map(move |output| (seq, output)).boxed());
     }
 
-    /// The next that ends, with its token; `None`: nothing runs. Who stops waiting loses nothing.
+    /// Waits for a request to complete and returns its sequence number and output, or `None` if none is in flight.
+    ///
+    /// This method is cancel safe.
     pub(super) async fn next(&mut self) -> Option<(u64, T)> {
         if self.footprints.is_empty() {
             return None;
         }
-        let (token, done) = self.requests.next().await?;
-        self.footprints.retain(|(other, _)| *other != token);
-        Some((token, done))
+        let (seq, output) = self.requests.next().await?;
+        self.footprints.retain(|(other, _)| *other != seq);
+        Some((seq, output))
     }
 }
 
@@ -64,32 +65,34 @@ mod tests {
     use crate::sftp::wire::Request;
 
     #[derive(Default)]
-    struct Wakes(AtomicUsize);
+    struct WakeCounter(AtomicUsize);
 
-    impl Wake for Wakes {
+    impl Wake for WakeCounter {
         fn wake(self: Arc<Self>) {
             self.0.fetch_add(1, Ordering::Relaxed);
         }
     }
 
     #[test]
-    fn a_request_that_waits_for_its_storage_wakes_its_task_only_with_the_answer() {
-        let wakes = Arc::new(Wakes::default());
+    fn pending_request_wakes_task_only_on_completion() {
+        let wakes = Arc::new(WakeCounter::default());
         let waker = Waker::from(wakes.clone());
-        let poll = |running: &mut Running<_>| std::pin::pin!(running.next()).poll(&mut Context::from_waker(&waker));
-        let mut running = Running::new();
+        let poll = |in_flight: &mut InFlightRequests<_>| {
+            std::pin::pin!(in_flight.next()).poll(&mut Context::from_waker(&waker))
+        };
+        let mut in_flight = InFlightRequests::new();
         let mut woken = Vec::new();
-        for token in 0..4 {
-            let (answer, answered) = tokio::sync::oneshot::channel();
-            running.add(token, Footprint::of(&Request::Unknown, |_| false), answered);
-            assert_eq!(poll(&mut running), Poll::Pending);
+        for seq in 0..4 {
+            let (sender, receiver) = tokio::sync::oneshot::channel();
+            in_flight.add(seq, Footprint::from_request(&Request::Unknown, |_| false), receiver);
+            assert_eq!(poll(&mut in_flight), Poll::Pending);
             let before = wakes.0.swap(0, Ordering::Relaxed);
-            answer.send("done").unwrap();
+            sender.send("done").unwrap();
             woken.push((before, wakes.0.swap(0, Ordering::Relaxed)));
-            assert_eq!(poll(&mut running), Poll::Ready(Some((token, Ok("done")))));
-            assert_eq!(poll(&mut running), Poll::Ready(None));
+            assert_eq!(poll(&mut in_flight), Poll::Ready(Some((seq, Ok("done")))));
+            assert_eq!(poll(&mut in_flight), Poll::Ready(None));
         }
-        // Along with the first, the one that never ends is polled too.
+        // Skip the first round, in which the never-completing future is polled too.
         assert_eq!(woken[1..], [(0, 1); 3]);
     }
 }

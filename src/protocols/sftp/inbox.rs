@@ -1,6 +1,6 @@
-//! Where the SSH side puts what a channel received, and the worker takes packets out. Putting never waits.
+//! Packet queue between the SSH layer and the SFTP worker.
 //!
-//! How much may be inside is left to `flow`, which slows the peer.
+//! Pushing never blocks. The queue's size is bounded by `flow`, which throttles the client.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -9,124 +9,124 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use super::flow::{Flow, Held};
+use super::flow::{BufferGuard, FlowControl};
 use super::limits::QUEUED_OVERHEAD_BYTES;
 use super::wire::Framer;
 
-/// A packet and what it counts for.
+/// A packet in the queue.
 #[derive(Debug)]
-pub struct Queued {
+pub struct QueuedPacket {
     /// The packet, without its length field.
     pub packet: Bytes,
-    /// Counts until the request is done.
-    pub held: Held,
+    /// Counts the packet as buffered until its request completes.
+    pub buffer_guard: BufferGuard,
 }
 
-/// What the worker finds.
+/// The result of popping from the queue.
 #[derive(Debug)]
-pub enum Next {
-    /// A packet.
-    Packet(Queued),
-    /// Nothing yet.
-    Nothing,
-    /// The peer sends no more.
-    Ended,
-    /// The peer sent what cannot be understood.
-    Broken(String),
+pub enum InboxItem {
+    /// The next packet.
+    Packet(QueuedPacket),
+    /// No packet is available yet.
+    Empty,
+    /// The client sent EOF.
+    Eof,
+    /// The client violated the protocol. The message says how.
+    ProtocolError(String),
 }
 
-/// Packets between the SSH side and the worker.
+/// Queue of packets from the SSH layer to the worker.
 #[derive(Debug)]
 pub struct Inbox {
-    flow: Arc<Flow>,
-    inside: Mutex<Inside>,
-    arrived: Notify,
+    flow: Arc<FlowControl>,
+    state: Mutex<InboxState>,
+    notify: Notify,
 }
 
 #[derive(Debug, Default)]
-struct Inside {
+struct InboxState {
     framer: Framer,
-    queue: VecDeque<Queued>,
+    queue: VecDeque<QueuedPacket>,
     end: Option<Option<String>>,
 }
 
 impl Inbox {
-    /// An empty one, counted in `flow`.
-    pub fn new(flow: Arc<Flow>) -> Arc<Self> {
+    /// Creates an empty queue whose contents are counted in `flow`.
+    pub fn new(flow: Arc<FlowControl>) -> Arc<Self> {
         let framer = Framer::new(flow.buffers().clone());
         Arc::new(Self {
             flow,
-            inside: Mutex::new(Inside {
+            state: Mutex::new(InboxState {
                 framer,
-                ..Inside::default()
+                ..InboxState::default()
             }),
-            arrived: Notify::new(),
+            notify: Notify::new(),
         })
     }
 
-    fn lock(&self) -> parking_lot::MutexGuard<'_, Inside> {
-        self.inside.lock()
+    fn lock(&self) -> parking_lot::MutexGuard<'_, InboxState> {
+        self.state.lock()
     }
 
-    /// Takes what the channel received.
-    pub fn put(&self, mut received: &[u8]) {
-        let mut inside = self.lock();
-        let mut arrived = false;
-        while inside.end.is_none() {
-            match inside.framer.next(&mut received) {
+    /// Splits data received on the channel into packets and queues them.
+    pub fn push(&self, mut received: &[u8]) {
+        let mut state = self.lock();
+        let mut changed = false;
+        while state.end.is_none() {
+            match state.framer.next(&mut received) {
                 Ok(Some(packet)) => {
-                    let held = self.flow.hold(packet.len() as u64 + QUEUED_OVERHEAD_BYTES);
-                    inside.queue.push_back(Queued { packet, held });
-                    arrived = true;
+                    let buffer_guard = self.flow.track_buffered(packet.len() as u64 + QUEUED_OVERHEAD_BYTES);
+                    state.queue.push_back(QueuedPacket { packet, buffer_guard });
+                    changed = true;
                 }
                 Ok(None) => break,
                 Err(error) => {
-                    inside.end = Some(Some(error.to_string()));
-                    arrived = true;
+                    state.end = Some(Some(error.to_string()));
+                    changed = true;
                 }
             }
         }
-        drop(inside);
-        if arrived {
-            self.arrived.notify_one();
+        drop(state);
+        if changed {
+            self.notify.notify_one();
         }
     }
 
-    /// The peer sends no more.
-    pub fn end(&self) {
+    /// Records that the client sent EOF.
+    pub fn mark_eof(&self) {
         self.lock().end.get_or_insert(None);
-        self.arrived.notify_one();
+        self.notify.notify_one();
     }
 
-    /// Nobody takes packets any more: what is inside is let go of, and so is what still comes. `reason`: the peer sent
-    /// what cannot be understood.
+    /// Closes the queue and discards all queued and future packets. `reason` is the protocol error that caused this, if
+    /// any.
     pub fn close(&self, reason: Option<String>) {
-        let mut inside = self.lock();
-        *inside = Inside {
+        let mut state = self.lock();
+        *state = InboxState {
             end: Some(reason),
-            ..Inside::default()
+            ..InboxState::default()
         };
     }
 
-    /// The next packet, if there is one.
-    pub fn take(&self) -> Next {
-        let mut inside = self.lock();
-        match (inside.queue.pop_front(), &inside.end) {
-            (Some(queued), _) => Next::Packet(queued),
-            (None, None) => Next::Nothing,
-            (None, Some(None)) => Next::Ended,
-            (None, Some(Some(reason))) => Next::Broken(reason.clone()),
+    /// Removes the next packet, or reports why there is none.
+    pub fn pop(&self) -> InboxItem {
+        let mut state = self.lock();
+        match (state.queue.pop_front(), &state.end) {
+            (Some(queued), _) => InboxItem::Packet(queued),
+            (None, None) => InboxItem::Empty,
+            (None, Some(None)) => InboxItem::Eof,
+            (None, Some(Some(reason))) => InboxItem::ProtocolError(reason.clone()),
         }
     }
 
-    /// Packets that wait.
+    /// Returns the number of queued packets.
     #[cfg(test)]
     pub fn count(&self) -> usize {
         self.lock().queue.len()
     }
 
-    /// Resolves once something was put in since the last time.
-    pub async fn arrived(&self) {
-        self.arrived.notified().await;
+    /// Waits until a packet, an error or EOF has arrived since the previous call.
+    pub async fn changed(&self) {
+        self.notify.notified().await;
     }
 }

@@ -1,41 +1,44 @@
-//! Bounds of an SFTP channel.
+//! Limits of an SFTP channel.
 
-/// Bytes of a packet after its length field, as announced by limits@openssh.com.
-pub const PACKET_BYTES: u32 = 256 * 1024;
-/// Bytes of a packet that are taken: what is announced, with room for clients that count the header otherwise.
-pub const PACKET_BYTES_MAX: usize = PACKET_BYTES as usize + 1024;
-/// Bytes of a packet from which on it is taken into a buffer that is used again.
+/// Maximum packet length advertised in limits@openssh.com, in bytes, excluding the length field.
+pub const ADVERTISED_PACKET_BYTES: u32 = 256 * 1024;
+/// Maximum accepted packet length, in bytes. Exceeds the advertised length to allow for clients that count the header
+/// differently.
+pub const MAX_PACKET_BYTES: usize = ADVERTISED_PACKET_BYTES as usize + 1024;
+/// Packet length from which a pooled buffer is used, in bytes.
 pub const LONG_PACKET_BYTES: usize = 20 * 1024;
-/// Bytes of one READ or WRITE.
-pub const TRANSFER_BYTES_MAX: u32 = 255 * 1024;
-/// Bytes of one WRITE, as announced by limits@openssh.com. OpenSSH's client reads each such piece of its file to a
-/// place 16 bytes after the start of a page, and AMD's Zen 3 is four times slower at copying there what begins with a
-/// page. In pieces of whole KiB every fourth does.
-pub const WRITE_BYTES_ANNOUNCED: u32 = TRANSFER_BYTES_MAX - 32;
-/// Open files and folders of one channel.
-pub const HANDLES_MAX: usize = 1_000;
-/// Requests of one channel that run at one time.
-pub const RUNNING_MAX: usize = 64;
-/// Replies that wait for the reply of an earlier request.
-pub const EARLY_MAX: usize = 256;
-/// Bytes of READs that run at one time in one channel.
-pub const READ_AHEAD_BYTES_MAX: u64 = 2 * 1024 * 1024;
-/// Entries in one reply to READDIR.
+/// Maximum length of one READ or WRITE, in bytes.
+pub const MAX_TRANSFER_BYTES: u32 = 255 * 1024;
+/// Maximum WRITE length advertised in limits@openssh.com, in bytes.
+///
+/// The OpenSSH client reads each chunk of its file into a buffer that starts 16 bytes after a page boundary. On AMD Zen
+/// 3, that copy is four times slower if the source is page-aligned. With a length in whole KiB, every fourth chunk
+/// would be.
+pub const ADVERTISED_WRITE_BYTES: u32 = MAX_TRANSFER_BYTES - 32;
+/// Maximum number of open files and folders per channel.
+pub const MAX_HANDLES: usize = 1_000;
+/// Maximum number of in-flight requests per channel.
+pub const MAX_IN_FLIGHT: usize = 64;
+/// Maximum number of replies that wait for the reply to an earlier request.
+pub const MAX_REORDERED_REPLIES: usize = 256;
+/// Maximum total length of the in-flight READs of a channel, in bytes.
+pub const MAX_READ_AHEAD_BYTES: u64 = 2 * 1024 * 1024;
+/// Maximum number of entries in a READDIR reply.
 pub const ENTRIES_PER_REPLY: usize = 128;
-/// Bytes of the entries in one reply to READDIR. There are clients that take no packet of more than 34,000 bytes: the
-/// least that the draft asks of servers (section 3).
-pub const ENTRIES_BYTES_MAX: usize = 32 * 1024;
-/// Extended attribute pairs that are skipped in one request.
-pub const EXTENDED_ATTRIBUTES_MAX: u32 = 64;
-/// Numbers of users, and of groups, in one users-groups-by-id@openssh.com.
-pub const IDS_MAX: usize = 1_024;
-/// Bytes of the hashes in one reply to check-file.
-pub const HASHES_BYTES_MAX: usize = 192 * 1024;
-/// Bytes of the smallest piece that check-file hashes by itself (the draft's bound).
-pub const HASHED_PIECE_BYTES_MIN: u32 = 256;
-/// Bytes that the quick check of md5-hash covers (the draft's number).
+/// Maximum total size of the entries in a READDIR reply, in bytes. Some clients reject packets over 34,000 bytes, the
+/// minimum that the draft asks servers to support (section 3).
+pub const MAX_READDIR_BYTES: usize = 32 * 1024;
+/// Maximum number of extended attribute pairs in a request. The pairs are ignored.
+pub const MAX_EXTENDED_ATTRIBUTES: u32 = 64;
+/// Maximum number of user IDs, and of group IDs, in a users-groups-by-id@openssh.com request.
+pub const MAX_IDS: usize = 1_024;
+/// Maximum total size of the hashes in a check-file reply, in bytes.
+pub const MAX_HASH_REPLY_BYTES: usize = 192 * 1024;
+/// Minimum block size for check-file, in bytes, as the draft specifies.
+pub const MIN_HASH_BLOCK_BYTES: u32 = 256;
+/// Number of bytes covered by the quick check of md5-hash, as the draft specifies.
 pub const QUICK_CHECK_BYTES: u64 = 2_048;
-/// Bytes of short replies that are gathered into one message.
-pub const GATHER_BYTES: usize = 128 * 1024;
-/// Bytes that a queued packet costs beyond its own.
+/// Size up to which short replies are combined into one send, in bytes.
+pub const REPLY_BATCH_BYTES: usize = 128 * 1024;
+/// Bookkeeping overhead counted for each queued packet, in bytes.
 pub const QUEUED_OVERHEAD_BYTES: u64 = 128;

@@ -1,7 +1,7 @@
-//! SFTP version 3 on one channel: a worker takes packets, runs requests side by side, and sends the replies.
+//! SFTP version 3 server for one SSH channel.
 //!
-//! The channel itself is left to `ssh`; files, to `vfs`. The worker may wait for the peer; the SSH side never waits
-//! for the worker, so the two cannot lock each other up.
+//! A worker reads packets, runs requests concurrently and sends the replies. The worker may wait for the client, but
+//! the SSH layer never waits for the worker, so the two cannot deadlock.
 
 mod extensions;
 pub mod flow;
@@ -24,113 +24,115 @@ use argosy_vfs::Vfs;
 use bytes::{Bytes, BytesMut};
 use futures_util::FutureExt;
 
-use flow::{Flow, Held};
-use in_flight::Running;
-use inbox::{Inbox, Next, Queued};
-use operations::{Context, Done, Open, Opens};
-use state::{Footprint, HandleId, Handles};
-use wire::{Extended, Named, Packet, Reply, Request, Status};
+use flow::{BufferGuard, FlowControl};
+use in_flight::InFlightRequests;
+use inbox::{Inbox, InboxItem, QueuedPacket};
+use operations::{OpenHandle, RequestHandles, RequestOutcome, SftpContext};
+use state::{Footprint, HandleId, HandleTable};
+use wire::{Extended, FileRef, Packet, Reply, Request, Status};
 
 /// A violation of SFTP version negotiation.
 #[derive(Debug, thiserror::Error)]
 enum SftpInitError {
-    #[error("the client speaks SFTP version {0}; this server speaks version 3")]
+    #[error("unsupported SFTP version {0}; this server implements version 3")]
     UnsupportedVersion(u32),
     #[error("the client sent a request before INIT")]
     RequestBeforeInit,
 }
 
-/// The peer, or its connection, is gone.
+/// The client closed the channel or the connection was lost.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Gone;
+pub struct DisconnectedError;
 
-/// Where replies go.
-pub trait Outlet: Send + 'static {
-    /// Sends; waits while the peer takes nothing.
-    fn send(&self, chunk: Bytes) -> impl Future<Output = Result<(), Gone>> + Send;
+/// The destination of encoded replies.
+pub trait ReplySink: Send + 'static {
+    /// Sends bytes to the client. Waits while the client is not reading.
+    fn send(&self, chunk: Bytes) -> impl Future<Output = Result<(), DisconnectedError>> + Send;
 }
 
-/// How a channel ended.
+/// The reason why an SFTP channel ended.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Ended {
-    /// The peer said that it sends no more, and everything was answered.
-    Finished,
-    /// The peer sent what cannot be understood; the text says what.
-    Broken(String),
-    /// The peer, or its connection, is gone.
-    Gone,
+pub enum SftpExit {
+    /// The client sent EOF, and all replies were sent.
+    Eof,
+    /// The client violated the protocol. The message says how.
+    ProtocolError(String),
+    /// The client closed the channel or the connection was lost.
+    Disconnected,
 }
 
-/// One SFTP channel.
-pub struct Channel<O> {
-    /// The files.
+/// Everything needed to serve one SFTP channel.
+pub struct SftpChannel<O> {
+    /// The virtual file system.
     pub vfs: Vfs,
-    /// Who asks.
+    /// The client's session.
     pub session: Arc<Session>,
-    /// For the dates of listings.
+    /// The clock used to format dates in listings.
     pub clock: Clock,
-    /// What the peer sends.
+    /// Packets received from the client.
     pub inbox: Arc<Inbox>,
-    /// What the connection may hold.
-    pub flow: Arc<Flow>,
-    /// Where replies go.
-    pub outlet: O,
-    /// Bytes of the largest SSH packet that the peer takes, so that replies fill packets.
-    pub packet_bytes: usize,
-    /// The peer names the link first in SYMLINK, as the draft says, and not the target first, as OpenSSH does and
-    /// nearly everybody after it.
+    /// The connection's flow control state.
+    pub flow: Arc<FlowControl>,
+    /// The destination of replies.
+    pub sink: O,
+    /// The client's maximum SSH packet size in bytes, used to combine replies into full packets.
+    pub max_packet_bytes: usize,
+    /// Whether the client sends the link path first in SYMLINK, as the draft specifies. OpenSSH and most other clients
+    /// send the target first.
     pub link_first: bool,
 }
 
-/// Whether a client that shows this SSH version sends SYMLINK's arguments in the draft's order. These do so unless the
-/// server calls itself OpenSSH.
+/// Returns `true` if the client with this SSH identification string sends the SYMLINK arguments in the draft's order.
+/// These clients do so unless the server identifies as OpenSSH.
 pub fn sends_link_first(version: &[u8]) -> bool {
     let names: [&[u8]; 2] = [b"AsyncSSH", b"WinSCP"];
     names
         .iter()
-        .any(|name| version.windows(name.len()).any(|part| part == *name))
+        .any(|name| version.windows(name.len()).any(|window| window == *name))
 }
 
-/// A request that has run.
-struct Finished {
-    opens: bool,
-    done: Done,
-    _held: Held,
+/// A request that has completed.
+struct CompletedRequest {
+    opens_handle: bool,
+    outcome: RequestOutcome,
+    _buffer_guard: BufferGuard,
 }
 
-/// A request that was read and may have to wait.
-struct Waiting {
-    token: u64,
+/// A parsed request that has not started yet.
+struct PendingRequest {
+    seq: u64,
     id: u32,
     request: Request,
-    held: Held,
+    buffer_guard: BufferGuard,
 }
 
 struct Worker<O> {
-    channel: Channel<O>,
-    context: Context,
-    handles: Handles<Open>,
-    running: Running<Finished>,
-    waiting: Option<Waiting>,
-    opening: usize,
-    /// Bytes of READs that run or whose reply has not been sent.
+    channel: SftpChannel<O>,
+    context: SftpContext,
+    handles: HandleTable<OpenHandle>,
+    in_flight: InFlightRequests<CompletedRequest>,
+    pending: Option<PendingRequest>,
+    pending_opens: usize,
+    /// Total length of the READs that are in flight or whose reply has not been released yet.
     reading_bytes: u64,
-    reads: HashMap<u64, u64>,
-    /// The number of the last packet taken; each has exactly one reply.
-    taken: u64,
-    /// The number of the last packet whose reply was released for sending.
-    answered: u64,
-    /// Replies that wait for the one of an earlier packet: some clients lose replies that come out of order.
-    early: BTreeMap<u64, Reply>,
+    read_lengths: HashMap<u64, u64>,
+    /// Sequence number of the last packet read. Each packet gets exactly one reply.
+    last_received: u64,
+    /// Sequence number of the last packet whose reply was released for sending.
+    last_replied: u64,
+    /// Replies that wait for the reply to an earlier packet. Some clients lose replies that arrive out of order.
+    reorder_buffer: BTreeMap<u64, Reply>,
     initialised: bool,
-    /// Replies that can be sent, and their bytes.
+    /// Replies that are ready to send. `reply_bytes` is their total length.
     replies: Vec<Reply>,
     reply_bytes: usize,
 }
 
-/// Serves the channel until the peer ends it. Dropping the future drops all open files: uploads are interrupted.
-pub async fn serve<O: Outlet>(channel: Channel<O>) -> Ended {
-    let context = Context {
+/// Serves the channel until the client ends it.
+///
+/// Dropping the future drops all open files, which interrupts any uploads.
+pub async fn serve<O: ReplySink>(channel: SftpChannel<O>) -> SftpExit {
+    let context = SftpContext {
         vfs: channel.vfs.clone(),
         session: channel.session.clone(),
         clock: channel.clock.clone(),
@@ -139,187 +141,190 @@ pub async fn serve<O: Outlet>(channel: Channel<O>) -> Ended {
     Worker {
         channel,
         context,
-        handles: Handles::default(),
-        running: Running::new(),
-        waiting: None,
-        opening: 0,
+        handles: HandleTable::default(),
+        in_flight: InFlightRequests::new(),
+        pending: None,
+        pending_opens: 0,
         reading_bytes: 0,
-        reads: HashMap::new(),
-        taken: 0,
-        answered: 0,
-        early: BTreeMap::new(),
+        read_lengths: HashMap::new(),
+        last_received: 0,
+        last_replied: 0,
+        reorder_buffer: BTreeMap::new(),
         initialised: false,
         replies: Vec::new(),
         reply_bytes: 0,
     }
-    .work()
+    .run()
     .await
 }
 
 /// Why the worker stopped starting requests.
-enum Pause {
-    /// Nothing has arrived.
+enum PauseReason {
+    /// The inbox is empty.
     Empty,
-    /// A request, or a reply, waits for one that runs.
+    /// A request or a reply is waiting for an in-flight request.
     Busy,
-    /// So much was answered on the spot that it has to be sent first.
+    /// So many immediate replies have accumulated that they must be sent first.
     Full,
-    /// The channel ends once all that runs is answered.
-    Ends(Ended),
+    /// The channel ends once all in-flight requests have been replied to.
+    Closing(SftpExit),
 }
 
-impl<O: Outlet> Worker<O> {
-    async fn work(mut self) -> Ended {
+impl<O: ReplySink> Worker<O> {
+    async fn run(mut self) -> SftpExit {
         loop {
-            let pause = self.start_all();
+            let pause = self.start_requests();
             if self.send_replies().await.is_err() {
-                return Ended::Gone;
+                return SftpExit::Disconnected;
             }
             match pause {
-                Pause::Ends(ended) if self.running.count() == 0 => return ended,
-                Pause::Empty => {
+                PauseReason::Closing(exit) if self.in_flight.count() == 0 => return exit,
+                PauseReason::Empty => {
                     tokio::select! {
-                        Some(finished) = self.running.next() => self.finish(finished),
-                        () = self.channel.inbox.arrived() => {}
+                        Some(completed) = self.in_flight.next() => self.finish(completed),
+                        () = self.channel.inbox.changed() => {}
                     }
                 }
-                Pause::Full => {}
-                Pause::Busy | Pause::Ends(_) => {
-                    if let Some(finished) = self.running.next().await {
-                        self.finish(finished);
+                PauseReason::Full => {}
+                PauseReason::Busy | PauseReason::Closing(_) => {
+                    if let Some(completed) = self.in_flight.next().await {
+                        self.finish(completed);
                     }
                 }
             }
-            // What is ready is sent together, unless it is much: a buffer that is sent at once is used again at once.
-            while self.reply_bytes < limits::GATHER_BYTES
-                && let Some(Some(finished)) = self.running.next().now_or_never()
+            // Batch the replies that are ready, but only up to a limit, because a buffer that is sent promptly can be
+            // reused promptly.
+            while self.reply_bytes < limits::REPLY_BATCH_BYTES
+                && let Some(Some(completed)) = self.in_flight.next().now_or_never()
             {
-                self.finish(finished);
+                self.finish(completed);
             }
         }
     }
 
-    /// Starts what may run, in the order received.
-    fn start_all(&mut self) -> Pause {
-        let ready = self.reply_bytes;
+    /// Starts as many requests as possible, in the order received.
+    fn start_requests(&mut self) -> PauseReason {
+        let initial_reply_bytes = self.reply_bytes;
         loop {
-            // What is answered on the spot never runs: its replies alone are a bound for it.
-            if self.early.len() >= limits::EARLY_MAX {
-                return Pause::Busy;
+            // Packets with an immediate reply never count as in flight, so only the limits on queued replies bound
+            // them.
+            if self.reorder_buffer.len() >= limits::MAX_REORDERED_REPLIES {
+                return PauseReason::Busy;
             }
-            if self.reply_bytes >= ready + limits::GATHER_BYTES {
-                return Pause::Full;
+            if self.reply_bytes >= initial_reply_bytes + limits::REPLY_BATCH_BYTES {
+                return PauseReason::Full;
             }
-            let waiting = match self.waiting.take() {
-                Some(waiting) => waiting,
-                None => match self.channel.inbox.take() {
-                    Next::Packet(queued) => match self.read(queued) {
-                        Ok(Some(waiting)) => waiting,
+            let pending = match self.pending.take() {
+                Some(pending) => pending,
+                None => match self.channel.inbox.pop() {
+                    InboxItem::Packet(queued) => match self.accept_packet(queued) {
+                        Ok(Some(pending)) => pending,
                         Ok(None) => continue,
-                        // Not answered: replies to what comes after it would wait for its own for ever.
+                        // This packet gets no reply, so replies to later packets would wait for it forever. Discard
+                        // those packets.
                         Err(error) => {
                             self.channel.inbox.close(Some(error.to_string()));
                             continue;
                         }
                     },
-                    Next::Nothing => return Pause::Empty,
-                    Next::Ended => return Pause::Ends(Ended::Finished),
-                    Next::Broken(reason) => return Pause::Ends(Ended::Broken(reason)),
+                    InboxItem::Empty => return PauseReason::Empty,
+                    InboxItem::Eof => return PauseReason::Closing(SftpExit::Eof),
+                    InboxItem::ProtocolError(reason) => return PauseReason::Closing(SftpExit::ProtocolError(reason)),
                 },
             };
             let handles = &self.handles;
-            let footprint = Footprint::of(&waiting.request, |id| {
-                matches!(handles.get(id), Some(Open::File { appends: true, .. }))
+            let footprint = Footprint::from_request(&pending.request, |id| {
+                matches!(handles.get(id), Some(OpenHandle::File { appends: true, .. }))
             });
-            if !self.may_start(&waiting.request, footprint) {
-                self.waiting = Some(waiting);
-                return Pause::Busy;
+            if !self.can_start(&pending.request, footprint) {
+                self.pending = Some(pending);
+                return PauseReason::Busy;
             }
-            self.start(waiting, footprint);
+            self.start(pending, footprint);
         }
     }
 
-    /// Reads a packet; what is answered on the spot gives nothing to start. Fails where nothing more can be understood.
-    fn read(&mut self, queued: Queued) -> Result<Option<Waiting>, SftpInitError> {
-        self.taken += 1;
-        let token = self.taken;
+    /// Parses a packet. Returns `None` if it was replied to immediately, and an error if the channel cannot continue.
+    fn accept_packet(&mut self, queued: QueuedPacket) -> Result<Option<PendingRequest>, SftpInitError> {
+        self.last_received += 1;
+        let seq = self.last_received;
         match wire::parse(queued.packet) {
             Packet::Init { version } if version >= 3 => {
                 self.initialised = true;
-                self.answer(token, wire::version());
+                self.queue_reply(seq, wire::version());
                 Ok(None)
             }
             Packet::Init { version } => Err(SftpInitError::UnsupportedVersion(version)),
             _ if !self.initialised => Err(SftpInitError::RequestBeforeInit),
             Packet::Malformed { id } => {
-                self.answer(
-                    token,
-                    wire::status(id, Status::BadMessage, "the request cannot be read"),
-                );
+                self.queue_reply(seq, wire::status(id, Status::BadMessage, "malformed request"));
                 Ok(None)
             }
-            Packet::Request { id, request } => Ok(Some(Waiting {
-                token,
+            Packet::Request { id, request } => Ok(Some(PendingRequest {
+                seq,
                 id,
                 request,
-                held: queued.held,
+                buffer_guard: queued.buffer_guard,
             })),
         }
     }
 
-    fn may_start(&self, request: &Request, footprint: Footprint) -> bool {
-        if self.running.count() >= limits::RUNNING_MAX {
+    fn can_start(&self, request: &Request, footprint: Footprint) -> bool {
+        if self.in_flight.count() >= limits::MAX_IN_FLIGHT {
             return false;
         }
         if let Request::Read { length, .. } = request {
-            let allowed = if self.channel.flow.reads_are_scarce() {
+            let allowed = if self.channel.flow.reads_are_limited() {
                 0
             } else {
-                limits::READ_AHEAD_BYTES_MAX
+                limits::MAX_READ_AHEAD_BYTES
             };
-            let bytes = u64::from(*length.min(&limits::TRANSFER_BYTES_MAX));
+            let bytes = u64::from(*length.min(&limits::MAX_TRANSFER_BYTES));
             if self.reading_bytes > 0 && self.reading_bytes + bytes > allowed {
                 return false;
             }
         }
-        !self.running.holds_up(footprint)
+        !self.in_flight.blocks(footprint)
     }
 
-    fn start(&mut self, waiting: Waiting, footprint: Footprint) {
-        let Waiting {
-            token,
+    fn start(&mut self, pending: PendingRequest, footprint: Footprint) {
+        let PendingRequest {
+            seq,
             id,
             request,
-            held,
-        } = waiting;
-        let opens = matches!(request, Request::Open { .. } | Request::Opendir { .. });
-        if opens && self.handles.count() + self.opening >= limits::HANDLES_MAX {
-            self.answer(token, operations::too_many_handles(id));
+            buffer_guard,
+        } = pending;
+        let opens_handle = matches!(request, Request::Open { .. } | Request::Opendir { .. });
+        if opens_handle && self.handles.count() + self.pending_opens >= limits::MAX_HANDLES {
+            self.queue_reply(seq, operations::too_many_handles(id));
             return;
         }
-        self.opening += usize::from(opens);
-        let open = self.open_of(&request);
-        let mut reading = None;
+        self.pending_opens += usize::from(opens_handle);
+        let handles = self.resolve_handles(&request);
+        let mut read_guard = None;
         if let Request::Read { length, .. } = &request {
-            let bytes = u64::from(*length.min(&limits::TRANSFER_BYTES_MAX));
+            let bytes = u64::from(*length.min(&limits::MAX_TRANSFER_BYTES));
             self.reading_bytes += bytes;
-            self.reads.insert(token, bytes);
-            reading = Some(self.channel.flow.read(bytes));
+            self.read_lengths.insert(seq, bytes);
+            read_guard = Some(self.channel.flow.track_read(bytes));
         }
-        let performed = operations::perform(self.context.clone(), id, request, open, reading);
-        let finished = performed.map(move |done| Finished {
-            opens,
-            done,
-            _held: held,
+        let future = operations::execute(self.context.clone(), id, request, handles, read_guard);
+        let completed = future.map(move |outcome| CompletedRequest {
+            opens_handle,
+            outcome,
+            _buffer_guard: buffer_guard,
         });
-        self.running.add(token, footprint, finished);
+        self.in_flight.add(seq, footprint, completed);
     }
 
-    /// What the request's handles name; CLOSE takes it out at once, so that nothing can use it any more.
-    fn open_of(&mut self, request: &Request) -> Opens {
+    /// Looks up the request's handles. CLOSE removes its handle immediately so that no later request can use it.
+    fn resolve_handles(&mut self, request: &Request) -> RequestHandles {
         if let Request::Close { handle } = request {
             let open = HandleId::from_bytes(handle).and_then(|id| self.handles.remove(id));
-            return Opens { open, to: None };
+            return RequestHandles {
+                primary: open,
+                destination: None,
+            };
         }
         let get = |handle: &Bytes| self.handles.get(HandleId::from_bytes(handle)?).cloned();
         let handle = match request {
@@ -333,41 +338,44 @@ impl<O: Outlet> Worker<O> {
             | Request::Extended(
                 Extended::CopyData { from: handle, .. }
                 | Extended::CheckFile {
-                    file: Named::Handle(handle),
+                    file: FileRef::Handle(handle),
                     ..
                 }
                 | Extended::Md5Hash {
-                    file: Named::Handle(handle),
+                    file: FileRef::Handle(handle),
                     ..
                 },
             ) => handle,
-            _ => return Opens::default(),
+            _ => return RequestHandles::default(),
         };
         let to = match request {
             Request::Extended(Extended::CopyData { to, .. }) => get(to),
             _ => None,
         };
-        Opens { open: get(handle), to }
+        RequestHandles {
+            primary: get(handle),
+            destination: to,
+        }
     }
 
-    fn finish(&mut self, (token, finished): (u64, Finished)) {
-        self.opening -= usize::from(finished.opens);
-        let reply = match finished.done {
-            Done::Reply(reply) => reply,
-            Done::Opened(id, open) => match self.handles.insert(open) {
+    fn finish(&mut self, (seq, completed): (u64, CompletedRequest)) {
+        self.pending_opens -= usize::from(completed.opens_handle);
+        let reply = match completed.outcome {
+            RequestOutcome::Reply(reply) => reply,
+            RequestOutcome::Opened(id, open) => match self.handles.insert(open) {
                 Ok(handle) => wire::handle(id, &handle.to_bytes()),
                 Err(_) => operations::too_many_handles(id),
             },
         };
-        self.answer(token, reply);
+        self.queue_reply(seq, reply);
     }
 
-    /// Releases the replies in the order of their requests.
-    fn answer(&mut self, token: u64, reply: Reply) {
-        self.early.insert(token, reply);
-        while let Some(reply) = self.early.remove(&(self.answered + 1)) {
-            self.answered += 1;
-            if let Some(bytes) = self.reads.remove(&self.answered) {
+    /// Queues a reply, and releases queued replies in request order.
+    fn queue_reply(&mut self, seq: u64, reply: Reply) {
+        self.reorder_buffer.insert(seq, reply);
+        while let Some(reply) = self.reorder_buffer.remove(&(self.last_replied + 1)) {
+            self.last_replied += 1;
+            if let Some(bytes) = self.read_lengths.remove(&self.last_replied) {
                 self.reading_bytes -= bytes;
             }
             self.reply_bytes += reply.len();
@@ -375,36 +383,37 @@ impl<O: Outlet> Worker<O> {
         }
     }
 
-    /// Sends what is ready: short replies together, a long one from the buffer in which it lies.
-    async fn send_replies(&mut self) -> Result<(), Gone> {
-        let mut gathered = BytesMut::new();
+    /// Sends the released replies. Short ones are combined, and long ones are sent from their own buffer without
+    /// copying.
+    async fn send_replies(&mut self) -> Result<(), DisconnectedError> {
+        let mut batch = BytesMut::new();
         self.reply_bytes = 0;
-        let Channel {
-            outlet, packet_bytes, ..
+        let SftpChannel {
+            sink, max_packet_bytes, ..
         } = &self.channel;
         let mut replies = self.replies.drain(..).peekable();
         while let Some(reply) = replies.next() {
-            let alone = gathered.is_empty() && replies.peek().is_none();
+            let is_only_reply = batch.is_empty() && replies.peek().is_none();
             match reply {
-                Reply::Words(words) if gathered.is_empty() => gathered = words,
-                Reply::Words(words) => gathered.extend_from_slice(&words),
-                // Together they fill packets; by itself each would leave one nearly empty.
-                Reply::Data(data) if data.len() < 2 * packet_bytes && !alone => {
-                    gathered.extend_from_slice(&data);
+                Reply::Control(bytes) if batch.is_empty() => batch = bytes,
+                Reply::Control(bytes) => batch.extend_from_slice(&bytes),
+                // Sent separately, each of these would end in a nearly empty SSH packet.
+                Reply::Data(data) if data.len() < 2 * max_packet_bytes && !is_only_reply => {
+                    batch.extend_from_slice(&data);
                 }
                 Reply::Data(data) => {
-                    if !gathered.is_empty() {
-                        outlet.send(std::mem::take(&mut gathered).freeze()).await?;
+                    if !batch.is_empty() {
+                        sink.send(std::mem::take(&mut batch).freeze()).await?;
                     }
-                    outlet.send(data).await?;
+                    sink.send(data).await?;
                 }
             }
-            if gathered.len() >= limits::GATHER_BYTES {
-                outlet.send(std::mem::take(&mut gathered).freeze()).await?;
+            if batch.len() >= limits::REPLY_BATCH_BYTES {
+                sink.send(std::mem::take(&mut batch).freeze()).await?;
             }
         }
-        if !gathered.is_empty() {
-            outlet.send(gathered.freeze()).await?;
+        if !batch.is_empty() {
+            sink.send(batch.freeze()).await?;
         }
         Ok(())
     }

@@ -1,6 +1,4 @@
-//! What each request does: a typed request becomes a call on `vfs`, its result a reply.
-//!
-//! When a request may run is left to `state`; bytes, to `wire`.
+//! Executes SFTP requests by calling the VFS and converting the results to replies.
 
 use std::sync::Arc;
 
@@ -8,63 +6,63 @@ use argosy_model::clock::Clock;
 use argosy_model::path::VirtualPath;
 use argosy_service::error_log;
 use argosy_session::Session;
-use argosy_vfs::{OpenFile, OpenOptions, Space, Vfs, VfsError};
+use argosy_vfs::{FsStats, OpenFile, OpenOptions, Vfs, VfsError};
 use bytes::Bytes;
 use tokio::sync::Mutex;
 
-use super::flow::Reading;
-use super::limits::{HANDLES_MAX, TRANSFER_BYTES_MAX};
+use super::flow::ReadGuard;
+use super::limits::{MAX_HANDLES, MAX_TRANSFER_BYTES};
 use super::wire::{self, Reply, Request, Status};
 use super::{extensions, listing, status};
 
-/// What is open under a handle.
+/// The open file or folder that a handle refers to.
 #[derive(Clone)]
-pub(super) enum Open {
+pub(super) enum OpenHandle {
     File {
         file: Arc<OpenFile>,
         path: VirtualPath,
         appends: bool,
     },
-    Folder(Arc<Mutex<listing::Folder>>),
+    Folder(Arc<Mutex<listing::FolderReader>>),
 }
 
-/// What the handles of a request name.
+/// The open files or folders that a request refers to.
 #[derive(Default)]
-pub(super) struct Opens {
-    /// Its handle; of a copy the one that is read.
-    pub(super) open: Option<Open>,
-    /// Of a copy the one that is written.
-    pub(super) to: Option<Open>,
+pub(super) struct RequestHandles {
+    /// The request's handle, or the source of a copy.
+    pub(super) primary: Option<OpenHandle>,
+    /// The destination of a copy.
+    pub(super) destination: Option<OpenHandle>,
 }
 
-/// What came of a request.
-pub(super) enum Done {
-    /// This is the answer.
+/// The outcome of a request.
+pub(super) enum RequestOutcome {
+    /// The reply to send.
     Reply(Reply),
-    /// This was opened and needs a handle.
-    Opened(u32, Open),
+    /// The request with this ID opened a file or folder, which still needs a handle.
+    Opened(u32, OpenHandle),
 }
 
-/// Who asks whom.
+/// State shared by all requests of a channel.
 #[derive(Clone)]
-pub(super) struct Context {
+pub(super) struct SftpContext {
     pub(super) vfs: Vfs,
     pub(super) session: Arc<Session>,
     pub(super) clock: Clock,
     pub(super) link_first: bool,
 }
 
-pub(super) type Answer = Result<Done, VfsError>;
+pub(super) type RequestResult = Result<RequestOutcome, VfsError>;
 
-/// Does one request. `opens` is what its handles name, taken out of the table for CLOSE.
-pub(super) async fn perform(
-    context: Context,
+/// Executes one request. For CLOSE, the entry in `handles` has already been removed from the handle table.
+pub(super) async fn execute(
+    context: SftpContext,
     id: u32,
     request: Request,
-    opens: Opens,
-    reading: Option<Reading>,
-) -> Done {
-    let answer = if let Err(reason) = context.session.check() {
+    handles: RequestHandles,
+    read_guard: Option<ReadGuard>,
+) -> RequestOutcome {
+    let result = if let Err(reason) = context.session.check() {
         Err(VfsError::Revoked(reason))
     } else {
         match request {
@@ -75,59 +73,72 @@ pub(super) async fn perform(
             | Request::Fsync { .. }
             | Request::Fstatvfs { .. }
             | Request::Readdir { .. }
-            | Request::Close { .. } => on_handle(&context, id, request, opens.open).await,
-            Request::Extended(extended) => extensions::perform(&context, id, extended, opens).await,
-            other => on_path(&context, id, other).await,
+            | Request::Close { .. } => execute_handle_request(&context, id, request, handles.primary).await,
+            Request::Extended(extended) => extensions::execute(&context, id, extended, handles).await,
+            other => execute_path_request(&context, id, other).await,
         }
     };
-    drop(reading);
-    answer.unwrap_or_else(|error| Done::Reply(refusal(id, &error, &context)))
+    drop(read_guard);
+    result.unwrap_or_else(|error| RequestOutcome::Reply(error_reply(id, &error, &context)))
 }
 
-/// The reply to a request that was refused.
-fn refusal(id: u32, error: &VfsError, context: &Context) -> Reply {
-    error_log::note(error, &context.session);
-    let (code, text) = status::of(error);
+/// Builds the status reply for a failed request, and logs the error if it is a storage failure.
+fn error_reply(id: u32, error: &VfsError, context: &SftpContext) -> Reply {
+    error_log::log_storage_error(error, &context.session);
+    let (code, text) = status::from_error(error);
     wire::status(id, code, &text)
 }
 
-/// The reply to a handle that names nothing.
+/// Builds the reply for an invalid handle.
 pub(super) fn no_such_handle(id: u32) -> Reply {
-    wire::status(id, Status::Failure, "there is no such handle")
+    wire::status(id, Status::Failure, "invalid handle")
 }
 
-/// The reply to an open over the limit.
+/// Builds the reply for an open request that would exceed the handle limit.
 pub(super) fn too_many_handles(id: u32) -> Reply {
-    let text = format!("too many open files and folders: the limit is {HANDLES_MAX} in one channel");
+    let text = format!("too many open files and folders: the limit is {MAX_HANDLES} per channel");
     wire::status(id, Status::Failure, &text)
 }
 
-pub(super) fn ok(id: u32) -> Done {
-    Done::Reply(wire::status(id, Status::Ok, "done"))
+pub(super) fn ok(id: u32) -> RequestOutcome {
+    RequestOutcome::Reply(wire::status(id, Status::Ok, "Success"))
 }
 
-async fn on_handle(context: &Context, id: u32, request: Request, open: Option<Open>) -> Answer {
+async fn execute_handle_request(
+    context: &SftpContext,
+    id: u32,
+    request: Request,
+    open: Option<OpenHandle>,
+) -> RequestResult {
     match (request, open) {
-        (Request::Readdir { .. }, Some(Open::Folder(folder))) => readdir(context, id, &folder).await,
-        (Request::Close { .. }, Some(Open::Folder(_))) => Ok(ok(id)),
-        (Request::Close { .. }, Some(Open::File { file, .. })) => close(id, file).await,
-        (request, Some(Open::File { file, path, .. })) => on_file(context, id, request, &file, &path).await,
-        (_, Some(Open::Folder(_))) => Err(VfsError::IsFolder),
-        (_, None) => Ok(Done::Reply(no_such_handle(id))),
+        (Request::Readdir { .. }, Some(OpenHandle::Folder(folder))) => readdir(context, id, &folder).await,
+        (Request::Close { .. }, Some(OpenHandle::Folder(_))) => Ok(ok(id)),
+        (Request::Close { .. }, Some(OpenHandle::File { file, .. })) => close(id, file).await,
+        (request, Some(OpenHandle::File { file, path, .. })) => {
+            execute_file_request(context, id, request, &file, &path).await
+        }
+        (_, Some(OpenHandle::Folder(_))) => Err(VfsError::IsFolder),
+        (_, None) => Ok(RequestOutcome::Reply(no_such_handle(id))),
     }
 }
 
-async fn on_file(context: &Context, id: u32, request: Request, file: &OpenFile, path: &VirtualPath) -> Answer {
+async fn execute_file_request(
+    context: &SftpContext,
+    id: u32,
+    request: Request,
+    file: &OpenFile,
+    path: &VirtualPath,
+) -> RequestResult {
     match request {
         Request::Read { offset, length, .. } => {
-            let length = length.min(TRANSFER_BYTES_MAX) as usize;
+            let length = length.min(MAX_TRANSFER_BYTES) as usize;
             let chunk = file.read_chunk(offset, length).await?;
-            // No bytes were asked for: that they are none tells of no end.
-            Ok(Done::Reply(if chunk.is_empty() && length > 0 {
-                wire::status(id, Status::Eof, "the end of the file")
+            // An empty result for a zero-length read does not mean EOF.
+            Ok(RequestOutcome::Reply(if chunk.is_empty() && length > 0 {
+                wire::status(id, Status::Eof, "End of file")
             } else {
-                let head = wire::data_head(id, chunk.len());
-                Reply::Data(chunk.headed(&head))
+                let head = wire::data_header(id, chunk.len());
+                Reply::Data(chunk.with_header(&head))
             }))
         }
         Request::Write { offset, chunk, .. } => {
@@ -136,7 +147,10 @@ async fn on_file(context: &Context, id: u32, request: Request, file: &OpenFile, 
         }
         Request::Fstat { .. } => {
             let attributes = file.attributes().await?;
-            Ok(Done::Reply(wire::attributes(id, &listing::to_wire(&attributes))))
+            Ok(RequestOutcome::Reply(wire::attributes(
+                id,
+                &listing::to_wire(&attributes),
+            )))
         }
         Request::Fsetstat { attributes, .. } => {
             file.set_attributes(&listing::to_change(&attributes)).await?;
@@ -148,14 +162,14 @@ async fn on_file(context: &Context, id: u32, request: Request, file: &OpenFile, 
         }
         Request::Fstatvfs { .. } => {
             let space = context.vfs.space(&context.session, path).await?;
-            Ok(Done::Reply(statvfs(id, &space)))
+            Ok(RequestOutcome::Reply(statvfs_reply(id, &space)))
         }
         _ => Err(VfsError::NotFolder),
     }
 }
 
-/// Commits. Once that has begun, a connection that breaks does not break it.
-async fn close(id: u32, file: Arc<OpenFile>) -> Answer {
+/// Commits the file. Once started, the commit completes even if the connection is lost.
+async fn close(id: u32, file: Arc<OpenFile>) -> RequestResult {
     let Some(file) = Arc::into_inner(file) else {
         return Err(VfsError::Io("a closed file is still in use".to_owned()));
     };
@@ -163,92 +177,98 @@ async fn close(id: u32, file: Arc<OpenFile>) -> Answer {
     Ok(ok(id))
 }
 
-async fn readdir(context: &Context, id: u32, folder: &Mutex<listing::Folder>) -> Answer {
-    let names = folder.lock().await.next(context.clock.now()).await?;
-    Ok(Done::Reply(if names.is_empty() {
-        wire::status(id, Status::Eof, "the end of the folder")
+async fn readdir(context: &SftpContext, id: u32, folder: &Mutex<listing::FolderReader>) -> RequestResult {
+    let names = folder.lock().await.next_batch(context.clock.now()).await?;
+    Ok(RequestOutcome::Reply(if names.is_empty() {
+        wire::status(id, Status::Eof, "End of file")
     } else {
         wire::names(id, &names)
     }))
 }
 
-pub(super) fn path_of(sent: &Bytes) -> Result<VirtualPath, VfsError> {
-    VirtualPath::parse(sent).map_err(|error| VfsError::InvalidName(error.to_string()))
+pub(super) fn parse_path(raw_path: &Bytes) -> Result<VirtualPath, VfsError> {
+    VirtualPath::parse(raw_path).map_err(|error| VfsError::InvalidName(error.to_string()))
 }
 
-async fn on_path(context: &Context, id: u32, request: Request) -> Answer {
+async fn execute_path_request(context: &SftpContext, id: u32, request: Request) -> RequestResult {
     let (vfs, session) = (&context.vfs, &context.session);
     match request {
-        Request::Stat { path } => attributes(context, id, &path, true).await,
-        Request::Lstat { path } => attributes(context, id, &path, false).await,
+        Request::Stat { path } => stat(context, id, &path, true).await,
+        Request::Lstat { path } => stat(context, id, &path, false).await,
         Request::Realpath { path } => {
-            let path = Bytes::copy_from_slice(path_of(&path)?.as_bytes());
-            Ok(Done::Reply(wire::names(id, &[listing::bare_name(path)])))
+            let path = Bytes::copy_from_slice(parse_path(&path)?.as_bytes());
+            Ok(RequestOutcome::Reply(wire::names(id, &[listing::bare_name(path)])))
         }
         Request::Readlink { path } => {
-            let target = vfs.read_link(session, &path_of(&path)?).await?;
-            Ok(Done::Reply(wire::names(id, &[listing::bare_name(target)])))
+            let target = vfs.read_link(session, &parse_path(&path)?).await?;
+            Ok(RequestOutcome::Reply(wire::names(id, &[listing::bare_name(target)])))
         }
         Request::Statvfs { path } => {
-            let space = vfs.space(session, &path_of(&path)?).await?;
-            Ok(Done::Reply(statvfs(id, &space)))
+            let space = vfs.space(session, &parse_path(&path)?).await?;
+            Ok(RequestOutcome::Reply(statvfs_reply(id, &space)))
         }
         Request::Opendir { path } => {
-            let listing = vfs.list(session, &path_of(&path)?).await?;
-            let folder = listing::Folder::new(listing);
-            Ok(Done::Opened(id, Open::Folder(Arc::new(Mutex::new(folder)))))
+            let listing = vfs.list(session, &parse_path(&path)?).await?;
+            let folder = listing::FolderReader::new(listing);
+            Ok(RequestOutcome::Opened(
+                id,
+                OpenHandle::Folder(Arc::new(Mutex::new(folder))),
+            ))
         }
         Request::Open {
             path,
             flags,
             attributes,
         } => {
-            let path = path_of(&path)?;
+            let path = parse_path(&path)?;
             let options = open_options(flags, attributes.permissions);
             let file = Arc::new(vfs.open(session, &path, &options).await?);
             let appends = options.append;
-            Ok(Done::Opened(id, Open::File { file, path, appends }))
+            Ok(RequestOutcome::Opened(id, OpenHandle::File { file, path, appends }))
         }
-        Request::Unknown => Ok(Done::Reply(wire::status(
+        Request::Unknown => Ok(RequestOutcome::Reply(wire::status(
             id,
             Status::OpUnsupported,
-            "this server does not have this request",
+            "Operation unsupported",
         ))),
-        change => change_path(context, change).await.map(|()| ok(id)),
+        change => execute_path_change(context, change).await.map(|()| ok(id)),
     }
 }
 
-async fn change_path(context: &Context, request: Request) -> Result<(), VfsError> {
+async fn execute_path_change(context: &SftpContext, request: Request) -> Result<(), VfsError> {
     let (vfs, session) = (&context.vfs, &context.session);
     match request {
         Request::Setstat { path, attributes } => {
             let change = listing::to_change(&attributes);
-            vfs.set_attributes(session, &path_of(&path)?, &change).await
+            vfs.set_attributes(session, &parse_path(&path)?, &change).await
         }
-        Request::Remove { path } => vfs.remove(session, &path_of(&path)?).await,
+        Request::Remove { path } => vfs.remove(session, &parse_path(&path)?).await,
         Request::Mkdir { path, attributes } => {
             let mode = attributes.permissions.map(|bits| bits & 0o7777);
-            vfs.make_folder(session, &path_of(&path)?, mode).await
+            vfs.create_folder(session, &parse_path(&path)?, mode).await
         }
-        Request::Rmdir { path } => vfs.remove_folder(session, &path_of(&path)?).await,
-        Request::Rename { from, to } => vfs.rename(session, &path_of(&from)?, &path_of(&to)?, false).await,
-        Request::PosixRename { from, to } => vfs.rename(session, &path_of(&from)?, &path_of(&to)?, true).await,
+        Request::Rmdir { path } => vfs.remove_folder(session, &parse_path(&path)?).await,
+        Request::Rename { from, to } => vfs.rename(session, &parse_path(&from)?, &parse_path(&to)?, false).await,
+        Request::PosixRename { from, to } => vfs.rename(session, &parse_path(&from)?, &parse_path(&to)?, true).await,
         Request::Symlink { target, link } if context.link_first => {
-            vfs.make_link(session, &link, &path_of(&target)?).await
+            vfs.create_symlink(session, &link, &parse_path(&target)?).await
         }
-        Request::Symlink { target, link } => vfs.make_link(session, &target, &path_of(&link)?).await,
+        Request::Symlink { target, link } => vfs.create_symlink(session, &target, &parse_path(&link)?).await,
         Request::Hardlink { existing, link } => {
-            vfs.make_hard_link(session, &path_of(&existing)?, &path_of(&link)?)
+            vfs.create_hard_link(session, &parse_path(&existing)?, &parse_path(&link)?)
                 .await
         }
-        _ => Err(VfsError::Unsupported("this request changes no path".to_owned())),
+        _ => Err(VfsError::Unsupported("the request does not modify a path".to_owned())),
     }
 }
 
-async fn attributes(context: &Context, id: u32, path: &Bytes, follow: bool) -> Answer {
-    let path = path_of(path)?;
+async fn stat(context: &SftpContext, id: u32, path: &Bytes, follow: bool) -> RequestResult {
+    let path = parse_path(path)?;
     let attributes = context.vfs.attributes(&context.session, &path, follow).await?;
-    Ok(Done::Reply(wire::attributes(id, &listing::to_wire(&attributes))))
+    Ok(RequestOutcome::Reply(wire::attributes(
+        id,
+        &listing::to_wire(&attributes),
+    )))
 }
 
 fn open_options(flags: u32, permissions: Option<u32>) -> OpenOptions {
@@ -266,7 +286,7 @@ fn open_options(flags: u32, permissions: Option<u32>) -> OpenOptions {
     }
 }
 
-fn statvfs(id: u32, space: &Space) -> Reply {
+fn statvfs_reply(id: u32, space: &FsStats) -> Reply {
     wire::numbers(
         id,
         &[
@@ -291,7 +311,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn flags_of_open_are_mapped_as_openssh_maps_them() {
+    fn maps_open_flags_like_openssh() {
         use wire::open::*;
         let base = OpenOptions::default();
         let write = OpenOptions {

@@ -1,13 +1,13 @@
-//! The decisions of a channel, without I/O: which handles are open, and which requests may run beside which.
+//! The handle table and the rules for which requests may run concurrently. Performs no I/O.
 //!
-//! The draft (section 6) asks that requests on one file take effect in the order received; this room grants it by
-//! starting them in that order and holding one back only while it conflicts with what runs.
+//! The draft (section 6) requires requests on the same file to take effect in the order received. Requests are
+//! therefore started in that order, and one is delayed only while it conflicts with an in-flight request.
 
-use super::limits::HANDLES_MAX;
-use super::wire::{Extended, Named, Request, open};
+use super::limits::MAX_HANDLES;
+use super::wire::{Extended, FileRef, Request, open};
 
-/// The number of an open file or folder. Given to clients as eight bytes: slot and generation, so that a handle that
-/// was closed never names another file.
+/// Identifies an open file or folder. Clients see it as eight bytes, a slot and a generation, so that a closed handle
+/// never refers to another file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct HandleId {
     slot: u32,
@@ -15,14 +15,14 @@ pub struct HandleId {
 }
 
 impl HandleId {
-    /// As sent to the client.
+    /// Encodes the handle for the client.
     pub fn to_bytes(self) -> [u8; 8] {
         (u64::from(self.slot) << 32 | u64::from(self.generation)).to_be_bytes()
     }
 
-    /// What a client sent; `None`: it is no handle of ours.
-    pub fn from_bytes(sent: &[u8]) -> Option<Self> {
-        let number = u64::from_be_bytes(sent.try_into().ok()?);
+    /// Decodes a handle sent by a client. Returns `None` if it is not eight bytes long.
+    pub fn from_bytes(bytes: &[u8]) -> Option<Self> {
+        let number = u64::from_be_bytes(bytes.try_into().ok()?);
         Some(Self {
             slot: (number >> 32) as u32,
             generation: number as u32,
@@ -30,15 +30,15 @@ impl HandleId {
     }
 }
 
-/// The open files and folders of one channel, at most [`HANDLES_MAX`].
+/// The open files and folders of one channel, at most [`MAX_HANDLES`].
 #[derive(Debug)]
-pub struct Handles<T> {
+pub struct HandleTable<T> {
     slots: Vec<Option<(u32, T)>>,
     free: Vec<u32>,
     generation: u32,
 }
 
-impl<T> Default for Handles<T> {
+impl<T> Default for HandleTable<T> {
     fn default() -> Self {
         Self {
             slots: Vec::new(),
@@ -48,19 +48,19 @@ impl<T> Default for Handles<T> {
     }
 }
 
-impl<T> Handles<T> {
-    /// How many are open.
+impl<T> HandleTable<T> {
+    /// Returns the number of open handles.
     pub fn count(&self) -> usize {
         self.slots.len() - self.free.len()
     }
 
-    /// Puts `open` under a new handle; gives it back if all are taken.
+    /// Stores `open` under a new handle. Returns it as the error if the table is full.
     pub fn insert(&mut self, open: T) -> Result<HandleId, T> {
         self.generation = self.generation.wrapping_add(1);
         let generation = self.generation;
         let slot = match self.free.pop() {
             Some(slot) => slot,
-            None if self.slots.len() < HANDLES_MAX => {
+            None if self.slots.len() < MAX_HANDLES => {
                 self.slots.push(None);
                 (self.slots.len() - 1) as u32
             }
@@ -70,7 +70,7 @@ impl<T> Handles<T> {
         Ok(HandleId { slot, generation })
     }
 
-    /// What is open under `id`.
+    /// Returns the entry for `id`.
     pub fn get(&self, id: HandleId) -> Option<&T> {
         match self.slots.get(id.slot as usize)? {
             Some((generation, open)) if *generation == id.generation => Some(open),
@@ -78,7 +78,7 @@ impl<T> Handles<T> {
         }
     }
 
-    /// Takes out what is open under `id`; the handle is worthless from then on.
+    /// Removes and returns the entry for `id`, which invalidates the handle.
     pub fn remove(&mut self, id: HandleId) -> Option<T> {
         self.get(id)?;
         let (_, open) = self.slots.get_mut(id.slot as usize)?.take()?;
@@ -87,57 +87,60 @@ impl<T> Handles<T> {
     }
 }
 
-/// What a request touches.
+/// The resources that a request reads or writes, used to detect conflicts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Footprint {
-    /// Nothing that another request could change.
+    /// Accesses nothing that another request could change.
     Nothing,
-    /// Bytes of an open file are read: from the first number up to the second.
+    /// Reads the byte range `start..end` of an open file.
     Read(HandleId, u64, u64),
-    /// Bytes of an open file are written.
+    /// Writes the byte range `start..end` of an open file.
     Write(HandleId, u64, u64),
-    /// Attributes of an open file are read.
-    Look(HandleId),
-    /// The next entries of an open folder are read.
-    Entries(HandleId),
-    /// An open file is changed as a whole: attributes, sync, close.
+    /// Reads the attributes of an open file.
+    Stat(HandleId),
+    /// Reads the next entries of an open folder.
+    ReadDir(HandleId),
+    /// Affects an entire open file (FSETSTAT, fsync or CLOSE).
     Change(HandleId),
-    /// One open file is read and another changed.
+    /// Reads the first open file and changes the second.
     Copy(HandleId, HandleId),
-    /// Something is looked up by path.
-    PathLook,
-    /// Something is changed by path.
+    /// Looks up a path.
+    PathLookup,
+    /// Changes a file or folder by path.
     PathChange,
 }
 
 impl Footprint {
-    /// What `request` touches. `appends` tells whether a handle was opened to append: then every write of it is at
-    /// the end, wherever it asks to be.
-    pub fn of(request: &Request, appends: impl Fn(HandleId) -> bool) -> Self {
-        let on = |sent: &[u8], make: &dyn Fn(HandleId) -> Self| HandleId::from_bytes(sent).map_or(Self::Nothing, make);
+    /// Returns the footprint of `request`.
+    ///
+    /// `appends` reports whether a handle is in append mode. Writes to such a handle go to the end of the file
+    /// regardless of their offset, so they all conflict with each other.
+    pub fn from_request(request: &Request, appends: impl Fn(HandleId) -> bool) -> Self {
+        let with_handle =
+            |bytes: &[u8], build: &dyn Fn(HandleId) -> Self| HandleId::from_bytes(bytes).map_or(Self::Nothing, build);
         match request {
             Request::Read { handle, offset, length } => {
                 let end = offset.saturating_add(u64::from(*length));
-                on(handle, &|id| Self::Read(id, *offset, end))
+                with_handle(handle, &|id| Self::Read(id, *offset, end))
             }
-            Request::Write { handle, offset, chunk } => on(handle, &|id| {
+            Request::Write { handle, offset, chunk } => with_handle(handle, &|id| {
                 if appends(id) {
                     Self::Write(id, 0, u64::MAX)
                 } else {
                     Self::Write(id, *offset, offset.saturating_add(chunk.len() as u64))
                 }
             }),
-            Request::Fstat { handle } | Request::Fstatvfs { handle } => on(handle, &Self::Look),
-            Request::Readdir { handle } => on(handle, &Self::Entries),
+            Request::Fstat { handle } | Request::Fstatvfs { handle } => with_handle(handle, &Self::Stat),
+            Request::Readdir { handle } => with_handle(handle, &Self::ReadDir),
             Request::Close { handle } | Request::Fsetstat { handle, .. } | Request::Fsync { handle } => {
-                on(handle, &Self::Change)
+                with_handle(handle, &Self::Change)
             }
-            Request::Open { flags, .. } if *flags & !open::READ == 0 => Self::PathLook,
+            Request::Open { flags, .. } if *flags & !open::READ == 0 => Self::PathLookup,
             Request::Lstat { .. }
             | Request::Stat { .. }
             | Request::Readlink { .. }
             | Request::Statvfs { .. }
-            | Request::Opendir { .. } => Self::PathLook,
+            | Request::Opendir { .. } => Self::PathLookup,
             Request::Open { .. }
             | Request::Setstat { .. }
             | Request::Remove { .. }
@@ -153,8 +156,8 @@ impl Footprint {
                     _ => Self::Nothing,
                 },
                 Extended::CheckFile { file, .. } | Extended::Md5Hash { file, .. } => match file {
-                    Named::Handle(handle) => on(handle, &|id| Self::Read(id, 0, u64::MAX)),
-                    Named::Path(_) => Self::PathLook,
+                    FileRef::Handle(handle) => with_handle(handle, &|id| Self::Read(id, 0, u64::MAX)),
+                    FileRef::Path(_) => Self::PathLookup,
                 },
                 Extended::Lsetstat { .. } => Self::PathChange,
                 Extended::Limits
@@ -166,26 +169,26 @@ impl Footprint {
         }
     }
 
-    /// Whether a request with this footprint has to wait for one that runs.
+    /// Returns `true` if a request with this footprint must wait for the in-flight request `running`.
     pub fn waits_for(self, running: Self) -> bool {
-        use Footprint::{Change, Copy, Entries, Look, Nothing, PathChange, PathLook, Read, Write};
+        use Footprint::{Change, Copy, Nothing, PathChange, PathLookup, Read, ReadDir, Stat, Write};
         match (self, running) {
             (Nothing, _) | (_, Nothing) => false,
             (Copy(from, to), running) => Read(from, 0, u64::MAX).waits_for(running) || Change(to).waits_for(running),
             (new, Copy(from, to)) => new.waits_for(Read(from, 0, u64::MAX)) || new.waits_for(Change(to)),
-            (PathLook, Write(..) | Change(_) | PathChange) => true,
-            (PathLook, _) => false,
-            (PathChange, Read(..) | Entries(_)) => false,
+            (PathLookup, Write(..) | Change(_) | PathChange) => true,
+            (PathLookup, _) => false,
+            (PathChange, Read(..) | ReadDir(_)) => false,
             (PathChange, _) => true,
-            (Change(_), PathLook | PathChange) => true,
-            (_, PathLook | PathChange) => false,
-            (Read(..), Read(..)) | (Look(_), Look(_) | Read(..)) | (Read(..), Look(_)) => false,
+            (Change(_), PathLookup | PathChange) => true,
+            (_, PathLookup | PathChange) => false,
+            (Read(..), Read(..)) | (Stat(_), Stat(_) | Read(..)) | (Read(..), Stat(_)) => false,
             (Read(a, from, to) | Write(a, from, to), Read(b, start, end) | Write(b, start, end)) => {
                 a == b && from < end && start < to
             }
             (
-                Read(a, ..) | Write(a, ..) | Look(a) | Entries(a) | Change(a),
-                Read(b, ..) | Write(b, ..) | Look(b) | Entries(b) | Change(b),
+                Read(a, ..) | Write(a, ..) | Stat(a) | ReadDir(a) | Change(a),
+                Read(b, ..) | Write(b, ..) | Stat(b) | ReadDir(b) | Change(b),
             ) => a == b,
         }
     }
@@ -197,32 +200,36 @@ mod tests {
     use super::*;
 
     #[test]
-    fn handles_run_out_at_the_limit_and_come_back() {
-        let mut handles = Handles::default();
-        let ids: Vec<HandleId> = (0..HANDLES_MAX).map(|number| handles.insert(number).unwrap()).collect();
+    fn enforces_handle_limit_and_reuses_slots() {
+        let mut handles = HandleTable::default();
+        let ids: Vec<HandleId> = (0..MAX_HANDLES).map(|number| handles.insert(number).unwrap()).collect();
         assert_eq!(handles.insert(0), Err(0));
         assert_eq!(handles.remove(ids[7]), Some(7));
-        assert_eq!(handles.count(), HANDLES_MAX - 1);
-        let again = handles.insert(77).unwrap();
-        assert_eq!(handles.get(again), Some(&77));
-        assert_eq!(handles.get(ids[7]), None, "a closed handle must not name another file");
+        assert_eq!(handles.count(), MAX_HANDLES - 1);
+        let reused = handles.insert(77).unwrap();
+        assert_eq!(handles.get(reused), Some(&77));
+        assert_eq!(
+            handles.get(ids[7]),
+            None,
+            "a closed handle must not refer to another file"
+        );
         assert_eq!(handles.remove(ids[7]), None);
     }
 
     #[test]
-    fn only_eight_bytes_are_a_handle() {
-        let mut handles = Handles::default();
+    fn handle_round_trips_and_rejects_garbage() {
+        let mut handles = HandleTable::default();
         let id = handles.insert(()).unwrap();
         assert_eq!(HandleId::from_bytes(&id.to_bytes()), Some(id));
-        for sent in [&b""[..], b"1", b"/etc/pas", b"123456789"] {
-            let known = HandleId::from_bytes(sent).and_then(|id| handles.get(id));
-            assert!(known.is_none(), "{sent:?}");
+        for bytes in [&b""[..], b"1", b"/etc/pas", b"123456789"] {
+            let known = HandleId::from_bytes(bytes).and_then(|id| handles.get(id));
+            assert!(known.is_none(), "{bytes:?}");
         }
     }
 
     #[test]
-    fn requests_wait_only_for_what_they_conflict_with() {
-        let mut handles = Handles::default();
+    fn requests_wait_only_on_conflict() {
+        let mut handles = HandleTable::default();
         let (a, b) = (handles.insert(()).unwrap(), handles.insert(()).unwrap());
         for (new, running, waits) in [
             (Read(a, 0, 10), Read(a, 5, 15), false),
@@ -232,22 +239,22 @@ mod tests {
             (Write(a, 0, 10), Write(a, 9, 15), true),
             (Write(a, 0, 10), Write(a, 10, 15), false),
             (Write(a, 0, u64::MAX), Write(a, 0, u64::MAX), true),
-            (Look(a), Write(a, 0, 1), true),
-            (Write(a, 0, 1), Look(a), true),
-            (Look(a), Write(b, 0, 1), false),
-            (Look(a), Read(a, 0, 1), false),
+            (Stat(a), Write(a, 0, 1), true),
+            (Write(a, 0, 1), Stat(a), true),
+            (Stat(a), Write(b, 0, 1), false),
+            (Stat(a), Read(a, 0, 1), false),
             (Change(a), Write(a, 0, 1), true),
             (Change(a), Read(a, 0, 1), true),
             (Change(a), Write(b, 0, 1), false),
             (Write(a, 0, 1), Change(a), true),
-            (Entries(a), Entries(a), true),
-            (Entries(a), Entries(b), false),
-            (PathLook, Entries(a), false),
-            (PathLook, PathLook, false),
-            (PathLook, Write(a, 0, 1), true),
-            (PathLook, Change(a), true),
-            (PathLook, PathChange, true),
-            (PathChange, PathLook, true),
+            (ReadDir(a), ReadDir(a), true),
+            (ReadDir(a), ReadDir(b), false),
+            (PathLookup, ReadDir(a), false),
+            (PathLookup, PathLookup, false),
+            (PathLookup, Write(a, 0, 1), true),
+            (PathLookup, Change(a), true),
+            (PathLookup, PathChange, true),
+            (PathChange, PathLookup, true),
             (PathChange, Write(a, 0, 1), true),
             (PathChange, Change(a), true),
             (PathChange, Read(a, 0, 1), false),
@@ -260,10 +267,10 @@ mod tests {
             (Copy(a, b), Read(b, 0, 1), true),
             (Read(a, 0, 1), Copy(a, b), false),
             (Write(a, 5, 6), Copy(a, b), true),
-            (Look(b), Copy(a, b), true),
+            (Stat(b), Copy(a, b), true),
             (Copy(a, b), Copy(b, a), true),
             (Copy(a, b), Copy(a, b), true),
-            (PathLook, Copy(a, b), true),
+            (PathLookup, Copy(a, b), true),
             (Copy(a, b), PathChange, true),
         ] {
             assert_eq!(new.waits_for(running), waits, "{new:?} while {running:?}");

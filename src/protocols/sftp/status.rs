@@ -1,20 +1,18 @@
-//! What the storage answers, in SFTP's words: status codes and the text that goes with them.
-//!
-//! How a status is written is left to `wire`.
+//! Maps VFS errors to SFTP status codes and messages.
 
 use argosy_vfs::VfsError;
 
 use super::wire::Status;
 
-/// The code and the text for the peer. The inner text of a storage's failure stays in the log.
-pub fn of(error: &VfsError) -> (Status, String) {
+/// Returns the status code and the message for the client. The details of a storage failure are only logged.
+pub fn from_error(error: &VfsError) -> (Status, String) {
     let status = match error {
         VfsError::NotFound | VfsError::NotFolder => Status::NoSuchFile,
         VfsError::Denied(_)
-        | VfsError::BeyondToken(_)
+        | VfsError::OutOfTokenScope(_)
         | VfsError::OutOfMount
         | VfsError::Revoked(_)
-        | VfsError::NotTaken(_)
+        | VfsError::Filtered(_)
         | VfsError::Stale(_) => Status::PermissionDenied,
         VfsError::Unsupported(_) | VfsError::CrossesStorages => Status::OpUnsupported,
         VfsError::Exists
@@ -29,7 +27,7 @@ pub fn of(error: &VfsError) -> (Status, String) {
         | VfsError::Io(_) => Status::Failure,
     };
     let text = match error {
-        VfsError::Io(_) => "the storage failed; the server's log says why".to_owned(),
+        VfsError::Io(_) => "storage failure; see the server log for details".to_owned(),
         other => other.to_string(),
     };
     (status, text)
@@ -43,41 +41,41 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_refusal_has_its_code_and_a_text() {
+    fn maps_errors_to_status_and_message() {
         let text = || "why".to_owned();
-        for (error, status, word) in [
+        for (error, status, expected) in [
             (VfsError::NotFound, Status::NoSuchFile, "no such"),
-            (VfsError::NotFolder, Status::NoSuchFile, "no folder"),
+            (VfsError::NotFolder, Status::NoSuchFile, "not a folder"),
             (VfsError::Denied(Operation::Write), Status::PermissionDenied, "write"),
-            (VfsError::OutOfMount, Status::PermissionDenied, "leads out"),
+            (VfsError::OutOfMount, Status::PermissionDenied, "leads outside"),
             (
                 VfsError::Revoked(CloseReason::Administrator),
                 Status::PermissionDenied,
                 "ended",
             ),
-            (VfsError::NotTaken(text()), Status::PermissionDenied, "why"),
+            (VfsError::Filtered(text()), Status::PermissionDenied, "why"),
             (VfsError::Stale(text()), Status::PermissionDenied, "why"),
             (VfsError::Exists, Status::Failure, "exists"),
             (VfsError::IsFolder, Status::Failure, "is a folder"),
             (VfsError::NotEmpty, Status::Failure, "not empty"),
             (VfsError::Limit(text()), Status::Failure, "why"),
             (VfsError::Busy(text()), Status::Failure, "why"),
-            (VfsError::Full, Status::Failure, "no room"),
+            (VfsError::Full, Status::Failure, "no space left"),
             (VfsError::Unsupported(text()), Status::OpUnsupported, "why"),
             (VfsError::CrossesStorages, Status::OpUnsupported, "different storages"),
             (VfsError::InvalidName(text()), Status::Failure, "why"),
             (VfsError::TakenOver, Status::Failure, "taken over"),
             (VfsError::Interrupted(7), Status::Failure, "after 7 bytes"),
         ] {
-            let (code, message) = of(&error);
+            let (code, message) = from_error(&error);
             assert_eq!(code, status, "{error:?}");
-            assert!(message.contains(word), "{error:?}: {message}");
+            assert!(message.contains(expected), "{error:?}: {message}");
         }
     }
 
     #[test]
-    fn what_a_storage_says_of_its_inside_is_not_told_to_the_peer() {
-        let (code, message) = of(&VfsError::Io("/srv/secret/disk: EIO".to_owned()));
+    fn hides_storage_failure_details() {
+        let (code, message) = from_error(&VfsError::Io("/srv/secret/disk: EIO".to_owned()));
         assert_eq!(code, Status::Failure);
         assert!(!message.contains("secret"), "{message}");
     }

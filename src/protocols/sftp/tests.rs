@@ -1,4 +1,4 @@
-//! How much a channel does for a peer that takes no answer, or that breaks the protocol.
+//! Tests the worker against clients that do not read replies or that violate the protocol.
 
 use std::time::Duration;
 
@@ -10,106 +10,109 @@ use argosy_session::{Registry, testing};
 use super::*;
 
 const INIT: &[u8] = b"\0\0\0\x05\x01\0\0\0\x03";
-/// INIT of a client that speaks version 2.
-const INIT_OLD: &[u8] = b"\0\0\0\x05\x01\0\0\0\x02";
-/// STAT of the root.
+/// INIT packet for protocol version 2.
+const INIT_V2: &[u8] = b"\0\0\0\x05\x01\0\0\0\x02";
+/// STAT packet for the root.
 const STAT: &[u8] = b"\0\0\0\x0a\x11\0\0\0\x01\0\0\0\x01/";
-/// Packets that the peer sends after its INIT.
-const SENT: usize = 10_000;
+/// Number of packets that the client sends after INIT.
+const PACKET_COUNT: usize = 10_000;
 
-/// A peer that takes no reply.
-struct Deaf;
+/// A client that never reads replies.
+struct StalledClient;
 
-impl Outlet for Deaf {
-    async fn send(&self, _chunk: Bytes) -> Result<(), Gone> {
+impl ReplySink for StalledClient {
+    async fn send(&self, _chunk: Bytes) -> Result<(), DisconnectedError> {
         std::future::pending().await
     }
 }
 
-/// A peer that takes every reply.
-struct Eager;
+/// A client that reads every reply immediately.
+struct FastClient;
 
-impl Outlet for Eager {
-    async fn send(&self, _chunk: Bytes) -> Result<(), Gone> {
+impl ReplySink for FastClient {
+    async fn send(&self, _chunk: Bytes) -> Result<(), DisconnectedError> {
         Ok(())
     }
 }
 
-/// A channel of somebody who is signed in, and may do nothing.
-fn channel<O: Outlet>(outlet: O) -> Channel<O> {
+/// Creates a channel for an authenticated session without any permissions.
+fn channel<O: ReplySink>(sink: O) -> SftpChannel<O> {
     let registered = Arc::new(Registry::default())
         .register(SessionId(1), testing::new())
         .unwrap();
     let (view, clock) = (Arc::new(View::default()), Clock::system());
-    let flow = Flow::new(Arc::default());
-    Channel {
+    let flow = FlowControl::new(Arc::default());
+    SftpChannel {
         vfs: Vfs::new(Arc::new(move || view.clone()), clock.clone(), Journal::default(), 1),
         session: registered.session().clone(),
         clock,
         inbox: Inbox::new(flow.clone()),
         flow,
-        outlet,
-        packet_bytes: 32_768,
+        sink,
+        max_packet_bytes: 32_768,
         link_first: false,
     }
 }
 
-/// How many of [`SENT`] packets like this one are taken in, when the answer to INIT is not: waits for `least` of them,
-/// and then for those that would be too many.
-async fn taken(packet: &[u8], least: usize) -> usize {
-    let channel = channel(Deaf);
+/// Returns how many of [`PACKET_COUNT`] copies of `packet` the worker consumes while its reply to INIT is blocked.
+/// Waits until at least `min` are consumed, then a little longer to catch any excess.
+async fn count_consumed(packet: &[u8], min: usize) -> usize {
+    let channel = channel(StalledClient);
     let inbox = channel.inbox.clone();
-    inbox.put(INIT);
-    inbox.put(&packet.repeat(SENT));
-    let enough = async {
-        while inbox.count() > SENT - least {
+    inbox.push(INIT);
+    inbox.push(&packet.repeat(PACKET_COUNT));
+    let settled = async {
+        while inbox.count() > PACKET_COUNT - min {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
         tokio::time::sleep(Duration::from_millis(100)).await;
     };
     tokio::select! {
-        _ = serve(channel) => panic!("it has ended"),
-        waited = tokio::time::timeout(Duration::from_secs(60), enough) => waited.expect("fewer are taken in"),
+        _ = serve(channel) => panic!("the worker exited"),
+        waited = tokio::time::timeout(Duration::from_secs(60), settled) => waited.expect("the worker consumed too few packets"),
     }
-    let left = std::iter::from_fn(|| matches!(inbox.take(), Next::Packet(_)).then_some(()));
-    SENT - left.count()
+    let remaining = std::iter::from_fn(|| matches!(inbox.pop(), InboxItem::Packet(_)).then_some(()));
+    PACKET_COUNT - remaining.count()
 }
 
 #[tokio::test]
-async fn answers_given_on_the_spot_do_not_pile_up_for_who_takes_none() {
-    assert!(taken(INIT, 1).await < SENT, "all were answered");
+async fn immediate_replies_are_bounded_for_stalled_client() {
+    assert!(
+        count_consumed(INIT, 1).await < PACKET_COUNT,
+        "the worker replied to every packet"
+    );
 }
 
 #[tokio::test]
-async fn no_more_requests_run_at_one_time_than_the_limits_say() {
-    let longest = limits::TRANSFER_BYTES_MAX;
+async fn in_flight_requests_respect_limits() {
+    let max_length = limits::MAX_TRANSFER_BYTES;
     let read = [
         &b"\0\0\0\x1d\x05\0\0\0\x01\0\0\0\x08"[..],
         &[0; 16],
-        &longest.to_be_bytes(),
+        &max_length.to_be_bytes(),
     ]
     .concat();
-    let reads_max = (limits::READ_AHEAD_BYTES_MAX / u64::from(longest)) as usize;
-    // One more is taken in, and waits for its turn.
-    for (packet, most) in [(STAT, limits::RUNNING_MAX + 1), (&read[..], reads_max + 1)] {
-        assert_eq!(taken(packet, most).await, most);
+    let max_reads = (limits::MAX_READ_AHEAD_BYTES / u64::from(max_length)) as usize;
+    // The worker consumes one extra request, which waits to start.
+    for (packet, expected) in [(STAT, limits::MAX_IN_FLIGHT + 1), (&read[..], max_reads + 1)] {
+        assert_eq!(count_consumed(packet, expected).await, expected);
     }
 }
 
 #[tokio::test]
-async fn what_cannot_be_understood_ends_the_channel_though_requests_run_and_more_has_come() {
-    for (sent, why) in [
-        ([INIT, STAT, INIT_OLD, STAT], "version 2"),
+async fn protocol_error_ends_channel_with_requests_pending() {
+    for (packets, expected) in [
+        ([INIT, STAT, INIT_V2, STAT], "version 2"),
         ([STAT, STAT, STAT, STAT], "before INIT"),
     ] {
-        let channel = channel(Eager);
+        let channel = channel(FastClient);
         let flow = channel.flow.clone();
-        channel.inbox.put(&sent.concat());
-        let ended = tokio::time::timeout(Duration::from_secs(60), serve(channel)).await;
+        channel.inbox.push(&packets.concat());
+        let exit = tokio::time::timeout(Duration::from_secs(60), serve(channel)).await;
         assert!(
-            matches!(&ended, Ok(Ended::Broken(reason)) if reason.contains(why)),
-            "{ended:?}"
+            matches!(&exit, Ok(SftpExit::ProtocolError(reason)) if reason.contains(expected)),
+            "{exit:?}"
         );
-        assert!(!flow.is_busy(), "what nobody will take is held");
+        assert!(!flow.is_busy(), "discarded packets are still counted as buffered");
     }
 }

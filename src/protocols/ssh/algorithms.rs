@@ -1,53 +1,55 @@
-//! What a connection offers: the names that a service's settings come to, as russh takes them.
+//! Converts a service's SSH algorithm settings into russh's preference lists.
 //!
-//! Which names there are and which policy means which is left to `argosy_auth::ssh_algorithms`.
+//! The supported names and the policies are defined in `argosy_auth::ssh_algorithms`.
 
 use std::borrow::Cow;
 
-use argosy_auth::ssh_algorithms::{List, chosen, signs_as};
+use argosy_auth::ssh_algorithms::{AlgorithmList, can_sign_with, enabled_algorithms};
 use argosy_model::catalog::SshSettings;
 use russh::keys::Algorithm;
 use russh::{Preferred, cipher, compression, kex, mac};
 
-/// Always on: extension negotiation, and the strict key exchange that ends the Terrapin attack.
-const MARKERS: [kex::Name; 2] = [
+/// Pseudo-algorithms that are always offered: extension negotiation, and strict key exchange (which prevents the
+/// Terrapin attack).
+const KEX_EXTENSIONS: [kex::Name; 2] = [
     kex::EXTENSION_SUPPORT_AS_SERVER,
     kex::EXTENSION_OPENSSH_STRICT_KEX_AS_SERVER,
 ];
 
-/// What a service offers now.
+/// The algorithms that a service offers.
 #[derive(Debug, Clone)]
-pub struct Offer {
-    /// As russh takes it.
+pub struct OfferedAlgorithms {
+    /// The preference lists in russh's format.
     pub preferred: Preferred,
     signatures: Vec<Algorithm>,
 }
 
-impl Offer {
-    /// What `settings` come to for a service that shows host keys of these algorithms.
+impl OfferedAlgorithms {
+    /// Resolves `settings` for a service whose host keys have the algorithms `host_keys`.
     pub fn new(settings: &SshSettings, host_keys: &[Algorithm]) -> Self {
-        let read = |list| -> Vec<Algorithm> {
-            let names = chosen(settings, list);
+        let enabled = |list| -> Vec<Algorithm> {
+            let names = enabled_algorithms(settings, list);
             names.into_iter().filter_map(|name| Algorithm::new(name).ok()).collect()
         };
-        let signatures = read(List::Signatures);
-        let mut keys = read(List::HostKeys);
-        // russh has one list for what host keys sign with and for what it tells clients that they may sign with. A
-        // user's algorithm joins it unless a host key would then sign with it against the settings.
+        let signatures = enabled(AlgorithmList::Signatures);
+        let mut keys = enabled(AlgorithmList::HostKeys);
+        // russh uses one list for both the host key algorithms and the signature algorithms advertised for user keys.
+        // Add each user algorithm to it, unless that would let a host key sign with an algorithm that the settings
+        // forbid.
         for signature in &signatures {
-            let shown = |host_key: &Algorithm| signs_as(host_key.as_str(), signature.as_str());
-            if !keys.contains(signature) && !host_keys.iter().any(shown) {
+            let can_sign = |host_key: &Algorithm| can_sign_with(host_key.as_str(), signature.as_str());
+            if !keys.contains(signature) && !host_keys.iter().any(can_sign) {
                 keys.push(signature.clone());
             }
         }
-        let kex = chosen(settings, List::KeyExchanges).into_iter();
-        let cipher = chosen(settings, List::Ciphers).into_iter();
-        let mac = chosen(settings, List::Macs).into_iter();
+        let kex = enabled_algorithms(settings, AlgorithmList::KeyExchanges).into_iter();
+        let cipher = enabled_algorithms(settings, AlgorithmList::Ciphers).into_iter();
+        let mac = enabled_algorithms(settings, AlgorithmList::Macs).into_iter();
         Self {
             preferred: Preferred {
                 kex: kex
                     .filter_map(|name| kex::Name::try_from(name).ok())
-                    .chain(MARKERS)
+                    .chain(KEX_EXTENSIONS)
                     .collect(),
                 key: Cow::Owned(keys),
                 host_key_certificates: Cow::Borrowed(&[]),
@@ -59,8 +61,8 @@ impl Offer {
         }
     }
 
-    /// Whether a user may sign with `algorithm`.
-    pub fn may_sign(&self, algorithm: &Algorithm) -> bool {
+    /// Returns `true` if a user may sign with `algorithm`.
+    pub fn allows_user_signature(&self, algorithm: &Algorithm) -> bool {
         self.signatures.contains(algorithm)
     }
 }
@@ -87,34 +89,40 @@ mod tests {
     }
 
     #[test]
-    fn russh_knows_every_name_that_can_be_chosen() {
+    fn russh_knows_every_supported_algorithm() {
         let strings = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect::<Vec<_>>();
         let all = SshSettings {
-            key_exchanges: strings(List::KeyExchanges.known()),
-            ciphers: strings(List::Ciphers.known()),
-            macs: strings(List::Macs.known()),
-            host_key_algorithms: strings(List::HostKeys.known()),
-            signature_algorithms: strings(List::Signatures.known()),
+            key_exchanges: strings(AlgorithmList::KeyExchanges.supported()),
+            ciphers: strings(AlgorithmList::Ciphers.supported()),
+            macs: strings(AlgorithmList::Macs.supported()),
+            host_key_algorithms: strings(AlgorithmList::HostKeys.supported()),
+            signature_algorithms: strings(AlgorithmList::Signatures.supported()),
             legacy_dsa: true,
             ..SshSettings::default()
         };
-        let offer = Offer::new(&all, &[]);
-        let of = |names: Vec<&str>, list: List| assert_eq!(names, list.known());
+        let offer = OfferedAlgorithms::new(&all, &[]);
+        let assert_matches_list = |names: Vec<&str>, list: AlgorithmList| assert_eq!(names, list.supported());
         let kex: Vec<&str> = offer.preferred.kex.iter().map(AsRef::as_ref).collect();
-        of(kex[..kex.len() - MARKERS.len()].to_vec(), List::KeyExchanges);
-        of(
-            offer.preferred.cipher.iter().map(AsRef::as_ref).collect(),
-            List::Ciphers,
+        assert_matches_list(
+            kex[..kex.len() - KEX_EXTENSIONS.len()].to_vec(),
+            AlgorithmList::KeyExchanges,
         );
-        of(offer.preferred.mac.iter().map(AsRef::as_ref).collect(), List::Macs);
-        assert_eq!(offer.signatures.len(), List::Signatures.known().len() + 1);
+        assert_matches_list(
+            offer.preferred.cipher.iter().map(AsRef::as_ref).collect(),
+            AlgorithmList::Ciphers,
+        );
+        assert_matches_list(
+            offer.preferred.mac.iter().map(AsRef::as_ref).collect(),
+            AlgorithmList::Macs,
+        );
+        assert_eq!(offer.signatures.len(), AlgorithmList::Signatures.supported().len() + 1);
         assert!(!offer.signatures.iter().any(|name| matches!(name, Algorithm::Other(_))));
     }
 
     #[test]
-    fn nothing_weak_is_offered() {
+    fn offers_no_weak_algorithms() {
         for policy in POLICIES {
-            let offer = Offer::new(&settings(policy), &[Algorithm::Ed25519]);
+            let offer = OfferedAlgorithms::new(&settings(policy), &[Algorithm::Ed25519]);
             let preferred = &offer.preferred;
             let kex = preferred.kex.iter().map(AsRef::as_ref);
             let cipher = preferred.cipher.iter().map(AsRef::as_ref);
@@ -125,34 +133,34 @@ mod tests {
                 assert!(!weak.iter().any(|weak| name.contains(weak)), "{policy:?}: {name}");
             }
             assert!(preferred.kex.contains(&kex::EXTENSION_OPENSSH_STRICT_KEX_AS_SERVER));
-            assert!(!offer.may_sign(&Algorithm::Rsa { hash: None }));
-            assert!(!offer.may_sign(&Algorithm::Dsa));
+            assert!(!offer.allows_user_signature(&Algorithm::Rsa { hash: None }));
+            assert!(!offer.allows_user_signature(&Algorithm::Dsa));
             assert!(
                 !preferred.key.contains(&Algorithm::Dsa) && !preferred.key.contains(&Algorithm::Rsa { hash: None })
             );
         }
         let mut legacy = settings(SshPolicy::Standard);
         legacy.legacy_dsa = true;
-        assert!(Offer::new(&legacy, &[]).may_sign(&Algorithm::Dsa));
+        assert!(OfferedAlgorithms::new(&legacy, &[]).allows_user_signature(&Algorithm::Dsa));
     }
 
     #[test]
-    fn a_host_key_never_signs_with_what_only_users_may() {
+    fn host_key_never_uses_user_only_algorithm() {
         let rsa = |hash| Algorithm::Rsa { hash: Some(hash) };
-        let mut only = settings(SshPolicy::Standard);
-        only.host_key_algorithms = vec!["rsa-sha2-512".to_owned(), "ssh-ed25519".to_owned()];
+        let mut restricted = settings(SshPolicy::Standard);
+        restricted.host_key_algorithms = vec!["rsa-sha2-512".to_owned(), "ssh-ed25519".to_owned()];
         let ecdsa = Algorithm::Ecdsa {
             curve: EcdsaCurve::NistP256,
         };
-        let shown = [Algorithm::Rsa { hash: None }, ecdsa.clone()];
-        let offer = Offer::new(&only, &shown);
+        let host_keys = [Algorithm::Rsa { hash: None }, ecdsa.clone()];
+        let offer = OfferedAlgorithms::new(&restricted, &host_keys);
         assert!(offer.preferred.key.contains(&rsa(HashAlg::Sha512)));
         assert!(!offer.preferred.key.contains(&rsa(HashAlg::Sha256)));
         assert!(!offer.preferred.key.contains(&ecdsa));
-        assert!(offer.may_sign(&rsa(HashAlg::Sha256)) && offer.may_sign(&ecdsa));
+        assert!(offer.allows_user_signature(&rsa(HashAlg::Sha256)) && offer.allows_user_signature(&ecdsa));
         assert!(
             offer.preferred.key.contains(&Algorithm::SkEd25519),
-            "clients learn what they may sign with"
+            "user signature algorithms must be advertised"
         );
     }
 }

@@ -1,11 +1,14 @@
-//! Logins: each proof is judged, joined with what was proven before, and ends in a session, in a further question, or
-//! in the one reply for all refusals.
+//! SSH user authentication (RFC 4252).
 //!
-//! Judging is left to `auth`, counting tries to russh; a half-proven connection holds nothing but what `auth_state` keeps.
+//! Each credential is verified and combined with any earlier one. The result is a session, a request for more input, or
+//! a failure reply that does not reveal the reason. `argosy_auth` verifies the credentials and russh counts the
+//! attempts. A partially authenticated connection holds only the state in `auth_state`.
 
 use std::borrow::Cow;
 
-use argosy_auth::{AuthError, Beside, Joined, Missing, NotChanged, PasswordOutcome};
+use argosy_auth::{
+    AuthError, AuthProgress, MissingMethod, PasswordChangeContext, PasswordChangeError, PasswordOutcome,
+};
 use argosy_service::context::{FailedLogin, LoginRequest, SessionStartError};
 use argosy_session::Principal;
 use russh::keys::{Algorithm, Certificate, PublicKey};
@@ -14,16 +17,16 @@ use russh::{MethodKind, MethodSet};
 use zeroize::Zeroizing;
 
 use super::PROTOCOL;
-use super::auth_state::Asked;
-use super::handler::{Connection, Order};
+use super::auth_state::PendingPrompt;
+use super::handler::{ConnectionHandler, Notification};
 
-const KEYBOARD: &str = "keyboard-interactive";
-/// Why a login is refused that came to no end.
-const LEFT: &str = "the connection ended before the login was complete; a host's certificate, and one that has ended or \
-                    is not valid yet, is passed over";
+const KEYBOARD_INTERACTIVE: &str = "keyboard-interactive";
+/// The failure reason recorded for an abandoned login.
+const ABANDONED_REASON: &str = "the connection closed before the login was complete; host certificates and certificates that are \
+                   expired or not yet valid are ignored";
 
-/// A question whose answers are not shown while they are typed.
-fn ask(instructions: String, prompts: &[&'static str]) -> Auth {
+/// Builds a keyboard-interactive request whose responses are not echoed.
+fn hidden_prompts(instructions: String, prompts: &[&'static str]) -> Auth {
     let hidden = prompts.iter().map(|prompt| (Cow::Borrowed(*prompt), false));
     Auth::Partial {
         name: Cow::Borrowed(""),
@@ -32,46 +35,53 @@ fn ask(instructions: String, prompts: &[&'static str]) -> Auth {
     }
 }
 
-/// Who gave a name and left with neither a login nor a refusal is told of once. No failed try is counted: many ask first
-/// how they may sign in. russh refuses a host's certificate, and one out of its time, by itself, so that nobody here hears
-/// of it.
-impl Drop for Connection {
+/// Records one failed login if the client sent a user name and disconnected without being accepted or rejected.
+///
+/// This does not count as a failed attempt, because many clients first query the available methods. It also covers host
+/// certificates and certificates outside their validity period, which russh rejects without calling the handler.
+impl Drop for ConnectionHandler {
     fn drop(&mut self) {
-        if let Some((user, method)) = self.login.unanswered() {
-            self.record_refusal(user, method, LEFT.to_owned());
+        if let Some((user, method)) = self.login.abandoned_attempt() {
+            self.record_failure(user, method, ABANDONED_REASON.to_owned());
         }
     }
 }
 
-impl Connection {
-    /// One reply for all refusals: what is still missing may be tried again.
+impl ConnectionHandler {
+    /// Returns the generic failure reply, which lists the methods that the client can still try.
     pub(super) fn reject(&self) -> Auth {
         Auth::Reject {
-            proceed_with_methods: Some(self.methods()),
+            proceed_with_methods: Some(self.remaining_methods()),
             partial_success: false,
         }
     }
 
-    fn methods(&self) -> MethodSet {
-        super::methods(self.login.missing())
+    fn remaining_methods(&self) -> MethodSet {
+        super::auth_methods(self.login.missing_method())
     }
 
-    fn refuse(&mut self, user: &str, method: &'static str, reason: String) -> Auth {
-        self.refuse_but(user, method, reason, self.methods())
+    fn fail_login(&mut self, user: &str, method: &'static str, reason: String) -> Auth {
+        self.fail_login_with_methods(user, method, reason, self.remaining_methods())
     }
 
-    /// The same, and names the methods that may help.
-    fn refuse_but(&mut self, user: &str, method: &'static str, reason: String, methods: MethodSet) -> Auth {
-        self.record_refusal(user, method, reason);
-        self.login.refuse();
+    /// Records a failed login and rejects the attempt, telling the client to continue with `methods`.
+    fn fail_login_with_methods(
+        &mut self,
+        user: &str,
+        method: &'static str,
+        reason: String,
+        methods: MethodSet,
+    ) -> Auth {
+        self.record_failure(user, method, reason);
+        self.login.mark_failure_recorded();
         Auth::Reject {
             proceed_with_methods: Some(methods),
             partial_success: false,
         }
     }
 
-    fn record_refusal(&self, user: &str, method: &'static str, reason: String) {
-        let claim = FailedLogin {
+    fn record_failure(&self, user: &str, method: &'static str, reason: String) {
+        let failure = FailedLogin {
             user,
             peer: self.peer,
             service: &self.service.name,
@@ -79,228 +89,272 @@ impl Connection {
             method,
             certificate: None,
         };
-        self.service.node.refused(&self.service.refused_logins, &claim, reason);
+        self.service
+            .node
+            .record_failed_login(&self.service.failed_login_log, &failure, reason);
     }
 
-    /// The password held, must be changed, and may not be by who has proven nothing else. That is no half of a login:
-    /// only the key is, and the password is asked for again after it.
-    fn ask_key(&mut self, user: &str, refused: AuthError, method: &'static str) -> Auth {
-        self.refuse_but(user, method, refused.to_string(), super::methods(Some(Missing::Key)))
+    /// Rejects a correct password that must be changed, when changing it requires key authentication first.
+    ///
+    /// The password does not count as a partial success. Only the key does, and the client is then asked for the
+    /// password again.
+    fn require_key_first(&mut self, user: &str, error: AuthError, method: &'static str) -> Auth {
+        self.fail_login_with_methods(
+            user,
+            method,
+            error.to_string(),
+            super::auth_methods(Some(MissingMethod::Key)),
+        )
     }
 
-    /// What a password comes with on this connection.
-    fn beside(&self) -> Beside<'_> {
-        Beside {
-            before: self.login.proven(),
+    /// Returns the context for a password change on this connection.
+    fn password_change_context(&self) -> PasswordChangeContext<'_> {
+        PasswordChangeContext {
+            previous: self.login.partial_principal(),
             service: &self.service.name,
             peer: self.peer,
             protocol: PROTOCOL,
         }
     }
 
-    fn may_change(&self, principal: &Principal) -> Result<(), AuthError> {
-        self.service.node.authenticator.may_change(principal, &self.beside())
+    fn authorize_password_change(&self, principal: &Principal) -> Result<(), AuthError> {
+        self.service
+            .node
+            .authenticator
+            .authorize_password_change(principal, &self.password_change_context())
     }
 
-    /// A password in the method of that name. One that must be changed is answered by the methods in which it can be.
-    pub(super) async fn by_password(&mut self, user: &str, password: &str) -> Auth {
-        if !self.login.bind(user) {
+    /// Handles the `password` method. If the password must be changed, the reply lists the methods that lead to a
+    /// change.
+    pub(super) async fn handle_password(&mut self, user: &str, password: &str) -> Auth {
+        if !self.login.set_user(user) {
             return self.reject();
         }
         let password = Zeroizing::new(password.to_owned());
-        match self.prove_password(user, password).await {
-            Some(Ok(PasswordOutcome::MustChange { principal, reason })) => match self.may_change(&principal) {
-                Ok(()) => {
-                    let mut methods = self.methods();
-                    methods.remove(MethodKind::Password);
-                    let reason = format!("{reason}; it can be changed by keyboard-interactive");
-                    self.refuse_but(user, "password", reason, methods)
+        match self.verify_password(user, password).await {
+            Some(Ok(PasswordOutcome::MustChange { principal, reason })) => {
+                match self.authorize_password_change(&principal) {
+                    Ok(()) => {
+                        let mut methods = self.remaining_methods();
+                        methods.remove(MethodKind::Password);
+                        let reason = format!("{reason}; use keyboard-interactive authentication to change it");
+                        self.fail_login_with_methods(user, "password", reason, methods)
+                    }
+                    Err(error) => self.require_key_first(user, error, "password"),
                 }
-                Err(refused) => self.ask_key(user, refused, "password"),
-            },
-            Some(Ok(PasswordOutcome::SignedIn(principal))) => self.conclude(user, Ok(principal), "password").await,
-            Some(Err(refused)) => self.conclude(user, Err(refused), "password").await,
+            }
+            Some(Ok(PasswordOutcome::Authenticated(principal))) => {
+                self.finish_attempt(user, Ok(principal), "password").await
+            }
+            Some(Err(error)) => self.finish_attempt(user, Err(error), "password").await,
             None => self.reject(),
         }
     }
 
-    /// keyboard-interactive: the question first, then its answers.
-    pub(super) async fn by_keyboard(&mut self, user: &str, answers: Option<Vec<Zeroizing<String>>>) -> Auth {
-        if !self.login.bind(user) {
+    /// Handles the `keyboard-interactive` method. `responses` is `None` for the initial request, which gets the
+    /// password prompt.
+    pub(super) async fn handle_keyboard_interactive(
+        &mut self,
+        user: &str,
+        responses: Option<Vec<Zeroizing<String>>>,
+    ) -> Auth {
+        if !self.login.set_user(user) {
             return self.reject();
         }
-        let Some(answers) = answers else {
-            self.login.ask_password();
-            return ask(String::new(), &["Password: "]);
+        let Some(responses) = responses else {
+            self.login.expect_password();
+            return hidden_prompts(String::new(), &["Password: "]);
         };
-        match self.login.take_asked() {
-            Asked::Nothing => self.reject(),
-            Asked::Password => self.password_typed(user, answers).await,
-            Asked::NewPassword { old } => self.new_password_typed(user, old, answers).await,
+        match self.login.take_pending_prompt() {
+            PendingPrompt::None => self.reject(),
+            PendingPrompt::Password => self.handle_password_response(user, responses).await,
+            PendingPrompt::NewPassword { old } => self.handle_new_password_response(user, old, responses).await,
         }
     }
 
-    async fn password_typed(&mut self, user: &str, answers: Vec<Zeroizing<String>>) -> Auth {
-        // No answer, or more than was asked for, is a wrong one, and costs the same.
-        let [password] = <[_; 1]>::try_from(answers).unwrap_or_default();
-        match self.prove_password(user, password.clone()).await {
-            Some(Ok(PasswordOutcome::MustChange { principal, reason })) => match self.may_change(&principal) {
-                Ok(()) => {
-                    let told = format!("A new password is needed: {reason}.");
-                    self.ask_new_password(user, password, told)
+    async fn handle_password_response(&mut self, user: &str, responses: Vec<Zeroizing<String>>) -> Auth {
+        // Any other number of responses is treated as a wrong password, at the same cost.
+        let [password] = <[_; 1]>::try_from(responses).unwrap_or_default();
+        match self.verify_password(user, password.clone()).await {
+            Some(Ok(PasswordOutcome::MustChange { principal, reason })) => {
+                match self.authorize_password_change(&principal) {
+                    Ok(()) => {
+                        let instructions = format!("A new password is needed: {reason}.");
+                        self.prompt_new_password(user, password, instructions)
+                    }
+                    Err(error) => self.require_key_first(user, error, KEYBOARD_INTERACTIVE),
                 }
-                Err(refused) => self.ask_key(user, refused, KEYBOARD),
-            },
-            Some(Ok(PasswordOutcome::SignedIn(principal))) => self.conclude(user, Ok(principal), KEYBOARD).await,
-            Some(Err(refused)) => self.conclude(user, Err(refused), KEYBOARD).await,
+            }
+            Some(Ok(PasswordOutcome::Authenticated(principal))) => {
+                self.finish_attempt(user, Ok(principal), KEYBOARD_INTERACTIVE).await
+            }
+            Some(Err(error)) => self.finish_attempt(user, Err(error), KEYBOARD_INTERACTIVE).await,
             None => self.reject(),
         }
     }
 
-    async fn new_password_typed(
+    async fn handle_new_password_response(
         &mut self,
         user: &str,
         old: Zeroizing<String>,
-        answers: Vec<Zeroizing<String>>,
+        responses: Vec<Zeroizing<String>>,
     ) -> Auth {
-        let [new, again] = <[_; 2]>::try_from(answers).unwrap_or_default();
-        if new != again {
-            return self.ask_new_password(user, old, "The two differ. Nothing was changed.".to_owned());
+        let [new, confirmation] = <[_; 2]>::try_from(responses).unwrap_or_default();
+        if new != confirmation {
+            return self.prompt_new_password(user, old, "The passwords do not match. Nothing was changed.".to_owned());
         }
         let authenticator = self.service.node.authenticator.clone();
         let changed = tokio::select! {
-            changed = authenticator.change_password(user, old.clone(), new, self.beside()) => changed,
-            () = self.line.was_cut() => return self.reject(),
+            changed = authenticator.change_password(user, old.clone(), new, self.password_change_context()) => changed,
+            () = self.socket_control.aborted() => return self.reject(),
         };
         match changed {
-            Ok(principal) => self.conclude(user, Ok(principal), KEYBOARD).await,
-            Err(NotChanged::Rules(complaints)) => {
-                let told = format!("The new password {}. Nothing was changed.", complaints.join("; it "));
-                self.ask_new_password(user, old, told)
+            Ok(principal) => self.finish_attempt(user, Ok(principal), KEYBOARD_INTERACTIVE).await,
+            Err(PasswordChangeError::Policy(violations)) => {
+                let instructions = format!("The new password {}. Nothing was changed.", violations.join("; it "));
+                self.prompt_new_password(user, old, instructions)
             }
-            Err(NotChanged::Refused(refused)) => self.conclude(user, Err(refused), KEYBOARD).await,
-            Err(NotChanged::Unavailable(reason)) => {
-                self.conclude(user, Err(AuthError::PasswordChangeFailed(reason)), KEYBOARD)
+            Err(PasswordChangeError::Auth(error)) => self.finish_attempt(user, Err(error), KEYBOARD_INTERACTIVE).await,
+            Err(PasswordChangeError::Unavailable(reason)) => {
+                self.finish_attempt(user, Err(AuthError::PasswordChangeFailed(reason)), KEYBOARD_INTERACTIVE)
                     .await
             }
         }
     }
 
-    fn ask_new_password(&mut self, user: &str, old: Zeroizing<String>, told: String) -> Auth {
-        if self.login.ask_new_password(old) {
-            return ask(told, &["New password: ", "The same again: "]);
+    fn prompt_new_password(&mut self, user: &str, old: Zeroizing<String>, instructions: String) -> Auth {
+        if self.login.expect_new_password(old) {
+            return hidden_prompts(instructions, &["New password: ", "Retype new password: "]);
         }
-        self.refuse(user, KEYBOARD, "no acceptable new password was given".to_owned())
+        self.fail_login(
+            user,
+            KEYBOARD_INTERACTIVE,
+            "no acceptable new password was entered".to_owned(),
+        )
     }
 
-    /// An offered key, without a signature. Where certificates count, a key alone says too little: it may come with one.
-    pub(super) fn offered(&mut self, user: &str, offer: PublicKeyOffer<'_>) -> Auth {
-        if !self.login.bind(user) {
+    /// Handles a public key offered without a signature. If the service accepts certificates, an unknown key passes
+    /// this step because it may be part of a certificate.
+    pub(super) fn handle_key_offer(&mut self, user: &str, offer: PublicKeyOffer<'_>) -> Auth {
+        if !self.login.set_user(user) {
             return self.reject();
         }
         match self.verify_key(user, offer.public_key, offer.algorithm) {
             Ok(_) => Auth::Accept,
             Err(_) if self.may_be_certified(offer.algorithm) => Auth::Accept,
-            Err(reason) => self.refuse(user, "publickey", reason.to_string()),
+            Err(reason) => self.fail_login(user, "publickey", reason.to_string()),
         }
     }
 
-    /// A key whose signature russh has verified.
-    pub(super) async fn by_key(&mut self, user: &str, key: VerifiedPublicKey<'_>) -> Auth {
-        if !self.login.bind(user) {
+    /// Handles a public key whose signature russh has verified.
+    pub(super) async fn handle_public_key(&mut self, user: &str, key: VerifiedPublicKey<'_>) -> Auth {
+        if !self.login.set_user(user) {
             return self.reject();
         }
         let verified = self.verify_key(user, key.public_key, key.algorithm);
-        self.conclude(user, verified, "publickey").await
+        self.finish_attempt(user, verified, "publickey").await
     }
 
-    /// A certificate whose key's signature russh has verified; the signature's algorithm was judged when it was offered.
-    pub(super) async fn by_certificate(&mut self, user: &str, certificate: &Certificate) -> Auth {
-        if !self.login.bind(user) {
+    /// Handles a certificate after russh has verified the client's signature. The signature algorithm was checked when
+    /// the key was offered.
+    pub(super) async fn handle_certificate(&mut self, user: &str, certificate: &Certificate) -> Auth {
+        if !self.login.set_user(user) {
             return self.reject();
         }
         let authenticator = &self.service.node.authenticator;
-        let verified = authenticator.certificate(user, certificate, &self.service.name, self.peer.ip());
-        self.conclude(user, verified, "publickey").await
+        let verified = authenticator.authenticate_certificate(user, certificate, &self.service.name, self.peer.ip());
+        self.finish_attempt(user, verified, "publickey").await
     }
 
     fn may_be_certified(&self, algorithm: &Algorithm) -> bool {
-        self.ready.offer.may_sign(algorithm) && self.service.node.authenticator.takes_certificates(&self.service.name)
+        self.prepared.offer.allows_user_signature(algorithm)
+            && self.service.node.authenticator.accepts_certificates(&self.service.name)
     }
 
-    /// Verifies a password; `None`: the connection was cut meanwhile.
-    async fn prove_password(
+    /// Verifies a password. Returns `None` if the connection is aborted in the meantime.
+    async fn verify_password(
         &self,
         user: &str,
         password: Zeroizing<String>,
     ) -> Option<Result<PasswordOutcome, AuthError>> {
         let (authenticator, service) = (&self.service.node.authenticator, &self.service.name);
         tokio::select! {
-            proven = authenticator.prove_password(user, password, service, self.peer.ip()) => Some(proven),
-            () = self.line.was_cut() => None,
+            outcome = authenticator.verify_password(user, password, service, self.peer.ip()) => Some(outcome),
+            () = self.socket_control.aborted() => None,
         }
     }
 
     fn verify_key(&self, user: &str, key: &PublicKey, algorithm: &Algorithm) -> Result<Principal, AuthError> {
-        if !self.ready.offer.may_sign(algorithm) {
+        if !self.prepared.offer.allows_user_signature(algorithm) {
             return Err(AuthError::SignatureAlgorithm(algorithm.clone()));
         }
         let authenticator = &self.service.node.authenticator;
-        authenticator.key(user, key, &self.service.name, self.peer.ip())
+        authenticator.authenticate_key(user, key, &self.service.name, self.peer.ip())
     }
 
-    /// A proof was judged: begins the session, asks for the rest, or refuses.
-    async fn conclude(&mut self, user: &str, verified: Result<Principal, AuthError>, method: &'static str) -> Auth {
+    /// Acts on the result of verifying a credential: starts the session, requests the remaining credential, or rejects
+    /// the attempt.
+    async fn finish_attempt(
+        &mut self,
+        user: &str,
+        verified: Result<Principal, AuthError>,
+        method: &'static str,
+    ) -> Auth {
         let authenticator = self.service.node.authenticator.clone();
-        let (name, from) = (self.service.name.clone(), self.peer.ip());
-        let joined = verified.and_then(|new| authenticator.join(self.login.proven(), new, &name, from));
-        let begun = match joined {
-            Err(refused) => Err(SessionStartError::Refused(refused)),
-            Ok(Joined::Partly(principal, missing)) => {
-                self.login.prove(principal, missing, method);
+        let (service_name, peer_ip) = (self.service.name.clone(), self.peer.ip());
+        let progress = verified.and_then(|new| {
+            authenticator.combine_credentials(self.login.partial_principal(), new, &service_name, peer_ip)
+        });
+        let started = match progress {
+            Err(error) => Err(SessionStartError::Rejected(error)),
+            Ok(AuthProgress::Partial(principal, missing)) => {
+                self.login.set_partial_success(principal, missing, method);
                 return Auth::Reject {
-                    proceed_with_methods: Some(self.methods()),
+                    proceed_with_methods: Some(self.remaining_methods()),
                     partial_success: true,
                 };
             }
-            Ok(Joined::Enough(principal)) => self.begin(principal, self.login.methods_with(method)).await,
+            Ok(AuthProgress::Complete(principal)) => {
+                self.start_session(principal, self.login.combined_method_name(method))
+                    .await
+            }
         };
-        match begun {
+        match started {
             Ok(()) => {
                 self.login.finish();
                 Auth::Accept
             }
             Err(reason) => {
-                let refusal = self.refuse(user, method, reason.to_string());
-                // Only a message after a success can say that the proof was good and a limit was not: the connection
-                // ends within the same step, and without a session nothing could be done on it anyway.
-                if self.too_many.is_some() {
+                let rejection = self.fail_login(user, method, reason.to_string());
+                // The session limit can be reported to the client only after authentication succeeds. `auth_succeeded`
+                // disconnects in the same step, and the connection is unusable without a session anyway.
+                if self.session_limit_message.is_some() {
                     self.login.finish();
                     return Auth::Accept;
                 }
-                refusal
+                rejection
             }
         }
     }
 
-    async fn begin(&mut self, principal: Principal, method: &'static str) -> Result<(), SessionStartError> {
-        let arrival = LoginRequest {
+    async fn start_session(&mut self, principal: Principal, method: &'static str) -> Result<(), SessionStartError> {
+        let request = LoginRequest {
             principal,
             peer: self.peer,
             service: &self.service.name,
-            settings: self.ready.service(),
+            settings: self.prepared.service(),
             protocol: PROTOCOL,
             method,
-            shared: None,
+            shared_slot: None,
         };
-        let begun = self.service.node.begin(arrival).await;
-        if let Err(SessionStartError::TooMany(limit)) = &begun {
-            self.too_many = Some(limit.to_string());
+        let started = self.service.node.start_session(request).await;
+        if let Err(SessionStartError::TooManySessions(limit)) = &started {
+            self.session_limit_message = Some(limit.to_string());
         }
-        let registered = begun?;
+        let registered = started?;
         let session = registered.session().clone();
-        self.orders
-            .try_send(Order::SignedIn(registered))
+        self.notifications
+            .try_send(Notification::LoggedIn(registered))
             .map_err(|_| AuthError::ConnectionClosing)?;
         self.session = Some(session);
         Ok(())

@@ -1,108 +1,111 @@
-//! What is remembered between the login messages of one connection: as little as can be, and nothing of it survives
-//! a change of the user name.
+//! State retained between the authentication messages of one connection.
 //!
-//! Proofs are verified by `auth`; tries are counted by russh, which also ends a connection that asks for another
-//! service than `ssh-connection`.
+//! Pending prompts and partial successes are discarded when the user name changes. `auth` verifies the credentials.
+//! russh counts the attempts and closes a connection that requests any service other than `ssh-connection`.
 
-use argosy_auth::Missing;
+use argosy_auth::MissingMethod;
 use argosy_session::Principal;
 use zeroize::Zeroizing;
 
-use super::limits::CHANGE_ROUNDS_MAX;
+use super::limits::MAX_NEW_PASSWORD_PROMPTS;
 
-/// The login of one connection. It can hold a password for as long as a question is open, so nothing prints it.
+/// The login state of one connection. It does not implement `Debug`, because it can hold a password while a prompt is
+/// pending.
 #[derive(Default)]
-pub struct Login {
+pub struct LoginState {
     user: String,
-    asked: Asked,
-    /// How often a new password was asked for.
-    rounds: u32,
-    half: Option<Half>,
+    pending_prompt: PendingPrompt,
+    /// The number of prompts for a new password so far.
+    new_password_prompts: u32,
+    partial: Option<PartialAuth>,
     done: bool,
-    /// A refusal was recorded.
-    refused: bool,
+    /// A failed login has been recorded for this connection.
+    failure_recorded: bool,
 }
 
-/// What was asked by keyboard-interactive and is not answered yet.
+/// The keyboard-interactive prompt that awaits a response.
 #[derive(Default)]
-pub enum Asked {
-    /// Nothing.
+pub enum PendingPrompt {
+    /// No prompt is pending.
     #[default]
-    Nothing,
-    /// The password.
+    None,
+    /// The prompt for the current password.
     Password,
-    /// A new password, twice; the present one held, but must be changed.
+    /// The prompt for a new password and its confirmation. The current password was correct but must be changed.
     NewPassword {
-        /// The present one.
+        /// The current password.
         old: Zeroizing<String>,
     },
 }
 
-/// The first of two proofs.
-struct Half {
+/// The first of two required credentials, already verified.
+struct PartialAuth {
     principal: Principal,
-    missing: Missing,
+    missing: MissingMethod,
     method: &'static str,
 }
 
-impl Login {
-    /// A message names `user`. Another name than before forgets all. `false`: the login is over, nothing is taken.
-    pub fn bind(&mut self, user: &str) -> bool {
+impl LoginState {
+    /// Sets the user name from an authentication message. A different name discards the pending prompt and any partial
+    /// success.
+    ///
+    /// Returns `false` if the login is already complete and the message must be rejected.
+    pub fn set_user(&mut self, user: &str) -> bool {
         if self.user != user {
             *self = Self {
                 user: user.to_owned(),
                 done: self.done,
-                refused: self.refused,
+                failure_recorded: self.failure_recorded,
                 ..Self::default()
             };
         }
         !self.done
     }
 
-    /// The user was asked for a password by keyboard-interactive.
-    pub fn ask_password(&mut self) {
-        self.asked = Asked::Password;
+    /// Records that the client was prompted for its password.
+    pub fn expect_password(&mut self) {
+        self.pending_prompt = PendingPrompt::Password;
     }
 
-    /// The user is to be asked for a new password; `false`: that was done often enough.
-    pub fn ask_new_password(&mut self, old: Zeroizing<String>) -> bool {
-        self.rounds += 1;
-        let goes_on = self.rounds <= CHANGE_ROUNDS_MAX;
-        self.asked = if goes_on {
-            Asked::NewPassword { old }
+    /// Records a prompt for a new password. Returns `false` if the limit on such prompts has been reached.
+    pub fn expect_new_password(&mut self, old: Zeroizing<String>) -> bool {
+        self.new_password_prompts += 1;
+        let within_limit = self.new_password_prompts <= MAX_NEW_PASSWORD_PROMPTS;
+        self.pending_prompt = if within_limit {
+            PendingPrompt::NewPassword { old }
         } else {
-            Asked::Nothing
+            PendingPrompt::None
         };
-        goes_on
+        within_limit
     }
 
-    /// The question to which an answer is due; it is due once.
-    pub fn take_asked(&mut self) -> Asked {
-        std::mem::take(&mut self.asked)
+    /// Returns and clears the pending prompt, so that each prompt gets only one response.
+    pub fn take_pending_prompt(&mut self) -> PendingPrompt {
+        std::mem::take(&mut self.pending_prompt)
     }
 
-    /// The first of two proofs held, by `method`.
-    pub fn prove(&mut self, principal: Principal, missing: Missing, method: &'static str) {
-        self.half = Some(Half {
+    /// Records that the first of two required credentials was verified using `method`.
+    pub fn set_partial_success(&mut self, principal: Principal, missing: MissingMethod, method: &'static str) {
+        self.partial = Some(PartialAuth {
             principal,
             missing,
             method,
         });
     }
 
-    /// Who was proven by half.
-    pub fn proven(&self) -> Option<&Principal> {
-        self.half.as_ref().map(|half| &half.principal)
+    /// Returns the partially authenticated principal, if any.
+    pub fn partial_principal(&self) -> Option<&Principal> {
+        self.partial.as_ref().map(|partial| &partial.principal)
     }
 
-    /// What is missing after the first proof.
-    pub fn missing(&self) -> Option<Missing> {
-        self.half.as_ref().map(|half| half.missing)
+    /// Returns the method that is still required after a partial success.
+    pub fn missing_method(&self) -> Option<MissingMethod> {
+        self.partial.as_ref().map(|partial| partial.missing)
     }
 
-    /// How it was proven, with `method` as the last step; for events.
-    pub fn methods_with(&self, method: &'static str) -> &'static str {
-        match (self.half.as_ref().map(|half| half.method), method) {
+    /// Returns the name under which events record the login's methods, with `method` as the last step.
+    pub fn combined_method_name(&self, method: &'static str) -> &'static str {
+        match (self.partial.as_ref().map(|partial| partial.method), method) {
             (None, method) => method,
             (Some("publickey"), "password") => "publickey+password",
             (Some("publickey"), _) => "publickey+keyboard-interactive",
@@ -111,22 +114,23 @@ impl Login {
         }
     }
 
-    /// A refusal was recorded.
-    pub fn refuse(&mut self) {
-        self.refused = true;
+    /// Notes that a failed login has been recorded.
+    pub fn mark_failure_recorded(&mut self) {
+        self.failure_recorded = true;
     }
 
-    /// The name that was given and how its user was proven by half, where neither a login nor a refusal came of it.
-    pub fn unanswered(&self) -> Option<(&str, &'static str)> {
-        let method = self.half.as_ref().map_or("none", |half| half.method);
-        let is_open = !self.user.is_empty() && !self.done && !self.refused;
-        is_open.then_some((self.user.as_str(), method))
+    /// Returns the user name and the partially successful method (or `none`) of a login that was neither completed nor
+    /// rejected.
+    pub fn abandoned_attempt(&self) -> Option<(&str, &'static str)> {
+        let method = self.partial.as_ref().map_or("none", |partial| partial.method);
+        let is_abandoned = !self.user.is_empty() && !self.done && !self.failure_recorded;
+        is_abandoned.then_some((self.user.as_str(), method))
     }
 
-    /// The login held; nothing more is taken.
+    /// Marks the login as complete. Further authentication messages are rejected.
     pub fn finish(&mut self) {
-        self.half = None;
-        self.asked = Asked::Nothing;
+        self.partial = None;
+        self.pending_prompt = PendingPrompt::None;
         self.done = true;
     }
 }
@@ -138,8 +142,8 @@ mod tests {
 
     use super::*;
 
-    fn nothing(login: &mut Login) -> bool {
-        matches!(login.take_asked(), Asked::Nothing)
+    fn has_no_prompt(login: &mut LoginState) -> bool {
+        matches!(login.take_pending_prompt(), PendingPrompt::None)
     }
 
     fn alice() -> Principal {
@@ -150,73 +154,81 @@ mod tests {
     }
 
     #[test]
-    fn a_changed_user_name_forgets_what_was_asked_and_what_was_proven() {
-        let mut login = Login::default();
-        assert!(login.bind("alice"));
-        login.ask_password();
-        login.prove(alice(), Missing::Key, "password");
-        assert!(login.bind("bob"));
-        assert!(nothing(&mut login));
-        assert_eq!((login.proven(), login.missing()), (None, None));
-        login.ask_password();
-        assert!(login.bind("alice") && login.bind("bob"));
-        assert!(nothing(&mut login), "going back does not bring it back");
-        assert!(login.bind("alice"));
-        assert_eq!(login.proven(), None, "nor that");
+    fn user_change_discards_prompt_and_partial_success() {
+        let mut login = LoginState::default();
+        assert!(login.set_user("alice"));
+        login.expect_password();
+        login.set_partial_success(alice(), MissingMethod::Key, "password");
+        assert!(login.set_user("bob"));
+        assert!(has_no_prompt(&mut login));
+        assert_eq!((login.partial_principal(), login.missing_method()), (None, None));
+        login.expect_password();
+        assert!(login.set_user("alice") && login.set_user("bob"));
+        assert!(has_no_prompt(&mut login), "switching back must not restore the prompt");
+        assert!(login.set_user("alice"));
+        assert_eq!(
+            login.partial_principal(),
+            None,
+            "switching back must not restore the partial success"
+        );
     }
 
     #[test]
-    fn an_answer_counts_once() {
-        let mut login = Login::default();
-        assert!(nothing(&mut login), "nobody asked");
-        login.bind("alice");
-        login.ask_password();
-        assert!(matches!(login.take_asked(), Asked::Password));
-        assert!(nothing(&mut login));
+    fn prompt_accepts_only_one_response() {
+        let mut login = LoginState::default();
+        assert!(has_no_prompt(&mut login), "no prompt was sent");
+        login.set_user("alice");
+        login.expect_password();
+        assert!(matches!(login.take_pending_prompt(), PendingPrompt::Password));
+        assert!(has_no_prompt(&mut login));
     }
 
     #[test]
-    fn a_new_password_is_asked_for_a_few_times_and_not_for_another_name() {
-        let mut login = Login::default();
-        login.bind("alice");
-        for _ in 0..CHANGE_ROUNDS_MAX {
-            assert!(login.ask_new_password(Zeroizing::new("old".to_owned())));
-            assert!(matches!(login.take_asked(), Asked::NewPassword { old } if *old == "old"));
+    fn new_password_prompts_are_limited_and_per_user() {
+        let mut login = LoginState::default();
+        login.set_user("alice");
+        for _ in 0..MAX_NEW_PASSWORD_PROMPTS {
+            assert!(login.expect_new_password(Zeroizing::new("old".to_owned())));
+            assert!(matches!(login.take_pending_prompt(), PendingPrompt::NewPassword { old } if *old == "old"));
         }
-        assert!(!login.ask_new_password(Zeroizing::new("old".to_owned())));
-        assert!(nothing(&mut login));
-        login.bind("bob");
-        assert!(login.ask_new_password(Zeroizing::new("old".to_owned())));
-        login.bind("alice");
-        assert!(nothing(&mut login), "bob's password stays bob's");
+        assert!(!login.expect_new_password(Zeroizing::new("old".to_owned())));
+        assert!(has_no_prompt(&mut login));
+        login.set_user("bob");
+        assert!(login.expect_new_password(Zeroizing::new("old".to_owned())));
+        login.set_user("alice");
+        assert!(has_no_prompt(&mut login), "bob's password must not carry over to alice");
     }
 
     #[test]
-    fn a_name_is_unanswered_until_a_login_or_a_refusal_came_of_it() {
-        let mut login = Login::default();
-        assert_eq!(login.unanswered(), None, "nobody gave a name");
-        login.bind("alice");
-        assert_eq!(login.unanswered(), Some(("alice", "none")));
-        login.prove(alice(), Missing::Key, "password");
-        assert_eq!(login.unanswered(), Some(("alice", "password")));
-        login.refuse();
-        login.bind("bob");
-        assert_eq!(login.unanswered(), None, "one refusal is enough for a connection");
-        let mut login = Login::default();
-        login.bind("alice");
+    fn attempt_is_abandoned_unless_completed_or_rejected() {
+        let mut login = LoginState::default();
+        assert_eq!(login.abandoned_attempt(), None, "no user name was sent");
+        login.set_user("alice");
+        assert_eq!(login.abandoned_attempt(), Some(("alice", "none")));
+        login.set_partial_success(alice(), MissingMethod::Key, "password");
+        assert_eq!(login.abandoned_attempt(), Some(("alice", "password")));
+        login.mark_failure_recorded();
+        login.set_user("bob");
+        assert_eq!(
+            login.abandoned_attempt(),
+            None,
+            "a failure was already recorded for this connection"
+        );
+        let mut login = LoginState::default();
+        login.set_user("alice");
         login.finish();
-        assert_eq!(login.unanswered(), None);
+        assert_eq!(login.abandoned_attempt(), None);
     }
 
     #[test]
-    fn after_a_login_no_further_one_is_taken() {
-        let mut login = Login::default();
-        login.bind("alice");
-        login.prove(alice(), Missing::Key, "password");
-        assert_eq!(login.methods_with("publickey"), "password+publickey");
+    fn rejects_messages_after_login() {
+        let mut login = LoginState::default();
+        login.set_user("alice");
+        login.set_partial_success(alice(), MissingMethod::Key, "password");
+        assert_eq!(login.combined_method_name("publickey"), "password+publickey");
         login.finish();
-        assert!(!login.bind("alice"));
-        assert!(!login.bind("bob"));
-        assert_eq!(login.proven(), None);
+        assert!(!login.set_user("alice"));
+        assert!(!login.set_user("bob"));
+        assert_eq!(login.partial_principal(), None);
     }
 }

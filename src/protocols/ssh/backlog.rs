@@ -1,76 +1,78 @@
-//! What OpenSSH's client was sent on a channel and has not passed on yet, kept as small as the line allows.
+//! Limits the data that an OpenSSH client has been sent on a channel but has not yet consumed.
 //!
-//! Its window invites 2 MiB. What it cannot pass on at once it keeps in a buffer that it makes anew for every packet by which
-//! that grows: on a short line this costs it more than decrypting does. The window itself is left to russh.
+//! The client advertises a 2 MiB window. It stores data that it cannot pass on immediately in a buffer that it
+//! reallocates for every packet that makes it grow. On a low-latency link this costs the client more than decryption,
+//! so the backlog is kept as small as the round-trip time allows. russh enforces the window itself.
 
 use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 
-use super::limits::{BACKLOG_BYTES_MIN, BACKLOG_BYTES_PER_SECOND, BACKLOG_WAIT};
+use super::limits::{BACKLOG_BYTES_PER_SECOND, BACKLOG_TIMEOUT, MIN_BACKLOG_BYTES};
 
-/// Of one channel.
+/// The unconsumed data of one channel.
 #[derive(Debug, Default)]
 pub(super) struct Backlog {
-    inside: Mutex<Inside>,
+    state: Mutex<BacklogState>,
     shrunk: Notify,
 }
 
 #[derive(Debug, Default)]
-struct Inside {
-    /// Nothing more is sent while there are more bytes; `None`: the window alone decides.
-    bytes_max: Option<u64>,
-    /// Never more than there really are.
+struct BacklogState {
+    /// Sending pauses while the backlog exceeds this size. If `None`, only the window limits sending.
+    max_bytes: Option<u64>,
+    /// The estimated backlog, which never exceeds the real one.
     bytes: u64,
-    /// The largest window that the peer has told of. russh does not say with which it began.
-    window: u32,
+    /// The largest window that the peer has reported. russh does not expose the initial window.
+    max_window: u32,
 }
 
 impl Backlog {
-    /// Keeps it small from now on if `version` is OpenSSH's. Others tell of what they have taken later, or never.
-    pub(super) fn bound(&self, version: &[u8], round_trip: Duration) {
-        let under_way = (round_trip.as_secs_f64() * BACKLOG_BYTES_PER_SECOND as f64) as u64;
+    /// Enables the limit if `version` identifies OpenSSH. Other clients report consumed data late or not at all.
+    pub(super) fn enable_limit(&self, version: &[u8], round_trip: Duration) {
+        let in_flight = (round_trip.as_secs_f64() * BACKLOG_BYTES_PER_SECOND as f64) as u64;
         let is_openssh = version.starts_with(b"SSH-2.0-OpenSSH_");
-        self.lock().bytes_max = is_openssh.then(|| BACKLOG_BYTES_MIN.saturating_add(under_way));
+        self.lock().max_bytes = is_openssh.then(|| MIN_BACKLOG_BYTES.saturating_add(in_flight));
     }
 
-    /// The window alone decides from now on.
-    pub(super) fn lift(&self) {
-        if self.lock().bytes_max.take().is_some() {
+    /// Disables the limit, so that only the window limits sending.
+    pub(super) fn disable_limit(&self) {
+        if self.lock().max_bytes.take().is_some() {
             self.shrunk.notify_one();
         }
     }
 
-    /// Waits until it is small, then counts `bytes` more. A peer that keeps it waiting is never waited for again.
+    /// Waits until the backlog is within the limit, then adds `bytes` to it. If the wait times out, the limit is
+    /// disabled permanently.
     pub(super) async fn add(&self, bytes: usize) {
-        while self.is_large() {
-            let shrunk = tokio::time::timeout(BACKLOG_WAIT, self.shrunk.notified()).await;
+        while self.is_over_limit() {
+            let shrunk = tokio::time::timeout(BACKLOG_TIMEOUT, self.shrunk.notified()).await;
             if shrunk.is_err() {
-                self.lift();
+                self.disable_limit();
             }
         }
         self.lock().bytes += bytes as u64;
     }
 
-    /// The peer has passed something on, and its window is now `window` bytes.
-    pub(super) fn adjusted(&self, window: u32) {
-        let mut inside = self.lock();
-        inside.window = inside.window.max(window);
-        inside.bytes = (inside.window - window).into();
-        drop(inside);
-        if !self.is_large() {
+    /// Updates the estimate after the peer has consumed data and adjusted its window to `window` bytes.
+    pub(super) fn on_window_adjusted(&self, window: u32) {
+        let mut state = self.lock();
+        state.max_window = state.max_window.max(window);
+        state.bytes = (state.max_window - window).into();
+        drop(state);
+        if !self.is_over_limit() {
             self.shrunk.notify_one();
         }
     }
 
-    fn is_large(&self) -> bool {
-        let inside = self.lock();
-        inside.bytes_max.is_some_and(|max| inside.bytes > max)
+    fn is_over_limit(&self) -> bool {
+        let state = self.lock();
+        state.max_bytes.is_some_and(|max| state.bytes > max)
     }
 
-    fn lock(&self) -> MutexGuard<'_, Inside> {
-        self.inside.lock()
+    fn lock(&self) -> MutexGuard<'_, BacklogState> {
+        self.state.lock()
     }
 }
 
@@ -86,18 +88,18 @@ mod tests {
 
     fn backlog(version: &str, round_trip: Duration) -> Backlog {
         let backlog = Backlog::default();
-        backlog.bound(version.as_bytes(), round_trip);
+        backlog.enable_limit(version.as_bytes(), round_trip);
         backlog
     }
 
-    /// Bytes that go out without a wait, a window at most.
-    fn sent_at_once(backlog: &Backlog) -> usize {
+    /// Returns the number of bytes that can be sent without waiting, up to one window.
+    fn sent_without_waiting(backlog: &Backlog) -> usize {
         let replies = (0..WINDOW / REPLY).take_while(|_| backlog.add(REPLY).now_or_never().is_some());
         replies.count() * REPLY
     }
 
     #[tokio::test]
-    async fn only_openssh_on_a_short_line_is_sent_less_than_its_window() {
+    async fn limits_only_openssh_on_low_latency_link() {
         for (version, micros, kibibytes) in [
             (OPENSSH, 0, 512),
             (OPENSSH, 500, 1024),
@@ -105,28 +107,28 @@ mod tests {
             (OPENSSH, 300_000, 2048),
             ("SSH-2.0-PuTTY_Release_0.78", 0, 2048),
         ] {
-            let sent = sent_at_once(&backlog(version, Duration::from_micros(micros)));
+            let sent = sent_without_waiting(&backlog(version, Duration::from_micros(micros)));
             assert_eq!(sent / 1024, kibibytes, "{version}, {micros} µs");
         }
     }
 
     #[tokio::test]
-    async fn as_much_follows_as_the_peer_has_passed_on() {
+    async fn sending_resumes_as_peer_consumes_data() {
         let backlog = backlog(OPENSSH, Duration::ZERO);
-        backlog.adjusted(WINDOW as u32);
-        let sent = sent_at_once(&backlog);
+        backlog.on_window_adjusted(WINDOW as u32);
+        let sent = sent_without_waiting(&backlog);
         let mut waiting = std::pin::pin!(backlog.add(REPLY));
         assert!(waiting.as_mut().now_or_never().is_none());
-        backlog.adjusted((WINDOW - sent + 2 * REPLY) as u32);
+        backlog.on_window_adjusted((WINDOW - sent + 2 * REPLY) as u32);
         assert!(waiting.now_or_never().is_some());
-        assert_eq!(sent_at_once(&backlog), REPLY);
+        assert_eq!(sent_without_waiting(&backlog), REPLY);
     }
 
     #[tokio::test]
-    async fn a_peer_that_tells_of_nothing_is_waited_for_once() {
+    async fn waits_only_once_for_silent_peer() {
         let backlog = backlog(OPENSSH, Duration::ZERO);
-        assert!(sent_at_once(&backlog) < WINDOW);
+        assert!(sent_without_waiting(&backlog) < WINDOW);
         backlog.add(REPLY).await;
-        assert_eq!(sent_at_once(&backlog), WINDOW);
+        assert_eq!(sent_without_waiting(&backlog), WINDOW);
     }
 }

@@ -1,35 +1,41 @@
-//! When it pays to let more come together: a fast upload costs less if a task is woken once for many packets.
+//! Decides when to pause reading so that incoming packets accumulate.
 //!
-//! The reading itself, and the pause, are left to `socket`.
+//! A fast upload costs less if the task is woken once for many packets. `socket` does the reading and pausing.
 
-use super::limits::{BATCH_BYTES, BATCH_TRIED_BYTES};
+use super::limits::{BATCH_RETRY_BYTES, MIN_BATCH_BYTES};
 
-/// What comes in on one connection. The reader pauses when nothing more is there, as long as after each pause so much is
-/// that the peer was busy meanwhile. One that waits for us, or is far away, sends less: there a pause is only tried now and
-/// then.
+/// The read batching state of one connection.
+///
+/// The reader pauses whenever the socket is drained, as long as each pause yields enough data to show that the peer
+/// kept sending. A peer that waits for replies or has high latency sends less, and a pause is then only tried
+/// occasionally.
 #[derive(Debug, Default)]
-pub(super) struct Batches {
-    /// Bytes since the last pause.
-    moved: usize,
-    /// Since then nothing more was there, and that was too early for another pause.
-    ran_dry: bool,
+pub(super) struct ReadBatcher {
+    /// Bytes read since the last pause.
+    bytes_read: usize,
+    /// Since the last pause, the socket was drained before enough had been read to justify another.
+    drained_early: bool,
 }
 
-impl Batches {
-    /// So many bytes more were read.
-    pub(super) fn moved(&mut self, bytes: usize) {
-        self.moved += bytes;
+impl ReadBatcher {
+    /// Records that `bytes` more bytes were read.
+    pub(super) fn record_read(&mut self, bytes: usize) {
+        self.bytes_read += bytes;
     }
 
-    /// Nothing more is there now; whether to pause before the next look.
-    pub(super) fn pause(&mut self) -> bool {
-        let enough = if self.ran_dry { BATCH_TRIED_BYTES } else { BATCH_BYTES };
-        let pays = self.moved >= enough;
-        if pays {
-            self.moved = 0;
+    /// Records that the socket is drained, and returns `true` if the reader should pause before the next read.
+    pub(super) fn should_pause(&mut self) -> bool {
+        let threshold = if self.drained_early {
+            BATCH_RETRY_BYTES
+        } else {
+            MIN_BATCH_BYTES
+        };
+        let worthwhile = self.bytes_read >= threshold;
+        if worthwhile {
+            self.bytes_read = 0;
         }
-        self.ran_dry = !pays;
-        pays
+        self.drained_early = !worthwhile;
+        worthwhile
     }
 }
 
@@ -38,19 +44,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pauses_go_on_while_they_bring_much_and_are_tried_again_after_a_while() {
-        let mut batches = Batches::default();
+    fn pauses_while_effective_and_retries_later() {
+        let mut batcher = ReadBatcher::default();
         let mut pauses = |bytes: usize| {
-            batches.moved(bytes);
-            batches.pause()
+            batcher.record_read(bytes);
+            batcher.should_pause()
         };
-        assert!(!pauses(BATCH_BYTES - 1), "a peer that takes little at one time");
-        assert!(!pauses(BATCH_BYTES), "and then a little more");
-        assert!(pauses(BATCH_TRIED_BYTES), "one is tried");
-        assert!(pauses(BATCH_BYTES), "it has paid");
-        assert!(pauses(BATCH_BYTES));
-        assert!(!pauses(0), "it has not");
-        assert!(!pauses(BATCH_TRIED_BYTES - 1));
+        assert!(!pauses(MIN_BATCH_BYTES - 1), "too little data for a pause");
+        assert!(!pauses(MIN_BATCH_BYTES), "the retry threshold has not been reached");
+        assert!(pauses(BATCH_RETRY_BYTES), "a pause should be retried");
+        assert!(pauses(MIN_BATCH_BYTES), "the last pause was effective");
+        assert!(pauses(MIN_BATCH_BYTES));
+        assert!(!pauses(0), "the last pause was not effective");
+        assert!(!pauses(BATCH_RETRY_BYTES - 1));
         assert!(pauses(1));
     }
 }

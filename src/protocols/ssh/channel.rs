@@ -1,6 +1,6 @@
-//! An open channel, and the task that serves it: SFTP or a program.
+//! An open session channel and the task that runs SFTP or a program on it.
 //!
-//! Which channels there may be is left to `handler`; the words of SFTP, to `sftp`; how a program runs, to `exec`.
+//! `handler` decides which channels may be opened, `sftp` implements the subsystem, and `exec` runs programs.
 
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
@@ -16,30 +16,30 @@ use tokio::time::Instant;
 
 use super::PROTOCOL;
 use super::backlog::Backlog;
-use super::channel_input::Intake;
-use super::channel_output::{ChannelOutlet, Writer};
+use super::channel_input::ChannelInput;
+use super::channel_output::{ChannelOutput, ChannelWriter};
 use super::exec::{self, ProgramChannel};
 use crate::scp;
-use crate::sftp::flow::Flow;
+use crate::sftp::flow::FlowControl;
 use crate::sftp::inbox::Inbox;
-use crate::sftp::{self, Ended};
+use crate::sftp::{self, SftpExit};
 
-/// A channel that is open.
-pub(super) struct Open {
-    pub(super) writer: Arc<Writer>,
-    /// `None`: nothing runs on it yet.
+/// An open session channel.
+pub(super) struct OpenChannel {
+    pub(super) writer: Arc<ChannelWriter>,
+    /// `None` until the client starts SFTP or a program.
     pub(super) subsystem: Option<Subsystem>,
 }
 
-/// What a channel is used for.
+/// The SFTP subsystem or program that runs on a channel.
 pub(super) enum Subsystem {
-    /// SFTP.
+    /// The SFTP subsystem.
     Sftp { inbox: Arc<Inbox>, worker: Worker },
-    /// A program.
-    Program { intake: Arc<Intake>, worker: Worker },
+    /// A built-in program, such as `scp`.
+    Program { input: Arc<ChannelInput>, worker: Worker },
 }
 
-/// Ends its task when dropped.
+/// A task that is aborted when dropped.
 pub(super) struct Worker(JoinHandle<()>);
 
 impl Drop for Worker {
@@ -48,14 +48,15 @@ impl Drop for Worker {
     }
 }
 
-impl Open {
-    /// One that is accepted now. What it receives comes by the handler.
+impl OpenChannel {
+    /// Wraps a newly accepted channel. Only the write half is retained, because incoming data arrives through the
+    /// handler.
     pub(super) async fn new(channel: Channel<Msg>) -> Self {
-        let writer = Writer {
+        let writer = ChannelWriter {
             packet_bytes: channel.writable_packet_size().await.clamp(1, 64 * 1024),
-            half: channel.split().1,
+            write_half: channel.split().1,
             backlog: Backlog::default(),
-            opened: Instant::now(),
+            opened_at: Instant::now(),
         };
         Self {
             writer: Arc::new(writer),
@@ -63,8 +64,9 @@ impl Open {
         }
     }
 
-    /// Whether what ran on it has closed it. russh tells only of channels that the peer closes first.
-    pub(super) fn has_ended(&self) -> bool {
+    /// Returns `true` if the channel's task has finished and closed it. russh reports only channels that the peer
+    /// closes first.
+    pub(super) fn is_finished(&self) -> bool {
         match &self.subsystem {
             None => false,
             Some(Subsystem::Sftp { worker, .. } | Subsystem::Program { worker, .. }) => worker.0.is_finished(),
@@ -73,60 +75,60 @@ impl Open {
 }
 
 impl Subsystem {
-    /// Starts a program; `is_last` is as in [`ProgramChannel`].
-    pub(super) fn program(
+    /// Starts a program. See [`ProgramChannel`] for `is_last`.
+    pub(super) fn start_program(
         node: &ServiceContext,
         session: Arc<Session>,
-        flow: Arc<Flow>,
-        outlet: ChannelOutlet,
+        flow: Arc<FlowControl>,
+        outlet: ChannelOutput,
         (program, is_last): (scp::Program, Arc<AtomicBool>),
     ) -> Self {
-        session.speaks(program.protocol());
+        session.set_protocol(program.protocol());
         let vfs = node.vfs.for_client();
-        let intake = Intake::new(flow.clone());
-        let running = ProgramChannel {
+        let input = ChannelInput::new(flow.clone());
+        let channel = ProgramChannel {
             outlet,
-            intake: intake.clone(),
+            input: input.clone(),
             flow,
             is_last,
         };
-        let worker = tokio::spawn(exec::run(program, scp::Context { vfs, session }, running));
+        let worker = tokio::spawn(exec::run(program, scp::ScpContext { vfs, session }, channel));
         Self::Program {
-            intake,
+            input,
             worker: Worker(worker),
         }
     }
 
-    /// Starts SFTP for a client that shows this SSH version.
-    pub(super) fn sftp(
+    /// Starts SFTP for a client whose SSH identification string is `version`.
+    pub(super) fn start_sftp(
         node: &ServiceContext,
         session: Arc<Session>,
-        flow: Arc<Flow>,
-        outlet: ChannelOutlet,
+        flow: Arc<FlowControl>,
+        outlet: ChannelOutput,
         version: &[u8],
     ) -> Self {
-        session.speaks(PROTOCOL);
+        session.set_protocol(PROTOCOL);
         let (handle, channel) = (outlet.handle.clone(), outlet.channel);
         let inbox = Inbox::new(flow.clone());
-        let serving = sftp::serve(sftp::Channel {
+        let serving = sftp::serve(sftp::SftpChannel {
             vfs: node.vfs.for_client(),
             session: session.clone(),
             clock: node.clock.clone(),
             inbox: inbox.clone(),
             flow,
-            packet_bytes: outlet.writer.packet_bytes,
-            outlet,
+            max_packet_bytes: outlet.writer.packet_bytes,
+            sink: outlet,
             link_first: sftp::sends_link_first(version),
         });
-        let left = inbox.clone();
+        let worker_inbox = inbox.clone();
         let worker = tokio::spawn(async move {
-            let ended = AssertUnwindSafe(serving).catch_unwind().await.unwrap_or_else(|_| {
-                tracing::error!(session = %session.id, "an SFTP channel panicked; only it has ended");
-                Ended::Broken("the server failed".to_owned())
+            let outcome = AssertUnwindSafe(serving).catch_unwind().await.unwrap_or_else(|_| {
+                tracing::error!(session = %session.id, "SFTP channel task panicked; other channels are not affected");
+                SftpExit::ProtocolError("internal server error".to_owned())
             });
-            // Or what nobody takes would count as under way for as long as the connection lasts.
-            left.close(None);
-            exec::end_sftp(&handle, channel, ended).await;
+            // Otherwise unprocessed requests would count as in flight for the rest of the connection.
+            worker_inbox.close(None);
+            exec::finish_sftp(&handle, channel, outcome).await;
         });
         Self::Sftp {
             inbox,

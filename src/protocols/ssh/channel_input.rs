@@ -1,7 +1,7 @@
-//! Where the SSH side puts the bytes that a program's channel received, and the program takes them out. Putting never
-//! waits.
+//! Buffers the data received on a channel until its program reads it.
 //!
-//! How much may be inside is left to `sftp::flow`, which slows the peer; packets of SFTP have an inbox of their own.
+//! Adding data never blocks. `sftp::flow` limits the buffered amount by slowing down the peer. SFTP packets use
+//! `sftp::inbox` instead.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -11,57 +11,58 @@ use bytes::Bytes;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 
-use super::limits::{PIECE_BYTES, PIECE_BYTES_SMALL};
-use crate::sftp::flow::{Flow, Held};
+use super::limits::{INPUT_BUFFER_BYTES, SMALL_INPUT_BUFFER_BYTES};
+use crate::sftp::flow::{BufferGuard, FlowControl};
 
-/// Bytes on their way, in pieces that are as long as they can be: one write of a file each.
+/// A program's standard input. Data is coalesced into chunks that are as large as possible, because each becomes one
+/// file write.
 #[derive(Debug)]
-pub(super) struct Intake {
-    flow: Arc<Flow>,
-    inside: Mutex<Inside>,
+pub(super) struct ChannelInput {
+    flow: Arc<FlowControl>,
+    state: Mutex<InputState>,
     arrived: Notify,
 }
 
 #[derive(Debug, Default)]
-struct Inside {
-    full: VecDeque<Piece>,
-    filling: Option<Piece>,
-    ended: bool,
+struct InputState {
+    full: VecDeque<InputBuffer>,
+    filling: Option<InputBuffer>,
+    eof: bool,
 }
 
-/// A buffer, counted whole for as long as any of it is used.
+/// A buffer whose full capacity counts toward flow control until it is dropped.
 #[derive(Debug)]
-struct Piece {
+struct InputBuffer {
     chunk: Chunk,
     filled: usize,
-    _held: Held,
+    _reservation: BufferGuard,
 }
 
-impl AsRef<[u8]> for Piece {
+impl AsRef<[u8]> for InputBuffer {
     fn as_ref(&self) -> &[u8] {
         &self.chunk.as_ref()[..self.filled]
     }
 }
 
-impl Piece {
-    fn new(flow: &Arc<Flow>, received: usize) -> Self {
-        let size = if received < PIECE_BYTES_SMALL {
-            PIECE_BYTES_SMALL
+impl InputBuffer {
+    fn new(flow: &Arc<FlowControl>, received: usize) -> Self {
+        let size = if received < SMALL_INPUT_BUFFER_BYTES {
+            SMALL_INPUT_BUFFER_BYTES
         } else {
-            PIECE_BYTES
+            INPUT_BUFFER_BYTES
         };
         Self {
             chunk: flow.buffers().take(size),
             filled: 0,
-            _held: flow.hold(size as u64),
+            _reservation: flow.track_buffered(size as u64),
         }
     }
 
-    /// Takes what fits; the rest.
+    /// Copies as much of `received` as fits and returns the rest.
     fn fill<'a>(&mut self, received: &'a [u8]) -> &'a [u8] {
-        let room = &mut self.chunk.room()[self.filled..];
-        let (fits, rest) = received.split_at(received.len().min(room.len()));
-        room[..fits.len()].copy_from_slice(fits);
+        let spare = &mut self.chunk.as_mut_slice()[self.filled..];
+        let (fits, rest) = received.split_at(received.len().min(spare.len()));
+        spare[..fits.len()].copy_from_slice(fits);
         self.filled += fits.len();
         rest
     }
@@ -71,67 +72,67 @@ impl Piece {
     }
 }
 
-impl Intake {
-    /// An empty one, counted in `flow`.
-    pub(super) fn new(flow: Arc<Flow>) -> Arc<Self> {
+impl ChannelInput {
+    /// Creates an empty input whose buffers are accounted for in `flow`.
+    pub(super) fn new(flow: Arc<FlowControl>) -> Arc<Self> {
         Arc::new(Self {
             flow,
-            inside: Mutex::default(),
+            state: Mutex::default(),
             arrived: Notify::new(),
         })
     }
 
-    fn lock(&self) -> MutexGuard<'_, Inside> {
-        self.inside.lock()
+    fn lock(&self) -> MutexGuard<'_, InputState> {
+        self.state.lock()
     }
 
-    /// Takes what the channel received.
-    pub(super) fn put(&self, mut received: &[u8]) {
-        let mut inside = self.lock();
-        if inside.ended {
+    /// Appends data received on the channel.
+    pub(super) fn push(&self, mut received: &[u8]) {
+        let mut state = self.lock();
+        if state.eof {
             return;
         }
         while !received.is_empty() {
-            let mut piece = match inside.filling.take() {
-                Some(piece) => piece,
-                None => Piece::new(&self.flow, received.len()),
+            let mut buffer = match state.filling.take() {
+                Some(buffer) => buffer,
+                None => InputBuffer::new(&self.flow, received.len()),
             };
-            received = piece.fill(received);
-            if piece.is_full() {
-                inside.full.push_back(piece);
+            received = buffer.fill(received);
+            if buffer.is_full() {
+                state.full.push_back(buffer);
             } else {
-                inside.filling = Some(piece);
+                state.filling = Some(buffer);
             }
         }
-        drop(inside);
+        drop(state);
         self.arrived.notify_one();
     }
 
-    /// The peer sends no more.
-    pub(super) fn end(&self) {
-        self.lock().ended = true;
+    /// Records that the peer has sent EOF.
+    pub(super) fn set_eof(&self) {
+        self.lock().eof = true;
         self.arrived.notify_one();
     }
 
-    /// Nobody takes any more: what is inside is let go of, and so is what still comes.
+    /// Discards buffered data and any that arrives later. Called when the program has exited.
     pub(super) fn close(&self) {
-        let mut inside = self.lock();
-        *inside = Inside {
-            ended: true,
-            ..Inside::default()
+        let mut state = self.lock();
+        *state = InputState {
+            eof: true,
+            ..InputState::default()
         };
     }
 
-    /// The next bytes; `None`: the peer sends no more. Waits; what is not waited for to the end loses nothing.
-    pub(super) async fn take(&self) -> Option<Bytes> {
+    /// Waits for the next chunk of data. Returns `None` at EOF. This method is cancel safe.
+    pub(super) async fn recv(&self) -> Option<Bytes> {
         loop {
             {
-                let mut inside = self.lock();
-                let next = inside.full.pop_front();
-                if let Some(piece) = next.or_else(|| inside.filling.take()) {
-                    return Some(Bytes::from_owner(piece));
+                let mut state = self.lock();
+                let next = state.full.pop_front();
+                if let Some(buffer) = next.or_else(|| state.filling.take()) {
+                    return Some(Bytes::from_owner(buffer));
                 }
-                if inside.ended {
+                if state.eof {
                     return None;
                 }
             }
@@ -145,66 +146,66 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::sftp::flow::NodeFlow;
+    use crate::sftp::flow::NodeFlowControl;
 
-    fn intake() -> (Arc<Intake>, Arc<Flow>) {
-        let flow = Flow::new(Arc::new(NodeFlow::default()));
-        (Intake::new(flow.clone()), flow)
+    fn new_input() -> (Arc<ChannelInput>, Arc<FlowControl>) {
+        let flow = FlowControl::new(Arc::new(NodeFlowControl::default()));
+        (ChannelInput::new(flow.clone()), flow)
     }
 
     #[tokio::test]
-    async fn bytes_come_out_as_they_went_in_whatever_their_pieces() {
-        let (intake, flow) = intake();
+    async fn preserves_data_across_chunk_boundaries() {
+        let (input, flow) = new_input();
         let mut expected = Vec::new();
         for (number, length) in [1, 5, 40_000, 300_000, 0, 3, 700_000].into_iter().enumerate() {
-            let bytes: Vec<u8> = (0..length).map(|at| (at * 7 + number) as u8).collect();
-            intake.put(&bytes);
+            let bytes: Vec<u8> = (0..length).map(|index| (index * 7 + number) as u8).collect();
+            input.push(&bytes);
             expected.extend_from_slice(&bytes);
         }
-        intake.end();
-        intake.put(b"too late");
-        let mut found = Vec::new();
-        while let Some(bytes) = intake.take().await {
+        input.set_eof();
+        input.push(b"too late");
+        let mut received = Vec::new();
+        while let Some(bytes) = input.recv().await {
             assert!(flow.is_busy());
-            found.extend_from_slice(&bytes);
+            received.extend_from_slice(&bytes);
         }
-        assert!(found == expected);
-        assert!(!flow.is_busy(), "nothing is held any more");
+        assert!(received == expected);
+        assert!(!flow.is_busy(), "all buffers should be released");
     }
 
     #[tokio::test]
-    async fn what_comes_after_the_programs_end_is_held_by_nobody() {
-        let (intake, flow) = intake();
-        intake.put(&[0; 300_000]);
-        intake.close();
-        intake.put(b"more");
+    async fn discards_data_after_close() {
+        let (input, flow) = new_input();
+        input.push(&[0; 300_000]);
+        input.close();
+        input.push(b"more");
         assert!(!flow.is_busy());
-        assert_eq!(intake.take().await, None);
+        assert_eq!(input.recv().await, None);
     }
 
     #[tokio::test]
-    async fn many_small_packets_count_for_the_memory_that_they_take() {
-        let (intake, flow) = intake();
-        for _ in 0..PIECE_BYTES_SMALL * 2 {
-            intake.put(b"x");
+    async fn small_packets_count_by_buffer_size() {
+        let (input, flow) = new_input();
+        for _ in 0..SMALL_INPUT_BUFFER_BYTES * 2 {
+            input.push(b"x");
         }
-        assert_eq!(intake.lock().full.len(), 2);
-        let first = intake.take().await.unwrap();
-        assert_eq!(first.len(), PIECE_BYTES_SMALL);
+        assert_eq!(input.lock().full.len(), 2);
+        let first = input.recv().await.unwrap();
+        assert_eq!(first.len(), SMALL_INPUT_BUFFER_BYTES);
         drop(first);
         assert!(flow.is_busy());
     }
 
     #[tokio::test]
-    async fn who_waits_is_woken_by_bytes_and_by_the_end() {
-        let (intake, _) = intake();
-        let waiting = intake.clone();
-        let taken = tokio::spawn(async move { (waiting.take().await, waiting.take().await) });
+    async fn reader_wakes_on_data_and_eof() {
+        let (input, _) = new_input();
+        let reader = input.clone();
+        let task = tokio::spawn(async move { (reader.recv().await, reader.recv().await) });
         tokio::task::yield_now().await;
-        intake.put(b"a");
+        input.push(b"a");
         tokio::time::sleep(Duration::from_millis(1)).await;
-        intake.end();
-        let (first, second) = taken.await.unwrap();
+        input.set_eof();
+        let (first, second) = task.await.unwrap();
         assert_eq!(first.unwrap(), &b"a"[..]);
         assert_eq!(second, None);
     }

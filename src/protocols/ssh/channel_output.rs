@@ -1,6 +1,4 @@
-//! What one channel sends, on its way through russh: in time, and no more than the peer takes.
-//!
-//! What is sent is left to `sftp` and `scp`.
+//! Sends the output of `sftp` and `scp` through russh, with backpressure and a timeout for stalled peers.
 
 use std::sync::Arc;
 
@@ -11,72 +9,83 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use super::backlog::Backlog;
-use super::handler::Order;
-use super::limits::STALL_MAX;
-use super::socket::Line;
-use crate::sftp::{Gone, Outlet};
+use super::handler::Notification;
+use super::limits::STALL_TIMEOUT;
+use super::socket::SocketControl;
+use crate::sftp::{DisconnectedError, ReplySink};
 
-/// The sending side of a channel, from its opening on.
-pub(super) struct Writer {
-    pub(super) half: ChannelWriteHalf<Msg>,
+/// The sending side of a channel, created when the channel is opened.
+pub(super) struct ChannelWriter {
+    pub(super) write_half: ChannelWriteHalf<Msg>,
     pub(super) backlog: Backlog,
-    /// Bytes of the largest packet that the peer takes.
+    /// The peer's maximum packet size, in bytes.
     pub(super) packet_bytes: usize,
-    /// When the peer was told that it is open.
-    pub(super) opened: Instant,
+    /// The time at which the channel was confirmed to the peer.
+    pub(super) opened_at: Instant,
 }
 
-/// The way out of one channel: no more goes there than the peer's window has room for. What russh would have to keep
-/// holds up all channels, and for ever once the peer has closed this one.
-pub(super) struct ChannelOutlet {
+/// The output of one channel.
+///
+/// It never passes russh more than fits in the peer's window. Data that russh has to queue blocks all channels of the
+/// connection, and does so forever if the peer closes this channel.
+pub(super) struct ChannelOutput {
     pub(super) handle: Handle,
     pub(super) channel: ChannelId,
-    pub(super) writer: Arc<Writer>,
-    line: Arc<Line>,
-    orders: mpsc::Sender<Order>,
+    pub(super) writer: Arc<ChannelWriter>,
+    socket_control: Arc<SocketControl>,
+    notifications: mpsc::Sender<Notification>,
 }
 
-impl Outlet for ChannelOutlet {
-    async fn send(&self, chunk: Bytes) -> Result<(), Gone> {
+impl ReplySink for ChannelOutput {
+    async fn send(&self, chunk: Bytes) -> Result<(), DisconnectedError> {
         self.writer.backlog.add(chunk.len()).await;
-        self.line.reserve(chunk.len()).await;
-        self.in_time(self.writer.half.data_bytes(chunk)).await
+        self.socket_control.reserve(chunk.len()).await;
+        self.with_stall_timeout(self.writer.write_half.data_bytes(chunk)).await
     }
 }
 
-impl ChannelOutlet {
-    pub(super) fn new(handle: Handle, writer: Arc<Writer>, line: Arc<Line>, orders: mpsc::Sender<Order>) -> Self {
+impl ChannelOutput {
+    pub(super) fn new(
+        handle: Handle,
+        writer: Arc<ChannelWriter>,
+        socket_control: Arc<SocketControl>,
+        notifications: mpsc::Sender<Notification>,
+    ) -> Self {
         Self {
             handle,
-            channel: writer.half.id(),
+            channel: writer.write_half.id(),
             writer,
-            line,
-            orders,
+            socket_control,
+            notifications,
         }
     }
 
-    /// Sends to the peer's standard error.
-    pub(super) async fn complain(&self, text: Bytes) -> Result<(), Gone> {
-        self.line.reserve(text.len()).await;
-        self.in_time(self.writer.half.extended_data_bytes(1, text)).await
+    /// Sends `text` to the peer's standard error.
+    pub(super) async fn send_stderr(&self, text: Bytes) -> Result<(), DisconnectedError> {
+        self.socket_control.reserve(text.len()).await;
+        self.with_stall_timeout(self.writer.write_half.extended_data_bytes(1, text))
+            .await
     }
 
-    /// Ends the connection: its client does better with a new one.
-    pub(super) fn wear_out(&self) {
-        let _ = self.orders.try_send(Order::Worn);
+    /// Asks the connection to close because it has used too many channels, so that the client reconnects.
+    pub(super) fn request_reconnect(&self) {
+        let _ = self.notifications.try_send(Notification::TooManyClosedChannels);
     }
 
-    /// Waits while the peer takes nothing, but not for ever.
-    async fn in_time(&self, sending: impl Future<Output = Result<(), russh::Error>>) -> Result<(), Gone> {
-        match tokio::time::timeout(STALL_MAX, sending).await {
+    /// Awaits `sending`. If the peer accepts no data within [`STALL_TIMEOUT`], asks the connection to close.
+    async fn with_stall_timeout(
+        &self,
+        sending: impl Future<Output = Result<(), russh::Error>>,
+    ) -> Result<(), DisconnectedError> {
+        match tokio::time::timeout(STALL_TIMEOUT, sending).await {
             Ok(Ok(())) => {
-                self.line.touch();
+                self.socket_control.touch();
                 Ok(())
             }
-            Ok(Err(_)) => Err(Gone),
+            Ok(Err(_)) => Err(DisconnectedError),
             Err(_) => {
-                let _ = self.orders.try_send(Order::Stalled);
-                Err(Gone)
+                let _ = self.notifications.try_send(Notification::Stalled);
+                Err(DisconnectedError)
             }
         }
     }

@@ -1,230 +1,234 @@
-//! One connection from its first byte to its last: sign-in time, idle time, and the end, which comes from the peer,
-//! from a limit, or from whoever closes the session.
+//! The lifecycle of one SSH connection: handshake, login grace time, idle timeout and shutdown.
 //!
-//! What is said on it is left to `handler`.
+//! A connection ends when the peer disconnects, a limit is reached, or its session is closed. `handler` processes the
+//! SSH messages.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use argosy_net::{Accepted, is_strangers_header};
-use argosy_session::{CloseReason, Registered};
+use argosy_net::{AcceptedConnection, is_untrusted_proxy_header};
+use argosy_session::{CloseReason, RegisteredSession};
 use russh::Disconnect;
 use russh::server::Handle;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 
-use super::handler::{Connection, Order};
-use super::limits::{CUT_WAIT, DRAIN_QUIET, GOODBYE, ORDERS_MAX};
-use super::socket::{Line, Socket};
-use super::{Ready, SshService};
-use crate::sftp::flow::Flow;
+use super::handler::{ConnectionHandler, Notification};
+use super::limits::{ABORT_TIMEOUT, DISCONNECT_TIMEOUT, DRAIN_QUIET_PERIOD, MAX_QUEUED_NOTIFICATIONS};
+use super::socket::{Socket, SocketControl};
+use super::{PreparedConfig, SshService};
+use crate::sftp::flow::FlowControl;
 
-/// Cuts the line when dropped, so that no task outlives its connection.
-struct CutAtEnd(Arc<Line>);
+/// Aborts the socket when dropped, so that no task outlives its connection.
+struct AbortOnDrop(Arc<SocketControl>);
 
-impl Drop for CutAtEnd {
+impl Drop for AbortOnDrop {
     fn drop(&mut self) {
-        self.0.cut();
+        self.0.abort();
     }
 }
 
-/// Why a connection ends.
-struct Ending {
-    /// What the peer is told; `None`: it is gone.
-    farewell: Option<(Disconnect, String)>,
-    /// For the journal.
+/// The reason for closing a connection.
+struct Termination {
+    /// The disconnect message to send, or `None` if the peer is already gone.
+    disconnect: Option<(Disconnect, String)>,
+    /// The reason recorded in the journal.
     reason: String,
 }
 
-impl Ending {
-    fn by_us(code: Disconnect, text: impl Into<String>) -> Self {
+impl Termination {
+    fn by_server(code: Disconnect, text: impl Into<String>) -> Self {
         let text = text.into();
         Self {
-            farewell: Some((code, text.clone())),
+            disconnect: Some((code, text.clone())),
             reason: text,
         }
     }
 
-    /// What the peer is told of a closed session: no detail of what an administrator changed.
-    fn closed(reason: &CloseReason) -> Self {
+    /// Describes a closed session. The message to the peer does not reveal what an administrator changed.
+    fn session_closed(reason: &CloseReason) -> Self {
         let text = match reason {
-            CloseReason::Revoked(_) => "Your access was changed; the session was closed.".to_owned(),
+            CloseReason::Revoked(_) => "Your access has changed; the session was closed.".to_owned(),
             other => other.to_string(),
         };
         Self {
-            farewell: Some((Disconnect::ByApplication, text)),
+            disconnect: Some((Disconnect::ByApplication, text)),
             reason: reason.to_string(),
         }
     }
 }
 
 /// Serves one connection.
-pub(super) async fn serve(service: Arc<SshService>, ready: Arc<Ready>, accepted: Accepted) {
-    let settings = ready.service();
-    let grace = accepted.at + settings.login_grace.0;
-    let (orders, inbox) = mpsc::channel(ORDERS_MAX);
-    let (line, flow) = (Line::new(), Flow::new(service.flow.clone()));
-    let _cut = CutAtEnd(line.clone());
-    let handler = Connection::new(
+pub(super) async fn serve(service: Arc<SshService>, prepared: Arc<PreparedConfig>, accepted: AcceptedConnection) {
+    let settings = prepared.service();
+    let login_deadline = accepted.accepted_at + settings.login_grace.0;
+    let (notifications, receiver) = mpsc::channel(MAX_QUEUED_NOTIFICATIONS);
+    let (control, flow) = (SocketControl::new(), FlowControl::new(service.flow.clone()));
+    let _abort_guard = AbortOnDrop(control.clone());
+    let handler = ConnectionHandler::new(
         service.clone(),
-        ready.clone(),
+        prepared.clone(),
         &accepted,
-        line.clone(),
+        control.clone(),
         flow.clone(),
-        orders,
+        notifications,
     );
-    let Accepted {
+    let AcceptedConnection {
         stream,
         peer,
         permit,
         mut drain,
         ..
     } = accepted;
-    let socket = Socket::new(stream, line.clone(), flow.clone());
+    let socket = Socket::new(stream, control.clone(), flow.clone());
     let started = tokio::select! {
-        started = timeout_at(grace, russh::server::run_stream(ready.config.clone(), socket, handler)) => started,
-        _ = drain.begun() => return refused(&service, peer, "the service is closing".to_owned()),
+        started = timeout_at(login_deadline, russh::server::run_stream(prepared.config.clone(), socket, handler)) => started,
+        _ = drain.started() => return record_rejection(&service, peer, "the service is shutting down".to_owned()),
     };
     let mut running = match started {
         Ok(Ok(running)) => running,
-        // The listener has told of it.
-        Ok(Err(russh::Error::IO(error))) if is_strangers_header(&error) => return,
+        // The listener has already reported this connection.
+        Ok(Err(russh::Error::IO(error))) if is_untrusted_proxy_header(&error) => return,
         failed => {
             let reason = match failed {
-                Ok(Err(error)) => format!("no SSH handshake: {error}"),
-                _ => "no SSH handshake in time".to_owned(),
+                Ok(Err(error)) => format!("SSH handshake failed: {error}"),
+                _ => "SSH handshake timed out".to_owned(),
             };
-            refused(&service, peer, reason);
+            record_rejection(&service, peer, reason);
             return;
         }
     };
     let handle = running.handle();
-    let mut state = State {
-        line: line.clone(),
+    let mut supervisor = Supervisor {
+        control: control.clone(),
         flow,
-        idle: settings.idle.0,
-        grace,
+        idle_timeout: settings.idle.0,
+        login_deadline,
         permit: Some(permit),
         drain,
         registered: None,
-        orders: inbox,
+        notifications: receiver,
     };
-    let ending = tokio::select! {
-        result = &mut running => Ending {
-            farewell: None,
+    let termination = tokio::select! {
+        result = &mut running => Termination {
+            disconnect: None,
             reason: match result {
-                Ok(()) => "the client ended the connection".to_owned(),
+                Ok(()) => "the client closed the connection".to_owned(),
                 Err(russh::Error::Join(_)) => {
-                    tracing::error!(%peer, "an SSH connection panicked; only it has ended");
-                    "the server failed".to_owned()
+                    tracing::error!(%peer, "SSH connection task panicked; other connections are not affected");
+                    "internal server error".to_owned()
                 }
-                Err(error) => format!("the connection broke: {error}"),
+                Err(error) => format!("connection error: {error}"),
             },
         },
-        ending = state.watch() => ending,
+        termination = supervisor.watch() => termination,
     };
-    if let Some((code, text)) = ending.farewell {
-        let gone = timeout(GOODBYE, async {
-            say_goodbye(&handle, code, text).await;
+    if let Some((code, text)) = termination.disconnect {
+        let disconnected = timeout(DISCONNECT_TIMEOUT, async {
+            send_disconnect(&handle, code, text).await;
             let _ = (&mut running).await;
         })
         .await;
-        line.cut();
-        if gone.is_err() {
-            let _ = timeout(CUT_WAIT, &mut running).await;
+        control.abort();
+        if disconnected.is_err() {
+            let _ = timeout(ABORT_TIMEOUT, &mut running).await;
         }
     }
-    state.collect();
-    match &state.registered {
-        Some(registered) => service.node.ended(registered, ending.reason),
-        None => refused(&service, peer, ending.reason),
+    supervisor.collect_late_login();
+    match &supervisor.registered {
+        Some(registered) => service.node.record_session_end(registered, termination.reason),
+        None => record_rejection(&service, peer, termination.reason),
     }
 }
 
-async fn say_goodbye(handle: &Handle, code: Disconnect, text: String) {
+async fn send_disconnect(handle: &Handle, code: Disconnect, text: String) {
     let _ = handle.disconnect(code, text, String::new()).await;
 }
 
-/// What is watched over while the connection runs.
-struct State {
-    line: Arc<Line>,
-    flow: Arc<Flow>,
-    /// Seconds; 0: never.
-    idle: Duration,
-    grace: Instant,
+/// Monitors the timeouts, the session and the service shutdown for a running connection.
+struct Supervisor {
+    control: Arc<SocketControl>,
+    flow: Arc<FlowControl>,
+    /// Zero disables the idle timeout.
+    idle_timeout: Duration,
+    login_deadline: Instant,
     permit: Option<argosy_net::Permit>,
     drain: argosy_net::Drain,
-    registered: Option<Registered>,
-    orders: mpsc::Receiver<Order>,
+    registered: Option<RegisteredSession>,
+    notifications: mpsc::Receiver<Notification>,
 }
 
-impl State {
-    /// Resolves when the connection has to end.
-    async fn watch(&mut self) -> Ending {
-        let mut draining = None;
+impl Supervisor {
+    /// Waits until the connection must be closed.
+    async fn watch(&mut self) -> Termination {
+        let mut drain_deadline = None;
         loop {
             let session = self.registered.as_ref().map(|registered| registered.session().clone());
-            let signed_in = session.is_some();
+            let logged_in = session.is_some();
             let closed = async {
                 match session {
                     Some(session) => session.closed().await,
                     None => std::future::pending().await,
                 }
             };
-            let idle_at = self.line.last_active() + self.idle;
-            // Told to end: at once when nobody signed in or nothing moves, else at the deadline.
-            let quiet_at = self.line.last_active() + DRAIN_QUIET;
-            let quiet_at = draining.map(|until: Instant| if signed_in { until.min(quiet_at) } else { quiet_at });
+            let idle_at = self.control.last_active() + self.idle_timeout;
+            // While the service drains, close the connection as soon as it is quiet, and a busy session at the drain
+            // deadline.
+            let quiet_at = self.control.last_active() + DRAIN_QUIET_PERIOD;
+            let quiet_at =
+                drain_deadline.map(|deadline: Instant| if logged_in { deadline.min(quiet_at) } else { quiet_at });
             tokio::select! {
-                reason = closed => return Ending::closed(&reason),
-                until = self.drain.begun(), if draining.is_none() => draining = Some(until),
+                reason = closed => return Termination::session_closed(&reason),
+                deadline = self.drain.started(), if drain_deadline.is_none() => drain_deadline = Some(deadline),
                 () = sleep_until(quiet_at.unwrap_or(idle_at)), if quiet_at.is_some() => {
-                    let is_over = draining.is_some_and(|until| until <= Instant::now());
-                    if signed_in && !is_over && self.flow.is_busy() {
-                        self.line.touch();
-                    } else if is_over || self.line.last_active() + DRAIN_QUIET <= Instant::now() {
-                        return Ending::by_us(Disconnect::ByApplication, "the service is closing; sign in again later");
+                    let expired = drain_deadline.is_some_and(|deadline| deadline <= Instant::now());
+                    if logged_in && !expired && self.flow.is_busy() {
+                        self.control.touch();
+                    } else if expired || self.control.last_active() + DRAIN_QUIET_PERIOD <= Instant::now() {
+                        return Termination::by_server(Disconnect::ByApplication, "the service is shutting down");
                     }
                 }
-                Some(order) = self.orders.recv() => match order {
-                    Order::SignedIn(registered) => {
-                        self.line.touch();
+                Some(notification) = self.notifications.recv() => match notification {
+                    Notification::LoggedIn(registered) => {
+                        self.control.touch();
                         self.registered = Some(registered);
                         self.permit = None;
                     }
-                    Order::Stalled => {
-                        return Ending::by_us(Disconnect::ByApplication, "the client took nothing for too long");
+                    Notification::Stalled => {
+                        return Termination::by_server(Disconnect::ByApplication, "the client stopped reading");
                     }
-                    Order::Worn => {
-                        return Ending::by_us(Disconnect::ByApplication, "too many channels in all; connect anew");
+                    Notification::TooManyClosedChannels => {
+                        return Termination::by_server(Disconnect::ByApplication, "too many channels used; please reconnect");
                     }
                 },
-                () = sleep_until(self.grace), if !signed_in => {
-                    return Ending::by_us(Disconnect::ByApplication, "no login in time");
+                () = sleep_until(self.login_deadline), if !logged_in => {
+                    return Termination::by_server(Disconnect::ByApplication, "login timed out");
                 }
-                () = sleep_until(idle_at), if signed_in && !self.idle.is_zero() => {
-                    // A request that runs is no idleness.
+                () = sleep_until(idle_at), if logged_in && !self.idle_timeout.is_zero() => {
+                    // A connection with a request in flight is not idle.
                     if self.flow.is_busy() {
-                        self.line.touch();
-                    } else if self.line.last_active() + self.idle <= Instant::now() {
-                        return Ending::by_us(Disconnect::ByApplication, "the session was idle for too long");
+                        self.control.touch();
+                    } else if self.control.last_active() + self.idle_timeout <= Instant::now() {
+                        return Termination::by_server(Disconnect::ByApplication, "the session was idle for too long");
                     }
                 }
             }
         }
     }
 
-    /// Takes in a login that was accepted in the connection's last moment, so that its end is recorded.
-    fn collect(&mut self) {
-        while let Ok(order) = self.orders.try_recv() {
-            if let Order::SignedIn(registered) = order {
+    /// Picks up a login that completed just before the connection closed, so that the end of its session is recorded.
+    fn collect_late_login(&mut self) {
+        while let Ok(notification) = self.notifications.try_recv() {
+            if let Notification::LoggedIn(registered) = notification {
                 self.registered = Some(registered);
             }
         }
     }
 }
 
-fn refused(service: &SshService, peer: std::net::SocketAddr, reason: String) {
+fn record_rejection(service: &SshService, peer: std::net::SocketAddr, reason: String) {
     let journal = &service.node.journal;
-    service.refusals.tell(journal, &service.name, peer, &reason);
+    service
+        .rejected_connection_log
+        .record_rejected_connection(journal, &service.name, peer, &reason);
 }

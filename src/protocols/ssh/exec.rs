@@ -1,6 +1,6 @@
-//! A program on a channel: starts what `scp` offers, carries its bytes, and ends the channel as a program ends.
+//! Runs a built-in program on a channel, forwards its input and output, and reports its exit status.
 //!
-//! Which programs there are is left to `scp`. No process is started, and there is no shell.
+//! The programs are implemented in `scp`. No process is spawned, and there is no shell.
 
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
@@ -11,89 +11,89 @@ use futures_util::FutureExt;
 use russh::ChannelId;
 use russh::server::Handle;
 
-use super::channel_input::Intake;
-use super::channel_output::ChannelOutlet;
-use super::limits::{LAST_WORDS, TEXT_BYTES_MAX};
-use crate::scp::{self, Channel, Context, Gone, Program, Refused};
-use crate::sftp::flow::{Flow, Held, Reading};
-use crate::sftp::{Ended, Outlet};
+use super::channel_input::ChannelInput;
+use super::channel_output::ChannelOutput;
+use super::limits::{EXIT_STATUS_DELAY, MAX_ERROR_TEXT_BYTES};
+use crate::scp::{self, Channel, CommandError, DisconnectedError, Program, ScpContext};
+use crate::sftp::flow::{BufferGuard, FlowControl, ReadGuard};
+use crate::sftp::{ReplySink, SftpExit};
 
-/// A program's channel.
+/// The channel that a program runs on.
 pub(super) struct ProgramChannel {
-    pub(super) outlet: ChannelOutlet,
-    pub(super) intake: Arc<Intake>,
-    pub(super) flow: Arc<Flow>,
-    /// The connection ends with this program if nothing else is in use there.
+    pub(super) outlet: ChannelOutput,
+    pub(super) input: Arc<ChannelInput>,
+    pub(super) flow: Arc<FlowControl>,
+    /// If set, the connection is closed when this program exits, unless something else on it is still in use.
     pub(super) is_last: Arc<AtomicBool>,
 }
 
-/// What is done for the peer at the moment.
-pub(super) struct Serving {
-    _held: Held,
-    _reading: Option<Reading>,
+/// Marks the connection as busy and accounts for the memory in use, until dropped.
+pub(super) struct BusyGuard {
+    _reservation: BufferGuard,
+    _reading: Option<ReadGuard>,
 }
 
 impl Channel for ProgramChannel {
-    type Held = Serving;
+    type BusyGuard = BusyGuard;
 
     async fn receive(&self) -> Option<Bytes> {
-        self.intake.take().await
+        self.input.recv().await
     }
 
-    async fn send(&self, bytes: Bytes) -> Result<(), Gone> {
-        self.outlet.send(bytes).await.map_err(|_| Gone)
+    async fn send(&self, bytes: Bytes) -> Result<(), DisconnectedError> {
+        self.outlet.send(bytes).await.map_err(|_| DisconnectedError)
     }
 
-    async fn complain(&self, text: Bytes) -> Result<(), Gone> {
-        self.outlet.complain(text).await.map_err(|_| Gone)
+    async fn send_stderr(&self, text: Bytes) -> Result<(), DisconnectedError> {
+        self.outlet.send_stderr(text).await.map_err(|_| DisconnectedError)
     }
 
-    fn hold(&self, bytes: usize) -> Serving {
-        Serving {
-            // One at least: who is served is not idle.
-            _held: self.flow.hold(1),
-            _reading: (bytes > 0).then(|| self.flow.read(bytes as u64)),
+    fn mark_busy(&self, bytes: usize) -> BusyGuard {
+        BusyGuard {
+            // Reserve one byte so that the connection does not count as idle.
+            _reservation: self.flow.track_buffered(1),
+            _reading: (bytes > 0).then(|| self.flow.track_read(bytes as u64)),
         }
     }
 
-    fn is_crowded(&self) -> bool {
-        self.flow.reads_are_scarce()
+    fn is_overloaded(&self) -> bool {
+        self.flow.reads_are_limited()
     }
 }
 
-/// Runs `program` to its end, and ends the channel.
-pub(super) async fn run(program: Program, context: Context, channel: ProgramChannel) {
+/// Runs `program` to completion, sends its exit status and closes the channel.
+pub(super) async fn run(program: Program, context: ScpContext, channel: ProgramChannel) {
     let (vfs, session) = (context.vfs.clone(), context.session.clone());
     let running = AssertUnwindSafe(scp::run(program, context, &channel)).catch_unwind();
     let status = running.await.unwrap_or_else(|_| {
-        tracing::error!(session = %session.id, "a program's channel panicked; only it has ended");
+        tracing::error!(session = %session.id, "program on an SSH channel panicked; other channels are not affected");
         1
     });
-    channel.intake.close();
+    channel.input.close();
     let ProgramChannel {
         outlet, flow, is_last, ..
     } = &channel;
     let _ = outlet.handle.exit_status_request(outlet.channel, status).await;
     if is_last.load(Ordering::Relaxed) {
-        tokio::time::sleep(LAST_WORDS).await;
-        if is_last.load(Ordering::Relaxed) && !flow.is_busy() && !vfs.has_open(&session) {
-            outlet.wear_out();
+        tokio::time::sleep(EXIT_STATUS_DELAY).await;
+        if is_last.load(Ordering::Relaxed) && !flow.is_busy() && !vfs.has_open_handles(&session) {
+            outlet.request_reconnect();
         }
     }
     close(&outlet.handle, outlet.channel).await;
 }
 
-/// Ends a channel of SFTP as a program ends.
-pub(super) async fn end_sftp(handle: &Handle, channel: ChannelId, ended: Ended) {
-    let status = match ended {
-        Ended::Finished => 0,
-        Ended::Broken(reason) => {
+/// Sends the exit status of the SFTP subsystem and closes its channel.
+pub(super) async fn finish_sftp(handle: &Handle, channel: ChannelId, outcome: SftpExit) {
+    let status = match outcome {
+        SftpExit::Eof => 0,
+        SftpExit::ProtocolError(reason) => {
             let mut text = format!("SFTP: {reason}\r\n");
-            text.truncate(text.floor_char_boundary(TEXT_BYTES_MAX));
+            text.truncate(text.floor_char_boundary(MAX_ERROR_TEXT_BYTES));
             let _ = handle.extended_data(channel, 1, text).await;
             1
         }
-        Ended::Gone => return,
+        SftpExit::Disconnected => return,
     };
     let _ = handle.exit_status_request(channel, status).await;
     close(handle, channel).await;
@@ -104,10 +104,10 @@ async fn close(handle: &Handle, channel: ChannelId) {
     let _ = handle.close(channel).await;
 }
 
-/// The text of a refusal, for the peer's terminal.
-pub(super) fn refusal(refused: &Refused) -> Bytes {
-    let mut text = refused.text.clone();
-    text.truncate(text.floor_char_boundary(TEXT_BYTES_MAX));
+/// Formats the message of a rejected command for the peer's terminal.
+pub(super) fn format_rejection(rejection: &CommandError) -> Bytes {
+    let mut text = rejection.message.clone();
+    text.truncate(text.floor_char_boundary(MAX_ERROR_TEXT_BYTES));
     text.push_str("\r\n");
     text.into()
 }

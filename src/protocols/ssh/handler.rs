@@ -1,16 +1,15 @@
-//! What russh asks of us on one connection: logins, channels, bytes. Runs inside russh's loop, so it never waits for
-//! a file or for the peer.
+//! The russh callbacks for one connection: authentication, channel requests and incoming data.
 //!
-//! When the connection ends is left to `connection`; what a login takes, to `auth`; what runs on a channel, to
-//! `channel`; what a channel sends, to `channel_output`.
+//! They run inside russh's event loop, so they must never wait for file I/O or for the peer. See `connection` for
+//! timeouts and shutdown, `auth` for logins, `channel` for the channel tasks, and `channel_output` for sending.
 
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use argosy_net::Accepted;
-use argosy_session::Registered;
+use argosy_net::AcceptedConnection;
+use argosy_session::RegisteredSession;
 use bytes::Bytes;
 use russh::keys::Certificate;
 use russh::server::{Auth, ChannelOpenHandle, Msg, PublicKeyOffer, Response, Session, VerifiedPublicKey};
@@ -19,157 +18,164 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 use zeroize::Zeroizing;
 
-use super::auth_state::Login;
-use super::channel::{Open, Subsystem};
-use super::channel_output::{ChannelOutlet, Writer};
-use super::limits::{ANSWERS_MAX, CHANNELS_MAX, UPLOAD_PACKET_BYTES_MIN};
-use super::rejected_channels::Refusals;
-use super::socket::Line;
-use super::{Ready, SshService, exec, window_min};
-use crate::scp::command::OFFERED;
-use crate::scp::{self, Refused};
-use crate::sftp::flow::Flow;
+use super::auth_state::LoginState;
+use super::channel::{OpenChannel, Subsystem};
+use super::channel_output::{ChannelOutput, ChannelWriter};
+use super::limits::{MAX_CHANNELS, MAX_PROMPT_RESPONSES, MIN_UPLOAD_PACKET_BYTES};
+use super::rejected_channels::RejectedChannels;
+use super::socket::SocketControl;
+use super::{PreparedConfig, SshService, exec, min_window};
+use crate::scp::command::SUPPORTED_COMMANDS;
+use crate::scp::{self, CommandError};
+use crate::sftp::flow::FlowControl;
 
-/// One connection, as russh sees it.
-pub(super) struct Connection {
+/// The russh handler of one connection.
+pub(super) struct ConnectionHandler {
     pub(super) service: Arc<SshService>,
     pub(super) peer: std::net::SocketAddr,
-    pub(super) line: Arc<Line>,
-    pub(super) flow: Arc<Flow>,
-    pub(super) orders: mpsc::Sender<Order>,
-    pub(super) ready: Arc<Ready>,
-    pub(super) login: Login,
+    pub(super) socket_control: Arc<SocketControl>,
+    pub(super) flow: Arc<FlowControl>,
+    pub(super) notifications: mpsc::Sender<Notification>,
+    pub(super) prepared: Arc<PreparedConfig>,
+    pub(super) login: LoginState,
     pub(super) session: Option<Arc<argosy_session::Session>>,
-    /// Why a proven user gets no session: said on the way out.
-    pub(super) too_many: Option<String>,
-    channels: HashMap<ChannelId, Open>,
-    /// When the peer was told that it is signed in.
-    signed_in: Option<Instant>,
-    /// The shortest time that it took to answer; a balancer's or a jump host's part of the line is in it.
+    /// The disconnect message for an authenticated user who has reached a session limit.
+    pub(super) session_limit_message: Option<String>,
+    channels: HashMap<ChannelId, OpenChannel>,
+    /// The time at which the server reported successful authentication.
+    authenticated_at: Option<Instant>,
+    /// The peer's shortest response time so far. It includes the path through any load balancer or jump host.
     round_trip: Duration,
-    refusals: Refusals,
-    window_min: u32,
-    /// Channels that have ended by our own word.
-    ended: usize,
-    /// They are many, and the channel that was opened last is the only one that may run a program.
+    rejected_channels: RejectedChannels,
+    min_window: u32,
+    /// The number of channels that the server has closed.
+    closed_channels: usize,
+    /// Set if the soft limit on closed channels has been reached and only the newest channel can be running a program.
     is_last: Arc<AtomicBool>,
 }
 
-impl Connection {
+impl ConnectionHandler {
     pub(super) fn new(
         service: Arc<SshService>,
-        ready: Arc<Ready>,
-        accepted: &Accepted,
-        line: Arc<Line>,
-        flow: Arc<Flow>,
-        orders: mpsc::Sender<Order>,
+        prepared: Arc<PreparedConfig>,
+        accepted: &AcceptedConnection,
+        socket_control: Arc<SocketControl>,
+        flow: Arc<FlowControl>,
+        notifications: mpsc::Sender<Notification>,
     ) -> Self {
         Self {
             service,
-            ready,
+            prepared,
             peer: accepted.peer,
-            line,
+            socket_control,
             flow,
-            orders,
-            login: Login::default(),
+            notifications,
+            login: LoginState::default(),
             session: None,
-            too_many: None,
+            session_limit_message: None,
             channels: HashMap::new(),
-            signed_in: None,
+            authenticated_at: None,
             round_trip: Duration::MAX,
-            refusals: Refusals::default(),
-            window_min: 0,
-            ended: 0,
+            rejected_channels: RejectedChannels::default(),
+            min_window: 0,
+            closed_channels: 0,
             is_last: Arc::default(),
         }
     }
 
-    /// The peer has answered what it was told at `told`.
-    fn answered(&mut self, told: Instant) {
-        self.round_trip = self.round_trip.min(told.elapsed());
+    /// Updates the round-trip estimate when the peer responds to a message sent at `sent_at`.
+    fn record_round_trip(&mut self, sent_at: Instant) {
+        self.round_trip = self.round_trip.min(sent_at.elapsed());
     }
 
-    /// What runs on a channel.
+    /// Returns the subsystem or program that runs on `channel`.
     fn subsystem(&self, channel: ChannelId) -> Option<&Subsystem> {
         self.channels.get(&channel)?.subsystem.as_ref()
     }
 
-    /// The writer of a channel on which nothing runs yet: one channel serves one thing (RFC 4254, 6.5).
-    fn unused(&self, channel: ChannelId) -> Option<Arc<Writer>> {
+    /// Returns the writer of `channel` if nothing runs on it yet. A channel runs only one program or subsystem (RFC
+    /// 4254, section 6.5).
+    fn writer_if_unused(&self, channel: ChannelId) -> Option<Arc<ChannelWriter>> {
         let open = self.channels.get(&channel).filter(|open| open.subsystem.is_none())?;
         Some(open.writer.clone())
     }
 
-    /// Refuses what would run a program: says why on the peer's terminal, and ends as a program that failed.
-    /// Clients do not show the text if the request itself is answered by a failure.
-    fn refuse_program(
+    /// Rejects a shell or exec request by acting as a failed program, with the reason on standard error.
+    ///
+    /// The request itself succeeds, because clients do not display the text after a failure reply.
+    fn reject_program(
         &mut self,
         channel: ChannelId,
-        refused: &Refused,
+        rejection: &CommandError,
         russh: &mut Session,
     ) -> Result<(), russh::Error> {
-        if self.unused(channel).is_none() {
+        if self.writer_if_unused(channel).is_none() {
             return russh.channel_failure(channel);
         }
         self.channels.remove(&channel);
-        self.ended += 1;
+        self.closed_channels += 1;
         russh.channel_success(channel)?;
-        russh.extended_data(channel, 1, exec::refusal(refused))?;
-        russh.exit_status_request(channel, refused.status)?;
+        russh.extended_data(channel, 1, exec::format_rejection(rejection))?;
+        russh.exit_status_request(channel, rejection.status)?;
         russh.eof(channel)?;
         russh.close(channel)
     }
 
-    /// Runs a program, or else SFTP, on a channel that nothing runs on yet.
-    fn run(
+    /// Starts `program`, or SFTP if it is `None`, on an unused channel.
+    fn start(
         &mut self,
         channel: ChannelId,
         program: Option<scp::Program>,
         russh: &mut Session,
     ) -> Result<(), russh::Error> {
-        let (Some(writer), Some(session)) = (self.unused(channel), self.session.clone()) else {
+        let (Some(writer), Some(session)) = (self.writer_if_unused(channel), self.session.clone()) else {
             return russh.channel_failure(channel);
         };
-        self.answered(writer.opened);
-        writer.backlog.bound(russh.remote_sshid(), self.round_trip);
-        let outlet = ChannelOutlet::new(russh.handle(), writer.clone(), self.line.clone(), self.orders.clone());
+        self.record_round_trip(writer.opened_at);
+        writer.backlog.enable_limit(russh.remote_sshid(), self.round_trip);
+        let outlet = ChannelOutput::new(
+            russh.handle(),
+            writer.clone(),
+            self.socket_control.clone(),
+            self.notifications.clone(),
+        );
         let (node, flow) = (&self.service.node, self.flow.clone());
         let subsystem = Some(match program {
-            Some(program) => Subsystem::program(node, session, flow, outlet, (program, self.is_last.clone())),
-            None => Subsystem::sftp(node, session, flow, outlet, russh.remote_sshid()),
+            Some(program) => Subsystem::start_program(node, session, flow, outlet, (program, self.is_last.clone())),
+            None => Subsystem::start_sftp(node, session, flow, outlet, russh.remote_sshid()),
         });
-        self.channels.insert(channel, Open { writer, subsystem });
+        self.channels.insert(channel, OpenChannel { writer, subsystem });
         russh.channel_success(channel)
     }
 }
 
-/// What was typed; what is no text matches nothing.
-fn answer(typed: Bytes) -> Zeroizing<String> {
-    Zeroizing::new(String::from_utf8_lossy(&typed).into_owned())
+/// Decodes a keyboard-interactive response. Invalid UTF-8 is replaced, so it will fail verification.
+fn decode_response(response: Bytes) -> Zeroizing<String> {
+    Zeroizing::new(String::from_utf8_lossy(&response).into_owned())
 }
 
-impl russh::server::Handler for Connection {
+impl russh::server::Handler for ConnectionHandler {
     type Error = russh::Error;
 
     async fn auth_none(&mut self, user: &str) -> Result<Auth, Self::Error> {
-        self.login.bind(user);
+        self.login.set_user(user);
         Ok(self.reject())
     }
 
     async fn auth_password(&mut self, user: &str, password: &str) -> Result<Auth, Self::Error> {
-        Ok(self.by_password(user, password).await)
+        Ok(self.handle_password(user, password).await)
     }
 
     async fn auth_publickey_offered(&mut self, user: &str, offer: PublicKeyOffer<'_>) -> Result<Auth, Self::Error> {
-        Ok(self.offered(user, offer))
+        Ok(self.handle_key_offer(user, offer))
     }
 
     async fn auth_publickey(&mut self, user: &str, key: VerifiedPublicKey<'_>) -> Result<Auth, Self::Error> {
-        Ok(self.by_key(user, key).await)
+        Ok(self.handle_public_key(user, key).await)
     }
 
     async fn auth_openssh_certificate(&mut self, user: &str, certificate: &Certificate) -> Result<Auth, Self::Error> {
-        Ok(self.by_certificate(user, certificate).await)
+        Ok(self.handle_certificate(user, certificate).await)
     }
 
     async fn auth_keyboard_interactive<'a>(
@@ -178,20 +184,20 @@ impl russh::server::Handler for Connection {
         _submethods: &str,
         response: Option<Response<'a>>,
     ) -> Result<Auth, Self::Error> {
-        let answers = response.map(|response| response.take(ANSWERS_MAX).map(answer).collect());
-        Ok(self.by_keyboard(user, answers).await)
+        let responses = response.map(|response| response.take(MAX_PROMPT_RESPONSES).map(decode_response).collect());
+        Ok(self.handle_keyboard_interactive(user, responses).await)
     }
 
     async fn auth_succeeded(&mut self, russh: &mut Session) -> Result<(), Self::Error> {
-        self.signed_in = Some(Instant::now());
-        match &self.too_many {
+        self.authenticated_at = Some(Instant::now());
+        match &self.session_limit_message {
             Some(text) => russh.disconnect(Disconnect::TooManyConnections, text, ""),
             None => Ok(()),
         }
     }
 
     async fn authentication_banner(&mut self) -> Result<Option<String>, Self::Error> {
-        let banner = &self.ready.service().banner;
+        let banner = &self.prepared.service().banner;
         Ok((!banner.is_empty()).then(|| {
             let mut text = banner.replace("\r\n", "\n").replace('\n', "\r\n");
             text.push_str("\r\n");
@@ -205,26 +211,27 @@ impl russh::server::Handler for Connection {
         reply: ChannelOpenHandle,
         russh: &mut Session,
     ) -> Result<(), Self::Error> {
-        self.window_min = window_min(russh.remote_sshid());
-        if let Some(told) = self.signed_in {
-            self.answered(told);
+        self.min_window = min_window(russh.remote_sshid());
+        if let Some(sent_at) = self.authenticated_at {
+            self.record_round_trip(sent_at);
         }
         let before = self.channels.len();
-        self.channels.retain(|_, open| !open.has_ended());
-        self.ended += before - self.channels.len();
-        let is_worn = self.ended >= self.service.channels_ended_max;
-        if self.session.is_none() || self.channels.len() >= CHANNELS_MAX || is_worn {
-            let why = ChannelOpenFailure::ResourceShortage;
-            self.refusals.refuse(channel, reply, why).await?;
-            if is_worn && self.channels.is_empty() {
-                let _ = self.orders.try_send(Order::Worn);
+        self.channels.retain(|_, open| !open.is_finished());
+        self.closed_channels += before - self.channels.len();
+        let is_exhausted = self.closed_channels >= self.service.max_closed_channels;
+        if self.session.is_none() || self.channels.len() >= MAX_CHANNELS || is_exhausted {
+            let reason = ChannelOpenFailure::ResourceShortage;
+            self.rejected_channels.reject(channel, reply, reason).await?;
+            if is_exhausted && self.channels.is_empty() {
+                let _ = self.notifications.try_send(Notification::TooManyClosedChannels);
             }
             return Ok(());
         }
-        let is_sftp = |other: &Open| matches!(other.subsystem, Some(Subsystem::Sftp { .. }));
-        let is_last = self.ended >= self.service.channels_ended_many && self.channels.values().all(is_sftp);
+        let is_sftp = |other: &OpenChannel| matches!(other.subsystem, Some(Subsystem::Sftp { .. }));
+        let is_last =
+            self.closed_channels >= self.service.closed_channels_soft_limit && self.channels.values().all(is_sftp);
         self.is_last.store(is_last, Ordering::Relaxed);
-        self.channels.insert(channel.id(), Open::new(channel).await);
+        self.channels.insert(channel.id(), OpenChannel::new(channel).await);
         reply.accept().await;
         Ok(())
     }
@@ -237,7 +244,7 @@ impl russh::server::Handler for Connection {
         reply: ChannelOpenHandle,
         _russh: &mut Session,
     ) -> Result<(), Self::Error> {
-        self.refusals.forbid(channel, reply).await
+        self.rejected_channels.reject_prohibited(channel, reply).await
     }
 
     async fn channel_open_direct_tcpip(
@@ -250,7 +257,7 @@ impl russh::server::Handler for Connection {
         reply: ChannelOpenHandle,
         _russh: &mut Session,
     ) -> Result<(), Self::Error> {
-        self.refusals.forbid(channel, reply).await
+        self.rejected_channels.reject_prohibited(channel, reply).await
     }
 
     async fn channel_open_forwarded_tcpip(
@@ -263,7 +270,7 @@ impl russh::server::Handler for Connection {
         reply: ChannelOpenHandle,
         _russh: &mut Session,
     ) -> Result<(), Self::Error> {
-        self.refusals.forbid(channel, reply).await
+        self.rejected_channels.reject_prohibited(channel, reply).await
     }
 
     async fn channel_open_direct_streamlocal(
@@ -273,13 +280,13 @@ impl russh::server::Handler for Connection {
         reply: ChannelOpenHandle,
         _russh: &mut Session,
     ) -> Result<(), Self::Error> {
-        self.refusals.forbid(channel, reply).await
+        self.rejected_channels.reject_prohibited(channel, reply).await
     }
 
     async fn channel_eof(&mut self, channel: ChannelId, _russh: &mut Session) -> Result<(), Self::Error> {
         match self.subsystem(channel) {
-            Some(Subsystem::Sftp { inbox, .. }) => inbox.end(),
-            Some(Subsystem::Program { intake, .. }) => intake.end(),
+            Some(Subsystem::Sftp { inbox, .. }) => inbox.mark_eof(),
+            Some(Subsystem::Program { input, .. }) => input.set_eof(),
             None => {}
         }
         Ok(())
@@ -292,19 +299,23 @@ impl russh::server::Handler for Connection {
 
     async fn data(&mut self, channel: ChannelId, received: &[u8], _russh: &mut Session) -> Result<(), Self::Error> {
         match self.subsystem(channel) {
-            Some(Subsystem::Sftp { inbox, .. }) => inbox.put(received),
-            Some(Subsystem::Program { intake, .. }) => intake.put(received),
+            Some(Subsystem::Sftp { inbox, .. }) => inbox.push(received),
+            Some(Subsystem::Program { input, .. }) => input.push(received),
             None => return Ok(()),
         }
-        // What the peer tells of its window stands in line behind an upload: the round trip says nothing any more.
-        if received.len() >= UPLOAD_PACKET_BYTES_MIN {
-            self.channels.values().for_each(|open| open.writer.backlog.lift());
+        // The peer's window adjustments queue up behind an upload, so the limit based on the round-trip time no longer
+        // applies.
+        if received.len() >= MIN_UPLOAD_PACKET_BYTES {
+            self.channels
+                .values()
+                .for_each(|open| open.writer.backlog.disable_limit());
         }
-        self.line.touch();
+        self.socket_control.touch();
         Ok(())
     }
 
-    /// The peer has taken some of what is on its way to it, and may have nothing to ask for meanwhile.
+    /// Counts a window adjustment as activity. The peer is consuming data and may have no requests to send in the
+    /// meantime.
     async fn window_adjusted(
         &mut self,
         channel: ChannelId,
@@ -312,14 +323,14 @@ impl russh::server::Handler for Connection {
         _russh: &mut Session,
     ) -> Result<(), Self::Error> {
         if let Some(open) = self.channels.get(&channel) {
-            open.writer.backlog.adjusted(window);
+            open.writer.backlog.on_window_adjusted(window);
         }
-        self.line.touch();
+        self.socket_control.touch();
         Ok(())
     }
 
     fn adjust_window(&mut self, _channel: ChannelId, _current: u32) -> u32 {
-        self.flow.window().max(self.window_min)
+        self.flow.window().max(self.min_window)
     }
 
     async fn subsystem_request(
@@ -329,20 +340,20 @@ impl russh::server::Handler for Connection {
         russh: &mut Session,
     ) -> Result<(), Self::Error> {
         match name {
-            "sftp" => self.run(channel, None, russh),
+            "sftp" => self.start(channel, None, russh),
             _ => russh.channel_failure(channel),
         }
     }
 
     async fn shell_request(&mut self, channel: ChannelId, russh: &mut Session) -> Result<(), Self::Error> {
         if scp::is_winscp(russh.remote_sshid()) {
-            return self.run(channel, Some(scp::Program::WinScp), russh);
+            return self.start(channel, Some(scp::Program::WinScp), russh);
         }
-        let refused = Refused {
+        let rejection = CommandError {
             status: 1,
-            text: OFFERED.to_owned(),
+            message: SUPPORTED_COMMANDS.to_owned(),
         };
-        self.refuse_program(channel, &refused, russh)
+        self.reject_program(channel, &rejection, russh)
     }
 
     async fn exec_request(
@@ -352,8 +363,8 @@ impl russh::server::Handler for Connection {
         russh: &mut Session,
     ) -> Result<(), Self::Error> {
         match scp::command::parse(command) {
-            Ok(program) => self.run(channel, Some(program), russh),
-            Err(refused) => self.refuse_program(channel, &refused, russh),
+            Ok(program) => self.start(channel, Some(program), russh),
+            Err(rejection) => self.reject_program(channel, &rejection, russh),
         }
     }
 
@@ -410,12 +421,12 @@ impl russh::server::Handler for Connection {
     }
 }
 
-/// What the handler tells the connection.
-pub(super) enum Order {
-    /// Somebody signed in.
-    SignedIn(Registered),
-    /// The peer takes nothing of what it asked for.
+/// A message from the handler or a channel task to the task that supervises the connection.
+pub(super) enum Notification {
+    /// The user has logged in.
+    LoggedIn(RegisteredSession),
+    /// The peer has stopped reading the data that it requested.
     Stalled,
-    /// So many channels have ended that their client does better with a new connection.
-    Worn,
+    /// So many channels have been closed that the client should reconnect.
+    TooManyClosedChannels,
 }

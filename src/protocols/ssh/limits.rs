@@ -1,76 +1,85 @@
-//! Bounds of an SSH connection.
+//! Limits and timeouts of an SSH connection.
 
 use std::time::Duration;
 
-/// Channels open at one time in one connection.
-pub const CHANNELS_MAX: usize = 10;
-/// Channels of one connection that have ended by our own word, after which it ends with the next program if nothing
-/// else is in use there: russh 0.67 keeps some 4 KiB of each until then. A client that runs a program for each file
-/// connects anew by itself; one that is refused a channel takes it for the file's fault.
-pub const CHANNELS_ENDED_MANY: usize = 2_000;
-/// The same after which a further one is refused.
-pub const CHANNELS_ENDED_MAX: usize = 10_000;
-/// Refusals of further channels that russh has not said yet, after which the connection ends: it keeps some 4 KiB of
-/// each while new keys are agreed on.
-pub const REFUSALS_UNSAID_MAX: usize = 1_000;
-/// From the exit status of such a last program to the end: OpenSSH loses what comes together with a connection's end.
-pub const LAST_WORDS: Duration = Duration::from_millis(200);
-/// Bytes of the largest SSH packet that we take (russh's own maximum).
-pub const PACKET_BYTES: u32 = 65_535;
-/// The least window of a client that sends whole packets only. russh fills a window up once less than half is left.
-pub const WINDOW_WHOLE: u32 = 2 * (PACKET_BYTES + 1);
-/// Messages to russh's loop that wait; each is at most one packet. All that wait are written together: with few of them
-/// a download goes out in small writes, and waits for the loop between them.
-pub const MESSAGES_MAX: usize = 16;
-/// Bytes handed to russh that have not reached the socket.
-pub const UNSENT_BYTES_MAX: u64 = 1024 * 1024;
-/// The longest wait for the socket before a further reply is handed over all the same (its queue is bounded too).
-pub const UNSENT_WAIT: Duration = Duration::from_secs(1);
-/// Bytes that OpenSSH's client may have been sent and not passed on, beyond those on the line, before a reply waits: it
-/// tells of every 128 KiB, and must not run dry meanwhile.
-pub const BACKLOG_BYTES_MIN: u64 = 384 * 1024;
-/// The rate by which those on the line are reckoned. From a round trip of 1.6 ms on they fill that client's window.
+/// Maximum number of open channels per connection.
+pub const MAX_CHANNELS: usize = 10;
+/// Number of server-closed channels after which a connection is closed when its next program exits, unless something
+/// else on it is in use.
+///
+/// russh 0.67 retains about 4 KiB for each such channel until the connection ends. A client that runs one program per
+/// file reconnects automatically, whereas it would treat a rejected channel as a failure of that file.
+pub const CLOSED_CHANNELS_SOFT_LIMIT: usize = 2_000;
+/// Number of server-closed channels after which new channels are rejected.
+pub const MAX_CLOSED_CHANNELS: usize = 10_000;
+/// Maximum number of channel rejections that russh has not sent yet. Exceeding it closes the connection. russh retains
+/// about 4 KiB for each during a key exchange.
+pub const MAX_PENDING_REJECTIONS: usize = 1_000;
+/// Delay between the last program's exit status and the disconnect. OpenSSH loses messages that arrive together with a
+/// disconnect.
+pub const EXIT_STATUS_DELAY: Duration = Duration::from_millis(200);
+/// Maximum size of an incoming SSH packet (russh's own maximum).
+pub const MAX_PACKET_BYTES: u32 = 65_535;
+/// Minimum window for a client that sends only full packets. russh replenishes a window once less than half of it
+/// remains.
+pub const FULL_PACKET_WINDOW: u32 = 2 * (MAX_PACKET_BYTES + 1);
+/// Capacity of the message queue to russh's event loop. Each message is at most one packet.
+///
+/// All queued messages are written together. With a short queue, a download would go out in small writes and wait for
+/// the loop between them.
+pub const MAX_QUEUED_MESSAGES: usize = 16;
+/// Maximum number of bytes passed to russh that have not reached the socket.
+pub const MAX_UNSENT_BYTES: u64 = 1024 * 1024;
+/// Maximum wait for the socket to drain before the next reply is passed to russh anyway. russh's queue is bounded too.
+pub const UNSENT_TIMEOUT: Duration = Duration::from_secs(1);
+/// Backlog allowed for an OpenSSH client, in addition to the bytes in flight, before a reply must wait. The client
+/// adjusts its window every 128 KiB and must not run out of data in between.
+pub const MIN_BACKLOG_BYTES: u64 = 384 * 1024;
+/// Assumed transfer rate for estimating the bytes in flight. At a round-trip time of 1.6 ms or more, the limit reaches
+/// the size of OpenSSH's window.
 pub const BACKLOG_BYTES_PER_SECOND: u64 = 1024 * 1024 * 1024;
-/// How long a reply waits for that at most, once in a channel.
-pub const BACKLOG_WAIT: Duration = Duration::from_millis(100);
-/// Bytes of a packet that only an upload fills; from then on no reply waits so.
-pub const UPLOAD_PACKET_BYTES_MIN: usize = 16 * 1024;
-/// The pause in which more of a fast upload comes together. The timer makes up to twice as much of it; the 2 MiB of
-/// OpenSSH's window keep a client busy for longer.
+/// Maximum wait for the backlog to shrink. After one timeout, the channel never waits again.
+pub const BACKLOG_TIMEOUT: Duration = Duration::from_millis(100);
+/// Size from which an incoming packet is assumed to be part of an upload. Such a packet disables the backlog limit.
+pub const MIN_UPLOAD_PACKET_BYTES: usize = 16 * 1024;
+/// Pause in reading that lets the packets of a fast upload accumulate. The timer may stretch it to twice as long, but
+/// OpenSSH's 2 MiB window keeps a client busy for longer than that.
 pub const BATCH_PAUSE: Duration = Duration::from_millis(1);
-/// Bytes that can be read at once after a pause if it has paid: more than the 256 KiB that some clients have under way
-/// at most, who would only wait for us.
-pub const BATCH_BYTES: usize = 288 * 1024;
-/// Bytes after which a pause is tried again where the last one has not paid.
-pub const BATCH_TRIED_BYTES: usize = 16 * 1024 * 1024;
-/// How long a peer may take nothing of what it asked for.
-pub const STALL_MAX: Duration = Duration::from_secs(600);
-/// From the decision to end a connection to its cut.
-pub const GOODBYE: Duration = Duration::from_millis(200);
-/// From the cut to giving up on the task that served it.
-pub const CUT_WAIT: Duration = Duration::from_secs(1);
-/// Bytes asked for at least when the socket is read: a small packet then comes whole, with one call, and of a large one
-/// little is copied once more.
-pub const READ_BYTES_MIN: usize = 4 * 1024;
-/// Bytes read beyond a large packet with the same call: the length of the next one, or a small one whole.
-pub const BEYOND_BYTES: usize = 128;
-/// The pause between reads of a strained connection.
-pub const SLOW_READ: Duration = Duration::from_millis(2);
-/// Answers of a keyboard-interactive step that are looked at; more are never asked for.
-pub const ANSWERS_MAX: usize = 3;
-/// How often a new password is asked for, within the tries of one connection.
-pub const CHANGE_ROUNDS_MAX: u32 = 3;
-/// Orders from the handler to the connection.
-pub const ORDERS_MAX: usize = 8;
-/// Keepalives without an answer.
-pub const KEEPALIVES_MAX: usize = 3;
-/// Bytes of a text to the peer's terminal.
-pub const TEXT_BYTES_MAX: usize = 512;
-/// A session in which nothing has moved for this long has nothing under way, and ends as soon as its service closes.
-pub const DRAIN_QUIET: Duration = Duration::from_secs(2);
-/// Bytes under one set of keys, at most (RFC 4253, 9; russh asserts it).
-pub const REKEY_BYTES_MAX: u64 = 1 << 30;
-/// Bytes that are gathered of what a program's channel received, before the next piece is begun.
-pub const PIECE_BYTES: usize = 256 * 1024;
-/// The same where they begin with so few.
-pub const PIECE_BYTES_SMALL: usize = 4 * 1024;
+/// Number of bytes that must be readable after a pause for it to count as effective. This exceeds the 256 KiB that some
+/// clients have in flight at most, because a pause would only stall them.
+pub const MIN_BATCH_BYTES: usize = 288 * 1024;
+/// Number of bytes to read after an ineffective pause before trying another.
+pub const BATCH_RETRY_BYTES: usize = 16 * 1024 * 1024;
+/// Maximum time that a peer may go without reading data that it requested.
+pub const STALL_TIMEOUT: Duration = Duration::from_secs(600);
+/// Time allowed for an orderly disconnect before the socket is aborted.
+pub const DISCONNECT_TIMEOUT: Duration = Duration::from_millis(200);
+/// Maximum wait for russh's task to finish after the socket is aborted.
+pub const ABORT_TIMEOUT: Duration = Duration::from_secs(1);
+/// Minimum size of a socket read. A small packet arrives in a single call, and little of a large one is copied twice.
+pub const MIN_READ_BYTES: usize = 4 * 1024;
+/// Number of bytes read past a large packet in the same call, enough for the next packet's length or a complete small
+/// packet.
+pub const OVERFLOW_BYTES: usize = 128;
+/// Pause between reads while flow control throttles a connection.
+pub const SLOW_READ_INTERVAL: Duration = Duration::from_millis(2);
+/// Maximum number of keyboard-interactive responses read from one message. The server never sends more prompts than
+/// this.
+pub const MAX_PROMPT_RESPONSES: usize = 3;
+/// Maximum number of prompts for a new password during a login.
+pub const MAX_NEW_PASSWORD_PROMPTS: u32 = 3;
+/// Capacity of the notification queue from the handler to the connection task.
+pub const MAX_QUEUED_NOTIFICATIONS: usize = 8;
+/// Maximum number of unanswered keepalives.
+pub const MAX_MISSED_KEEPALIVES: usize = 3;
+/// Maximum length of an error message sent to the peer's terminal.
+pub const MAX_ERROR_TEXT_BYTES: usize = 512;
+/// Period of inactivity after which a session is assumed to have nothing in flight. Such a session is closed as soon as
+/// its service drains.
+pub const DRAIN_QUIET_PERIOD: Duration = Duration::from_secs(2);
+/// Maximum number of bytes between key exchanges (RFC 4253, section 9). russh asserts this limit.
+pub const MAX_REKEY_BYTES: u64 = 1 << 30;
+/// Size of the buffers that collect a program's input.
+pub const INPUT_BUFFER_BYTES: usize = 256 * 1024;
+/// Size of an input buffer whose first data is shorter than this.
+pub const SMALL_INPUT_BUFFER_BYTES: usize = 4 * 1024;

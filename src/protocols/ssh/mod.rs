@@ -1,6 +1,8 @@
-//! SSH with the SFTP subsystem and scp, on russh: one object per service, live in its settings and host keys.
+//! SSH server with the SFTP subsystem and SCP, built on russh.
 //!
-//! Accepting connections is left to `listener`, proofs to `auth`, SFTP itself to `sftp`, programs to `scp`.
+//! Each service has one [`SshService`], which picks up changes to its settings and host keys without a restart.
+//! Connections are accepted by `argosy_net`, and credentials are verified by `argosy_auth`. `sftp` implements the
+//! subsystem, and `scp` implements the built-in programs.
 
 pub mod algorithms;
 mod auth;
@@ -21,67 +23,71 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
-use argosy_auth::ssh_algorithms::may_show;
-use argosy_auth::{HostIdentity, Missing};
+use argosy_auth::ssh_algorithms::allows_host_key;
+use argosy_auth::{HostIdentity, MissingMethod};
 use argosy_model::catalog::{Object, Service};
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
-use argosy_net::{Accepted, AdmissionPolicy, LogLimiter, Serve, ServeError, Serving};
+use argosy_net::{AcceptedConnection, AdmissionPolicy, LogLimiter, Serve, ServeError, ServeFuture};
 use argosy_service::ServiceContext;
 use russh::keys::{Algorithm, Certificate, PrivateKey};
 use russh::server::Config;
 use russh::{Limits, MethodKind, MethodSet, SshId};
 
-use super::sftp::flow::{NodeFlow, WINDOW_FULL};
-use algorithms::Offer;
+use super::sftp::flow::{FULL_WINDOW, NodeFlowControl};
+use algorithms::OfferedAlgorithms;
 
-/// Gives the host keys that are shown now, one of each algorithm at most; read at each accept.
+/// Returns the current host keys, at most one per algorithm. Called for each accepted connection.
 pub type HostKeySource = Arc<dyn Fn() -> Arc<Vec<Arc<HostIdentity>>> + Send + Sync>;
 
-/// One service of the kind `sftp`.
+/// A service of kind `sftp`.
 pub struct SshService {
     name: Name,
     node: ServiceContext,
-    /// What all connections hold; one for all services.
-    flow: Arc<NodeFlow>,
+    /// Node-wide accounting of buffered bytes, shared by all services.
+    flow: Arc<NodeFlowControl>,
     host_keys: HostKeySource,
-    ready: ArcSwapOption<Ready>,
-    refusals: LogLimiter,
-    refused_logins: LogLimiter,
-    /// [`limits::CHANNELS_ENDED_MANY`]
-    channels_ended_many: usize,
-    /// [`limits::CHANNELS_ENDED_MAX`]
-    channels_ended_max: usize,
+    prepared: ArcSwapOption<PreparedConfig>,
+    rejected_connection_log: LogLimiter,
+    failed_login_log: LogLimiter,
+    /// [`limits::CLOSED_CHANNELS_SOFT_LIMIT`], except in tests.
+    closed_channels_soft_limit: usize,
+    /// [`limits::MAX_CLOSED_CHANNELS`], except in tests.
+    max_closed_channels: usize,
 }
 
-/// What new connections start from, made once per change of the settings or the host keys. Connections that run keep
-/// theirs: a change disturbs none of them.
-struct Ready {
+/// The configuration for new connections, rebuilt when the settings or the host keys change. Established connections
+/// keep the one that they started with.
+struct PreparedConfig {
     settings: Arc<Object<Service>>,
     host_keys: Arc<Vec<Arc<HostIdentity>>>,
-    /// When a certificate among them ends, after which it is shown no more.
-    until: Option<UnixMillis>,
-    offer: Offer,
+    /// The earliest expiry of a host certificate in use. The configuration must then be rebuilt without that
+    /// certificate.
+    valid_until: Option<UnixMillis>,
+    offer: OfferedAlgorithms,
     config: Arc<Config>,
-    /// Why no connection can be served.
-    unfit: Option<String>,
+    /// The misconfiguration that prevents serving connections, if any.
+    config_error: Option<String>,
 }
 
-impl Ready {
+impl PreparedConfig {
     fn new(settings: Arc<Object<Service>>, host_keys: Arc<Vec<Arc<HostIdentity>>>, now: UnixMillis) -> Self {
-        // One that may sign with nothing is left out: russh would else keep its algorithm from users' keys too.
-        let may_sign = |identity: &&Arc<HostIdentity>| may_show(&settings.spec.ssh, identity.algorithm().as_str());
-        let shown: Vec<_> = host_keys.iter().filter(may_sign).cloned().collect();
-        let algorithms: Vec<_> = shown.iter().map(|identity| identity.algorithm()).collect();
-        let offer = Offer::new(&settings.spec.ssh, &algorithms);
-        let is_current = |identity: &&Arc<HostIdentity>| identity.certified_until().is_none_or(|end| now < end);
-        for ended in shown.iter().filter(|identity| !is_current(identity)) {
-            let (service, algorithm) = (&settings.name, ended.algorithm());
-            tracing::warn!(%service, %algorithm, "a host key's certificate has ended and is not shown; sign the key again");
+        // Omit host keys that have no enabled signature algorithm. Otherwise russh would exclude their algorithm for
+        // user keys too.
+        let is_allowed =
+            |identity: &&Arc<HostIdentity>| allows_host_key(&settings.spec.ssh, identity.algorithm().as_str());
+        let allowed_keys: Vec<_> = host_keys.iter().filter(is_allowed).cloned().collect();
+        let algorithms: Vec<_> = allowed_keys.iter().map(|identity| identity.algorithm()).collect();
+        let offer = OfferedAlgorithms::new(&settings.spec.ssh, &algorithms);
+        let is_unexpired =
+            |identity: &&Arc<HostIdentity>| identity.certificate_expires_at().is_none_or(|expiry| now < expiry);
+        for expired in allowed_keys.iter().filter(|identity| !is_unexpired(identity)) {
+            let (service, algorithm) = (&settings.name, expired.algorithm());
+            tracing::warn!(%service, %algorithm, "host certificate has expired and is not presented; renew it");
         }
-        let certificates = shown.iter().filter(is_current);
-        let mut config = config(&settings.spec);
-        config.keys = shown.iter().map(|identity| identity.key.clone()).collect();
+        let certificates = allowed_keys.iter().filter(is_unexpired);
+        let mut config = base_config(&settings.spec);
+        config.keys = allowed_keys.iter().map(|identity| identity.key.clone()).collect();
         config.certificates = certificates
             .filter_map(|identity| identity.certificate.clone())
             .collect();
@@ -89,22 +95,24 @@ impl Ready {
         if hides_ed25519(&config) {
             tracing::warn!(
                 service = %settings.name,
-                "another host key has a certificate and the Ed25519 one has none: OpenSSH clients that know only that one \
-                 are shut out; have it signed too"
+                "the Ed25519 host key has no certificate but another host key has one, so OpenSSH clients that know only \
+                the Ed25519 key cannot connect; get a certificate for it too"
             );
         }
-        let ends = shown.iter().filter_map(|identity| identity.certified_until());
-        let listed: Vec<_> = host_keys.iter().map(|identity| identity.algorithm()).collect();
-        let names: Vec<&str> = listed.iter().map(|algorithm| algorithm.as_str()).collect();
-        let unfit = if names.is_empty() {
+        let expiries = allowed_keys
+            .iter()
+            .filter_map(|identity| identity.certificate_expires_at());
+        let all_algorithms: Vec<_> = host_keys.iter().map(|identity| identity.algorithm()).collect();
+        let names: Vec<&str> = all_algorithms.iter().map(|algorithm| algorithm.as_str()).collect();
+        let config_error = if names.is_empty() {
             Some("the service has no host key".to_owned())
         } else {
-            let checked = argosy_auth::ssh_algorithms::check(&settings.spec.ssh, &names).err();
-            checked.map(|unfit| format!("the service's `ssh.{}` {}", unfit.field, unfit.reason))
+            let error = argosy_auth::ssh_algorithms::check(&settings.spec.ssh, &names).err();
+            error.map(|error| format!("the service's `ssh.{}` {}", error.field, error.reason))
         };
         Self {
-            unfit,
-            until: ends.filter(|end| now < *end).min(),
+            config_error,
+            valid_until: expiries.filter(|expiry| now < *expiry).min(),
             config: Arc::new(config),
             settings,
             host_keys,
@@ -112,68 +120,71 @@ impl Ready {
         }
     }
 
-    /// The settings that these connections have.
+    /// Returns the service settings that this configuration was built from.
     fn service(&self) -> &Service {
         &self.settings.spec
     }
 }
 
 impl SshService {
-    /// The service `name` of the catalog; its settings are read from the view at each accept.
-    pub fn new(name: Name, node: ServiceContext, flow: Arc<NodeFlow>, host_keys: HostKeySource) -> Arc<Self> {
+    /// Creates the server for the catalog service `name`. Its settings are read from the latest view for each new
+    /// connection.
+    pub fn new(name: Name, node: ServiceContext, flow: Arc<NodeFlowControl>, host_keys: HostKeySource) -> Arc<Self> {
         Arc::new(Self {
             name,
             node,
             flow,
             host_keys,
-            ready: ArcSwapOption::empty(),
-            refusals: LogLimiter::default(),
-            refused_logins: LogLimiter::default(),
-            channels_ended_many: limits::CHANNELS_ENDED_MANY,
-            channels_ended_max: limits::CHANNELS_ENDED_MAX,
+            prepared: ArcSwapOption::empty(),
+            rejected_connection_log: LogLimiter::default(),
+            failed_login_log: LogLimiter::default(),
+            closed_channels_soft_limit: limits::CLOSED_CHANNELS_SOFT_LIMIT,
+            max_closed_channels: limits::MAX_CLOSED_CHANNELS,
         })
     }
 
-    /// What a connection that comes now starts from; `None` once the service was removed.
-    fn ready(&self) -> Option<Arc<Ready>> {
+    /// Returns the configuration for a new connection, or `None` if the service has been removed.
+    fn current_config(&self) -> Option<Arc<PreparedConfig>> {
         let (settings, host_keys, now) = (
             self.node.settings(&self.name)?,
             (self.host_keys)(),
             self.node.clock.now(),
         );
-        if let Some(ready) = &*self.ready.load()
-            && Arc::ptr_eq(&ready.settings, &settings)
-            && Arc::ptr_eq(&ready.host_keys, &host_keys)
-            && ready.until.is_none_or(|end| now < end)
+        if let Some(prepared) = &*self.prepared.load()
+            && Arc::ptr_eq(&prepared.settings, &settings)
+            && Arc::ptr_eq(&prepared.host_keys, &host_keys)
+            && prepared.valid_until.is_none_or(|expiry| now < expiry)
         {
-            return Some(ready.clone());
+            return Some(prepared.clone());
         }
-        let ready = Arc::new(Ready::new(settings, host_keys, now));
-        self.ready.store(Some(ready.clone()));
-        Some(ready)
+        let prepared = Arc::new(PreparedConfig::new(settings, host_keys, now));
+        self.prepared.store(Some(prepared.clone()));
+        Some(prepared)
     }
 }
 
 impl Serve for SshService {
-    fn terms(&self) -> Result<AdmissionPolicy, ServeError> {
-        let ready = self.ready().ok_or(ServeError::Removed)?;
-        if let Some(reason) = &ready.unfit {
+    fn admission_policy(&self) -> Result<AdmissionPolicy, ServeError> {
+        let prepared = self.current_config().ok_or(ServeError::Removed)?;
+        if let Some(reason) = &prepared.config_error {
             return Err(ServeError::Misconfigured(reason.clone()));
         }
-        Ok(self.node.terms(ready.service()))
+        Ok(self.node.admission_policy(prepared.service()))
     }
 
-    fn serve(self: Arc<Self>, accepted: Accepted) -> Serving {
+    fn serve(self: Arc<Self>, accepted: AcceptedConnection) -> ServeFuture {
         Box::pin(async move {
-            if let Some(ready) = self.ready() {
-                connection::serve(self, ready, accepted).await;
+            if let Some(prepared) = self.current_config() {
+                connection::serve(self, prepared, accepted).await;
             }
         })
     }
 }
 
-/// OpenSSH that knows a host's Ed25519 key asks for certificates of all algorithms before that key, and then does not know
-/// the one that it is shown.
+/// Returns `true` if another key's certificate would be negotiated instead of an uncertified Ed25519 host key.
+///
+/// An OpenSSH client that knows the host's Ed25519 key prefers certificates of any algorithm to that key, and then does
+/// not recognize the key that it is presented.
 fn hides_ed25519(config: &Config) -> bool {
     let is_ed25519 = |algorithm| algorithm == Algorithm::Ed25519;
     let mut certified = config.certificates.iter().map(Certificate::algorithm);
@@ -182,8 +193,9 @@ fn hides_ed25519(config: &Config) -> bool {
         && !certified.any(is_ed25519)
 }
 
-/// The methods that are offered, or after a first proof those of what is missing.
-fn methods(missing: Option<Missing>) -> MethodSet {
+/// Returns the authentication methods to offer: all of them at first, or those for the `missing` credential after a
+/// partial success.
+fn auth_methods(missing: Option<MissingMethod>) -> MethodSet {
     let all = [
         MethodKind::PublicKey,
         MethodKind::Password,
@@ -191,30 +203,35 @@ fn methods(missing: Option<Missing>) -> MethodSet {
     ];
     MethodSet::from(match missing {
         None => &all[..],
-        Some(Missing::Key) => &all[..1],
-        Some(Missing::Password) => &all[1..],
+        Some(MissingMethod::Key) => &all[..1],
+        Some(MissingMethod::Password) => &all[1..],
     })
 }
 
-/// The least window that a client with this SSH version is given. Apache's MINA SSHD up to 2022 sends whole packets only:
-/// with a smaller window it would stop, and then never hear of a larger one. How much it has under way is then bounded by
-/// how much is read.
-fn window_min(version: &[u8]) -> u32 {
+/// Returns the minimum window to grant a client with this SSH identification string.
+///
+/// Apache MINA SSHD up to 2022 sends only full packets. With a smaller window it would stall and never receive a larger
+/// one. Its data in flight is then limited by how fast the socket is read.
+fn min_window(version: &[u8]) -> u32 {
     let name = b"APACHE-SSHD";
-    let is_whole = version.windows(name.len()).any(|part| part == name);
-    if is_whole { limits::WINDOW_WHOLE } else { 0 }
+    let needs_full_packets = version.windows(name.len()).any(|part| part == name);
+    if needs_full_packets {
+        limits::FULL_PACKET_WINDOW
+    } else {
+        0
+    }
 }
 
-/// russh's configuration but for what depends on host keys.
-fn config(settings: &Service) -> Config {
-    // Never more than 1 GiB: so many packets under one key are safe with every cipher that can be chosen.
-    let rekey_size = settings.ssh.rekey_size.0.min(limits::REKEY_BYTES_MAX) as usize;
+/// Builds the part of the russh configuration that does not depend on the host keys.
+fn base_config(settings: &Service) -> Config {
+    // At most 1 GiB, which keeps the number of packets per key safe for every supported cipher.
+    let rekey_size = settings.ssh.rekey_size.0.min(limits::MAX_REKEY_BYTES) as usize;
     let (idle, keepalive) = (settings.idle.non_zero(), settings.keepalive.non_zero());
-    let asks_in_time = keepalive.is_some_and(|keepalive| idle.is_some_and(|idle| keepalive < idle));
+    let keepalive_precedes_idle = keepalive.is_some_and(|keepalive| idle.is_some_and(|idle| keepalive < idle));
     let mut config = Config::default();
     config.server_id = SshId::Standard("SSH-2.0-Argosy".into());
-    config.methods = methods(None);
-    // The wait after failed tries is our own, by address and account.
+    config.methods = auth_methods(None);
+    // Argosy applies its own delay after failed attempts, per address and account.
     config.auth_rejection_time = Duration::ZERO;
     config.auth_rejection_time_initial = Some(Duration::ZERO);
     config.limits = Limits {
@@ -222,24 +239,26 @@ fn config(settings: &Service) -> Config {
         rekey_read_limit: rekey_size,
         rekey_time_limit: settings.ssh.rekey_interval.0,
     };
-    // Never less than is granted later: russh ends a connection on which more than twice this, or twice what is
-    // granted, comes between its own word that new keys are due and the client's.
-    // On a long line all that was granted does.
-    config.window_size = WINDOW_FULL;
-    config.maximum_packet_size = limits::PACKET_BYTES;
-    config.event_buffer_size = limits::MESSAGES_MAX;
-    // The question for the methods (`none`) counts as a try.
+    // Must not be smaller than any window granted later. russh closes a connection that sends more than twice this
+    // size, or twice the granted window, between the server's KEXINIT and the client's. On a high-latency link the
+    // entire granted window arrives in that interval.
+    config.window_size = FULL_WINDOW;
+    config.maximum_packet_size = limits::MAX_PACKET_BYTES;
+    config.event_buffer_size = limits::MAX_QUEUED_MESSAGES;
+    // The client's initial `none` request counts as an attempt.
     config.max_auth_attempts = settings.max_login_attempts.saturating_add(1) as usize;
-    // The exact idle time is kept by `connection`; this one also ends a write that the peer does not take. It would
-    // end a long request too, but for answers to keepalives.
-    config.inactivity_timeout = idle.filter(|_| asks_in_time).map(|idle| idle + Duration::from_secs(5));
+    // `connection` enforces the exact idle timeout. This timeout also ends a write that the peer never reads. It is set
+    // only if keepalives are sent in time, because without their replies it would also end a long-running request.
+    config.inactivity_timeout = idle
+        .filter(|_| keepalive_precedes_idle)
+        .map(|idle| idle + Duration::from_secs(5));
     config.keepalive_interval = keepalive;
-    config.keepalive_max = limits::KEEPALIVES_MAX;
+    config.keepalive_max = limits::MAX_MISSED_KEEPALIVES;
     config.nodelay = true;
     config
 }
 
-/// The protocol's name in logins, and in sessions and events as long as nothing else was asked for.
+/// The protocol name recorded for logins, and for sessions and events until the client requests another protocol.
 const PROTOCOL: &str = "sftp";
 
 #[cfg(test)]

@@ -1,48 +1,54 @@
-//! Channels that are refused, and how many of the refusals russh has not said yet.
-//!
-//! Which channels are refused is left to `handler`.
+//! Rejects channels on behalf of `handler` and limits the rejections that russh has not sent yet.
 
 use futures_util::FutureExt;
 use russh::server::{ChannelOpenHandle, Msg};
 use russh::{Channel, ChannelOpenFailure, ChannelReadHalf, Error};
 
-use super::limits::REFUSALS_UNSAID_MAX;
+use super::limits::MAX_PENDING_REJECTIONS;
 
-/// Those of one connection. While new keys are agreed on, russh says nothing of channels, and a client that does not do
-/// its part can ask for more of them all the while.
+/// The pending channel rejections of one connection.
+///
+/// russh sends no channel messages during a key exchange, so a client that stalls the exchange and keeps opening
+/// channels could make the queue grow without limit.
 #[derive(Default)]
-pub(super) struct Refusals {
-    unsaid: usize,
-    /// Of the channel that was refused last.
+pub(super) struct RejectedChannels {
+    pending: usize,
+    /// The read half of the most recently rejected channel.
     last: Option<ChannelReadHalf>,
 }
 
-impl Refusals {
-    /// Refuses a channel for `why`. Fails, which ends the connection, where too many refusals are not said yet.
-    pub(super) async fn refuse(
+impl RejectedChannels {
+    /// Rejects a channel with `reason`. If too many rejections are pending, returns an error, which closes the
+    /// connection.
+    pub(super) async fn reject(
         &mut self,
         channel: Channel<Msg>,
         reply: ChannelOpenHandle,
-        why: ChannelOpenFailure,
+        reason: ChannelOpenFailure,
     ) -> Result<(), Error> {
-        // They are said in their order, and a channel ends once its own is.
+        // Rejections are sent in order, and a channel ends when its rejection is sent. If the last channel has ended,
+        // none is pending.
         if let Some(last) = &mut self.last
             && matches!(last.wait().now_or_never(), Some(None))
         {
-            self.unsaid = 0;
+            self.pending = 0;
         }
-        if self.unsaid >= REFUSALS_UNSAID_MAX {
+        if self.pending >= MAX_PENDING_REJECTIONS {
             return Err(Error::Pending);
         }
-        self.unsaid += 1;
+        self.pending += 1;
         self.last = Some(channel.split().0);
-        reply.reject(why).await;
+        reply.reject(reason).await;
         Ok(())
     }
 
-    /// Refuses a channel of a kind that is never opened.
-    pub(super) async fn forbid(&mut self, channel: Channel<Msg>, reply: ChannelOpenHandle) -> Result<(), Error> {
-        self.refuse(channel, reply, ChannelOpenFailure::AdministrativelyProhibited)
+    /// Rejects a channel of an unsupported type.
+    pub(super) async fn reject_prohibited(
+        &mut self,
+        channel: Channel<Msg>,
+        reply: ChannelOpenHandle,
+    ) -> Result<(), Error> {
+        self.reject(channel, reply, ChannelOpenFailure::AdministrativelyProhibited)
             .await
     }
 }

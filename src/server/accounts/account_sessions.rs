@@ -1,17 +1,18 @@
-//! Asks every node for the sessions of an account, and to end one, in the account's own name.
+//! Lists and closes an account's sessions on all nodes, on behalf of that account.
 //!
-//! What a node answers is told in `admin::peers`.
+//! The receiving side is in `admin::peers`.
 
 use std::collections::BTreeMap;
 
 use argosy_admin::peers::{
-    self, CLOSE_OWN_SESSION, CloseAnswer, CloseOwnQuestion, OWN_SESSIONS, OwnSessionRow, OwnSessionsQuestion,
+    self, ACCOUNT_SESSIONS, AccountSessionRow, AccountSessionsRequest, CLOSE_ACCOUNT_SESSION,
+    CloseAccountSessionRequest, CloseSessionResponse,
 };
 use argosy_cluster::{Cluster, PeerError};
 use argosy_model::catalog::Catalog;
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::{Name, SessionId};
-use argosy_service::account_sessions::{Everywhere, OwnSession, OwnSessions};
+use argosy_service::account_sessions::{AccountSession, AccountSessionList, AccountSessions};
 use argosy_session::WebSessionId;
 use futures_util::future::{BoxFuture, join_all};
 use serde::Serialize;
@@ -19,34 +20,37 @@ use serde::de::DeserializeOwned;
 
 use crate::server::limits;
 
-/// The way to what other nodes know of an account's sessions.
-pub struct SessionsEverywhere {
-    /// Carries the questions.
+/// Implements [`AccountSessions`] by querying every cluster member.
+pub struct ClusterAccountSessions {
+    /// Transport for the peer requests.
     pub cluster: Cluster<Catalog>,
 }
 
-impl SessionsEverywhere {
-    /// Each member's name with its answer, or `None` where there is none.
-    async fn ask<Q: Serialize, T: DeserializeOwned>(
+impl ClusterAccountSessions {
+    /// Sends `request` to every member. Returns each member's name with its response, or `None` if the call failed.
+    async fn broadcast<Q: Serialize, T: DeserializeOwned>(
         &self,
         route: &'static str,
-        question: &Q,
+        request: &Q,
     ) -> Vec<(String, Option<T>)> {
-        let Ok(question) = peers::encode(question) else {
+        let Ok(request) = peers::encode(request) else {
             return Vec::new();
         };
         let members = self.cluster.status().members;
         join_all(members.into_iter().map(|(id, member)| {
-            let question = question.clone();
+            let request = request.clone();
             async move {
-                let answer = self.cluster.call(id, route, question, limits::OWN_SESSIONS_MAX).await;
-                let answer = answer.map_err(|error| match error {
-                    PeerError::Unreachable(reason) | PeerError::Refused(reason) => reason,
+                let response = self
+                    .cluster
+                    .call(id, route, request, limits::ACCOUNT_SESSIONS_TIMEOUT)
+                    .await;
+                let response = response.map_err(|error| match error {
+                    PeerError::Unreachable(reason) | PeerError::Rejected(reason) => reason,
                 });
-                match answer.and_then(|bytes| peers::decode(route, &bytes).map_err(|error| error.to_string())) {
-                    Ok(answer) => (member.name, Some(answer)),
+                match response.and_then(|bytes| peers::decode(route, &bytes).map_err(|error| error.to_string())) {
+                    Ok(response) => (member.name, Some(response)),
                     Err(reason) => {
-                        tracing::debug!(node = %member.name, reason, "a node does not tell the sessions of an account");
+                        tracing::debug!(node = %member.name, reason, "account session request to a peer failed");
                         (member.name, None)
                     }
                 }
@@ -56,8 +60,8 @@ impl SessionsEverywhere {
     }
 }
 
-fn shown(node: &str, row: OwnSessionRow) -> Option<OwnSession> {
-    Some(OwnSession {
+fn session_from_row(node: &str, row: AccountSessionRow) -> Option<AccountSession> {
+    Some(AccountSession {
         id: row.id.parse().ok()?,
         node: node.to_owned(),
         protocol: row.protocol,
@@ -73,40 +77,40 @@ fn shown(node: &str, row: OwnSessionRow) -> Option<OwnSession> {
     })
 }
 
-impl OwnSessions for SessionsEverywhere {
-    fn list(&self, account: Name) -> BoxFuture<'_, Everywhere> {
+impl AccountSessions for ClusterAccountSessions {
+    fn list(&self, account: Name) -> BoxFuture<'_, AccountSessionList> {
         Box::pin(async move {
-            let question = OwnSessionsQuestion {
+            let request = AccountSessionsRequest {
                 account: account.to_string(),
             };
-            let answers: BTreeMap<String, Option<Vec<OwnSessionRow>>> =
-                self.ask(OWN_SESSIONS, &question).await.into_iter().collect();
-            let mut everywhere = Everywhere::default();
-            for (node, rows) in answers {
+            let responses: BTreeMap<String, Option<Vec<AccountSessionRow>>> =
+                self.broadcast(ACCOUNT_SESSIONS, &request).await.into_iter().collect();
+            let mut list = AccountSessionList::default();
+            for (node, rows) in responses {
                 match rows {
-                    Some(rows) => everywhere
+                    Some(rows) => list
                         .sessions
-                        .extend(rows.into_iter().filter_map(|row| shown(&node, row))),
-                    None => everywhere.silent.push(node),
+                        .extend(rows.into_iter().filter_map(|row| session_from_row(&node, row))),
+                    None => list.unresponsive_nodes.push(node),
                 }
             }
-            everywhere
-                .sessions
+            list.sessions
                 .sort_by_key(|session| std::cmp::Reverse(session.started_at));
-            everywhere
+            list
         })
     }
 
     fn close(&self, id: SessionId, account: Name) -> BoxFuture<'_, bool> {
         Box::pin(async move {
-            let question = CloseOwnQuestion {
+            let request = CloseAccountSessionRequest {
                 id: id.to_string(),
                 account: account.to_string(),
             };
-            let answers: Vec<(String, Option<CloseAnswer>)> = self.ask(CLOSE_OWN_SESSION, &question).await;
-            answers
+            let responses: Vec<(String, Option<CloseSessionResponse>)> =
+                self.broadcast(CLOSE_ACCOUNT_SESSION, &request).await;
+            responses
                 .into_iter()
-                .any(|(_, answer)| answer.is_some_and(|answer| answer.closed))
+                .any(|(_, response)| response.is_some_and(|response| response.closed))
         })
     }
 }

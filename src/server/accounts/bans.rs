@@ -1,20 +1,20 @@
-//! Bans of the whole cluster: carries failed logins to the leader, makes the bans that its sum asks for, and removes
-//! those that have ended.
+//! Cluster-wide bans: reports failed logins to the leader, creates the bans that the totals call for, and removes
+//! expired bans.
 //!
-//! Counting and deciding is left to `auth`; keeping out, to the listener and the reconciler.
+//! `auth` counts failures and decides when to ban. The listeners and the reconciler enforce the bans.
 
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use argosy_admin::peers::{self, Peers};
-use argosy_auth::lockout::throttle::{FailureReport, Leader, Ledger, Standing, Totals};
-use argosy_cluster::{Cluster, NodeId, PeerService, PeerServiceError, RefusedJoin, RequestId};
+use argosy_admin::peers::{self, PeerHandler};
+use argosy_auth::lockout::throttle::{FailureAggregator, FailureReport, FailureReporter, FailureTotals, LeaderStatus};
+use argosy_cluster::{Cluster, NodeId, PeerService, PeerServiceError, RejectedJoin, RequestId};
 use argosy_events::metrics::Samples;
 use argosy_events::{Event, Journal};
 use argosy_model::catalog::{
-    Actor, Ban, BanTarget, Catalog, Command, Expected, Kind, ObjectKey, Outcome, Rejection, Spec, Transaction, View,
+    Actor, Ban, BanTarget, Catalog, Command, Kind, ObjectKey, Outcome, Precondition, Rejection, Spec, Transaction, View,
 };
 use argosy_model::clock::{Clock, UnixMillis};
 use argosy_model::ids::Name;
@@ -44,138 +44,146 @@ pub enum NodeChangeError {
 /// The reason why this node cannot act as the leader.
 #[derive(Debug, thiserror::Error)]
 #[allow(missing_docs, reason = "the messages describe the variants")]
-pub enum NotLeadingError {
+pub enum NotLeaderError {
     #[error("the node is starting")]
     Starting,
-    #[error("this node does not lead")]
+    #[error("this node is not the leader")]
     NotLeader,
 }
 
-/// The route by which a node tells the leader of a failed login.
-const LOGIN_FAILED: &str = "login-failed";
+/// Peer route on which a node reports a failed login to the leader.
+const LOGIN_FAILED_ROUTE: &str = "login-failed";
 
-/// This node's side of the shared count: it asks the leader, and answers when it leads.
+/// This node's part in counting failed logins across the cluster. Sends reports to the leader, and aggregates them
+/// while this node is the leader.
 pub struct BanCoordinator {
     cluster: OnceLock<Cluster<Catalog>>,
-    ledger: Ledger,
+    aggregator: FailureAggregator,
     clock: Clock,
     node: String,
 }
 
 impl BanCoordinator {
-    /// Nobody is asked before [`open`](Self::open).
+    /// Creates a coordinator. Reports fail until [`set_cluster`](Self::set_cluster) is called.
     pub fn new(clock: Clock, node: String) -> Arc<Self> {
         Arc::new(Self {
             cluster: OnceLock::new(),
-            ledger: Ledger::default(),
+            aggregator: FailureAggregator::default(),
             clock,
             node,
         })
     }
 
-    /// From now on there is a cluster.
-    pub fn open(&self, cluster: Cluster<Catalog>) {
+    /// Provides the cluster handle once the cluster has started.
+    pub fn set_cluster(&self, cluster: Cluster<Catalog>) {
         let _ = self.cluster.set(cluster);
     }
 
-    fn cluster(&self) -> Result<&Cluster<Catalog>, NotLeadingError> {
-        self.cluster.get().ok_or(NotLeadingError::Starting)
+    fn cluster(&self) -> Result<&Cluster<Catalog>, NotLeaderError> {
+        self.cluster.get().ok_or(NotLeaderError::Starting)
     }
 
-    /// The cluster, if this node leads it: who does not leaves counting to the leader.
-    pub fn leading(&self) -> Result<&Cluster<Catalog>, NotLeadingError> {
+    /// Returns the cluster handle if this node is the leader and has a quorum. Only the leader aggregates counts.
+    pub fn require_leader(&self) -> Result<&Cluster<Catalog>, NotLeaderError> {
         let cluster = self.cluster()?;
         let status = cluster.status();
         if status.role != "leader" || !status.quorum {
-            return Err(NotLeadingError::NotLeader);
+            return Err(NotLeaderError::NotLeader);
         }
         Ok(cluster)
     }
 
-    /// The leader's answer to a report of the node `from`.
-    async fn count(&self, from: NodeId, report: &FailureReport) -> Result<Totals, PeerServiceError> {
-        let cluster = self.leading()?;
+    /// Handles a report from node `from` on the leader: records it, creates any required bans and returns the totals.
+    async fn handle_report(&self, from: NodeId, report: &FailureReport) -> Result<FailureTotals, PeerServiceError> {
+        let cluster = self.require_leader()?;
         let view = cluster.view();
-        let mut totals = self.ledger.enter(from.0, report, &view.settings(), Instant::now());
+        let mut totals = self.aggregator.record(from.0, report, &view.settings(), Instant::now());
         let now = self.clock.now();
-        let due = self.ledger.due(&view, report, &totals, now);
-        if due.is_empty() {
+        let new_bans = self.aggregator.required_bans(&view, report, &totals, now);
+        if new_bans.is_empty() {
             return Ok(totals);
         }
-        let revision = make(cluster, &self.clock, &self.node, &due).await?;
-        self.ledger.settle(&due, report, &mut totals);
-        for (name, ban) in &due {
-            tracing::warn!(ban = %name, reason = %ban.reason, "banned for failed logins");
+        let revision = create_bans(cluster, &self.clock, &self.node, &new_bans).await?;
+        self.aggregator.settle(&new_bans, report, &mut totals);
+        for (name, ban) in &new_bans {
+            tracing::warn!(ban = %name, reason = %ban.reason, "ban created after failed logins");
         }
         totals.revision = Some(revision);
         Ok(totals)
     }
 
-    async fn ask(self: Arc<Self>, report: FailureReport) -> Result<Totals, LeaderError> {
+    async fn send_report(self: Arc<Self>, report: FailureReport) -> Result<FailureTotals, LeaderError> {
         let cluster = self.cluster().map_err(LeaderError::request)?;
         let leader = cluster.status().leader.ok_or(LeaderError::NoLeader)?;
-        let answer = cluster
+        let response = cluster
             .call(
                 leader,
-                LOGIN_FAILED,
+                LOGIN_FAILED_ROUTE,
                 peers::encode(&report).map_err(LeaderError::request)?,
-                limits::TALLY_DEADLINE,
+                limits::FAILURE_REPORT_TIMEOUT,
             )
             .await
             .map_err(LeaderError::request)?;
-        let totals: Totals = peers::decode(LOGIN_FAILED, &answer).map_err(LeaderError::request)?;
+        let totals: FailureTotals = peers::decode(LOGIN_FAILED_ROUTE, &response).map_err(LeaderError::request)?;
         if let Some(revision) = totals.revision {
-            let applied = cluster.applied(revision, limits::TALLY_DEADLINE).await;
+            let applied = cluster.applied(revision, limits::FAILURE_REPORT_TIMEOUT).await;
             applied.map_err(LeaderError::request)?;
         }
         Ok(totals)
     }
 }
 
-/// What nodes ask of this one: the admin API's questions, and the shared counts.
-pub struct NodePeers {
-    admin: Arc<Peers>,
-    desk: Arc<BanCoordinator>,
+/// Dispatches requests from other nodes: admin queries, clock queries, session slots and failed login reports.
+pub struct PeerDispatcher {
+    admin: Arc<PeerHandler>,
+    coordinator: Arc<BanCoordinator>,
     journal: Journal,
-    /// This machine's, which the others compare with theirs.
-    machine: Clock,
-    /// Which of the machines that were not let in the journal is told of: any stranger may ask, as often as it likes.
-    refused: LogLimiter,
+    /// The system clock, which other nodes compare with their own.
+    system_clock: Clock,
+    /// Rate limit for journaling rejected joins, because any unauthenticated client can send any number of them.
+    join_rejections: LogLimiter,
 }
 
-impl NodePeers {
-    /// Answers from them; tells the journal of machines that were not let in.
-    pub fn new(admin: Arc<Peers>, desk: Arc<BanCoordinator>, journal: Journal, machine: Clock) -> Arc<Self> {
+impl PeerDispatcher {
+    /// Creates a dispatcher that records rejected joins in `journal`.
+    pub fn new(
+        admin: Arc<PeerHandler>,
+        coordinator: Arc<BanCoordinator>,
+        journal: Journal,
+        system_clock: Clock,
+    ) -> Arc<Self> {
         Arc::new(Self {
             admin,
-            desk,
+            coordinator,
             journal,
-            machine,
-            refused: LogLimiter::default(),
+            system_clock,
+            join_rejections: LogLimiter::default(),
         })
     }
 }
 
-impl PeerService for NodePeers {
+impl PeerService for PeerDispatcher {
     fn call<'a>(
         &'a self,
         from: NodeId,
         route: &'a str,
         request: Bytes,
     ) -> Pin<Box<dyn Future<Output = Result<Bytes, PeerServiceError>> + Send + 'a>> {
-        if route == clock_skew::CLOCK {
-            return Box::pin(async move { Ok(peers::encode(&self.machine.now())?) });
+        if route == clock_skew::CLOCK_ROUTE {
+            return Box::pin(async move { Ok(peers::encode(&self.system_clock.now())?) });
         }
-        if route == session_slots::GIVE || route == session_slots::TELL {
+        if route == session_slots::REQUEST_SLOT_ROUTE || route == session_slots::UPDATE_SLOTS_ROUTE {
             let registry = self.admin.registry();
-            return Box::pin(async move { session_slots::answer(&self.desk, registry, from, route, &request) });
+            return Box::pin(async move {
+                session_slots::handle_request(&self.coordinator, registry, from, route, &request)
+            });
         }
-        if route != LOGIN_FAILED {
+        if route != LOGIN_FAILED_ROUTE {
             return self.admin.call(from, route, request);
         }
         Box::pin(async move {
-            let report: FailureReport = peers::decode(LOGIN_FAILED, &request)?;
-            Ok(peers::encode(&self.desk.count(from, &report).await?)?)
+            let report: FailureReport = peers::decode(LOGIN_FAILED_ROUTE, &request)?;
+            Ok(peers::encode(&self.coordinator.handle_report(from, &report).await?)?)
         })
     }
 
@@ -183,72 +191,74 @@ impl PeerService for NodePeers {
         self.admin.may_wait(route)
     }
 
-    fn join_refused(&self, refused: RefusedJoin) {
-        let RefusedJoin { from, name, reason } = refused;
-        self.refused.record(&self.journal, reason, |reason| Event::JoinRefused {
-            name,
-            peer: from,
-            reason,
-        });
+    fn on_join_rejected(&self, rejected: RejectedJoin) {
+        let RejectedJoin { from, name, reason } = rejected;
+        self.join_rejections
+            .record(&self.journal, reason, |reason| Event::JoinRefused {
+                name,
+                peer: from,
+                reason,
+            });
     }
 }
 
-/// The desk as the authenticator knows it.
-pub struct DeskLeader(pub Arc<BanCoordinator>);
+/// Adapts [`BanCoordinator`] to the authenticator's [`FailureReporter`] trait.
+pub struct ClusterFailureReporter(pub Arc<BanCoordinator>);
 
-impl Leader for DeskLeader {
-    fn standing(&self) -> Standing {
+impl FailureReporter for ClusterFailureReporter {
+    fn leader_status(&self) -> LeaderStatus {
         let Ok(cluster) = self.0.cluster() else {
-            return Standing {
-                is_led: false,
+            return LeaderStatus {
+                has_leader: false,
                 voters: 1,
             };
         };
         let status = cluster.status();
         let voters = status.members.values().filter(|member| member.voter).count();
-        Standing {
-            is_led: status.leader.is_some() && status.quorum,
+        LeaderStatus {
+            has_leader: status.leader.is_some() && status.quorum,
             voters: u32::try_from(voters).unwrap_or(u32::MAX),
         }
     }
 
-    fn report(&self, report: FailureReport) -> BoxFuture<'static, Result<Totals, LeaderError>> {
-        Box::pin(self.0.clone().ask(report))
+    fn report(&self, report: FailureReport) -> BoxFuture<'static, Result<FailureTotals, LeaderError>> {
+        Box::pin(self.0.clone().send_report(report))
     }
 }
 
-/// Makes bans; gives the revision that has them.
-async fn make(
+/// Creates the bans and returns a revision that contains them.
+async fn create_bans(
     cluster: &Cluster<Catalog>,
     clock: &Clock,
     node: &str,
-    due: &[(Name, Ban)],
+    new_bans: &[(Name, Ban)],
 ) -> Result<u64, NodeChangeError> {
     let view = cluster.view();
     let now = clock.now();
     let mut transaction = Transaction::default();
-    for (name, ban) in due {
-        let key = key(name);
-        // One of this name that has ended is replaced; one that holds would have been found.
+    for (name, ban) in new_bans {
+        let key = ban_key(name);
+        // An existing ban with this name has expired and is replaced. If it were active, no new ban would have been
+        // required.
         let expected = match view.bans.get(name) {
-            Some(former) => Expected::Revision(former.revision),
-            None => Expected::Absent,
+            Some(existing) => Precondition::Revision(existing.revision),
+            None => Precondition::Absent,
         };
         transaction.expected.push((key, expected));
         transaction.puts.push((name.clone(), Spec::Ban(ban.clone())));
     }
-    match propose(cluster, node, now, transaction, limits::TALLY_DEADLINE).await? {
+    match propose(cluster, node, now, transaction, limits::FAILURE_REPORT_TIMEOUT).await? {
         (revision, Outcome::Applied) => Ok(revision),
-        // Another report was faster: the ban is there.
-        (revision, Outcome::Rejected(Rejection::Stale { .. })) => Ok(revision),
-        (_, Outcome::Rejected(refusal)) => {
-            tracing::error!(%refusal, "a ban could not be made");
-            Err(NodeChangeError::Rejected(refusal))
+        // A concurrent report has already created the ban.
+        (revision, Outcome::Rejected(Rejection::PreconditionFailed { .. })) => Ok(revision),
+        (_, Outcome::Rejected(rejection)) => {
+            tracing::error!(%rejection, "failed to create a ban");
+            Err(NodeChangeError::Rejected(rejection))
         }
     }
 }
 
-fn key(name: &Name) -> ObjectKey {
+fn ban_key(name: &Name) -> ObjectKey {
     ObjectKey {
         kind: Kind::Ban,
         name: name.clone(),
@@ -258,14 +268,14 @@ fn key(name: &Name) -> ObjectKey {
 pub(in crate::server) async fn propose(
     cluster: &Cluster<Catalog>,
     node: &str,
-    at: argosy_model::clock::UnixMillis,
+    timestamp: argosy_model::clock::UnixMillis,
     transaction: Transaction,
     deadline: Duration,
 ) -> Result<(u64, Outcome), NodeChangeError> {
     let command = Command {
         actor: Actor::Root { node: node.to_owned() },
         from: None,
-        at,
+        at: timestamp,
         transaction,
     };
     let request = RequestId(argosy_admin::crypto::random::<16>()?);
@@ -273,36 +283,45 @@ pub(in crate::server) async fn propose(
     Ok((committed.revision, committed.outcome))
 }
 
-/// Removes bans that have ended, while this node leads, until `stop` turns true. Nobody waits for it: a ban that has
-/// ended keeps nobody out.
-pub async fn remove_ended(cluster: Cluster<Catalog>, clock: Clock, node: String, mut stop: watch::Receiver<bool>) {
+/// Removes expired bans while this node is the leader, until `stop` is set. This is only cleanup: an expired ban has no
+/// effect.
+pub async fn remove_expired(cluster: Cluster<Catalog>, clock: Clock, node: String, mut stop: watch::Receiver<bool>) {
     loop {
         tokio::select! {
-            () = tokio::time::sleep(limits::BANS_LOOK_EVERY) => {}
+            () = tokio::time::sleep(limits::BAN_GC_INTERVAL) => {}
             _ = stop.wait_for(|stop| *stop) => return,
         }
         if cluster.status().role != "leader" {
             continue;
         }
-        // One that was removed too early by a clock that is ahead would be gone for good.
-        let (view, ended_by) = (cluster.view(), clock.surely());
+        // Use the lower bound of the time, because a ban removed early by a fast clock cannot be restored.
+        let (view, cutoff) = (cluster.view(), clock.now_lower_bound());
         let mut transaction = Transaction::default();
-        let ended = view
+        let expired = view
             .bans
             .values()
-            .filter(|ban| ban.spec.until.is_some_and(|until| until <= ended_by));
-        for ban in ended.take(limits::BANS_REMOVED_AT_ONCE) {
-            let revision = Expected::Revision(ban.revision);
-            transaction.expected.push((key(&ban.name), revision));
-            transaction.deletes.push(key(&ban.name));
+            .filter(|ban| ban.spec.until.is_some_and(|until| until <= cutoff));
+        for ban in expired.take(limits::BAN_GC_BATCH_SIZE) {
+            let revision = Precondition::Revision(ban.revision);
+            transaction.expected.push((ban_key(&ban.name), revision));
+            transaction.deletes.push(ban_key(&ban.name));
         }
         if transaction.deletes.is_empty() {
             continue;
         }
-        // A ban that was changed meanwhile makes this one void; the next look sees it as it is.
-        match propose(&cluster, &node, clock.now(), transaction, limits::RESEAL_CHANGE_MAX).await {
-            Ok((_, outcome)) => tracing::debug!(?outcome, "bans that have ended were removed"),
-            Err(reason) => tracing::warn!(%reason, "bans that have ended are not removed yet"),
+        // If one of the bans was changed concurrently, the transaction is rejected and the next round sees the new
+        // version.
+        match propose(
+            &cluster,
+            &node,
+            clock.now(),
+            transaction,
+            limits::RESEAL_PROPOSE_TIMEOUT,
+        )
+        .await
+        {
+            Ok((_, outcome)) => tracing::debug!(?outcome, "proposed removal of expired bans"),
+            Err(reason) => tracing::warn!(%reason, "failed to remove expired bans; will retry"),
         }
     }
 }
@@ -325,31 +344,31 @@ pub fn report_metrics(samples: &mut Samples, view: &View, now: UnixMillis) {
 #[cfg(test)]
 mod tests {
     use argosy_admin::peers::EnforcementReport;
-    use argosy_net::limits::REFUSALS_RECORDED_PER_SECOND;
+    use argosy_net::limits::MAX_RECORDS_PER_SECOND;
 
     use super::*;
 
     #[test]
-    fn a_stranger_who_asks_to_join_without_end_does_not_fill_the_journal() {
-        let folder = tempfile::tempdir().unwrap();
-        let journal = Journal::open(folder.path(), "n", Clock::system()).unwrap();
-        let admin = Peers::new(Arc::default(), Arc::new(EnforcementReport::default));
-        let peers = NodePeers::new(
+    fn rejected_joins_do_not_flood_journal() {
+        let dir = tempfile::tempdir().unwrap();
+        let journal = Journal::open(dir.path(), "n", Clock::system()).unwrap();
+        let admin = PeerHandler::new(Arc::default(), Arc::new(EnforcementReport::default));
+        let peers = PeerDispatcher::new(
             admin,
             BanCoordinator::new(Clock::system(), "n".to_owned()),
             journal,
             Clock::system(),
         );
         for _ in 0..1_000 {
-            peers.join_refused(RefusedJoin {
+            peers.on_join_rejected(RejectedJoin {
                 from: "192.0.2.1:5".parse().unwrap(),
                 name: "stranger".to_owned(),
                 reason: "no such token".to_owned(),
             });
         }
-        let file = std::fs::read_dir(folder.path()).unwrap().next().unwrap().unwrap();
+        let file = std::fs::read_dir(dir.path()).unwrap().next().unwrap().unwrap();
         let recorded = std::fs::read_to_string(file.path()).unwrap().lines().count();
-        let expected = REFUSALS_RECORDED_PER_SECOND as usize..500;
+        let expected = MAX_RECORDS_PER_SECOND as usize..500;
         assert!(expected.contains(&recorded), "{recorded}");
     }
 }

@@ -1,13 +1,14 @@
-//! Tells the catalog now and then which accounts were used here, so that every node knows who is inactive.
+//! Periodically records in the catalog which accounts were used on this node, so that every node can detect inactive
+//! accounts.
 //!
-//! What inactivity means is judged by `auth`.
+//! `auth` decides what happens to an inactive account.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use argosy_cluster::{Cluster, RequestId};
-use argosy_model::catalog::limits::SEEN_MAX;
+use argosy_model::catalog::limits::MAX_USAGE_REPORT_ACCOUNTS;
 use argosy_model::catalog::{Actor, Catalog, Command, Outcome, Transaction, View};
 use argosy_model::clock::{Clock, UnixMillis};
 use argosy_model::ids::Name;
@@ -17,10 +18,12 @@ use tokio::sync::watch;
 use super::bans::NodeChangeError;
 use crate::server::limits;
 
-const MILLIS_OF_DAY: i64 = 24 * 3600 * 1000;
+const MILLIS_PER_DAY: i64 = 24 * 3600 * 1000;
 
-/// Reports every [`limits::SEEN_EVERY`] until `stop` turns true, and once more then: nobody else knows who was used here
-/// since. What could not be reported is tried again with the next report.
+/// Reports every [`limits::USAGE_REPORT_INTERVAL`], and a final time when `stop` is set, because no other node knows
+/// about the usage since the last report.
+///
+/// Accounts from a failed report are included in the next one.
 pub async fn run(
     cluster: Cluster<Catalog>,
     registry: Arc<Registry>,
@@ -30,32 +33,32 @@ pub async fn run(
 ) {
     loop {
         let is_last = tokio::select! {
-            () = tokio::time::sleep(limits::SEEN_EVERY) => false,
+            () = tokio::time::sleep(limits::USAGE_REPORT_INTERVAL) => false,
             _ = stop.wait_for(|stop| *stop) => true,
         };
         if is_last && !cluster.status().quorum {
             return;
         }
-        let report_max = if is_last {
-            limits::SEEN_LAST_REPORT_MAX
+        let timeout = if is_last {
+            limits::FINAL_USAGE_REPORT_TIMEOUT
         } else {
-            limits::SEEN_REPORT_MAX
+            limits::USAGE_REPORT_TIMEOUT
         };
         let now = clock.now();
-        let (day, news) = news(&cluster.view(), registry.take_used(), now);
-        for batch in news.chunks(SEEN_MAX) {
+        let (day, unreported) = unreported_accounts(&cluster.view(), registry.take_used(), now);
+        for batch in unreported.chunks(MAX_USAGE_REPORT_ACCOUNTS) {
             let command = Command {
                 actor: Actor::Root { node: node.clone() },
                 from: None,
                 at: now,
                 transaction: Transaction {
-                    seen: batch.iter().map(|account| (account.clone(), day)).collect(),
+                    last_used: batch.iter().map(|account| (account.clone(), day)).collect(),
                     ..Transaction::default()
                 },
             };
-            if let Err(reason) = propose(&cluster, command, report_max).await {
-                tracing::debug!(%reason, accounts = batch.len(), "who was used is reported later");
-                registry.note_used(batch.iter().cloned());
+            if let Err(reason) = propose(&cluster, command, timeout).await {
+                tracing::debug!(%reason, accounts = batch.len(), "failed to report account usage; will retry");
+                registry.mark_used(batch.iter().cloned());
             }
         }
         if is_last {
@@ -64,19 +67,20 @@ pub async fn run(
     }
 }
 
-/// The day of `now`, and those of `used` of whom the view does not know that they were used on it.
-fn news(view: &View, used: BTreeSet<Name>, now: UnixMillis) -> (u32, Vec<Name>) {
-    let day = u32::try_from(now.0.div_euclid(MILLIS_OF_DAY)).unwrap_or(0);
-    let unknown = |account: &Name| view.seen.get(account).is_none_or(|seen| *seen < day);
-    (day, used.into_iter().filter(unknown).collect())
+/// Returns the day of `now`, counted from the Unix epoch, and the accounts in `used` whose use on that day is not yet
+/// in `view`.
+fn unreported_accounts(view: &View, used: BTreeSet<Name>, now: UnixMillis) -> (u32, Vec<Name>) {
+    let day = u32::try_from(now.0.div_euclid(MILLIS_PER_DAY)).unwrap_or(0);
+    let is_unreported = |account: &Name| view.seen.get(account).is_none_or(|last_used| *last_used < day);
+    (day, used.into_iter().filter(is_unreported).collect())
 }
 
-async fn propose(cluster: &Cluster<Catalog>, command: Command, report_max: Duration) -> Result<(), NodeChangeError> {
+async fn propose(cluster: &Cluster<Catalog>, command: Command, timeout: Duration) -> Result<(), NodeChangeError> {
     let request = RequestId(argosy_admin::crypto::random::<16>()?);
-    let proposed = cluster.propose(request, command.encode(), report_max).await;
+    let proposed = cluster.propose(request, command.encode(), timeout).await;
     match proposed?.outcome {
         Outcome::Applied => Ok(()),
-        Outcome::Rejected(refusal) => Err(NodeChangeError::Rejected(refusal)),
+        Outcome::Rejected(rejection) => Err(NodeChangeError::Rejected(rejection)),
     }
 }
 
@@ -85,13 +89,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_is_new_today_is_reported() {
+    fn reports_only_accounts_not_yet_recorded_today() {
         let name = |text: &str| Name::parse(text).unwrap();
         let mut view = View::default();
         view.seen.insert(name("alice"), 20_000);
         view.seen.insert(name("bob"), 19_999);
         let used = ["alice", "bob", "carol"].map(name).into();
-        let now = UnixMillis(20_000 * MILLIS_OF_DAY + 5);
-        assert_eq!(news(&view, used, now), (20_000, vec![name("bob"), name("carol")]));
+        let now = UnixMillis(20_000 * MILLIS_PER_DAY + 5);
+        assert_eq!(
+            unreported_accounts(&view, used, now),
+            (20_000, vec![name("bob"), name("carol")])
+        );
     }
 }

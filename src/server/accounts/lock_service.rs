@@ -1,19 +1,19 @@
-//! Takes and gives back what accounts hold in the whole cluster for a while: locks, and the ends of web sessions; has
-//! what is over forgotten.
+//! Replicates WebDAV locks and web session sign-outs through Raft, and removes expired ones.
 //!
-//! Whether a lock is in the way is judged in apply; what it forbids, by the protocol.
+//! The state machine detects lock conflicts. The protocol layer decides which requests a lock blocks.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use argosy_cluster::{Cluster, ProposeError, RequestId};
-use argosy_model::catalog::limits::HOLDINGS_MAX;
+use argosy_model::catalog::limits::MAX_EPHEMERAL_OPS;
 use argosy_model::catalog::{
-    Actor, Catalog, Command, EphemeralOp, Lock, Outcome, Rejection, SignedOut, StoragePath, Transaction, ViewSource,
+    Actor, Catalog, Command, EphemeralOp, Lock, Outcome, Rejection, RevokedSession, StoragePath, Transaction,
+    ViewSource,
 };
 use argosy_model::clock::{Clock, UnixMillis};
 use argosy_model::ids::Name;
-use argosy_service::locks::{EndedWebSessions, Locks, NotLocked};
+use argosy_service::locks::{LockError, Locks, SignOuts};
 use futures_util::future::BoxFuture;
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
@@ -21,138 +21,156 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use super::bans;
 use crate::server::limits;
 
-/// The way from a client's wish into what the cluster holds.
+/// Proposes lock and sign-out changes to Raft.
 pub struct LockService {
-    /// Where changes are proposed.
+    /// The cluster to which changes are proposed.
     pub cluster: Cluster<Catalog>,
-    /// What is held, as far as this node knows.
+    /// Source of the latest view, which contains the locks and sign-outs.
     pub views: ViewSource,
-    /// Dates changes.
+    /// Clock for timestamping changes.
     pub clock: Clock,
-    /// Ends that this node knows and the others may not.
-    pub untold: PendingSignOuts,
-    /// What accounts change at this moment.
-    pub under_way: InFlight,
+    /// Sign-outs that are in effect on this node but may not be replicated yet.
+    pub pending: PendingSignOuts,
+    /// Per-account limit on concurrent changes.
+    pub in_flight: InFlightLimiter,
 }
 
-/// The changes that are under way, by account: one that takes and gives back locks without end slows down nobody else.
+/// Limits the changes in flight per account, so that one account that locks and unlocks in a loop does not slow down
+/// the others.
 #[derive(Default)]
-pub struct InFlight(Mutex<HashMap<Name, Arc<Semaphore>>>);
+pub struct InFlightLimiter(Mutex<HashMap<Name, Arc<Semaphore>>>);
 
-impl InFlight {
-    /// Leave to make one more change for `account`, for as long as it is held; waits while there are
-    /// [`limits::HOLDINGS_UNDER_WAY_MAX`].
-    async fn turn(&self, account: &Name) -> Result<OwnedSemaphorePermit, NotLocked> {
-        let turns = {
-            let mut all = self.0.lock();
-            // Whoever waits for one or has one holds it too.
-            all.retain(|_, turns| Arc::strong_count(turns) > 1);
-            let new = || Arc::new(Semaphore::new(limits::HOLDINGS_UNDER_WAY_MAX));
-            all.entry(account.clone()).or_insert_with(new).clone()
+impl InFlightLimiter {
+    /// Acquires a permit for one change by `account`. Waits while the account has
+    /// [`limits::MAX_IN_FLIGHT_OPS_PER_ACCOUNT`] changes in flight.
+    async fn acquire(&self, account: &Name) -> Result<OwnedSemaphorePermit, LockError> {
+        let semaphore = {
+            let mut semaphores = self.0.lock();
+            // Drop idle semaphores. Every waiter and permit holds a reference.
+            semaphores.retain(|_, semaphore| Arc::strong_count(semaphore) > 1);
+            let new_semaphore = || Arc::new(Semaphore::new(limits::MAX_IN_FLIGHT_OPS_PER_ACCOUNT));
+            semaphores.entry(account.clone()).or_insert_with(new_semaphore).clone()
         };
-        match tokio::time::timeout(limits::HOLDING_MAX, turns.acquire_owned()).await {
-            Ok(Ok(turn)) => Ok(turn),
-            Ok(Err(_)) | Err(_) => Err(NotLocked::Unavailable(
-                "the account changes too many locks at one time; try again later".to_owned(),
+        match tokio::time::timeout(limits::EPHEMERAL_OP_TIMEOUT, semaphore.acquire_owned()).await {
+            Ok(Ok(permit)) => Ok(permit),
+            Ok(Err(_)) | Err(_) => Err(LockError::Unavailable(
+                "the account has too many lock operations in progress; try again later".to_owned(),
             )),
         }
     }
 }
 
-/// Web sessions that were ended here, until the cluster has taken that: without a quorum they are over on this node at
-/// once, and on the others as soon as they can be told. A node that ends before forgets them. What the cluster refuses, as
-/// that of an account that is disabled for now, stays over on this node.
+/// Sign-outs on this node that the cluster has not committed yet.
+///
+/// Without a quorum, a sign-out takes effect here immediately and on other nodes once it can be replicated. It is lost
+/// if this node stops before then. A sign-out that the cluster rejects, for example because the account is currently
+/// disabled, stays in effect on this node.
 #[derive(Default)]
-pub struct PendingSignOuts(RwLock<BTreeMap<u128, Ended>>);
+pub struct PendingSignOuts(RwLock<BTreeMap<u128, PendingSignOut>>);
 
-struct Ended {
-    ended: SignedOut,
-    /// The cluster was asked and did not take it: it is not asked again.
-    refused: bool,
+struct PendingSignOut {
+    revoked: RevokedSession,
+    /// The cluster rejected the sign-out, so it is not retried.
+    rejected: bool,
 }
 
 impl PendingSignOuts {
-    fn has(&self, session: u128) -> bool {
-        let all = self.0.read();
-        all.contains_key(&session)
+    fn contains(&self, session: u128) -> bool {
+        let entries = self.0.read();
+        entries.contains_key(&session)
     }
 
-    fn keep(&self, session: u128, ended: SignedOut) {
-        let mut all = self.0.write();
-        let own = all.values().filter(|other| other.ended.account == ended.account);
-        if own.count() < limits::UNTOLD_PER_ACCOUNT_MAX && all.len() < limits::UNTOLD_MAX {
-            let untold = Ended { ended, refused: false };
-            all.insert(session, untold);
+    fn insert(&self, session: u128, revoked: RevokedSession) {
+        let mut entries = self.0.write();
+        let same_account = entries
+            .values()
+            .filter(|other| other.revoked.account == revoked.account);
+        if same_account.count() < limits::MAX_PENDING_SIGN_OUTS_PER_ACCOUNT
+            && entries.len() < limits::MAX_PENDING_SIGN_OUTS
+        {
+            let entry = PendingSignOut {
+                revoked,
+                rejected: false,
+            };
+            entries.insert(session, entry);
         }
     }
 
-    /// The cluster has answered.
-    fn answered(&self, session: u128, taken: bool) {
-        let mut all = self.0.write();
-        if taken {
-            all.remove(&session);
-        } else if let Some(ended) = all.get_mut(&session) {
-            ended.refused = true;
+    /// Records the cluster's response: removes an accepted sign-out and marks a rejected one.
+    fn record_outcome(&self, session: u128, accepted: bool) {
+        let mut entries = self.0.write();
+        if accepted {
+            entries.remove(&session);
+        } else if let Some(entry) = entries.get_mut(&session) {
+            entry.rejected = true;
         }
     }
 
-    /// Those that the cluster is to be told of; what expired by `now` is forgotten.
-    fn to_tell(&self, now: UnixMillis) -> Vec<(u128, SignedOut)> {
-        let mut all = self.0.write();
-        all.retain(|_, one| one.ended.until > now);
-        let untold = all.iter().filter(|(_, one)| !one.refused);
-        untold.map(|(session, one)| (*session, one.ended.clone())).collect()
+    /// Removes the entries that have expired at `now` and returns those that still need to be replicated.
+    fn unreplicated(&self, now: UnixMillis) -> Vec<(u128, RevokedSession)> {
+        let mut entries = self.0.write();
+        entries.retain(|_, entry| entry.revoked.until > now);
+        let retryable = entries.iter().filter(|(_, entry)| !entry.rejected);
+        retryable
+            .map(|(session, entry)| (*session, entry.revoked.clone()))
+            .collect()
     }
 }
 
 impl LockService {
-    async fn change(&self, holding: EphemeralOp) -> Result<(), NotLocked> {
-        let _turn = self.under_way.turn(holding.account()).await?;
+    async fn propose_op(&self, op: EphemeralOp) -> Result<(), LockError> {
+        let _permit = self.in_flight.acquire(op.account()).await?;
         let command = Command {
             actor: Actor::Account {
-                name: holding.account().clone(),
+                name: op.account().clone(),
             },
             from: None,
-            // What has ended by this is forgotten with the change, others' too.
-            at: self.clock.surely(),
+            // Applying the change also removes every account's entries that expired before this time, so use the lower
+            // bound.
+            at: self.clock.now_lower_bound(),
             transaction: Transaction {
-                held: vec![holding],
+                ephemeral_ops: vec![op],
                 ..Transaction::default()
             },
         };
-        let random = argosy_admin::crypto::random::<16>().map_err(|error| NotLocked::Unavailable(error.to_string()))?;
+        let random = argosy_admin::crypto::random::<16>().map_err(|error| LockError::Unavailable(error.to_string()))?;
         let proposed = self
             .cluster
-            .propose(RequestId(random), command.encode(), limits::HOLDING_MAX);
+            .propose(RequestId(random), command.encode(), limits::EPHEMERAL_OP_TIMEOUT);
         let committed = proposed
             .await
-            .map_err(|error: ProposeError| NotLocked::Unavailable(error.to_string()))?;
-        // What follows on this node sees it.
-        let applied = self.cluster.applied(committed.revision, limits::HOLDING_MAX).await;
-        applied.map_err(|error| NotLocked::Unavailable(error.to_string()))?;
+            .map_err(|error: ProposeError| LockError::Unavailable(error.to_string()))?;
+        // Wait until the change is applied locally, so that later requests on this node see it.
+        let applied = self
+            .cluster
+            .applied(committed.revision, limits::EPHEMERAL_OP_TIMEOUT)
+            .await;
+        applied.map_err(|error| LockError::Unavailable(error.to_string()))?;
         match committed.outcome {
             Outcome::Applied => Ok(()),
             Outcome::Rejected(Rejection::Locked { token }) => {
-                // It may have been released since it was in the way.
-                let other = (self.views)().held.lock(token).cloned();
-                Err(other.map_or(NotLocked::Gone, |lock| NotLocked::Held(Box::new(Lock::clone(&lock)))))
+                // The conflicting lock may have been released in the meantime.
+                let conflicting = (self.views)().held.lock(token).cloned();
+                Err(conflicting.map_or(LockError::TransientConflict, |lock| {
+                    LockError::Conflict(Box::new(Lock::clone(&lock)))
+                }))
             }
-            Outcome::Rejected(refusal) => Err(NotLocked::Refused(refusal.to_string())),
+            Outcome::Rejected(rejection) => Err(LockError::Rejected(rejection.to_string())),
         }
     }
 
-    /// Ends a web session on all nodes; one that the cluster cannot be told of now stays untold.
-    async fn sign_out(&self, session: u128, ended: SignedOut) -> Result<(), NotLocked> {
-        let done = self.change(EphemeralOp::SignOut { session, ended }).await;
-        if !matches!(done, Err(NotLocked::Unavailable(_))) {
-            self.untold.answered(session, done.is_ok());
+    /// Proposes a sign-out to the cluster. It remains pending if the cluster is unavailable.
+    async fn replicate_sign_out(&self, session: u128, revoked: RevokedSession) -> Result<(), LockError> {
+        let result = self.propose_op(EphemeralOp::SignOut { session, revoked }).await;
+        if !matches!(result, Err(LockError::Unavailable(_))) {
+            self.pending.record_outcome(session, result.is_ok());
         }
-        done
+        result
     }
 
-    async fn tell(&self) {
-        for (session, ended) in self.untold.to_tell(self.clock.now()) {
-            if let Err(NotLocked::Unavailable(_)) = self.sign_out(session, ended).await {
+    async fn replicate_pending(&self) {
+        for (session, revoked) in self.pending.unreplicated(self.clock.now()) {
+            if let Err(LockError::Unavailable(_)) = self.replicate_sign_out(session, revoked).await {
                 return;
             }
         }
@@ -160,81 +178,83 @@ impl LockService {
 }
 
 impl Locks for LockService {
-    fn held(&self, place: &StoragePath, below: bool) -> Vec<Arc<Lock>> {
-        (self.views)().held.locks_on(place, below, self.clock.now())
+    fn locks_on(&self, path: &StoragePath, recursive: bool) -> Vec<Arc<Lock>> {
+        (self.views)().held.locks_on(path, recursive, self.clock.now())
     }
 
     fn catch_up(&self) -> BoxFuture<'_, bool> {
         Box::pin(async {
-            // A node that is cut off goes on with what it has, and does not wait at each request.
-            let cut_off = self.cluster.confirmed_age() > limits::CUT_OFF_AFTER;
-            !cut_off && self.cluster.linearize(limits::CATCH_UP_MAX).await.is_ok()
+            // A partitioned node uses its local state instead of delaying every request.
+            let is_partitioned = self.cluster.leader_contact_age() > limits::PARTITION_THRESHOLD;
+            !is_partitioned && self.cluster.linearize(limits::CATCH_UP_TIMEOUT).await.is_ok()
         })
     }
 
-    fn take(&self, lock: Lock) -> BoxFuture<'_, Result<(), NotLocked>> {
-        Box::pin(self.change(EphemeralOp::Take(lock)))
+    fn acquire(&self, lock: Lock) -> BoxFuture<'_, Result<(), LockError>> {
+        Box::pin(self.propose_op(EphemeralOp::Acquire(lock)))
     }
 
-    fn renew(&self, token: u128, account: Name, until: UnixMillis) -> BoxFuture<'_, Result<(), NotLocked>> {
-        Box::pin(self.change(EphemeralOp::Renew { token, account, until }))
+    fn renew(&self, token: u128, account: Name, until: UnixMillis) -> BoxFuture<'_, Result<(), LockError>> {
+        Box::pin(self.propose_op(EphemeralOp::Renew { token, account, until }))
     }
 
-    fn release(&self, token: u128, account: Name) -> BoxFuture<'_, Result<(), NotLocked>> {
-        Box::pin(self.change(EphemeralOp::Release { token, account }))
+    fn release(&self, token: u128, account: Name) -> BoxFuture<'_, Result<(), LockError>> {
+        Box::pin(self.propose_op(EphemeralOp::Release { token, account }))
     }
 }
 
-impl EndedWebSessions for LockService {
-    fn has(&self, session: u128) -> bool {
-        self.untold.has(session) || (self.views)().held.is_signed_out(session)
+impl SignOuts for LockService {
+    fn is_signed_out(&self, session: u128) -> bool {
+        self.pending.contains(session) || (self.views)().held.is_signed_out(session)
     }
 
-    fn end(&self, session: u128, account: Name, until: UnixMillis) -> BoxFuture<'_, Result<(), NotLocked>> {
-        let ended = SignedOut { account, until };
+    fn sign_out(&self, session: u128, account: Name, until: UnixMillis) -> BoxFuture<'_, Result<(), LockError>> {
+        let revoked = RevokedSession { account, until };
         Box::pin(async move {
-            let may = (self.views)().held.may_sign_out(&ended.account);
-            may.map_err(|refusal| NotLocked::Refused(refusal.to_string()))?;
-            self.untold.keep(session, ended.clone());
-            self.sign_out(session, ended).await
+            let within_limit = (self.views)().held.check_sign_out_limit(&revoked.account);
+            within_limit.map_err(|rejection| LockError::Rejected(rejection.to_string()))?;
+            self.pending.insert(session, revoked.clone());
+            self.replicate_sign_out(session, revoked).await
         })
     }
 }
 
-/// Tells the cluster of web sessions that were ended while it took no change, until `stop` turns true.
-pub async fn tell_ended(holdings: Arc<LockService>, mut stop: watch::Receiver<bool>) {
+/// Retries pending sign-outs until `stop` is set.
+pub async fn retry_sign_outs(service: Arc<LockService>, mut stop: watch::Receiver<bool>) {
     loop {
-        let telling = async {
-            tokio::time::sleep(limits::TELL_EVERY).await;
-            holdings.tell().await;
+        let retry = async {
+            tokio::time::sleep(limits::SIGN_OUT_RETRY_INTERVAL).await;
+            service.replicate_pending().await;
         };
         tokio::select! {
-            () = telling => {}
+            () = retry => {}
             _ = stop.wait_for(|stop| *stop) => return,
         }
     }
 }
 
-/// Has what ended forgotten where there is much of it, while this node leads, until `stop` turns true. A change of what
-/// is held does that too, but none is taken any more once what has ended takes all the room.
-pub async fn forget_ended(cluster: Cluster<Catalog>, clock: Clock, node: String, mut stop: watch::Receiver<bool>) {
+/// Removes expired locks and sign-outs in full batches while this node is the leader, until `stop` is set.
+///
+/// Regular ephemeral operations also remove expired entries, but they are rejected once expired entries use up the
+/// whole limit.
+pub async fn remove_expired(cluster: Cluster<Catalog>, clock: Clock, node: String, mut stop: watch::Receiver<bool>) {
     loop {
         tokio::select! {
-            () = tokio::time::sleep(limits::ENDED_LOOK_EVERY) => {}
+            () = tokio::time::sleep(limits::EPHEMERAL_GC_INTERVAL) => {}
             _ = stop.wait_for(|stop| *stop) => return,
         }
-        let now = clock.surely();
-        let held = cluster.view().held.ended(now, HOLDINGS_MAX);
-        if held.len() < HOLDINGS_MAX || cluster.status().role != "leader" {
+        let now = clock.now_lower_bound();
+        let ops = cluster.view().held.cleanup_ops(now, MAX_EPHEMERAL_OPS);
+        if ops.len() < MAX_EPHEMERAL_OPS || cluster.status().role != "leader" {
             continue;
         }
         let transaction = Transaction {
-            held,
+            ephemeral_ops: ops,
             ..Transaction::default()
         };
-        match bans::propose(&cluster, &node, now, transaction, limits::HOLDING_MAX).await {
-            Ok((_, outcome)) => tracing::debug!(?outcome, "locks and web sessions that have ended were forgotten"),
-            Err(reason) => tracing::warn!(%reason, "locks and web sessions that have ended are not forgotten yet"),
+        match bans::propose(&cluster, &node, now, transaction, limits::EPHEMERAL_OP_TIMEOUT).await {
+            Ok((_, outcome)) => tracing::debug!(?outcome, "proposed removal of expired locks and sign-outs"),
+            Err(reason) => tracing::warn!(%reason, "failed to remove expired locks and sign-outs; will retry"),
         }
     }
 }
@@ -245,57 +265,64 @@ mod tests {
 
     use super::*;
 
-    fn ended(account: usize) -> SignedOut {
-        SignedOut {
+    fn revoked_session(account: usize) -> RevokedSession {
+        RevokedSession {
             account: Name::parse(&format!("a{account}")).unwrap(),
             until: UnixMillis(2),
         }
     }
 
     #[test]
-    fn so_many_ends_are_kept_for_the_others_and_no_account_takes_all_the_room() {
-        let untold = PendingSignOuts::default();
-        let kept = || untold.to_tell(UnixMillis(1)).len();
-        for session in 0..=limits::UNTOLD_PER_ACCOUNT_MAX {
-            untold.keep(session as u128, ended(0));
+    fn pending_sign_outs_are_limited_per_account_and_in_total() {
+        let pending = PendingSignOuts::default();
+        let pending_count = || pending.unreplicated(UnixMillis(1)).len();
+        for session in 0..=limits::MAX_PENDING_SIGN_OUTS_PER_ACCOUNT {
+            pending.insert(session as u128, revoked_session(0));
         }
-        assert_eq!(kept(), limits::UNTOLD_PER_ACCOUNT_MAX);
-        for session in limits::UNTOLD_PER_ACCOUNT_MAX..limits::UNTOLD_MAX - 1 {
-            let (ended, refused) = (ended(1), false);
-            untold.0.write().insert(session as u128, Ended { ended, refused });
+        assert_eq!(pending_count(), limits::MAX_PENDING_SIGN_OUTS_PER_ACCOUNT);
+        for session in limits::MAX_PENDING_SIGN_OUTS_PER_ACCOUNT..limits::MAX_PENDING_SIGN_OUTS - 1 {
+            let (revoked, rejected) = (revoked_session(1), false);
+            pending
+                .0
+                .write()
+                .insert(session as u128, PendingSignOut { revoked, rejected });
         }
-        for session in [limits::UNTOLD_MAX, limits::UNTOLD_MAX + 1] {
-            untold.keep(session as u128, ended(session));
+        for session in [limits::MAX_PENDING_SIGN_OUTS, limits::MAX_PENDING_SIGN_OUTS + 1] {
+            pending.insert(session as u128, revoked_session(session));
         }
-        assert_eq!(kept(), limits::UNTOLD_MAX);
+        assert_eq!(pending_count(), limits::MAX_PENDING_SIGN_OUTS);
     }
 
     #[tokio::test]
-    async fn an_account_has_so_many_changes_under_way_and_others_do_not_wait_for_them() {
-        let under_way = InFlight::default();
+    async fn in_flight_limit_is_per_account() {
+        let in_flight = InFlightLimiter::default();
         let (alice, bob) = (Name::parse("alice").unwrap(), Name::parse("bob").unwrap());
-        let mut turns = Vec::new();
-        for _ in 0..limits::HOLDINGS_UNDER_WAY_MAX {
-            turns.push(under_way.turn(&alice).await.unwrap());
+        let mut permits = Vec::new();
+        for _ in 0..limits::MAX_IN_FLIGHT_OPS_PER_ACCOUNT {
+            permits.push(in_flight.acquire(&alice).await.unwrap());
         }
-        assert!(under_way.turn(&alice).now_or_never().is_none());
-        assert!(under_way.turn(&bob).now_or_never().is_some());
-        turns.pop();
-        assert!(under_way.turn(&alice).now_or_never().is_some());
-        drop(turns);
-        drop(under_way.turn(&bob).await);
-        assert_eq!(under_way.0.lock().len(), 1, "who changes nothing is forgotten");
+        assert!(in_flight.acquire(&alice).now_or_never().is_none());
+        assert!(in_flight.acquire(&bob).now_or_never().is_some());
+        permits.pop();
+        assert!(in_flight.acquire(&alice).now_or_never().is_some());
+        drop(permits);
+        drop(in_flight.acquire(&bob).await);
+        assert_eq!(
+            in_flight.0.lock().len(),
+            1,
+            "an idle account's semaphore was not dropped"
+        );
     }
 
     #[test]
-    fn an_end_that_the_cluster_refuses_stays_one_on_this_node_until_the_cookie_expires() {
-        let untold = PendingSignOuts::default();
-        for (session, taken) in [(0, true), (1, false)] {
-            untold.keep(session, ended(0));
-            untold.answered(session, taken);
-            assert_eq!(untold.has(session), !taken);
+    fn rejected_sign_out_stays_local_until_expiry() {
+        let pending = PendingSignOuts::default();
+        for (session, accepted) in [(0, true), (1, false)] {
+            pending.insert(session, revoked_session(0));
+            pending.record_outcome(session, accepted);
+            assert_eq!(pending.contains(session), !accepted);
         }
-        assert!(untold.to_tell(UnixMillis(1)).is_empty() && untold.has(1));
-        assert!(untold.to_tell(UnixMillis(2)).is_empty() && !untold.has(1));
+        assert!(pending.unreplicated(UnixMillis(1)).is_empty() && pending.contains(1));
+        assert!(pending.unreplicated(UnixMillis(2)).is_empty() && !pending.contains(1));
     }
 }

@@ -1,18 +1,19 @@
-//! Whether the other nodes look for this one where its configuration says.
+//! Checks that the configured peer address matches the one in the Raft membership.
 
 use std::net::SocketAddr;
 
 use argosy_cluster::ClusterStatus;
 
-/// What to do where they look elsewhere: the configuration was changed, and the membership is not changed by that.
-pub fn unknown(configured: SocketAddr, status: &ClusterStatus) -> Option<String> {
-    let known = status.members.get(&status.node)?.peer_address;
+/// Returns a message for the operator if the addresses differ. Editing the configuration does not update the
+/// membership.
+pub fn describe_mismatch(configured: SocketAddr, status: &ClusterStatus) -> Option<String> {
+    let registered = status.members.get(&status.node)?.peer_address;
     let advice = format!(
-        "the other nodes look for this one at {known}, where it was made, and not at {configured}, which is its \
-         `peer_address` by now: put the old one back, or remove the node from the cluster, move its data folder away, \
-         and let it join anew"
+        "`peer_address` is {configured}, but the other nodes connect to {registered}, the address this node was created \
+        with; restore the old address, or remove the node from the cluster, move its data directory away and \
+        join again"
     );
-    (known != configured).then_some(advice)
+    (registered != configured).then_some(advice)
 }
 
 #[cfg(test)]
@@ -21,15 +22,15 @@ mod tests {
     use crate::server::cluster::cluster_events::tests::status;
 
     #[test]
-    fn a_node_whose_address_was_changed_in_its_configuration_alone_says_what_to_do() {
-        let check = |members: &[(u64, bool)], configured: &str, told: bool| {
+    fn detects_changed_peer_address() {
+        let check = |members: &[(u64, bool)], configured: &str, expect_mismatch: bool| {
             let status = status(members, None, 1, true);
-            let advice = unknown(configured.parse().unwrap(), &status);
-            assert_eq!(advice.is_some(), told, "{advice:?}");
+            let advice = describe_mismatch(configured.parse().unwrap(), &status);
+            assert_eq!(advice.is_some(), expect_mismatch, "{advice:?}");
         };
         check(&[(1, true), (2, true)], "10.0.0.1:7400", false);
         check(&[(1, true), (2, true)], "10.0.0.9:7400", true);
-        // It has joined just now, and was not told of itself yet.
+        // The node has just joined and is not yet in its own copy of the membership.
         check(&[(2, true)], "10.0.0.9:7400", false);
     }
 }

@@ -1,7 +1,7 @@
-//! Compares this machine's clock with the other members', and has the node go by the majority's: one clock that is a day
-//! ahead must not end what others hold, nor bans, nor what people have.
+//! Compares the system clock with those of the other members and makes the node follow the majority.
 //!
-//! Showing the time is left to `clock`; the journal is dated by the machine's own, as its other logs are.
+//! This prevents a single clock that is a day ahead from expiring locks, bans and credentials early. The journal uses
+//! the system clock, like the machine's other logs.
 
 use argosy_admin::peers;
 use argosy_cluster::{Cluster, NodeId};
@@ -14,88 +14,97 @@ use tokio::sync::watch;
 
 use crate::server::limits;
 
-/// The route by which a node tells what its machine's clock shows.
-pub const CLOCK: &str = "clock";
+/// Peer route that returns a node's system time.
+pub const CLOCK_ROUTE: &str = "clock";
 
-/// This machine's clock and what the node makes of it.
+/// The system clock and the cluster time derived from it.
 #[derive(Clone)]
 pub struct Clocks {
-    /// The machine's.
-    pub machine: Clock,
-    /// The cluster's time, made [of it](Clock::of_cluster).
-    pub of_cluster: Clock,
+    /// The system clock of this machine.
+    pub system: Clock,
+    /// The [cluster time](Clock::cluster).
+    pub cluster: Clock,
 }
 
 impl Clocks {
-    /// The system's clock, which counts until it is compared.
-    pub fn system() -> Self {
-        let machine = Clock::system();
+    /// Creates clocks in which cluster time follows the system clock until the first comparison.
+    pub fn from_system_clock() -> Self {
+        let system = Clock::system();
         Self {
-            of_cluster: Clock::of_cluster(machine.clone()),
-            machine,
+            cluster: Clock::cluster(system.clone()),
+            system,
         }
     }
 
-    /// Compares every [`limits::CLOCKS_LOOK_EVERY`] until `stop` turns true, and tells the log when a person must look. The
-    /// first [look](Self::look) is left to who knows when there is a state to look at.
+    /// Compares clocks every [`limits::CLOCK_CHECK_INTERVAL`] until `stop` is set, and logs skew that needs an
+    /// operator's attention.
+    ///
+    /// The first call to [`compare`](Self::compare) is made during startup, as soon as the membership is known.
     pub async fn run(self, cluster: Cluster<Catalog>, mut stop: watch::Receiver<bool>) {
-        let mut told = false;
+        let mut logged = false;
         loop {
             tokio::select! {
-                () = tokio::time::sleep(limits::CLOCKS_LOOK_EVERY) => {}
+                () = tokio::time::sleep(limits::CLOCK_CHECK_INTERVAL) => {}
                 _ = stop.wait_for(|stop| *stop) => return,
             }
-            self.look(&cluster).await;
-            let advice = self.advice();
-            match &advice {
-                Some(advice) if !told => tracing::error!("{advice}"),
-                None if told => tracing::info!("the clock of this machine is right again"),
+            self.compare(&cluster).await;
+            let warning = self.skew_warning();
+            match &warning {
+                Some(warning) if !logged => tracing::error!("{warning}"),
+                None if logged => tracing::info!("clock skew resolved"),
                 Some(_) | None => {}
             }
-            told = advice.is_some();
+            logged = warning.is_some();
         }
     }
 
-    /// Asks all other voters once.
-    pub async fn look(&self, cluster: &Cluster<Catalog>) {
+    /// Queries the clocks of all other voters once and updates the cluster time.
+    pub async fn compare(&self, cluster: &Cluster<Catalog>) {
         let (status, level) = (cluster.status(), cluster.feature_level());
-        // Not applied yet: who the others are is not known, and this node may not be alone.
+        // The membership has not been applied yet, so the node cannot assume that it is the only voter.
         if level == 0 || !status.members.contains_key(&status.node) {
             return;
         }
         let voters = status.members.iter().filter(|(_, member)| member.voter);
         let others: Vec<NodeId> = voters.map(|(id, _)| *id).filter(|id| *id != status.node).collect();
         let count = others.len();
-        let answers = join_all(others.into_iter().map(|id| self.ask(cluster, id))).await;
-        self.settle(answers.into_iter().flatten().collect(), count);
+        let offsets = join_all(others.into_iter().map(|id| self.query_offset(cluster, id))).await;
+        self.apply_offsets(offsets.into_iter().flatten().collect(), count);
     }
 
-    /// How many milliseconds a node's clock is ahead of this machine's.
-    async fn ask(&self, cluster: &Cluster<Catalog>, node: NodeId) -> Option<i64> {
-        let asked = self.machine.now();
-        let answer = cluster.call(node, CLOCK, Bytes::new(), limits::CLOCK_ASK_MAX).await;
-        let theirs: UnixMillis = peers::decode(CLOCK, &answer.ok()?).ok()?;
-        ahead(theirs, asked, self.machine.now())
+    /// Returns the offset of `node`'s clock from the system clock in milliseconds, positive if it is ahead.
+    async fn query_offset(&self, cluster: &Cluster<Catalog>, node: NodeId) -> Option<i64> {
+        let sent_at = self.system.now();
+        let response = cluster
+            .call(node, CLOCK_ROUTE, Bytes::new(), limits::CLOCK_QUERY_TIMEOUT)
+            .await;
+        let peer_time: UnixMillis = peers::decode(CLOCK_ROUTE, &response.ok()?).ok()?;
+        peer_offset(peer_time, sent_at, self.system.now())
     }
 
-    /// Takes the time from what `heard` of so many `others` says: how far each is ahead of this machine's.
-    fn settle(&self, heard: Vec<i64>, others: usize) {
-        let behind = heard.iter().copied().min().map(|first| first.min(0).saturating_neg());
-        if let Some(off) = majority(heard, others) {
-            self.of_cluster.agree(off);
-        } else if self.of_cluster.is_agreed() {
-            // It goes on as it was agreed, along the machine's clock as long as that is not set to something else.
-            if self.off().unsigned_abs() <= limits::CLOCKS_APART_MAX_MILLIS {
-                self.of_cluster.agree(0);
+    /// Updates the cluster time. `offsets` are the clock offsets of the voters that responded, and `others` is the
+    /// number of voters queried.
+    fn apply_offsets(&self, offsets: Vec<i64>, others: usize) {
+        let max_lead = offsets
+            .iter()
+            .copied()
+            .min()
+            .map(|lowest| lowest.min(0).saturating_neg());
+        if let Some(offset) = majority_offset(offsets, others) {
+            self.cluster.synchronize(offset);
+        } else if self.cluster.is_synchronized() {
+            // Keep the agreed time. Follow the system clock for as long as it stays close to that time.
+            if self.offset_millis().unsigned_abs() <= limits::MAX_CLOCK_SKEW_MILLIS {
+                self.cluster.synchronize(0);
             }
-        } else if let Some(behind) = behind {
-            self.of_cluster.doubt(behind);
+        } else if let Some(max_lead) = max_lead {
+            self.cluster.set_uncertainty(max_lead);
         }
     }
 
-    /// How many milliseconds the machine's clock is ahead of the time that the node goes by.
-    pub fn off(&self) -> i64 {
-        self.machine.now().0.saturating_sub(self.of_cluster.now().0)
+    /// Returns the offset of the system clock from cluster time in milliseconds, positive if it is ahead.
+    pub fn offset_millis(&self) -> i64 {
+        self.system.now().0.saturating_sub(self.cluster.now().0)
     }
 
     /// Reports the offset of the system clock from the cluster's time.
@@ -104,64 +113,66 @@ impl Clocks {
             "argosy_clock_offset_seconds",
             "Offset of the system clock from cluster time, positive if ahead. Offsets up to a minute are ignored.",
             &[],
-            self.off() as f64 / 1000.0,
+            self.offset_millis() as f64 / 1000.0,
         );
     }
 
-    /// Whether files that this machine dates may look older than they are.
-    pub fn ages_files(&self) -> bool {
-        let off = self.off();
-        off < 0 && off.unsigned_abs() > limits::CLOCKS_APART_MAX_MILLIS
+    /// Returns whether the system clock is behind cluster time, which makes the files that it timestamps look older
+    /// than they are.
+    pub fn is_system_clock_behind(&self) -> bool {
+        let offset = self.offset_millis();
+        offset < 0 && offset.unsigned_abs() > limits::MAX_CLOCK_SKEW_MILLIS
     }
 
-    /// What a person is to see to.
-    pub fn advice(&self) -> Option<String> {
-        let off = self.off();
-        let (apart, way) = (off.unsigned_abs(), if off > 0 { "ahead of" } else { "behind" });
-        if apart > limits::CLOCKS_APART_MAX_MILLIS {
-            let seconds = apart / 1000;
+    /// Returns a message for the operator if the clocks disagree.
+    pub fn skew_warning(&self) -> Option<String> {
+        let offset = self.offset_millis();
+        let (skew, direction) = (offset.unsigned_abs(), if offset > 0 { "ahead of" } else { "behind" });
+        if skew > limits::MAX_CLOCK_SKEW_MILLIS {
+            let seconds = skew / 1000;
             return Some(format!(
-                "clock: this machine's is {seconds} s {way} the other nodes', and the node goes by theirs: set it right, or \
-                 restart the node if it is right and the others are down"
+                "clock: this machine is {seconds} s {direction} the other nodes, so the node uses their time; correct the \
+                clock, or restart the node if the clock is correct and the other nodes are down"
             ));
         }
-        let surely = self.of_cluster.surely();
-        let doubt = self.of_cluster.now().0.abs_diff(surely.0);
-        // Where no other was heard yet, nothing is known to be wrong.
-        (surely.0 > 0 && doubt > limits::CLOCKS_APART_MAX_MILLIS).then(|| {
-            let seconds = doubt / 1000;
+        let lower_bound = self.cluster.now_lower_bound();
+        let uncertainty = self.cluster.now().0.abs_diff(lower_bound.0);
+        // A lower bound of zero means that no other node has responded yet, so there is no evidence of skew.
+        (lower_bound.0 > 0 && uncertainty > limits::MAX_CLOCK_SKEW_MILLIS).then(|| {
+            let seconds = uncertainty / 1000;
             format!(
-                "clock: this machine's is {seconds} s ahead of another node's, and no majority says which is right: \
-                 set the wrong one"
+                "clock: this machine is {seconds} s ahead of another node and no majority agrees on the time; \
+                correct the clock that is wrong"
             )
         })
     }
 }
 
-/// How many milliseconds `theirs` is ahead of this machine's clock, which showed the other two when it was `asked` for and
-/// `heard`. `None`: those are too far apart. The machine stood still, as one that is moved or saved does, or its clock was
-/// set: how old the answer is is not known.
-fn ahead(theirs: UnixMillis, asked: UnixMillis, heard: UnixMillis) -> Option<i64> {
-    let is_fresh = heard.0.abs_diff(asked.0) <= limits::CLOCKS_APART_MAX_MILLIS;
-    is_fresh.then(|| theirs.0.saturating_sub(heard.0))
+/// Returns the offset of `peer_time` from the system clock in milliseconds.
+///
+/// Returns `None` if `sent_at` and `received_at` are too far apart. The machine was then paused (for example by a VM
+/// migration or snapshot) or its clock was set, so the age of the response is unknown.
+fn peer_offset(peer_time: UnixMillis, sent_at: UnixMillis, received_at: UnixMillis) -> Option<i64> {
+    let is_fresh = received_at.0.abs_diff(sent_at.0) <= limits::MAX_CLOCK_SKEW_MILLIS;
+    is_fresh.then(|| peer_time.0.saturating_sub(received_at.0))
 }
 
-/// How far the time of a majority of this node and so many `others` is ahead of this machine's clock; `None`: no majority
-/// was `heard` to have the same.
-fn majority(mut heard: Vec<i64>, others: usize) -> Option<i64> {
+/// Returns the clock offset that a majority of the voters (this node and `others`) agrees on, or `None` if there is no
+/// such majority.
+fn majority_offset(mut offsets: Vec<i64>, others: usize) -> Option<i64> {
     let voters = others + 1;
     let majority = voters / 2 + 1;
-    heard.push(0);
-    let near = heard
+    offsets.push(0);
+    let near = offsets
         .iter()
-        .filter(|off| off.unsigned_abs() <= limits::CLOCKS_APART_MAX_MILLIS);
+        .filter(|offset| offset.unsigned_abs() <= limits::MAX_CLOCK_SKEW_MILLIS);
     if near.count() >= majority {
         return Some(0);
     }
-    heard.sort_unstable();
-    let mut groups = heard.windows(majority);
-    let same = groups.find(|group| group[0].abs_diff(group[majority - 1]) <= limits::CLOCKS_APART_MAX_MILLIS)?;
-    Some(same[majority / 2])
+    offsets.sort_unstable();
+    let mut groups = offsets.windows(majority);
+    let agreeing = groups.find(|group| group[0].abs_diff(group[majority - 1]) <= limits::MAX_CLOCK_SKEW_MILLIS)?;
+    Some(agreeing[majority / 2])
 }
 
 #[cfg(test)]
@@ -170,13 +181,17 @@ mod tests {
 
     const HOUR: i64 = 3_600_000;
     const DAY: i64 = 24 * HOUR;
-    /// Hours from 1970 to the moment that the tests count from.
-    const BEGUN: i64 = 500_000;
+    /// Start time of the tests, in hours since the Unix epoch.
+    const START_HOURS: i64 = 500_000;
 
     #[test]
-    fn the_time_is_what_a_majority_has_and_this_machine_s_where_it_is_among_them() {
-        let check = |heard: &[i64], others: usize, expected: Option<i64>| {
-            assert_eq!(majority(heard.to_vec(), others), expected, "{heard:?} of {others}");
+    fn majority_offset_prefers_local_clock() {
+        let check = |offsets: &[i64], others: usize, expected: Option<i64>| {
+            assert_eq!(
+                majority_offset(offsets.to_vec(), others),
+                expected,
+                "{offsets:?} of {others}"
+            );
         };
         check(&[], 0, Some(0));
         check(&[5, -7], 2, Some(0));
@@ -193,10 +208,13 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_that_came_before_the_machine_stood_still_does_not_set_the_clock_back() {
-        let check = |theirs: i64, asked: i64, heard: i64, expected: Option<i64>| {
-            let found = ahead(UnixMillis(theirs), UnixMillis(asked), UnixMillis(heard));
-            assert_eq!(found, expected, "{theirs}, asked at {asked}, heard at {heard}");
+    fn ignores_response_received_across_pause() {
+        let check = |peer_time: i64, sent_at: i64, received_at: i64, expected: Option<i64>| {
+            let found = peer_offset(UnixMillis(peer_time), UnixMillis(sent_at), UnixMillis(received_at));
+            assert_eq!(
+                found, expected,
+                "{peer_time}, sent at {sent_at}, received at {received_at}"
+            );
         };
         check(DAY, 0, 400, Some(DAY - 400));
         check(0, 0, HOUR, None);
@@ -205,60 +223,70 @@ mod tests {
     }
 
     #[test]
-    fn files_look_older_than_they_are_where_the_machine_s_clock_is_behind() {
+    fn detects_system_clock_behind_cluster_time() {
         for (ahead, expected) in [(-24, true), (0, false), (24, false)] {
-            let machine = Clock::fixed(UnixMillis((BEGUN + ahead) * HOUR));
+            let system = Clock::fixed(UnixMillis((START_HOURS + ahead) * HOUR));
             let clocks = Clocks {
-                of_cluster: Clock::of_cluster(machine.clone()),
-                machine,
+                cluster: Clock::cluster(system.clone()),
+                system,
             };
-            assert!(!clocks.ages_files(), "nothing is agreed");
-            clocks.settle(vec![-ahead * HOUR; 2], 2);
-            assert_eq!(clocks.ages_files(), expected, "{ahead} hours ahead");
+            assert!(!clocks.is_system_clock_behind(), "skew reported before any comparison");
+            clocks.apply_offsets(vec![-ahead * HOUR; 2], 2);
+            assert_eq!(clocks.is_system_clock_behind(), expected, "{ahead} hours ahead");
         }
     }
 
-    /// Looks one after the other, each with: what this machine's clock shows and what is heard of so many others, then
-    /// what the time is, and what it surely is; all in hours.
-    fn check(others: usize, looks: &[(i64, &[i64], i64, i64)]) {
-        let machine = Clock::fixed(UnixMillis(0));
+    /// Runs one comparison per round. A round is the system time, the times of the voters that respond, the expected
+    /// cluster time and its expected lower bound, all in hours.
+    fn check(others: usize, rounds: &[(i64, &[i64], i64, i64)]) {
+        let system = Clock::fixed(UnixMillis(0));
         let clocks = Clocks {
-            of_cluster: Clock::of_cluster(machine.clone()),
-            machine,
+            cluster: Clock::cluster(system.clone()),
+            system,
         };
-        for (shown, heard, now, surely) in looks {
-            clocks.machine.set(UnixMillis((BEGUN + shown) * HOUR));
-            clocks.settle(heard.iter().map(|other| (other - shown) * HOUR).collect(), others);
-            let hours = |at: UnixMillis| (at.0 + HOUR / 2).div_euclid(HOUR) - BEGUN;
-            let found = (hours(clocks.of_cluster.now()), hours(clocks.of_cluster.surely()));
-            assert_eq!(found, (*now, *surely), "{shown}, {heard:?} of {looks:?}");
-            let is_told = clocks.advice().is_some();
-            let is_wrong = shown != now || (now != surely && *surely != -BEGUN);
-            assert_eq!(is_told, is_wrong, "{shown}, {heard:?} of {looks:?}");
+        for (system_time, peer_times, now, lower_bound) in rounds {
+            clocks.system.set(UnixMillis((START_HOURS + system_time) * HOUR));
+            clocks.apply_offsets(
+                peer_times.iter().map(|other| (other - system_time) * HOUR).collect(),
+                others,
+            );
+            let hours = |at: UnixMillis| (at.0 + HOUR / 2).div_euclid(HOUR) - START_HOURS;
+            let found = (hours(clocks.cluster.now()), hours(clocks.cluster.now_lower_bound()));
+            assert_eq!(
+                found,
+                (*now, *lower_bound),
+                "{system_time}, {peer_times:?} of {rounds:?}"
+            );
+            let has_warning = clocks.skew_warning().is_some();
+            let is_wrong = system_time != now || (now != lower_bound && *lower_bound != -START_HOURS);
+            assert_eq!(has_warning, is_wrong, "{system_time}, {peer_times:?} of {rounds:?}");
         }
     }
 
     #[test]
-    fn a_node_whose_clock_is_a_day_ahead_goes_by_the_others() {
+    fn node_one_day_ahead_follows_majority() {
         check(
             2,
             &[(24, &[0, 0], 0, 0), (24, &[0], 0, 0), (24, &[], 0, 0), (0, &[0], 0, 0)],
         );
-        // Set while it runs, and whoever is left does not say.
+        // The clock is set ahead at runtime while no other node responds.
         check(2, &[(0, &[0, 0], 0, 0), (24, &[], 0, 0), (24, &[0, 0], 0, 0)]);
-        // The others were behind, and are set right one by one.
+        // The other clocks were behind and are corrected one by one.
         check(2, &[(0, &[-24, -24], -24, -24), (0, &[0, -24], 0, 0)]);
     }
 
     #[test]
-    fn a_month_that_has_passed_for_all_is_believed_at_once() {
+    fn accepts_jump_that_all_nodes_agree_on() {
         check(2, &[(0, &[0, 0], 0, 0), (720, &[720, 720], 720, 720)]);
         check(0, &[(0, &[], 0, 0), (720, &[], 720, 720)]);
     }
 
     #[test]
-    fn without_a_majority_a_node_goes_by_its_own_clock_and_ends_nothing_by_it() {
+    fn without_majority_uses_own_clock_with_lower_bound() {
         check(1, &[(24, &[0], 24, 0), (0, &[0], 0, 0)]);
-        check(2, &[(24, &[], 24, -BEGUN), (24, &[0], 24, 0), (24, &[0, 0], 0, 0)]);
+        check(
+            2,
+            &[(24, &[], 24, -START_HOURS), (24, &[0], 24, 0), (24, &[0, 0], 0, 0)],
+        );
     }
 }

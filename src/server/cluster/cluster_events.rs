@@ -1,7 +1,7 @@
-//! Tells the journal what happens to the cluster as this node sees it: who comes, votes and goes, who leads, whether
-//! there is a quorum.
+//! Journals cluster changes as this node observes them: members joining, being promoted and leaving, leader changes,
+//! and quorum loss.
 //!
-//! What an administrator asked for is recorded by the admin API; a machine that was not let in, where it asked.
+//! Administrator requests are recorded by the admin API. A rejected join is recorded by the node that received it.
 
 use std::collections::BTreeMap;
 
@@ -12,54 +12,56 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::server::limits;
-use crate::server::reconcile::Enforced;
+use crate::server::reconcile::EnforcementStatus;
 
-/// Looks every [`limits::HAPPENINGS_LOOK_EVERY`] until `stop` turns true. What happened while this node was down is in
-/// the others' journals: here it begins with the members that are known once the first state is `enforced`.
+/// Polls the cluster status every [`limits::CLUSTER_EVENT_POLL_INTERVAL`] until `stop` is set.
+///
+/// The baseline is the membership at the time the first revision is enforced. Changes made while this node was down are
+/// in the other nodes' journals.
 pub async fn record(
     cluster: Cluster<Catalog>,
     journal: Journal,
-    mut enforced: watch::Receiver<Enforced>,
+    mut enforced: watch::Receiver<EnforcementStatus>,
     mut stop: watch::Receiver<bool>,
 ) {
     tokio::select! {
         _ = enforced.wait_for(|enforced| enforced.revision > 0) => {}
         _ = stop.wait_for(|stop| *stop) => return,
     }
-    let mut seen = Seen::new(Instant::now(), &cluster.status());
+    let mut tracker = StatusTracker::new(Instant::now(), &cluster.status());
     loop {
-        for event in seen.look(Instant::now(), &cluster.status()) {
+        for event in tracker.update(Instant::now(), &cluster.status()) {
             journal.record(event);
         }
         tokio::select! {
-            () = tokio::time::sleep(limits::HAPPENINGS_LOOK_EVERY) => {}
+            () = tokio::time::sleep(limits::CLUSTER_EVENT_POLL_INTERVAL) => {}
             _ = stop.wait_for(|stop| *stop) => return,
         }
     }
 }
 
-/// What the journal knows.
-struct Seen {
+/// The cluster state as last recorded in the journal.
+struct StatusTracker {
     members: BTreeMap<NodeId, Member>,
-    /// With its term.
+    /// The leader and its term.
     leader: Option<(NodeId, u64)>,
-    quorum_heard: Instant,
+    last_quorum_contact: Instant,
     quorum_lost: bool,
 }
 
-impl Seen {
+impl StatusTracker {
     fn new(now: Instant, status: &ClusterStatus) -> Self {
         Self {
             members: status.members.clone(),
             leader: None,
-            quorum_heard: now,
+            last_quorum_contact: now,
             quorum_lost: false,
         }
     }
 
-    /// What is new in `status`.
-    fn look(&mut self, now: Instant, status: &ClusterStatus) -> Vec<Event> {
-        let mut events = self.look_at_members(&status.members);
+    /// Returns the events for everything that changed since the last call.
+    fn update(&mut self, now: Instant, status: &ClusterStatus) -> Vec<Event> {
+        let mut events = self.update_members(&status.members);
         let leader = status.leader.map(|leader| (leader, status.term));
         if let Some((id, term)) = leader.filter(|_| leader != self.leader) {
             self.leader = leader;
@@ -69,21 +71,21 @@ impl Seen {
                 term,
             });
         }
-        let missing = now.saturating_duration_since(self.quorum_heard);
+        let since_quorum = now.saturating_duration_since(self.last_quorum_contact);
         if status.quorum {
             if std::mem::take(&mut self.quorum_lost) {
-                let millis = u64::try_from(missing.as_millis()).unwrap_or(u64::MAX);
+                let millis = u64::try_from(since_quorum.as_millis()).unwrap_or(u64::MAX);
                 events.push(Event::QuorumRegained { millis });
             }
-            self.quorum_heard = now;
-        } else if missing >= limits::QUORUM_LOST_AFTER && !self.quorum_lost {
+            self.last_quorum_contact = now;
+        } else if since_quorum >= limits::QUORUM_LOSS_THRESHOLD && !self.quorum_lost {
             self.quorum_lost = true;
             events.push(Event::QuorumLost);
         }
         events
     }
 
-    fn look_at_members(&mut self, members: &BTreeMap<NodeId, Member>) -> Vec<Event> {
+    fn update_members(&mut self, members: &BTreeMap<NodeId, Member>) -> Vec<Event> {
         let mut events = Vec::new();
         for (id, member) in members {
             let (target, target_id) = (member.name.clone(), id.0);
@@ -99,8 +101,8 @@ impl Seen {
                 events.push(Event::NodePromoted { target, target_id });
             }
         }
-        let gone = self.members.iter().filter(|(id, _)| !members.contains_key(*id));
-        events.extend(gone.map(|(id, member)| Event::NodeLeft {
+        let removed = self.members.iter().filter(|(id, _)| !members.contains_key(*id));
+        events.extend(removed.map(|(id, member)| Event::NodeLeft {
             target: member.name.clone(),
             target_id: id.0,
         }));
@@ -143,32 +145,35 @@ pub(in crate::server) mod tests {
             state_hash: String::new(),
             log_fsyncs: 0,
             log_fsync_seconds: 0.0,
-            standing: Default::default(),
+            health: Default::default(),
         }
     }
 
     #[test]
-    fn each_change_is_told_once_and_an_election_is_no_lost_quorum() {
-        let (begun, one) = (Instant::now(), [(1, true)]);
-        let mut seen = Seen::new(begun, &status(&one, None, 0, false));
+    fn records_each_change_once_and_ignores_brief_election() {
+        let (started, single) = (Instant::now(), [(1, true)]);
+        let mut tracker = StatusTracker::new(started, &status(&single, None, 0, false));
         let mut check = |millis: u64, status: ClusterStatus, expected: &[&str]| {
-            let events = seen.look(begun + Duration::from_millis(millis), &status);
-            let told: Vec<_> = events.iter().map(|event| format!("{event:?}")).collect();
-            assert_eq!(told.len(), expected.len(), "at {millis}: {told:?}");
-            for (told, expected) in told.iter().zip(expected) {
-                assert!(told.starts_with(expected), "at {millis}: {told}, not {expected}");
+            let events = tracker.update(started + Duration::from_millis(millis), &status);
+            let found: Vec<_> = events.iter().map(|event| format!("{event:?}")).collect();
+            assert_eq!(found.len(), expected.len(), "at {millis}: {found:?}");
+            for (event, expected) in found.iter().zip(expected) {
+                assert!(
+                    event.starts_with(expected),
+                    "at {millis}: got {event}, expected {expected}"
+                );
             }
         };
         check(
             0,
-            status(&one, Some(1), 1, true),
+            status(&single, Some(1), 1, true),
             &["LeaderChanged { leader: \"n1\", term: 1"],
         );
-        check(100, status(&one, Some(1), 1, true), &[]);
-        let learns = [(1, true), (2, false)];
+        check(100, status(&single, Some(1), 1, true), &[]);
+        let with_learner = [(1, true), (2, false)];
         check(
             200,
-            status(&learns, Some(1), 1, true),
+            status(&with_learner, Some(1), 1, true),
             &["NodeAdmitted { target: \"n2\""],
         );
         let both = [(1, true), (2, true)];
@@ -182,11 +187,11 @@ pub(in crate::server) mod tests {
         check(2_199, status(&both, Some(2), 2, false), &[]);
         check(2_200, status(&both, None, 2, false), &["QuorumLost"]);
         check(9_000, status(&both, None, 2, false), &[]);
-        let back = [
+        let regained = [
             "LeaderChanged { leader: \"n2\", term: 3",
             "QuorumRegained { millis: 8000 }",
         ];
-        check(9_200, status(&both, Some(2), 3, true), &back);
+        check(9_200, status(&both, Some(2), 3, true), &regained);
         check(
             9_300,
             status(&[(2, true)], Some(2), 3, true),

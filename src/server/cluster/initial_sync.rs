@@ -1,14 +1,14 @@
-//! Waits at the start until the state here is current, so that nobody is let in by what was taken away while this node
-//! was off. A node that finds no leader serves from what it has.
+//! Waits at startup until the local state is current, so that access revoked while this node was down is not granted. A
+//! node that finds no leader serves from its local state.
 
 use argosy_cluster::{Cluster, ClusterStatus};
 use argosy_model::catalog::Catalog;
 
 use crate::server::limits;
 
-/// Resolves once there is something to serve by.
+/// Waits until the node has caught up with the leader or has given up finding one.
 pub async fn wait(cluster: &Cluster<Catalog>) {
-    while tokio::time::timeout(limits::ALONE_AFTER, current(cluster))
+    while tokio::time::timeout(limits::INITIAL_SYNC_TIMEOUT, catch_up(cluster))
         .await
         .is_err()
     {
@@ -17,30 +17,30 @@ pub async fn wait(cluster: &Cluster<Catalog>) {
         if !is_behind(&status) {
             tracing::warn!(
                 revision,
-                "no leader was found: serving from the last configuration that this node has. If all other members \
-                 were replaced while it was off, it will find none: stop it, remove it there and join it anew"
+                "no leader found; serving from this node's last known configuration; if all other members were \
+                replaced while it was down, stop this node, remove it from the cluster and join it again"
             );
             return;
         }
         tracing::info!(
             revision,
             committed,
-            "waiting for what was changed while this node was off"
+            "catching up on changes made while this node was down"
         );
     }
 }
 
-async fn current(cluster: &Cluster<Catalog>) {
-    while let Err(error) = cluster.linearize(limits::ALONE_AFTER).await {
+async fn catch_up(cluster: &Cluster<Catalog>) {
+    while let Err(error) = cluster.linearize(limits::INITIAL_SYNC_TIMEOUT).await {
         tracing::debug!(%error, "waiting for the current state");
-        tokio::time::sleep(limits::FIRST_STATE_PAUSE).await;
+        tokio::time::sleep(limits::INITIAL_SYNC_RETRY_DELAY).await;
     }
 }
 
-/// Whether a leader that is heard has told of more than is applied here.
+/// Returns whether the node has recent leader contact and has not yet applied all committed entries.
 fn is_behind(status: &ClusterStatus) -> bool {
-    let is_heard = status.standing.confirmed_age_seconds < limits::ALONE_AFTER.as_secs_f64();
-    is_heard && status.committed > status.applied
+    let has_leader_contact = status.health.leader_last_contact_seconds < limits::INITIAL_SYNC_TIMEOUT.as_secs_f64();
+    has_leader_contact && status.committed > status.applied
 }
 
 #[cfg(test)]
@@ -49,12 +49,16 @@ mod tests {
     use crate::server::cluster::cluster_events::tests::status;
 
     #[test]
-    fn a_node_waits_for_what_a_leader_has_told_of_as_long_as_it_is_heard() {
-        let check = |committed: u64, heard_seconds: f64, expected: bool| {
+    fn is_behind_only_with_recent_leader_contact() {
+        let check = |committed: u64, last_contact_seconds: f64, expected: bool| {
             let mut status = status(&[(1, true), (2, true)], Some(2), 1, true);
             (status.committed, status.applied) = (committed, 7);
-            status.standing.confirmed_age_seconds = heard_seconds;
-            assert_eq!(is_behind(&status), expected, "{committed}, {heard_seconds} s ago");
+            status.health.leader_last_contact_seconds = last_contact_seconds;
+            assert_eq!(
+                is_behind(&status),
+                expected,
+                "{committed}, {last_contact_seconds} s ago"
+            );
         };
         check(9, 0.1, true);
         check(7, 0.1, false);

@@ -1,4 +1,4 @@
-//! Reseals secrets after a data key rotation, so that nothing stays under a key that a removed node knows.
+//! Reseals secrets after a data key rotation, so that no secret stays encrypted with a key that a removed node knows.
 
 use argosy_admin::reseal;
 use argosy_cluster::Cluster;
@@ -9,13 +9,13 @@ use tokio::sync::watch;
 use crate::server::accounts::bans;
 use crate::server::limits;
 
-/// Looks every [`limits::RESEAL_EVERY`] while this node leads, until `stop` turns true.
+/// Checks for secrets to reseal every [`limits::RESEAL_INTERVAL`] while this node is the leader, until `stop` is set.
 pub async fn run(cluster: Cluster<Catalog>, clock: Clock, node: String, mut stop: watch::Receiver<bool>) {
     // The data key and revision at which nothing was left to reseal.
     let mut checked = None;
     loop {
         tokio::select! {
-            () = tokio::time::sleep(limits::RESEAL_EVERY) => {}
+            () = tokio::time::sleep(limits::RESEAL_INTERVAL) => {}
             _ = stop.wait_for(|stop| *stop) => return,
         }
         if cluster.status().role != "leader" {
@@ -47,7 +47,7 @@ async fn reseal_object(
     object: &Object<Spec>,
 ) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
     let transaction = reseal::transaction(cluster, object).await?;
-    match bans::propose(cluster, node, clock.now(), transaction, limits::RESEAL_CHANGE_MAX).await? {
+    match bans::propose(cluster, node, clock.now(), transaction, limits::RESEAL_PROPOSE_TIMEOUT).await? {
         (_, Outcome::Applied) => Ok(()),
         (_, Outcome::Rejected(rejection)) => Err(rejection.into()),
     }

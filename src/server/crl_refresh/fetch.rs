@@ -1,9 +1,9 @@
-//! Fetches what an `http://` or `https://` URL answers, within bounds.
+//! Downloads a CRL from an `http://` or `https://` URL, with limits on size and redirects.
 //!
-//! A revocation list is signed by its authority, and judged as newer before it is used. So who brings it needs no proof:
-//! over TLS whatever certificate the server shows is taken, and nobody needs a list to check the server that serves the
-//! list (RFC 5280, section 8). As over plain HTTP, who stands in the way can forge none; one that is withheld is noticed
-//! when the present one gets stale.
+//! The server is not authenticated: over TLS, any certificate is accepted. This is safe because a CRL is signed by its
+//! CA and is used only if it is newer than the stored one. It also avoids needing a CRL to verify the server that
+//! publishes the CRL (RFC 5280, section 8). As with plain HTTP, an on-path attacker cannot forge a CRL, and a withheld
+//! one is noticed when the stored CRL becomes stale.
 
 use std::error::Error;
 use std::net::{IpAddr, SocketAddr};
@@ -17,30 +17,30 @@ use rustls::{ClientConfig, DigitallySignedStruct, SignatureScheme};
 use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
 
 use super::ssrf_guard::{self, ResolveError};
-use crate::server::limits::{REVOCATION_ANSWER_BYTES_MAX, REVOCATION_REDIRECTS_MAX};
+use crate::server::limits::{MAX_CRL_REDIRECTS, MAX_CRL_RESPONSE_BYTES};
 
 /// A failure to download a revocation list. `server` is the host and port of the request that failed.
 #[derive(Debug, thiserror::Error)]
 pub enum FetchError {
     #[error("`{0}` is not an http:// or https:// URL")]
     InvalidUrl(String),
-    #[error("{server} redirects, but not to a valid URL")]
+    #[error("{server} sent a redirect that is not a valid URL")]
     InvalidRedirect { server: String },
-    #[error("more than {REVOCATION_REDIRECTS_MAX} redirections follow one another")]
+    #[error("too many redirects (the limit is {MAX_CRL_REDIRECTS})")]
     TooManyRedirects,
-    #[error("{server} cannot be reached: {source}")]
+    #[error("cannot connect to {server}: {source}")]
     Resolve { server: String, source: ResolveError },
-    #[error("{server} cannot be reached: {}", root_cause(.source))]
+    #[error("cannot connect to {server}: {}", root_cause(.source))]
     Connect { server: String, source: reqwest::Error },
-    #[error("no TLS handshake succeeds with {server}: {}", root_cause(.source))]
+    #[error("TLS handshake with {server} failed: {}", root_cause(.source))]
     ConnectTls { server: String, source: reqwest::Error },
-    #[error("{server} does not answer as HTTP: {}", root_cause(.source))]
+    #[error("invalid HTTP response from {server}: {}", root_cause(.source))]
     Http { server: String, source: reqwest::Error },
-    #[error("{server} answers {status}")]
+    #[error("{server} returned {status}")]
     Status { server: String, status: StatusCode },
     #[error("the response from {server} is incomplete: {}", root_cause(.source))]
     Body { server: String, source: reqwest::Error },
-    #[error("the response from {server} is over the limit of {REVOCATION_ANSWER_BYTES_MAX} bytes")]
+    #[error("the response from {server} exceeds the limit of {MAX_CRL_RESPONSE_BYTES} bytes")]
     TooLarge { server: String },
     #[error("cannot configure TLS: {0}")]
     TlsConfig(#[from] rustls::Error),
@@ -64,7 +64,7 @@ fn root_cause(error: &reqwest::Error) -> &dyn Error {
 pub async fn fetch(url: &str) -> Result<Bytes, FetchError> {
     let mut url = Url::parse(url).map_err(|_| FetchError::InvalidUrl(url.to_owned()))?;
     let mut origin = None;
-    for _ in 0..=REVOCATION_REDIRECTS_MAX {
+    for _ in 0..=MAX_CRL_REDIRECTS {
         let (server, response) = get(&url, origin).await?;
         match response.status() {
             StatusCode::OK => return read_body(server, response).await,
@@ -95,7 +95,7 @@ async fn get(url: &Url, origin: Option<IpAddr>) -> Result<(String, Response), Fe
         Ok(addresses) => addresses,
         Err(source) => return Err(FetchError::Resolve { server, source }),
     };
-    match client(addresses)?.get(url.clone()).send().await {
+    match build_client(addresses)?.get(url.clone()).send().await {
         Ok(response) => Ok((server, response)),
         Err(source) if !source.is_connect() => Err(FetchError::Http { server, source }),
         Err(source) if url.scheme() == "https" => Err(FetchError::ConnectTls { server, source }),
@@ -108,9 +108,7 @@ async fn read_body(server: String, mut response: Response) -> Result<Bytes, Fetc
     loop {
         match response.chunk().await {
             Ok(None) => return Ok(body.freeze()),
-            Ok(Some(chunk)) if body.len() + chunk.len() <= REVOCATION_ANSWER_BYTES_MAX => {
-                body.extend_from_slice(&chunk)
-            }
+            Ok(Some(chunk)) if body.len() + chunk.len() <= MAX_CRL_RESPONSE_BYTES => body.extend_from_slice(&chunk),
             Ok(Some(_)) => return Err(FetchError::TooLarge { server }),
             Err(source) => return Err(FetchError::Body { server, source }),
         }
@@ -118,9 +116,9 @@ async fn read_body(server: String, mut response: Response) -> Result<Bytes, Fetc
 }
 
 /// Builds a client that resolves every name to `addresses` and ignores proxy variables.
-fn client(addresses: Vec<SocketAddr>) -> Result<Client, FetchError> {
+fn build_client(addresses: Vec<SocketAddr>) -> Result<Client, FetchError> {
     let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
-    let verifier = AnyServer(provider.signature_verification_algorithms.supported_schemes());
+    let verifier = AcceptAnyServerCert(provider.signature_verification_algorithms.supported_schemes());
     let tls = ClientConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()?
         .dangerous()
@@ -146,12 +144,14 @@ impl Resolve for PinnedResolver {
     }
 }
 
-/// Takes whatever certificate a server shows, unread: a signature by its key would prove nothing more, and could not be
-/// checked with certificates of old forms, which servers inside a company often have.
+/// Accepts any server certificate without parsing it.
+///
+/// Handshake signatures are not verified either. They prove nothing for an unverified certificate, and cannot be
+/// checked with the legacy certificate formats that internal servers often use.
 #[derive(Debug)]
-struct AnyServer(Vec<SignatureScheme>);
+struct AcceptAnyServerCert(Vec<SignatureScheme>);
 
-impl ServerCertVerifier for AnyServer {
+impl ServerCertVerifier for AcceptAnyServerCert {
     fn verify_server_cert(
         &self,
         _end_entity: &CertificateDer<'_>,
@@ -195,30 +195,30 @@ mod tests {
 
     use super::*;
 
-    /// Answers each request with what `answers` has for its path, over TLS if told so, and ends the connection.
-    async fn serve(listener: TcpListener, tls: Option<TlsAcceptor>, answers: Vec<(&'static str, Vec<u8>)>) {
+    /// Serves the entry of `responses` for each request's path, optionally over TLS, and closes the connection.
+    async fn serve(listener: TcpListener, tls: Option<TlsAcceptor>, responses: Vec<(&'static str, Vec<u8>)>) {
         loop {
             let (stream, _) = listener.accept().await.unwrap();
             match &tls {
-                Some(tls) => answer(tls.accept(stream).await.unwrap(), &answers).await,
-                None => answer(stream, &answers).await,
+                Some(tls) => respond(tls.accept(stream).await.unwrap(), &responses).await,
+                None => respond(stream, &responses).await,
             }
         }
     }
 
-    async fn answer(mut stream: impl AsyncRead + AsyncWrite + Unpin, answers: &[(&'static str, Vec<u8>)]) {
+    async fn respond(mut stream: impl AsyncRead + AsyncWrite + Unpin, responses: &[(&'static str, Vec<u8>)]) {
         let mut request = Vec::new();
         while !request.ends_with(b"\r\n\r\n") {
             request.push(stream.read_u8().await.unwrap());
         }
         let request = String::from_utf8(request).unwrap();
         let path = request.split(' ').nth(1).unwrap();
-        let answer = answers.iter().find(|(known, _)| *known == path);
-        let _ = stream.write_all(&answer.unwrap().1).await;
+        let response = responses.iter().find(|(known, _)| *known == path);
+        let _ = stream.write_all(&response.unwrap().1).await;
         let _ = stream.shutdown().await;
     }
 
-    /// With a certificate that has ended, is for another name, and is signed by nobody who is known.
+    /// Returns an acceptor whose certificate is expired, self-signed and issued for a different name.
     fn acceptor(version: &'static SupportedProtocolVersion) -> TlsAcceptor {
         let key = rcgen::KeyPair::generate().unwrap();
         let mut params = rcgen::CertificateParams::new(vec!["other.example".to_owned()]).unwrap();
@@ -250,41 +250,42 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_answer_is_bounded_and_redirections_stay_with_http_and_https() {
+    async fn limits_response_size_and_redirect_targets() {
         let ok = |body: &[u8]| [b"HTTP/1.1 200 OK\r\nConnection: close\r\n\r\n", body].concat();
-        let moved =
-            |there: &str| format!("HTTP/1.1 302 Found\r\nLocation: {there}\r\nContent-Length: 0\r\n\r\n").into_bytes();
+        let redirect_to = |location: &str| {
+            format!("HTTP/1.1 302 Found\r\nLocation: {location}\r\nContent-Length: 0\r\n\r\n").into_bytes()
+        };
         for version in [&rustls::version::TLS12, &rustls::version::TLS13] {
             let ((plain, http), (secure, https)) = (listen("http").await, listen("https").await);
-            let answers = vec![
+            let responses = vec![
                 ("/ca.crl?x=1", ok(b"list")),
-                ("/moved", moved("/ca.crl?x=1")),
-                ("/plain", moved(&format!("{http}/moved"))),
-                ("/secure", moved(&format!("{https}/moved"))),
-                ("/back", moved(&format!("{https}/plain"))),
-                ("/round", moved("/round")),
-                ("/relative", moved("ca.crl?x=1")),
-                ("/pki/old/parent", moved("../../ca.crl?x=1")),
-                ("/ca.crl", moved("?x=1")),
+                ("/moved", redirect_to("/ca.crl?x=1")),
+                ("/plain", redirect_to(&format!("{http}/moved"))),
+                ("/secure", redirect_to(&format!("{https}/moved"))),
+                ("/back", redirect_to(&format!("{https}/plain"))),
+                ("/round", redirect_to("/round")),
+                ("/relative", redirect_to("ca.crl?x=1")),
+                ("/pki/old/parent", redirect_to("../../ca.crl?x=1")),
+                ("/ca.crl", redirect_to("?x=1")),
                 (
                     "/name",
-                    moved(&format!("{}/moved", http.replace("127.0.0.1", "localhost"))),
+                    redirect_to(&format!("{}/moved", http.replace("127.0.0.1", "localhost"))),
                 ),
-                ("/schemeless", moved("//127.0.0.2:1/ca.crl")),
-                ("/decimal", moved("http://2130706434:1/ca.crl")),
-                ("/mapped", moved("http://[::ffff:127.0.0.2]:1/ca.crl")),
-                ("/later", moved("/machine")),
-                ("/ftp", moved("ftp://127.0.0.1/ca.crl")),
-                ("/file", moved("file:///etc/passwd")),
-                ("/nowhere", moved("")),
-                ("/machine", moved("http://127.0.0.2:1/ca.crl")),
-                ("/cloud", moved("http://169.254.169.254/latest/meta-data/")),
+                ("/schemeless", redirect_to("//127.0.0.2:1/ca.crl")),
+                ("/decimal", redirect_to("http://2130706434:1/ca.crl")),
+                ("/mapped", redirect_to("http://[::ffff:127.0.0.2]:1/ca.crl")),
+                ("/later", redirect_to("/machine")),
+                ("/ftp", redirect_to("ftp://127.0.0.1/ca.crl")),
+                ("/file", redirect_to("file:///etc/passwd")),
+                ("/nowhere", redirect_to("")),
+                ("/machine", redirect_to("http://127.0.0.2:1/ca.crl")),
+                ("/cloud", redirect_to("http://169.254.169.254/latest/meta-data/")),
                 ("/gone", b"HTTP/1.1 404 Not Found\r\nContent-Length: 0\r\n\r\n".to_vec()),
-                ("/long", ok(&vec![0; REVOCATION_ANSWER_BYTES_MAX + 1])),
+                ("/long", ok(&vec![0; MAX_CRL_RESPONSE_BYTES + 1])),
                 ("/ssh", b"SSH-2.0-OpenSSH\r\n".to_vec()),
             ];
-            tokio::spawn(serve(plain, None, answers.clone()));
-            tokio::spawn(serve(secure, Some(acceptor(version)), answers));
+            tokio::spawn(serve(plain, None, responses.clone()));
+            tokio::spawn(serve(secure, Some(acceptor(version)), responses));
             for (path, expected) in [
                 ("/ca.crl?x=1", Ok("list")),
                 ("/moved", Ok("list")),
@@ -295,19 +296,19 @@ mod tests {
                 ("/pki/old/parent", Ok("list")),
                 ("/ca.crl", Ok("list")),
                 ("/name", Ok("list")),
-                ("/schemeless", Err("leads to 127.0.0.2, which is no public address")),
-                ("/decimal", Err("leads to 127.0.0.2, which is no public address")),
-                ("/mapped", Err("which is no public address")),
-                ("/later", Err("leads to 127.0.0.2, which is no public address")),
-                ("/round", Err("redirections")),
+                ("/schemeless", Err("non-public address 127.0.0.2")),
+                ("/decimal", Err("non-public address 127.0.0.2")),
+                ("/mapped", Err("non-public address")),
+                ("/later", Err("non-public address 127.0.0.2")),
+                ("/round", Err("too many redirects")),
                 ("/ftp", Err("not an http:// or https:// URL")),
                 ("/file", Err("not")),
                 ("/nowhere", Err("not")),
-                ("/machine", Err("leads to 127.0.0.2, which is no public address")),
-                ("/cloud", Err("leads to 169.254.169.254, which is no public address")),
+                ("/machine", Err("non-public address 127.0.0.2")),
+                ("/cloud", Err("non-public address 169.254.169.254")),
                 ("/gone", Err("404")),
-                ("/long", Err("over the limit")),
-                ("/ssh", Err("as HTTP")),
+                ("/long", Err("exceeds the limit")),
+                ("/ssh", Err("invalid HTTP response")),
             ] {
                 check(&format!("{http}{path}"), expected).await;
                 check(&format!("{https}{path}"), expected).await;
@@ -315,11 +316,11 @@ mod tests {
         }
         let (silent, url) = listen("https").await;
         tokio::spawn(async move { drop(silent.accept().await) });
-        check(&url, Err("no TLS handshake")).await;
+        check(&url, Err("TLS handshake with")).await;
     }
 
     #[tokio::test]
-    async fn the_client_connects_only_to_the_checked_addresses() {
+    async fn client_connects_only_to_checked_addresses() {
         let (listener, _) = listen("http").await;
         let address = listener.local_addr().unwrap();
         tokio::spawn(serve(
@@ -328,7 +329,7 @@ mod tests {
             vec![("/", b"HTTP/1.1 204 No Content\r\n\r\n".to_vec())],
         ));
         // This name does not resolve, so the request succeeds only without a second lookup.
-        let request = client(vec![address])
+        let request = build_client(vec![address])
             .unwrap()
             .get(format!("http://crl.invalid:{}/", address.port()));
         assert_eq!(request.send().await.unwrap().remote_addr(), Some(address));

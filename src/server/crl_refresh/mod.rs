@@ -1,19 +1,19 @@
-//! Fetches revocation lists from where their authorities publish them, while this node leads, and puts newer ones in
-//! the catalog.
+//! Fetches CRLs from the URLs configured for their CAs while this node is the leader, and stores newer ones in the
+//! catalog.
 //!
-//! What makes a list acceptable is judged as at the border of the admin API; obeying it is left to `listener`.
+//! A fetched CRL is validated in the same way as one submitted through the admin API. The TLS listeners enforce it.
 
 mod fetch;
 mod schedule;
 mod ssrf_guard;
 
-use argosy_admin::certificates::limits::REVOCATIONS_BYTES_MAX;
+use argosy_admin::certificates::limits::MAX_TOTAL_CRL_BYTES;
 use argosy_admin::certificates::pem;
 use argosy_admin::dto::check_crl;
 use argosy_cluster::Cluster;
 use argosy_events::{Event, Journal};
 use argosy_model::catalog::{
-    Authority, Catalog, Expected, Kind, ObjectKey, Outcome, RevocationSource, Spec, Transaction,
+    Authority, Catalog, Kind, ObjectKey, Outcome, Precondition, RevocationSource, Spec, Transaction,
 };
 use argosy_model::clock::{Clock, UnixMillis};
 use argosy_model::ids::Name;
@@ -25,7 +25,7 @@ use tokio::time::Instant;
 
 use super::accounts::bans;
 use super::limits;
-use schedule::Schedule;
+use schedule::FetchSchedule;
 
 /// A failure to fetch or install a revocation list.
 #[derive(Debug, thiserror::Error)]
@@ -34,31 +34,31 @@ enum CrlRefreshError {
     Fetch(#[from] fetch::FetchError),
     #[error(transparent)]
     Change(#[from] bans::NodeChangeError),
-    #[error("no whole answer came in {:?}", limits::REVOCATION_FETCH_MAX)]
+    #[error("the download timed out after {:?}", limits::CRL_FETCH_TIMEOUT)]
     Timeout,
-    #[error("it was not put in place: {0}")]
+    #[error("failed to store the CRL: {0}")]
     Rejected(argosy_model::catalog::Rejection),
-    #[error("the answer {0}")]
+    #[error("the response {0}")]
     Parse(#[source] pem::PemError),
-    #[error("the list cannot be read")]
+    #[error("failed to parse the CRL")]
     Unreadable,
-    #[error("the list {0}")]
+    #[error("the CRL {0}")]
     Unacceptable(String),
-    #[error("the authority's lists would have {0} bytes in all, over the limit of {REVOCATIONS_BYTES_MAX}")]
+    #[error("the authority's CRLs would total {0} bytes, which exceeds the limit of {MAX_TOTAL_CRL_BYTES}")]
     TooLarge(usize),
 }
 
-/// Fetches what is due.
-pub struct Revocations {
+/// Worker that fetches CRLs when they are due.
+pub struct CrlRefresher {
     cluster: Cluster<Catalog>,
     clock: Clock,
     journal: Journal,
     node: String,
-    schedule: Mutex<Schedule>,
+    schedule: Mutex<FetchSchedule>,
 }
 
-impl Revocations {
-    /// With nothing fetched yet.
+impl CrlRefresher {
+    /// Creates a worker with an empty schedule, so every CRL is due immediately.
     pub fn new(cluster: Cluster<Catalog>, clock: Clock, journal: Journal, node: &str) -> Self {
         Self {
             cluster,
@@ -69,48 +69,52 @@ impl Revocations {
         }
     }
 
-    /// Looks every [`limits::REVOCATIONS_LOOK_EVERY`] while this node leads, until `stop` turns true.
+    /// Fetches due CRLs every [`limits::CRL_CHECK_INTERVAL`] while this node is the leader, until `stop` is set.
     pub async fn run(self, mut stop: watch::Receiver<bool>) {
         loop {
             tokio::select! {
-                () = tokio::time::sleep(limits::REVOCATIONS_LOOK_EVERY) => {}
+                () = tokio::time::sleep(limits::CRL_CHECK_INTERVAL) => {}
                 _ = stop.wait_for(|stop| *stop) => return,
             }
-            let due = futures_util::stream::iter(self.due());
-            let fetched = due.for_each_concurrent(limits::REVOCATIONS_AT_ONCE, |(name, source)| self.one(name, source));
+            let due = futures_util::stream::iter(self.due_sources());
+            let refresh_all = due.for_each_concurrent(limits::MAX_CONCURRENT_CRL_FETCHES, |(name, source)| {
+                self.refresh(name, source)
+            });
             tokio::select! {
-                () = fetched => {}
+                () = refresh_all => {}
                 _ = stop.wait_for(|stop| *stop) => return,
             }
         }
     }
 
-    fn lock(&self) -> parking_lot::MutexGuard<'_, Schedule> {
+    fn lock_schedule(&self) -> parking_lot::MutexGuard<'_, FetchSchedule> {
         self.schedule.lock()
     }
 
-    fn due(&self) -> Vec<(Name, RevocationSource)> {
-        let leads = self.cluster.status().role == "leader";
+    fn due_sources(&self) -> Vec<(Name, RevocationSource)> {
+        let is_leader = self.cluster.status().role == "leader";
         let view = self.cluster.view();
-        // A node that does not lead has no sources; if it leads again, it begins anew.
-        let authorities = view.authorities.iter().filter(|_| leads);
+        // A follower passes no sources, which clears the schedule. It starts over if it becomes the leader again.
+        let authorities = view.authorities.iter().filter(|_| is_leader);
         let sources = authorities
             .filter_map(|(name, authority)| Some((name.clone(), authority.spec.revocation_source.clone()?)))
             .collect();
-        self.lock().due(sources, Instant::now())
+        self.lock_schedule().due(sources, Instant::now())
     }
 
-    /// Fetches one list; a failure is told when it begins.
-    async fn one(&self, name: Name, source: RevocationSource) {
-        let outcome = self.bring(&name, &source).await;
-        let was_failing = self.lock().fetched(&name, &source, outcome.is_err(), Instant::now());
+    /// Refreshes one CRL. Only the first of consecutive failures is logged and journaled.
+    async fn refresh(&self, name: Name, source: RevocationSource) {
+        let outcome = self.fetch_and_install(&name, &source).await;
+        let was_failing = self
+            .lock_schedule()
+            .record_fetch(&name, &source, outcome.is_err(), Instant::now());
         match outcome {
-            Ok(told) if was_failing => tracing::info!(authority = %name, told, "its revocation list is fetched again"),
-            Ok(told) => tracing::debug!(authority = %name, told, "its revocation list was fetched"),
+            Ok(result) if was_failing => tracing::info!(authority = %name, result, "CRL refresh recovered"),
+            Ok(result) => tracing::debug!(authority = %name, result, "fetched CRL"),
             Err(_) if was_failing => {}
             Err(error) => {
                 let reason = error.to_string();
-                tracing::warn!(authority = %name, url = %source.url, reason, "no revocation list could be fetched");
+                tracing::warn!(authority = %name, url = %source.url, reason, "failed to refresh CRL");
                 self.journal.record(Event::RevocationFetchFailed {
                     authority: name,
                     url: source.url,
@@ -120,74 +124,73 @@ impl Revocations {
         }
     }
 
-    async fn bring(&self, name: &Name, source: &RevocationSource) -> Result<&'static str, CrlRefreshError> {
+    async fn fetch_and_install(&self, name: &Name, source: &RevocationSource) -> Result<&'static str, CrlRefreshError> {
         let fetching = fetch::fetch(&source.url);
-        let body = tokio::time::timeout(limits::REVOCATION_FETCH_MAX, fetching).await;
+        let body = tokio::time::timeout(limits::CRL_FETCH_TIMEOUT, fetching).await;
         let body = body.map_err(|_| CrlRefreshError::Timeout)??;
-        let list = read(&body)?;
-        // Judged by what is there now: it may have been changed during the fetch.
+        let crl = parse_response(&body)?;
+        // Validate against the latest view, because the CA may have changed during the fetch.
         let view = self.cluster.view();
         let Some(object) = view.authorities.get(name) else {
-            return Ok("the authority is gone");
+            return Ok("authority was deleted");
         };
         let now = self.clock.now();
-        let Some(changed) = with_list(&object.spec, list, now)? else {
-            return Ok("it is the one that is there");
+        let Some(changed) = with_crl(&object.spec, crl, now)? else {
+            return Ok("unchanged");
         };
         let key = ObjectKey {
             kind: Kind::Authority,
             name: name.clone(),
         };
         let mut transaction = Transaction::default();
-        transaction.expected.push((key, Expected::Revision(object.revision)));
+        transaction
+            .expected
+            .push((key, Precondition::Revision(object.revision)));
         transaction.puts.push((name.clone(), Spec::Authority(changed)));
-        let deadline = limits::REVOCATION_CHANGE_MAX;
+        let deadline = limits::CRL_PROPOSE_TIMEOUT;
         match bans::propose(&self.cluster, &self.node, now, transaction, deadline).await? {
-            (_, Outcome::Applied) => Ok("it is newer, and put in place"),
-            (_, Outcome::Rejected(refusal)) => Err(CrlRefreshError::Rejected(refusal)),
+            (_, Outcome::Applied) => Ok("updated"),
+            (_, Outcome::Rejected(rejection)) => Err(CrlRefreshError::Rejected(rejection)),
         }
     }
 }
 
-/// The list of an answer, in DER (RFC 5280, 4.2.1.13) or PEM.
-fn read(body: &[u8]) -> Result<RevocationList, CrlRefreshError> {
+/// Parses a response body as a CRL in DER (RFC 5280, section 4.2.1.13) or PEM format.
+fn parse_response(body: &[u8]) -> Result<RevocationList, CrlRefreshError> {
     let text = std::str::from_utf8(body).ok();
-    let list = match text.filter(|text| text.contains("-----BEGIN")) {
-        Some(text) => pem::revocation_list(text),
-        None => RevocationList::read(body).map_err(Into::into),
+    let crl = match text.filter(|text| text.contains("-----BEGIN")) {
+        Some(text) => pem::parse_crl(text),
+        None => RevocationList::parse(body).map_err(Into::into),
     };
-    list.map_err(CrlRefreshError::Parse)
+    crl.map_err(CrlRefreshError::Parse)
 }
 
-/// The authority with this list, if it is acceptable; `None`: it is no newer than the one that is there.
-fn with_list(
-    authority: &Authority,
-    list: RevocationList,
-    now: UnixMillis,
-) -> Result<Option<Authority>, CrlRefreshError> {
-    let facts = list.facts().ok_or(CrlRefreshError::Unreadable)?;
-    let same_issuer = |present: &RevocationList| {
-        let present = present.facts();
-        present.is_some_and(|present| present.issuer_der == facts.issuer_der)
+/// Validates `crl` and returns a copy of `authority` that contains it, or `None` if it is not newer than the stored
+/// CRL.
+fn with_crl(authority: &Authority, crl: RevocationList, now: UnixMillis) -> Result<Option<Authority>, CrlRefreshError> {
+    let metadata = crl.metadata().ok_or(CrlRefreshError::Unreadable)?;
+    let same_issuer = |stored: &RevocationList| {
+        let stored = stored.metadata();
+        stored.is_some_and(|stored| stored.issuer_der == metadata.issuer_der)
     };
-    let mut lists = authority.crls.clone();
-    let present = lists.iter().find(|list| same_issuer(list));
+    let mut updated_crls = authority.crls.clone();
+    let stored = updated_crls.iter().find(|crl| same_issuer(crl));
     let stale_from = (!authority.allow_stale_crl).then_some(now);
-    let acceptable = check_crl(&list, &authority.certificates, Some(authority), stale_from);
+    let acceptable = check_crl(&crl, &authority.certificates, Some(authority), stale_from);
     acceptable.map_err(|reason| CrlRefreshError::Unacceptable(reason.to_string()))?;
-    if let Some(present) = present.and_then(RevocationList::facts)
-        && !facts.is_newer_than(present)
+    if let Some(stored) = stored.and_then(RevocationList::metadata)
+        && !metadata.is_newer_than(stored)
     {
         return Ok(None);
     }
-    lists.retain(|list| !same_issuer(list));
-    lists.push(list.clone());
-    let bytes: usize = lists.iter().map(|list| list.der().len()).sum();
-    if bytes > REVOCATIONS_BYTES_MAX {
+    updated_crls.retain(|crl| !same_issuer(crl));
+    updated_crls.push(crl.clone());
+    let bytes: usize = updated_crls.iter().map(|crl| crl.der().len()).sum();
+    if bytes > MAX_TOTAL_CRL_BYTES {
         return Err(CrlRefreshError::TooLarge(bytes));
     }
     Ok(Some(Authority {
-        crls: lists,
+        crls: updated_crls,
         ..authority.clone()
     }))
 }
@@ -212,7 +215,7 @@ mod tests {
         CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap()
     }
 
-    fn list(issuer: &Issuer, number: u64) -> RevocationList {
+    fn signed_crl(issuer: &Issuer, number: u64) -> RevocationList {
         let params = CertificateRevocationListParams {
             this_update: date_time_ymd(2026, 1, 1),
             next_update: date_time_ymd(2036, 1, 1),
@@ -221,41 +224,53 @@ mod tests {
             revoked_certs: Vec::new(),
             key_identifier_method: KeyIdMethod::Sha256,
         };
-        RevocationList::read(params.signed_by(issuer).unwrap().der()).unwrap()
+        RevocationList::parse(params.signed_by(issuer).unwrap().der()).unwrap()
     }
 
     #[test]
-    fn only_a_newer_list_of_the_authority_is_put_in_place() {
-        let (own, other) = (issuer("Partners"), issuer("Others"));
-        let certificate = Certificate::read(own.der()).unwrap();
-        let present = Authority::tls_client(vec![certificate], vec![list(&own, 5)]);
+    fn installs_only_newer_crl_from_same_ca() {
+        let (ca, other_ca) = (issuer("Partners"), issuer("Others"));
+        let certificate = Certificate::parse(ca.der()).unwrap();
+        let stored = Authority::tls_client(vec![certificate], vec![signed_crl(&ca, 5)]);
         let now = UnixMillis::from_rfc3339("2027-01-01T00:00:00Z").unwrap();
-        let check = |list: RevocationList, now: UnixMillis, expected: Result<bool, &str>| {
-            let found = with_list(&present, list.clone(), now);
+        let check = |crl: RevocationList, now: UnixMillis, expected: Result<bool, &str>| {
+            let found = with_crl(&stored, crl.clone(), now);
             match (found, expected) {
                 (Ok(found), Ok(changes)) => {
                     assert_eq!(found.is_some(), changes);
-                    assert!(found.is_none_or(|found| found.crls == [list]));
+                    assert!(found.is_none_or(|found| found.crls == [crl]));
                 }
                 (Err(reason), Err(part)) => assert!(reason.to_string().contains(part), "{reason}"),
                 (found, expected) => panic!("{found:?} is not {expected:?}"),
             }
         };
-        check(list(&own, 6), now, Ok(true));
-        check(list(&own, 5), now, Ok(false));
-        check(list(&own, 4), now, Err("older"));
-        check(list(&other, 9), now, Err("none of the authority's certificates"));
+        check(signed_crl(&ca, 6), now, Ok(true));
+        check(signed_crl(&ca, 5), now, Ok(false));
+        check(signed_crl(&ca, 4), now, Err("older"));
+        check(
+            signed_crl(&other_ca, 9),
+            now,
+            Err("not one of the authority's certificates"),
+        );
         let late = UnixMillis::from_rfc3339("2037-01-01T00:00:00Z").unwrap();
-        check(list(&own, 6), late, Err("stale"));
+        check(signed_crl(&ca, 6), late, Err("stale"));
     }
 
     #[test]
-    fn an_answer_is_read_in_der_and_in_pem() {
-        let made = list(&issuer("Partners"), 1);
-        assert_eq!(read(made.der()).unwrap(), made);
-        assert_eq!(read(pem::write("X509 CRL", made.der()).as_bytes()).unwrap(), made);
-        for wrong in [&b""[..], b"<html>not found</html>", b"-----BEGIN X509 CRL-----\n"] {
-            assert!(read(wrong).unwrap_err().to_string().starts_with("the answer "));
+    fn parses_der_and_pem_responses() {
+        let crl = signed_crl(&issuer("Partners"), 1);
+        assert_eq!(parse_response(crl.der()).unwrap(), crl);
+        assert_eq!(
+            parse_response(pem::encode("X509 CRL", crl.der()).as_bytes()).unwrap(),
+            crl
+        );
+        for invalid in [&b""[..], b"<html>not found</html>", b"-----BEGIN X509 CRL-----\n"] {
+            assert!(
+                parse_response(invalid)
+                    .unwrap_err()
+                    .to_string()
+                    .starts_with("the response ")
+            );
         }
     }
 }

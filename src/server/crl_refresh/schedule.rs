@@ -1,6 +1,4 @@
-//! Which revocation lists are due to be fetched, and when. Pure: what time it is comes from outside.
-//!
-//! Fetching them, and telling of it, is left to the room above.
+//! Tracks when each CRL is due to be fetched. Performs no I/O; the caller provides the current time.
 
 use std::collections::BTreeMap;
 
@@ -8,40 +6,46 @@ use argosy_model::catalog::RevocationSource;
 use argosy_model::ids::Name;
 use tokio::time::Instant;
 
-use crate::server::limits::REVOCATION_RETRY;
+use crate::server::limits::CRL_RETRY_DELAY;
 
-/// The last fetch for each authority.
+/// The fetch schedule, with the last attempt for each CA.
 #[derive(Default)]
-pub struct Schedule(BTreeMap<Name, Last>);
+pub struct FetchSchedule(BTreeMap<Name, LastFetch>);
 
-struct Last {
+struct LastFetch {
     source: RevocationSource,
-    again_at: Instant,
+    next_at: Instant,
     failed: bool,
 }
 
-impl Schedule {
-    /// Those of `sources` whose time has come: at once where nothing was fetched from there yet. Authorities that are not
-    /// among them are forgotten.
+impl FetchSchedule {
+    /// Returns the entries of `sources` that are due. A new or changed source is due immediately. CAs that are not in
+    /// `sources` are removed from the schedule.
     pub fn due(&mut self, sources: BTreeMap<Name, RevocationSource>, now: Instant) -> Vec<(Name, RevocationSource)> {
         self.0.retain(|name, _| sources.contains_key(name));
         let is_due = |(name, source): &(Name, RevocationSource)| {
             let last = self.0.get(name);
-            last.is_none_or(|last| last.source != *source || last.again_at <= now)
+            last.is_none_or(|last| last.source != *source || last.next_at <= now)
         };
         sources.into_iter().filter(is_due).collect()
     }
 
-    /// Notes a fetch that has just ended; gives whether the one before it had failed.
-    pub fn fetched(&mut self, name: &Name, source: &RevocationSource, failed: bool, now: Instant) -> bool {
-        let every = source.interval.0;
-        let pause = if failed { every.min(REVOCATION_RETRY) } else { every };
-        let last = Last {
+    /// Records a finished fetch and returns whether the previous one had failed.
+    pub fn record_fetch(&mut self, name: &Name, source: &RevocationSource, failed: bool, now: Instant) -> bool {
+        let interval = source.interval.0;
+        let delay = if failed {
+            interval.min(CRL_RETRY_DELAY)
+        } else {
+            interval
+        };
+        let last = LastFetch {
             source: source.clone(),
-            again_at: now + pause,
+            next_at: now + delay,
             failed,
         };
-        self.0.insert(name.clone(), last).is_some_and(|before| before.failed)
+        self.0
+            .insert(name.clone(), last)
+            .is_some_and(|previous| previous.failed)
     }
 }
 
@@ -53,49 +57,51 @@ mod tests {
 
     use super::*;
 
-    /// Where the authority publishes its lists, and the seconds between two fetches; `None`: it is gone, or the node
-    /// does not lead.
+    /// A CRL URL and its fetch interval in seconds. `None` means that the CA was deleted or the node is not the leader.
     type Source = Option<(&'static str, u32)>;
 
     const HOURLY: Source = Some(("http://one.example/ca.crl", 3_600));
-    const MINUTELY: Source = Some(("http://one.example/ca.crl", 60));
-    const ELSEWHERE: Source = Some(("http://other.example/ca.crl", 3_600));
-    const GONE: Source = None;
+    const EVERY_MINUTE: Source = Some(("http://one.example/ca.crl", 60));
+    const OTHER_URL: Source = Some(("http://other.example/ca.crl", 3_600));
+    const NO_SOURCE: Source = None;
 
-    /// What a look at the schedule leads to.
+    /// Outcome of one round: no fetch is due, or a due fetch succeeds or fails.
     #[derive(Debug, Clone, Copy, PartialEq)]
-    enum Then {
+    enum RoundOutcome {
         Waits,
         Succeeds,
         Fails,
     }
-    use Then::{Fails, Succeeds, Waits};
+    use RoundOutcome::{Fails, Succeeds, Waits};
 
     #[test]
-    fn a_list_is_fetched_at_once_and_again_on_schedule() {
+    fn fetches_immediately_then_on_schedule() {
         let name = Name::parse("partners").unwrap();
-        let begun = Instant::now();
-        let check = |what: &str, looks: &[(u64, Source, Then)]| {
-            let (mut schedule, mut failed) = (Schedule::default(), false);
-            for (second, source, then) in looks {
-                let now = begun + Duration::from_secs(*second);
+        let started = Instant::now();
+        let check = |case: &str, rounds: &[(u64, Source, RoundOutcome)]| {
+            let (mut schedule, mut failed) = (FetchSchedule::default(), false);
+            for (second, source, outcome) in rounds {
+                let now = started + Duration::from_secs(*second);
                 let source = source.map(|(url, interval)| RevocationSource {
                     url: url.to_owned(),
                     interval: TimeSpan::secs(interval.into()),
                 });
                 let sources = source.iter().map(|source| (name.clone(), source.clone()));
                 let due = schedule.due(sources.collect(), now);
-                assert_eq!(due.is_empty(), *then == Waits, "{what}, after {second} s");
+                assert_eq!(due.is_empty(), *outcome == Waits, "{case}, after {second} s");
                 failed &= source.is_some();
                 for (name, source) in due {
-                    let before = schedule.fetched(&name, &source, *then == Fails, now);
-                    assert_eq!(before, failed, "{what}, after {second} s: what was before");
-                    failed = *then == Fails;
+                    let was_failing = schedule.record_fetch(&name, &source, *outcome == Fails, now);
+                    assert_eq!(
+                        was_failing, failed,
+                        "{case}, after {second} s: wrong result for the previous fetch"
+                    );
+                    failed = *outcome == Fails;
                 }
             }
         };
         check(
-            "a success",
+            "success",
             &[
                 (0, HOURLY, Succeeds),
                 (3_599, HOURLY, Waits),
@@ -105,7 +111,7 @@ mod tests {
             ],
         );
         check(
-            "a failure",
+            "failure",
             &[
                 (0, HOURLY, Fails),
                 (299, HOURLY, Waits),
@@ -116,24 +122,28 @@ mod tests {
             ],
         );
         check(
-            "a failure where lists are fetched more often",
-            &[(0, MINUTELY, Fails), (59, MINUTELY, Waits), (60, MINUTELY, Succeeds)],
-        );
-        check(
-            "another source",
+            "failure with an interval shorter than the retry delay",
             &[
-                (0, HOURLY, Succeeds),
-                (1, ELSEWHERE, Fails),
-                (2, ELSEWHERE, Waits),
-                (3, MINUTELY, Succeeds),
-                (4, MINUTELY, Waits),
+                (0, EVERY_MINUTE, Fails),
+                (59, EVERY_MINUTE, Waits),
+                (60, EVERY_MINUTE, Succeeds),
             ],
         );
         check(
-            "an authority that comes back, or a node that leads again",
+            "changed source",
+            &[
+                (0, HOURLY, Succeeds),
+                (1, OTHER_URL, Fails),
+                (2, OTHER_URL, Waits),
+                (3, EVERY_MINUTE, Succeeds),
+                (4, EVERY_MINUTE, Waits),
+            ],
+        );
+        check(
+            "CA recreated or leadership regained",
             &[
                 (0, HOURLY, Fails),
-                (1, GONE, Waits),
+                (1, NO_SOURCE, Waits),
                 (2, HOURLY, Succeeds),
                 (3, HOURLY, Waits),
             ],

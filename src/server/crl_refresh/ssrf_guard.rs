@@ -1,7 +1,8 @@
-//! Where a fetch may connect to, judged by the address itself: whoever answers for a name may change where it leads.
+//! Protects CRL fetches against server-side request forgery (SSRF).
 //!
-//! The administrator's own URL may well mean an authority inside the company. A server that it leads to may send the
-//! fetch on, but not into this machine or its networks, where only the node can reach.
+//! Checks apply to resolved addresses, because the owner of a DNS name can point it anywhere. The URL that the
+//! administrator configured may refer to an internal CA. A redirect must not lead to any other address on this machine
+//! or its private networks.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
@@ -14,16 +15,16 @@ pub enum ResolveError {
     #[error(transparent)]
     Lookup(#[from] std::io::Error),
     /// A redirect points to an internal address.
-    #[error("a redirection leads to {0}, which is no public address; if it is right, make it the authority's URL")]
+    #[error("redirect to the non-public address {0} is not allowed; if it is intended, set it as the authority's URL")]
     InternalRedirect(IpAddr),
     /// The configured host name resolves to a link-local address, such as a cloud metadata service.
-    #[error("its name leads to {0}, where no authority is; if it is right, name the address itself")]
+    #[error("the host name resolves to the link-local address {0}; if it is intended, use the address in the URL")]
     LinkLocalName(IpAddr),
 }
 
-/// Not of the public internet (IANA's registry of special addresses), with the bits that count. The last one is public by
-/// its number, and yet where Azure answers its own machines.
-const INSIDE_V4: [(Ipv4Addr, u32); 16] = [
+/// Non-public IPv4 networks from the IANA special-purpose address registry, with their prefix lengths. The last entry
+/// is in public address space, but is Azure's internal platform endpoint.
+const NON_PUBLIC_V4: [(Ipv4Addr, u32); 16] = [
     (Ipv4Addr::new(0, 0, 0, 0), 8),
     (Ipv4Addr::new(10, 0, 0, 0), 8),
     (Ipv4Addr::new(100, 64, 0, 0), 10),
@@ -41,17 +42,17 @@ const INSIDE_V4: [(Ipv4Addr, u32); 16] = [
     (Ipv4Addr::new(240, 0, 0, 0), 4),
     (Ipv4Addr::new(168, 63, 129, 16), 32),
 ];
-/// The same of what begins as public addresses do; some of these lead to an IPv4 address that stands in them.
-const INSIDE_V6: [(Ipv6Addr, u32); 4] = [
+/// Non-public IPv6 networks within the global unicast range. Some of them embed an IPv4 address and route to it.
+const NON_PUBLIC_V6: [(Ipv6Addr, u32); 4] = [
     (Ipv6Addr::new(0x2001, 0, 0, 0, 0, 0, 0, 0), 23),
     (Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 0), 32),
     (Ipv6Addr::new(0x2002, 0, 0, 0, 0, 0, 0, 0), 16),
     (Ipv6Addr::new(0x3fff, 0, 0, 0, 0, 0, 0, 0), 20),
 ];
-/// Where public IPv6 addresses are.
-const PUBLIC_V6: (Ipv6Addr, u32) = (Ipv6Addr::new(0x2000, 0, 0, 0, 0, 0, 0, 0), 3);
-/// How a machine without IPv4 reaches the IPv4 address in the last 32 bits (RFC 6052).
-const TRANSLATED: (Ipv6Addr, u32) = (Ipv6Addr::new(0x64, 0xff9b, 0, 0, 0, 0, 0, 0), 96);
+/// The IPv6 global unicast range.
+const GLOBAL_UNICAST_V6: (Ipv6Addr, u32) = (Ipv6Addr::new(0x2000, 0, 0, 0, 0, 0, 0, 0), 3);
+/// The NAT64 prefix, whose addresses route to the IPv4 address in their last 32 bits (RFC 6052).
+const NAT64_PREFIX: (Ipv6Addr, u32) = (Ipv6Addr::new(0x64, 0xff9b, 0, 0, 0, 0, 0, 0), 96);
 
 /// Returns the addresses of `host`, a name or an IP address, that a fetch may connect to.
 ///
@@ -60,7 +61,7 @@ pub async fn resolve(host: &str, port: u16, origin: Option<IpAddr>) -> Result<Ve
     let is_name = host.parse::<IpAddr>().is_err();
     let found = lookup_host((host, port)).await?;
     let (allowed, denied): (Vec<SocketAddr>, Vec<SocketAddr>) =
-        found.partition(|to| may_connect(to.ip(), is_name, origin));
+        found.partition(|target| may_connect(target.ip(), is_name, origin));
     match denied.first().filter(|_| allowed.is_empty()) {
         Some(denied) if origin.is_some() => Err(ResolveError::InternalRedirect(denied.ip())),
         Some(denied) => Err(ResolveError::LinkLocalName(denied.ip())),
@@ -68,12 +69,12 @@ pub async fn resolve(host: &str, port: u16, origin: Option<IpAddr>) -> Result<Ve
     }
 }
 
-fn may_connect(to: IpAddr, is_name: bool, meant: Option<IpAddr>) -> bool {
-    let to = to.to_canonical();
-    match meant {
-        Some(meant) => to == meant || is_public(to),
-        // There a cloud tells its machines their secrets.
-        None => !(is_name && is_link_local(to)),
+fn may_connect(target: IpAddr, is_name: bool, origin: Option<IpAddr>) -> bool {
+    let target = target.to_canonical();
+    match origin {
+        Some(origin) => target == origin || is_public(target),
+        // Cloud metadata services hand out credentials on link-local addresses.
+        None => !(is_name && is_link_local(target)),
     }
 }
 
@@ -86,22 +87,23 @@ fn is_link_local(address: IpAddr) -> bool {
 
 fn is_public(address: IpAddr) -> bool {
     match address {
-        IpAddr::V4(address) => !INSIDE_V4.iter().any(|network| holds_v4(*network, address)),
-        IpAddr::V6(address) if holds_v6(TRANSLATED, address) => {
+        IpAddr::V4(address) => !NON_PUBLIC_V4.iter().any(|network| contains_v4(*network, address)),
+        IpAddr::V6(address) if contains_v6(NAT64_PREFIX, address) => {
             let [.., a, b, c, d] = address.octets();
             is_public(Ipv4Addr::new(a, b, c, d).into())
         }
         IpAddr::V6(address) => {
-            holds_v6(PUBLIC_V6, address) && !INSIDE_V6.iter().any(|network| holds_v6(*network, address))
+            contains_v6(GLOBAL_UNICAST_V6, address)
+                && !NON_PUBLIC_V6.iter().any(|network| contains_v6(*network, address))
         }
     }
 }
 
-fn holds_v4((network, bits): (Ipv4Addr, u32), address: Ipv4Addr) -> bool {
+fn contains_v4((network, bits): (Ipv4Addr, u32), address: Ipv4Addr) -> bool {
     (network.to_bits() ^ address.to_bits()) >> (32 - bits) == 0
 }
 
-fn holds_v6((network, bits): (Ipv6Addr, u32), address: Ipv6Addr) -> bool {
+fn contains_v6((network, bits): (Ipv6Addr, u32), address: Ipv6Addr) -> bool {
     (network.to_bits() ^ address.to_bits()) >> (128 - bits) == 0
 }
 
@@ -110,12 +112,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_server_sends_a_fetch_to_public_addresses_or_back_to_where_the_administrator_sent_it() {
-        let check = |meant: &str, to: &str, expected: bool| {
-            let meant: IpAddr = meant.parse().unwrap();
+    fn redirect_must_be_public_or_same_address() {
+        let check = |origin: &str, target: &str, expected: bool| {
+            let origin: IpAddr = origin.parse().unwrap();
             for is_name in [false, true] {
-                let found = may_connect(to.parse().unwrap(), is_name, Some(meant));
-                assert_eq!(found, expected, "from {meant} to {to}, by name: {is_name}");
+                let found = may_connect(target.parse().unwrap(), is_name, Some(origin));
+                assert_eq!(found, expected, "from {origin} to {target}, by name: {is_name}");
             }
         };
         for public in [
@@ -134,7 +136,7 @@ mod tests {
             check("9.9.9.9", public, true);
             check("10.1.1.1", public, true);
         }
-        for inside in [
+        for internal in [
             "0.0.0.0",
             "10.0.0.1",
             "100.64.0.1",
@@ -161,27 +163,31 @@ mod tests {
             "fe80::1",
             "ff02::1",
         ] {
-            check("9.9.9.9", inside, false);
-            check("10.1.1.1", inside, false);
+            check("9.9.9.9", internal, false);
+            check("10.1.1.1", internal, false);
         }
-        // An authority inside that sends from http to https.
+        // An internal CA may redirect to itself, for example from HTTP to HTTPS.
         check("10.1.1.1", "10.1.1.1", true);
         check("10.1.1.1", "::ffff:10.1.1.1", true);
         check("::1", "::1", true);
     }
 
     #[test]
-    fn an_administrator_may_mean_any_address_but_no_name_leads_to_where_a_cloud_keeps_secrets() {
-        let check = |to: &str, by_address: bool, by_name: bool| {
-            let to = to.parse().unwrap();
-            assert_eq!(may_connect(to, false, None), by_address, "{to}");
-            assert_eq!(may_connect(to, true, None), by_name, "the name of {to}");
+    fn configured_host_name_must_not_be_link_local() {
+        let check = |target: &str, by_address: bool, by_name: bool| {
+            let target = target.parse().unwrap();
+            assert_eq!(may_connect(target, false, None), by_address, "{target}");
+            assert_eq!(
+                may_connect(target, true, None),
+                by_name,
+                "host name that resolves to {target}"
+            );
         };
-        for meant in ["8.8.8.8", "10.0.0.1", "127.0.0.1", "::1", "fd00::1"] {
-            check(meant, true, true);
+        for address in ["8.8.8.8", "10.0.0.1", "127.0.0.1", "::1", "fd00::1"] {
+            check(address, true, true);
         }
-        for secret in ["169.254.169.254", "::ffff:169.254.169.254", "fe80::1"] {
-            check(secret, true, false);
+        for link_local in ["169.254.169.254", "::ffff:169.254.169.254", "fe80::1"] {
+            check(link_local, true, false);
         }
     }
 }

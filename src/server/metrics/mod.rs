@@ -6,7 +6,7 @@ use argosy_cluster::ClusterStatus;
 use argosy_events::metrics::Samples;
 use argosy_model::ids::Name;
 
-use crate::server::reconcile::Enforced;
+use crate::server::reconcile::EnforcementStatus;
 
 /// Reports the version of the program.
 pub fn build(samples: &mut Samples) {
@@ -98,30 +98,30 @@ pub fn cluster(samples: &mut Samples, status: &ClusterStatus) {
         "argosy_state_diverged",
         "1 while this node's state differs from the majority's. The node is not ready until it is repaired.",
         &[],
-        status.standing.not_ready.is_some(),
+        status.health.not_ready.is_some(),
     );
     samples.gauge(
         "argosy_state_without_majority",
         "1 while no majority of nodes has the same state. Changes are blocked until an operator intervenes.",
         &[],
-        status.standing.no_majority,
+        status.health.no_majority,
     );
     samples.gauge(
         "argosy_data_dir_low_space",
         "1 while the data directory is low on space. The node rejects changes while it is the leader.",
         &[],
-        status.standing.low_space,
+        status.health.low_space,
     );
     samples.gauge(
         "argosy_leader_last_contact_seconds",
         "Time since the last contact with a leader confirmed by a quorum. Persists across restarts.",
         &[],
-        status.standing.confirmed_age_seconds,
+        status.health.leader_last_contact_seconds,
     );
 }
 
 /// Reports the progress of the reconciler.
-pub fn enforcement(samples: &mut Samples, enforced: &Enforced) {
+pub fn enforcement(samples: &mut Samples, enforced: &EnforcementStatus) {
     samples.gauge(
         "argosy_enforced_revision",
         "Configuration revision that this node enforces.",

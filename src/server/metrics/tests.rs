@@ -11,18 +11,18 @@ use super::*;
 use crate::server::cluster::clock_skew::Clocks;
 
 #[test]
-fn a_scrape_reports_state_and_counters() {
-    let (metrics, folder) = (Metrics::default(), tempfile::tempdir().unwrap());
-    let journal = Journal::open_with_metrics(folder.path(), "n", Clock::system(), &metrics).unwrap();
-    journal.tally().sent(6);
+fn scrape_reports_state_and_counters() {
+    let (metrics, dir) = (Metrics::default(), tempfile::tempdir().unwrap());
+    let journal = Journal::open_with_metrics(dir.path(), "n", Clock::system(), &metrics).unwrap();
+    journal.counters().sent(6);
     journal
-        .tally()
+        .counters()
         .fsynced(&Name::parse("disk").unwrap(), Duration::from_millis(250));
     let names = ["disk", "nfs"].map(|name| Name::parse(name).unwrap());
-    let machine = Clock::fixed(UnixMillis(1_800_000_000_000));
+    let system = Clock::fixed(UnixMillis(1_800_000_000_000));
     let clocks = Clocks {
-        machine,
-        of_cluster: Clock::fixed(UnixMillis(1_800_000_090_500)),
+        system,
+        cluster: Clock::fixed(UnixMillis(1_800_000_090_500)),
     };
     let status = ClusterStatus {
         cluster: "c".to_owned(),
@@ -40,11 +40,11 @@ fn a_scrape_reports_state_and_counters() {
         state_hash: String::new(),
         log_fsyncs: 5,
         log_fsync_seconds: 0.25,
-        standing: Default::default(),
+        health: Default::default(),
     };
-    let enforced = Enforced {
+    let enforced = EnforcementStatus {
         revision: 8,
-        ..Enforced::default()
+        ..EnforcementStatus::default()
     };
     metrics.on_scrape("node", move |samples| {
         build(samples);

@@ -1,6 +1,6 @@
-//! Tells in this node's journal which bans it keeps: when one begins and when it ends.
+//! Records the start and end of each ban in this node's journal.
 //!
-//! Keeping out is left to the listener, `auth` and `sessions`, which read the view themselves.
+//! Bans are enforced by the listeners, `auth` and `sessions`, which read the view directly.
 
 use std::collections::BTreeMap;
 
@@ -9,68 +9,69 @@ use argosy_model::catalog::{Ban, BanTarget, View};
 use argosy_model::clock::{Clock, UnixMillis};
 use argosy_model::ids::Name;
 
-/// What was told so far.
-pub struct Bans {
+/// Tracks the active bans in order to journal changes.
+pub struct BanTracker {
     journal: Journal,
     clock: Clock,
-    /// `None` before the first view: what holds already then was told before the node started.
-    told: Option<BTreeMap<Name, Told>>,
+    /// The active bans that have been journaled. `None` until the first pass, which assumes that bans already active
+    /// were journaled before the node started.
+    recorded: Option<BTreeMap<Name, RecordedBan>>,
 }
 
-struct Told {
+struct RecordedBan {
     revision: u64,
     until: Option<UnixMillis>,
     target: String,
 }
 
-impl Bans {
-    /// Tells `journal`.
+impl BanTracker {
+    /// Creates a tracker that writes to `journal`.
     pub fn new(journal: Journal, clock: Clock) -> Self {
         Self {
             journal,
             clock,
-            told: None,
+            recorded: None,
         }
     }
 
-    /// Compares the bans of `view` with what was told.
+    /// Journals the bans that started or ended since the last pass.
     pub fn pass(&mut self, view: &View) {
         let now = self.clock.now();
-        let Some(told) = &mut self.told else {
-            let holding = view.bans.values().filter(|ban| holds(&ban.spec, now));
-            self.told = Some(
-                holding
-                    .map(|ban| (ban.name.clone(), Told::of(ban.revision, &ban.spec)))
+        let Some(recorded) = &mut self.recorded else {
+            let active = view.bans.values().filter(|ban| is_active(&ban.spec, now));
+            self.recorded = Some(
+                active
+                    .map(|ban| (ban.name.clone(), RecordedBan::new(ban.revision, &ban.spec)))
                     .collect(),
             );
             return;
         };
-        told.retain(|name, told| {
+        recorded.retain(|name, entry| {
             let latest = view.bans.get(name);
-            let is_over = told.until.is_some_and(|until| until <= now);
-            if !is_over && latest.is_some_and(|ban| ban.revision == told.revision) {
+            let is_expired = entry.until.is_some_and(|until| until <= now);
+            if !is_expired && latest.is_some_and(|ban| ban.revision == entry.revision) {
                 return true;
             }
-            // One that was changed goes on, unless that has ended it or it keeps out another by now.
-            let goes_on = |ban: &Ban| holds(ban, now) && target_of(ban) == told.target;
+            // A modified ban has not ended, unless the change made it expire or gave it a different target.
+            let continues = |ban: &Ban| is_active(ban, now) && format_target(ban) == entry.target;
             let reason = match latest {
-                _ if is_over => "its time is over",
-                None => "it was removed",
-                Some(ban) if goes_on(&ban.spec) => return false,
-                Some(_) => "it was changed",
+                _ if is_expired => "expired",
+                None => "removed",
+                Some(ban) if continues(&ban.spec) => return false,
+                Some(_) => "changed",
             };
             self.journal.record(Event::BanEnded {
                 ban: name.clone(),
-                target: told.target.clone(),
+                target: entry.target.clone(),
                 reason,
             });
             false
         });
-        for (name, ban) in view.bans.iter().filter(|(_, ban)| holds(&ban.spec, now)) {
-            if told.contains_key(name) {
+        for (name, ban) in view.bans.iter().filter(|(_, ban)| is_active(&ban.spec, now)) {
+            if recorded.contains_key(name) {
                 continue;
             }
-            let entry = Told::of(ban.revision, &ban.spec);
+            let entry = RecordedBan::new(ban.revision, &ban.spec);
             self.journal.record(Event::BanStarted {
                 ban: name.clone(),
                 target: entry.target.clone(),
@@ -78,29 +79,29 @@ impl Bans {
                 until: ban.spec.until,
                 automatic: ban.spec.automatic,
             });
-            told.insert(name.clone(), entry);
+            recorded.insert(name.clone(), entry);
         }
     }
 }
 
-impl Told {
-    fn of(revision: u64, ban: &Ban) -> Self {
+impl RecordedBan {
+    fn new(revision: u64, ban: &Ban) -> Self {
         Self {
             revision,
             until: ban.until,
-            target: target_of(ban),
+            target: format_target(ban),
         }
     }
 }
 
-fn target_of(ban: &Ban) -> String {
+fn format_target(ban: &Ban) -> String {
     match &ban.target {
         BanTarget::Network(network) => network.to_string(),
         BanTarget::Account(account) => account.to_string(),
     }
 }
 
-fn holds(ban: &Ban, now: UnixMillis) -> bool {
+fn is_active(ban: &Ban, now: UnixMillis) -> bool {
     ban.until.is_none_or(|until| now < until)
 }
 
@@ -113,11 +114,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_ban_is_told_once_when_it_begins_and_once_when_it_ends() {
-        let folder = tempfile::tempdir().unwrap();
+    fn records_ban_start_and_end_once() {
+        let dir = tempfile::tempdir().unwrap();
         let clock = Clock::fixed(UnixMillis(0));
-        let journal = Journal::open(folder.path(), "node-1", clock.clone()).unwrap();
-        let mut bans = Bans::new(journal.clone(), clock.clone());
+        let journal = Journal::open(dir.path(), "node-1", clock.clone()).unwrap();
+        let mut bans = BanTracker::new(journal.clone(), clock.clone());
         let mut view = View::default();
         let put = |view: &mut View, text: &str, revision: u64, until: Option<i64>| {
             let name = Name::parse(text).unwrap();
@@ -148,16 +149,16 @@ mod tests {
         bans.pass(&view);
         put(&mut view, "endless", 7, Some(200));
         bans.pass(&view);
-        // An administrator ends it by its time, at the moment or before it.
+        // An administrator ends the ban by setting its expiry to the current time or earlier.
         put(&mut view, "endless", 8, Some(99));
         bans.pass(&view);
         journal.stop();
-        let mut said = Vec::new();
-        for file in std::fs::read_dir(folder.path()).unwrap() {
+        let mut events = Vec::new();
+        for file in std::fs::read_dir(dir.path()).unwrap() {
             let text = std::fs::read_to_string(file.unwrap().path()).unwrap();
             for line in text.lines() {
                 let event: serde_json::Value = serde_json::from_str(line).unwrap();
-                said.push(format!(
+                events.push(format!(
                     "{} {}",
                     event["event"].as_str().unwrap(),
                     event["ban"].as_str().unwrap()
@@ -172,6 +173,6 @@ mod tests {
             "ban-started endless",
             "ban-ended endless",
         ];
-        assert_eq!(said, expected);
+        assert_eq!(events, expected);
     }
 }

@@ -1,8 +1,8 @@
-//! Tells in this node's journal what is about to end, or has ended: certificates that services show with their chains,
-//! host certificates, certificates of authorities that are trusted, and revocation lists whose successor is due.
+//! Journals warnings about expiring and expired server certificate chains, host certificates, trusted CA certificates
+//! and CRLs.
 //!
-//! Each is told when 30, 7 and 1 days are left and at the end, by every node for itself; a node that starts tells once
-//! more what holds then. What an end does is left to `listener` and `protocols`.
+//! Each node warns independently when 30, 7 and 1 days remain, and on expiry. After a restart it repeats the warnings
+//! that currently apply. The listeners and protocol servers handle the effects of expiry.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,138 +11,150 @@ use argosy_model::catalog::View;
 use argosy_model::clock::{Clock, UnixMillis};
 use argosy_model::ids::Name;
 
-use super::limits::{EXPIRY_DAYS, EXPIRY_LOOK_EVERY};
+use super::limits::{EXPIRY_CHECK_INTERVAL, EXPIRY_WARNING_DAYS};
 
 const DAY_MILLIS: i64 = 24 * 60 * 60 * 1000;
 
-/// What was told so far.
-pub struct Expiries {
+/// Tracks expiry warnings so that each one is emitted once.
+pub struct ExpiryMonitor {
     journal: Journal,
     clock: Clock,
-    /// By what ends, the days of the threshold that was told.
-    told: BTreeMap<Item, u32>,
-    /// The revision that was looked at last, and when.
-    looked: Option<(u64, UnixMillis)>,
+    /// The threshold, in days, of the last warning for each item.
+    warned: BTreeMap<ExpiringItem, u32>,
+    /// Revision and time of the last check.
+    last_check: Option<(u64, UnixMillis)>,
 }
 
-/// What ends.
+/// A certificate or CRL that expires.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-struct Item {
-    what: &'static str,
+struct ExpiringItem {
+    kind: &'static str,
     name: Name,
     subject: String,
-    ends: UnixMillis,
-    /// Thresholds of more days than this are not told.
-    days_max: u32,
+    expires_at: UnixMillis,
+    /// Thresholds above this number of days are skipped.
+    max_days: u32,
 }
 
-impl Expiries {
-    /// Tells `journal`.
+impl ExpiryMonitor {
+    /// Creates a monitor that writes to `journal`.
     pub fn new(journal: Journal, clock: Clock) -> Self {
         Self {
             journal,
             clock,
-            told: BTreeMap::new(),
-            looked: None,
+            warned: BTreeMap::new(),
+            last_check: None,
         }
     }
 
-    /// Looks at the certificates and lists of `view`: at once when it is new, else every [`EXPIRY_LOOK_EVERY`].
+    /// Checks the certificates and CRLs in `view` if its revision is new or [`EXPIRY_CHECK_INTERVAL`] has passed.
     pub fn pass(&mut self, view: &View) {
         let now = self.clock.now();
-        let pause = i64::try_from(EXPIRY_LOOK_EVERY.as_millis()).unwrap_or(i64::MAX);
+        let interval_millis = i64::try_from(EXPIRY_CHECK_INTERVAL.as_millis()).unwrap_or(i64::MAX);
         let fresh = |(revision, at): (u64, UnixMillis)| {
-            revision == view.revision && (at.0..at.0.saturating_add(pause)).contains(&now.0)
+            revision == view.revision && (at.0..at.0.saturating_add(interval_millis)).contains(&now.0)
         };
-        if self.looked.is_some_and(fresh) {
+        if self.last_check.is_some_and(fresh) {
             return;
         }
-        self.looked = Some((view.revision, now));
-        let items = items(view);
-        // What a clock that was ahead has told too early is told again when it comes.
-        let holds = |item: &Item, told: u32| threshold(item, now).is_some_and(|days| days <= told);
-        self.told
-            .retain(|item, told| items.contains(item) && holds(item, *told));
+        self.last_check = Some((view.revision, now));
+        let items = expiring_items(view);
+        // Forget warnings that were emitted early because the clock was ahead, so that they are repeated when they are
+        // due.
+        let still_applies =
+            |item: &ExpiringItem, warned_days: u32| threshold(item, now).is_some_and(|days| days <= warned_days);
+        self.warned
+            .retain(|item, warned_days| items.contains(item) && still_applies(item, *warned_days));
         for item in items {
             let Some(days) = threshold(&item, now) else { continue };
-            if self.told.get(&item).is_some_and(|told| *told <= days) {
+            if self.warned.get(&item).is_some_and(|warned_days| *warned_days <= days) {
                 continue;
             }
-            self.tell(&item, days);
-            self.told.insert(item, days);
+            self.warn(&item, days);
+            self.warned.insert(item, days);
         }
     }
 
-    fn tell(&self, item: &Item, days: u32) {
-        let (what, ends) = (item.what, item.ends.to_rfc3339());
+    fn warn(&self, item: &ExpiringItem, days: u32) {
+        let (kind, expires_at) = (item.kind, item.expires_at.to_rfc3339());
         match days {
-            0 => tracing::error!(what, name = %item.name, subject = %item.subject, %ends, "it has ended"),
-            _ => tracing::warn!(what, name = %item.name, subject = %item.subject, %ends, "it ends soon"),
+            0 => {
+                tracing::error!(kind, name = %item.name, subject = %item.subject, %expires_at, "certificate or CRL has expired")
+            }
+            _ => {
+                tracing::warn!(kind, name = %item.name, subject = %item.subject, %expires_at, "certificate or CRL expires soon")
+            }
         }
         self.journal.record(Event::CertificateExpiring {
-            what,
+            what: kind,
             name: item.name.clone(),
             subject: item.subject.clone(),
-            not_after: item.ends,
+            not_after: item.expires_at,
             days,
         });
     }
 }
 
-/// The smallest threshold that has come, in days; 0: it has ended.
-fn threshold(item: &Item, now: UnixMillis) -> Option<u32> {
-    let left = item.ends.0.saturating_sub(now.0);
-    let come = |days: &u32| *days <= item.days_max && left <= i64::from(*days) * DAY_MILLIS;
-    EXPIRY_DAYS.into_iter().filter(come).min()
+/// Returns the smallest warning threshold that has been reached, in days. Zero means expired.
+fn threshold(item: &ExpiringItem, now: UnixMillis) -> Option<u32> {
+    let remaining = item.expires_at.0.saturating_sub(now.0);
+    let is_reached = |days: &u32| *days <= item.max_days && remaining <= i64::from(*days) * DAY_MILLIS;
+    EXPIRY_WARNING_DAYS.into_iter().filter(is_reached).min()
 }
 
-fn items(view: &View) -> BTreeSet<Item> {
+fn expiring_items(view: &View) -> BTreeSet<ExpiringItem> {
     let mut items = BTreeSet::new();
     for (name, object) in &view.certificates {
         let chain = object.spec.issued.iter().flat_map(|issued| &issued.chain);
-        // Of a chain, the certificate that ends first.
-        let first = chain.filter_map(|one| one.facts()).min_by_key(|facts| facts.not_after);
-        items.extend(first.map(|facts| Item {
-            what: "certificate",
+        // Use the certificate in the chain that expires first.
+        let earliest = chain
+            .filter_map(|certificate| certificate.metadata())
+            .min_by_key(|metadata| metadata.not_after);
+        items.extend(earliest.map(|metadata| ExpiringItem {
+            kind: "certificate",
             name: name.clone(),
-            subject: facts.subject.clone(),
-            ends: facts.not_after,
-            days_max: u32::MAX,
+            subject: metadata.subject.clone(),
+            expires_at: metadata.not_after,
+            max_days: u32::MAX,
         }));
     }
     for (name, object) in &view.host_keys {
-        let end = object
+        let expiry = object
             .spec
             .certificate
             .as_deref()
-            .and_then(argosy_auth::host_certificate_end);
-        items.extend(end.map(|(subject, ends)| Item {
-            what: "host-certificate",
+            .and_then(argosy_auth::host_certificate_expiry);
+        items.extend(expiry.map(|(subject, expires_at)| ExpiringItem {
+            kind: "host-certificate",
             name: name.clone(),
             subject,
-            ends,
-            days_max: u32::MAX,
+            expires_at,
+            max_days: u32::MAX,
         }));
     }
     for (name, object) in &view.authorities {
-        let certificates = object.spec.certificates.iter().filter_map(|one| one.facts());
-        items.extend(certificates.map(|facts| Item {
-            what: "authority",
+        let certificates = object
+            .spec
+            .certificates
+            .iter()
+            .filter_map(|certificate| certificate.metadata());
+        items.extend(certificates.map(|metadata| ExpiringItem {
+            kind: "authority",
             name: name.clone(),
-            subject: facts.subject.clone(),
-            ends: facts.not_after,
-            days_max: u32::MAX,
+            subject: metadata.subject.clone(),
+            expires_at: metadata.not_after,
+            max_days: u32::MAX,
         }));
-        for facts in object.spec.crls.iter().filter_map(|list| list.facts()) {
-            let Some(next) = facts.next_update else { continue };
-            // A list that comes every week is not about to end all the time.
-            let half = next.0.saturating_sub(facts.this_update.0) / 2 / DAY_MILLIS;
-            items.insert(Item {
-                what: "revocation-list",
+        for metadata in object.spec.crls.iter().filter_map(|crl| crl.metadata()) {
+            let Some(next) = metadata.next_update else { continue };
+            // Skip thresholds above half the CRL's lifetime. Otherwise a weekly CRL would always be about to expire.
+            let half_lifetime_days = next.0.saturating_sub(metadata.this_update.0) / 2 / DAY_MILLIS;
+            items.insert(ExpiringItem {
+                kind: "revocation-list",
                 name: name.clone(),
-                subject: facts.issuer.clone(),
-                ends: next,
-                days_max: u32::try_from(half).unwrap_or(0),
+                subject: metadata.issuer.clone(),
+                expires_at: next,
+                max_days: u32::try_from(half_lifetime_days).unwrap_or(0),
             });
         }
     }
@@ -153,7 +165,7 @@ fn items(view: &View) -> BTreeSet<Item> {
 mod tests {
     use std::sync::Arc;
 
-    use argosy_model::catalog::{Certificate, CertificateKey, HostKey, Issued, Object};
+    use argosy_model::catalog::{Certificate, CertificateKey, HostKey, IssuedCertificate, Object};
     use argosy_model::x509;
     use rcgen::{CertificateParams, KeyPair};
     use russh::keys::key::safe_rng;
@@ -162,8 +174,8 @@ mod tests {
 
     use super::*;
 
-    /// When what is made here ends: with the year 2030.
-    const END: UnixMillis = UnixMillis(1_924_992_000_000);
+    /// Expiry time of the test certificates: the end of 2030.
+    const NOT_AFTER: UnixMillis = UnixMillis(1_924_992_000_000);
 
     fn certificate() -> Certificate {
         let key = KeyPair::generate().unwrap();
@@ -171,10 +183,10 @@ mod tests {
         let mut params = CertificateParams::new(names).unwrap();
         params.not_before = rcgen::date_time_ymd(2030, 1, 1);
         params.not_after = rcgen::date_time_ymd(2031, 1, 1);
-        let made = params.self_signed(&key).unwrap();
+        let signed = params.self_signed(&key).unwrap();
         Certificate {
-            issued: Some(Issued {
-                chain: vec![x509::Certificate::read(made.der()).unwrap()],
+            issued: Some(IssuedCertificate {
+                chain: vec![x509::Certificate::parse(signed.der()).unwrap()],
                 key: CertificateKey {
                     public: Vec::new(),
                     private: Default::default(),
@@ -185,10 +197,10 @@ mod tests {
         }
     }
 
-    /// A host key with a certificate.
+    /// Returns a host key with a certificate.
     fn host_key() -> HostKey {
         let random = || PrivateKey::random(&mut safe_rng(), Algorithm::Ed25519).unwrap();
-        let (key, end) = (random(), END.0 as u64 / 1000);
+        let (key, end) = (random(), NOT_AFTER.0 as u64 / 1000);
         let public = key.public_key();
         let mut builder = Builder::new_with_random_nonce(&mut safe_rng(), public.key_data().clone(), 0, end).unwrap();
         builder.cert_type(CertType::Host).unwrap();
@@ -216,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn a_certificate_is_told_once_at_each_threshold_and_once_at_its_end() {
+    fn warns_once_per_threshold_for_certificate() {
         check("certificate", "rcgen", |view| {
             let (name, object) = object(certificate(), view.revision);
             view.certificates.insert(name, object);
@@ -224,16 +236,16 @@ mod tests {
     }
 
     #[test]
-    fn a_host_certificate_is_told_as_any_other_is() {
+    fn warns_once_per_threshold_for_host_certificate() {
         check("host-certificate", "nodes", |view| {
             let (name, object) = object(host_key(), view.revision);
             view.host_keys.insert(name, object);
         });
     }
 
-    /// Tells of what `put` makes, from long before its end until after it.
+    /// Checks the warnings for the object that `put` inserts, from well before its expiry until after it.
     #[track_caller]
-    fn check(what: &str, subject: &str, put: impl Fn(&mut View)) {
+    fn check(kind: &str, subject: &str, put: impl Fn(&mut View)) {
         let view = |revision| {
             let mut view = View {
                 revision,
@@ -242,14 +254,14 @@ mod tests {
             put(&mut view);
             view
         };
-        let folder = tempfile::tempdir().unwrap();
+        let dir = tempfile::tempdir().unwrap();
         let clock = Clock::fixed(UnixMillis(0));
-        let journal = Journal::open(folder.path(), "node-1", clock.clone()).unwrap();
-        let mut expiries = Expiries::new(journal.clone(), clock.clone());
-        let present = view(1);
-        let told = |folder: &std::path::Path| -> Vec<u64> {
+        let journal = Journal::open(dir.path(), "node-1", clock.clone()).unwrap();
+        let mut expiries = ExpiryMonitor::new(journal.clone(), clock.clone());
+        let initial = view(1);
+        let warnings = |dir: &std::path::Path| -> Vec<u64> {
             let mut days = Vec::new();
-            let files = std::fs::read_dir(folder).unwrap().map(|file| file.unwrap().path());
+            let files = std::fs::read_dir(dir).unwrap().map(|file| file.unwrap().path());
             let mut files: Vec<_> = files.collect();
             files.sort();
             for file in files {
@@ -260,7 +272,7 @@ mod tests {
                         (&line["number"], &line["event"]),
                         (&57.into(), &"certificate-expiring".into())
                     );
-                    assert_eq!((&line["what"], &line["name"]), (&what.into(), &"main".into()));
+                    assert_eq!((&line["what"], &line["name"]), (&kind.into(), &"main".into()));
                     assert!(line["subject"].as_str().unwrap().contains(subject), "{line}");
                     days.push(line["days"].as_u64().unwrap());
                 }
@@ -268,7 +280,7 @@ mod tests {
             days
         };
         let hours = 60 * 60 * 1000;
-        for (left, expected) in [
+        for (remaining, expected) in [
             (31 * 24, &[][..]),
             (30 * 24, &[30]),
             (29 * 24, &[30]),
@@ -278,39 +290,43 @@ mod tests {
             (0, &[30, 7, 1, 0]),
             (-24, &[30, 7, 1, 0]),
         ] {
-            clock.set(UnixMillis(END.0 - left * hours));
-            expiries.pass(&present);
-            expiries.pass(&present);
-            assert_eq!(told(folder.path()), expected, "{left} hours are left");
+            clock.set(UnixMillis(NOT_AFTER.0 - remaining * hours));
+            expiries.pass(&initial);
+            expiries.pass(&initial);
+            assert_eq!(warnings(dir.path()), expected, "{remaining} hours remaining");
         }
-        // The clock was ahead, and is set right.
-        for (left, expected) in [
+        // The clock was ahead and is corrected.
+        for (remaining, expected) in [
             (40, &[30, 7, 1, 0][..]),
             (20, &[30, 7, 1, 0, 30]),
             (7, &[30, 7, 1, 0, 30, 7]),
         ] {
-            clock.set(UnixMillis(END.0 - left * 24 * hours));
-            expiries.pass(&present);
+            clock.set(UnixMillis(NOT_AFTER.0 - remaining * 24 * hours));
+            expiries.pass(&initial);
             expiries.pass(&view(2));
-            assert_eq!(told(folder.path()), expected, "{left} days are left again");
+            assert_eq!(
+                warnings(dir.path()),
+                expected,
+                "{remaining} days remaining after the clock was corrected"
+            );
         }
-        // One that comes back is another.
+        // An object that is deleted and recreated gets a new warning.
         expiries.pass(&View::default());
         expiries.pass(&view(3));
         journal.stop();
-        assert_eq!(told(folder.path()), [30, 7, 1, 0, 30, 7, 7]);
+        assert_eq!(warnings(dir.path()), [30, 7, 1, 0, 30, 7, 7]);
     }
 
     #[test]
-    fn a_threshold_is_the_smallest_that_has_come() {
-        let item = |days_max| Item {
-            what: "certificate",
+    fn threshold_is_smallest_reached() {
+        let item = |max_days| ExpiringItem {
+            kind: "certificate",
             name: Name::parse("main").unwrap(),
             subject: String::new(),
-            ends: UnixMillis(0),
-            days_max,
+            expires_at: UnixMillis(0),
+            max_days,
         };
-        for (days_max, left, expected) in [
+        for (max_days, remaining, expected) in [
             (u32::MAX, 31, None),
             (u32::MAX, 30, Some(30)),
             (u32::MAX, 8, Some(30)),
@@ -322,8 +338,8 @@ mod tests {
             (0, 1, None),
             (0, 0, Some(0)),
         ] {
-            let now = UnixMillis(-left * DAY_MILLIS);
-            assert_eq!(threshold(&item(days_max), now), expected, "{days_max}, {left}");
+            let now = UnixMillis(-remaining * DAY_MILLIS);
+            assert_eq!(threshold(&item(max_days), now), expected, "{max_days}, {remaining}");
         }
     }
 }

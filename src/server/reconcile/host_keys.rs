@@ -1,4 +1,4 @@
-//! Opens the catalog's sealed host keys into memory, once per change, and says which of them a service shows.
+//! Unseals the catalog's host keys into memory, once per change, and selects the keys that a service presents.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
@@ -17,74 +17,78 @@ use super::limits;
 /// A failure to unseal and load a host key or TLS key.
 #[derive(Debug, thiserror::Error)]
 #[allow(missing_docs, reason = "the messages describe the variants")]
-pub enum OpenKeyError {
+pub enum LoadKeyError {
     #[error(transparent)]
     Unseal(#[from] NodeError),
-    #[error("no answer in time from the members that hold its data key")]
+    #[error("timed out waiting for the data key from other members")]
     Timeout,
-    #[error("the opened key is no text")]
+    #[error("the unsealed key is not valid UTF-8")]
     NotUtf8,
-    #[error("the opened key {0}")]
+    #[error("the unsealed key {0}")]
     HostKey(#[source] argosy_auth::host_identity::HostIdentityError),
     #[error(transparent)]
     Tls(#[from] argosy_net::tls::TlsIdentityError),
-    #[error("nobody has signed it yet")]
+    #[error("the certificate has not been issued yet")]
     NotIssued,
 }
 
-/// Opens what the cluster has sealed: context and sealed bytes to secret, or why not.
-pub type Unseal = Arc<
+/// Function that decrypts a sealed secret, given its context and the sealed bytes.
+pub type UnsealFn = Arc<
     dyn Fn(Vec<u8>, Vec<u8>) -> Pin<Box<dyn Future<Output = Result<Zeroizing<Vec<u8>>, NodeError>> + Send>>
         + Send
         + Sync,
 >;
 
-/// Host keys in use, by name.
-pub type Opened = BTreeMap<Name, Arc<HostIdentity>>;
+/// Unsealed host keys by name.
+pub type LoadedHostKeys = BTreeMap<Name, Arc<HostIdentity>>;
 
-/// What `service` shows: the first key of each algorithm in its list, where that is open. A later one waits for its turn,
-/// also where the first cannot be opened, and also with a certificate, which OpenSSH asks for before the plain key that
-/// it knows: clients would take the node for an impostor.
-pub fn shown(view: &View, service: &Service, opened: &Opened) -> Vec<Arc<HostIdentity>> {
-    let mut seen = BTreeSet::new();
+/// Returns the host keys that `service` presents: the first listed key of each algorithm, if it is loaded.
+///
+/// A later key of the same algorithm is staged for rotation and is never presented, because clients would report a host
+/// key mismatch. This applies even if the first key fails to load, and even if the later key has a certificate, which
+/// OpenSSH would prefer to the plain key that it knows.
+pub fn presented_keys(view: &View, service: &Service, loaded: &LoadedHostKeys) -> Vec<Arc<HostIdentity>> {
+    let mut algorithms = BTreeSet::new();
     let is_first = |name: &&Name| {
         let key = view.host_keys.get(*name);
-        key.is_none_or(|key| seen.insert(key.spec.algorithm.clone()))
+        key.is_none_or(|key| algorithms.insert(key.spec.algorithm.clone()))
     };
     let first = service.host_keys.iter().map(Ref::name).filter(is_first);
-    first.filter_map(|name| opened.get(name).cloned()).collect()
+    first.filter_map(|name| loaded.get(name).cloned()).collect()
 }
 
-/// Keeps opened keys as the view has them.
-pub struct HostKeys {
-    unseal: Unseal,
-    opened: Opened,
+/// Cache of unsealed host keys that follows the view.
+pub struct HostKeyCache {
+    unseal: UnsealFn,
+    loaded: LoadedHostKeys,
     revisions: BTreeMap<Name, u64>,
-    /// The revisions of which it was told that they cannot be opened.
+    /// The revision of each key for which a load failure has been logged.
     failed: BTreeMap<Name, u64>,
 }
 
-impl HostKeys {
-    /// With no key opened yet.
-    pub fn new(unseal: Unseal) -> Self {
+impl HostKeyCache {
+    /// Creates an empty cache.
+    pub fn new(unseal: UnsealFn) -> Self {
         Self {
             unseal,
-            opened: Opened::new(),
+            loaded: LoadedHostKeys::new(),
             revisions: BTreeMap::new(),
             failed: BTreeMap::new(),
         }
     }
 
-    /// The keys that are open.
-    pub fn opened(&self) -> &Opened {
-        &self.opened
+    /// Returns the keys that are loaded.
+    pub fn loaded(&self) -> &LoadedHostKeys {
+        &self.loaded
     }
 
-    /// Opens new and changed keys, drops removed ones; gives what failed. A key that fails to open keeps its former
-    /// form in use until it does; all together hold up a pass no longer than one.
+    /// Loads new and changed keys, drops removed ones, and returns the failures.
+    ///
+    /// If a key fails to load, its previous version stays in use. All keys share one deadline, so several slow keys
+    /// delay a pass no longer than one.
     pub async fn pass(&mut self, view: &View) -> BTreeMap<String, String> {
-        let until = Instant::now() + limits::UNSEAL_WAIT;
-        self.opened.retain(|name, _| view.host_keys.contains_key(name));
+        let deadline = Instant::now() + limits::UNSEAL_TIMEOUT;
+        self.loaded.retain(|name, _| view.host_keys.contains_key(name));
         self.revisions.retain(|name, _| view.host_keys.contains_key(name));
         self.failed.retain(|name, _| view.host_keys.contains_key(name));
         let mut failures = BTreeMap::new();
@@ -92,14 +96,14 @@ impl HostKeys {
             if self.revisions.get(name) == Some(&object.revision) {
                 continue;
             }
-            match self.open(name, &object.spec, until).await {
+            match self.load(name, &object.spec, deadline).await {
                 Ok(key) => {
-                    self.opened.insert(name.clone(), Arc::new(key));
+                    self.loaded.insert(name.clone(), Arc::new(key));
                     self.revisions.insert(name.clone(), object.revision);
                 }
                 Err(reason) => {
                     if self.failed.insert(name.clone(), object.revision) != Some(object.revision) {
-                        tracing::error!(host_key = %name, %reason, "a host key cannot be opened");
+                        tracing::error!(host_key = %name, %reason, "failed to load host key");
                     }
                     failures.insert(format!("host-key/{name}"), reason.to_string());
                 }
@@ -108,14 +112,14 @@ impl HostKeys {
         failures
     }
 
-    async fn open(&self, name: &Name, key: &HostKey, until: Instant) -> Result<HostIdentity, OpenKeyError> {
-        let opening = (self.unseal)(Secret::context(Kind::HostKey, name), key.private.sealed.clone());
-        let secret = match tokio::time::timeout_at(until, opening).await {
-            Ok(opened) => opened?,
-            Err(_) => return Err(OpenKeyError::Timeout),
+    async fn load(&self, name: &Name, key: &HostKey, deadline: Instant) -> Result<HostIdentity, LoadKeyError> {
+        let unsealing = (self.unseal)(Secret::context(Kind::HostKey, name), key.private.sealed.clone());
+        let secret = match tokio::time::timeout_at(deadline, unsealing).await {
+            Ok(result) => result?,
+            Err(_) => return Err(LoadKeyError::Timeout),
         };
-        let text = std::str::from_utf8(&secret).map_err(|_| OpenKeyError::NotUtf8)?;
-        HostIdentity::parse(text, key.certificate.as_deref()).map_err(OpenKeyError::HostKey)
+        let text = std::str::from_utf8(&secret).map_err(|_| LoadKeyError::NotUtf8)?;
+        HostIdentity::parse(text, key.certificate.as_deref()).map_err(LoadKeyError::HostKey)
     }
 }
 
@@ -127,10 +131,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_key_that_waits_for_its_turn_is_not_shown_in_the_place_of_one_that_cannot_be_opened() {
-        let (mut view, mut all) = (View::default(), Opened::new());
+    fn staged_key_does_not_replace_unloadable_key() {
+        let (mut view, mut all) = (View::default(), LoadedHostKeys::new());
         let mut service = Service::sftp(22, Vec::new());
-        for (word, algorithm) in [
+        for (key_name, algorithm) in [
             ("present", "ssh-ed25519"),
             ("other", "ecdsa-sha2-nistp256"),
             ("next", "ssh-ed25519"),
@@ -143,18 +147,18 @@ mod tests {
                 certificate: None,
                 created_at: UnixMillis(0),
             };
-            let name = Name::parse(word).unwrap();
-            view.host_keys.insert(name.clone(), object(word, key));
+            let name = Name::parse(key_name).unwrap();
+            view.host_keys.insert(name.clone(), object(key_name, key));
             all.insert(name.clone(), Arc::new(HostIdentity::parse(&private, None).unwrap()));
             service.host_keys.push(name.into());
         }
-        for (closed, expected) in [("", &["present", "other"][..]), ("present", &["other"])] {
-            let mut opened = all.clone();
-            opened.retain(|name, _| name.as_str() != closed);
+        for (unloaded, expected) in [("", &["present", "other"][..]), ("present", &["other"])] {
+            let mut loaded = all.clone();
+            loaded.retain(|name, _| name.as_str() != unloaded);
             let name_of = |key| all.iter().find(|(_, known)| Arc::ptr_eq(known, key)).unwrap().0;
-            let shown = shown(&view, &service, &opened);
-            let names: Vec<&str> = shown.iter().map(|key| name_of(key).as_str()).collect();
-            assert_eq!(names, expected, "closed: {closed}");
+            let presented = presented_keys(&view, &service, &loaded);
+            let names: Vec<&str> = presented.iter().map(|key| name_of(key).as_str()).collect();
+            assert_eq!(names, expected, "not loaded: {unloaded}");
         }
     }
 }

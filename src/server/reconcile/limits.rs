@@ -1,17 +1,17 @@
-//! Bounds of reconciling.
+//! Intervals and timeouts of the reconciler.
 
 use std::time::Duration;
 
-/// A pass is made at least this often: expiry comes with time, not with a change.
-pub const PASS_EVERY: Duration = Duration::from_secs(1);
-/// Sealed keys whose data key is not here yet are waited for this long in a pass, then tried again in the next.
-pub const UNSEAL_WAIT: Duration = Duration::from_secs(2);
-/// Days that are left when it is told that something ends; 0: at its end.
-pub const EXPIRY_DAYS: [u32; 4] = [30, 7, 1, 0];
-/// Between two looks for what ends, while nothing changes.
-pub const EXPIRY_LOOK_EVERY: Duration = Duration::from_secs(60);
-/// The longest time that connections get when the node stops.
-pub const STOP_DRAIN_MAX: Duration = Duration::from_secs(10);
-/// The pause after a pass: where changes come faster, one pass enforces several. The first after a quiet time does not
-/// wait.
-pub const PASS_PAUSE: Duration = Duration::from_millis(10);
+/// Maximum time between passes. Needed because objects expire without any change to the view.
+pub const PASS_INTERVAL: Duration = Duration::from_secs(1);
+/// How long a pass waits for keys whose data key has not reached this node. They are retried in the next pass.
+pub const UNSEAL_TIMEOUT: Duration = Duration::from_secs(2);
+/// Numbers of remaining days at which an expiry warning is emitted. Zero means on expiry.
+pub const EXPIRY_WARNING_DAYS: [u32; 4] = [30, 7, 1, 0];
+/// Interval between expiry checks while the view does not change.
+pub const EXPIRY_CHECK_INTERVAL: Duration = Duration::from_secs(60);
+/// Maximum time that connections get to drain when the node stops.
+pub const MAX_SHUTDOWN_DRAIN: Duration = Duration::from_secs(10);
+/// Minimum time between the starts of two passes, so that a burst of changes is enforced in one pass. The first change
+/// after an idle period is not delayed.
+pub const MIN_PASS_INTERVAL: Duration = Duration::from_millis(10);

@@ -1,8 +1,8 @@
-//! Makes the world as the view says. Level-triggered: each pass compares the whole view with the whole world, on a
-//! signal and on a timer; it takes no input, and a pass that changes nothing is cheap.
+//! Reconciles this node's sessions, keys and ports with the latest view.
 //!
-//! A node that jumped over a change by a snapshot enforces it all the same: only the newest view counts.
-//! Judging a session is left to `auth`; accepting connections, to `listener`.
+//! Reconciliation is level-triggered: each pass compares the complete view with the actual state. Passes run after a
+//! change and on a timer, and a pass that changes nothing is cheap. Because only the latest view matters, a node also
+//! enforces changes that it skipped by installing a snapshot.
 
 pub mod bans;
 pub mod expiry;
@@ -18,55 +18,55 @@ use argosy_model::catalog::{View, ViewSource};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-/// What this node enforces; reported to whoever waits for it.
+/// The enforcement status of this node.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Enforced {
-    /// Everything up to this revision was tried.
+pub struct EnforcementStatus {
+    /// Highest revision that the node has tried to enforce.
     pub revision: u64,
-    /// What could not be done, by service or key: for instance a port that is taken.
+    /// Error messages by service or key, for example for a port that is in use.
     pub failures: BTreeMap<String, String>,
 }
 
-/// Compares and mends until told to stop.
+/// Brings the node in line with the latest view until it is stopped.
 pub struct Reconciler {
-    /// Gives the latest view.
+    /// Source of the latest view.
     pub view: ViewSource,
-    /// Signals a new view.
+    /// Notified when there is a new view.
     pub revisions: watch::Receiver<u64>,
-    /// Closes sessions whose reason to exist is gone.
-    pub sessions: sessions::Sessions,
-    /// Opens sealed host keys.
-    pub host_keys: host_keys::HostKeys,
-    /// Keeps configurations for TLS.
-    pub handshakes: tls::Handshakes,
+    /// Closes sessions that are no longer authorized.
+    pub sessions: sessions::SessionReconciler,
+    /// Unseals host keys.
+    pub host_keys: host_keys::HostKeyCache,
+    /// Maintains the TLS configuration of each service.
+    pub tls_configs: tls::TlsConfigCache,
     /// Opens and closes ports.
-    pub ports: ports::Ports,
-    /// Tells which bans are kept.
-    pub bans: bans::Bans,
-    /// Tells which certificates end soon.
-    pub expiries: expiry::Expiries,
-    /// Where the result is published.
-    pub enforced: watch::Sender<Enforced>,
+    pub ports: ports::PortReconciler,
+    /// Journals the start and end of bans.
+    pub bans: bans::BanTracker,
+    /// Warns about expiring certificates.
+    pub expiries: expiry::ExpiryMonitor,
+    /// Publishes the result of each pass.
+    pub enforced: watch::Sender<EnforcementStatus>,
 }
 
 impl Reconciler {
     /// Reconciles keys and ports until `stop` turns true, then closes the ports and drains their connections.
     ///
-    /// [`sessions::Sessions::run`] runs separately and reports its revision in `sessions_checked`. After a panic this
+    /// [`sessions::SessionReconciler::run`] runs separately and reports its revision in `sessions_checked`. After a panic this
     /// can be called again: every pass compares the complete view with the ports that are open.
     pub async fn run(&mut self, mut sessions_checked: watch::Receiver<u64>, mut stop: watch::Receiver<bool>) {
-        let mut timer = tokio::time::interval(limits::PASS_EVERY);
+        let mut timer = tokio::time::interval(limits::PASS_INTERVAL);
         timer.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         while !*stop.borrow_and_update() {
             self.revisions.mark_unchanged();
             let view = (self.view)();
-            let again_at = Instant::now() + limits::PASS_PAUSE;
-            let tried = Enforced {
+            let next_pass_at = Instant::now() + limits::MIN_PASS_INTERVAL;
+            let attempted = EnforcementStatus {
                 revision: view.revision,
                 failures: self.pass(&view).await,
             };
             loop {
-                publish(&self.enforced, &tried, *sessions_checked.borrow_and_update());
+                publish(&self.enforced, &attempted, *sessions_checked.borrow_and_update());
                 tokio::select! {
                     // Progress on sessions is published without a new pass.
                     Ok(()) = sessions_checked.changed() => continue,
@@ -76,7 +76,7 @@ impl Reconciler {
                 }
                 break;
             }
-            tokio::time::sleep_until(again_at).await;
+            tokio::time::sleep_until(next_pass_at).await;
         }
         let view = (self.view)();
         self.ports.close_all(&view, "the node is stopping").await;
@@ -85,30 +85,30 @@ impl Reconciler {
     async fn pass(&mut self, view: &View) -> BTreeMap<String, String> {
         self.bans.pass(view);
         self.expiries.pass(view);
-        // Before the keys, which may have to be waited for.
-        self.ports.close_off(view).await;
-        let (mut failures, of_tls) = tokio::join!(self.host_keys.pass(view), self.handshakes.pass(view));
-        failures.extend(of_tls);
-        let material = ports::Opened {
-            host_keys: self.host_keys.opened(),
-            handshakes: &self.handshakes,
+        // Close ports first, because unsealing keys may block.
+        self.ports.close_disabled(view).await;
+        let (mut failures, tls_failures) = tokio::join!(self.host_keys.pass(view), self.tls_configs.pass(view));
+        failures.extend(tls_failures);
+        let keys = ports::LoadedKeys {
+            host_keys: self.host_keys.loaded(),
+            tls_configs: &self.tls_configs,
         };
-        for (what, why) in self.ports.pass(view, &material).await {
-            failures.entry(what).or_insert(why);
+        for (object, reason) in self.ports.pass(view, &keys).await {
+            failures.entry(object).or_insert(reason);
         }
         failures
     }
 }
 
-/// Enforced is what both were done for: sessions judged, doors tried.
-fn publish(enforced: &watch::Sender<Enforced>, tried: &Enforced, judged: u64) {
-    let now = Enforced {
-        revision: tried.revision.min(judged),
-        failures: tried.failures.clone(),
+/// Publishes the highest revision for which both the sessions have been checked and the ports have been reconciled.
+fn publish(enforced: &watch::Sender<EnforcementStatus>, attempted: &EnforcementStatus, sessions_revision: u64) {
+    let status = EnforcementStatus {
+        revision: attempted.revision.min(sessions_revision),
+        failures: attempted.failures.clone(),
     };
-    enforced.send_if_modified(|before| {
-        let changed = *before != now;
-        *before = now;
+    enforced.send_if_modified(|current| {
+        let changed = *current != status;
+        *current = status;
         changed
     });
 }

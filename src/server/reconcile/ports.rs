@@ -1,5 +1,6 @@
-//! Opens, moves and closes ports as the view's services say. Sessions that run outlive a port that moves; those of a
-//! service that is switched off, or of a node that stops, are drained.
+//! Opens, moves and closes ports to match the services in the view.
+//!
+//! Existing sessions continue when a port moves. They are drained when their service is disabled or the node stops.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -11,10 +12,10 @@ use argosy_auth::HostIdentity;
 use argosy_events::{Event, Journal};
 use argosy_model::catalog::{ServiceKind, View};
 use argosy_model::ids::Name;
-use argosy_net::{Remaining, TlsSource};
+use argosy_net::{RemainingConnections, TlsSource};
 use futures_util::future::BoxFuture;
 
-use super::tls::Handshakes;
+use super::tls::TlsConfigCache;
 use super::{host_keys, limits};
 
 /// A failure to open the port of a service.
@@ -23,7 +24,7 @@ use super::{host_keys, limits};
 pub enum OpenPortError {
     #[error(transparent)]
     Random(#[from] argosy_auth::password::RandomError),
-    #[error("{address} cannot be opened: {error}")]
+    #[error("failed to bind {address}: {error}")]
     Bind {
         address: SocketAddr,
         #[source]
@@ -31,66 +32,67 @@ pub enum OpenPortError {
     },
 }
 
-/// A service's host keys as they are now; read at each new connection.
+/// The current host keys of a service. Read for each new connection.
 pub type HostKeySource = Arc<ArcSwap<Vec<Arc<HostIdentity>>>>;
 
-/// What was opened of the catalog's sealed keys.
-pub struct Opened<'a> {
-    /// Host keys, by name.
-    pub host_keys: &'a host_keys::Opened,
-    /// Configurations for TLS.
-    pub handshakes: &'a Handshakes,
+/// The unsealed keys that are available to services.
+pub struct LoadedKeys<'a> {
+    /// Host keys by name.
+    pub host_keys: &'a host_keys::LoadedHostKeys,
+    /// TLS configurations by service.
+    pub tls_configs: &'a TlsConfigCache,
 }
 
-/// What a port shows; each is read at each new connection.
+/// The keys that a port presents to clients. Both sources are read for each new connection.
 #[derive(Clone)]
-pub struct Material {
-    /// Host keys (SSH).
+pub struct PortKeys {
+    /// SSH host keys.
     pub host_keys: HostKeySource,
-    /// The configuration of its handshakes (TLS).
+    /// TLS configuration.
     pub tls: TlsSource,
 }
 
 /// Opens a port for a service.
 pub trait Opener: Send + Sync {
-    /// Binds `address` and accepts until the result is closed.
+    /// Binds `address` and accepts connections until the returned port is closed.
     fn open(
         &self,
         service: Name,
         kind: ServiceKind,
         address: SocketAddr,
-        material: Material,
+        port_keys: PortKeys,
     ) -> BoxFuture<'_, Result<Box<dyn OpenPort>, OpenPortError>>;
 }
 
-/// A port that accepts.
+/// A port that is accepting connections.
 pub trait OpenPort: Send {
-    /// Stops accepting; resolves when the port is free again, with the connections that run on.
-    fn close(self: Box<Self>) -> BoxFuture<'static, Remaining>;
+    /// Stops accepting. Resolves once the port is released and returns the connections that are still open.
+    fn close(self: Box<Self>) -> BoxFuture<'static, RemainingConnections>;
 }
 
 struct Port {
     kind: ServiceKind,
     address: SocketAddr,
     keys: HostKeySource,
-    shown: Vec<Arc<HostIdentity>>,
+    presented: Vec<Arc<HostIdentity>>,
     open: Box<dyn OpenPort>,
 }
 
-/// The ports of this node.
-pub struct Ports {
+/// Reconciles the service ports of this node.
+pub struct PortReconciler {
     opener: Arc<dyn Opener>,
     journal: Journal,
     node: String,
     service_address: IpAddr,
     open: BTreeMap<Name, Port>,
-    /// Connections of ports that were closed, by service; each has at least one, so sessions bound them.
-    former: Vec<(Name, Remaining)>,
+    /// Remaining connections of closed ports, by service. Each entry has at least one connection, so the session limits
+    /// bound the length.
+    remaining_connections: Vec<(Name, RemainingConnections)>,
     failed: BTreeMap<Name, (SocketAddr, String)>,
 }
 
-impl Ports {
-    /// With no port open.
+impl PortReconciler {
+    /// Creates a reconciler with no open ports.
     pub fn new(opener: Arc<dyn Opener>, journal: Journal, node: String, service_address: IpAddr) -> Self {
         Self {
             opener,
@@ -98,132 +100,138 @@ impl Ports {
             node,
             service_address,
             open: BTreeMap::new(),
-            former: Vec::new(),
+            remaining_connections: Vec::new(),
             failed: BTreeMap::new(),
         }
     }
 
-    /// Closes the ports of services that are off here, and drains what is left of them: for that no key is needed.
-    pub async fn close_off(&mut self, view: &View) {
+    /// Closes the ports of services that are disabled on this node and drains their connections. Does not need any
+    /// keys.
+    pub async fn close_disabled(&mut self, view: &View) {
         let (node, address) = (self.node.clone(), self.service_address);
-        let is_on = |name: &Name| {
+        let is_enabled = |name: &Name| {
             view.services
                 .get(name)
-                .is_some_and(|it| it.spec.endpoint(&node, address).is_some())
+                .is_some_and(|service| service.spec.endpoint(&node, address).is_some())
         };
-        self.failed.retain(|name, _| is_on(name));
-        let off: Vec<Name> = self.open.keys().filter(|name| !is_on(name)).cloned().collect();
-        for name in off {
+        self.failed.retain(|name, _| is_enabled(name));
+        let disabled: Vec<Name> = self.open.keys().filter(|name| !is_enabled(name)).cloned().collect();
+        for name in disabled {
             self.close(&name, "the service was changed").await;
         }
-        self.drain_off(view);
+        self.drain_disabled(view);
     }
 
-    /// Compares all ports once; gives what could not be opened, by service. A service without an opened host key is
-    /// not opened: nobody could prove who it is.
-    pub async fn pass(&mut self, view: &View, opened: &Opened<'_>) -> BTreeMap<String, String> {
-        self.close_off(view).await;
-        let wanted = self.wanted(view, opened);
-        let gone: Vec<Name> = self
+    /// Reconciles all ports and returns the failures by service.
+    ///
+    /// The port of an SSH service without a usable host key is not opened, because clients could not authenticate the
+    /// server.
+    pub async fn pass(&mut self, view: &View, loaded: &LoadedKeys<'_>) -> BTreeMap<String, String> {
+        self.close_disabled(view).await;
+        let desired = self.desired_ports(view, loaded);
+        let outdated: Vec<Name> = self
             .open
             .iter()
-            .filter(|(name, port)| wanted.get(*name).is_none_or(|wanted| !port.is_as(wanted)))
+            .filter(|(name, port)| desired.get(*name).is_none_or(|desired| !port.matches(desired)))
             .map(|(name, _)| name.clone())
             .collect();
-        for name in gone {
+        for name in outdated {
             self.close(&name, "the service was changed").await;
         }
-        for (name, wanted) in wanted {
+        for (name, desired) in desired {
             match self.open.get_mut(&name) {
                 Some(port) => {
-                    if !wanted.keys.is_empty() || !wanted.kind.is_ssh() {
+                    if !desired.keys.is_empty() || !desired.kind.is_ssh() {
                         self.failed.remove(&name);
                     }
-                    port.show(wanted.keys);
+                    port.set_host_keys(desired.keys);
                 }
-                None => self.open(name, wanted).await,
+                None => self.open(name, desired).await,
             }
         }
         let failure = |(name, (_, reason)): (&Name, &(SocketAddr, String))| (format!("service/{name}"), reason.clone());
         self.failed.iter().map(failure).collect()
     }
 
-    /// Closes every port and drains their connections, each service's within its own time and all within
-    /// [`limits::STOP_DRAIN_MAX`].
+    /// Closes every port and drains the connections. Each service gets its own drain time, capped at
+    /// [`limits::MAX_SHUTDOWN_DRAIN`].
     pub async fn close_all(&mut self, view: &View, reason: &str) {
         for name in self.open.keys().cloned().collect::<Vec<_>>() {
             self.close(&name, reason).await;
         }
-        for (name, remaining) in &self.former {
-            remaining.drain(drain_time(view, name).min(limits::STOP_DRAIN_MAX));
+        for (name, remaining) in &self.remaining_connections {
+            remaining.drain(drain_time(view, name).min(limits::MAX_SHUTDOWN_DRAIN));
         }
-        for (_, remaining) in self.former.drain(..) {
-            remaining.ended().await;
+        for (_, remaining) in self.remaining_connections.drain(..) {
+            remaining.closed().await;
         }
     }
 
-    /// Drains what is left of services that are off here. A removed service has no time to give.
-    fn drain_off(&mut self, view: &View) {
-        self.former.retain(|(_, remaining)| !remaining.is_empty());
-        for (name, remaining) in &self.former {
-            let is_on = view
+    /// Drains the connections of services that are disabled on this node. A deleted service gets no drain time.
+    fn drain_disabled(&mut self, view: &View) {
+        self.remaining_connections
+            .retain(|(_, remaining)| !remaining.is_empty());
+        for (name, remaining) in &self.remaining_connections {
+            let is_enabled = view
                 .services
                 .get(name)
                 .is_some_and(|service| service.spec.is_enabled_on(&self.node));
-            if !is_on {
+            if !is_enabled {
                 remaining.drain(drain_time(view, name));
             }
         }
     }
 
-    fn wanted(&mut self, view: &View, opened: &Opened<'_>) -> BTreeMap<Name, Wanted> {
-        let mut wanted = BTreeMap::new();
+    fn desired_ports(&mut self, view: &View, loaded: &LoadedKeys<'_>) -> BTreeMap<Name, DesiredPort> {
+        let mut desired = BTreeMap::new();
         for (name, object) in &view.services {
             #[cfg(feature = "injected-bugs")]
-            if object.spec.kind == ServiceKind::Ftps && argosy_model::injected_bugs::is_late(object.changed_at.0) {
+            if object.spec.kind == ServiceKind::Ftps
+                && argosy_model::injected_bugs::is_port_delayed(object.changed_at.0)
+            {
                 continue;
             }
             let Some(address) = object.spec.endpoint(&self.node, self.service_address) else {
                 continue;
             };
-            let keys = host_keys::shown(view, &object.spec, opened.host_keys);
+            let keys = host_keys::presented_keys(view, &object.spec, loaded.host_keys);
             let kind = object.spec.kind;
             if keys.is_empty() && kind.is_ssh() {
-                let reason = "none of its host keys is usable; give it one: argosy host-key create".to_owned();
-                self.fail(name, address, reason);
-                // A port that stays where it is goes on with its former keys; a new one would have none to show.
-                let stays = |port: &Port| port.kind == kind && port.address == address;
-                if !self.open.get(name).is_some_and(stays) {
+                let reason = "no usable host key; create one with `argosy host-key create`".to_owned();
+                self.record_failure(name, address, reason);
+                // An unchanged port keeps its previous keys. A new port would have none to present.
+                let is_unchanged = |port: &Port| port.kind == kind && port.address == address;
+                if !self.open.get(name).is_some_and(is_unchanged) {
                     continue;
                 }
             }
-            let tls = opened.handshakes.source(name);
-            let it = Wanted {
+            let tls = loaded.tls_configs.source(name);
+            let port = DesiredPort {
                 kind,
                 address,
                 keys,
                 tls,
             };
-            wanted.insert(name.clone(), it);
+            desired.insert(name.clone(), port);
         }
-        wanted
+        desired
     }
 
-    async fn open(&mut self, name: Name, wanted: Wanted) {
-        let Wanted {
+    async fn open(&mut self, name: Name, desired: DesiredPort) {
+        let DesiredPort {
             kind,
             address,
             keys,
             tls,
-        } = wanted;
+        } = desired;
         let source: HostKeySource = Arc::new(ArcSwap::from_pointee(Vec::new()));
-        let material = Material {
+        let port_keys = PortKeys {
             host_keys: source.clone(),
             tls,
         };
-        match self.opener.open(name.clone(), kind, address, material).await {
+        match self.opener.open(name.clone(), kind, address, port_keys).await {
             Ok(open) => {
-                tracing::info!(service = %name, %address, "a port is open");
+                tracing::info!(service = %name, %address, "port opened");
                 self.journal.record(Event::ServiceOpened {
                     service: name.clone(),
                     address,
@@ -233,35 +241,35 @@ impl Ports {
                     kind,
                     address,
                     keys: source,
-                    shown: Vec::new(),
+                    presented: Vec::new(),
                     open,
                 };
-                port.show(keys);
+                port.set_host_keys(keys);
                 self.open.insert(name, port);
             }
-            Err(error) => self.fail(&name, address, error.to_string()),
+            Err(error) => self.record_failure(&name, address, error.to_string()),
         }
     }
 
-    /// Notes a failure; says it once, not at every pass.
-    fn fail(&mut self, name: &Name, address: SocketAddr, reason: String) {
-        let now = (address, reason);
-        if self.failed.get(name) != Some(&now) {
-            tracing::error!(service = %name, %address, reason = %now.1, "a port cannot be opened");
+    /// Records a failure. It is logged and journaled only if it differs from the previous one.
+    fn record_failure(&mut self, name: &Name, address: SocketAddr, reason: String) {
+        let failure = (address, reason);
+        if self.failed.get(name) != Some(&failure) {
+            tracing::error!(service = %name, %address, reason = %failure.1, "failed to open port");
             self.journal.record(Event::ServiceFailed {
                 service: name.clone(),
                 address,
-                reason: now.1.clone(),
+                reason: failure.1.clone(),
             });
-            self.failed.insert(name.clone(), now);
+            self.failed.insert(name.clone(), failure);
         }
     }
 
     async fn close(&mut self, name: &Name, reason: &str) {
         if let Some(port) = self.open.remove(name) {
             let remaining = port.open.close().await;
-            self.former.push((name.clone(), remaining));
-            tracing::info!(service = %name, address = %port.address, reason, "a port is closed");
+            self.remaining_connections.push((name.clone(), remaining));
+            tracing::info!(service = %name, address = %port.address, reason, "port closed");
             let event = Event::ServiceClosed {
                 service: name.clone(),
                 address: port.address,
@@ -272,8 +280,8 @@ impl Ports {
     }
 }
 
-/// A port as the view has it.
-struct Wanted {
+/// The desired state of a port according to the view.
+struct DesiredPort {
     kind: ServiceKind,
     address: SocketAddr,
     keys: Vec<Arc<HostIdentity>>,
@@ -281,21 +289,22 @@ struct Wanted {
 }
 
 impl Port {
-    fn is_as(&self, wanted: &Wanted) -> bool {
-        self.kind == wanted.kind && self.address == wanted.address
+    fn matches(&self, desired: &DesiredPort) -> bool {
+        self.kind == desired.kind && self.address == desired.address
     }
 
-    /// Shows these keys to connections from now on; no key at all keeps the former ones.
-    fn show(&mut self, keys: Vec<Arc<HostIdentity>>) {
-        let same = keys.len() == self.shown.len() && keys.iter().zip(&self.shown).all(|(a, b)| Arc::ptr_eq(a, b));
+    /// Presents `keys` to new connections. An empty list keeps the previous keys.
+    fn set_host_keys(&mut self, keys: Vec<Arc<HostIdentity>>) {
+        let same =
+            keys.len() == self.presented.len() && keys.iter().zip(&self.presented).all(|(a, b)| Arc::ptr_eq(a, b));
         if !same && !keys.is_empty() {
             self.keys.store(Arc::new(keys.clone()));
-            self.shown = keys;
+            self.presented = keys;
         }
     }
 }
 
-/// What the connections of a service get to end by themselves; nothing if it was removed.
+/// Returns how long the connections of a service may take to finish, or zero if the service was deleted.
 fn drain_time(view: &View, name: &Name) -> Duration {
     let service = view.services.get(name);
     service.map_or(Duration::ZERO, |service| service.spec.drain.0)
@@ -311,42 +320,42 @@ mod tests {
     use super::*;
 
     #[derive(Default)]
-    struct World {
+    struct FakeOpener {
         open: Arc<Mutex<BTreeMap<SocketAddr, HostKeySource>>>,
-        taken: Mutex<Vec<SocketAddr>>,
+        in_use: Mutex<Vec<SocketAddr>>,
     }
 
-    struct Opened1(SocketAddr, Arc<Mutex<BTreeMap<SocketAddr, HostKeySource>>>);
+    struct FakePort(SocketAddr, Arc<Mutex<BTreeMap<SocketAddr, HostKeySource>>>);
 
-    impl OpenPort for Opened1 {
-        fn close(self: Box<Self>) -> BoxFuture<'static, Remaining> {
+    impl OpenPort for FakePort {
+        fn close(self: Box<Self>) -> BoxFuture<'static, RemainingConnections> {
             Box::pin(async move {
                 self.1.lock().remove(&self.0);
-                Remaining::none()
+                RemainingConnections::empty()
             })
         }
     }
 
-    impl Opener for World {
+    impl Opener for FakeOpener {
         fn open(
             &self,
             _service: Name,
             _kind: ServiceKind,
             address: SocketAddr,
-            material: Material,
+            port_keys: PortKeys,
         ) -> BoxFuture<'_, Result<Box<dyn OpenPort>, OpenPortError>> {
             Box::pin(async move {
-                if self.taken.lock().contains(&address) {
+                if self.in_use.lock().contains(&address) {
                     return Err(OpenPortError::Bind {
                         address,
-                        error: std::io::Error::other("the address is in use"),
+                        error: std::io::Error::other("address in use"),
                     });
                 }
                 assert!(
-                    self.open.lock().insert(address, material.host_keys).is_none(),
+                    self.open.lock().insert(address, port_keys.host_keys).is_none(),
                     "opened twice"
                 );
-                Ok(Box::new(Opened1(address, self.open.clone())) as Box<dyn OpenPort>)
+                Ok(Box::new(FakePort(address, self.open.clone())) as Box<dyn OpenPort>)
             })
         }
     }
@@ -369,87 +378,86 @@ mod tests {
 
     fn key(seed: u8) -> Arc<HostIdentity> {
         let pair = russh::keys::ssh_key::private::Ed25519Keypair::from_seed(&[seed; 32]);
-        Arc::new(HostIdentity::plain(pair.into()))
+        Arc::new(HostIdentity::without_certificate(pair.into()))
     }
 
-    fn no_handshakes() -> Handshakes {
+    fn empty_tls_configs() -> TlsConfigCache {
         let unseal = Arc::new(|_, _| Box::pin(std::future::pending()) as _);
-        Handshakes::new(unseal, Arc::new(|_| None), argosy_model::clock::Clock::system())
+        TlsConfigCache::new(unseal, Arc::new(|_| None), argosy_model::clock::Clock::system())
     }
 
     #[tokio::test]
-    async fn ports_follow_the_view_and_a_taken_one_is_reported_until_it_is_free() {
-        let world = Arc::new(World::default());
+    async fn ports_follow_view_and_report_bind_failures() {
+        let opener = Arc::new(FakeOpener::default());
         let node = "node-1".to_owned();
-        let mut ports = Ports::new(world.clone(), Journal::default(), node, "127.0.0.1".parse().unwrap());
+        let mut ports = PortReconciler::new(opener.clone(), Journal::default(), node, "127.0.0.1".parse().unwrap());
         let main = Name::parse("main").unwrap();
-        let (keys, none) = ([(main.clone(), key(1))].into(), no_handshakes());
-        let keys = Opened {
+        let (keys, no_tls) = ([(main.clone(), key(1))].into(), empty_tls_configs());
+        let keys = LoadedKeys {
             host_keys: &keys,
-            handshakes: &none,
+            tls_configs: &no_tls,
         };
-        let at = |port: u16| SocketAddr::from(([127, 0, 0, 1], port));
-        let addresses = |world: &World| world.open.lock().keys().copied().collect::<Vec<_>>();
+        let address = |port: u16| SocketAddr::from(([127, 0, 0, 1], port));
+        let addresses = |opener: &FakeOpener| opener.open.lock().keys().copied().collect::<Vec<_>>();
 
         let first = view(&[("sftp", Service::sftp(22, vec![main.clone()]))]);
         assert_eq!(ports.pass(&first, &keys).await, BTreeMap::new());
-        assert_eq!(addresses(&world), [at(22)]);
+        assert_eq!(addresses(&opener), [address(22)]);
         assert_eq!(ports.pass(&first, &keys).await, BTreeMap::new());
 
-        let before = world.open.lock()[&at(22)].load_full();
+        let before = opener.open.lock()[&address(22)].load_full();
         let rotated = [(main.clone(), key(2))].into();
-        let rotated = Opened {
+        let rotated = LoadedKeys {
             host_keys: &rotated,
-            handshakes: &none,
+            tls_configs: &no_tls,
         };
         ports.pass(&first, &rotated).await;
         assert!(
-            !Arc::ptr_eq(&world.open.lock()[&at(22)].load()[0], &before[0]),
-            "a new key is shown on the same port"
+            !Arc::ptr_eq(&opener.open.lock()[&address(22)].load()[0], &before[0]),
+            "the port still presents the old key"
         );
 
-        world.taken.lock().push(at(23));
+        opener.in_use.lock().push(address(23));
         let moved = view(&[("sftp", Service::sftp(23, vec![main.clone()]))]);
         let failures = ports.pass(&moved, &keys).await;
-        assert_eq!(
-            failures["service/sftp"],
-            "127.0.0.1:23 cannot be opened: the address is in use"
-        );
-        world.taken.lock().clear();
+        assert_eq!(failures["service/sftp"], "failed to bind 127.0.0.1:23: address in use");
+        opener.in_use.lock().clear();
         assert_eq!(ports.pass(&moved, &keys).await, BTreeMap::new());
-        assert_eq!(addresses(&world), [at(23)]);
+        assert_eq!(addresses(&opener), [address(23)]);
 
-        let mut off = Service::sftp(23, vec![main]);
-        off.enabled = false;
-        ports.close_off(&view(&[("sftp", off)])).await;
-        assert_eq!(addresses(&world), []);
+        let mut disabled = Service::sftp(23, vec![main]);
+        disabled.enabled = false;
+        ports.close_disabled(&view(&[("sftp", disabled)])).await;
+        assert_eq!(addresses(&opener), []);
     }
 
     #[tokio::test]
-    async fn a_service_without_a_usable_host_key_stays_closed_and_says_so() {
-        let world = Arc::new(World::default());
+    async fn port_stays_closed_without_usable_host_key() {
+        let opener = Arc::new(FakeOpener::default());
         let node = "node-1".to_owned();
-        let mut ports = Ports::new(world.clone(), Journal::default(), node, "127.0.0.1".parse().unwrap());
-        let (main, handshakes) = (Name::parse("main").unwrap(), no_handshakes());
-        let present: host_keys::Opened = [(main.clone(), key(1))].into();
-        let absent = host_keys::Opened::new();
-        for (what, port, keys, open) in [
-            ("from the beginning", 22, &absent, &[][..]),
-            ("it has one", 22, &present, &[22]),
-            ("where it is, it goes on with the former", 22, &absent, &[22]),
-            ("it moves meanwhile", 23, &absent, &[]),
-            ("it has one again", 23, &present, &[23]),
+        let mut ports = PortReconciler::new(opener.clone(), Journal::default(), node, "127.0.0.1".parse().unwrap());
+        let (main, tls_configs) = (Name::parse("main").unwrap(), empty_tls_configs());
+        let present: host_keys::LoadedHostKeys = [(main.clone(), key(1))].into();
+        let absent = host_keys::LoadedHostKeys::new();
+        for (case, port, keys, open) in [
+            ("no key at startup", 22, &absent, &[][..]),
+            ("key available", 22, &present, &[22]),
+            ("unchanged port keeps its previous key", 22, &absent, &[22]),
+            ("port moves while there is no key", 23, &absent, &[]),
+            ("key available again", 23, &present, &[23]),
         ] {
-            let opened = Opened {
+            let loaded = LoadedKeys {
                 host_keys: keys,
-                handshakes: &handshakes,
+                tls_configs: &tls_configs,
             };
             let services = view(&[("sftp", Service::sftp(port, vec![main.clone()]))]);
-            let failures = ports.pass(&services, &opened).await;
-            let is_told = failures.get("service/sftp").is_some_and(|why| why.contains("host key"));
-            assert_eq!(is_told, keys.is_empty(), "{what}: {failures:?}");
-            let found: Vec<u16> = world.open.lock().keys().map(SocketAddr::port).collect();
-            assert_eq!(found, open, "{what}");
+            let failures = ports.pass(&services, &loaded).await;
+            let is_reported = failures
+                .get("service/sftp")
+                .is_some_and(|reason| reason.contains("host key"));
+            assert_eq!(is_reported, keys.is_empty(), "{case}: {failures:?}");
+            let found: Vec<u16> = opener.open.lock().keys().map(SocketAddr::port).collect();
+            assert_eq!(found, open, "{case}");
         }
     }
 }

@@ -1,5 +1,6 @@
-//! Closes sessions that a change, or time, has taken the ground from. A task of its own: what somebody may no longer
-//! have is taken away at once, whatever keys and ports wait for.
+//! Closes sessions that are no longer authorized because of a change or an expiry.
+//!
+//! Runs as a separate task, so that revocation is immediate even while the reconciler waits for keys or ports.
 
 use std::sync::Arc;
 
@@ -11,79 +12,81 @@ use tokio::time::Instant;
 
 use super::limits;
 
-/// Judges every live session against each view.
+/// Revalidates every open session against each new view.
 #[derive(Clone)]
-pub struct Sessions {
-    /// The node's sessions.
+pub struct SessionReconciler {
+    /// The sessions of this node.
     pub registry: Arc<Registry>,
-    /// For expiry.
+    /// Clock for expiry checks.
     pub clock: Clock,
-    /// This node's name, for services that are off here.
+    /// Name of this node, used to detect services that are disabled on it.
     pub node: String,
 }
 
-impl Sessions {
-    /// Judges at each new view and on a timer, until `stop` turns true; tells in `judged` up to which revision.
+impl SessionReconciler {
+    /// Revalidates the sessions on each new view and on a timer, until `stop` is set. Publishes the last revision
+    /// checked in `checked`.
     pub async fn run(
         self,
         view: ViewSource,
         mut revisions: watch::Receiver<u64>,
-        judged: watch::Sender<u64>,
+        checked: watch::Sender<u64>,
         mut stop: watch::Receiver<bool>,
     ) {
-        let mut timer = tokio::time::interval(limits::PASS_EVERY);
+        let mut timer = tokio::time::interval(limits::PASS_INTERVAL);
         timer.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         while !*stop.borrow_and_update() {
             revisions.mark_unchanged();
-            let now = view();
-            let again_at = Instant::now() + limits::PASS_PAUSE;
-            self.pass(&now);
-            judged.send_if_modified(|before| std::mem::replace(before, now.revision) != now.revision);
+            let latest = view();
+            let next_pass_at = Instant::now() + limits::MIN_PASS_INTERVAL;
+            self.pass(&latest);
+            checked.send_if_modified(|current| std::mem::replace(current, latest.revision) != latest.revision);
             tokio::select! {
                 _ = revisions.changed() => {}
                 _ = timer.tick() => {}
                 _ = stop.changed() => {}
             }
-            tokio::time::sleep_until(again_at).await;
+            tokio::time::sleep_until(next_pass_at).await;
         }
     }
 
-    /// Closes every session for a while after a host key was changed.
+    /// Injected bug: closes every session for two seconds after a host key changes.
     #[cfg(feature = "injected-bugs")]
-    fn drop_at_new_keys(&self, view: &View) {
-        static SEEN: parking_lot::Mutex<(u64, Option<Instant>)> = parking_lot::Mutex::new((0, None));
-        if !argosy_model::injected_bugs::is(argosy_model::injected_bugs::Bug::DropAtNewKeys) {
+    fn drop_sessions_on_key_change(&self, view: &View) {
+        static LAST_CHANGE: parking_lot::Mutex<(u64, Option<Instant>)> = parking_lot::Mutex::new((0, None));
+        if !argosy_model::injected_bugs::is_active(argosy_model::injected_bugs::Bug::DropOnHostKeyChange) {
             return;
         }
         let newest = view.host_keys.iter().map(|(_, key)| key.revision).max().unwrap_or(0);
-        let mut seen = SEEN.lock();
-        if seen.0 < newest {
-            // The first key is no change.
-            *seen = (newest, (seen.0 > 0).then(Instant::now));
+        let mut last_change = LAST_CHANGE.lock();
+        if last_change.0 < newest {
+            // The first key does not count as a change.
+            *last_change = (newest, (last_change.0 > 0).then(Instant::now));
         }
-        let changed = seen.1.is_some_and(|at| at.elapsed().as_secs() < 2);
+        let changed = last_change.1.is_some_and(|at| at.elapsed().as_secs() < 2);
         for session in self.registry.list().iter().filter(|_| changed) {
             session.close(CloseReason::Administrator);
         }
     }
 
-    /// Judges all sessions once. A grant that was taken away ends nothing here: the Vfs asks at each operation.
+    /// Revalidates all sessions once. A revoked grant does not close a session, because the VFS checks grants on every
+    /// operation.
     pub fn pass(&self, view: &View) {
         #[cfg(feature = "injected-bugs")]
-        if argosy_model::injected_bugs::is(argosy_model::injected_bugs::Bug::ForgetEviction) {
+        if argosy_model::injected_bugs::is_active(argosy_model::injected_bugs::Bug::ForgetEviction) {
             return;
         }
         #[cfg(feature = "injected-bugs")]
-        self.drop_at_new_keys(view);
+        self.drop_sessions_on_key_change(view);
         let now = self.clock.now();
-        let bans = argosy_auth::Bans::of(view);
+        let bans = argosy_auth::BanIndex::new(view);
         for session in self.registry.list() {
-            if let Err(reason) = argosy_auth::judge_among(&bans, view, &session, &self.node, now) {
-                // A service that was switched off gives its sessions time; `ports` drains them.
-                if reason == CloseReason::ServiceOff && view.services.contains_key(&session.service) {
+            if let Err(reason) = argosy_auth::revalidate_with_bans(&bans, view, &session, &self.node, now) {
+                // Sessions of a disabled service get its drain time; `ports` drains them.
+                if reason == CloseReason::ServiceDisabled && view.services.contains_key(&session.service) {
                     continue;
                 }
-                tracing::info!(session = %session.id, account = %session.account(), %reason, "closing a session");
+                tracing::info!(session = %session.id, account = %session.account(), %reason, "closing session");
                 session.close(reason);
             }
         }

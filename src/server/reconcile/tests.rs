@@ -8,21 +8,21 @@ use argosy_model::catalog::testing::object;
 use argosy_model::catalog::{Account, PasswordHash, Service, ServiceKind};
 use argosy_model::clock::{Clock, UnixMillis};
 use argosy_model::ids::{Name, SessionId};
-use argosy_net::Remaining;
-use argosy_session::{CloseReason, Credential, NewSession, Principal, Registered, Registry, testing};
+use argosy_net::RemainingConnections;
+use argosy_session::{CloseReason, Credential, NewSession, Principal, RegisteredSession, Registry, testing};
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::*;
-use crate::server::reconcile::host_keys::HostKeys;
-use crate::server::reconcile::ports::{Material, OpenPort, OpenPortError, Opener, Ports};
-use crate::server::reconcile::sessions::Sessions;
+use crate::server::reconcile::host_keys::HostKeyCache;
+use crate::server::reconcile::ports::{OpenPort, OpenPortError, Opener, PortKeys, PortReconciler};
+use crate::server::reconcile::sessions::SessionReconciler;
 use crate::server::supervisor::{RestartPolicy, Supervisor};
 use crate::server::workers::start_reconcilers;
 
-/// How long a test waits for what must come.
-const PATIENCE: Duration = Duration::from_secs(60);
+/// Timeout for events that are expected to happen.
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 struct NoPorts;
 
@@ -32,7 +32,7 @@ impl Opener for NoPorts {
         _service: Name,
         _kind: ServiceKind,
         address: SocketAddr,
-        _material: Material,
+        _material: PortKeys,
     ) -> BoxFuture<'_, Result<Box<dyn OpenPort>, OpenPortError>> {
         let error = std::io::Error::other("no port is opened in this test");
         Box::pin(async move { Err(OpenPortError::Bind { address, error }) })
@@ -73,65 +73,65 @@ fn view(revision: u64, enabled: bool) -> View {
     view
 }
 
-/// A reconciler on a view that changes, with a session of alice; it finds nobody who opens a sealed key.
-struct World {
+/// A running reconciler with a replaceable view and one session of `alice`. Unsealing never completes.
+struct Fixture {
     latest: Arc<Mutex<Arc<View>>>,
     revisions: watch::Sender<u64>,
-    enforced: watch::Receiver<Enforced>,
+    enforced: watch::Receiver<EnforcementStatus>,
     stop: watch::Sender<bool>,
-    held: Registered,
-    running: tokio::task::JoinHandle<()>,
+    registered: RegisteredSession,
+    task: tokio::task::JoinHandle<()>,
     supervisor: Supervisor,
 }
 
-impl World {
-    fn start(first: View, opener: Arc<dyn Opener>) -> Self {
-        let (revisions, revision) = watch::channel(first.revision);
-        let latest = Arc::new(Mutex::new(Arc::new(first)));
+impl Fixture {
+    fn start(initial: View, opener: Arc<dyn Opener>) -> Self {
+        let (revisions, revision) = watch::channel(initial.revision);
+        let latest = Arc::new(Mutex::new(Arc::new(initial)));
         let source: ViewSource = {
             let latest = latest.clone();
             Arc::new(move || latest.lock().clone())
         };
         let registry = Arc::new(Registry::default());
         let digest = argosy_auth::password::digest("hash");
-        let new = NewSession {
+        let new_session = NewSession {
             principal: Principal {
                 account: name("alice"),
                 credential: Credential::Password { hash_digest: digest },
             },
             ..testing::new()
         };
-        let held = registry.register(SessionId(1), new).unwrap();
-        let (enforced, enforced_now) = watch::channel(Enforced::default());
+        let registered = registry.register(SessionId(1), new_session).unwrap();
+        let (enforced_tx, enforced_rx) = watch::channel(EnforcementStatus::default());
         let (stop, stopped) = watch::channel(false);
         let node = "node-1".to_owned();
         let reconciler = Reconciler {
             view: source,
             revisions: revision,
-            sessions: Sessions {
+            sessions: SessionReconciler {
                 registry,
                 clock: Clock::system(),
                 node: node.clone(),
             },
-            host_keys: HostKeys::new(Arc::new(|_, _| Box::pin(std::future::pending()))),
-            handshakes: tls::Handshakes::new(
+            host_keys: HostKeyCache::new(Arc::new(|_, _| Box::pin(std::future::pending()))),
+            tls_configs: tls::TlsConfigCache::new(
                 Arc::new(|_, _| Box::pin(std::future::pending())),
                 Arc::new(|_| None),
                 Clock::system(),
             ),
-            ports: Ports::new(opener, Journal::default(), node, "127.0.0.1".parse().unwrap()),
-            bans: super::bans::Bans::new(Journal::default(), Clock::system()),
-            expiries: super::expiry::Expiries::new(Journal::default(), Clock::system()),
-            enforced,
+            ports: PortReconciler::new(opener, Journal::default(), node, "127.0.0.1".parse().unwrap()),
+            bans: super::bans::BanTracker::new(Journal::default(), Clock::system()),
+            expiries: super::expiry::ExpiryMonitor::new(Journal::default(), Clock::system()),
+            enforced: enforced_tx,
         };
         let supervisor = Supervisor::new(RestartPolicy::default(), &Metrics::default());
         Self {
             latest,
             revisions,
-            enforced: enforced_now,
+            enforced: enforced_rx,
             stop,
-            held,
-            running: start_reconcilers(&supervisor, reconciler, |_| async {}, stopped),
+            registered,
+            task: start_reconcilers(&supervisor, reconciler, |_| async {}, stopped),
             supervisor,
         }
     }
@@ -142,99 +142,104 @@ impl World {
         self.revisions.send_replace(revision);
     }
 
-    async fn ended(self) {
+    async fn shut_down(self) {
         self.stop.send_replace(true);
-        tokio::time::timeout(PATIENCE, self.running).await.unwrap().unwrap();
+        tokio::time::timeout(TIMEOUT, self.task).await.unwrap().unwrap();
     }
 }
 
-/// A host key whose data key nobody has yet must not hold up the end of a session.
+/// A host key whose data key is unavailable must not delay closing a session.
 #[tokio::test]
-async fn a_session_is_closed_at_once_while_a_host_key_cannot_be_opened() {
-    // Once is enough: a busy machine may take longer than the key is waited for.
+async fn closes_session_while_host_key_is_unsealing() {
+    // One fast attempt is enough. On a busy machine an attempt may take longer than the unseal timeout.
     for _ in 0..10 {
-        let mut world = World::start(view(1, true), Arc::new(NoPorts));
-        let begun = Instant::now();
-        world.publish(view(2, false));
-        let closed = tokio::time::timeout(PATIENCE, world.held.session().closed()).await;
+        let mut fixture = Fixture::start(view(1, true), Arc::new(NoPorts));
+        let started = Instant::now();
+        fixture.publish(view(2, false));
+        let closed = tokio::time::timeout(TIMEOUT, fixture.registered.session().closed()).await;
         assert!(matches!(closed, Ok(CloseReason::Revoked(_))), "{closed:?}");
-        let enforced = world.enforced.borrow().revision;
-        let at_once = begun.elapsed() < limits::UNSEAL_WAIT / 2;
-        let tried = tokio::time::timeout(PATIENCE, world.enforced.wait_for(|now| now.revision == 2)).await;
-        assert!(tried.unwrap().unwrap().failures.contains_key("host-key/main"));
-        world.ended().await;
-        if at_once {
-            assert!(enforced < 2, "the keys of revision 2 were not tried yet");
+        let enforced = fixture.enforced.borrow().revision;
+        let was_immediate = started.elapsed() < limits::UNSEAL_TIMEOUT / 2;
+        let attempted = tokio::time::timeout(TIMEOUT, fixture.enforced.wait_for(|status| status.revision == 2)).await;
+        assert!(attempted.unwrap().unwrap().failures.contains_key("host-key/main"));
+        fixture.shut_down().await;
+        if was_immediate {
+            assert!(
+                enforced < 2,
+                "revision 2 was reported as enforced before its keys were tried"
+            );
             return;
         }
     }
-    panic!("the session was closed no sooner than the key was given up");
+    panic!("closing the session waited for the unseal timeout");
 }
 
-/// A port whose connections take their time to end.
+/// A port whose `close` blocks until the test lets it finish.
 #[derive(Clone, Default)]
-struct Draining {
-    begun: Arc<Notify>,
-    over: Arc<Notify>,
+struct SlowClosingPort {
+    close_started: Arc<Notify>,
+    finish_close: Arc<Notify>,
 }
 
-impl Opener for Draining {
+impl Opener for SlowClosingPort {
     fn open(
         &self,
         _service: Name,
         _kind: ServiceKind,
         _address: SocketAddr,
-        _material: Material,
+        _material: PortKeys,
     ) -> BoxFuture<'_, Result<Box<dyn OpenPort>, OpenPortError>> {
         let port: Box<dyn OpenPort> = Box::new(self.clone());
         Box::pin(async move { Ok(port) })
     }
 }
 
-impl OpenPort for Draining {
-    fn close(self: Box<Self>) -> BoxFuture<'static, Remaining> {
+impl OpenPort for SlowClosingPort {
+    fn close(self: Box<Self>) -> BoxFuture<'static, RemainingConnections> {
         Box::pin(async move {
-            self.begun.notify_one();
-            self.over.notified().await;
-            Remaining::none()
+            self.close_started.notify_one();
+            self.finish_close.notified().await;
+            RemainingConnections::empty()
         })
     }
 }
 
 #[tokio::test]
-async fn what_is_taken_away_while_a_node_drains_is_taken_away_there_too() {
-    let with_a_port = |revision: u64, enabled: bool| {
+async fn revokes_sessions_while_node_drains() {
+    let with_ftp_service = |revision: u64, enabled: bool| {
         let mut view = view(revision, enabled);
         view.host_keys.clear();
         let ftp = Service::ftp(ServiceKind::Ftp, 21);
         view.services.insert(name("ftp"), object("ftp", ftp));
         view
     };
-    let port = Draining::default();
-    let mut world = World::start(with_a_port(1, true), Arc::new(port.clone()));
-    let opened = tokio::time::timeout(PATIENCE, world.enforced.wait_for(|now| now.revision == 1)).await;
+    let port = SlowClosingPort::default();
+    let mut fixture = Fixture::start(with_ftp_service(1, true), Arc::new(port.clone()));
+    let opened = tokio::time::timeout(TIMEOUT, fixture.enforced.wait_for(|status| status.revision == 1)).await;
     assert!(!opened.unwrap().unwrap().failures.contains_key("service/ftp"));
-    world.stop.send_replace(true);
-    tokio::time::timeout(PATIENCE, port.begun.notified()).await.unwrap();
-    assert_eq!(world.held.session().check(), Ok(()));
-    world.publish(with_a_port(2, false));
-    let closed = tokio::time::timeout(PATIENCE, world.held.session().closed()).await;
+    fixture.stop.send_replace(true);
+    tokio::time::timeout(TIMEOUT, port.close_started.notified())
+        .await
+        .unwrap();
+    assert_eq!(fixture.registered.session().check(), Ok(()));
+    fixture.publish(with_ftp_service(2, false));
+    let closed = tokio::time::timeout(TIMEOUT, fixture.registered.session().closed()).await;
     assert!(matches!(closed, Ok(CloseReason::Revoked(_))), "{closed:?}");
-    port.over.notify_one();
-    world.ended().await;
+    port.finish_close.notify_one();
+    fixture.shut_down().await;
 }
 
 /// Records the ports that it opens and closes, and panics when it is to open the service `bug`.
 #[derive(Clone, Default)]
-struct Panicking(Arc<Mutex<Vec<&'static str>>>);
+struct PanickingOpener(Arc<Mutex<Vec<&'static str>>>);
 
-impl Opener for Panicking {
+impl Opener for PanickingOpener {
     fn open(
         &self,
         service: Name,
         _kind: ServiceKind,
         _address: SocketAddr,
-        _material: Material,
+        _material: PortKeys,
     ) -> BoxFuture<'_, Result<Box<dyn OpenPort>, OpenPortError>> {
         assert_ne!(service.as_str(), "bug");
         self.0.lock().push("open");
@@ -243,15 +248,15 @@ impl Opener for Panicking {
     }
 }
 
-impl OpenPort for Panicking {
-    fn close(self: Box<Self>) -> BoxFuture<'static, Remaining> {
+impl OpenPort for PanickingOpener {
+    fn close(self: Box<Self>) -> BoxFuture<'static, RemainingConnections> {
         self.0.lock().push("close");
-        Box::pin(async { Remaining::none() })
+        Box::pin(async { RemainingConnections::empty() })
     }
 }
 
 #[tokio::test]
-async fn a_panicking_reconciler_is_not_ready_and_keeps_its_ports_open() {
+async fn panicking_reconciler_is_not_ready_and_keeps_ports_open() {
     let with_services = |revision: u64, enabled: bool, services: &[&str]| {
         let mut view = view(revision, enabled);
         view.host_keys.clear();
@@ -261,46 +266,46 @@ async fn a_panicking_reconciler_is_not_ready_and_keeps_its_ports_open() {
         }
         view
     };
-    let ports = Panicking::default();
-    let mut world = World::start(with_services(1, true, &["ftp"]), Arc::new(ports.clone()));
+    let ports = PanickingOpener::default();
+    let mut fixture = Fixture::start(with_services(1, true, &["ftp"]), Arc::new(ports.clone()));
     let scenario = async {
-        world.enforced.wait_for(|now| now.revision == 1).await.unwrap();
-        assert!(world.supervisor.not_ready_reasons().is_empty());
+        fixture.enforced.wait_for(|status| status.revision == 1).await.unwrap();
+        assert!(fixture.supervisor.not_ready_reasons().is_empty());
 
-        world.publish(with_services(2, true, &["ftp", "bug"]));
-        while world.supervisor.not_ready_reasons() != ["essential worker service-reconciler is crash-looping"] {
+        fixture.publish(with_services(2, true, &["ftp", "bug"]));
+        while fixture.supervisor.not_ready_reasons() != ["essential worker service-reconciler is crash-looping"] {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
-        world.publish(with_services(3, false, &["ftp", "bug"]));
-        world.held.session().closed().await;
-        assert_eq!(world.enforced.borrow().revision, 1);
+        fixture.publish(with_services(3, false, &["ftp", "bug"]));
+        fixture.registered.session().closed().await;
+        assert_eq!(fixture.enforced.borrow().revision, 1);
 
-        world.publish(with_services(4, false, &["ftp"]));
-        world.enforced.wait_for(|now| now.revision == 4).await.unwrap();
+        fixture.publish(with_services(4, false, &["ftp"]));
+        fixture.enforced.wait_for(|status| status.revision == 4).await.unwrap();
     };
-    tokio::time::timeout(PATIENCE, scenario).await.unwrap();
+    tokio::time::timeout(TIMEOUT, scenario).await.unwrap();
     assert_eq!(*ports.0.lock(), ["open"]);
-    world.ended().await;
+    fixture.shut_down().await;
     assert_eq!(*ports.0.lock(), ["open", "close"]);
 }
 
 #[tokio::test]
-async fn keys_that_cannot_be_opened_hold_up_a_pass_no_longer_than_one() {
+async fn unseal_timeout_is_shared_by_all_keys() {
     let mut view = view(1, true);
     let key = view.host_keys.get(&name("main")).unwrap().clone();
     for text in ["a", "b", "c"] {
         view.host_keys.insert(name(text), key.clone());
     }
-    let mut keys = HostKeys::new(Arc::new(|_, _| Box::pin(std::future::pending())));
-    // The quickest counts: a busy machine may hold up any of them.
-    let mut quickest = Duration::MAX;
+    let mut keys = HostKeyCache::new(Arc::new(|_, _| Box::pin(std::future::pending())));
+    // Use the fastest attempt, because a busy machine may delay any of them.
+    let mut fastest = Duration::MAX;
     for _ in 0..10 {
-        let begun = Instant::now();
+        let started = Instant::now();
         assert_eq!(keys.pass(&view).await.len(), 4);
-        quickest = quickest.min(begun.elapsed());
-        if quickest < limits::UNSEAL_WAIT * 2 {
+        fastest = fastest.min(started.elapsed());
+        if fastest < limits::UNSEAL_TIMEOUT * 2 {
             break;
         }
     }
-    assert!(quickest < limits::UNSEAL_WAIT * 2, "{quickest:?}");
+    assert!(fastest < limits::UNSEAL_TIMEOUT * 2, "{fastest:?}");
 }

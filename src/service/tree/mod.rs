@@ -1,7 +1,7 @@
-//! A folder with all that is in it: removed, moved, copied or given other modes step by step, within bounds, for every
-//! protocol. What is in it is found by `walk`.
+//! Recursive remove, move, copy and chmod for all protocols.
 //!
-//! Each step is judged by the Vfs as if it were asked for alone.
+//! `walk` first lists the tree, within size limits. The VFS then authorizes each step as if the client had requested it
+//! individually.
 
 mod walk;
 
@@ -14,136 +14,145 @@ use argosy_session::Session;
 use argosy_vfs::{AttributeChange, Attributes, FileType, OpenOptions, Permissions, Vfs, VfsError};
 use tokio::sync::oneshot;
 
-use super::tree::walk::Found;
+use super::tree::walk::TreeEntry;
 
-/// Entries of a folder with all that is in it, for one request.
-pub const ENTRIES_MAX: usize = 100_000;
-/// Bytes of the paths of all that is in such a tree: they are held until it is done.
-pub const PATHS_BYTES_MAX: usize = 32 * 1024 * 1024;
-/// How deep such a tree may be.
-pub const DEPTH_MAX: usize = 64;
-/// Entries of a tree whose refusals are told; with more the request stops there.
-pub const FAILURES_MAX: usize = 1_000;
+/// Maximum number of entries in a tree that one request may process.
+pub const MAX_ENTRIES: usize = 100_000;
+/// Maximum total length in bytes of the paths in a tree. They are held in memory until the operation finishes.
+pub const MAX_TOTAL_PATH_BYTES: usize = 32 * 1024 * 1024;
+/// Maximum depth of a tree.
+pub const MAX_DEPTH: usize = 64;
+/// Maximum number of failed entries to report. An operation stops when it reaches this number.
+pub const MAX_FAILURES: usize = 1_000;
 
-/// The door and who goes through it.
+/// Performs recursive operations on behalf of a session.
 #[derive(Clone, Copy)]
-pub struct Walker<'a> {
-    /// The files.
+pub struct TreeOps<'a> {
+    /// The virtual file system.
     pub vfs: &'a Vfs,
-    /// Who asks.
+    /// The session whose permissions apply.
     pub session: &'a Arc<Session>,
 }
 
-/// One of a tree with which something was not done, and why.
+/// An entry of a tree on which an operation failed.
 #[derive(Debug, Clone)]
-pub struct Failure {
-    /// Which.
+pub struct EntryFailure {
+    /// The entry's path.
     pub path: VirtualPath,
-    /// Why not.
+    /// The cause of the failure.
     pub error: VfsError,
 }
 
-/// A copy that takes the place of something else, with the names that both have meanwhile.
+/// A copy that replaces an existing entry, with the temporary paths that it uses.
 #[derive(Debug)]
 pub struct CopyOver {
-    /// What is copied.
+    /// The source path.
     pub from: VirtualPath,
-    /// It is a file.
+    /// Whether the source is a file.
     pub is_file: bool,
-    /// It is a folder and comes with all that is in it.
-    pub deep: bool,
-    /// Where to.
+    /// Whether a source folder is copied with its contents.
+    pub recursive: bool,
+    /// The destination path.
     pub to: VirtualPath,
-    /// The copy's name until nothing of it is missing.
-    pub beside: VirtualPath,
-    /// The name that what was there has from then on, until it is removed.
-    pub aside: VirtualPath,
+    /// The temporary path of the copy until it is complete.
+    pub temp_path: VirtualPath,
+    /// The path to which the replaced entry is renamed before it is removed.
+    pub backup_path: VirtualPath,
 }
 
 impl CopyOver {
-    /// What was refused of the copy, by the name that it was to get.
-    fn by_its_name(&self, Failure { path, error }: Failure) -> Failure {
-        let named = path.below(&self.beside).and_then(|rest| self.to.join(rest).ok());
-        let path = named.unwrap_or(path);
-        Failure { path, error }
+    /// Rewrites the path of a failure from the temporary location to the destination.
+    fn map_to_destination(&self, EntryFailure { path, error }: EntryFailure) -> EntryFailure {
+        let mapped = path
+            .relative_to(&self.temp_path)
+            .and_then(|rest| self.to.join(rest).ok());
+        let path = mapped.unwrap_or(path);
+        EntryFailure { path, error }
     }
 }
 
-/// Ends once whoever waits for a copy has `left`.
-async fn gone(left: oneshot::Receiver<()>) -> VfsError {
-    let _ = left.await;
-    VfsError::Io("the client left before all was copied".to_owned())
+/// Waits until `cancel` signals that the client is no longer waiting for the copy, and returns the error to report.
+async fn wait_for_cancel(cancel: oneshot::Receiver<()>) -> VfsError {
+    let _ = cancel.await;
+    VfsError::Io("the client disconnected before the copy was complete".to_owned())
 }
 
-/// More is in a folder than one request may touch.
-pub fn too_many() -> VfsError {
+/// Returns the error for a tree that exceeds the limits of one request.
+pub fn too_large_error() -> VfsError {
     VfsError::Limit(format!(
-        "the folder holds more than {ENTRIES_MAX} entries, is deeper than {DEPTH_MAX}, or its paths are too long \
-         together; do it in parts"
+        "the folder has more than {MAX_ENTRIES} entries, is more than {MAX_DEPTH} levels deep, or its paths \
+             are too long in total; process it in parts"
     ))
 }
 
-/// Of what a move to another storage leaves where it was.
-fn stays(why: &str) -> VfsError {
-    VfsError::Unsupported(format!("{why}: it stays where it is"))
+/// Returns the error for an entry that a move to another storage leaves at the source.
+fn not_moved_error(reason: &str) -> VfsError {
+    VfsError::Unsupported(format!("not moved: {reason}"))
 }
 
-fn may_remove(permissions: &Permissions, path: &VirtualPath, file_type: FileType) -> Result<(), VfsError> {
+fn authorize_remove(permissions: &Permissions, path: &VirtualPath, file_type: FileType) -> Result<(), VfsError> {
     let operation = match file_type {
         FileType::Folder => Operation::RemoveFolder,
         _ => Operation::Delete,
     };
-    match permissions.allow(operation, path) {
+    match permissions.allows(operation, path) {
         true => Ok(()),
         false => Err(VfsError::Denied(operation)),
     }
 }
 
-/// Whether it is the server that failed, and not what was asked that is refused.
-fn is_of_server(error: &VfsError) -> bool {
+/// Returns `true` if `error` is a server-side failure rather than a rejection of the request.
+fn is_server_error(error: &VfsError) -> bool {
     matches!(
         error,
         VfsError::Io(_) | VfsError::Full | VfsError::Busy(_) | VfsError::Stale(_)
     )
 }
 
-/// What was refused of a copy; an error where that has broken it off, or the storage has failed.
-fn refused_alone(failures: Vec<Failure>) -> Result<Vec<Failure>, VfsError> {
-    let failed = failures.iter().find(|failure| is_of_server(&failure.error));
-    let last = failures.last().filter(|_| failures.len() >= FAILURES_MAX);
-    let broken_off = failed.or(last).map(|failure| failure.error.clone());
-    broken_off.map_or(Ok(failures), Err)
+/// Returns the failures of a partial copy, or an error if one of them is a server-side failure or there were so many
+/// that the copy stopped early.
+fn check_partial_copy(failures: Vec<EntryFailure>) -> Result<Vec<EntryFailure>, VfsError> {
+    let server_error = failures.iter().find(|failure| is_server_error(&failure.error));
+    let last = failures.last().filter(|_| failures.len() >= MAX_FAILURES);
+    let fatal = server_error.or(last).map(|failure| failure.error.clone());
+    fatal.map_or(Ok(failures), Err)
 }
 
-impl Walker<'_> {
-    /// Removes the folder and all in it. What was removed before a refusal stays removed.
-    pub async fn remove(self, top: &VirtualPath) -> Result<(), VfsError> {
-        for found in self.below(top).await?.into_iter().rev() {
-            match found.attributes.file_type {
-                FileType::Folder => self.vfs.remove_folder(self.session, &found.path).await?,
-                _ => self.vfs.remove(self.session, &found.path).await?,
+impl TreeOps<'_> {
+    /// Removes a folder recursively, stopping at the first error. Entries that were already removed are not restored.
+    pub async fn remove(self, root: &VirtualPath) -> Result<(), VfsError> {
+        for entry in self.walk(root).await?.into_iter().rev() {
+            match entry.attributes.file_type {
+                FileType::Folder => self.vfs.remove_folder(self.session, &entry.path).await?,
+                _ => self.vfs.remove(self.session, &entry.path).await?,
             }
         }
-        self.vfs.remove_folder(self.session, top).await
+        self.vfs.remove_folder(self.session, root).await
     }
 
-    /// Gives `top` the mode that `of` makes of its own, and all that is in it where `deep`. What has no mode that could be
-    /// set is left out there: links, and what came of interrupted uploads.
-    pub async fn set_modes(self, top: &VirtualPath, deep: bool, of: impl Fn(u32) -> u32) -> Result<(), VfsError> {
-        let found = self.vfs.attributes(self.session, top, true).await?;
-        let mut below = match (deep, found.file_type) {
-            (true, FileType::Folder) => self.below(top).await?,
+    /// Sets the mode of `root`, and with `recursive` of everything below it, to `new_mode` applied to the current mode.
+    ///
+    /// Links and partial uploads below `root` are skipped, because their mode cannot be set.
+    pub async fn set_modes(
+        self,
+        root: &VirtualPath,
+        recursive: bool,
+        new_mode: impl Fn(u32) -> u32,
+    ) -> Result<(), VfsError> {
+        let root_attributes = self.vfs.attributes(self.session, root, true).await?;
+        let mut entries = match (recursive, root_attributes.file_type) {
+            (true, FileType::Folder) => self.walk(root).await?,
             _ => Vec::new(),
         };
-        below.retain(|found| {
-            let Attributes { file_type, partial, .. } = found.attributes;
+        entries.retain(|entry| {
+            let Attributes { file_type, partial, .. } = entry.attributes;
             !partial && matches!(file_type, FileType::File | FileType::Folder)
         });
-        // A folder may lose the permission to be gone through: it comes after what is in it.
-        let below = below.into_iter().rev().map(|found| (found.path, found.attributes));
-        for (path, attributes) in below.chain([(top.clone(), found)]) {
+        // Change a folder after its contents, because it may lose the search permission.
+        let entries = entries.into_iter().rev().map(|entry| (entry.path, entry.attributes));
+        for (path, attributes) in entries.chain([(root.clone(), root_attributes)]) {
             let change = AttributeChange {
-                mode: Some(of(attributes.mode)),
+                mode: Some(new_mode(attributes.mode)),
                 ..AttributeChange::default()
             };
             self.vfs.set_attributes(self.session, &path, &change).await?;
@@ -151,298 +160,354 @@ impl Walker<'_> {
         Ok(())
     }
 
-    /// Refuses what could not be removed, or not all of it, once it is called `aside`.
-    pub async fn may_go(self, top: &VirtualPath, aside: &VirtualPath) -> Result<(), VfsError> {
-        let there = self.vfs.attributes(self.session, top, false).await?;
-        let mut all = vec![(aside.clone(), there.file_type)];
-        if there.file_type == FileType::Folder {
-            for found in self.below(top).await? {
-                let path = aside.join(found.path.below(top).unwrap_or_default());
+    /// Checks that `root` and everything below it could be removed after it is renamed to `backup_path`.
+    pub async fn check_removable(self, root: &VirtualPath, backup_path: &VirtualPath) -> Result<(), VfsError> {
+        let attributes = self.vfs.attributes(self.session, root, false).await?;
+        let mut entries = vec![(backup_path.clone(), attributes.file_type)];
+        if attributes.file_type == FileType::Folder {
+            for entry in self.walk(root).await? {
+                let path = backup_path.join(entry.path.relative_to(root).unwrap_or_default());
                 let path = path.map_err(|error| VfsError::InvalidName(error.to_string()))?;
-                all.push((path, found.attributes.file_type));
+                entries.push((path, entry.attributes.file_type));
             }
         }
         let permissions = self.vfs.permissions(self.session)?;
-        let mut all = all.iter();
-        all.try_for_each(|(path, file_type)| may_remove(&permissions, path, *file_type))
+        let mut entries = entries.iter();
+        entries.try_for_each(|(path, file_type)| authorize_remove(&permissions, path, *file_type))
     }
 
-    /// Moves what has the attributes `seen`. To another storage that is a copy, and then what was copied is removed;
-    /// gives what was not, and why.
-    pub async fn carry(
+    /// Moves `from`, which has `source_attributes`, to `to`. Across storages this copies and then removes the source.
+    ///
+    /// Returns the entries that were not moved.
+    pub async fn move_path(
         self,
         from: &VirtualPath,
-        seen: &Attributes,
+        source_attributes: &Attributes,
         to: &VirtualPath,
         overwrite: bool,
-    ) -> Result<Vec<Failure>, VfsError> {
+    ) -> Result<Vec<EntryFailure>, VfsError> {
         match self.vfs.rename(self.session, from, to, overwrite).await {
             Err(VfsError::CrossesStorages) => {}
             moved => return moved.map(|()| Vec::new()),
         }
-        may_remove(&self.vfs.permissions(self.session)?, from, seen.file_type)?;
-        if seen.file_type == FileType::Folder {
-            return self.carry_each(from, to).await;
+        authorize_remove(&self.vfs.permissions(self.session)?, from, source_attributes.file_type)?;
+        if source_attributes.file_type == FileType::Folder {
+            return self.move_folder_by_copy(from, to).await;
         }
         self.copy_file(from, to, overwrite).await?;
-        self.remove_copied(from, seen).await.map(|()| Vec::new())
+        self.remove_copied(from, source_attributes).await.map(|()| Vec::new())
     }
 
-    /// Moves `from` within its storage to the name of something else, which is called `aside` until it is there, and is
-    /// then removed; gives what of that was refused.
+    /// Renames `from` over the existing entry `to` in the same storage.
+    ///
+    /// The old entry is first renamed to `backup_path`, and is removed once `from` is in place. Returns the old entries
+    /// that could not be removed.
     pub async fn replace(
         self,
         from: &VirtualPath,
         to: &VirtualPath,
-        aside: &VirtualPath,
-    ) -> Result<Vec<Failure>, VfsError> {
-        self.vfs.rename(self.session, to, aside, false).await?;
+        backup_path: &VirtualPath,
+    ) -> Result<Vec<EntryFailure>, VfsError> {
+        self.vfs.rename(self.session, to, backup_path, false).await?;
         if let Err(error) = self.vfs.rename(self.session, from, to, false).await {
-            let _ = self.vfs.rename(self.session, aside, to, false).await;
+            let _ = self.vfs.rename(self.session, backup_path, to, false).await;
             return Err(error);
         }
-        match self.vfs.attributes(self.session, aside, false).await?.file_type {
-            FileType::Folder => self.clear(aside).await,
-            _ => self.vfs.remove(self.session, aside).await.map(|()| Vec::new()),
+        match self.vfs.attributes(self.session, backup_path, false).await?.file_type {
+            FileType::Folder => self.remove_temporary(backup_path).await,
+            _ => self.vfs.remove(self.session, backup_path).await.map(|()| Vec::new()),
         }
     }
 
-    /// Whether [`copy_over`](Self::copy_over) comes to the same as a copy to the name itself once that is free: whether
-    /// all that may be made and removed there may be under the other names too. Looks at all, and changes nothing.
-    pub async fn may_copy_over(self, copy: &CopyOver) -> Result<bool, VfsError> {
-        let (all, top) = match copy.is_file {
+    /// Returns `true` if [`copy_over`](Self::copy_over) is equivalent to removing the destination and copying to it
+    /// directly.
+    ///
+    /// That is the case if everything that may be created and removed at the destination may also be created and
+    /// removed at the temporary paths. Walks the trees but changes nothing.
+    pub async fn can_copy_over(self, copy: &CopyOver) -> Result<bool, VfsError> {
+        let (entries, source_type) = match copy.is_file {
             true => (Vec::new(), FileType::File),
-            false => (self.below(&copy.from).await?, FileType::Folder),
+            false => (self.walk(&copy.from).await?, FileType::Folder),
         };
-        let old = self.vfs.attributes(self.session, &copy.to, false).await?.file_type;
-        if self.may_go(&copy.to, &copy.aside).await.is_err() {
+        let destination_type = self.vfs.attributes(self.session, &copy.to, false).await?.file_type;
+        if self.check_removable(&copy.to, &copy.backup_path).await.is_err() {
             return Ok(false);
         }
         let permissions = self.vfs.permissions(self.session)?;
-        let alike = |rest: &[u8], file_type: FileType| {
-            let (Ok(there), Ok(here)) = (copy.to.join(rest), copy.beside.join(rest)) else {
+        let is_permitted = |rest: &[u8], file_type: FileType| {
+            let (Ok(destination), Ok(temporary)) = (copy.to.join(rest), copy.temp_path.join(rest)) else {
                 return false;
             };
-            let makes = match file_type {
+            let create = match file_type {
                 FileType::Folder => Operation::MakeFolder,
                 _ => Operation::Write,
             };
-            let made = permissions.allow(makes, &here) || !permissions.allow(makes, &there);
-            made && may_remove(&permissions, &here, file_type).is_ok()
+            let can_create = permissions.allows(create, &temporary) || !permissions.allows(create, &destination);
+            can_create && authorize_remove(&permissions, &temporary, file_type).is_ok()
         };
-        let mut below = all
+        let mut descendants = entries
             .iter()
-            .map(|found| (found.path.below(&copy.from).unwrap_or_default(), found));
-        Ok(permissions.rename(top, &copy.beside, &copy.to)
-            && permissions.rename(old, &copy.to, &copy.aside)
-            && alike(b"", top)
-            && below.all(|(rest, found)| alike(rest, found.attributes.file_type)))
+            .map(|entry| (entry.path.relative_to(&copy.from).unwrap_or_default(), entry));
+        Ok(permissions.can_rename(source_type, &copy.temp_path, &copy.to)
+            && permissions.can_rename(destination_type, &copy.to, &copy.backup_path)
+            && is_permitted(b"", source_type)
+            && descendants.all(|(rest, entry)| is_permitted(rest, entry.attributes.file_type)))
     }
 
-    /// Copies to the name of something else, which keeps it until the copy has come; and for good where the storage fails
-    /// before, or whoever waits for the copy has `left`. Gives what was refused, of the copy and of the removal.
-    pub async fn copy_over(self, copy: &CopyOver, left: oneshot::Receiver<()>) -> Result<Vec<Failure>, VfsError> {
+    /// Copies over an existing entry, which stays in place until the copy is complete.
+    ///
+    /// The existing entry is untouched if the storage fails or `cancel` fires before then. Returns the entries that
+    /// could not be copied or removed.
+    pub async fn copy_over(
+        self,
+        copy: &CopyOver,
+        cancel: oneshot::Receiver<()>,
+    ) -> Result<Vec<EntryFailure>, VfsError> {
         let copied = if copy.is_file {
             tokio::select! {
-                copied = self.copy_file(&copy.from, &copy.beside, false) => copied.map(|()| Vec::new()),
-                error = gone(left) => Err(error),
+                copied = self.copy_file(&copy.from, &copy.temp_path, false) => copied.map(|()| Vec::new()),
+                error = wait_for_cancel(cancel) => Err(error),
             }
         } else {
-            let all = if copy.deep {
-                self.below(&copy.from).await?
+            let entries = if copy.recursive {
+                self.walk(&copy.from).await?
             } else {
                 Vec::new()
             };
-            self.copy_unseen((&copy.from, &copy.beside), &all, true, gone(left))
+            self.copy_staged((&copy.from, &copy.temp_path), &entries, true, wait_for_cancel(cancel))
                 .await
         };
-        // Of a folder that was not copied there is nothing.
-        let is_beside = copy.is_file || copied.is_ok();
+        // A failed folder copy leaves nothing at the temporary path.
+        let temp_may_exist = copy.is_file || copied.is_ok();
         let replaced = match copied {
-            Ok(refused) => {
-                let kept = self.replace(&copy.beside, &copy.to, &copy.aside).await;
-                let refused = refused.into_iter().map(|refused| copy.by_its_name(refused));
-                kept.map(|kept| refused.chain(kept).collect())
+            Ok(failures) => {
+                let not_removed = self.replace(&copy.temp_path, &copy.to, &copy.backup_path).await;
+                let failures = failures.into_iter().map(|failure| copy.map_to_destination(failure));
+                not_removed.map(|not_removed| failures.chain(not_removed).collect())
             }
             Err(error) => Err(error),
         };
-        if replaced.is_err() && is_beside {
+        if replaced.is_err() && temp_may_exist {
             let _ = match copy.is_file {
-                true => self.vfs.remove(self.session, &copy.beside).await,
-                false => self.clear(&copy.beside).await.map(|_| ()),
+                true => self.vfs.remove(self.session, &copy.temp_path).await,
+                false => self.remove_temporary(&copy.temp_path).await.map(|_| ()),
             };
         }
         replaced
     }
 
-    /// Moves what has the attributes `seen` from another storage to the name of something else, which keeps it as above.
-    /// Gives whether it has come, which it does as a whole or not at all, and what was refused or stays.
-    pub async fn carry_over(
+    /// Moves an entry from another storage over an existing entry, which is protected as in
+    /// [`copy_over`](Self::copy_over).
+    ///
+    /// The destination is replaced completely or not at all. Returns whether it was replaced, and the entries that
+    /// could not be copied or removed.
+    pub async fn move_over(
         self,
         copy: &CopyOver,
-        seen: &Attributes,
-        left: oneshot::Receiver<()>,
-    ) -> Result<(bool, Vec<Failure>), VfsError> {
-        may_remove(&self.vfs.permissions(self.session)?, &copy.from, seen.file_type)?;
+        source_attributes: &Attributes,
+        cancel: oneshot::Receiver<()>,
+    ) -> Result<(bool, Vec<EntryFailure>), VfsError> {
+        authorize_remove(
+            &self.vfs.permissions(self.session)?,
+            &copy.from,
+            source_attributes.file_type,
+        )?;
         if copy.is_file {
-            let kept = self.copy_over(copy, left).await?;
-            return self.remove_copied(&copy.from, seen).await.map(|()| (true, kept));
+            let not_removed = self.copy_over(copy, cancel).await?;
+            return self
+                .remove_copied(&copy.from, source_attributes)
+                .await
+                .map(|()| (true, not_removed));
         }
-        let all = self.below(&copy.from).await?;
-        let copied = self.copy_unseen((&copy.from, &copy.beside), &all, false, gone(left));
-        let refused = copied.await?;
-        if !refused.is_empty() {
-            let refused = refused.into_iter().map(|refused| copy.by_its_name(refused));
-            return Ok((false, refused.collect()));
+        let entries = self.walk(&copy.from).await?;
+        let copied = self.copy_staged((&copy.from, &copy.temp_path), &entries, false, wait_for_cancel(cancel));
+        let failures = copied.await?;
+        if !failures.is_empty() {
+            let failures = failures.into_iter().map(|failure| copy.map_to_destination(failure));
+            return Ok((false, failures.collect()));
         }
-        let replaced = self.replace(&copy.beside, &copy.to, &copy.aside).await;
+        let replaced = self.replace(&copy.temp_path, &copy.to, &copy.backup_path).await;
         if replaced.is_err() {
-            let _ = self.clear(&copy.beside).await;
+            let _ = self.remove_temporary(&copy.temp_path).await;
         }
-        let mut kept = replaced?;
-        kept.extend(self.remove_found(&copy.from, all, true).await?);
-        Ok((true, kept))
+        let mut not_removed = replaced?;
+        not_removed.extend(self.remove_entries(&copy.from, entries, true).await?);
+        Ok((true, not_removed))
     }
 
-    /// Removes the folder and all in it that can be; a folder of which something stays, stays. Gives what was refused,
-    /// at most [`FAILURES_MAX`], then it stops.
-    pub async fn remove_each(self, top: &VirtualPath) -> Result<Vec<Failure>, VfsError> {
-        let all = self.below(top).await?;
-        self.remove_found(top, all, false).await
+    /// Removes a folder recursively, continuing past errors. A folder that still has entries is not removed.
+    ///
+    /// Returns the failures. Stops after [`MAX_FAILURES`] of them.
+    pub async fn remove_best_effort(self, root: &VirtualPath) -> Result<Vec<EntryFailure>, VfsError> {
+        let entries = self.walk(root).await?;
+        self.remove_entries(root, entries, false).await
     }
 
-    /// The same for what must not stay, whatever else the session has in hand.
-    async fn clear(self, top: &VirtualPath) -> Result<Vec<Failure>, VfsError> {
-        let all = self.below_within(top, u64::MAX).await?;
-        self.remove_found(top, all, false).await
+    /// Like [`remove_best_effort`](Self::remove_best_effort), but ignores the session's memory budget, because a
+    /// temporary tree must not be left behind.
+    async fn remove_temporary(self, root: &VirtualPath) -> Result<Vec<EntryFailure>, VfsError> {
+        let entries = self.walk_with_budget(root, u64::MAX).await?;
+        self.remove_entries(root, entries, false).await
     }
 
-    /// The same for what was found below `top`; where it was `copied`, what did not come along stays.
-    async fn remove_found(self, top: &VirtualPath, all: Vec<Found>, copied: bool) -> Result<Vec<Failure>, VfsError> {
-        let mut failures: Vec<Failure> = Vec::new();
-        let all = all.into_iter().rev().map(|found| (found.path, Some(found.attributes)));
-        for (path, seen) in all.chain([(top.clone(), None)]) {
-            let seen = seen.filter(|seen| seen.file_type != FileType::Folder);
-            if seen.is_none() && failures.iter().any(|failure| failure.path.is_within(&path)) {
+    /// Removes `entries` and then `root`, continuing past errors. With `copied`, entries that were skipped by the copy
+    /// or have changed since are not removed.
+    async fn remove_entries(
+        self,
+        root: &VirtualPath,
+        entries: Vec<TreeEntry>,
+        copied: bool,
+    ) -> Result<Vec<EntryFailure>, VfsError> {
+        let mut failures: Vec<EntryFailure> = Vec::new();
+        let entries = entries
+            .into_iter()
+            .rev()
+            .map(|entry| (entry.path, Some(entry.attributes)));
+        for (path, attributes) in entries.chain([(root.clone(), None)]) {
+            let attributes = attributes.filter(|attributes| attributes.file_type != FileType::Folder);
+            if attributes.is_none() && failures.iter().any(|failure| failure.path.is_within(&path)) {
                 continue;
             }
-            let done = match &seen {
+            let result = match &attributes {
                 None => self.vfs.remove_folder(self.session, &path).await,
-                Some(seen) if copied && (seen.file_type != FileType::File || seen.partial) => {
-                    Err(stays("neither links nor interrupted uploads are copied"))
+                Some(attributes) if copied && (attributes.file_type != FileType::File || attributes.partial) => {
+                    Err(not_moved_error("links and partial uploads are not copied"))
                 }
-                Some(seen) if copied => self.remove_copied(&path, seen).await,
+                Some(attributes) if copied => self.remove_copied(&path, attributes).await,
                 Some(_) => self.vfs.remove(self.session, &path).await,
             };
-            match done {
-                // Somebody else was faster.
+            match result {
+                // `NotFound` means that the entry was removed concurrently.
                 Ok(()) | Err(VfsError::NotFound) => {}
                 Err(error @ VfsError::Revoked(_)) => return Err(error),
-                Err(error) => failures.push(Failure { path, error }),
+                Err(error) => failures.push(EntryFailure { path, error }),
             }
-            if failures.len() >= FAILURES_MAX {
+            if failures.len() >= MAX_FAILURES {
                 break;
             }
         }
         Ok(failures)
     }
 
-    /// Removes a file that was copied elsewhere, unless it is another than was `seen` before.
-    async fn remove_copied(self, path: &VirtualPath, seen: &Attributes) -> Result<(), VfsError> {
-        let now = self.vfs.attributes(self.session, path, false).await?;
-        if (now.mark, now.size) != (seen.mark, seen.size) {
-            return Err(stays("it was changed while it was copied"));
+    /// Removes the source of a copied file, unless it no longer matches `source_attributes`.
+    async fn remove_copied(self, path: &VirtualPath, source_attributes: &Attributes) -> Result<(), VfsError> {
+        let current = self.vfs.attributes(self.session, path, false).await?;
+        if (current.version_tag, current.size) != (source_attributes.version_tag, source_attributes.size) {
+            return Err(not_moved_error("the file changed while it was being copied"));
         }
         self.vfs.remove(self.session, path).await
     }
 
-    /// Copies a folder with all in it, and then removes what was copied. What came or changed meanwhile stays where it is;
-    /// where something was refused all does, and nothing comes.
-    async fn carry_each(self, from: &VirtualPath, to: &VirtualPath) -> Result<Vec<Failure>, VfsError> {
-        let all = self.below(from).await?;
-        let failures = self.copy_unseen((from, to), &all, false, pending()).await?;
+    /// Moves a folder by copying it and then removing the copied entries.
+    ///
+    /// Entries that were added or changed in the meantime remain at the source. If any entry cannot be copied, the
+    /// whole source remains and the destination is not created.
+    async fn move_folder_by_copy(self, from: &VirtualPath, to: &VirtualPath) -> Result<Vec<EntryFailure>, VfsError> {
+        let entries = self.walk(from).await?;
+        let failures = self.copy_staged((from, to), &entries, false, pending()).await?;
         match failures.is_empty() {
-            true => self.remove_found(from, all, true).await,
+            true => self.remove_entries(from, entries, true).await,
             false => Ok(failures),
         }
     }
 
-    /// Copies a folder to a name that nothing has, with all in it that can be where `deep`, and with what clients have
-    /// set of each; links are left out. Gives what was refused. Where the storage has failed, or [`FAILURES_MAX`] were
-    /// refused, nothing has come.
-    pub async fn copy_each(self, from: &VirtualPath, to: &VirtualPath, deep: bool) -> Result<Vec<Failure>, VfsError> {
-        let all = if deep { self.below(from).await? } else { Vec::new() };
-        self.copy_unseen((from, to), &all, true, pending()).await
+    /// Copies a folder to a path that does not exist, including its contents if `recursive`, and continues past
+    /// rejected entries.
+    ///
+    /// Properties set by clients are copied and links are skipped. Returns the failures. If the storage fails or there
+    /// are [`MAX_FAILURES`] failures, the destination is not created.
+    pub async fn copy_best_effort(
+        self,
+        from: &VirtualPath,
+        to: &VirtualPath,
+        recursive: bool,
+    ) -> Result<Vec<EntryFailure>, VfsError> {
+        let entries = if recursive { self.walk(from).await? } else { Vec::new() };
+        self.copy_staged((from, to), &entries, true, pending()).await
     }
 
-    /// Copies what was found below a folder to a name that nothing has. Nobody sees it before it is done, and it never
-    /// comes where whoever waits for it has `left` before, or something was refused and not `partly` will do.
-    async fn copy_unseen(
+    /// Copies `entries` into a staged folder, which stays invisible until it is published at `to`. `to` must not exist.
+    ///
+    /// The folder is discarded if `cancel` completes first, or if an entry fails and `allow_partial` is not set.
+    async fn copy_staged(
         self,
         (from, to): (&VirtualPath, &VirtualPath),
-        all: &[Found],
-        partly: bool,
-        left: impl Future<Output = VfsError>,
-    ) -> Result<Vec<Failure>, VfsError> {
-        let folder = self.vfs.begin_folder(self.session, to).await?;
-        let inside = Walker {
-            vfs: folder.door(),
+        entries: &[TreeEntry],
+        allow_partial: bool,
+        cancel: impl Future<Output = VfsError>,
+    ) -> Result<Vec<EntryFailure>, VfsError> {
+        let folder = self.vfs.create_staged_folder(self.session, to).await?;
+        let staged_ops = TreeOps {
+            vfs: folder.vfs(),
             session: self.session,
         };
         let copied = tokio::select! {
-            copied = inside.fill(from, to, all) => copied,
-            error = left => Err(error),
+            copied = staged_ops.copy_entries(from, to, entries) => copied,
+            error = cancel => Err(error),
         };
-        let copied = if partly { copied.and_then(refused_alone) } else { copied };
-        let comes = copied.as_ref().is_ok_and(|refused| partly || refused.is_empty());
-        folder.end(comes).await?;
+        let copied = if allow_partial {
+            copied.and_then(check_partial_copy)
+        } else {
+            copied
+        };
+        let publish = copied
+            .as_ref()
+            .is_ok_and(|failures| allow_partial || failures.is_empty());
+        folder.finish(publish).await?;
         copied
     }
 
-    /// Copies what was found below `from` into the new folder `to`. Gives what was refused, at most [`FAILURES_MAX`], then
-    /// it stops.
-    async fn fill(self, from: &VirtualPath, to: &VirtualPath, all: &[Found]) -> Result<Vec<Failure>, VfsError> {
-        let _ = self.vfs.copy_note(self.session, from, to).await;
-        let mut failures: Vec<Failure> = Vec::new();
-        for found in all {
-            let Some(rest) = found.path.below(from) else { continue };
+    /// Copies `entries` from below `from` into the new folder `to`. Returns the failures, and stops after
+    /// [`MAX_FAILURES`] of them.
+    async fn copy_entries(
+        self,
+        from: &VirtualPath,
+        to: &VirtualPath,
+        entries: &[TreeEntry],
+    ) -> Result<Vec<EntryFailure>, VfsError> {
+        let _ = self.vfs.copy_xattr(self.session, from, to).await;
+        let mut failures: Vec<EntryFailure> = Vec::new();
+        for entry in entries {
+            let Some(rest) = entry.path.relative_to(from) else {
+                continue;
+            };
             let target = to.join(rest);
             let target = target.map_err(|error| VfsError::InvalidName(error.to_string()))?;
             if failures.iter().any(|failure| target.is_within(&failure.path)) {
                 continue;
             }
-            let done = match found.attributes.file_type {
-                FileType::Folder => self.vfs.make_folder(self.session, &target, None).await,
-                FileType::File if !found.attributes.partial => self.copy_file(&found.path, &target, false).await,
+            let result = match entry.attributes.file_type {
+                FileType::Folder => self.vfs.create_folder(self.session, &target, None).await,
+                FileType::File if !entry.attributes.partial => self.copy_file(&entry.path, &target, false).await,
                 FileType::File | FileType::Link | FileType::Other => Ok(()),
             };
-            match done {
-                Ok(()) if found.attributes.file_type == FileType::Folder => {
-                    let _ = self.vfs.copy_note(self.session, &found.path, &target).await;
+            match result {
+                Ok(()) if entry.attributes.file_type == FileType::Folder => {
+                    let _ = self.vfs.copy_xattr(self.session, &entry.path, &target).await;
                 }
                 Ok(()) => {}
                 Err(error @ VfsError::Revoked(_)) => return Err(error),
-                Err(error) => failures.push(Failure { path: target, error }),
+                Err(error) => failures.push(EntryFailure { path: target, error }),
             }
-            if failures.len() >= FAILURES_MAX {
+            if failures.len() >= MAX_FAILURES {
                 break;
             }
         }
         Ok(failures)
     }
 
-    /// Copies a file; without `overwrite` nothing may have the name.
+    /// Copies a file. Without `overwrite`, `to` must not exist.
     pub async fn copy_file(self, from: &VirtualPath, to: &VirtualPath, overwrite: bool) -> Result<(), VfsError> {
-        let reading = OpenOptions {
+        let read_options = OpenOptions {
             read: true,
             ..OpenOptions::default()
         };
-        let source = self.vfs.open(self.session, from, &reading).await?;
+        let source = self.vfs.open(self.session, from, &read_options).await?;
         let attributes = source.attributes().await?;
         if attributes.file_type == FileType::Folder {
             return Err(VfsError::IsFolder);
         }
-        let writing = OpenOptions {
+        let write_options = OpenOptions {
             write: true,
             create: true,
             truncate: overwrite,
@@ -450,41 +515,49 @@ impl Walker<'_> {
             mode: Some(attributes.mode & 0o777),
             ..OpenOptions::default()
         };
-        let target = self.vfs.open(self.session, to, &writing).await?;
-        target.announce(attributes.size).await?;
+        let target = self.vfs.open(self.session, to, &write_options).await?;
+        target.check_announced_size(attributes.size).await?;
         source.copy_to(0, None, &target, 0).await?;
-        target.take_note(&source).await?;
+        target.copy_xattr_from(&source).await?;
         source.commit().await?;
         target.commit().await
     }
 
-    /// Copies a folder with all in it to a name that nothing has; links are left out. Nobody sees it before it is whole,
-    /// and what was refused something, or whose client has left, never comes.
+    /// Copies a folder recursively to a path that does not exist, skipping links.
+    ///
+    /// The copy is invisible until it is complete, and is discarded if any entry fails or the client disconnects.
     pub async fn copy(self, from: &VirtualPath, to: &VirtualPath) -> Result<(), VfsError> {
         if to.is_within(from) {
             let reason = "a folder cannot be copied into itself";
             return Err(VfsError::Unsupported(reason.to_owned()));
         }
-        let all = self.below(from).await?;
-        let folder = self.vfs.begin_folder(self.session, to).await?;
-        let inside = Walker {
-            vfs: folder.door(),
+        let entries = self.walk(from).await?;
+        let folder = self.vfs.create_staged_folder(self.session, to).await?;
+        let staged_ops = TreeOps {
+            vfs: folder.vfs(),
             session: self.session,
         };
-        let copied = inside.fill_with_all(from, to, all).await;
-        folder.end(copied.is_ok()).await?;
+        let copied = staged_ops.copy_entries_strict(from, to, entries).await;
+        folder.finish(copied.is_ok()).await?;
         copied
     }
 
-    /// Copies all that was found below `from` into the new folder `to`, or ends with the first that is refused.
-    async fn fill_with_all(self, from: &VirtualPath, to: &VirtualPath, all: Vec<Found>) -> Result<(), VfsError> {
-        for found in all {
-            let Some(rest) = found.path.below(from) else { continue };
+    /// Copies `entries` from below `from` into the new folder `to`, stopping at the first error.
+    async fn copy_entries_strict(
+        self,
+        from: &VirtualPath,
+        to: &VirtualPath,
+        entries: Vec<TreeEntry>,
+    ) -> Result<(), VfsError> {
+        for entry in entries {
+            let Some(rest) = entry.path.relative_to(from) else {
+                continue;
+            };
             let target = to.join(rest);
             let target = target.map_err(|error| VfsError::InvalidName(error.to_string()))?;
-            match found.attributes.file_type {
-                FileType::Folder => self.vfs.make_folder(self.session, &target, None).await?,
-                FileType::File if !found.attributes.partial => self.copy_file(&found.path, &target, false).await?,
+            match entry.attributes.file_type {
+                FileType::Folder => self.vfs.create_folder(self.session, &target, None).await?,
+                FileType::File if !entry.attributes.partial => self.copy_file(&entry.path, &target, false).await?,
                 FileType::File | FileType::Link | FileType::Other => {}
             }
         }

@@ -1,7 +1,7 @@
-//! All that is below a folder, found before anything is done with it, within the bounds of a request and of its session:
-//! it is held until all is done, and a client can ask for hundreds of such folders at a time.
+//! Lists a folder recursively before an operation changes anything.
 //!
-//! What is done with it is left to `tree`.
+//! The listing stays in memory until the operation finishes, and a client can run hundreds of operations concurrently,
+//! so its size is limited both per request and per session.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -10,92 +10,92 @@ use argosy_model::path::VirtualPath;
 use argosy_session::Session;
 use argosy_vfs::{Attributes, FileType, VfsError};
 
-use super::{DEPTH_MAX, ENTRIES_MAX, PATHS_BYTES_MAX, Walker, too_many};
+use super::{MAX_DEPTH, MAX_ENTRIES, MAX_TOTAL_PATH_BYTES, TreeOps, too_large_error};
 
-/// Bytes of all trees together that one session has in hand. The largest takes about a third, and no request has more
-/// than two in hand.
-const TREES_BYTES_MAX: u64 = 4 * PATHS_BYTES_MAX as u64;
-/// Entries of a folder that are asked for at one time.
-const ENTRIES_PER_STEP: usize = 512;
+/// Memory budget in bytes for all tree listings of one session. The largest possible listing takes about a third of it,
+/// and no request holds more than two.
+const MAX_SESSION_TREE_BYTES: u64 = 4 * MAX_TOTAL_PATH_BYTES as u64;
+/// Number of folder entries read per call.
+const LIST_BATCH_SIZE: usize = 512;
 
-/// What was found below a folder, folders before what is in them.
-pub struct Found {
+/// An entry of a tree listing, in which folders precede their contents.
+pub struct TreeEntry {
     pub path: VirtualPath,
     pub attributes: Attributes,
-    _held: Share,
+    _reservation: Reservation,
 }
 
-/// Bytes of a session's trees; given back when dropped.
+/// A part of a session's memory budget for tree listings. Released on drop.
 #[derive(Debug)]
-struct Share {
+struct Reservation {
     session: Arc<Session>,
     bytes: u64,
 }
 
-impl Share {
-    /// Takes so many bytes where the session then has at most `most` in hand.
-    fn take(session: &Arc<Session>, bytes: u64, most: u64) -> Result<Self, VfsError> {
-        let held = session.trees_bytes.fetch_add(bytes, Ordering::Relaxed) + bytes;
-        let share = Self {
+impl Reservation {
+    /// Reserves `bytes`, unless that would bring the session's total above `max_bytes`.
+    fn acquire(session: &Arc<Session>, bytes: u64, max_bytes: u64) -> Result<Self, VfsError> {
+        let total = session.tree_bytes.fetch_add(bytes, Ordering::Relaxed) + bytes;
+        let reservation = Self {
             session: session.clone(),
             bytes,
         };
-        if held <= most {
-            return Ok(share);
+        if total <= max_bytes {
+            return Ok(reservation);
         }
         Err(VfsError::Busy(
-            "the session has too many large folders in hand at one time; wait until one is done".to_owned(),
+            "too many operations on large folders are in progress in this session; wait for one to finish".to_owned(),
         ))
     }
 }
 
-impl Drop for Share {
+impl Drop for Reservation {
     fn drop(&mut self) {
-        self.session.trees_bytes.fetch_sub(self.bytes, Ordering::Relaxed);
+        self.session.tree_bytes.fetch_sub(self.bytes, Ordering::Relaxed);
     }
 }
 
-impl Walker<'_> {
-    /// All that is below `top`, itself left out. Nothing is changed before all is known.
-    pub async fn below(self, top: &VirtualPath) -> Result<Vec<Found>, VfsError> {
-        self.below_within(top, TREES_BYTES_MAX).await
+impl TreeOps<'_> {
+    /// Returns all entries below `root`, excluding `root`. The listing is complete before the caller changes anything.
+    pub async fn walk(self, root: &VirtualPath) -> Result<Vec<TreeEntry>, VfsError> {
+        self.walk_with_budget(root, MAX_SESSION_TREE_BYTES).await
     }
 
-    /// The same where the session then has at most `most` bytes of trees in hand.
-    pub async fn below_within(self, top: &VirtualPath, most: u64) -> Result<Vec<Found>, VfsError> {
-        let mut found = Vec::new();
+    /// Like [`walk`](Self::walk), with `max_bytes` as the session's memory budget.
+    pub async fn walk_with_budget(self, root: &VirtualPath, max_bytes: u64) -> Result<Vec<TreeEntry>, VfsError> {
+        let mut tree = Vec::new();
         let mut bytes = 0;
-        let mut folders = vec![(top.clone(), 0)];
+        let mut folders = vec![(root.clone(), 0)];
         while let Some((folder, depth)) = folders.pop() {
-            if depth >= DEPTH_MAX {
-                return Err(too_many());
+            if depth >= MAX_DEPTH {
+                return Err(too_large_error());
             }
             let mut listing = self.vfs.list(self.session, &folder).await?;
             loop {
-                let entries = listing.next(ENTRIES_PER_STEP).await?;
+                let entries = listing.next(LIST_BATCH_SIZE).await?;
                 if entries.is_empty() {
                     break;
                 }
                 for entry in entries {
-                    let named = folder.join(&entry.name);
-                    let path = named.map_err(|error| VfsError::InvalidName(error.to_string()))?;
+                    let joined = folder.join(&entry.name);
+                    let path = joined.map_err(|error| VfsError::InvalidName(error.to_string()))?;
                     bytes += path.as_bytes().len();
-                    if found.len() >= ENTRIES_MAX || bytes > PATHS_BYTES_MAX {
-                        return Err(too_many());
+                    if tree.len() >= MAX_ENTRIES || bytes > MAX_TOTAL_PATH_BYTES {
+                        return Err(too_large_error());
                     }
                     if entry.attributes.file_type == FileType::Folder {
                         folders.push((path.clone(), depth + 1));
                     }
-                    let held = (path.as_bytes().len() + size_of::<Found>()) as u64;
-                    found.push(Found {
+                    let entry_bytes = (path.as_bytes().len() + size_of::<TreeEntry>()) as u64;
+                    tree.push(TreeEntry {
                         path,
                         attributes: entry.attributes,
-                        _held: Share::take(self.session, held, most)?,
+                        _reservation: Reservation::acquire(self.session, entry_bytes, max_bytes)?,
                     });
                 }
             }
         }
-        Ok(found)
+        Ok(tree)
     }
 }
 
@@ -115,16 +115,16 @@ mod tests {
     }
 
     #[test]
-    fn a_session_has_so_much_of_trees_in_hand_and_no_more() {
+    fn limits_tree_memory_per_session() {
         let registry = Arc::default();
-        let (one, other) = (session(&registry, 1), session(&registry, 2));
-        let all = Share::take(&one, TREES_BYTES_MAX, TREES_BYTES_MAX).unwrap();
-        let refused = Share::take(&one, 1, TREES_BYTES_MAX);
-        assert!(matches!(refused, Err(VfsError::Busy(_))));
-        assert!(Share::take(&other, 1, TREES_BYTES_MAX).is_ok());
-        // What must not stay is removed all the same.
-        assert!(Share::take(&one, 1, u64::MAX).is_ok());
+        let (first, second) = (session(&registry, 1), session(&registry, 2));
+        let all = Reservation::acquire(&first, MAX_SESSION_TREE_BYTES, MAX_SESSION_TREE_BYTES).unwrap();
+        let rejected = Reservation::acquire(&first, 1, MAX_SESSION_TREE_BYTES);
+        assert!(matches!(rejected, Err(VfsError::Busy(_))));
+        assert!(Reservation::acquire(&second, 1, MAX_SESSION_TREE_BYTES).is_ok());
+        // Removing a temporary tree ignores the budget.
+        assert!(Reservation::acquire(&first, 1, u64::MAX).is_ok());
         drop(all);
-        assert!(Share::take(&one, TREES_BYTES_MAX, TREES_BYTES_MAX).is_ok());
+        assert!(Reservation::acquire(&first, MAX_SESSION_TREE_BYTES, MAX_SESSION_TREE_BYTES).is_ok());
     }
 }

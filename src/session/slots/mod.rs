@@ -1,12 +1,14 @@
-//! An account's own `max_sessions` holds over all nodes: each session of such an account takes one of its places.
+//! Enforces an account's `max_sessions` across the cluster. Each session of such an account occupies one of its slots.
 //!
-//! Who signs in to it asks the leader once. The leader counts a place from the moment in which it gives it, so that
-//! logins that arrive together on several nodes never get more than there are. Every node tells all others at once what
-//! its sessions took and gave back, and every [`TOLD_EVERY`] all that they hold. So each node can lead the next moment,
-//! and decides by itself, by what it was told, where no leader answers within [`ASKED_MAX`]. What a node that was killed
-//! or is cut off held is free once nothing was heard of it for [`KEPT`]: who is without the others counts for itself.
+//! A login requests a slot from the leader once. The leader counts a slot from the moment it grants it, so concurrent
+//! logins on several nodes cannot exceed the limit.
 //!
-//! Carrying questions and news from node to node is left to `node`.
+//! Every node broadcasts acquired and released slots immediately, and all the slots it holds every
+//! [`BROADCAST_INTERVAL`]. Any node can therefore take over as leader, and a node decides from its own table if no
+//! leader responds within [`REQUEST_TIMEOUT`]. The slots of a crashed or partitioned node expire after [`SLOT_TTL`]
+//! without an update, so an isolated node ends up counting only its own sessions.
+//!
+//! The server transports requests and updates between nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -22,15 +24,15 @@ use tokio::time::Instant;
 
 use super::{Registry, Session};
 
-/// A failure to have the leader count sessions or failed logins.
+/// A failed request to the leader to count a session or a failed login.
 #[derive(Debug, thiserror::Error)]
 #[allow(missing_docs, reason = "the messages describe the variants")]
 pub enum LeaderError {
     #[error("no leader is known")]
     NoLeader,
-    #[error("the leader did not answer in time")]
+    #[error("the leader did not respond in time")]
     Timeout,
-    #[error("the leader did not count: {0}")]
+    #[error("the request to the leader failed: {0}")]
     Request(#[source] Box<dyn std::error::Error + Send + Sync>),
 }
 
@@ -41,260 +43,272 @@ impl LeaderError {
     }
 }
 
-/// How long a login waits for the leader.
-pub const ASKED_MAX: Duration = Duration::from_millis(500);
-/// How often a node tells the others all that its sessions hold.
-pub const TOLD_EVERY: Duration = Duration::from_secs(1);
-/// How long a place is held that its node does not tell of any more.
-pub const KEPT: Duration = Duration::from_secs(5);
+/// How long a login waits for the leader's response.
+pub const REQUEST_TIMEOUT: Duration = Duration::from_millis(500);
+/// Interval at which a node broadcasts all the slots that it holds.
+pub const BROADCAST_INTERVAL: Duration = Duration::from_secs(1);
+/// How long a slot remains occupied without an update from its node.
+pub const SLOT_TTL: Duration = Duration::from_secs(5);
 
-/// One of an account's places.
+/// One session slot of an account.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Place {
-    /// Whose.
+pub struct SessionSlot {
+    /// The account that the slot belongs to.
     pub account: Name,
-    /// The session's, or [shared](Session::shares) with those of the same client on other nodes.
+    /// The session's ID, or an ID [shared](Session::share_slot) by the same client's sessions on several nodes.
     pub id: u128,
 }
 
-/// What the leader is asked for.
+/// A request to the leader for a slot.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SlotRequest {
-    /// The place.
-    pub place: Place,
-    /// How many the account has.
+    /// The requested slot.
+    #[serde(rename = "place")]
+    pub slot: SessionSlot,
+    /// The account's session limit.
     pub max: u32,
-    /// As in [`SlotUpdate`].
+    /// The sender's sequence number, as in [`SlotUpdate`].
     pub number: u64,
 }
 
-/// What a node tells the others of one of its places.
+/// A node's announcement that it holds or has released a slot.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SlotUpdate {
-    /// Which.
-    pub place: Place,
-    /// Held, or given back.
+    /// The slot.
+    #[serde(rename = "place")]
+    pub slot: SessionSlot,
+    /// `true` if the node holds the slot, `false` if it has released it.
     pub is_held: bool,
-    /// Counts up with all that the node says: one message may overtake another, and the later word holds.
+    /// The sender's sequence number. Messages can be reordered, so the one with the highest number wins.
     pub number: u64,
 }
 
-/// The leader, seen from any node.
-pub trait Leader: Send + Sync + 'static {
-    /// The id of the node that asks.
-    fn node(&self) -> u64;
+/// A node's means of requesting slots from the current leader.
+pub trait LeaderClient: Send + Sync + 'static {
+    /// Returns the ID of the local node.
+    fn node_id(&self) -> u64;
 
-    /// Asks it for a place; whether there was one. An error: nobody leads, or it does not answer.
-    fn give(&self, wish: SlotRequest) -> BoxFuture<'static, Result<bool, LeaderError>>;
+    /// Requests a slot and returns whether it was granted. Fails if there is no leader or it does not respond.
+    fn request_slot(&self, request: SlotRequest) -> BoxFuture<'static, Result<bool, LeaderError>>;
 }
 
-/// What was last heard of a place.
-struct Told {
+/// The last known state of a slot on one node.
+struct SlotState {
     is_held: bool,
     number: u64,
-    at: Instant,
+    updated_at: Instant,
 }
 
-/// By place and node.
-type AllTold = BTreeMap<(Place, u64), Told>;
+/// Slot states by slot and node ID.
+type SlotStates = BTreeMap<(SessionSlot, u64), SlotState>;
 
-/// The places of all nodes, as this one was told. As many as there are sessions, and those that ended a moment ago.
+/// This node's knowledge of the slots of all nodes, with one entry for each live or recently ended session.
 #[derive(Default)]
-pub struct Places {
-    told: Mutex<AllTold>,
-    /// What the others are still to be told.
-    untold: Mutex<Vec<SlotUpdate>>,
-    /// The number of this node's last word. After a restart it begins anew: what was said before is forgotten by then, or
-    /// [`KEPT`] after.
-    said: AtomicU64,
+pub struct SlotTable {
+    states: Mutex<SlotStates>,
+    /// Updates that have not been broadcast yet.
+    pending: Mutex<Vec<SlotUpdate>>,
+    /// This node's next sequence number. It starts from zero after a restart; other nodes forget the earlier updates
+    /// within [`SLOT_TTL`].
+    sequence: AtomicU64,
     changed: Notify,
-    leader: OnceLock<Arc<dyn Leader>>,
+    leader: OnceLock<Arc<dyn LeaderClient>>,
 }
 
-impl std::fmt::Debug for Places {
+impl std::fmt::Debug for SlotTable {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Places").finish_non_exhaustive()
+        f.debug_struct("SlotTable").finish_non_exhaustive()
     }
 }
 
-impl Places {
-    /// From now on there is a cluster. Before, the registry's own count decides alone.
-    pub fn led(&self, leader: Arc<dyn Leader>) {
+impl SlotTable {
+    /// Connects the table to the cluster. Until this is called, only the registry's local count limits sessions.
+    pub fn set_leader_client(&self, leader: Arc<dyn LeaderClient>) {
         let _ = self.leader.set(leader);
     }
 
-    /// Gives a place to a session of `node` if one is left.
-    pub fn give(&self, node: u64, wish: &SlotRequest, now: Instant) -> bool {
-        let mut told = self.told();
-        let place = |id| Place {
-            account: wish.place.account.clone(),
+    /// Grants the requested slot to `node` if the account's limit allows it. Returns `true` if it was granted.
+    pub fn try_grant(&self, node: u64, request: &SlotRequest, now: Instant) -> bool {
+        let mut states = self.states();
+        let slot = |id| SessionSlot {
+            account: request.slot.account.clone(),
             id,
         };
-        let of_account = told.range((place(0), 0)..=(place(u128::MAX), u64::MAX));
-        let held = of_account.filter(|(_, told)| told.is_held && now.duration_since(told.at) < KEPT);
-        let mut held: BTreeSet<u128> = held.map(|((place, _), _)| place.id).collect();
-        // A client that has it on another node goes on with it here.
-        let is_given = !held.insert(wish.place.id) || held.len() <= wish.max as usize;
-        if is_given {
-            // Its client may have left meanwhile, and that may have been told first.
-            let held = Told {
+        let account_slots = states.range((slot(0), 0)..=(slot(u128::MAX), u64::MAX));
+        let held = account_slots.filter(|(_, state)| state.is_held && now.duration_since(state.updated_at) < SLOT_TTL);
+        let mut held: BTreeSet<u128> = held.map(|((slot, _), _)| slot.id).collect();
+        // A client that already holds this slot on another node may use it here too.
+        let granted = !held.insert(request.slot.id) || held.len() <= request.max as usize;
+        if granted {
+            // The client may have disconnected already, and its release may have arrived first. `merge` then keeps the
+            // release.
+            let state = SlotState {
                 is_held: true,
-                number: wish.number,
-                at: now,
+                number: request.number,
+                updated_at: now,
             };
-            enter(&mut told, (wish.place.clone(), node), held);
+            merge(&mut states, (request.slot.clone(), node), state);
         }
-        is_given
+        granted
     }
 
-    /// Takes in what `node` tells.
-    pub fn learn(&self, node: u64, news: &[SlotUpdate], now: Instant) {
-        let mut told = self.told();
-        for SlotUpdate { place, is_held, number } in news {
-            let word = Told {
+    /// Applies updates received from `node`.
+    pub fn apply_updates(&self, node: u64, updates: &[SlotUpdate], now: Instant) {
+        let mut states = self.states();
+        for SlotUpdate { slot, is_held, number } in updates {
+            let state = SlotState {
                 is_held: *is_held,
                 number: *number,
-                at: now,
+                updated_at: now,
             };
-            enter(&mut told, (place.clone(), node), word);
+            merge(&mut states, (slot.clone(), node), state);
         }
     }
 
-    /// Resolves when there is something to tell.
+    /// Waits until there are updates to broadcast.
     pub async fn changed(&self) {
         self.changed.notified().await;
     }
 
     fn next_number(&self) -> u64 {
-        self.said.fetch_add(1, Ordering::Relaxed)
+        self.sequence.fetch_add(1, Ordering::Relaxed)
     }
 
-    fn tell(&self, place: Place, is_held: bool) {
+    fn announce(&self, slot: SessionSlot, is_held: bool) {
         let Some(leader) = self.leader.get() else {
             return;
         };
-        let news = SlotUpdate {
-            place,
+        let update = SlotUpdate {
+            slot,
             is_held,
             number: self.next_number(),
         };
-        // This node knows it at once: whoever leaves and comes back to it finds its place free.
-        self.learn(leader.node(), std::slice::from_ref(&news), Instant::now());
-        self.untold().push(news);
+        // Apply the update locally right away, so that a client that reconnects to this node finds its slot free.
+        self.apply_updates(leader.node_id(), std::slice::from_ref(&update), Instant::now());
+        self.pending().push(update);
         self.changed.notify_one();
     }
 
-    fn told(&self) -> MutexGuard<'_, AllTold> {
-        self.told.lock()
+    fn states(&self) -> MutexGuard<'_, SlotStates> {
+        self.states.lock()
     }
 
-    fn untold(&self) -> MutexGuard<'_, Vec<SlotUpdate>> {
-        self.untold.lock()
+    fn pending(&self) -> MutexGuard<'_, Vec<SlotUpdate>> {
+        self.pending.lock()
     }
 }
 
-/// Takes in what a node says of a place, unless it has said something since.
-fn enter(all: &mut AllTold, place: (Place, u64), word: Told) {
-    if all.get(&place).is_none_or(|former| former.number <= word.number) {
-        all.insert(place, word);
+/// Stores the state of a slot unless a newer state from the same node is already stored.
+fn merge(states: &mut SlotStates, key: (SessionSlot, u64), state: SlotState) {
+    if states.get(&key).is_none_or(|previous| previous.number <= state.number) {
+        states.insert(key, state);
     }
 }
 
 impl Session {
-    /// Its place is that of the sessions that the same client has on other nodes; the first word stays.
-    pub fn shares(&self, place: u128) {
-        let _ = self.place.set(place);
+    /// Makes the session share a slot with the same client's sessions on other nodes. Only the first call has an
+    /// effect.
+    pub fn share_slot(&self, slot_id: u128) {
+        let _ = self.shared_slot.set(slot_id);
     }
 
-    /// Whether its account has a `max_sessions` of its own, and it so takes a place.
-    pub fn counts(&self, counts: bool) {
-        self.counts.store(counts, Ordering::Relaxed);
+    /// Sets whether the session occupies a slot, which it does if its account has its own `max_sessions`.
+    pub fn set_uses_slot(&self, uses_slot: bool) {
+        self.uses_slot.store(uses_slot, Ordering::Relaxed);
     }
 
-    fn place(&self) -> Place {
-        Place {
+    fn slot(&self) -> SessionSlot {
+        SessionSlot {
             account: self.account().clone(),
-            id: self.place_id(),
+            id: self.slot_id(),
         }
     }
 
-    fn place_id(&self) -> u128 {
-        self.place.get().copied().unwrap_or(self.id.0)
+    fn slot_id(&self) -> u128 {
+        self.shared_slot.get().copied().unwrap_or(self.id.0)
     }
 }
 
 impl Registry {
-    /// The places of all nodes.
-    pub fn places(&self) -> &Places {
-        &self.places
+    /// Returns the table of the slots of all nodes.
+    pub fn slots(&self) -> &SlotTable {
+        &self.slots
     }
 
-    /// Takes a place for a session that was just registered, of an account that has `max`; whether one was left.
-    pub async fn take_place(&self, session: &Session, max: u32) -> bool {
-        let Some(leader) = self.places.leader.get() else {
+    /// Acquires a slot for a newly registered session whose account has the limit `max`. Returns `false` if none is
+    /// free.
+    pub async fn acquire_slot(&self, session: &Session, max: u32) -> bool {
+        let Some(leader) = self.slots.leader.get() else {
             return true;
         };
-        // Whatever comes of the question, and though the client left before the answer: its end is told.
-        session.counts(true);
-        let wish = SlotRequest {
-            place: session.place(),
+        // Set this first, so that the release is announced whatever the response is, even if the client disconnects
+        // before it arrives.
+        session.set_uses_slot(true);
+        let request = SlotRequest {
+            slot: session.slot(),
             max,
-            number: self.places.next_number(),
+            number: self.slots.next_number(),
         };
-        let given = tokio::time::timeout(ASKED_MAX, leader.give(wish.clone())).await;
-        let given = given.unwrap_or(Err(LeaderError::Timeout));
-        let is_given = given.unwrap_or_else(|reason| {
-            tracing::debug!(%reason, "this node counts the sessions of an account by itself");
-            self.places.give(leader.node(), &wish, Instant::now())
+        let response = tokio::time::timeout(REQUEST_TIMEOUT, leader.request_slot(request.clone())).await;
+        let response = response.unwrap_or(Err(LeaderError::Timeout));
+        let granted = response.unwrap_or_else(|reason| {
+            tracing::debug!(%reason, "leader unavailable; enforcing the account's session limit locally");
+            self.slots.try_grant(leader.node_id(), &request, Instant::now())
         });
-        if is_given {
-            session.waits.store(false, Ordering::Relaxed);
-            self.places.tell(wish.place, true);
+        if granted {
+            session.awaiting_slot.store(false, Ordering::Relaxed);
+            self.slots.announce(request.slot, true);
         }
-        is_given
+        granted
     }
 
-    /// A session has ended, and those in `live` go on, one of the same client perhaps, with its place. To be called before
-    /// `live` is let go: so whoever finds no place held here finds all told of, and what begins next has a later word.
-    pub(super) fn give_back(&self, live: &BTreeMap<SessionId, Arc<Session>>, session: &Session) {
-        let id = session.place_id();
-        if session.counts.load(Ordering::Relaxed) && !live.values().any(|other| other.place_id() == id) {
-            self.places.tell(session.place(), false);
+    /// Releases the slot of an ended session, unless a session in `live` shares it.
+    ///
+    /// The caller must still hold the lock on `live`. This ensures that all releases are queued by the time
+    /// [`holds_slots`](Self::holds_slots) returns `false`, and that the next session gets a higher sequence number.
+    pub(super) fn release_slot(&self, live: &BTreeMap<SessionId, Arc<Session>>, session: &Session) {
+        let id = session.slot_id();
+        if session.uses_slot.load(Ordering::Relaxed) && !live.values().any(|other| other.slot_id() == id) {
+            self.slots.announce(session.slot(), false);
         }
     }
 
-    /// Whether a session here takes a place.
-    pub fn holds_places(&self) -> bool {
+    /// Returns `true` if any session on this node occupies a slot.
+    pub fn holds_slots(&self) -> bool {
         let live = self.lock();
-        live.values().any(|session| session.counts.load(Ordering::Relaxed))
+        live.values().any(|session| session.uses_slot.load(Ordering::Relaxed))
     }
 
-    /// What the other nodes are to be told: what changed since the last call, or `all` that is held here besides.
-    pub fn news(&self, all: bool) -> Vec<SlotUpdate> {
-        let Some(leader) = self.places.leader.get() else {
+    /// Returns the updates to broadcast: the changes since the last call and, with `include_all`, every slot that this
+    /// node holds.
+    pub fn take_slot_updates(&self, include_all: bool) -> Vec<SlotUpdate> {
+        let Some(leader) = self.slots.leader.get() else {
             return Vec::new();
         };
-        // Before the sessions are listed: the end of one that ends meanwhile is a later word.
-        let number = self.places.next_number();
-        let mut news = std::mem::take(&mut *self.places.untold());
-        if all {
+        // Take the number before listing the sessions, so that a concurrent release gets a higher one.
+        let number = self.slots.next_number();
+        let mut updates = std::mem::take(&mut *self.slots.pending());
+        if include_all {
             let now = Instant::now();
-            self.places.told().retain(|_, told| now.duration_since(told.at) < KEPT);
+            self.slots
+                .states()
+                .retain(|_, state| now.duration_since(state.updated_at) < SLOT_TTL);
             let live = self.list();
-            // One that still waits would be given the place that it is said to have, though there is none.
-            let counted = |session: &&Arc<Session>| {
-                session.counts.load(Ordering::Relaxed) && !session.waits.load(Ordering::Relaxed)
+            // Skip sessions that are still waiting. If their slot were announced as held, the leader would grant it
+            // even with the limit reached.
+            let holds_slot = |session: &&Arc<Session>| {
+                session.uses_slot.load(Ordering::Relaxed) && !session.awaiting_slot.load(Ordering::Relaxed)
             };
-            let held = live.iter().filter(counted).map(|session| SlotUpdate {
-                place: session.place(),
+            let held = live.iter().filter(holds_slot).map(|session| SlotUpdate {
+                slot: session.slot(),
                 is_held: true,
                 number,
             });
             let held: Vec<_> = held.collect();
-            self.places.learn(leader.node(), &held, now);
-            news.extend(held);
+            self.slots.apply_updates(leader.node_id(), &held, now);
+            updates.extend(held);
         }
-        news
+        updates
     }
 }
 

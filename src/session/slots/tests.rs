@@ -1,31 +1,31 @@
 use super::*;
 use crate::slots::LeaderError;
-use crate::{NewSession, Registered, testing};
+use crate::{NewSession, RegisteredSession, testing};
 
 /// Three nodes in one process.
 struct Cluster {
     nodes: Vec<Arc<Registry>>,
-    /// Which one leads, if any does.
+    /// The index of the leader, if there is one.
     leader: Mutex<Option<usize>>,
 }
 
 struct Member(Arc<Cluster>, usize);
 
-impl Leader for Member {
-    fn node(&self) -> u64 {
+impl LeaderClient for Member {
+    fn node_id(&self) -> u64 {
         self.1 as u64
     }
 
-    fn give(&self, wish: SlotRequest) -> BoxFuture<'static, Result<bool, LeaderError>> {
-        let (cluster, node) = (self.0.clone(), self.node());
+    fn request_slot(&self, request: SlotRequest) -> BoxFuture<'static, Result<bool, LeaderError>> {
+        let (cluster, node) = (self.0.clone(), self.node_id());
         Box::pin(async move {
-            // On the way there others may be asked for too.
+            // Simulate latency, so that concurrent requests interleave.
             tokio::task::yield_now().await;
             let leader = *cluster.leader.lock();
             let leader = &cluster.nodes[leader.ok_or(LeaderError::NoLeader)?];
-            let given = leader.places().give(node, &wish, Instant::now());
+            let granted = leader.slots().try_grant(node, &request, Instant::now());
             tokio::task::yield_now().await;
-            Ok(given)
+            Ok(granted)
         })
     }
 }
@@ -36,197 +36,219 @@ fn cluster() -> Arc<Cluster> {
         nodes: nodes.collect(),
         leader: Mutex::new(Some(0)),
     });
-    for (at, node) in cluster.nodes.iter().enumerate() {
-        node.places().led(Arc::new(Member(cluster.clone(), at)));
+    for (index, node) in cluster.nodes.iter().enumerate() {
+        node.slots().set_leader_client(Arc::new(Member(cluster.clone(), index)));
     }
     cluster
 }
 
 impl Cluster {
-    /// Signs in as `alice` at a node; `None`: she has no place left. What `shared` is, a client's sessions have in common.
-    async fn begin(&self, at: usize, id: u128, max: u32, shared: Option<u128>) -> Option<Registered> {
+    /// Logs in as `alice` on a node, or returns `None` if she has no free slot. `shared_slot` is the slot ID that one
+    /// client's sessions share.
+    async fn login(&self, index: usize, id: u128, max: u32, shared_slot: Option<u128>) -> Option<RegisteredSession> {
         let new = NewSession {
-            account_max: Some(max),
+            max_account_sessions: Some(max),
             ..testing::new()
         };
-        let registered = self.nodes[at].register(SessionId(id), new).ok()?;
-        if let Some(place) = shared {
-            registered.session().shares(place);
+        let registered = self.nodes[index].register(SessionId(id), new).ok()?;
+        if let Some(slot) = shared_slot {
+            registered.session().share_slot(slot);
         }
-        let is_given = self.nodes[at].take_place(registered.session(), max).await;
-        is_given.then(|| {
-            registered.session().held();
+        let granted = self.nodes[index].acquire_slot(registered.session(), max).await;
+        granted.then(|| {
+            registered.session().mark_validated();
             registered
         })
     }
 
-    /// Has a node tell the others.
-    fn tell(&self, from: usize, all: bool) {
-        let news = self.nodes[from].news(all);
-        for (_, node) in self.nodes.iter().enumerate().filter(|(at, _)| *at != from) {
-            node.places().learn(from as u64, &news, Instant::now());
+    /// Delivers the updates of node `from` to the other nodes.
+    fn broadcast(&self, from: usize, include_all: bool) {
+        let updates = self.nodes[from].take_slot_updates(include_all);
+        for (_, node) in self.nodes.iter().enumerate().filter(|(index, _)| *index != from) {
+            node.slots().apply_updates(from as u64, &updates, Instant::now());
         }
     }
 }
 
 #[tokio::test]
-async fn logins_that_arrive_together_on_all_nodes_get_as_many_places_as_there_are() {
+async fn concurrent_logins_on_all_nodes_respect_limit() {
     for max in 1..=8 {
         let cluster = cluster();
-        let logins = (0..9).map(|id| cluster.begin(id % 3, id as u128, max, None));
-        let begun = futures_util::future::join_all(logins).await;
-        assert_eq!(begun.iter().flatten().count(), max as usize);
+        let logins = (0..9).map(|id| cluster.login(id % 3, id as u128, max, None));
+        let sessions = futures_util::future::join_all(logins).await;
+        assert_eq!(sessions.iter().flatten().count(), max as usize);
     }
 }
 
 #[tokio::test]
-async fn a_session_that_ends_frees_its_place_for_logins_on_any_node() {
+async fn ended_session_frees_slot_on_all_nodes() {
     let cluster = cluster();
-    let mut held = cluster.begin(1, 1, 1, None).await;
-    for (id, at) in [(2, 2), (3, 0), (4, 1), (5, 2)] {
-        assert!(held.is_some());
-        assert!(cluster.begin(at, 100 + id, 1, None).await.is_none(), "node {at}");
-        drop(held.take());
+    let mut session = cluster.login(1, 1, 1, None).await;
+    for (id, index) in [(2, 2), (3, 0), (4, 1), (5, 2)] {
+        assert!(session.is_some());
+        assert!(cluster.login(index, 100 + id, 1, None).await.is_none(), "node {index}");
+        drop(session.take());
         for from in 0..3 {
-            cluster.tell(from, false);
+            cluster.broadcast(from, false);
         }
-        held = cluster.begin(at, id, 1, None).await;
+        session = cluster.login(index, id, 1, None).await;
     }
-    assert!(held.is_some());
+    assert!(session.is_some());
 }
 
 #[tokio::test]
-async fn a_client_whose_requests_come_through_all_nodes_takes_one_place() {
+async fn client_on_several_nodes_uses_one_slot() {
     let cluster = cluster();
     let browser = Some(7);
-    let first = cluster.begin(0, 1, 1, browser).await;
-    let second = cluster.begin(1, 2, 1, browser).await;
+    let first = cluster.login(0, 1, 1, browser).await;
+    let second = cluster.login(1, 2, 1, browser).await;
     assert!(first.is_some() && second.is_some());
-    assert!(cluster.begin(2, 3, 1, None).await.is_none());
+    assert!(cluster.login(2, 3, 1, None).await.is_none());
     drop(first);
-    cluster.tell(0, false);
-    assert!(cluster.begin(2, 4, 1, None).await.is_none(), "the other one goes on");
+    cluster.broadcast(0, false);
+    assert!(
+        cluster.login(2, 4, 1, None).await.is_none(),
+        "the slot was freed while another session still shares it"
+    );
 }
 
 #[tokio::test]
-async fn who_leads_next_knows_what_is_held_and_without_a_leader_each_node_goes_by_what_it_was_told() {
+async fn limit_survives_leader_change_and_leader_loss() {
     for next in [Some(2), None] {
         let cluster = cluster();
-        let held = cluster.begin(1, 1, 1, None).await;
-        assert!(held.is_some());
-        cluster.tell(1, false);
+        let session = cluster.login(1, 1, 1, None).await;
+        assert!(session.is_some());
+        cluster.broadcast(1, false);
         *cluster.leader.lock() = next;
-        for at in [0, 2] {
-            assert!(cluster.begin(at, 2, 1, None).await.is_none(), "{next:?}, node {at}");
+        for index in [0, 2] {
+            assert!(
+                cluster.login(index, 2, 1, None).await.is_none(),
+                "{next:?}, node {index}"
+            );
         }
-        drop(held);
-        cluster.tell(1, false);
-        assert!(cluster.begin(2, 3, 1, None).await.is_some(), "{next:?}");
+        drop(session);
+        cluster.broadcast(1, false);
+        assert!(cluster.login(2, 3, 1, None).await.is_some(), "{next:?}");
     }
 }
 
 #[tokio::test]
-async fn a_node_that_hears_nobody_counts_for_itself() {
+async fn isolated_node_counts_its_own_sessions() {
     let cluster = cluster();
     *cluster.leader.lock() = None;
-    for at in 0..3 {
-        let held = cluster.begin(at, 1, 1, None).await;
-        assert!(held.is_some(), "node {at}");
-        assert!(cluster.begin(at, 2, 1, None).await.is_none(), "node {at}");
+    for index in 0..3 {
+        let session = cluster.login(index, 1, 1, None).await;
+        assert!(session.is_some(), "node {index}");
+        assert!(cluster.login(index, 2, 1, None).await.is_none(), "node {index}");
     }
 }
 
 #[tokio::test]
-async fn a_session_from_before_the_limit_counts_as_soon_as_it_is_judged_by_it() {
+async fn existing_session_counts_once_revalidated_with_new_limit() {
     let cluster = cluster();
-    let early = cluster.nodes[1].register(SessionId(1), testing::new()).unwrap();
-    early.session().held();
-    cluster.tell(1, true);
-    let one = cluster.begin(0, 2, 1, None).await;
-    assert!(one.is_some());
-    drop(one);
-    cluster.tell(0, false);
-    early.session().counts(true);
-    cluster.tell(1, true);
-    assert!(cluster.begin(0, 3, 1, None).await.is_none());
+    let existing = cluster.nodes[1].register(SessionId(1), testing::new()).unwrap();
+    existing.session().mark_validated();
+    cluster.broadcast(1, true);
+    let session = cluster.login(0, 2, 1, None).await;
+    assert!(session.is_some());
+    drop(session);
+    cluster.broadcast(0, false);
+    existing.session().set_uses_slot(true);
+    cluster.broadcast(1, true);
+    assert!(cluster.login(0, 3, 1, None).await.is_none());
 }
 
 #[tokio::test]
-async fn a_session_that_is_judged_while_it_waits_for_its_place_has_none() {
+async fn revalidation_does_not_grant_slot_to_waiting_session() {
     let cluster = cluster();
-    let held = cluster.begin(1, 1, 1, None).await;
+    let session = cluster.login(1, 1, 1, None).await;
     let new = NewSession {
-        account_max: Some(1),
+        max_account_sessions: Some(1),
         ..testing::new()
     };
     let waiting = cluster.nodes[2].register(SessionId(2), new).unwrap();
-    // As by the reconciler, for which any change is a reason.
-    waiting.session().counts(true);
-    waiting.session().held();
-    cluster.tell(2, true);
-    assert!(held.is_some() && !cluster.nodes[2].take_place(waiting.session(), 1).await);
+    // Mimic the reconciler, which revalidates sessions after any change.
+    waiting.session().set_uses_slot(true);
+    waiting.session().mark_validated();
+    cluster.broadcast(2, true);
+    assert!(session.is_some() && !cluster.nodes[2].acquire_slot(waiting.session(), 1).await);
 }
 
 #[tokio::test]
-async fn who_leaves_a_node_and_comes_back_to_it_at_once_finds_its_place_free() {
+async fn immediate_reconnect_finds_slot_free() {
     for leader in [Some(1), None] {
         let cluster = cluster();
         *cluster.leader.lock() = leader;
         for id in 0..10 {
-            assert!(cluster.begin(1, id, 1, None).await.is_some(), "{leader:?}, login {id}");
+            assert!(cluster.login(1, id, 1, None).await.is_some(), "{leader:?}, login {id}");
         }
     }
 }
 
 #[tokio::test]
-async fn what_a_node_says_last_before_it_stops_frees_all_that_it_held() {
+async fn final_broadcast_releases_all_slots() {
     let cluster = cluster();
-    let held = [cluster.begin(1, 1, 2, None).await, cluster.begin(1, 2, 2, None).await];
-    cluster.tell(1, true);
-    assert!(held.iter().all(Option::is_some) && cluster.nodes[1].holds_places());
-    drop(held);
-    assert!(!cluster.nodes[1].holds_places());
-    cluster.tell(1, false);
-    let next = [cluster.begin(2, 3, 2, None).await, cluster.begin(2, 4, 2, None).await];
+    let sessions = [cluster.login(1, 1, 2, None).await, cluster.login(1, 2, 2, None).await];
+    cluster.broadcast(1, true);
+    assert!(sessions.iter().all(Option::is_some) && cluster.nodes[1].holds_slots());
+    drop(sessions);
+    assert!(!cluster.nodes[1].holds_slots());
+    cluster.broadcast(1, false);
+    let next = [cluster.login(2, 3, 2, None).await, cluster.login(2, 4, 2, None).await];
     assert!(next.iter().all(Option::is_some));
 }
 
 #[test]
-fn a_place_is_free_once_its_node_is_silent_or_gives_it_back_and_no_late_message_takes_it_again() {
+fn slots_expire_and_ignore_reordered_messages() {
     let start = Instant::now();
-    let place = |id| Place {
+    let slot = |id| SessionSlot {
         account: Name::parse("alice").unwrap(),
         id,
     };
-    // Node 2 says a word, by its number, of place 1.
-    let tell = |places: &Places, number, is_held, at| {
-        let place = place(1);
-        places.learn(2, &[SlotUpdate { place, is_held, number }], at);
+    // Applies an update for slot 1 from node 2.
+    let update = |table: &SlotTable, number, is_held, now| {
+        let slot = slot(1);
+        table.apply_updates(2, &[SlotUpdate { slot, is_held, number }], now);
     };
-    let give = |places: &Places, node, number, id, at| {
-        let place = place(id);
-        places.give(node, &SlotRequest { place, max: 1, number }, at)
+    let grant = |table: &SlotTable, node, number, id, now| {
+        let slot = slot(id);
+        table.try_grant(node, &SlotRequest { slot, max: 1, number }, now)
     };
-    let later = start + KEPT - Duration::from_millis(1);
+    let later = start + SLOT_TTL - Duration::from_millis(1);
 
-    let places = Places::default();
-    tell(&places, 0, true, start);
-    assert!(!give(&places, 1, 0, 9, later), "it may have missed a message or two");
-    tell(&places, 1, true, later);
-    assert!(!give(&places, 1, 0, 9, start + KEPT), "it was told of again");
-    assert!(give(&places, 1, 0, 9, later + KEPT), "its node was killed");
-
-    let places = Places::default();
-    tell(&places, 2, false, start);
-    tell(&places, 1, true, start);
-    assert!(give(&places, 2, 0, 1, start), "the question of a client that has left");
-    assert!(give(&places, 1, 0, 9, start), "what was given back stays so");
-
-    let places = Places::default();
-    assert!(give(&places, 2, 2, 1, start), "a client that has left and is back");
-    tell(&places, 1, false, start);
+    let table = SlotTable::default();
+    update(&table, 0, true, start);
+    assert!(!grant(&table, 1, 0, 9, later), "the slot expired before its TTL");
+    update(&table, 1, true, later);
     assert!(
-        !give(&places, 1, 0, 9, start),
-        "what it held before was given back late"
+        !grant(&table, 1, 0, 9, start + SLOT_TTL),
+        "the update did not extend the TTL"
+    );
+    assert!(
+        grant(&table, 1, 0, 9, later + SLOT_TTL),
+        "the slot of a silent node did not expire"
+    );
+
+    let table = SlotTable::default();
+    update(&table, 2, false, start);
+    update(&table, 1, true, start);
+    assert!(
+        grant(&table, 2, 0, 1, start),
+        "the delayed request of a disconnected client was denied"
+    );
+    assert!(
+        grant(&table, 1, 0, 9, start),
+        "a stale message took the released slot again"
+    );
+
+    let table = SlotTable::default();
+    assert!(
+        grant(&table, 2, 2, 1, start),
+        "the request of a reconnected client was denied"
+    );
+    update(&table, 1, false, start);
+    assert!(
+        !grant(&table, 1, 0, 9, start),
+        "a delayed release freed the reacquired slot"
     );
 }

@@ -1,6 +1,6 @@
-//! How the use of an open file ends: in order or not, and what the journal is told of it.
+//! Closes or aborts an open file and records the transfer event.
 //!
-//! How an upload is published is left to `staged`.
+//! Publishing is implemented in `staged`.
 
 use std::sync::atomic::Ordering;
 
@@ -10,108 +10,118 @@ use super::OpenFileInner;
 use crate::{Attributes, VfsError};
 
 impl OpenFileInner {
-    /// The end in order, with the attributes of the upload that it published, if it was one; runs on the pool.
+    /// Commits and closes the file. Returns the attributes of the published upload, if there was one. Runs on the pool.
     pub(crate) fn commit(&self) -> Result<Option<Attributes>, VfsError> {
         let result = self.finish();
-        self.end(FileVerb::Uploaded, result.as_ref().err());
+        self.close(FileVerb::Uploaded, result.as_ref().err());
         result
     }
 
-    /// The end that the protocol has seen; of an upload it is told as `upload`. Runs on the pool.
-    pub(crate) fn end(&self, upload: FileVerb, error: Option<&VfsError>) {
-        self.counts.ended.store(true, Ordering::SeqCst);
-        self.let_go();
-        self.record_end(upload, error);
+    /// Closes the file at the protocol's request. An upload is recorded with `upload_verb`. Runs on the pool.
+    pub(crate) fn close(&self, upload_verb: FileVerb, error: Option<&VfsError>) {
+        self.io_state.closed.store(true, Ordering::SeqCst);
+        self.release_writer();
+        self.record_transfer(upload_verb, error);
     }
 
-    /// The end of a file that was only looked into: its bytes went nowhere, and who looked has recorded it.
-    pub(crate) fn end_unrecorded(&self) {
-        self.counts.ended.store(true, Ordering::SeqCst);
+    /// Closes a file without a transfer event. Its data was not sent anywhere, and the caller records its own event.
+    pub(crate) fn close_unrecorded(&self) {
+        self.io_state.closed.store(true, Ordering::SeqCst);
     }
 
     fn finish(&self) -> Result<Option<Attributes>, VfsError> {
-        if self.writes.is_none() {
+        if self.write_permission.is_none() {
             return Ok(None);
         }
-        if let Some(error) = self.failed().clone() {
+        if let Some(error) = self.stored_error().clone() {
             return Err(error);
         }
         if let Some(staged) = &self.staged {
-            let asker = self.asker.anew();
-            // The limit may have fallen since, and what was kept of an interrupted upload may be above it.
-            if asker.access()?.max_upload_size(&asker.session.service).is_some() {
+            let context = self.context.for_new_operation();
+            // The limit may have been lowered since, and the data retained from an interrupted upload may exceed it.
+            if context.access()?.max_upload_size(&context.session.service).is_some() {
                 let size = self.attributes()?.size;
-                asker.may_hold(size).inspect_err(|error| staged.fail(error))?;
+                context
+                    .check_upload_size(size)
+                    .inspect_err(|error| staged.fail(error))?;
             }
-            return staged.commit(&asker).map(Some);
+            return staged.commit(&context).map(Some);
         }
-        self.judge(self.writes.as_ref())?;
-        let changed = self.counts.written.load(Ordering::Relaxed) > 0 || self.counts.resized.load(Ordering::Relaxed);
+        self.check_permission(self.write_permission.as_ref())?;
+        let changed =
+            self.io_state.written.load(Ordering::Relaxed) > 0 || self.io_state.resized.load(Ordering::Relaxed);
         if self.is_strict() && changed {
             self.sync()?;
         }
         Ok(None)
     }
 
-    /// This handle writes no more; an upload that nobody else writes and that is not published is interrupted.
-    fn let_go(&self) {
-        let (Some(staged), Some(_)) = (&self.staged, &self.writes) else {
+    /// Releases this handle's write access. If it was the last writer of an unpublished upload, interrupts the upload.
+    fn release_writer(&self) {
+        let (Some(staged), Some(_)) = (&self.staged, &self.write_permission) else {
             return;
         };
         if staged.drop_writer() {
-            let failed = self.failed().clone();
+            let failed = self.stored_error().clone();
             if let Some(error) = failed {
-                // Nobody is to go on with what may not be finished.
+                // An upload that must not be published must not be resumable either.
                 staged.fail(&error);
             }
-            let view = (self.asker.inner.view)();
+            let view = (self.context.inner.view)();
             let storage = view.storages.get(&staged.storage);
-            let keep = storage.map_or(self.place.storage.spec.keep_partial_uploads, |storage| {
+            let keep = storage.map_or(self.mounted.storage.spec.keep_partial_uploads, |storage| {
                 storage.spec.keep_partial_uploads
             });
-            // What goes into a folder that is not finished goes with it.
-            staged.interrupt(&self.asker, keep && self.asker.unseen_at(&self.place.path).is_none());
+            // An upload into a staged folder is discarded with that folder.
+            staged.interrupt(
+                &self.context,
+                keep && self.context.staged_dir_at(&self.mounted.path).is_none(),
+            );
         }
     }
 
-    fn record_end(&self, upload: FileVerb, error: Option<&VfsError>) {
-        let counts = &self.counts;
-        let written = counts.written.load(Ordering::Relaxed);
-        let read = counts.read.load(Ordering::Relaxed);
-        let uploads = self.writes.is_some() && (self.staged.is_some() || written > 0 || self.reads.is_none());
-        let wanted = counts.wanted.get().or(self.found.as_ref().map(|found| &found.size));
-        let broke_off = !counts.ended.load(Ordering::SeqCst) && wanted.is_some_and(|wanted| read < *wanted);
-        let download = match broke_off {
+    fn record_transfer(&self, upload_verb: FileVerb, error: Option<&VfsError>) {
+        let io_state = &self.io_state;
+        let written = io_state.written.load(Ordering::Relaxed);
+        let read = io_state.read.load(Ordering::Relaxed);
+        let is_upload =
+            self.write_permission.is_some() && (self.staged.is_some() || written > 0 || self.read_permission.is_none());
+        let expected = io_state
+            .expected_bytes
+            .get()
+            .or(self.attributes_at_open.as_ref().map(|attributes| &attributes.size));
+        let aborted = !io_state.closed.load(Ordering::SeqCst) && expected.is_some_and(|expected| read < *expected);
+        let download_verb = match aborted {
             true => FileVerb::DownloadAborted,
             false => FileVerb::Downloaded,
         };
-        let (verb, bytes) = match uploads {
-            true => (upload, written),
-            false => (download, read),
+        let (verb, bytes) = match is_upload {
+            true => (upload_verb, written),
+            false => (download_verb, read),
         };
         if verb == FileVerb::UploadContinued && bytes == 0 {
             return;
         }
         let path = match &self.staged {
-            Some(staged) => staged.read().place.path.clone(),
-            None => self.place.path.clone(),
+            Some(staged) => staged.read().mounted.path.clone(),
+            None => self.mounted.path.clone(),
         };
-        self.asker.record(verb, &path, None, bytes, error);
-        // Else one byte written would hide that all the others were fetched.
-        if uploads && read > 0 {
-            self.asker.record(download, &path, None, read, None);
+        self.context.record(verb, &path, None, bytes, error);
+        // Record the download too. Otherwise writing a single byte would hide that the whole file was read.
+        if is_upload && read > 0 {
+            self.context.record(download_verb, &path, None, read, None);
         }
     }
 }
 
 impl Drop for OpenFileInner {
-    /// The end out of order. The owner sees to it that this happens on the pool.
+    /// Aborts the transfer unless the file was closed. The owner ensures that this runs on the pool.
     fn drop(&mut self) {
-        if !self.counts.ended.load(Ordering::SeqCst) {
-            self.let_go();
-            // Protocols that do not close a file after a refused write end here too.
-            let failed = self.writes.as_ref().and_then(|_| self.failed().clone());
-            self.record_end(FileVerb::UploadAborted, failed.as_ref());
+        if !self.io_state.closed.load(Ordering::SeqCst) {
+            self.release_writer();
+            // Protocols that do not close a file after a rejected write also end up here.
+            let failed = self.write_permission.as_ref().and_then(|_| self.stored_error().clone());
+            self.record_transfer(FileVerb::UploadAborted, failed.as_ref());
         }
     }
 }

@@ -1,7 +1,7 @@
-//! An open file: reading and writing. Everything runs on the storage's pool but a read from the page cache and a
-//! write to a file system that is nothing but memory.
+//! Reads and writes of an open file. Everything runs on the storage's pool, except reads from the page cache and writes
+//! to tmpfs.
 //!
-//! Opening is left to `open`, how the use ends to `close`, how an upload is published to `staged`.
+//! See `open` for opening, `close` for closing and `staged` for publishing.
 
 mod close;
 
@@ -18,182 +18,193 @@ use rustix::io::{Errno, ReadWriteFlags};
 
 use super::handle_authz::CachedPermission;
 use super::handle_limits::OpenSlot;
-use super::limits::{READ_BYTES_MAX, READ_INLINE_BYTES_MAX, ROOM_CHECK_BYTES, WRITE_BYTES_MAX};
-use super::local::{FaultPoint, FsKind, check_reserve, is_storage_failure, map_errno, state_of};
-use super::path_ops::{rights_for, set_in_place};
+use super::limits::{MAX_INLINE_READ_BYTES, MAX_READ_BYTES, MAX_WRITE_BYTES, SPACE_CHECK_INTERVAL_BYTES};
+use super::local::{FaultPoint, FsKind, check_reserve, fstat, is_storage_failure, map_errno};
+use super::path_ops::{required_permissions, set_attributes_in_place};
 use super::resolve::{MountedPath, OpContext, too_large};
-use super::staged::{Stage, Staged};
-use super::write_queue::Writes;
+use super::staged::{Stage, StagedUpload};
+use super::write_queue::WriteQueue;
 use super::{AttributeChange, Attributes, Chunk, VfsError};
 
-/// What stands behind an [`OpenFile`](super::OpenFile).
+/// Shared state of an [`OpenFile`](super::OpenFile).
 pub(super) struct OpenFileInner {
-    pub(super) asker: OpContext,
-    pub(super) place: MountedPath,
-    /// Behind links.
+    pub(super) context: OpContext,
+    pub(super) mounted: MountedPath,
+    /// Virtual path with symbolic links resolved.
     pub(super) path: VirtualPath,
     pub(super) fd: Arc<OwnedFd>,
-    /// What was found when it was opened in place.
-    pub(super) found: Option<Attributes>,
-    pub(super) reads: Option<CachedPermission>,
-    pub(super) writes: Option<CachedPermission>,
+    /// Attributes at the time of the open, for a file that was opened in place.
+    pub(super) attributes_at_open: Option<Attributes>,
+    pub(super) read_permission: Option<CachedPermission>,
+    pub(super) write_permission: Option<CachedPermission>,
     pub(super) append: bool,
-    pub(super) staged: Option<Arc<Staged>>,
-    /// Bytes of the file that the upload replaces, as it was found.
-    pub(super) replaces: u64,
-    /// On what sort of file system it lies; `None`: it cannot be told.
-    pub(super) lies: Option<FsKind>,
-    pub(super) counts: Counts,
-    pub(super) queued: Writes,
+    pub(super) staged: Option<Arc<StagedUpload>>,
+    /// Size of the file that the upload replaces, at the time of the open.
+    pub(super) replaced_size: u64,
+    /// Kind of file system, if it could be determined.
+    pub(super) fs_kind: Option<FsKind>,
+    pub(super) io_state: IoState,
+    pub(super) write_queue: WriteQueue,
     pub(super) _slot: OpenSlot,
 }
 
-/// What changes while a file is open.
+/// Mutable state of an open file.
 #[derive(Default)]
-pub(super) struct Counts {
+pub(super) struct IoState {
     read: AtomicU64,
-    /// Bytes that make a whole download; unset: all that were found.
-    pub(super) wanted: OnceLock<u64>,
+    /// Number of bytes that make the download complete. Defaults to the file size at open.
+    pub(super) expected_bytes: OnceLock<u64>,
     written: AtomicU64,
-    /// It was cut or grown in place.
+    /// Whether the file was resized in place.
     resized: AtomicBool,
-    /// Bytes written at the last look at the room left.
-    room_checked: AtomicU64,
-    /// The end was reached in order.
-    ended: AtomicBool,
-    /// The kernel cannot read this file without perhaps waiting.
-    waits: AtomicBool,
-    /// A write in place has failed; the end says so. Those of an upload are noted with it.
-    failed: Mutex<Option<VfsError>>,
+    /// Value of `written` at the last free-space check.
+    space_checked_at: AtomicU64,
+    /// Whether the file was closed explicitly rather than dropped.
+    closed: AtomicBool,
+    /// Whether the file system lacks support for non-blocking reads.
+    nowait_unsupported: AtomicBool,
+    /// The error of a failed in-place write, reported on commit. A staged upload stores its own error.
+    error: Mutex<Option<VfsError>>,
 }
 
 impl OpenFileInner {
-    /// Whether an acknowledged end means that the disk has it.
+    /// Returns whether a successful commit must guarantee that the data is on disk.
     pub(super) fn is_strict(&self) -> bool {
-        self.place.storage.spec.durability == Durability::Strict
+        self.mounted.storage.spec.durability == Durability::Strict
     }
 
-    /// Whether the file lies on a file system that is nothing but memory.
-    pub(super) fn in_memory(&self) -> bool {
-        self.lies == Some(FsKind::InMemory)
+    /// Returns whether the file is on tmpfs.
+    pub(super) fn is_in_memory(&self) -> bool {
+        self.fs_kind == Some(FsKind::InMemory)
     }
 
-    /// Whether the file lies on a file system of this machine's own.
-    pub(super) fn answers_from_memory(&self) -> bool {
-        matches!(self.lies, Some(FsKind::InMemory | FsKind::OnOwnDisk))
+    /// Returns whether the file is on a local file system.
+    pub(super) fn is_local(&self) -> bool {
+        matches!(self.fs_kind, Some(FsKind::InMemory | FsKind::LocalDisk))
     }
 
-    /// Whether neither this upload nor what it replaces has more than `bytes`.
+    /// Returns whether neither this upload nor the file it replaces is larger than `bytes`.
     pub(super) fn frees_at_most(&self, bytes: u64) -> bool {
-        self.replaces <= bytes && self.counts.written.load(Ordering::Relaxed) <= bytes
+        self.replaced_size <= bytes && self.io_state.written.load(Ordering::Relaxed) <= bytes
     }
 
-    /// Reads what memory holds, on the caller's thread. `true`: the end was reached or all was there.
+    /// Reads from the page cache on the caller's thread. Returns the number of bytes read, and `true` if the buffer was
+    /// filled or the end of the file was reached.
     pub(super) fn read_cached(&self, offset: u64, buffer: &mut [u8]) -> (usize, bool) {
-        let mut done = 0;
-        if buffer.len() > READ_INLINE_BYTES_MAX {
+        let mut filled = 0;
+        if buffer.len() > MAX_INLINE_READ_BYTES {
             return (0, false);
         }
-        while done < buffer.len() {
-            let flags = if self.in_memory() {
+        while filled < buffer.len() {
+            let flags = if self.is_in_memory() {
                 ReadWriteFlags::empty()
-            } else if self.counts.waits.load(Ordering::Relaxed) {
-                return (done, false);
+            } else if self.io_state.nowait_unsupported.load(Ordering::Relaxed) {
+                return (filled, false);
             } else {
                 ReadWriteFlags::NOWAIT
             };
-            let rest = &mut [IoSliceMut::new(&mut buffer[done..])];
-            match rustix::io::preadv2(&*self.fd, rest, offset + done as u64, flags) {
-                Ok(0) => return (done, true),
-                Ok(read) => done += read,
+            let rest = &mut [IoSliceMut::new(&mut buffer[filled..])];
+            match rustix::io::preadv2(&*self.fd, rest, offset + filled as u64, flags) {
+                Ok(0) => return (filled, true),
+                Ok(read) => filled += read,
                 Err(Errno::INTR) => {}
                 Err(Errno::OPNOTSUPP | Errno::NOSYS) => {
-                    self.counts.waits.store(true, Ordering::Relaxed);
-                    return (done, false);
+                    self.io_state.nowait_unsupported.store(true, Ordering::Relaxed);
+                    return (filled, false);
                 }
-                Err(_) => return (done, false),
+                Err(_) => return (filled, false),
             }
         }
-        (done, true)
+        (filled, true)
     }
 
-    /// Reads the rest, waiting for the disk; runs on the pool.
-    pub(super) fn read_rest(&self, offset: u64, mut chunk: Chunk, mut done: usize) -> Result<Chunk, VfsError> {
-        while done < chunk.len() {
-            let read = match self.asker.inner.faults.errno(FaultPoint::Read) {
+    /// Fills the rest of `chunk`, blocking on the disk if necessary. Runs on the pool.
+    pub(super) fn read_rest(&self, offset: u64, mut chunk: Chunk, mut filled: usize) -> Result<Chunk, VfsError> {
+        while filled < chunk.len() {
+            let read = match self.context.inner.faults.errno(FaultPoint::Read) {
                 Some(errno) => Err(errno),
-                None => rustix::io::pread(&*self.fd, &mut chunk.room()[done..], offset + done as u64),
+                None => rustix::io::pread(&*self.fd, &mut chunk.as_mut_slice()[filled..], offset + filled as u64),
             };
             match read {
                 Ok(0) => break,
-                Ok(read) => done += read,
+                Ok(read) => filled += read,
                 Err(Errno::INTR) => {}
                 Err(errno) => {
                     let error = map_errno("reading the file", errno);
-                    // On NFS a file that another node replaces ends so for who reads it: the storage is sound.
+                    // On NFS, readers get `ESTALE` when another node replaces the file. That is not a storage failure.
                     if errno != Errno::STALE {
-                        let inner = &self.asker.inner;
-                        inner.health.unread(&self.place.storage.name, &error, &inner.journal);
+                        let inner = &self.context.inner;
+                        inner
+                            .health
+                            .record_read_failure(&self.mounted.storage.name, &error, &inner.journal);
                         self.fail(&error);
                     }
                     return Err(error);
                 }
             }
         }
-        chunk.truncate(done);
+        chunk.truncate(filled);
         Ok(chunk)
     }
 
-    /// Whether a read makes sense: its range, its length.
+    /// Validates the permission, length and range of a read.
     pub(super) fn check_read(&self, offset: u64, length: usize) -> Result<(), VfsError> {
-        self.judge(self.reads.as_ref())?;
-        if length > READ_BYTES_MAX {
-            return Err(VfsError::Limit(format!("a read is at most {READ_BYTES_MAX} bytes")));
+        self.check_permission(self.read_permission.as_ref())?;
+        if length > MAX_READ_BYTES {
+            return Err(VfsError::Limit(format!(
+                "a read must not exceed {MAX_READ_BYTES} bytes"
+            )));
         }
         if offset
             .checked_add(length as u64)
             .is_none_or(|end| end > i64::MAX as u64)
         {
-            return Err(VfsError::Unsupported("the offset lies beyond any file".to_owned()));
+            return Err(VfsError::Unsupported("the offset is out of range".to_owned()));
         }
         Ok(())
     }
 
-    /// Counts bytes that go to the client.
+    /// Counts bytes sent to the client.
     pub(super) fn count_read(&self, bytes: usize) {
-        self.counts.read.fetch_add(bytes as u64, Ordering::Relaxed);
-        self.asker.session.bytes_out.fetch_add(bytes as u64, Ordering::Relaxed);
-        self.asker.inner.journal.tally().sent(bytes as u64);
+        self.io_state.read.fetch_add(bytes as u64, Ordering::Relaxed);
+        self.context
+            .session
+            .bytes_out
+            .fetch_add(bytes as u64, Ordering::Relaxed);
+        self.context.inner.journal.counters().sent(bytes as u64);
     }
 
-    fn failed(&self) -> MutexGuard<'_, Option<VfsError>> {
-        let failed = match &self.staged {
-            Some(staged) => &staged.failed,
-            None => &self.counts.failed,
+    fn stored_error(&self) -> MutexGuard<'_, Option<VfsError>> {
+        let slot = match &self.staged {
+            Some(staged) => &staged.error,
+            None => &self.io_state.error,
         };
-        failed.lock()
+        slot.lock()
     }
 
-    /// A write was refused or failed: an upload that lacks its bytes is not published, though the next may succeed.
-    pub(super) fn lacks(&self, error: &VfsError) {
-        if self.staged.is_some() && self.writes.is_some() {
-            self.failed().get_or_insert_with(|| error.clone());
+    /// Records a rejected or failed write. The upload is missing data and will not be published, even if later writes
+    /// succeed.
+    pub(super) fn mark_incomplete(&self, error: &VfsError) {
+        if self.staged.is_some() && self.write_permission.is_some() {
+            self.stored_error().get_or_insert_with(|| error.clone());
         }
     }
 
-    /// Whether a write makes sense: its right, its range, its length.
+    /// Validates the permission, length and range of a write.
     pub(super) fn check_write(&self, offset: u64, length: usize) -> Result<(), VfsError> {
-        let judged = self.judge(self.writes.as_ref());
-        judged.inspect_err(|error| self.lacks(error))?;
-        if length > WRITE_BYTES_MAX {
-            return Err(VfsError::Limit(format!("a write is at most {WRITE_BYTES_MAX} bytes")));
+        let result = self.check_permission(self.write_permission.as_ref());
+        result.inspect_err(|error| self.mark_incomplete(error))?;
+        if length > MAX_WRITE_BYTES {
+            return Err(VfsError::Limit(format!(
+                "a write must not exceed {MAX_WRITE_BYTES} bytes"
+            )));
         }
         if !self.append
             && offset
                 .checked_add(length as u64)
                 .is_none_or(|end| end > i64::MAX as u64)
         {
-            return Err(VfsError::Limit("the offset lies beyond any file".to_owned()));
+            return Err(VfsError::Limit("the offset is out of range".to_owned()));
         }
         if self.append {
             return Ok(());
@@ -201,34 +212,40 @@ impl OpenFileInner {
         self.check_size(offset.saturating_add(length as u64))
     }
 
-    /// Refuses an upload that would become larger than the limits let it; then it is not published either.
+    /// Fails if `size` exceeds the upload size limit, which also prevents the upload from being published.
     pub(super) fn check_size(&self, size: u64) -> Result<(), VfsError> {
-        let Some(max) = self.writes.as_ref().and_then(CachedPermission::max_upload_size) else {
+        let Some(max) = self
+            .write_permission
+            .as_ref()
+            .and_then(CachedPermission::max_upload_size)
+        else {
             return Ok(());
         };
         if size <= max {
             return Ok(());
         }
-        Err(self.failed().get_or_insert(too_large(max)).clone())
+        Err(self.stored_error().get_or_insert(too_large(max)).clone())
     }
 
-    /// Refuses an upload of `bytes` bytes that the limits do not let in or for which there is no room now; runs on the
-    /// pool.
-    pub(super) fn check_announced(&self, bytes: u64) -> Result<(), VfsError> {
+    /// Fails if an upload of `bytes` would exceed the size limit or the current free space. Runs on the pool.
+    pub(super) fn check_announced_size(&self, bytes: u64) -> Result<(), VfsError> {
         self.check_size(bytes)?;
-        check_reserve(&self.fd, self.place.storage.spec.reserve.0.saturating_add(bytes))
+        check_reserve(&self.fd, self.mounted.storage.spec.reserve.0.saturating_add(bytes))
     }
 
-    /// How many of `more` bytes at `offset` the limit still has room for.
-    pub(super) fn within_size(&self, offset: u64, more: u64) -> u64 {
-        let max = self.writes.as_ref().and_then(CachedPermission::max_upload_size);
-        max.map_or(more, |max| more.min(max.saturating_sub(offset)))
+    /// Returns how many of `length` bytes at `offset` fit within the size limit.
+    pub(super) fn clamp_to_size_limit(&self, offset: u64, length: u64) -> u64 {
+        let max = self
+            .write_permission
+            .as_ref()
+            .and_then(CachedPermission::max_upload_size);
+        max.map_or(length, |max| length.min(max.saturating_sub(offset)))
     }
 
-    /// [`Self::check_size`] for the file as it is and `more` bytes at its end; runs on the pool.
-    fn check_end(&self, more: u64) -> Result<(), VfsError> {
+    /// Applies [`Self::check_size`] to the current size plus `length` bytes. Runs on the pool.
+    fn check_appended_size(&self, length: u64) -> Result<(), VfsError> {
         if self
-            .writes
+            .write_permission
             .as_ref()
             .and_then(CachedPermission::max_upload_size)
             .is_none()
@@ -236,47 +253,47 @@ impl OpenFileInner {
             return Ok(());
         }
         let size = self.attributes()?.size;
-        self.check_size(size.saturating_add(more))
+        self.check_size(size.saturating_add(length))
     }
 
-    /// Writes one chunk; runs on the pool, or where it cannot wait.
+    /// Writes one chunk. Runs on the pool, or inline if it cannot block.
     pub(super) fn write(&self, offset: u64, chunk: &[u8]) -> Result<(), VfsError> {
-        self.change_content(chunk.len() as u64, || {
+        self.write_with(chunk.len() as u64, || {
             let appended = self.staged.as_ref().filter(|_| self.append);
             let _appending = appended.map(|staged| staged.appending.lock());
-            // In place the kernel finds the end by itself, and yet takes no offset that no file has.
+            // For an in-place append the kernel finds the end of the file, but it still rejects an out-of-range offset.
             let offset = if self.append { self.attributes()?.size } else { offset };
             self.write_all(offset, chunk)?;
             Ok((offset..offset + chunk.len() as u64, ()))
         })
     }
 
-    /// Does what changes the content of the file by at most `bytes` more; `change` tells which bytes it has written.
-    /// Runs on the pool.
-    pub(super) fn change_content<T>(
+    /// Runs `change`, which writes at most `bytes` and returns the range it wrote, with the checks and accounting that
+    /// every write needs. Runs on the pool.
+    pub(super) fn write_with<T>(
         &self,
         bytes: u64,
         change: impl FnOnce() -> Result<(Range<u64>, T), VfsError>,
     ) -> Result<T, VfsError> {
-        if self.counts.ended.load(Ordering::SeqCst) {
+        if self.io_state.closed.load(Ordering::SeqCst) {
             return Err(VfsError::Unsupported(
                 "the file was closed before this write".to_owned(),
             ));
         }
-        if let Some(error) = self.failed().clone() {
+        if let Some(error) = self.stored_error().clone() {
             return Err(error);
         }
-        let result = self.check_room(bytes).and_then(|()| match &self.staged {
-            // The upload cannot be published, moved or taken over by this node while the content changes.
+        let result = self.check_space(bytes).and_then(|()| match &self.staged {
+            // The read lock prevents this node from publishing, moving or taking over the upload during the write.
             Some(staged) => {
                 let state = staged.read();
-                staged.check_ours(&state)?;
-                state.may_change(&self.asker, Operation::Overwrite)?;
+                staged.check_not_taken_over(&state)?;
+                state.authorize_change(&self.context, Operation::Overwrite)?;
                 let changed = change();
-                staged.changed();
+                staged.mark_changed();
                 let (written, result) = changed?;
                 if state.stage == Stage::Active {
-                    staged.pieces().wrote(written.start, written.end);
+                    staged.written_ranges().insert(written.start, written.end);
                 }
                 Ok((written, result))
             }
@@ -285,33 +302,39 @@ impl OpenFileInner {
         match result {
             Ok((written, result)) => {
                 let bytes = written.end - written.start;
-                self.counts.written.fetch_add(bytes, Ordering::Relaxed);
-                self.asker.session.bytes_in.fetch_add(bytes, Ordering::Relaxed);
-                self.asker.inner.journal.tally().received(bytes);
-                self.queued.begin_to_store(self, written.end);
+                self.io_state.written.fetch_add(bytes, Ordering::Relaxed);
+                self.context.session.bytes_in.fetch_add(bytes, Ordering::Relaxed);
+                self.context.inner.journal.counters().received(bytes);
+                self.write_queue.start_writeback(self, written.end);
                 Ok(result)
             }
             Err(error) => {
                 if is_storage_failure(&error) {
-                    self.note_failure(&error);
+                    self.handle_storage_failure(&error);
                 }
-                self.lacks(&error);
+                self.mark_incomplete(&error);
                 Err(error)
             }
         }
     }
 
     fn write_all(&self, offset: u64, chunk: &[u8]) -> Result<(), VfsError> {
-        self.asker.inner.faults.check(FaultPoint::Write)?;
+        self.context.inner.faults.check(FaultPoint::Write)?;
         #[cfg(feature = "injected-bugs")]
-        if argosy_model::injected_bugs::is(argosy_model::injected_bugs::Bug::LoseTheEnd) && offset >= 256 * 1024 {
+        if argosy_model::injected_bugs::is_active(argosy_model::injected_bugs::Bug::LoseFileTail)
+            && offset >= 256 * 1024
+        {
             return Ok(());
         }
-        let mut done = 0;
-        while done < chunk.len() {
-            match rustix::io::pwrite(&*self.fd, &chunk[done..], offset + done as u64) {
-                Ok(0) => return Err(VfsError::Io("writing the file: the storage took no byte".to_owned())),
-                Ok(written) => done += written,
+        let mut total_written = 0;
+        while total_written < chunk.len() {
+            match rustix::io::pwrite(&*self.fd, &chunk[total_written..], offset + total_written as u64) {
+                Ok(0) => {
+                    return Err(VfsError::Io(
+                        "writing the file: the storage accepted no data".to_owned(),
+                    ));
+                }
+                Ok(written) => total_written += written,
                 Err(Errno::INTR) => {}
                 Err(errno) => return Err(map_errno("writing the file", errno)),
             }
@@ -319,101 +342,104 @@ impl OpenFileInner {
         Ok(())
     }
 
-    /// Refuses more bytes once the storage has less room than it must keep.
-    fn check_room(&self, more: u64) -> Result<(), VfsError> {
+    /// Rejects a write once the free space has dropped below the storage's reserve.
+    fn check_space(&self, length: u64) -> Result<(), VfsError> {
         if self.append {
-            self.check_end(more)?;
+            self.check_appended_size(length)?;
         }
-        let reserve = self.place.storage.spec.reserve.0;
-        let written = self.counts.written.load(Ordering::Relaxed) + more;
-        let checked = self.counts.room_checked.load(Ordering::Relaxed);
-        if reserve == 0 || written < checked.saturating_add(ROOM_CHECK_BYTES) {
+        let reserve = self.mounted.storage.spec.reserve.0;
+        let written = self.io_state.written.load(Ordering::Relaxed) + length;
+        let checked = self.io_state.space_checked_at.load(Ordering::Relaxed);
+        if reserve == 0 || written < checked.saturating_add(SPACE_CHECK_INTERVAL_BYTES) {
             return Ok(());
         }
-        self.counts.room_checked.store(written, Ordering::Relaxed);
+        self.io_state.space_checked_at.store(written, Ordering::Relaxed);
         check_reserve(&self.fd, reserve)
     }
 
-    /// A failure of the storage ends this upload and marks the storage.
-    fn note_failure(&self, error: &VfsError) {
-        let inner = &self.asker.inner;
-        inner.health.failed(&self.place.storage.name, error, &inner.journal);
+    /// Handles a storage failure by failing this upload and marking the storage as unhealthy.
+    fn handle_storage_failure(&self, error: &VfsError) {
+        let inner = &self.context.inner;
+        inner
+            .health
+            .record_failure(&self.mounted.storage.name, error, &inner.journal);
         self.fail(error);
     }
 
-    /// What may have lost bytes is not ended in order.
+    /// Makes the commit fail, because data may have been lost.
     fn fail(&self, error: &VfsError) {
-        if self.writes.is_none() {
+        if self.write_permission.is_none() {
             return;
         }
         if let Some(staged) = &self.staged {
             staged.fail(error);
         }
-        self.failed().get_or_insert_with(|| error.clone());
+        self.stored_error().get_or_insert_with(|| error.clone());
     }
 
-    /// Bytes read and written so far.
-    pub(super) fn moved(&self) -> (u64, u64) {
-        let counts = &self.counts;
+    /// Returns the number of bytes read and written so far.
+    pub(super) fn bytes_transferred(&self) -> (u64, u64) {
+        let io_state = &self.io_state;
         (
-            counts.read.load(Ordering::Relaxed),
-            counts.written.load(Ordering::Relaxed),
+            io_state.read.load(Ordering::Relaxed),
+            io_state.written.load(Ordering::Relaxed),
         )
     }
 
-    /// statx of the open file; runs on the pool.
+    /// Returns the current attributes. Runs on the pool.
     pub(super) fn attributes(&self) -> Result<Attributes, VfsError> {
-        state_of(&*self.fd)
-            .map(|state| state.attributes)
-            .map_err(|errno| map_errno("looking at the file", errno))
+        fstat(&*self.fd)
+            .map(|metadata| metadata.attributes)
+            .map_err(|errno| map_errno("reading the file's metadata", errno))
     }
 
-    /// Changes attributes; runs on the pool, or where it cannot wait. On an upload of the session's own the right to write
-    /// is enough.
+    /// Changes attributes. For the session's own upload, the write permission is enough. Runs on the pool, or inline if
+    /// it cannot block.
     pub(super) fn set_attributes(&self, change: &AttributeChange) -> Result<(), VfsError> {
         if let Some(size) = change.size {
-            self.asker.may_hold(size)?;
+            self.context.check_upload_size(size)?;
         }
         match &self.staged {
-            Some(staged) if self.writes.is_some() => {
-                self.own_right(staged, change)?;
+            Some(staged) if self.write_permission.is_some() => {
+                self.authorize_upload_attributes(staged, change)?;
                 staged.set_attributes(change)
             }
             Some(_) => Err(VfsError::Unsupported("the file was not opened for writing".to_owned())),
             None => {
-                // Else another mount's grants would decide on a file that was taken away.
-                let access = self.asker.access()?;
-                self.place.check_mounted(&access, Operation::SetAttributes)?;
-                for right in rights_for(change) {
-                    self.asker.authorize(right, &self.place.path)?;
-                    self.asker.authorize(right, &self.path)?;
+                // Without this check, the grants of a new mount would apply to a file from the old one.
+                let access = self.context.access()?;
+                self.mounted.check_mounted(&access, Operation::SetAttributes)?;
+                for permission in required_permissions(change) {
+                    self.context.authorize(permission, &self.mounted.path)?;
+                    self.context.authorize(permission, &self.path)?;
                 }
-                self.counts.resized.fetch_or(change.size.is_some(), Ordering::Relaxed);
-                set_in_place(&self.fd, change, self.writes.is_some())
+                self.io_state.resized.fetch_or(change.size.is_some(), Ordering::Relaxed);
+                set_attributes_in_place(&self.fd, change, self.write_permission.is_some())
             }
         }
     }
 
-    /// The right to write where the upload is still staged, what any finished file takes where it is published.
-    fn own_right(&self, staged: &Staged, change: &AttributeChange) -> Result<(), VfsError> {
-        self.judge(self.writes.as_ref())?;
+    /// Authorizes an attribute change on an upload. The write permission is enough while it is staged. Once it is
+    /// published, the usual permissions apply.
+    fn authorize_upload_attributes(&self, staged: &StagedUpload, change: &AttributeChange) -> Result<(), VfsError> {
+        self.check_permission(self.write_permission.as_ref())?;
         let state = staged.read();
-        rights_for(change).try_for_each(|right| state.may_change(&self.asker, right))
+        required_permissions(change).try_for_each(|permission| state.authorize_change(&self.context, permission))
     }
 
-    /// fsync, asked for by the client; runs on the pool.
+    /// Performs an fsync requested by the client. Runs on the pool.
     pub(super) fn sync(&self) -> Result<(), VfsError> {
-        if let Some(error) = self.failed().clone() {
+        if let Some(error) = self.stored_error().clone() {
             return Err(error);
         }
-        let changes = self.staged.as_ref().map(|staged| staged.changes());
-        let inner = &self.asker.inner;
+        let changes = self.staged.as_ref().map(|staged| staged.change_count());
+        let inner = &self.context.inner;
         let synced = inner
-            .sync_file(&self.place.storage.name, &*self.fd)
+            .sync_file(&self.mounted.storage.name, &*self.fd)
             .map_err(|error| VfsError::Io(error.to_string()));
         match (&synced, &self.staged, changes) {
-            (Err(error), ..) => self.note_failure(error),
-            (Ok(()), Some(staged), Some(changes)) => staged.synced(changes),
+            (Err(error), ..) => self.handle_storage_failure(error),
+            (Ok(()), Some(staged), Some(changes)) => staged.mark_synced(changes),
             _ => {}
         }
         synced

@@ -1,13 +1,13 @@
-//! What the kernel answers, in the words of the Vfs.
+//! Maps OS errors to [`VfsError`].
 //!
-//! Which failures mark a storage as unhealthy is said here; marking it is left to `health`.
+//! Also classifies which errors are storage failures, which `health` then tracks.
 
 use rustix::io::Errno;
 
 use crate::VfsError;
 
-/// Turns an error number into the Vfs's own error; `what` was being done.
-pub(crate) fn map_errno(what: &str, errno: Errno) -> VfsError {
+/// Converts an errno to a [`VfsError`]. `action` describes the operation that failed.
+pub(crate) fn map_errno(action: &str, errno: Errno) -> VfsError {
     match errno {
         Errno::NOENT => VfsError::NotFound,
         Errno::EXIST => VfsError::Exists,
@@ -17,20 +17,21 @@ pub(crate) fn map_errno(what: &str, errno: Errno) -> VfsError {
         Errno::NOSPC | Errno::DQUOT => VfsError::Full,
         Errno::LOOP => VfsError::OutOfMount,
         Errno::XDEV => VfsError::CrossesStorages,
-        Errno::NAMETOOLONG => VfsError::InvalidName(format!("{what}: the name is too long for this storage")),
-        Errno::FBIG => VfsError::Limit(format!("{what}: the storage holds no file of this size")),
-        Errno::MLINK => VfsError::Limit(format!("{what}: the file has as many names as the storage allows")),
+        Errno::NAMETOOLONG => VfsError::InvalidName(format!("{action}: the name is too long for this storage")),
+        Errno::FBIG => VfsError::Limit(format!("{action}: the file is too large for this storage")),
+        Errno::MLINK => VfsError::Limit(format!("{action}: the file has too many hard links")),
         Errno::STALE => VfsError::Io(format!(
-            "{what}: another node has removed or replaced it, or its file server has lost it; open it again ({errno})"
+            "{action}: the file was removed or replaced by another node, or lost by the file server; open it \
+                 again ({errno})"
         )),
         Errno::INVAL | Errno::OPNOTSUPP | Errno::NOSYS | Errno::TXTBSY => {
-            VfsError::Unsupported(format!("{what}: the storage does not support this ({errno})"))
+            VfsError::Unsupported(format!("{action}: the storage does not support this ({errno})"))
         }
-        errno => VfsError::Io(format!("{what}: {errno}")),
+        errno => VfsError::Io(format!("{action}: {errno}")),
     }
 }
 
-/// Whether an error says that the storage, and not the request, is at fault.
+/// Returns whether an error was caused by the storage rather than by the request.
 pub(crate) fn is_storage_failure(error: &VfsError) -> bool {
     matches!(error, VfsError::Io(_) | VfsError::Full)
 }

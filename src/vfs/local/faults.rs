@@ -1,4 +1,4 @@
-//! Faults planted by tests where the disk could fail; in the product there are none.
+//! Disk fault injection for tests. No faults are injected in production.
 
 use std::sync::Arc;
 
@@ -7,61 +7,61 @@ use rustix::io::Errno;
 use super::map_errno;
 use crate::VfsError;
 
-/// A step on the disk that can fail.
+/// A disk operation at which a fault can be injected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum FaultPoint {
-    /// pread of a file that memory does not hold.
+    /// `pread` of data that is not cached.
     Read,
-    /// pwrite of a chunk.
+    /// `pwrite` of a chunk.
     Write,
-    /// fsync of a file.
+    /// `fsync` of a file.
     SyncFile,
-    /// The rename that publishes.
+    /// The rename that publishes an upload.
     Rename,
-    /// The same, after it was judged what is replaced.
+    /// The publishing rename, after the precondition has been checked.
     Replace,
-    /// The lock of a file that is replaced only where it has a certain content.
+    /// Locking a file for a conditional replace.
     Lock,
-    /// A rename that must not replace.
+    /// A rename with `RENAME_NOREPLACE`.
     RenameNoReplace,
-    /// copy_file_range of a partial that is taken over.
+    /// `copy_file_range`, as when a partial upload is taken over.
     CopyRange,
-    /// The cut of an interrupted upload, after it was looked whether it still is its holder's.
-    Cut,
-    /// The removal of a name, after it was looked what has it.
+    /// Truncating an interrupted upload, after checking that it was not taken over.
+    Truncate,
+    /// Removing a name, after checking which file it refers to.
     Remove,
-    /// fsync of a folder.
+    /// `fsync` of a folder.
     SyncFolder,
-    /// The times of a file that has got its note with them.
-    Times,
+    /// Setting a file's times as part of an xattr update.
+    SetTimes,
 }
 
-/// Asked before each step; `Some`: the step fails with this.
+/// Hook that is called at each fault point. If it returns an errno, the operation fails with it.
 #[derive(Clone, Default)]
 pub(crate) struct Faults(Option<Arc<dyn Fn(FaultPoint) -> Option<Errno> + Send + Sync>>);
 
 impl Faults {
-    /// Faults as `plan` says.
+    /// Creates a fault injector from `hook`.
     #[cfg(any(test, feature = "testing"))]
-    pub(crate) fn planned(plan: impl Fn(FaultPoint) -> Option<Errno> + Send + Sync + 'static) -> Self {
-        Self(Some(Arc::new(plan)))
+    pub(crate) fn from_hook(hook: impl Fn(FaultPoint) -> Option<Errno> + Send + Sync + 'static) -> Self {
+        Self(Some(Arc::new(hook)))
     }
 
-    /// Whether there are any: such a step may also take its time.
-    pub(crate) fn are_planned(&self) -> bool {
+    /// Returns whether a hook is installed. A hook may also block.
+    pub(crate) fn is_enabled(&self) -> bool {
         self.0.is_some()
     }
 
-    /// What the step shall fail with.
+    /// Returns the errno to inject at `point`, if any.
     pub(crate) fn errno(&self, point: FaultPoint) -> Option<Errno> {
-        self.0.as_ref().and_then(|plan| plan(point))
+        self.0.as_ref().and_then(|hook| hook(point))
     }
 
-    /// The same as an error of the Vfs.
+    /// Fails with the error injected at `point`, if any.
     pub(crate) fn check(&self, point: FaultPoint) -> Result<(), VfsError> {
         match self.errno(point) {
             None => Ok(()),
-            Some(errno) => Err(map_errno("a planted fault", errno)),
+            Some(errno) => Err(map_errno("injected fault", errno)),
         }
     }
 }

@@ -1,8 +1,8 @@
-//! The local back end: a storage's folder on this machine, a shared mount or a disk.
+//! POSIX backend for storages on a local disk or a shared mount.
 //!
-//! Every path goes through `openat2` beneath the storage's root and through no symbolic link: links are walked in
-//! `walk`, one at a time, so that what was decided and what is opened are the same. What a path means to an account
-//! is left to `resolve`.
+//! Every path is opened with `openat2` beneath the storage root, without following symbolic links. `walk` resolves
+//! links one at a time, so the path that is opened is the path that was authorized. Account-specific rules are in
+//! `resolve`.
 
 mod errors;
 mod faults;
@@ -11,7 +11,7 @@ mod walk;
 use std::os::fd::{AsFd, OwnedFd};
 
 use argosy_model::clock::UnixMillis;
-use argosy_model::path::folded;
+use argosy_model::path::fold_case;
 use bytes::Bytes;
 use rustix::fs::{
     AtFlags, CWD, Dir, FsWord, Mode, OFlags, RenameFlags, ResolveFlags, Statx, StatxFlags, StatxTimestamp, Timespec,
@@ -19,23 +19,25 @@ use rustix::fs::{
 };
 use rustix::io::Errno;
 
-use super::limits::ATTEMPTS_MAX;
-use super::{AttributeChange, Attributes, FileType, Space, VfsError};
+use super::limits::MAX_ATTEMPTS;
+use super::{AttributeChange, Attributes, FileType, FsStats, VfsError};
 
 pub(super) use errors::{is_storage_failure, map_errno};
 pub(super) use faults::{FaultPoint, Faults};
-pub(super) use walk::{Real, real_path};
+pub(super) use walk::{RealPath, real_path};
 
-/// The folder at a storage's root that holds uploads until they are published. Clients cannot name, list or reach
-/// it: a component of this name is refused everywhere.
-pub(super) const STAGING: &[u8] = b".argosy-staging";
+/// The folder at the storage root that holds uploads until they are published. Clients cannot list or access it,
+/// because a path component with this name is rejected everywhere.
+pub(super) const STAGING_FOLDER: &[u8] = b".argosy-staging";
 
-/// Whether a component is the staging folder's name, on file systems too that ignore case, and dots and spaces at the end.
+/// Returns whether a component names the staging folder, including on file systems that ignore case and trailing dots
+/// and spaces.
 pub(super) fn is_staging(component: &[u8]) -> bool {
     let end = component.iter().rposition(|byte| !matches!(byte, b'.' | b' '));
     let name = &component[..end.map_or(0, |end| end + 1)];
-    // No other letter is a spelling of `-`: few names are folded for this.
-    name.eq_ignore_ascii_case(STAGING) || !name.is_ascii() && name.contains(&b'-') && folded(name) == STAGING
+    // No other character folds to `-`, so most names can skip the expensive fold.
+    name.eq_ignore_ascii_case(STAGING_FOLDER)
+        || !name.is_ascii() && name.contains(&b'-') && fold_case(name) == STAGING_FOLDER
 }
 
 /// Mode bits that a client may set: permissions and the sticky bit, never set-id.
@@ -45,71 +47,72 @@ const BENEATH: ResolveFlags = ResolveFlags::BENEATH
     .union(ResolveFlags::NO_MAGICLINKS)
     .union(ResolveFlags::NO_SYMLINKS);
 
-/// A handle of a storage's root folder, opened for one call: a file system mounted later is seen at once.
+/// Handle to a storage's root folder. It is opened for each call, so a newly mounted file system is seen immediately.
 pub(super) struct Root {
     fd: OwnedFd,
-    /// On what sort of file system; `None`: nobody has looked.
-    pub(super) lies: Option<FsKind>,
-    /// How what is beneath it is found.
+    /// Kind of file system, if already known.
+    pub(super) fs_kind: Option<FsKind>,
+    /// `openat2` flags for paths beneath the root.
     resolve: ResolveFlags,
 }
 
-/// A file or folder that was looked at, with its handle (`O_PATH`).
+/// Metadata of a file or folder, with the descriptor (usually `O_PATH`) that it was read from.
 pub(super) struct StatHandle {
     pub(super) fd: OwnedFd,
-    pub(super) state: FileState,
+    pub(super) metadata: Metadata,
 }
 
-/// What statx tells.
+/// Result of `statx`.
 #[derive(Clone)]
-pub(super) struct FileState {
+pub(super) struct Metadata {
     pub(super) attributes: Attributes,
-    /// Device and inode: who it is, whatever its name.
+    /// Device and inode number, which identify the file regardless of its name.
     pub(super) identity: (u64, u64),
-    /// Last change of content or attributes; cannot be set by anybody.
-    pub(super) changed: UnixMillis,
-    /// When it was made, in seconds and nanoseconds, where the file system tells: with the inode it is one of a kind.
-    pub(super) made: Option<(i64, u32)>,
+    /// Time of the last change to content or attributes. It cannot be set explicitly.
+    pub(super) ctime: UnixMillis,
+    /// Creation time in seconds and nanoseconds, if the file system reports it. Together with the inode number it is
+    /// unique.
+    pub(super) btime: Option<(i64, u32)>,
 }
 
 impl Root {
-    /// Opens the root. It is never made: a missing one is a file system that is not mounted.
+    /// Opens the root. It is never created, because a missing root means that the file system is not mounted.
     pub(super) fn open(path: &str) -> Result<Self, VfsError> {
         let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
         match rustix::fs::openat(CWD, path, flags, Mode::empty()) {
             Ok(fd) => Ok(Self {
                 fd,
-                lies: None,
+                fs_kind: None,
                 resolve: BENEATH,
             }),
             Err(errno) => Err(VfsError::Io(format!(
-                "opening the storage's root `{}`: {errno}; is its file system mounted?",
+                "failed to open the storage root `{}`: {errno}; is its file system mounted?",
                 path
             ))),
         }
     }
 
-    /// Opens the root if that needs no waiting, and if no look at what is in it does: the file system is one that keeps
-    /// in memory what it has looked up, and asks nobody else. What is mounted beneath it is not reached through it.
+    /// Opens the root if that cannot block and it is on a local file system, whose cached lookups need no revalidation
+    /// with a server. Lookups through the returned handle do not cross mount points.
     pub(super) fn open_cached(path: &str) -> Option<Self> {
         let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
         let fd = rustix::fs::openat2(CWD, path, flags, Mode::empty(), ResolveFlags::CACHED).ok()?;
-        let lies = lies(&fd).filter(|lies| *lies != FsKind::Elsewhere);
-        lies.is_some().then_some(Self {
+        let fs_kind = detect_fs_kind(&fd).filter(|fs_kind| *fs_kind != FsKind::Other);
+        fs_kind.is_some().then_some(Self {
             fd,
-            lies,
+            fs_kind,
             resolve: BENEATH.union(ResolveFlags::NO_XDEV),
         })
     }
 
-    /// Whether all that is done beneath it is done in memory alone.
+    /// Returns whether the root is on tmpfs, where no operation waits for I/O.
     pub(super) fn is_in_memory(&self) -> bool {
-        self.lies == Some(FsKind::InMemory)
+        self.fs_kind == Some(FsKind::InMemory)
     }
 
-    /// Opens `rel` with `flags` and looks at it, from memory alone; fails where that is not enough. Only where all is
-    /// in memory does [`Errno::NOENT`] mean that nothing has the name.
-    pub(super) fn look_cached(&self, rel: &[u8], flags: OFlags) -> Result<StatHandle, Errno> {
+    /// Opens `rel` with `flags` and stats it, failing if that would need I/O. [`Errno::NOENT`] is conclusive only on
+    /// tmpfs.
+    pub(super) fn stat_cached(&self, rel: &[u8], flags: OFlags) -> Result<StatHandle, Errno> {
         let rel: &[u8] = if rel.is_empty() { b"." } else { rel };
         let resolve = if self.is_in_memory() {
             self.resolve
@@ -117,11 +120,12 @@ impl Root {
             self.resolve.union(ResolveFlags::CACHED)
         };
         let fd = rustix::fs::openat2(&self.fd, rel, flags | OFlags::CLOEXEC, Mode::empty(), resolve)?;
-        let state = state_of(&fd)?;
-        Ok(StatHandle { fd, state })
+        let metadata = fstat(&fd)?;
+        Ok(StatHandle { fd, metadata })
     }
 
-    /// Opens `rel` (no leading `/`; empty: the root itself) beneath the root, through no link.
+    /// Opens `rel` beneath the root without following symbolic links. `rel` has no leading `/` and is empty for the
+    /// root itself.
     pub(super) fn open_at(&self, rel: &[u8], flags: OFlags, mode: u32) -> rustix::io::Result<OwnedFd> {
         let rel: &[u8] = if rel.is_empty() { b"." } else { rel };
         let mode = if flags.contains(OFlags::CREATE) {
@@ -132,59 +136,59 @@ impl Root {
         rustix::fs::openat2(&self.fd, rel, flags | OFlags::CLOEXEC, mode, self.resolve)
     }
 
-    /// A handle of a folder, for calls relative to it.
-    pub(super) fn folder(&self, rel: &[u8]) -> Result<OwnedFd, VfsError> {
+    /// Opens a folder for use with the `*at` system calls.
+    pub(super) fn open_folder(&self, rel: &[u8]) -> Result<OwnedFd, VfsError> {
         self.open_at(rel, OFlags::PATH | OFlags::DIRECTORY, 0)
             .map_err(|errno| map_errno("opening the folder", errno))
     }
 
-    /// Looks at `rel` itself: a link at its end is not followed. `None`: nothing has the name.
+    /// Stats `rel` without following a final symbolic link. Returns `None` if it does not exist.
     pub(super) fn lstat(&self, rel: &[u8]) -> Result<Option<StatHandle>, Errno> {
         match self.open_at(rel, OFlags::PATH | OFlags::NOFOLLOW, 0) {
             Ok(fd) => {
-                let state = state_of(&fd)?;
-                Ok(Some(StatHandle { fd, state }))
+                let metadata = fstat(&fd)?;
+                Ok(Some(StatHandle { fd, metadata }))
             }
             Err(Errno::NOENT) => Ok(None),
             Err(errno) => Err(errno),
         }
     }
 
-    /// Makes `rel` and all folders that lead to it; `keep` is told of each folder that may have got an entry.
-    pub(super) fn make_all(
+    /// Creates `rel` and its ancestors. Calls `sync` for each folder that may have gained an entry.
+    pub(super) fn create_folder_all(
         &self,
         rel: &[u8],
         mode: u32,
-        keep: impl Fn(&OwnedFd) -> Result<(), VfsError>,
+        sync: impl Fn(&OwnedFd) -> Result<(), VfsError>,
     ) -> Result<(), VfsError> {
         let mut end = 0;
         while end < rel.len() {
             end = rel[end + 1..]
                 .iter()
                 .position(|byte| *byte == b'/')
-                .map_or(rel.len(), |at| end + 1 + at);
+                .map_or(rel.len(), |index| end + 1 + index);
             let (parent, name) = split(&rel[..end]);
-            let folder = self.folder(parent)?;
+            let folder = self.open_folder(parent)?;
             match rustix::fs::mkdirat(&folder, name, Mode::from_raw_mode(mode)) {
-                // Somebody else may have made it just now, and not kept it yet.
-                Ok(()) | Err(Errno::EXIST) => keep(&folder)?,
-                Err(errno) => return Err(map_errno("making the folder", errno)),
+                // Another writer may have just created it and not yet synced it.
+                Ok(()) | Err(Errno::EXIST) => sync(&folder)?,
+                Err(errno) => return Err(map_errno("creating the folder", errno)),
             }
         }
         Ok(())
     }
 
-    /// Room on the file system that holds `rel`.
-    pub(super) fn space(&self, rel: &[u8]) -> Result<Space, VfsError> {
+    /// Returns statistics of the file system that contains `rel`.
+    pub(super) fn space(&self, rel: &[u8]) -> Result<FsStats, VfsError> {
         let fd = self
             .open_at(rel, OFlags::PATH | OFlags::NOFOLLOW, 0)
-            .map_err(|errno| map_errno("looking at the file system", errno))?;
-        space_of(&fd)
+            .map_err(|errno| map_errno("querying the file system", errno))?;
+        statvfs(&fd)
     }
 }
 
-/// The entries of a folder held by an `O_PATH` handle.
-pub(super) fn entries(folder: &OwnedFd) -> rustix::io::Result<Dir> {
+/// Reads the entries of a folder given as an `O_PATH` descriptor.
+pub(super) fn read_dir(folder: &OwnedFd) -> rustix::io::Result<Dir> {
     let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
     rustix::fs::openat(folder, c".", flags, Mode::empty()).and_then(Dir::new)
 }
@@ -192,7 +196,7 @@ pub(super) fn entries(folder: &OwnedFd) -> rustix::io::Result<Dir> {
 /// Splits a relative path into its folder and its last component.
 pub(super) fn split(rel: &[u8]) -> (&[u8], &[u8]) {
     match rel.iter().rposition(|byte| *byte == b'/') {
-        Some(at) => (&rel[..at], &rel[at + 1..]),
+        Some(index) => (&rel[..index], &rel[index + 1..]),
         None => (b"", rel),
     }
 }
@@ -208,10 +212,10 @@ pub(super) fn join(folder: &[u8], below: &[u8]) -> Vec<u8> {
     joined
 }
 
-/// statvfs of an open file.
-pub(super) fn space_of(fd: impl AsFd) -> Result<Space, VfsError> {
-    let space = rustix::fs::fstatvfs(fd).map_err(|errno| map_errno("asking for the room left", errno))?;
-    Ok(Space {
+/// Returns statistics of the file system that contains an open file.
+pub(super) fn statvfs(fd: impl AsFd) -> Result<FsStats, VfsError> {
+    let space = rustix::fs::fstatvfs(fd).map_err(|errno| map_errno("querying the free space", errno))?;
+    Ok(FsStats {
         bsize: space.f_bsize,
         frsize: space.f_frsize,
         blocks: space.f_blocks,
@@ -226,67 +230,67 @@ pub(super) fn space_of(fd: impl AsFd) -> Result<Space, VfsError> {
     })
 }
 
-/// Refuses an upload where less than `reserve` bytes are free.
+/// Fails with [`VfsError::Full`] if less than `reserve` bytes are free.
 pub(super) fn check_reserve(fd: &OwnedFd, reserve: u64) -> Result<(), VfsError> {
     if reserve == 0 {
         return Ok(());
     }
-    let space = space_of(fd)?;
+    let space = statvfs(fd)?;
     if space.bavail.saturating_mul(space.frsize) < reserve {
         return Err(VfsError::Full);
     }
     Ok(())
 }
 
-/// On what sort of file system a file lies.
+/// Kind of file system, which determines what can be done without blocking.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum FsKind {
-    /// One that is nothing but memory.
+    /// tmpfs.
     InMemory,
-    /// One on a disk of this machine's own, where nobody else is asked for what memory knows.
-    OnOwnDisk,
-    /// Any other.
-    Elsewhere,
+    /// A file system on a local disk, whose cached lookups need no revalidation with a server.
+    LocalDisk,
+    /// Any other file system, including network file systems.
+    Other,
 }
 
-/// On what sort of file system a file lies; `None`: it cannot be told.
-pub(super) fn lies(fd: impl AsFd) -> Option<FsKind> {
+/// Returns the kind of file system that a file is on, or `None` if it cannot be determined.
+pub(super) fn detect_fs_kind(fd: impl AsFd) -> Option<FsKind> {
     const EXT4_MAGIC: FsWord = 0xef53;
     const XFS_MAGIC: FsWord = 0x5846_5342;
     const BTRFS_MAGIC: FsWord = 0x9123_683e;
     const TMPFS_MAGIC: FsWord = 0x0102_1994;
-    let found = rustix::fs::fstatfs(fd).ok()?;
-    Some(match found.f_type {
+    let stats = rustix::fs::fstatfs(fd).ok()?;
+    Some(match stats.f_type {
         TMPFS_MAGIC => FsKind::InMemory,
-        EXT4_MAGIC | XFS_MAGIC | BTRFS_MAGIC => FsKind::OnOwnDisk,
-        _ => FsKind::Elsewhere,
+        EXT4_MAGIC | XFS_MAGIC | BTRFS_MAGIC => FsKind::LocalDisk,
+        _ => FsKind::Other,
     })
 }
 
-const LOOKED_AT: StatxFlags = StatxFlags::BASIC_STATS.union(StatxFlags::BTIME);
+const STATX_MASK: StatxFlags = StatxFlags::BASIC_STATS.union(StatxFlags::BTIME);
 
-/// statx of an open file.
-pub(super) fn state_of(fd: impl AsFd) -> rustix::io::Result<FileState> {
-    rustix::fs::statx(fd, c"", AtFlags::EMPTY_PATH, LOOKED_AT).map(|statx| state(&statx))
+/// Stats an open file.
+pub(super) fn fstat(fd: impl AsFd) -> rustix::io::Result<Metadata> {
+    rustix::fs::statx(fd, c"", AtFlags::EMPTY_PATH, STATX_MASK).map(|statx| to_metadata(&statx))
 }
 
-/// statx of one name in a folder; links are not followed.
-pub(super) fn state_at(folder: impl AsFd, name: &[u8]) -> rustix::io::Result<FileState> {
+/// Stats an entry of a folder without following symbolic links.
+pub(super) fn stat_at(folder: impl AsFd, name: &[u8]) -> rustix::io::Result<Metadata> {
     let flags = AtFlags::SYMLINK_NOFOLLOW;
-    rustix::fs::statx(folder, name, flags, LOOKED_AT).map(|statx| state(&statx))
+    rustix::fs::statx(folder, name, flags, STATX_MASK).map(|statx| to_metadata(&statx))
 }
 
-/// The same, asked of the storage where this machine remembers an answer: another node may have changed it just now.
-pub(super) fn state_now(folder: impl AsFd, name: &[u8]) -> rustix::io::Result<FileState> {
+/// Like `stat_at`, but bypasses the attribute cache, since another node may have just changed the entry.
+pub(super) fn stat_uncached(folder: impl AsFd, name: &[u8]) -> rustix::io::Result<Metadata> {
     let folder = folder.as_fd();
-    // NFS remembers what has the name, and that nothing has it, for as long as the folder seems unchanged.
-    let itself = AtFlags::EMPTY_PATH | AtFlags::STATX_FORCE_SYNC;
-    rustix::fs::statx(folder, c"", itself, LOOKED_AT)?;
+    // Refresh the folder first. NFS caches positive and negative lookups as long as the folder appears unchanged.
+    let folder_flags = AtFlags::EMPTY_PATH | AtFlags::STATX_FORCE_SYNC;
+    rustix::fs::statx(folder, c"", folder_flags, STATX_MASK)?;
     let flags = AtFlags::SYMLINK_NOFOLLOW | AtFlags::STATX_FORCE_SYNC;
-    rustix::fs::statx(folder, name, flags, LOOKED_AT).map(|statx| state(&statx))
+    rustix::fs::statx(folder, name, flags, STATX_MASK).map(|statx| to_metadata(&statx))
 }
 
-fn state(statx: &Statx) -> FileState {
+fn to_metadata(statx: &Statx) -> Metadata {
     let mode = u32::from(statx.stx_mode);
     let file_type = match rustix::fs::FileType::from_raw_mode(mode) {
         rustix::fs::FileType::RegularFile => FileType::File,
@@ -294,7 +298,7 @@ fn state(statx: &Statx) -> FileState {
         rustix::fs::FileType::Symlink => FileType::Link,
         _ => FileType::Other,
     };
-    FileState {
+    Metadata {
         attributes: Attributes {
             file_type,
             size: statx.stx_size,
@@ -304,21 +308,22 @@ fn state(statx: &Statx) -> FileState {
             accessed: millis(&statx.stx_atime),
             modified: millis(&statx.stx_mtime),
             links: u64::from(statx.stx_nlink),
-            mark: mark(statx),
+            version_tag: version_tag(statx),
             partial: false,
         },
         identity: (
             u64::from(statx.stx_dev_major) << 32 | u64::from(statx.stx_dev_minor),
             statx.stx_ino,
         ),
-        changed: millis(&statx.stx_ctime),
-        made: (statx.stx_mask & StatxFlags::BTIME.bits() != 0)
+        ctime: millis(&statx.stx_ctime),
+        btime: (statx.stx_mask & StatxFlags::BTIME.bits() != 0)
             .then_some((statx.stx_btime.tv_sec, statx.stx_btime.tv_nsec)),
     }
 }
 
-/// Inode and times to the nanosecond, mixed by odd constants: nobody reads them out of it, and any change shows.
-fn mark(statx: &Statx) -> u64 {
+/// Mixes the inode number and the nanosecond timestamps with odd constants, so that any change alters the result
+/// without exposing the inputs.
+fn version_tag(statx: &Statx) -> u64 {
     let nanos = |time: &StatxTimestamp| {
         let seconds = time.tv_sec.cast_unsigned().wrapping_mul(1_000_000_000);
         seconds.wrapping_add(time.tv_nsec.into())
@@ -346,13 +351,13 @@ fn timespec(time: UnixMillis) -> Timespec {
     }
 }
 
-/// Applies what of `change` concerns owner, mode and times to a file opened for real (not `O_PATH`). The size is
-/// left to the caller, who knows what an upload has written.
+/// Applies the owner, mode and times in `change` to a descriptor that is not `O_PATH`. The caller applies the size,
+/// because it tracks what an upload has written.
 pub(super) fn set_attributes(fd: impl AsFd, change: &AttributeChange) -> Result<(), VfsError> {
     let fd = fd.as_fd();
     if change.owner.is_some() {
-        let seen = state_of(fd).map_err(|errno| map_errno("looking at the file", errno))?;
-        keep_owner(&seen, change)?;
+        let metadata = fstat(fd).map_err(|errno| map_errno("reading the file's metadata", errno))?;
+        check_owner_unchanged(&metadata, change)?;
     }
     if let Some(mode) = change.mode {
         let mode = Mode::from_raw_mode(mode & MODE_MASK);
@@ -364,11 +369,11 @@ pub(super) fn set_attributes(fd: impl AsFd, change: &AttributeChange) -> Result<
     Ok(())
 }
 
-/// Applies what of `change` concerns owner and times to a symbolic link itself.
+/// Applies the owner and times in `change` to a symbolic link itself.
 pub(super) fn set_link_attributes(folder: &OwnedFd, name: &[u8], change: &AttributeChange) -> Result<(), VfsError> {
     if change.owner.is_some() {
-        let seen = state_at(folder, name).map_err(|errno| map_errno("looking at the link", errno))?;
-        keep_owner(&seen, change)?;
+        let metadata = stat_at(folder, name).map_err(|errno| map_errno("reading the link's metadata", errno))?;
+        check_owner_unchanged(&metadata, change)?;
     }
     if let Some(times) = change.times {
         rustix::fs::utimensat(folder, name, &timestamps(times), AtFlags::SYMLINK_NOFOLLOW)
@@ -377,10 +382,10 @@ pub(super) fn set_link_attributes(folder: &OwnedFd, name: &[u8], change: &Attrib
     Ok(())
 }
 
-fn keep_owner(seen: &FileState, change: &AttributeChange) -> Result<(), VfsError> {
+fn check_owner_unchanged(metadata: &Metadata, change: &AttributeChange) -> Result<(), VfsError> {
     match change.owner {
-        Some(owner) if owner != (seen.attributes.uid, seen.attributes.gid) => Err(VfsError::Unsupported(
-            "the owner of a file cannot be changed: files belong to the storage's owner".to_owned(),
+        Some(owner) if owner != (metadata.attributes.uid, metadata.attributes.gid) => Err(VfsError::Unsupported(
+            "cannot change the owner; all files belong to the storage's owner".to_owned(),
         )),
         _ => Ok(()),
     }
@@ -393,23 +398,25 @@ fn timestamps((accessed, modified): (UnixMillis, UnixMillis)) -> Timestamps {
     }
 }
 
-/// Moves a name without ever replacing another. Where the file system cannot do that in one step, a file is linked
-/// and the old name removed; a folder is looked for first and then moved, which can replace only an empty folder.
+/// Renames without replacing an existing target.
+///
+/// If the file system lacks `RENAME_NOREPLACE`, a file is linked and then unlinked. For a folder, the target is checked
+/// before the rename, and a race can replace only an empty folder.
 pub(super) fn rename_no_replace(
     from: (&OwnedFd, &[u8]),
     to: (&OwnedFd, &[u8]),
     faults: &Faults,
 ) -> rustix::io::Result<()> {
-    let refused = match faults.errno(FaultPoint::RenameNoReplace) {
+    let result = match faults.errno(FaultPoint::RenameNoReplace) {
         Some(errno) => Err(errno),
         None => rustix::fs::renameat_with(from.0, from.1, to.0, to.1, RenameFlags::NOREPLACE),
     };
-    match refused {
+    match result {
         Err(Errno::INVAL | Errno::NOSYS | Errno::OPNOTSUPP) => {}
         other => return other,
     }
-    if state_at(from.0, from.1)?.attributes.file_type == FileType::Folder {
-        return match state_at(to.0, to.1) {
+    if stat_at(from.0, from.1)?.attributes.file_type == FileType::Folder {
+        return match stat_at(to.0, to.1) {
             Ok(_) => Err(Errno::EXIST),
             Err(Errno::NOENT) => rustix::fs::renameat(from.0, from.1, to.0, to.1),
             Err(errno) => Err(errno),
@@ -419,22 +426,22 @@ pub(super) fn rename_no_replace(
     rustix::fs::unlinkat(from.0, from.1, AtFlags::empty())
 }
 
-/// Removes a name, and where it is a folder's all that is in it; no link is followed.
+/// Removes an entry, recursively if it is a folder. Symbolic links are not followed.
 pub(super) fn remove_all(folder: &OwnedFd, name: &[u8]) -> rustix::io::Result<()> {
     match rustix::fs::unlinkat(folder, name, AtFlags::empty()) {
         Err(Errno::ISDIR | Errno::PERM) => {}
-        done => return done,
+        result => return result,
     }
     let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-    let within = rustix::fs::openat(folder, name, flags, Mode::empty())?;
+    let subfolder = rustix::fs::openat(folder, name, flags, Mode::empty())?;
     let mut removed = Err(Errno::NOTEMPTY);
-    // Some file systems skip entries where others are removed while they are read.
-    for _ in 0..ATTEMPTS_MAX {
-        for entry in entries(&within)? {
+    // Some file systems skip entries if others are removed while the folder is being read.
+    for _ in 0..MAX_ATTEMPTS {
+        for entry in read_dir(&subfolder)? {
             let entry = entry?;
             let name = entry.file_name().to_bytes();
             if !matches!(name, b"." | b"..") {
-                remove_all(&within, name)?;
+                remove_all(&subfolder, name)?;
             }
         }
         removed = rustix::fs::unlinkat(folder, name, AtFlags::REMOVEDIR);
@@ -445,7 +452,7 @@ pub(super) fn remove_all(folder: &OwnedFd, name: &[u8]) -> rustix::io::Result<()
     removed
 }
 
-/// The text of a symbolic link held by an `O_PATH` handle.
-pub(super) fn link_text(fd: impl AsFd) -> rustix::io::Result<Bytes> {
+/// Returns the target of a symbolic link given as an `O_PATH` descriptor.
+pub(super) fn link_target(fd: impl AsFd) -> rustix::io::Result<Bytes> {
     rustix::fs::readlinkat(fd, c"", Vec::new()).map(|text| text.into_bytes().into())
 }

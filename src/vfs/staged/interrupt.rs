@@ -1,90 +1,94 @@
-//! The end of a staged upload out of order: kept for resume, cut to what is whole, or removed.
+//! Handles an interrupted upload, which is either truncated to its contiguous prefix and retained, or removed.
 //!
-//! Its end in order is left to `publish`; who goes on with what was kept, to `partial`.
+//! See `publish` for commits and `partial` for resumption.
 
 use rustix::fs::AtFlags;
 
-use super::{Stage, Staged, StagedName, State, map_errno, partial, state_at, state_of};
+use super::{Stage, StagedName, StagedUpload, State, fstat, map_errno, partial, stat_at};
 use crate::VfsError;
 use crate::local::FaultPoint;
 use crate::resolve::OpContext;
 
-impl Staged {
-    /// The session lets go of it unfinished: it is kept for resume, cut to what is whole, or removed. Once it has
-    /// the name of a kept one nothing here touches it again, and its bytes are on the storage: anyone may go on in it.
-    pub(crate) fn interrupt(&self, asker: &OpContext, keep: bool) {
+impl StagedUpload {
+    /// Releases an unfinished upload, and either retains its contiguous prefix for resumption or removes it.
+    ///
+    /// Once the file has been renamed to the retained state, its data is on stable storage and this handle never
+    /// touches it again, so any session can resume it in place.
+    pub(crate) fn interrupt(&self, context: &OpContext, keep: bool) {
         #[cfg(feature = "injected-bugs")]
-        if argosy_model::injected_bugs::is(argosy_model::injected_bugs::Bug::ForgetStaged) {
+        if argosy_model::injected_bugs::is_active(argosy_model::injected_bugs::Bug::ForgetStaged) {
             return;
         }
         let mut state = self.write();
         if !matches!(state.stage, Stage::Active | Stage::Failed(_)) {
             return;
         }
-        let resumable = match &state.stage {
+        let can_resume = match &state.stage {
             Stage::Active => true,
-            Stage::Failed(error) => self.outlives(error),
+            Stage::Failed(error) => self.can_resume_after(error),
             _ => false,
         };
-        let whole = self.pieces().whole();
-        self.free_reserved(&asker.inner, &mut state);
-        let ours = self.check_name(&state);
-        state.stage = Stage::Ended;
-        // Only at the end is it let go: a session of this node that wants it waits for the lock until then.
-        let letting_go = |state: &State| asker.inner.held.remove(self, state);
+        let contiguous_len = self.written_ranges().contiguous_len();
+        self.release_reservation(&context.inner, &mut state);
+        let ours = self.owns_staged_name(&state);
+        state.stage = Stage::Interrupted;
+        // Unregister last, so that a session on this node that wants to resume waits on the state lock until then.
+        let unregister = |state: &State| context.inner.uploads.remove(self, state);
         if !ours {
-            return letting_go(&state);
+            return unregister(&state);
         }
-        let keep = keep && whole > 0 || self.steps.is_some();
+        let keep = keep && contiguous_len > 0 || self.resumable.is_some();
         let remove = || {
             rustix::fs::unlinkat(&self.folder, state.name.to_bytes(), AtFlags::empty())
                 .map_err(|errno| map_errno("removing the upload", errno))
         };
-        let result = if keep && resumable {
-            let longer = state_of(&*self.file).is_ok_and(|seen| seen.attributes.size > whole);
-            let cut = asker.inner.faults.check(FaultPoint::Cut).and_then(|()| {
-                if longer {
-                    partial::cut(&self.file, whole)?;
+        let result = if keep && can_resume {
+            let has_gap = fstat(&*self.file).is_ok_and(|stat| stat.attributes.size > contiguous_len);
+            let synced = context.inner.faults.check(FaultPoint::Truncate).and_then(|()| {
+                if has_gap {
+                    partial::truncate(&self.file, contiguous_len)?;
                 }
                 rustix::fs::fsync(&*self.file).map_err(|errno| map_errno("syncing the upload", errno))
             });
-            let kept = StagedName {
-                kept: true,
+            let retained = StagedName {
+                retained: true,
                 ..state.name.clone()
             };
-            match cut {
-                Ok(()) => self.rename_staged(&state.name, &kept),
-                // Nobody knows which of its bytes the storage has.
+            match synced {
+                Ok(()) => self.rename_staged(&state.name, &retained),
+                // After a failed truncate or sync, it is unknown which data reached the storage.
                 Err(error) => remove().and(Err(error)),
             }
         } else {
             remove()
         };
-        letting_go(&state);
+        unregister(&state);
         if let Err(error) = result {
-            tracing::warn!(storage = %self.storage, %error, "an interrupted upload could not be put in order");
+            tracing::warn!(storage = %self.storage, %error, "failed to clean up an interrupted upload");
         }
     }
 
-    /// Whether what came can be gone on with after it failed so. An upload in steps waits also until its name is free
-    /// again: its client knows it by its id.
-    pub(super) fn outlives(&self, error: &VfsError) -> bool {
+    /// Returns whether the upload can be resumed after `error`. A resumable upload also survives an occupied target
+    /// name, because its client finds it by ID.
+    pub(super) fn can_resume_after(&self, error: &VfsError) -> bool {
         match error {
-            // Who may replace one content only sends it whole again: what is kept would lie hidden behind the file.
-            VfsError::Busy(_) => self.condition.get().is_none(),
+            // A conditional upload is retried from the start, and retained data would be hidden behind the existing
+            // file.
+            VfsError::Busy(_) => self.precondition.get().is_none(),
             VfsError::Full
             | VfsError::Denied(_)
-            | VfsError::BeyondToken(_)
+            | VfsError::OutOfTokenScope(_)
             | VfsError::Revoked(_)
             | VfsError::Stale(_) => true,
-            // Its folder was removed, or renamed through another node: then it is found there.
+            // The target folder was removed, or renamed on another node. After a rename, the upload appears in the
+            // renamed folder.
             VfsError::NotFound => true,
-            VfsError::Exists | VfsError::IsFolder => self.steps.is_some(),
+            VfsError::Exists | VfsError::IsFolder => self.resumable.is_some(),
             _ => false,
         }
     }
 
-    fn check_name(&self, state: &State) -> bool {
-        state_at(&self.folder, &state.name.to_bytes()).is_ok_and(|seen| seen.identity == self.identity)
+    fn owns_staged_name(&self, state: &State) -> bool {
+        stat_at(&self.folder, &state.name.to_bytes()).is_ok_and(|stat| stat.identity == self.identity)
     }
 }

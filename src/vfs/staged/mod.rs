@@ -1,8 +1,9 @@
-//! Staged uploads: written in the hidden folder, published at their end, kept or removed when interrupted.
+//! Staged uploads, which are written in the hidden staging folder and published on commit. An interrupted upload is
+//! retained or removed.
 //!
-//! The states of one upload and its steps. Which uploads a session holds is left to `registry`; finding, taking over and
-//! cleaning those of others to `partial` and `clean`; folders that are filled before anybody sees them to `staged_dir`; opening
-//! and writing files to `open` and `file`.
+//! This module defines the state of one upload and its transitions. `registry` tracks the uploads that are open on this
+//! node. `partial` and `clean` find, take over and remove other uploads, and `staged_dir` stages whole folders. Opening
+//! and writing are in `open` and `file`.
 
 pub(super) mod clean;
 mod interrupt;
@@ -29,245 +30,243 @@ use rustix::io::Errno;
 
 use self::name::hash;
 use self::registry::Holder;
-use super::limits::ATTEMPTS_MAX;
-use super::local::{self, MODE_MASK, Root, STAGING, map_errno, split, state_at, state_of};
+use super::limits::MAX_ATTEMPTS;
+use super::local::{self, MODE_MASK, Root, STAGING_FOLDER, fstat, map_errno, split, stat_at};
 use super::resolve::{MountedPath, OpContext, ResolvedPath};
-use super::written_ranges::Pieces;
-use super::{AttributeChange, Attributes, Condition, Inner, VfsError};
+use super::written_ranges::WrittenRanges;
+use super::{AttributeChange, Attributes, Inner, Precondition, VfsError};
 
-pub(super) use name::{Folder, StagedName, Target};
+pub(super) use name::{FolderId, StagedName, Target};
 
-/// One staged upload that is open on this node.
-pub(super) struct Staged {
-    /// Who sees it by its target's name; `None`: nobody does before its end.
+/// A staged upload that is open on this node.
+pub(super) struct StagedUpload {
+    /// The client that sees the upload under its target name before it is published, if any.
     holder: Option<Holder>,
     pub(super) storage: Name,
     /// The account's staging folder.
     folder: OwnedFd,
-    /// The file itself, open for reading and writing; shared by all handles of the session.
+    /// The staged file, open for reading and writing and shared by all handles of the session.
     pub(super) file: Arc<OwnedFd>,
-    /// Device and inode: whether the name still is this file.
+    /// Device and inode number, used to check that the staged name still refers to this file.
     identity: (u64, u64),
-    /// Handles that may write.
+    /// Number of handles with write access.
     writers: AtomicUsize,
-    /// Counts what was done to the file itself; each is counted once it is done.
+    /// Number of completed modifications of the file.
     changes: AtomicU64,
-    /// How many of them are known to be on stable storage.
+    /// Number of modifications known to be on stable storage.
     synced: AtomicU64,
-    /// An upload in steps: it is found by its id and not by its target, and is kept until it expires. The lock ends
-    /// with it.
-    steps: Option<Steps>,
-    /// What must hold of the file that it replaces.
-    pub(super) condition: OnceLock<Condition>,
+    /// Set for a resumable upload, which is found by ID rather than by target and is retained until it expires.
+    /// Dropping it releases the record's lock.
+    resumable: Option<ResumableState>,
+    /// Condition that the replaced file must satisfy.
+    pub(super) precondition: OnceLock<Precondition>,
     state: RwLock<State>,
-    pub(super) pieces: Mutex<Pieces>,
-    /// Held while one chunk of any handle goes to the end.
+    pub(super) written_ranges: Mutex<WrittenRanges>,
+    /// Serializes appends across handles.
     pub(super) appending: Mutex<()>,
-    /// A write of any handle has failed, or was refused; the end of each says so.
-    pub(super) failed: Mutex<Option<VfsError>>,
+    /// The first failed or rejected write of any handle. Every handle reports it on commit.
+    pub(super) error: Mutex<Option<VfsError>>,
 }
 
-/// What an upload in steps has besides.
-pub(super) struct Steps {
-    /// Its id.
+/// Additional state of a resumable upload.
+pub(super) struct ResumableState {
     pub(super) id: u128,
-    /// Nothing that has the name meanwhile is replaced.
-    pub(super) only_new: bool,
-    /// The locked record; changes with each new one.
+    /// Whether publishing must fail if the target exists by then.
+    pub(super) no_replace: bool,
+    /// The locked record file. It is replaced whenever the record is rewritten.
     pub(super) lock: Mutex<OwnedFd>,
 }
 
-/// What changes in the life of a staged upload.
+/// Mutable state of a staged upload.
 pub(super) struct State {
     pub(super) stage: Stage,
     pub(super) name: StagedName,
-    /// Where it will be published; `place.path` is the path asked for.
-    pub(super) place: MountedPath,
-    /// The same behind links.
+    /// The target as requested by the client.
+    pub(super) mounted: MountedPath,
+    /// The target's virtual path with symbolic links resolved.
     pub(super) path: VirtualPath,
-    /// The same relative to the storage's root.
+    /// The resolved target relative to the storage root.
     pub(super) rel: Vec<u8>,
-    /// The client has set a mode, which then wins over a replaced file's.
+    /// Whether the client set a mode, which takes precedence over the mode of a replaced file.
     pub(super) mode_set: bool,
-    /// The empty file that reserves the name: device and inode.
+    /// Device and inode number of the empty file that reserves the target name.
     pub(super) reserved: Option<(u64, u64)>,
-    /// What had its name when it got that, and is to be replaced: device and inode.
-    pub(super) old: Option<(u64, u64)>,
+    /// Device and inode number of the file to be replaced, as of when the target was set.
+    pub(super) replaced: Option<(u64, u64)>,
 }
 
-/// Where a staged upload stands.
+/// Lifecycle stage of a staged upload.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Stage {
     /// Being written.
     Active,
-    /// Under its name; the handles that are left write in place.
+    /// Published under its target name. Remaining handles write in place.
     Published,
-    /// Its session removed it.
+    /// Removed by its session.
     Removed,
-    /// Another session has taken it over.
+    /// Taken over by another session.
     TakenOver,
-    /// The storage failed; it will not be published.
+    /// Failed, and will not be published.
     Failed(VfsError),
-    /// Interrupted, then kept or removed.
-    Ended,
+    /// Interrupted, and then retained or removed.
+    Interrupted,
 }
 
 impl Stage {
-    /// Whether the upload can be written and published; why not.
+    /// Checks that the upload can still be written and published.
     fn check(&self) -> Result<(), VfsError> {
         match self {
             Self::Active | Self::Published => Ok(()),
             Self::Removed => Err(VfsError::NotFound),
-            Self::TakenOver | Self::Ended => Err(VfsError::TakenOver),
+            Self::TakenOver | Self::Interrupted => Err(VfsError::TakenOver),
             Self::Failed(error) => Err(error.clone()),
         }
     }
 }
 
-/// The staging folder of one account; `None`: it has none.
+/// Opens an account's staging folder. Returns `None` if it does not exist.
 pub(super) fn staging_folder(root: &Root, account: &Name) -> Result<Option<OwnedFd>, VfsError> {
-    match root.open_at(&folder_of(account), OFlags::PATH | OFlags::DIRECTORY, 0) {
+    match root.open_at(&staging_path(account), OFlags::PATH | OFlags::DIRECTORY, 0) {
         Ok(fd) => Ok(Some(fd)),
         Err(Errno::NOENT) => Ok(None),
         Err(errno) => Err(map_errno("opening the staging folder", errno)),
     }
 }
 
-/// The staging folder of the account that asks, made where it is missing.
-pub(super) fn own_staging_folder(asker: &OpContext, spot: &ResolvedPath) -> Result<OwnedFd, VfsError> {
-    let account = asker.session.account();
-    if let Some(folder) = staging_folder(&spot.root, account)? {
-        asker.inner.look_for_case(&spot.root, &spot.place.storage);
+/// Opens the calling account's staging folder, creating it if necessary.
+pub(super) fn ensure_staging_folder(context: &OpContext, resolved: &ResolvedPath) -> Result<OwnedFd, VfsError> {
+    let account = context.session.account();
+    if let Some(folder) = staging_folder(&resolved.root, account)? {
+        context.inner.probe_case_once(&resolved.root, &resolved.mounted.storage);
         return Ok(folder);
     }
-    let rel = folder_of(account);
-    let keep = |folder: &OwnedFd| asker.keep_entries(&spot.place.storage, folder);
-    spot.root.make_all(&rel, 0o700, keep)?;
-    asker.inner.look_for_case(&spot.root, &spot.place.storage);
-    spot.root.folder(&rel)
+    let rel = staging_path(account);
+    let sync = |folder: &OwnedFd| context.sync_folder(&resolved.mounted.storage, folder);
+    resolved.root.create_folder_all(&rel, 0o700, sync)?;
+    context.inner.probe_case_once(&resolved.root, &resolved.mounted.storage);
+    resolved.root.open_folder(&rel)
 }
 
-/// The target that a spot is.
-fn target_of(spot: &ResolvedPath) -> Target {
-    let seen = spot.folder().ok().and_then(|folder| state_of(folder).ok());
-    Target::new(Folder::new(spot.parent(), seen.as_ref()), spot.name())
+/// Returns the upload target for a resolved path.
+fn target_of(resolved: &ResolvedPath) -> Target {
+    let stat = resolved.parent_fd().ok().and_then(|folder| fstat(folder).ok());
+    Target::new(FolderId::new(resolved.parent(), stat.as_ref()), resolved.name())
 }
 
-/// The staging folder of an account, relative to the storage's root: hashed, so that no two names fall together on
-/// a file system that ignores case.
-fn folder_of(account: &Name) -> Vec<u8> {
+/// Returns the path of an account's staging folder relative to the storage root. The account name is hashed, so that
+/// names cannot collide on a case-insensitive file system.
+fn staging_path(account: &Name) -> Vec<u8> {
     let name = account.as_str().as_bytes();
     let second = hash(&[b"2:", name].concat());
-    let mut rel = STAGING.to_vec();
+    let mut rel = STAGING_FOLDER.to_vec();
     rel.extend_from_slice(format!("/{:016x}{second:016x}", hash(name)).as_bytes());
     rel
 }
 
-/// 64 bits for the name of a staged file: the process's `life`, then 32 random ones.
-pub(super) fn random(life: u32) -> Result<u64, VfsError> {
-    Ok(u64::from(life) << 32 | u64::from(random_bits()?))
+/// Returns a nonce for a staged file name, consisting of the process's `instance_id` and 32 random bits.
+pub(super) fn staged_name_nonce(instance_id: u32) -> Result<u64, VfsError> {
+    Ok(u64::from(instance_id) << 32 | u64::from(random_bits()?))
 }
 
-/// 32 random bits.
 pub(super) fn random_bits() -> Result<u32, VfsError> {
     let mut bytes = [0; 4];
     aws_lc_rs::rand::fill(&mut bytes)
-        .map_err(|_| VfsError::Io("no random numbers for the name of an upload".to_owned()))?;
+        .map_err(|_| VfsError::Io("failed to generate a random name for the upload".to_owned()))?;
     Ok(u32::from_ne_bytes(bytes))
 }
 
-impl Staged {
-    /// Makes an empty staged file for a spot whose folder exists.
+impl StagedUpload {
+    /// Creates an empty staged file for a path whose parent folder exists.
     pub(super) fn create(
-        asker: &OpContext,
-        spot: ResolvedPath,
+        context: &OpContext,
+        resolved: ResolvedPath,
         mode: u32,
         exclusive: bool,
     ) -> Result<Arc<Self>, VfsError> {
-        let into = state_of(spot.folder()?).map_err(|errno| map_errno("looking at the folder", errno))?;
-        // In a folder that nobody sees no name need be reserved: what does that would stay if the folder got its own first.
-        // And nobody can go on with what a killed node leaves of it.
-        let is_seen = asker.unseen_at(&spot.place.path).is_none();
-        let target = match is_seen {
-            true => Target::new(Folder::new(spot.parent(), Some(&into)), spot.name()),
-            false => Target::UNDER_WAY,
+        let parent = fstat(resolved.parent_fd()?).map_err(|errno| map_errno("reading the folder's metadata", errno))?;
+        // Inside a staged folder, names need no reservation, and a reservation would remain if the folder were
+        // published first. Such an upload also cannot be resumed after a crash.
+        let is_visible = context.staged_dir_at(&resolved.mounted.path).is_none();
+        let target = match is_visible {
+            true => Target::new(FolderId::new(resolved.parent(), Some(&parent)), resolved.name()),
+            false => Target::TRANSIENT,
         };
-        let (folder, name, file) = create_file(asker, &spot, target, mode)?;
+        let (folder, name, file) = create_file(context, &resolved, target, mode)?;
         let undo = || {
             let _ = rustix::fs::unlinkat(&folder, name.to_bytes(), AtFlags::empty());
         };
-        let identity = state_of(&file)
-            .map_err(|errno| map_errno("looking at the upload", errno))
+        let identity = fstat(&file)
+            .map_err(|errno| map_errno("reading the upload's metadata", errno))
             .inspect_err(|_| undo())?
             .identity;
-        if identity.0 != into.identity.0 {
+        if identity.0 != parent.identity.0 {
             undo();
-            return Err(other_file_system());
+            return Err(cross_device_error());
         }
-        let reserved = if exclusive && is_seen {
-            Some(reserve(&spot, mode, &file).inspect_err(|_| undo())?)
+        let reserved = if exclusive && is_visible {
+            Some(reserve(&resolved, mode, &file).inspect_err(|_| undo())?)
         } else {
             None
         };
-        Ok(Self::begin(
-            asker,
-            spot,
+        Ok(Self::register(
+            context,
+            resolved,
             (folder, name, file, identity),
-            Pieces::default(),
+            WrittenRanges::default(),
             (reserved, None),
         ))
     }
 
-    /// Puts an open staged file in the hands of its session.
-    fn begin(
-        asker: &OpContext,
-        spot: ResolvedPath,
+    /// Wraps an open staged file and registers it for its session.
+    fn register(
+        context: &OpContext,
+        resolved: ResolvedPath,
         (folder, name, file, identity): (OwnedFd, StagedName, OwnedFd, (u64, u64)),
-        pieces: Pieces,
-        (reserved, steps): (Option<(u64, u64)>, Option<Steps>),
+        written_ranges: WrittenRanges,
+        (reserved, resumable): (Option<(u64, u64)>, Option<ResumableState>),
     ) -> Arc<Self> {
         let staged = Arc::new(Self {
-            holder: asker.holder().filter(|_| steps.is_none()),
-            storage: spot.place.storage.name.clone(),
+            holder: context.holder().filter(|_| resumable.is_none()),
+            storage: resolved.mounted.storage.name.clone(),
             folder,
             file: Arc::new(file),
             identity,
             writers: AtomicUsize::new(1),
             changes: AtomicU64::new(1),
             synced: AtomicU64::new(0),
-            steps,
-            condition: OnceLock::new(),
+            resumable,
+            precondition: OnceLock::new(),
             state: RwLock::new(State {
                 stage: Stage::Active,
                 name,
-                place: spot.place,
-                path: spot.path,
-                rel: spot.rel,
+                mounted: resolved.mounted,
+                path: resolved.path,
+                rel: resolved.rel,
                 mode_set: false,
                 reserved,
-                old: spot.seen.map(|seen| seen.state.identity),
+                replaced: resolved.stat.map(|stat| stat.metadata.identity),
             }),
-            pieces: Mutex::new(pieces),
+            written_ranges: Mutex::new(written_ranges),
             appending: Mutex::default(),
-            failed: Mutex::default(),
+            error: Mutex::default(),
         });
-        asker.inner.held.insert(&staged, &staged.read());
+        context.inner.uploads.insert(&staged, &staged.read());
         #[cfg(feature = "injected-bugs")]
-        if argosy_model::injected_bugs::is(argosy_model::injected_bugs::Bug::PublishEarly) {
+        if argosy_model::injected_bugs::is_active(argosy_model::injected_bugs::Bug::PublishEarly) {
             staged.publish_early();
         }
         staged
     }
 
-    /// Puts the upload under its name, whatever it holds.
+    /// Injected bug that links the upload under its target name before it is complete.
     #[cfg(feature = "injected-bugs")]
     fn publish_early(&self) {
         let state = self.read();
         let (parent, name) = split(&state.rel);
-        let folder = Root::open(&state.place.storage.spec.root).and_then(|root| root.folder(parent));
+        let folder = Root::open(&state.mounted.storage.spec.root).and_then(|root| root.open_folder(parent));
         if let Ok(folder) = folder {
             let from = state.name.to_bytes();
-            // It may stand there already.
+            // The link may already exist.
             let _ = rustix::fs::linkat(&self.folder, &from, &folder, name, AtFlags::empty());
         }
         drop(state);
@@ -282,76 +281,79 @@ impl Staged {
         self.state.write()
     }
 
-    /// Where it goes, unless a step on it is under way.
-    pub(super) fn target_now(&self) -> Option<(MountedPath, VirtualPath)> {
+    /// Returns the current target, or `None` if another operation has the state locked.
+    pub(super) fn try_target(&self) -> Option<(MountedPath, VirtualPath)> {
         let state = self.state.try_read()?;
-        Some((state.place.clone(), state.path.clone()))
+        Some((state.mounted.clone(), state.path.clone()))
     }
 
-    /// What it has as an upload in steps.
-    pub(super) fn steps(&self) -> Option<&Steps> {
-        self.steps.as_ref()
+    /// Returns the additional state if this is a resumable upload.
+    pub(super) fn resumable(&self) -> Option<&ResumableState> {
+        self.resumable.as_ref()
     }
 
-    /// The account's staging folder.
+    /// Returns the account's staging folder.
     pub(super) fn folder(&self) -> &OwnedFd {
         &self.folder
     }
 
-    /// Cuts it to `size` bytes, which it has.
-    pub(super) fn cut(&self, size: u64) -> Result<(), VfsError> {
+    /// Truncates the upload to `size` bytes, which must not exceed its current size.
+    pub(super) fn truncate(&self, size: u64) -> Result<(), VfsError> {
         let state = self.write();
-        self.check_ours(&state)?;
-        rustix::fs::ftruncate(&*self.file, size).map_err(|errno| map_errno("cutting the upload", errno))?;
-        self.changed();
-        self.pieces().resized(size);
+        self.check_not_taken_over(&state)?;
+        rustix::fs::ftruncate(&*self.file, size).map_err(|errno| map_errno("truncating the upload", errno))?;
+        self.mark_changed();
+        self.written_ranges().resize(size);
         Ok(())
     }
 
-    pub(super) fn pieces(&self) -> MutexGuard<'_, Pieces> {
-        self.pieces.lock()
+    pub(super) fn written_ranges(&self) -> MutexGuard<'_, WrittenRanges> {
+        self.written_ranges.lock()
     }
 
-    /// The file itself was changed, or perhaps was.
-    pub(super) fn changed(&self) {
+    /// Records that the file was, or may have been, modified.
+    pub(super) fn mark_changed(&self) {
         self.changes.fetch_add(1, Ordering::SeqCst);
     }
 
-    /// What an fsync that begins now puts on stable storage, for [`synced`](Self::synced).
-    pub(super) fn changes(&self) -> u64 {
+    /// Returns the modification count. Read it before an fsync and pass it to [`mark_synced`](Self::mark_synced)
+    /// afterwards.
+    pub(super) fn change_count(&self) -> u64 {
         self.changes.load(Ordering::SeqCst)
     }
 
-    /// An fsync that began at `changes` has succeeded.
-    pub(super) fn synced(&self, changes: u64) {
+    /// Records a successful fsync that started at modification count `changes`.
+    pub(super) fn mark_synced(&self, changes: u64) {
         self.synced.fetch_max(changes, Ordering::SeqCst);
     }
 
-    /// One more handle that may write.
+    /// Registers another handle with write access.
     pub(super) fn add_writer(&self) {
         self.writers.fetch_add(1, Ordering::SeqCst);
     }
 
-    /// One handle less; whether it was the last.
+    /// Unregisters a writer and returns whether it was the last one.
     pub(super) fn drop_writer(&self) -> bool {
         self.writers.fetch_sub(1, Ordering::SeqCst) == 1
     }
 
-    /// Looks whether the staged file still is ours: a takeover gives it another name. Asked before each write; the
-    /// steps that move or remove the name fail by themselves once it is gone.
-    pub(super) fn check_ours(&self, state: &State) -> Result<(), VfsError> {
+    /// Checks that the staged file has not been renamed by a takeover.
+    ///
+    /// Called before each write. Operations that rename or remove the staged file need no check, because they fail once
+    /// the name is gone.
+    pub(super) fn check_not_taken_over(&self, state: &State) -> Result<(), VfsError> {
         state.stage.check()?;
         if state.stage == Stage::Published {
             return Ok(());
         }
-        match state_at(&self.folder, &state.name.to_bytes()) {
-            Ok(seen) if seen.identity == self.identity => Ok(()),
+        match stat_at(&self.folder, &state.name.to_bytes()) {
+            Ok(stat) if stat.identity == self.identity => Ok(()),
             Ok(_) | Err(Errno::NOENT) => Err(VfsError::TakenOver),
-            Err(errno) => Err(map_errno("looking whether the upload was taken over", errno)),
+            Err(errno) => Err(map_errno("checking whether the upload was taken over", errno)),
         }
     }
 
-    /// The storage failed under it: it will not be published.
+    /// Marks the upload as failed, so that it will not be published.
     pub(super) fn fail(&self, error: &VfsError) {
         let mut state = self.write();
         if state.stage == Stage::Active {
@@ -359,55 +361,55 @@ impl Staged {
         }
     }
 
-    /// Changes attributes, for the session that holds it.
+    /// Changes attributes on behalf of the owning session.
     pub(super) fn set_attributes(&self, change: &AttributeChange) -> Result<(), VfsError> {
         let mut state = self.write();
-        self.check_ours(&state)?;
+        self.check_not_taken_over(&state)?;
         if let Some(size) = change.size {
             rustix::fs::ftruncate(&*self.file, size).map_err(|errno| map_errno("changing the size", errno))?;
-            self.changed();
-            self.pieces().resized(size);
+            self.mark_changed();
+            self.written_ranges().resize(size);
         }
         let result = local::set_attributes(&*self.file, change);
-        self.changed();
+        self.mark_changed();
         state.mode_set |= result.is_ok() && change.mode.is_some();
         result
     }
 
-    /// Its attributes, as its session sees them.
+    /// Returns the attributes as seen by the owning session.
     pub(super) fn attributes(&self) -> Result<Attributes, VfsError> {
-        state_of(&*self.file)
-            .map(|state| state.attributes)
-            .map_err(|errno| map_errno("looking at the upload", errno))
+        fstat(&*self.file)
+            .map(|metadata| metadata.attributes)
+            .map_err(|errno| map_errno("reading the upload's metadata", errno))
     }
 
-    /// Sends it to another target, for the session that holds it.
-    pub(super) fn move_to(self: &Arc<Self>, asker: &OpContext, to: ResolvedPath) -> Result<(), VfsError> {
+    /// Changes the upload's target on behalf of the owning session.
+    pub(super) fn move_to(self: &Arc<Self>, context: &OpContext, to: ResolvedPath) -> Result<(), VfsError> {
         let mut state = self.write();
         if state.stage != Stage::Active {
             return state.stage.check();
         }
-        let name = state.name.moved(target_of(&to), to.name());
+        let name = state.name.with_target(target_of(&to), to.name());
         self.rename_staged(&state.name, &name)?;
-        self.free_reserved(&asker.inner, &mut state);
-        asker.inner.held.remove(self, &state);
+        self.release_reservation(&context.inner, &mut state);
+        context.inner.uploads.remove(self, &state);
         state.name = name;
-        state.place = to.place;
+        state.mounted = to.mounted;
         state.path = to.path;
         state.rel = to.rel;
-        state.old = to.seen.map(|seen| seen.state.identity);
-        asker.inner.held.insert(self, &state);
+        state.replaced = to.stat.map(|stat| stat.metadata.identity);
+        context.inner.uploads.insert(self, &state);
         Ok(())
     }
 
-    /// Removes it, for the session that holds it.
-    pub(super) fn discard(&self, asker: &OpContext) -> Result<(), VfsError> {
+    /// Removes the upload on behalf of the owning session.
+    pub(super) fn discard(&self, context: &OpContext) -> Result<(), VfsError> {
         let mut state = self.write();
         if !matches!(state.stage, Stage::Active | Stage::Failed(_)) {
             return state.stage.check();
         }
-        asker.inner.held.remove(self, &state);
-        self.free_reserved(&asker.inner, &mut state);
+        context.inner.uploads.remove(self, &state);
+        self.release_reservation(&context.inner, &mut state);
         state.stage = Stage::Removed;
         match rustix::fs::unlinkat(&self.folder, state.name.to_bytes(), AtFlags::empty()) {
             Ok(()) => Ok(()),
@@ -420,17 +422,17 @@ impl Staged {
         rename_in(&self.folder, from, to)
     }
 
-    /// Removes the empty file that reserves the name, if it still is that file and empty.
-    fn free_reserved(&self, inner: &Inner, state: &mut State) {
+    /// Removes the file that reserves the target name, if it is still the same file and still empty.
+    fn release_reservation(&self, inner: &Inner, state: &mut State) {
         let Some(identity) = state.reserved.take() else { return };
-        let Ok(root) = Root::open(&state.place.storage.spec.root) else {
+        let Ok(root) = Root::open(&state.mounted.storage.spec.root) else {
             return;
         };
-        safe_unlink::release(inner, &root, (&state.rel, identity), &self.folder, &self.file);
+        safe_unlink::release_reservation(inner, &root, (&state.rel, identity), &self.folder, &self.file);
     }
 }
 
-/// Renames within a staging folder; a name that is gone was taken over.
+/// Renames a file within a staging folder. A missing source means that the upload was taken over.
 fn rename_in(folder: &OwnedFd, from: &StagedName, to: &StagedName) -> Result<(), VfsError> {
     match rustix::fs::renameat(folder, from.to_bytes(), folder, to.to_bytes()) {
         Ok(()) => Ok(()),
@@ -439,57 +441,66 @@ fn rename_in(folder: &OwnedFd, from: &StagedName, to: &StagedName) -> Result<(),
     }
 }
 
-/// What is staged could not be moved there in one step.
-fn other_file_system() -> VfsError {
+/// Returns the error for a target that a staged file cannot be atomically renamed to.
+fn cross_device_error() -> VfsError {
     VfsError::Unsupported(
-        "this folder is another file system than its storage's root: make it a storage of its own".to_owned(),
+        "this folder is on a different file system than its storage root; configure it as a separate storage"
+            .to_owned(),
     )
 }
 
 fn create_file(
-    asker: &OpContext,
-    spot: &ResolvedPath,
+    context: &OpContext,
+    resolved: &ResolvedPath,
     target: Target,
     mode: u32,
 ) -> Result<(OwnedFd, StagedName, OwnedFd), VfsError> {
     let flags = OFlags::RDWR | OFlags::CREATE | OFlags::EXCL | OFlags::NOFOLLOW | OFlags::CLOEXEC;
     let mode = Mode::from_raw_mode(mode & MODE_MASK);
-    for _ in 0..ATTEMPTS_MAX {
-        let folder = match own_staging_folder(asker, spot) {
+    for _ in 0..MAX_ATTEMPTS {
+        let folder = match ensure_staging_folder(context, resolved) {
             Ok(folder) => folder,
             Err(VfsError::NotFound) => continue,
             Err(error) => return Err(error),
         };
-        let name = StagedName::new(target, spot.name(), asker.inner.node, random(asker.inner.life)?);
+        let name = StagedName::new(
+            target,
+            resolved.name(),
+            context.inner.node,
+            staged_name_nonce(context.inner.instance_id)?,
+        );
         match rustix::fs::openat(&folder, name.to_bytes(), flags, mode) {
             Ok(file) => return Ok((folder, name, file)),
-            // Cleaning took the empty folder away at this moment, or the dice fell alike.
+            // Retry if a cleanup has just removed the empty folder or the random name collided.
             Err(Errno::NOENT | Errno::EXIST) => {}
-            Err(errno) => return Err(map_errno("making the staged file", errno)),
+            Err(errno) => return Err(map_errno("creating the staged file", errno)),
         }
     }
-    Err(VfsError::Io("the staging folder went away again and again".to_owned()))
+    Err(VfsError::Io(
+        "the staging folder was repeatedly removed while creating the upload".to_owned(),
+    ))
 }
 
-/// Extended attribute of a staged file that names its reservation, so that a killed node's can be taken back.
-const RESERVED_ATTRIBUTE: &str = "user.argosy.reserved";
+/// Extended attribute of a staged file that identifies its name reservation, so that the reservation can be released
+/// after a crash.
+const RESERVATION_XATTR: &str = "user.argosy.reserved";
 
-/// Reserves a name with an empty file; fails if anything has it.
-fn reserve(spot: &ResolvedPath, mode: u32, staged: &OwnedFd) -> Result<(u64, u64), VfsError> {
+/// Reserves a name by creating an empty file. Fails if the name exists.
+fn reserve(resolved: &ResolvedPath, mode: u32, staged: &OwnedFd) -> Result<(u64, u64), VfsError> {
     let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::NOFOLLOW | OFlags::CLOEXEC;
     let empty = rustix::fs::openat(
-        spot.folder()?,
-        spot.name(),
+        resolved.parent_fd()?,
+        resolved.name(),
         flags,
         Mode::from_raw_mode(mode & MODE_MASK),
     )
     .map_err(|errno| map_errno("reserving the name", errno))?;
-    let identity = state_of(&empty)
-        .map_err(|errno| map_errno("looking at the reserved name", errno))?
+    let identity = fstat(&empty)
+        .map_err(|errno| map_errno("reading the reservation's metadata", errno))?
         .identity;
-    let mut note = format!("{:x}:{:x}:", identity.0, identity.1).into_bytes();
-    note.extend_from_slice(&spot.rel);
-    // Not every file system has extended attributes; without one a killed node leaves an empty file.
-    let _ = rustix::fs::fsetxattr(staged, RESERVED_ATTRIBUTE, &note, rustix::fs::XattrFlags::empty());
+    let mut value = format!("{:x}:{:x}:", identity.0, identity.1).into_bytes();
+    value.extend_from_slice(&resolved.rel);
+    // Not every file system has extended attributes. Without them, a crash leaves the empty file behind.
+    let _ = rustix::fs::fsetxattr(staged, RESERVATION_XATTR, &value, rustix::fs::XattrFlags::empty());
     Ok(identity)
 }

@@ -1,47 +1,55 @@
-//! The name of a staged file: whose it is, where it goes, which generation it has.
+//! Encodes the target, generation and owner of a staged file in its name.
 //!
-//! `FFFFFFFFFFFFFFFFPPPPPPPPPPPPPPPPNNNNNNNNNNNNNNNN-GGGGGGGG-OOOOOOOOOOOOOOOO-RRRRRRRRRRRRRRRR-S-name`, in hexadecimal:
-//! hashes of the target's folder itself, of its path and of the target's name, generation, node, randomness, state (`a`
-//! held open, `k` kept, `t` taken aside), and the target's name itself where it fits. Making and moving such files is left
-//! to `staged`.
+//! The format is
+//! `FFFFFFFFFFFFFFFFPPPPPPPPPPPPPPPPNNNNNNNNNNNNNNNN-GGGGGGGG-OOOOOOOOOOOOOOOO-RRRRRRRRRRRRRRRR-S-name`,
+//! with numbers in hexadecimal:
+//!
+//! - `F`, `P`, `N`: hashes of the target folder's identity, the folder's path and the target name
+//! - `G`: generation
+//! - `O`: owning node
+//! - `R`: nonce
+//! - `S`: state (`a` active, `k` retained, `t` moved aside)
+//! - `name`: the target name, if it fits
+//!
+//! Creating and renaming these files is implemented in `staged`.
 
 use aws_lc_rs::digest;
 
-use crate::local::FileState;
+use crate::local::Metadata;
 
-/// Bytes before the target's name.
-const HEAD_BYTES: usize = 48 + 1 + 8 + 1 + 16 + 1 + 16 + 1 + 1 + 1;
-/// Bytes of a name on the usual file systems.
-const NAME_BYTES_MAX: usize = 255;
+/// Length of the part before the target name.
+const PREFIX_BYTES: usize = 48 + 1 + 8 + 1 + 16 + 1 + 16 + 1 + 1 + 1;
+/// Maximum length of a file name on common file systems.
+const MAX_NAME_BYTES: usize = 255;
 
-/// The folder of uploads in steps; no real folder has this hash.
-const UPLOADS: Folder = Folder { itself: 0, path: 1 };
+/// Pseudo-folder of resumable uploads. No real folder has this hash.
+const RESUMABLE_FOLDER: FolderId = FolderId { identity: 0, path: 1 };
 
-/// A folder into which uploads go, as two hashes.
+/// Identifies an upload's target folder by two hashes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub(crate) struct Folder {
-    /// Of what it is, whatever it and those above it are called: no other has or had it. 0: the file system does not
-    /// tell.
-    itself: u64,
-    /// Of its path on the storage when the upload began.
+pub(crate) struct FolderId {
+    /// Hash of the inode number and creation time, which survives renames and is never reused. 0 if the file system
+    /// does not report a creation time.
+    identity: u64,
+    /// Hash of the folder's path on the storage when the upload started.
     path: u64,
 }
 
-impl Folder {
-    /// The folder at `path` (relative to the storage's root), and what was seen there.
-    pub(crate) fn new(path: &[u8], seen: Option<&FileState>) -> Self {
-        let itself = seen.and_then(|seen| {
-            let (seconds, nanos) = seen.made?;
-            let parts = [seen.identity.1.to_be_bytes(), seconds.to_be_bytes()].concat();
+impl FolderId {
+    /// Identifies the folder at `path` (relative to the storage root) with the given metadata.
+    pub(crate) fn new(path: &[u8], metadata: Option<&Metadata>) -> Self {
+        let identity = metadata.and_then(|metadata| {
+            let (seconds, nanos) = metadata.btime?;
+            let parts = [metadata.identity.1.to_be_bytes(), seconds.to_be_bytes()].concat();
             Some(hash(&[&parts[..], &nanos.to_be_bytes()].concat()))
         });
         Self {
-            itself: itself.unwrap_or(0),
+            identity: identity.unwrap_or(0),
             path: hash(path),
         }
     }
 
-    /// The same folder at another path.
+    /// Returns the ID of the same folder after a rename to `path`.
     pub(crate) fn renamed(self, path: &[u8]) -> Self {
         Self {
             path: hash(path),
@@ -49,11 +57,11 @@ impl Folder {
         }
     }
 
-    /// Whether both are one folder. Its path counts only where that is all that is known.
-    pub(crate) fn is(self, other: Self) -> bool {
-        match (self.itself, other.itself) {
+    /// Returns whether both IDs refer to the same folder. Paths are compared only if an identity hash is missing.
+    pub(crate) fn matches(self, other: Self) -> bool {
+        match (self.identity, other.identity) {
             (0, _) | (_, 0) => self.path == other.path,
-            (one, two) => one == two,
+            (left, right) => left == right,
         }
     }
 }
@@ -61,60 +69,61 @@ impl Folder {
 /// The target of an upload on its storage.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) struct Target {
-    pub(crate) folder: Folder,
-    /// The hash of its name.
+    pub(crate) folder: FolderId,
+    /// Hash of the file name.
     pub(crate) name: u64,
 }
 
 impl Target {
-    /// Of a short copy under way, and of what goes into a folder that nobody sees: no account is shown it, and nobody goes on
-    /// with it. No real name has this hash.
-    pub(crate) const UNDER_WAY: Self = Self {
-        folder: Folder { itself: 0, path: 0 },
+    /// Target of a small copy in progress and of content for a staged folder. Such files are never listed or resumed.
+    /// No real name has this hash.
+    pub(crate) const TRANSIENT: Self = Self {
+        folder: FolderId { identity: 0, path: 0 },
         name: 0,
     };
 
-    /// Of what was taken aside while its name is freed, and of the note that says where it was.
+    /// Target of a file that was moved aside while its name is being freed, and of the marker that records its original
+    /// path.
     pub(crate) const ASIDE: Self = Self {
         name: 1,
-        ..Self::UNDER_WAY
+        ..Self::TRANSIENT
     };
 
-    /// Of what was copied so far of a large upload that another node may still write to. Instead of a name it shows of what
-    /// it is the copy.
+    /// Target of the incomplete copy of a large upload that another node may still be writing. The name part identifies
+    /// the source of the copy.
     pub(crate) const COPY: Self = Self {
         name: 2,
-        ..Self::UNDER_WAY
+        ..Self::TRANSIENT
     };
 
-    /// The target `name` in `folder`.
-    pub(crate) fn new(folder: Folder, name: &[u8]) -> Self {
+    /// Returns the target for `name` in `folder`.
+    pub(crate) fn new(folder: FolderId, name: &[u8]) -> Self {
         Self {
             folder,
             name: hash(name),
         }
     }
 
-    /// The target of an upload in steps, wherever it goes: it is found by its id alone, and no folder shows it.
-    pub(crate) fn of_upload(id: u128) -> Self {
+    /// Returns the target of a resumable upload. It depends only on the ID, so the upload is not listed in any folder.
+    pub(crate) fn resumable(id: u128) -> Self {
         Self {
-            folder: UPLOADS,
+            folder: RESUMABLE_FOLDER,
             name: hash(&id.to_be_bytes()),
         }
     }
 
-    /// Whether both are one target.
-    pub(crate) fn is(self, other: Self) -> bool {
-        self.name == other.name && self.folder.is(other.folder)
+    /// Returns whether both refer to the same target.
+    pub(crate) fn matches(self, other: Self) -> bool {
+        self.name == other.name && self.folder.matches(other.folder)
     }
 
-    /// Whether it is that of an upload in steps.
-    pub(crate) fn is_of_upload(self) -> bool {
-        self.folder == UPLOADS
+    /// Returns whether this is the target of a resumable upload.
+    pub(crate) fn is_resumable(self) -> bool {
+        self.folder == RESUMABLE_FOLDER
     }
 }
 
-/// The first 64 bits of SHA-256.
+/// Returns the first 64 bits of the SHA-256 digest.
 pub(crate) fn hash(bytes: &[u8]) -> u64 {
     let digest = digest::digest(&digest::SHA256, bytes);
     digest
@@ -124,105 +133,105 @@ pub(crate) fn hash(bytes: &[u8]) -> u64 {
         .fold(0, |sum, byte| sum << 8 | u64::from(*byte))
 }
 
-/// A staged file's name, taken apart.
+/// Parsed name of a staged file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct StagedName {
     pub(crate) target: Target,
-    /// Rises with each takeover.
+    /// Incremented on each takeover.
     pub(crate) generation: u32,
-    /// The node that made or took it.
+    /// The node that created the file or last took it over.
     pub(crate) node: u64,
-    pub(crate) random: u64,
-    /// Interrupted, and kept for resume.
-    pub(crate) kept: bool,
-    /// The target's name; empty where it is too long to stand here.
-    pub(crate) shown: Vec<u8>,
+    pub(crate) nonce: u64,
+    /// Whether the upload was interrupted and retained for resumption.
+    pub(crate) retained: bool,
+    /// The target's file name, or empty if it is too long to fit.
+    pub(crate) target_name: Vec<u8>,
 }
 
 impl StagedName {
-    /// The name for `target`, whose last component is `name`.
-    pub(crate) fn new(target: Target, name: &[u8], node: u64, random: u64) -> Self {
+    /// Creates a first-generation name for `target`, whose last component is `name`.
+    pub(crate) fn new(target: Target, name: &[u8], node: u64, nonce: u64) -> Self {
         Self {
             target,
             generation: 1,
             node,
-            random,
-            kept: false,
-            shown: fitting(name),
+            nonce,
+            retained: false,
+            target_name: name_if_fits(name),
         }
     }
 
-    /// The same file on its way to another target.
-    pub(crate) fn moved(&self, target: Target, name: &[u8]) -> Self {
+    /// Returns the name of the same file with a different target.
+    pub(crate) fn with_target(&self, target: Target, name: &[u8]) -> Self {
         Self {
             target,
-            shown: fitting(name),
+            target_name: name_if_fits(name),
             ..self.clone()
         }
     }
 
-    /// The same upload in the hands of `node`.
-    pub(crate) fn taken(&self, node: u64, random: u64) -> Self {
+    /// Returns the name of the same upload after a takeover by `node`.
+    pub(crate) fn taken_over(&self, node: u64, nonce: u64) -> Self {
         Self {
             generation: self.generation.saturating_add(1),
             node,
-            random,
-            kept: false,
+            nonce,
+            retained: false,
             ..self.clone()
         }
     }
 
-    /// As a file's name.
+    /// Encodes the file name.
     pub(crate) fn to_bytes(&self) -> Vec<u8> {
         let Self {
             target: Target {
-                folder: Folder { itself, path },
+                folder: FolderId { identity, path },
                 name,
             },
             generation,
             node,
-            random,
+            nonce,
             ..
         } = self;
         let state = match self.target {
-            // An older release knows no such target, and would clean away somebody's finished file as an upload. What has a
-            // state that it does not know it leaves alone.
+            // Older releases do not know this target and would clean up a user's finished file as if it were an upload.
+            // They ignore files with an unknown state letter.
             Target::ASIDE => 't',
-            _ if self.kept => 'k',
+            _ if self.retained => 'k',
             _ => 'a',
         };
         let mut bytes =
-            format!("{itself:016x}{path:016x}{name:016x}-{generation:08x}-{node:016x}-{random:016x}-{state}-")
+            format!("{identity:016x}{path:016x}{name:016x}-{generation:08x}-{node:016x}-{nonce:016x}-{state}-")
                 .into_bytes();
-        bytes.extend_from_slice(&self.shown);
+        bytes.extend_from_slice(&self.target_name);
         bytes
     }
 
-    /// Reads a file's name; `None`: it is none of ours.
+    /// Parses a file name. Returns `None` if it is not a staged name.
     pub(crate) fn parse(bytes: &[u8]) -> Option<Self> {
-        let (head, shown) = bytes.split_at_checked(HEAD_BYTES)?;
-        let head = std::str::from_utf8(head).ok()?;
-        let number = |from: usize, to: usize| u64::from_str_radix(head.get(from..to)?, 16).ok();
+        let (prefix, target_name) = bytes.split_at_checked(PREFIX_BYTES)?;
+        let prefix = std::str::from_utf8(prefix).ok()?;
+        let number = |from: usize, to: usize| u64::from_str_radix(prefix.get(from..to)?, 16).ok();
         let name = Self {
             target: Target {
-                folder: Folder {
-                    itself: number(0, 16)?,
+                folder: FolderId {
+                    identity: number(0, 16)?,
                     path: number(16, 32)?,
                 },
                 name: number(32, 48)?,
             },
             generation: u32::try_from(number(49, 57)?).ok()?,
             node: number(58, 74)?,
-            random: number(75, 91)?,
-            kept: head.get(92..93)? == "k",
-            shown: shown.to_vec(),
+            nonce: number(75, 91)?,
+            retained: prefix.get(92..93)? == "k",
+            target_name: target_name.to_vec(),
         };
         (name.to_bytes() == bytes).then_some(name)
     }
 }
 
-fn fitting(name: &[u8]) -> Vec<u8> {
-    if HEAD_BYTES + name.len() <= NAME_BYTES_MAX {
+fn name_if_fits(name: &[u8]) -> Vec<u8> {
+    if PREFIX_BYTES + name.len() <= MAX_NAME_BYTES {
         name.to_vec()
     } else {
         Vec::new()
@@ -234,22 +243,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_staged_name_is_read_back_as_it_was_made() {
+    fn staged_name_round_trips() {
         let long = [b'n'; 255];
         for name in [&b"report.csv"[..], b"\xff\n-", b"", &long] {
-            let made = StagedName::new(Target::new(Folder::new(b"in/box", None), name), name, 7, u64::MAX);
-            let bytes = made.to_bytes();
-            assert!(bytes.len() <= NAME_BYTES_MAX);
-            assert_eq!(StagedName::parse(&bytes).unwrap(), made);
-            let taken = made.taken(9, 1);
+            let original = StagedName::new(Target::new(FolderId::new(b"in/box", None), name), name, 7, u64::MAX);
+            let bytes = original.to_bytes();
+            assert!(bytes.len() <= MAX_NAME_BYTES);
+            assert_eq!(StagedName::parse(&bytes).unwrap(), original);
+            let taken = original.taken_over(9, 1);
             assert_eq!((taken.generation, taken.node), (2, 9));
             assert_eq!(StagedName::parse(&taken.to_bytes()).unwrap(), taken);
         }
     }
 
     #[test]
-    fn a_name_that_is_not_ours_is_left_alone() {
-        let ours = StagedName::new(Target::new(Folder::new(b"", None), b"a"), b"a", 1, 2).to_bytes();
+    fn rejects_foreign_names() {
+        let ours = StagedName::new(Target::new(FolderId::new(b"", None), b"a"), b"a", 1, 2).to_bytes();
         let mut other_state = ours.clone();
         other_state[92] = b'x';
         for name in [&b""[..], b"README", &ours[..40], &other_state, &[0xff; 100]] {
@@ -258,9 +267,9 @@ mod tests {
     }
 
     #[test]
-    fn what_was_taken_aside_has_no_name_that_an_older_release_takes_for_an_uploads() {
-        let note = StagedName::new(Target::ASIDE, b"report.csv", 7, 9);
-        for name in [note.taken(7, 9), note] {
+    fn aside_name_is_ignored_by_older_releases() {
+        let marker = StagedName::new(Target::ASIDE, b"report.csv", 7, 9);
+        for name in [marker.taken_over(7, 9), marker] {
             let bytes = name.to_bytes();
             assert!(!b"ak".contains(&bytes[92]), "{}", String::from_utf8_lossy(&bytes));
             assert_eq!(StagedName::parse(&bytes), Some(name));
@@ -268,18 +277,22 @@ mod tests {
     }
 
     #[test]
-    fn a_folder_is_known_by_itself_and_by_its_path_only_where_that_is_all_there_is() {
-        let folder = |itself, path: &[u8]| Folder {
-            itself,
+    fn folder_matches_by_identity_then_path() {
+        let folder = |identity, path: &[u8]| FolderId {
+            identity,
             path: hash(path),
         };
-        for (one, other, same) in [
+        for (left, right, same) in [
             (folder(7, b"a"), folder(7, b"b"), true),
             (folder(7, b"a"), folder(8, b"a"), false),
             (folder(0, b"a"), folder(8, b"a"), true),
             (folder(7, b"a"), folder(0, b"b"), false),
         ] {
-            assert_eq!((one.is(other), other.is(one)), (same, same), "{one:?} {other:?}");
+            assert_eq!(
+                (left.matches(right), right.matches(left)),
+                (same, same),
+                "{left:?} {right:?}"
+            );
         }
     }
 }

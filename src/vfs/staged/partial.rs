@@ -1,6 +1,6 @@
-//! Partials: staged uploads that their session has let go of, or that nobody writes to any more.
+//! Partial uploads, which are staged uploads that were released by their session or are no longer being written.
 //!
-//! Their account sees them with their size and can go on with them, from any node; nobody can read them.
+//! The account sees them with their size and can resume them on any node. They cannot be read.
 
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
@@ -11,346 +11,384 @@ use rustix::fs::{AtFlags, Mode, OFlags, SeekFrom};
 use rustix::io::Errno;
 
 use super::{
-    Folder, Stage, Staged, StagedName, Steps, Target, hash, map_errno, random, rename_in, staging_folder, state_at,
-    state_of, takeover, target_of,
+    FolderId, ResumableState, Stage, StagedName, StagedUpload, Target, fstat, hash, map_errno, rename_in,
+    staged_name_nonce, staging_folder, stat_at, takeover, target_of,
 };
-use crate::limits::{ATTEMPTS_MAX, QUIET_MILLIS, STAGED_MAX};
-use crate::local::{self, FileState, state_now};
+use crate::limits::{MAX_ATTEMPTS, MAX_STAGED_FILES, UPLOAD_IDLE_MILLIS};
+use crate::local::{self, Metadata, stat_uncached};
 use crate::resolve::{MountedPath, OpContext, ResolvedPath};
-use crate::written_ranges::Pieces;
+use crate::written_ranges::WrittenRanges;
 use crate::{AttributeChange, VfsError};
 
-/// A staged file that was looked at.
-pub(crate) struct Found {
+/// A staged file's name and metadata.
+pub(crate) struct StagedFile {
     pub(crate) name: StagedName,
-    pub(crate) state: FileState,
+    pub(crate) metadata: Metadata,
 }
 
-impl Found {
-    /// Whether its account is shown it: it was kept, or nobody has written to it for a while.
-    pub(crate) fn is_shown(&self, now: UnixMillis) -> bool {
-        self.name.kept || now.0.saturating_sub(self.state.changed.0) > QUIET_MILLIS
+impl StagedFile {
+    /// Returns whether the account sees this file, because it was retained or has been idle for a while.
+    pub(crate) fn is_visible(&self, now: UnixMillis) -> bool {
+        self.name.retained || now.0.saturating_sub(self.metadata.ctime.0) > UPLOAD_IDLE_MILLIS
     }
 
-    /// When its last byte came. When it changed last says less: what a killed node leaves is given the name of a kept one
-    /// only at its next start. Its client may have dated it back, but not to before it was made.
-    fn written(&self) -> UnixMillis {
-        let made = self.state.made.map_or(i64::MIN, |(seconds, nanos)| {
+    /// Returns the time of the last write.
+    ///
+    /// The ctime is less accurate, because a file left by a crash is renamed only at the node's next start. The client
+    /// may have backdated the mtime, so it is clamped to the creation time.
+    fn last_write(&self) -> UnixMillis {
+        let created = self.metadata.btime.map_or(i64::MIN, |(seconds, nanos)| {
             seconds
                 .saturating_mul(1000)
                 .saturating_add(i64::from(nanos / 1_000_000))
         });
-        UnixMillis(self.state.attributes.modified.0.max(made).min(self.state.changed.0))
+        UnixMillis(
+            self.metadata
+                .attributes
+                .modified
+                .0
+                .max(created)
+                .min(self.metadata.ctime.0),
+        )
     }
 }
 
-/// The staged files of a folder that `wanted` picks, at most [`STAGED_MAX`].
-pub(super) fn names_in(folder: &OwnedFd, wanted: impl Fn(&StagedName) -> bool) -> Result<Vec<StagedName>, VfsError> {
+/// Returns the staged names in a folder that match `filter`, scanning at most [`MAX_STAGED_FILES`] entries.
+pub(super) fn names_in(folder: &OwnedFd, filter: impl Fn(&StagedName) -> bool) -> Result<Vec<StagedName>, VfsError> {
     let mut names = Vec::new();
-    let entries = match local::entries(folder) {
+    let entries = match local::read_dir(folder) {
         Ok(entries) => entries,
         Err(Errno::NOENT) => return Ok(names),
         Err(errno) => return Err(map_errno("reading the staging folder", errno)),
     };
-    for entry in entries.take(STAGED_MAX) {
+    for entry in entries.take(MAX_STAGED_FILES) {
         let entry = entry.map_err(|errno| map_errno("reading the staging folder", errno))?;
-        if let Some(name) = StagedName::parse(entry.file_name().to_bytes()).filter(&wanted) {
+        if let Some(name) = StagedName::parse(entry.file_name().to_bytes()).filter(&filter) {
             names.push(name);
         }
     }
     Ok(names)
 }
 
-pub(super) fn found(folder: &OwnedFd, names: Vec<StagedName>) -> Vec<Found> {
-    let look = |name: StagedName| {
-        let state = state_at(folder, &name.to_bytes()).ok()?;
-        Some(Found { name, state })
+pub(super) fn stat_all(folder: &OwnedFd, names: Vec<StagedName>) -> Vec<StagedFile> {
+    let stat_one = |name: StagedName| {
+        let metadata = stat_at(folder, &name.to_bytes()).ok()?;
+        Some(StagedFile { name, metadata })
     };
-    names.into_iter().filter_map(look).collect()
+    names.into_iter().filter_map(stat_one).collect()
 }
 
-/// Those that their account is shown, each with the size that whoever goes on with it finds.
-fn found_to_show(asker: &OpContext, storage: &Name, folder: &OwnedFd, names: Vec<StagedName>) -> Vec<Found> {
-    let now = asker.inner.clock.now();
-    let mut found = found(folder, names);
-    found.retain(|found| found.is_shown(now));
-    for found in &mut found {
-        found.state.attributes.partial = true;
+/// Returns the files among `names` that the account sees, each with the size at which it would resume.
+fn visible_files(context: &OpContext, storage: &Name, folder: &OwnedFd, names: Vec<StagedName>) -> Vec<StagedFile> {
+    let now = context.inner.clock.now();
+    let mut files = stat_all(folder, names);
+    files.retain(|staged| staged.is_visible(now));
+    for staged in &mut files {
+        staged.metadata.attributes.partial = true;
     }
-    for left_open in found.iter_mut().filter(|found| !found.name.kept) {
+    for left_open in files.iter_mut().filter(|staged| !staged.name.retained) {
         let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-        let size = &mut left_open.state.attributes.size;
-        if let Some(holder) = asker.inner.held.by_file(storage, &left_open.name) {
-            *size = holder.pieces().whole();
+        let size = &mut left_open.metadata.attributes.size;
+        if let Some(holder) = context.inner.uploads.by_file(storage, &left_open.name) {
+            *size = holder.written_ranges().contiguous_len();
         } else if let Ok(file) = rustix::fs::openat(folder, left_open.name.to_bytes(), flags, Mode::empty()) {
-            *size = whole_of(&file, *size);
+            *size = first_hole(&file, *size);
         }
     }
-    found
+    files
 }
 
-/// The staged bytes of an upload in steps.
-pub(crate) fn of_upload(folder: &OwnedFd, id: u128) -> Result<Option<Found>, VfsError> {
-    newest(folder, Target::of_upload(id))
+/// Finds the staged file of a resumable upload.
+pub(crate) fn find_resumable(folder: &OwnedFd, id: u128) -> Result<Option<StagedFile>, VfsError> {
+    newest(folder, Target::resumable(id))
 }
 
-/// The newest staged file of the account for a target.
-pub(super) fn newest(folder: &OwnedFd, target: Target) -> Result<Option<Found>, VfsError> {
-    let names = names_in(folder, |name| name.target.is(target))?;
-    Ok(found(folder, names).into_iter().max_by_key(|found| found.state.changed))
+/// Finds the account's newest staged file for a target.
+pub(super) fn newest(folder: &OwnedFd, target: Target) -> Result<Option<StagedFile>, VfsError> {
+    let names = names_in(folder, |name| name.target.matches(target))?;
+    Ok(stat_all(folder, names)
+        .into_iter()
+        .max_by_key(|staged| staged.metadata.ctime))
 }
 
-/// The partials of a spot that the account is shown where no finished file is.
-fn all_shown(asker: &OpContext, spot: &ResolvedPath, folder: &OwnedFd) -> Result<Vec<Found>, VfsError> {
-    // Most often there is none, and then nobody need ask for the folder itself.
-    let wanted = hash(spot.name());
-    let mut names = names_in(folder, |name| name.target.name == wanted)?;
+/// Returns the visible partial uploads for a path. They are shown only if no published file exists there.
+fn all_visible_at(context: &OpContext, resolved: &ResolvedPath, folder: &OwnedFd) -> Result<Vec<StagedFile>, VfsError> {
+    // Filter by name first. Usually nothing matches, which saves a stat of the folder.
+    let name_hash = hash(resolved.name());
+    let mut names = names_in(folder, |name| name.target.name == name_hash)?;
     if !names.is_empty() {
-        let target = target_of(spot);
-        names.retain(|name| name.target.is(target));
+        let target = target_of(resolved);
+        names.retain(|name| name.target.matches(target));
     }
-    Ok(found_to_show(asker, &spot.place.storage.name, folder, names))
+    Ok(visible_files(context, &resolved.mounted.storage.name, folder, names))
 }
 
-/// The partial that the account is shown at a spot where no finished file is.
-pub(crate) fn shown(asker: &OpContext, spot: &ResolvedPath) -> Result<Option<Found>, VfsError> {
-    let Some(folder) = staging_folder(&spot.root, asker.session.account())? else {
+/// Returns the partial upload that the account sees at a path that has no published file.
+pub(crate) fn visible_at(context: &OpContext, resolved: &ResolvedPath) -> Result<Option<StagedFile>, VfsError> {
+    let Some(folder) = staging_folder(&resolved.root, context.session.account())? else {
         return Ok(None);
     };
-    let found = all_shown(asker, spot, &folder)?;
-    Ok(found.into_iter().max_by_key(|found| found.state.changed))
+    let files = all_visible_at(context, resolved, &folder)?;
+    Ok(files.into_iter().max_by_key(|staged| staged.metadata.ctime))
 }
 
-/// Refuses to write into the finished file `there` while what came of the account's last upload lies behind it: who goes
-/// on with that one is told the size of the old file, and would put the end of the new one into it.
-pub(crate) fn refuse_mix(asker: &OpContext, spot: &ResolvedPath, there: &FileState) -> Result<(), VfsError> {
-    let Some(folder) = staging_folder(&spot.root, asker.session.account())? else {
+/// Rejects writing in place to `existing` while it hides a partial upload of the account.
+///
+/// A client that tries to resume that upload sees the size of the old file and would append the end of the new file to
+/// it.
+pub(crate) fn check_no_hidden_partial(
+    context: &OpContext,
+    resolved: &ResolvedPath,
+    existing: &Metadata,
+) -> Result<(), VfsError> {
+    let Some(folder) = staging_folder(&resolved.root, context.session.account())? else {
         return Ok(());
     };
-    let behind = all_shown(asker, spot, &folder)?.into_iter();
-    // A file that came, or was changed, after it is not the one that it was to replace.
-    let last = behind
-        .filter(|found| found.written() >= there.changed)
-        .max_by_key(Found::written);
-    last.map_or(Ok(()), |found| Err(VfsError::Interrupted(found.state.attributes.size)))
+    let hidden = all_visible_at(context, resolved, &folder)?.into_iter();
+    // A file that was created or changed after the upload's last write is not the one that the upload was to replace.
+    let last = hidden
+        .filter(|staged| staged.last_write() >= existing.ctime)
+        .max_by_key(StagedFile::last_write);
+    last.map_or(Ok(()), |staged| {
+        Err(VfsError::Interrupted(staged.metadata.attributes.size))
+    })
 }
 
-/// The next partials that the account is shown in the folder `listed` on the storage of `place`: by the names under which
-/// they will be published, behind `after`, at most `max`, and only those whose name is `free`.
-pub(crate) fn shown_in(
-    asker: &OpContext,
-    (place, listed): (&MountedPath, Folder),
+/// Returns up to `max` visible partial uploads in the folder `listed`, ordered by target name and starting after
+/// `after`. Skips names for which `is_unused` returns false.
+pub(crate) fn visible_in(
+    context: &OpContext,
+    (mounted, listed): (&MountedPath, FolderId),
     (after, max): (&[u8], usize),
-    free: impl Fn(&[u8]) -> bool,
-) -> Result<Vec<Found>, VfsError> {
-    let Some(folder) = staging_folder(&asker.root(place)?, asker.session.account())? else {
+    is_unused: impl Fn(&[u8]) -> bool,
+) -> Result<Vec<StagedFile>, VfsError> {
+    let Some(folder) = staging_folder(&context.open_root(mounted)?, context.session.account())? else {
         return Ok(Vec::new());
     };
     let mut names = names_in(&folder, |name| {
-        name.target.folder.is(listed) && name.shown.as_slice() > after
+        name.target.folder.matches(listed) && name.target_name.as_slice() > after
     })?;
-    names.sort_unstable_by(|one, other| one.shown.cmp(&other.shown));
-    let newest = |same: &[StagedName]| {
-        let shown = found_to_show(asker, &place.storage.name, &folder, same.to_vec());
-        shown.into_iter().max_by_key(|found| found.state.changed)
+    names.sort_unstable_by(|left, right| left.target_name.cmp(&right.target_name));
+    let newest = |same_name: &[StagedName]| {
+        let visible = visible_files(context, &mounted.storage.name, &folder, same_name.to_vec());
+        visible.into_iter().max_by_key(|staged| staged.metadata.ctime)
     };
-    let by_name = names.chunk_by(|one, other| one.shown == other.shown);
-    let wanted = by_name.filter(|same| same.first().is_some_and(|name| free(&name.shown)));
-    Ok(wanted.filter_map(newest).take(max).collect())
+    let by_name = names.chunk_by(|left, right| left.target_name == right.target_name);
+    let candidates = by_name.filter(|same_name| same_name.first().is_some_and(|name| is_unused(&name.target_name)));
+    Ok(candidates.filter_map(newest).take(max).collect())
 }
 
-/// Removes the partial that the account is shown at a spot; whether there was one.
-pub(crate) fn remove(asker: &OpContext, spot: &ResolvedPath) -> Result<bool, VfsError> {
-    let Some(folder) = staging_folder(&spot.root, asker.session.account())? else {
+/// Removes the visible partial uploads at a path and returns whether there were any.
+pub(crate) fn remove(context: &OpContext, resolved: &ResolvedPath) -> Result<bool, VfsError> {
+    let Some(folder) = staging_folder(&resolved.root, context.session.account())? else {
         return Ok(false);
     };
     let mut removed = false;
-    for found in all_shown(asker, spot, &folder)? {
-        match rustix::fs::unlinkat(&folder, found.name.to_bytes(), AtFlags::empty()) {
+    for staged in all_visible_at(context, resolved, &folder)? {
+        match rustix::fs::unlinkat(&folder, staged.name.to_bytes(), AtFlags::empty()) {
             Ok(()) => removed = true,
             Err(Errno::NOENT) => {}
-            Err(errno) => return Err(map_errno("removing the partial", errno)),
+            Err(errno) => return Err(map_errno("removing the partial upload", errno)),
         }
     }
     if removed {
-        asker.keep_entries(&spot.place.storage, &folder)?;
+        context.sync_folder(&resolved.mounted.storage, &folder)?;
     }
     Ok(removed)
 }
 
-/// Removes the kept partials of a target that was just published.
-pub(super) fn drop_kept(folder: &OwnedFd, target: Target) {
-    let kept = names_in(folder, |name| name.kept && name.target.is(target)).unwrap_or_default();
-    for name in kept {
+/// Removes the retained partial uploads of a target that was just published.
+pub(super) fn remove_retained(folder: &OwnedFd, target: Target) {
+    let retained = names_in(folder, |name| name.retained && name.target.matches(target)).unwrap_or_default();
+    for name in retained {
         let _ = rustix::fs::unlinkat(folder, name.to_bytes(), AtFlags::empty());
     }
 }
 
-/// The same where a finished file was moved to a spot: it would come back in its place once that file is gone.
-pub(crate) fn drop_replaced(asker: &OpContext, spot: &ResolvedPath) {
-    if let Ok(Some(folder)) = staging_folder(&spot.root, asker.session.account()) {
-        drop_kept(&folder, target_of(spot));
+/// Removes the retained partial uploads at a path that a file was renamed to. They would otherwise reappear once that
+/// file is removed.
+pub(crate) fn remove_retained_at(context: &OpContext, resolved: &ResolvedPath) {
+    if let Ok(Some(folder)) = staging_folder(&resolved.root, context.session.account()) {
+        remove_retained(&folder, target_of(resolved));
     }
 }
 
-/// Goes on with the newest staged file of the account for this target, whoever holds it: it gets a higher
-/// generation, and its old writer finds its name gone. `Err(spot)`: there is none.
+/// Takes over the account's newest staged file for this target, whichever session holds it. The file is renamed with a
+/// higher generation, so the old writer finds its name gone. Returns `Ok(Err(resolved))` if there is no such file.
 ///
-/// A kept one, and one whose holder on this node waits at its lock, goes on as it is. Any other may have a writer that
-/// has looked for the name and not yet written, so its bytes go on in a new file.
-pub(crate) fn take_over(asker: &OpContext, spot: ResolvedPath) -> Result<Result<Arc<Staged>, ResolvedPath>, VfsError> {
-    let target = target_of(&spot);
-    let taken = go_on(asker, spot, target, None)?;
-    if let Err(spot) = &taken {
-        // It may have been published since nothing had its name, through another node too: who goes on with it sends the
-        // rest alone, and a new file of that would take the place of the whole one.
-        match state_now(spot.folder()?, spot.name()) {
+/// A retained file, or one whose writer is on this node and can be locked out, is reused. Any other file may have a
+/// writer that has checked the name but not yet written, so its data is copied to a new file.
+pub(crate) fn take_over(
+    context: &OpContext,
+    resolved: ResolvedPath,
+) -> Result<Result<Arc<StagedUpload>, ResolvedPath>, VfsError> {
+    let target = target_of(&resolved);
+    let result = take_over_target(context, resolved, target, None)?;
+    if let Err(resolved) = &result {
+        // The upload may have been published since the lookup, possibly by another node. A resuming client sends only
+        // the remainder, and a new file with just that data would replace the complete one.
+        match stat_uncached(resolved.parent_fd()?, resolved.name()) {
             Ok(_) => return Err(VfsError::TakenOver),
             Err(Errno::NOENT) => {}
-            Err(errno) => return Err(map_errno("looking at the target", errno)),
+            Err(errno) => return Err(map_errno("reading the target's metadata", errno)),
         }
     }
-    Ok(taken)
+    Ok(result)
 }
 
-/// The same for an upload in steps, whose record is locked: `steps` says its id.
-pub(crate) fn take_steps(asker: &OpContext, spot: ResolvedPath, steps: Steps) -> Result<Option<Arc<Staged>>, VfsError> {
-    let target = Target::of_upload(steps.id);
-    go_on(asker, spot, target, Some(steps)).map(Result::ok)
+/// Takes over the staged file of a resumable upload whose record is locked.
+pub(crate) fn take_over_resumable(
+    context: &OpContext,
+    resolved: ResolvedPath,
+    resumable: ResumableState,
+) -> Result<Option<Arc<StagedUpload>>, VfsError> {
+    let target = Target::resumable(resumable.id);
+    take_over_target(context, resolved, target, Some(resumable)).map(Result::ok)
 }
 
-fn go_on(
-    asker: &OpContext,
-    spot: ResolvedPath,
+fn take_over_target(
+    context: &OpContext,
+    resolved: ResolvedPath,
     target: Target,
-    mut steps: Option<Steps>,
-) -> Result<Result<Arc<Staged>, ResolvedPath>, VfsError> {
-    for attempt in 0..ATTEMPTS_MAX {
-        let folder = staging_folder(&spot.root, asker.session.account())?;
-        let found = match &folder {
+    mut resumable: Option<ResumableState>,
+) -> Result<Result<Arc<StagedUpload>, ResolvedPath>, VfsError> {
+    for attempt in 0..MAX_ATTEMPTS {
+        let folder = staging_folder(&resolved.root, context.session.account())?;
+        let staged = match &folder {
             Some(folder) => newest(folder, target)?,
             None => None,
         };
-        let (Some(folder), Some(found)) = (folder, found) else {
-            // One that went away meanwhile may have been published: no new file begins in its place.
+        let (Some(folder), Some(staged)) = (folder, staged) else {
+            // A file that disappeared between attempts may have been published, so do not start a new one.
             return if attempt == 0 {
-                Ok(Err(spot))
+                Ok(Err(resolved))
             } else {
                 Err(VfsError::TakenOver)
             };
         };
-        let taken = StagedName {
+        let new_name = StagedName {
             target,
-            ..found.name.taken(asker.inner.node, random(asker.inner.life)?)
+            ..staged
+                .name
+                .taken_over(context.inner.node, staged_name_nonce(context.inner.instance_id)?)
         };
-        let (file, whole) = match take(asker, &spot, &folder, &found, &taken) {
+        let (file, contiguous_len) = match claim(context, &resolved, &folder, &staged, &new_name) {
             Ok(file) => file,
             // Another session was faster.
             Err(VfsError::TakenOver) => continue,
             Err(error) => return Err(error),
         };
-        let identity = state_of(&file).map_or((0, 0), |state| state.identity);
-        return Ok(Ok(Staged::begin(
-            asker,
-            spot,
-            (folder, taken, file, identity),
-            Pieces::from_whole(whole),
-            (None, steps.take()),
+        let identity = fstat(&file).map_or((0, 0), |metadata| metadata.identity);
+        return Ok(Ok(StagedUpload::register(
+            context,
+            resolved,
+            (folder, new_name, file, identity),
+            WrittenRanges::with_prefix(contiguous_len),
+            (None, resumable.take()),
         )));
     }
     Err(VfsError::TakenOver)
 }
 
-/// Gives a staged file its next generation; the file and its bytes. A holder on this node is stopped between two of
-/// its writes.
-fn take(
-    asker: &OpContext,
-    spot: &ResolvedPath,
+/// Renames a staged file to its next generation and returns the open file and its size. A writer on this node is
+/// stopped between two writes.
+fn claim(
+    context: &OpContext,
+    resolved: &ResolvedPath,
     folder: &OwnedFd,
-    found: &Found,
-    taken: &StagedName,
+    staged: &StagedFile,
+    new_name: &StagedName,
 ) -> Result<(OwnedFd, u64), VfsError> {
-    let known = match asker.inner.held.by_file(&spot.place.storage.name, &found.name) {
+    let known = match context
+        .inner
+        .uploads
+        .by_file(&resolved.mounted.storage.name, &staged.name)
+    {
         Some(holder) => {
             let mut state = holder.write();
             if let Stage::Failed(error) = &state.stage
-                && !holder.outlives(error)
+                && !holder.can_resume_after(error)
             {
-                // Its holder removes it at its end.
+                // Its writer removes the file on close.
                 return Err(error.clone());
             }
-            rename_in(folder, &found.name, taken)?;
-            asker.inner.held.remove(&holder, &state);
+            rename_in(folder, &staged.name, new_name)?;
+            context.inner.uploads.remove(&holder, &state);
             if state.stage == Stage::Active {
                 state.stage = Stage::TakenOver;
             }
-            Some(holder.pieces().whole())
+            Some(holder.written_ranges().contiguous_len())
         }
-        None if found.name.kept => {
-            rename_in(folder, &found.name, taken)?;
+        None if staged.name.retained => {
+            rename_in(folder, &staged.name, new_name)?;
             None
         }
-        None => return takeover::take_copy(asker, &spot.place, folder, (&found.name, taken)),
+        None => return takeover::copy_inline(context, &resolved.mounted, folder, (&staged.name, new_name)),
     };
-    let file = match open_again(folder, taken) {
+    let file = match open_writable(folder, new_name) {
         Ok(file) => file,
         Err(Errno::NOENT) => return Err(VfsError::TakenOver),
-        Err(errno) => return Err(map_errno("opening the partial", errno)),
+        Err(errno) => return Err(map_errno("opening the partial upload", errno)),
     };
-    let whole = whole_bytes(&file, known)?;
-    Ok((file, whole))
+    let contiguous_len = truncate_to_prefix(&file, known)?;
+    Ok((file, contiguous_len))
 }
 
-/// Opens a staged file to change it. A client that sends a read-only file gives its mode at the beginning, which keeps out
-/// all but root, the owner too: it has that mode again once it is open.
-pub(super) fn open_again(folder: &OwnedFd, name: &StagedName) -> rustix::io::Result<OwnedFd> {
+/// Opens a staged file for writing.
+///
+/// A client that uploads a read-only file sets its mode at the start, which locks out everyone except root, including
+/// the owner. The mode is then relaxed for the open and restored afterwards.
+pub(super) fn open_writable(folder: &OwnedFd, name: &StagedName) -> rustix::io::Result<OwnedFd> {
     let name = name.to_bytes();
     let name = name.as_slice();
     let flags = OFlags::RDWR | OFlags::NOFOLLOW | OFlags::CLOEXEC;
     let open = || rustix::fs::openat(folder, name, flags, Mode::empty());
     match open() {
         Err(Errno::ACCESS) => {}
-        done => return done,
+        result => return result,
     }
-    let mode = state_at(folder, name)?.attributes.mode;
-    let set = |mode| rustix::fs::chmodat(folder, name, Mode::from_raw_mode(mode), AtFlags::empty());
-    set(mode | 0o600)?;
+    let mode = stat_at(folder, name)?.attributes.mode;
+    let chmod = |mode| rustix::fs::chmodat(folder, name, Mode::from_raw_mode(mode), AtFlags::empty());
+    chmod(mode | 0o600)?;
     let opened = open();
-    set(mode).and(opened)
+    chmod(mode).and(opened)
 }
 
-/// The bytes of a partial that are whole from its beginning; it is cut to them. Where it is not `known` how many they
-/// are, its writer may have died between two pieces: then they end where its first hole begins.
-pub(super) fn whole_bytes(file: &OwnedFd, known: Option<u64>) -> Result<u64, VfsError> {
-    let size = state_of(file)
-        .map_err(|errno| map_errno("looking at the partial", errno))?
+/// Truncates a partial upload to its contiguous prefix and returns that length.
+///
+/// If the length is not `known`, the writer may have died with out-of-order writes pending, so the prefix ends at the
+/// first hole.
+pub(super) fn truncate_to_prefix(file: &OwnedFd, known: Option<u64>) -> Result<u64, VfsError> {
+    let size = fstat(file)
+        .map_err(|errno| map_errno("reading the partial upload's metadata", errno))?
         .attributes
         .size;
-    let whole = known.map_or_else(|| whole_of(file, size), |known| known.min(size));
-    if whole < size {
-        cut(file, whole)?;
+    let contiguous_len = known.map_or_else(|| first_hole(file, size), |known| known.min(size));
+    if contiguous_len < size {
+        truncate(file, contiguous_len)?;
     }
-    Ok(whole)
+    Ok(contiguous_len)
 }
 
-/// Cuts a partial to its first `whole` bytes. It stays as old as it is: a file that came since is newer.
-pub(super) fn cut(file: &OwnedFd, whole: u64) -> Result<(), VfsError> {
-    let seen = state_of(file).map_err(|errno| map_errno("looking at the partial", errno))?;
-    rustix::fs::ftruncate(file, whole).map_err(|errno| map_errno("cutting the partial", errno))?;
+/// Truncates a partial upload to `contiguous_len` bytes. Preserves its timestamps, so that a file published since then
+/// is still newer.
+pub(super) fn truncate(file: &OwnedFd, contiguous_len: u64) -> Result<(), VfsError> {
+    let stat = fstat(file).map_err(|errno| map_errno("reading the partial upload's metadata", errno))?;
+    rustix::fs::ftruncate(file, contiguous_len).map_err(|errno| map_errno("truncating the partial upload", errno))?;
     let times = AttributeChange {
-        times: Some((seen.attributes.accessed, seen.attributes.modified)),
+        times: Some((stat.attributes.accessed, stat.attributes.modified)),
         ..AttributeChange::default()
     };
-    // Where that fails it only seems newer than it is, and is kept all the same.
+    // If this fails, the upload only appears newer than it is and is still retained.
     let _ = local::set_attributes(file, &times);
     Ok(())
 }
 
-/// Where the first hole of a file of `size` bytes begins.
-pub(super) fn whole_of(file: &OwnedFd, size: u64) -> u64 {
+/// Returns the offset of the first hole in a file of `size` bytes.
+pub(super) fn first_hole(file: &OwnedFd, size: u64) -> u64 {
     match rustix::fs::seek(file, SeekFrom::Hole(0)) {
         Ok(hole) => hole.min(size),
-        // An empty file, or a file system that knows no holes.
+        // The file is empty, or the file system does not support holes.
         Err(_) => size,
     }
 }

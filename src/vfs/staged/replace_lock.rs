@@ -1,105 +1,109 @@
-//! Whose turn it is to replace a file: of several uploads that may each take the place of one content only, one does,
-//! through whatever nodes they came. Who changes the note of a file takes a turn too.
+//! Cluster-wide lock for replacing a file.
 //!
-//! Those of one node wait for each other first, on the pool of the storage. What must hold is left to `publish`, what a
-//! note becomes to `notes`.
+//! If several uploads may each replace only one particular version of a file, the lock ensures that only one succeeds,
+//! even across nodes. Updates to a file's extended attribute take the lock too.
+//!
+//! Callers on one node first serialize on a mutex in the storage's pool, then take a `flock` on a lock file.
 
 use std::os::fd::OwnedFd;
 
 use argosy_model::catalog::Storage;
-use argosy_model::path::folded;
+use argosy_model::path::fold_case;
 use parking_lot::MutexGuard;
 use rustix::fs::{AtFlags, FlockOperation, Mode, OFlags};
 use rustix::io::Errno;
 
-use super::resume_record::UNFINISHED;
-use super::{Root, STAGING, hash, map_errno, state_of};
+use super::resume_record::UNFINISHED_PREFIX;
+use super::{Root, STAGING_FOLDER, fstat, hash, map_errno};
 use crate::VfsError;
-use crate::limits::{TURN_ATTEMPTS_MAX, TURN_PAUSE};
-use crate::local::{FaultPoint, Faults, state_now};
+use crate::limits::{LOCK_RETRY_DELAY, MAX_LOCK_ATTEMPTS};
+use crate::local::{FaultPoint, Faults, stat_uncached};
 use crate::pool::Pool;
 
-/// Beside the folders of the accounts: several may write to one file.
-const FOLDER: &[u8] = b"/turns";
+/// Folder for lock files. It is next to the per-account staging folders because several accounts may write to one file.
+const LOCK_FOLDER: &[u8] = b"/turns";
 
-/// Held from the look at what is replaced until it is.
+/// Guard held from checking the existing file until it has been replaced.
 pub(crate) struct ReplaceLock<'a> {
-    /// `None`: the file system has no locks, and the turn holds on this node alone.
-    _everywhere: Option<Lock>,
-    _here: MutexGuard<'a, ()>,
+    /// `None` if the file system does not support locks, in which case only this node is excluded.
+    _file_lock: Option<FileLock>,
+    _local_guard: MutexGuard<'a, ()>,
 }
 
-/// It ends with the descriptor, so with a killed process too.
-struct Lock {
+/// A locked lock file. The lock is released when the descriptor is closed, even if the process is killed.
+struct FileLock {
     folder: OwnedFd,
     name: String,
-    _locked: OwnedFd,
+    _file: OwnedFd,
 }
 
-impl Drop for Lock {
+impl Drop for FileLock {
     fn drop(&mut self) {
-        // While it is locked: who gets the lock next sees that the name is gone, and makes a file of its own.
+        // Unlink while still locked. The next holder of the lock then sees that the name is gone and creates a new
+        // file.
         let _ = rustix::fs::unlinkat(&self.folder, &self.name, AtFlags::empty());
     }
 }
 
-/// What an attempt at a lock comes to.
-enum Tried {
-    Ours(Lock),
-    /// Another node has it, or had it until now.
-    Later,
-    NoLocks,
+/// Outcome of one attempt to take the file lock.
+enum LockAttempt {
+    Acquired(FileLock),
+    /// Another node holds the lock or has just released it.
+    Retry,
+    Unsupported,
 }
 
-/// The turn to replace `rel`, one for all its spellings; blocks, for jobs of the pool that take turns.
-pub(crate) fn take<'a>(
+/// Acquires the lock for replacing `rel`. On a case-insensitive storage, all spellings share one lock.
+///
+/// Blocks, so it must be called from one of the pool's locking jobs.
+pub(crate) fn acquire<'a>(
     pool: &'a Pool,
     root: &Root,
     storage: &Storage,
     rel: &[u8],
     faults: &Faults,
 ) -> Result<ReplaceLock<'a>, VfsError> {
-    let spelled = storage.case_insensitive.then(|| folded(rel));
-    let rel = spelled.as_deref().unwrap_or(rel);
-    for attempt in 0..TURN_ATTEMPTS_MAX {
+    let folded = storage.case_insensitive.then(|| fold_case(rel));
+    let rel = folded.as_deref().unwrap_or(rel);
+    for attempt in 0..MAX_LOCK_ATTEMPTS {
         if attempt > 0 {
-            std::thread::sleep(TURN_PAUSE);
+            std::thread::sleep(LOCK_RETRY_DELAY);
         }
-        // Let go before each pause: who waits for another node does not hold up those who replace other files.
-        let here = pool.turn();
-        let everywhere = match lock(root, rel, faults)? {
-            Tried::Ours(lock) => Some(lock),
-            Tried::NoLocks => None,
-            Tried::Later => continue,
+        // The guard is dropped before each sleep, so waiting for another node does not block replacing other files.
+        let local_guard = pool.lock_replace();
+        let file_lock = match try_lock_file(root, rel, faults)? {
+            LockAttempt::Acquired(lock) => Some(lock),
+            LockAttempt::Unsupported => None,
+            LockAttempt::Retry => continue,
         };
         return Ok(ReplaceLock {
-            _everywhere: everywhere,
-            _here: here,
+            _file_lock: file_lock,
+            _local_guard: local_guard,
         });
     }
     Err(VfsError::Busy(
-        "another node replaces the file at this moment; try again".to_owned(),
+        "another node is replacing the file; try again".to_owned(),
     ))
 }
 
-fn lock(root: &Root, rel: &[u8], faults: &Faults) -> Result<Tried, VfsError> {
-    let place = [STAGING, FOLDER].concat();
-    // What a killed node leaves is cleaned as a record is that was not finished.
-    let name = format!("{UNFINISHED}{:016x}", hash(rel));
+fn try_lock_file(root: &Root, rel: &[u8], faults: &Faults) -> Result<LockAttempt, VfsError> {
+    let folder_path = [STAGING_FOLDER, LOCK_FOLDER].concat();
+    // With this prefix, a lock file left by a crash is cleaned up like an unfinished record.
+    let name = format!("{UNFINISHED_PREFIX}{:016x}", hash(rel));
     let flags = OFlags::RDWR | OFlags::CREATE | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-    let folder = match root.folder(&place) {
+    let folder = match root.open_folder(&folder_path) {
         Ok(folder) => folder,
-        // Nobody has made it yet, or cleaning took it away while it was empty.
+        // The folder does not exist yet, or cleanup removed it while it was empty.
         Err(VfsError::NotFound) => {
-            root.make_all(&place, 0o700, |_| Ok(()))?;
-            return Ok(Tried::Later);
+            root.create_folder_all(&folder_path, 0o700, |_| Ok(()))?;
+            return Ok(LockAttempt::Retry);
         }
         Err(error) => return Err(error),
     };
     let file = match rustix::fs::openat(&folder, &name, flags, Mode::from_raw_mode(0o600)) {
         Ok(file) => file,
-        Err(Errno::NOENT | Errno::STALE) => return Ok(Tried::Later),
-        Err(errno) => return Err(map_errno("opening the lock of a file", errno)),
+        Err(Errno::NOENT | Errno::STALE) => return Ok(LockAttempt::Retry),
+        Err(errno) => return Err(map_errno("opening the lock file", errno)),
     };
     let locked = match faults.errno(FaultPoint::Lock) {
         Some(errno) => Err(errno),
@@ -107,24 +111,24 @@ fn lock(root: &Root, rel: &[u8], faults: &Faults) -> Result<Tried, VfsError> {
     };
     match locked {
         Ok(()) => {}
-        // NFS says `STALE` where the node before has removed the file since it was opened: that is no lack of locks, and
-        // the next node may hold one by now. `ACCESS` is the other word for a lock that somebody has.
-        Err(Errno::WOULDBLOCK | Errno::ACCESS | Errno::STALE | Errno::INTR) => return Ok(Tried::Later),
+        // NFS returns `STALE` if the previous holder removed the file after we opened it. Locks are still supported,
+        // and another node may hold one by now. `ACCESS` is an alternative errno for a lock that is already held.
+        Err(Errno::WOULDBLOCK | Errno::ACCESS | Errno::STALE | Errno::INTR) => return Ok(LockAttempt::Retry),
         Err(errno @ (Errno::NOLCK | Errno::OPNOTSUPP | Errno::NOSYS | Errno::INVAL)) => {
-            tracing::debug!(%errno, "the file system has no locks: other nodes may replace a file at the same moment");
+            tracing::debug!(%errno, "file system does not support locks; other nodes may replace a file concurrently");
             let _ = rustix::fs::unlinkat(&folder, &name, AtFlags::empty());
-            return Ok(Tried::NoLocks);
+            return Ok(LockAttempt::Unsupported);
         }
-        Err(errno) => return Err(map_errno("locking the file that is replaced", errno)),
+        Err(errno) => return Err(map_errno("locking the file for replacement", errno)),
     }
-    let same = state_of(&file)
-        .and_then(|ours| state_now(&folder, name.as_bytes()).map(|there| there.identity == ours.identity));
-    if same != Ok(true) {
-        return Ok(Tried::Later);
+    let is_current = fstat(&file)
+        .and_then(|opened| stat_uncached(&folder, name.as_bytes()).map(|current| current.identity == opened.identity));
+    if is_current != Ok(true) {
+        return Ok(LockAttempt::Retry);
     }
-    Ok(Tried::Ours(Lock {
+    Ok(LockAttempt::Acquired(FileLock {
         folder,
         name,
-        _locked: file,
+        _file: file,
     }))
 }

@@ -1,7 +1,7 @@
-//! The record of an upload in steps: a small file beside its staged bytes, so that every node finds it and one at a
-//! time goes on.
+//! On-disk record of a resumable upload.
 //!
-//! What is done with the upload is left to `steps`; the bytes themselves to `partial`.
+//! The record is a small file next to the staged data, so every node can find it. Locking it ensures that only one
+//! request continues the upload at a time.
 
 use std::collections::HashSet;
 use std::os::fd::OwnedFd;
@@ -15,62 +15,63 @@ use rustix::io::Errno;
 use serde::{Deserialize, Serialize};
 
 use super::partial::names_in;
-use super::{Target, map_errno, random_bits, state_at, state_of};
-use crate::limits::{ATTEMPTS_MAX, RECORD_BYTES_MAX, STAGED_MAX, STEPS_KEPT_MAX, UNFINISHED_KEPT};
+use super::{Target, fstat, map_errno, random_bits, stat_at};
+use crate::limits::{MAX_ATTEMPTS, MAX_RECORD_BYTES, MAX_RESUMABLE_TTL, MAX_STAGED_FILES, UNFINISHED_RECORD_TTL};
 use crate::{VfsError, local};
 
-const PREFIX: &str = "upload-";
-/// What is written before it gets its name.
-pub(super) const UNFINISHED: &str = ".upload-";
+const RECORD_PREFIX: &str = "upload-";
+/// Name prefix of a record that is still being written and has not been renamed to its final name.
+pub(super) const UNFINISHED_PREFIX: &str = ".upload-";
 
-/// What is known of an upload in steps besides its bytes.
+/// Metadata of a resumable upload.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Record {
-    /// The virtual path's bytes.
+pub(crate) struct ResumeRecord {
+    /// The virtual path of the target.
     pub(crate) path: Vec<u8>,
-    /// All bytes that it will have; `None`: not said yet.
+    /// Total length in bytes, or `None` if the client has not declared it yet.
     pub(crate) length: Option<u64>,
-    /// A file that has the name at the end is replaced.
+    /// Whether publishing replaces an existing file.
     pub(crate) overwrite: bool,
-    /// The client's own words about it.
-    pub(crate) note: String,
-    /// How long it is kept after its last change, in seconds.
-    pub(crate) keep_seconds: u64,
-    /// The bytes from here on were not compared with their checksum: they do not count.
+    /// Opaque metadata supplied by the client.
+    pub(crate) metadata: String,
+    /// Time to live after the last change, in seconds.
+    pub(crate) ttl_seconds: u64,
+    /// Offset from which the data has not been verified against its checksum and does not count as received.
     pub(crate) unchecked_from: Option<u64>,
 }
 
-impl Record {
-    pub(crate) fn new(path: &VirtualPath, length: Option<u64>, keep: Duration) -> Self {
+impl ResumeRecord {
+    pub(crate) fn new(path: &VirtualPath, length: Option<u64>, ttl: Duration) -> Self {
         Self {
             path: path.as_bytes().to_vec(),
             length,
             overwrite: false,
-            note: String::new(),
-            keep_seconds: keep.as_secs(),
+            metadata: String::new(),
+            ttl_seconds: ttl.as_secs(),
             unchecked_from: None,
         }
     }
 
-    /// Where it goes.
+    /// Parses the target path.
     pub(crate) fn path(&self) -> Result<VirtualPath, VfsError> {
         VirtualPath::parse(&self.path).map_err(|error| VfsError::InvalidName(error.to_string()))
     }
 
-    /// When it expires, if its bytes were changed last at `changed`.
-    pub(crate) fn expires_at(&self, changed: UnixMillis) -> UnixMillis {
-        end_of(changed, Duration::from_secs(self.keep_seconds))
+    /// Returns the expiry time, given the time of the last change.
+    pub(crate) fn expires_at(&self, last_change: UnixMillis) -> UnixMillis {
+        expiry_time(last_change, Duration::from_secs(self.ttl_seconds))
     }
 }
 
-/// When an upload expires that was changed last at `changed`.
-fn end_of(changed: UnixMillis, keep: Duration) -> UnixMillis {
-    let keep = i64::try_from(keep.as_millis()).unwrap_or(i64::MAX);
-    UnixMillis(changed.0.saturating_add(keep))
+fn expiry_time(last_change: UnixMillis, ttl: Duration) -> UnixMillis {
+    let ttl = i64::try_from(ttl.as_millis()).unwrap_or(i64::MAX);
+    UnixMillis(last_change.0.saturating_add(ttl))
 }
 
-/// The form in which a record is stored. It is never changed: a new shape is a new version with a conversion, written
-/// only once every node can read it.
+/// Storage format of a record, version 1.
+///
+/// Never change it. A new format needs a new version and a conversion, and may be written only once every node can read
+/// it.
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct RecordV1 {
@@ -83,33 +84,33 @@ struct RecordV1 {
     unchecked_from: Option<u64>,
 }
 
-/// What every version has, whatever else is in it.
+/// The part that all record versions have in common.
 #[derive(Deserialize)]
 struct Versioned {
     version: u32,
 }
 
-impl Record {
+impl ResumeRecord {
     fn to_bytes(&self) -> Result<Vec<u8>, VfsError> {
         let stored = RecordV1 {
             version: 1,
             path: self.path.clone(),
             length: self.length,
             overwrite: self.overwrite,
-            note: self.note.clone(),
-            keep_seconds: self.keep_seconds,
+            note: self.metadata.clone(),
+            keep_seconds: self.ttl_seconds,
             unchecked_from: self.unchecked_from,
         };
         serde_json::to_vec(&stored).map_err(|error| VfsError::Io(error.to_string()))
     }
 
     fn from_bytes(bytes: &[u8]) -> Result<Self, VfsError> {
-        let unreadable =
-            |error: serde_json::Error| VfsError::Io(format!("the record of an upload cannot be read: {error}"));
+        let unreadable = |error: serde_json::Error| VfsError::Io(format!("failed to parse the upload record: {error}"));
         let Versioned { version } = serde_json::from_slice(bytes).map_err(unreadable)?;
         if version != 1 {
             return Err(VfsError::Unsupported(format!(
-                "this upload was begun by a newer release (record version {version}): go on with it on an upgraded node"
+                "this upload was started by a newer release (record version {version}); resume it on an \
+                     upgraded node"
             )));
         }
         let stored: RecordV1 = serde_json::from_slice(bytes).map_err(unreadable)?;
@@ -117,126 +118,127 @@ impl Record {
             path: stored.path,
             length: stored.length,
             overwrite: stored.overwrite,
-            note: stored.note,
-            keep_seconds: stored.keep_seconds,
+            metadata: stored.note,
+            ttl_seconds: stored.keep_seconds,
             unchecked_from: stored.unchecked_from,
         })
     }
 }
 
-/// A record that nobody else has while it lives.
-pub(crate) struct Locked {
+/// A record that is exclusively locked until this value is dropped.
+pub(crate) struct LockedRecord {
     pub(crate) file: OwnedFd,
-    pub(crate) record: Record,
+    pub(crate) record: ResumeRecord,
 }
 
-/// What a look for a record comes to.
-pub(crate) enum Looked {
-    /// There is none.
+/// Outcome of trying to lock a record.
+pub(crate) enum LockOutcome {
+    /// The record does not exist.
     Missing,
-    /// Somebody goes on with the upload at this moment.
+    /// Another request is continuing the upload.
     Busy,
-    /// It is ours for now.
-    Ours(Locked),
-    /// So is this one, but it cannot be read, for this reason: it is damaged, or of a newer release.
+    /// The record was locked and read.
+    Acquired(LockedRecord),
+    /// The record was locked but cannot be read, for example because it is corrupt or from a newer release.
     Unreadable(OwnedFd, VfsError),
 }
 
-fn name_of(id: u128) -> String {
-    format!("{PREFIX}{id:032x}")
+fn file_name(id: u128) -> String {
+    format!("{RECORD_PREFIX}{id:032x}")
 }
 
-/// The ids of the uploads in an account's staging folder.
+/// Returns the IDs of the resumable uploads in an account's staging folder.
 pub(crate) fn ids_in(folder: &OwnedFd) -> Result<Vec<u128>, VfsError> {
-    let ids = behind(folder, PREFIX)?;
+    let ids = names_after_prefix(folder, RECORD_PREFIX)?;
     Ok(ids.iter().filter_map(|id| u128::from_str_radix(id, 16).ok()).collect())
 }
 
-/// What follows `prefix` in the names that begin with it.
-fn behind(folder: &OwnedFd, prefix: &str) -> Result<Vec<String>, VfsError> {
-    let mut found = Vec::new();
-    let entries = local::entries(folder).map_err(|errno| map_errno("reading the staging folder", errno))?;
-    for entry in entries.take(STAGED_MAX) {
+/// Returns the file names that start with `prefix`, with the prefix removed.
+fn names_after_prefix(folder: &OwnedFd, prefix: &str) -> Result<Vec<String>, VfsError> {
+    let mut suffixes = Vec::new();
+    let entries = local::read_dir(folder).map_err(|errno| map_errno("reading the staging folder", errno))?;
+    for entry in entries.take(MAX_STAGED_FILES) {
         let entry = entry.map_err(|errno| map_errno("reading the staging folder", errno))?;
         let name = entry.file_name().to_str().ok();
-        found.extend(name.and_then(|name| name.strip_prefix(prefix)).map(str::to_owned));
+        suffixes.extend(name.and_then(|name| name.strip_prefix(prefix)).map(str::to_owned));
     }
-    Ok(found)
+    Ok(suffixes)
 }
 
-/// Whether there is a record of this upload.
-pub(crate) fn is_there(folder: &OwnedFd, id: u128) -> bool {
-    state_at(folder, name_of(id).as_bytes()).is_ok()
+/// Returns whether the upload has a record.
+pub(crate) fn exists(folder: &OwnedFd, id: u128) -> bool {
+    stat_at(folder, file_name(id).as_bytes()).is_ok()
 }
 
-/// Locks a record and reads it. The lock ends with the descriptor, so with a killed process too.
-pub(crate) fn lock(folder: &OwnedFd, id: u128) -> Result<Looked, VfsError> {
-    let name = name_of(id);
+/// Locks and reads a record. The lock is released when the descriptor is closed, even if the process is killed.
+pub(crate) fn lock(folder: &OwnedFd, id: u128) -> Result<LockOutcome, VfsError> {
+    let name = file_name(id);
     let flags = OFlags::RDWR | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-    for _ in 0..ATTEMPTS_MAX {
+    for _ in 0..MAX_ATTEMPTS {
         let file = match rustix::fs::openat(folder, &name, flags, Mode::empty()) {
             Ok(file) => file,
-            Err(Errno::NOENT) => return Ok(Looked::Missing),
-            Err(errno) => return Err(map_errno("opening the upload's record", errno)),
+            Err(Errno::NOENT) => return Ok(LockOutcome::Missing),
+            Err(errno) => return Err(map_errno("opening the upload record", errno)),
         };
         match rustix::fs::flock(&file, FlockOperation::NonBlockingLockExclusive) {
             Ok(()) => {}
-            Err(Errno::WOULDBLOCK) => return Ok(Looked::Busy),
-            Err(errno) => return Err(map_errno("locking the upload's record", errno)),
+            Err(Errno::WOULDBLOCK) => return Ok(LockOutcome::Busy),
+            Err(errno) => return Err(map_errno("locking the upload record", errno)),
         }
-        // Another may have been put in its place before it was locked.
-        let same = state_of(&file)
-            .and_then(|ours| state_at(folder, name.as_bytes()).map(|there| there.identity == ours.identity));
-        if same == Ok(true) {
+        // The record may have been replaced between opening and locking it.
+        let is_current = fstat(&file)
+            .and_then(|opened| stat_at(folder, name.as_bytes()).map(|current| current.identity == opened.identity));
+        if is_current == Ok(true) {
             return Ok(match read(&file) {
-                Ok(record) => Looked::Ours(Locked { file, record }),
-                Err(why) => Looked::Unreadable(file, why),
+                Ok(record) => LockOutcome::Acquired(LockedRecord { file, record }),
+                Err(error) => LockOutcome::Unreadable(file, error),
             });
         }
     }
-    Ok(Looked::Busy)
+    Ok(LockOutcome::Busy)
 }
 
-fn read(file: &OwnedFd) -> Result<Record, VfsError> {
-    let mut bytes = vec![0; RECORD_BYTES_MAX];
+fn read(file: &OwnedFd) -> Result<ResumeRecord, VfsError> {
+    let mut bytes = vec![0; MAX_RECORD_BYTES];
     let mut done = 0;
     while done < bytes.len() {
         match rustix::io::pread(file, &mut bytes[done..], done as u64) {
             Ok(0) => break,
             Ok(read) => done += read,
             Err(Errno::INTR) => {}
-            Err(errno) => return Err(map_errno("reading the upload's record", errno)),
+            Err(errno) => return Err(map_errno("reading the upload record", errno)),
         }
     }
-    Record::from_bytes(&bytes[..done])
+    ResumeRecord::from_bytes(&bytes[..done])
 }
 
-/// Puts a record in the place of the one that was there, whole or not at all, and locked from the beginning; it is on
-/// stable storage when this answers.
-pub(crate) fn write(folder: &OwnedFd, id: u128, record: &Record) -> Result<OwnedFd, VfsError> {
-    let failed = |errno| map_errno("writing the upload's record", errno);
-    let text = record.to_bytes()?;
-    if text.len() > RECORD_BYTES_MAX {
-        return Err(VfsError::Limit("what was said of the upload is too long".to_owned()));
+/// Writes a record, atomically replacing any existing one, and syncs it to stable storage.
+///
+/// The returned file is locked before it becomes visible under its final name.
+pub(crate) fn write(folder: &OwnedFd, id: u128, record: &ResumeRecord) -> Result<OwnedFd, VfsError> {
+    let map_error = |errno| map_errno("writing the upload record", errno);
+    let bytes = record.to_bytes()?;
+    if bytes.len() > MAX_RECORD_BYTES {
+        return Err(VfsError::Limit("the upload metadata is too long".to_owned()));
     }
-    let unfinished = format!("{UNFINISHED}{id:032x}-{:08x}", random_bits()?);
+    let unfinished = format!("{UNFINISHED_PREFIX}{id:032x}-{:08x}", random_bits()?);
     let flags = OFlags::RDWR | OFlags::CREATE | OFlags::EXCL | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-    let file = rustix::fs::openat(folder, &unfinished, flags, Mode::from_raw_mode(0o600)).map_err(failed)?;
-    let put = || {
-        rustix::fs::flock(&file, FlockOperation::NonBlockingLockExclusive).map_err(failed)?;
+    let file = rustix::fs::openat(folder, &unfinished, flags, Mode::from_raw_mode(0o600)).map_err(map_error)?;
+    let write_and_rename = || {
+        rustix::fs::flock(&file, FlockOperation::NonBlockingLockExclusive).map_err(map_error)?;
         let mut done = 0;
-        while done < text.len() {
-            match rustix::io::pwrite(&file, &text[done..], done as u64) {
+        while done < bytes.len() {
+            match rustix::io::pwrite(&file, &bytes[done..], done as u64) {
                 Ok(written) => done += written,
                 Err(Errno::INTR) => {}
-                Err(errno) => return Err(failed(errno)),
+                Err(errno) => return Err(map_error(errno)),
             }
         }
-        rustix::fs::fsync(&file).map_err(failed)?;
-        rustix::fs::renameat(folder, &unfinished, folder, name_of(id)).map_err(failed)?;
+        rustix::fs::fsync(&file).map_err(map_error)?;
+        rustix::fs::renameat(folder, &unfinished, folder, file_name(id)).map_err(map_error)?;
         sync(folder)
     };
-    match put() {
+    match write_and_rename() {
         Ok(()) => Ok(file),
         Err(error) => {
             let _ = rustix::fs::unlinkat(folder, &unfinished, AtFlags::empty());
@@ -245,7 +247,7 @@ pub(crate) fn write(folder: &OwnedFd, id: u128, record: &Record) -> Result<Owned
     }
 }
 
-/// The names in an account's staging folder are on stable storage when this answers.
+/// Syncs a folder's entries to stable storage.
 pub(crate) fn sync(folder: &OwnedFd) -> Result<(), VfsError> {
     let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
     rustix::fs::openat(folder, ".", flags, Mode::empty())
@@ -253,107 +255,113 @@ pub(crate) fn sync(folder: &OwnedFd) -> Result<(), VfsError> {
         .map_err(|errno| map_errno("syncing the staging folder", errno))
 }
 
-/// The record goes.
-pub(crate) fn forget(folder: &OwnedFd, id: u128) {
-    let _ = rustix::fs::unlinkat(folder, name_of(id), AtFlags::empty());
+/// Removes only the record, ignoring errors.
+pub(crate) fn remove_record(folder: &OwnedFd, id: u128) {
+    let _ = rustix::fs::unlinkat(folder, file_name(id), AtFlags::empty());
 }
 
-/// The staged bytes of an upload and then its record go.
+/// Removes an upload's staged data and then its record.
 pub(crate) fn remove(folder: &OwnedFd, id: u128) -> Result<(), VfsError> {
-    let target = Target::of_upload(id);
+    let target = Target::resumable(id);
     for name in names_in(folder, |name| name.target == target)? {
         match rustix::fs::unlinkat(folder, name.to_bytes(), AtFlags::empty()) {
             Ok(()) | Err(Errno::NOENT) => {}
             Err(errno) => return Err(map_errno("removing the upload", errno)),
         }
     }
-    forget(folder, id);
+    remove_record(folder, id);
     Ok(())
 }
 
-/// Removes the uploads of an account on `storage` that have expired, and records whose writer was killed; how many, and
-/// the targets of those that have time left.
+/// Removes an account's expired uploads on `storage`, and unfinished records left by a crash.
+///
+/// Returns the number removed and the targets of the uploads that have not expired.
 pub(super) fn expire(folder: &OwnedFd, storage: &Name, now: UnixMillis) -> Result<(u64, HashSet<Target>), VfsError> {
-    let mut removed = forget_unfinished(folder, now)?;
-    let mut promised = HashSet::new();
+    let mut removed = remove_unfinished(folder, now)?;
+    let mut unexpired = HashSet::new();
     for id in ids_in(folder)? {
-        // The lock is held until the upload is gone.
-        let (file, keep, unreadable) = match lock(folder, id) {
-            Ok(Looked::Ours(Locked { file, record })) => (file, Duration::from_secs(record.keep_seconds), None),
-            // Whatever it says: none is kept for longer.
-            Ok(Looked::Unreadable(file, why)) => (file, STEPS_KEPT_MAX, Some(why)),
-            // Nobody can go on with it.
-            Ok(Looked::Missing) => continue,
-            Ok(Looked::Busy) | Err(_) => {
-                promised.insert(Target::of_upload(id));
+        // Hold the lock until the upload has been removed.
+        let (file, ttl, unreadable) = match lock(folder, id) {
+            Ok(LockOutcome::Acquired(LockedRecord { file, record })) => {
+                (file, Duration::from_secs(record.ttl_seconds), None)
+            }
+            // The TTL is unknown, but it cannot exceed the maximum.
+            Ok(LockOutcome::Unreadable(file, error)) => (file, MAX_RESUMABLE_TTL, Some(error)),
+            // Without a record, the upload cannot be resumed.
+            Ok(LockOutcome::Missing) => continue,
+            Ok(LockOutcome::Busy) | Err(_) => {
+                unexpired.insert(Target::resumable(id));
                 continue;
             }
         };
-        if !has_expired(folder, id, &file, |changed| end_of(changed, keep) <= now) {
-            promised.insert(Target::of_upload(id));
+        if !has_expired(folder, id, &file, |last_change| expiry_time(last_change, ttl) <= now) {
+            unexpired.insert(Target::resumable(id));
             continue;
         }
         remove(folder, id)?;
         removed += 1;
-        // One of a newer release is whole, and ends as any other.
+        // A record from a newer release is not corrupt, so it expires without a warning.
         if let Some(error @ VfsError::Io(_)) = unreadable {
             let upload = format!("{id:032x}");
-            tracing::warn!(%storage, upload, %error, "an upload with a damaged record has expired and was removed");
+            tracing::warn!(%storage, upload, %error, "removed an expired upload with a corrupt record");
         }
     }
-    Ok((removed, promised))
+    Ok((removed, unexpired))
 }
 
-/// Whether an upload, whose record is locked, has surely `ended` by its last change: one that cannot be looked at has
-/// not.
-fn has_expired(folder: &OwnedFd, id: u128, record: &OwnedFd, ended: impl Fn(UnixMillis) -> bool) -> bool {
-    // Most have time left by their record alone, and then their bytes need not be looked for.
-    state_of(record).is_ok_and(|state| ended(state.attributes.modified)) && changed(folder, id, record).is_ok_and(ended)
+/// Returns whether `is_expired` holds for the time of the upload's last change, or `false` if that time cannot be
+/// determined. The record must be locked.
+fn has_expired(folder: &OwnedFd, id: u128, record: &OwnedFd, is_expired: impl Fn(UnixMillis) -> bool) -> bool {
+    // For most uploads the record's mtime shows that time is left, which saves searching for the staged data.
+    fstat(record).is_ok_and(|metadata| is_expired(metadata.attributes.modified))
+        && last_change(folder, id, record).is_ok_and(is_expired)
 }
 
-fn forget_unfinished(folder: &OwnedFd, now: UnixMillis) -> Result<u64, VfsError> {
+fn remove_unfinished(folder: &OwnedFd, now: UnixMillis) -> Result<u64, VfsError> {
     let mut removed = 0;
-    for rest in behind(folder, UNFINISHED)? {
-        let name = format!("{UNFINISHED}{rest}");
-        let old = |changed: UnixMillis| u128::from(now.0.abs_diff(changed.0)) >= UNFINISHED_KEPT.as_millis();
-        if state_at(folder, name.as_bytes()).is_ok_and(|seen| seen.changed <= now && old(seen.changed)) {
+    for suffix in names_after_prefix(folder, UNFINISHED_PREFIX)? {
+        let name = format!("{UNFINISHED_PREFIX}{suffix}");
+        let is_old =
+            |last_change: UnixMillis| u128::from(now.0.abs_diff(last_change.0)) >= UNFINISHED_RECORD_TTL.as_millis();
+        if stat_at(folder, name.as_bytes()).is_ok_and(|metadata| metadata.ctime <= now && is_old(metadata.ctime)) {
             removed += u64::from(rustix::fs::unlinkat(folder, &name, AtFlags::empty()).is_ok());
         }
     }
     Ok(removed)
 }
 
-/// What the clock shows by which the files of a staging folder are dated: that of the file server, where there is one.
-pub(crate) fn now_on(folder: &OwnedFd) -> Result<UnixMillis, VfsError> {
-    let failed = |errno| map_errno("asking for the storage's time", errno);
-    // What a killed node leaves of it is cleaned as a record is that was not finished.
-    let name = format!("{UNFINISHED}now-{:08x}", random_bits()?);
+/// Returns the current time on the clock that stamps the files in a staging folder. On a network file system, this is
+/// the file server's clock.
+pub(crate) fn storage_time(folder: &OwnedFd) -> Result<UnixMillis, VfsError> {
+    let map_error = |errno| map_errno("reading the storage's clock", errno);
+    // With this prefix, a probe file left by a crash is cleaned up like an unfinished record.
+    let name = format!("{UNFINISHED_PREFIX}now-{:08x}", random_bits()?);
     let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-    let file = rustix::fs::openat(folder, &name, flags, Mode::from_raw_mode(0o600)).map_err(failed)?;
-    let made = state_of(&file);
+    let file = rustix::fs::openat(folder, &name, flags, Mode::from_raw_mode(0o600)).map_err(map_error)?;
+    let probe = fstat(&file);
     let _ = rustix::fs::unlinkat(folder, &name, AtFlags::empty());
-    made.map(|state| state.changed).map_err(failed)
+    probe.map(|metadata| metadata.ctime).map_err(map_error)
 }
 
-/// When an upload was changed last: its bytes, or what is known of it. Its record is locked, so that nobody goes on with
-/// it meanwhile: bytes that were looked for before may have another name by now.
-pub(crate) fn changed(folder: &OwnedFd, id: u128, record: &OwnedFd) -> Result<UnixMillis, VfsError> {
-    let failed = |errno| map_errno("looking at the upload", errno);
-    let mut changed = state_of(record).map_err(failed)?.attributes.modified;
-    let target = Target::of_upload(id);
+/// Returns the time of the last change to an upload's data or record.
+///
+/// The record must be locked. Otherwise another request could resume the upload and rename its staged file during the
+/// search.
+pub(crate) fn last_change(folder: &OwnedFd, id: u128, record: &OwnedFd) -> Result<UnixMillis, VfsError> {
+    let map_error = |errno| map_errno("reading the upload's metadata", errno);
+    let mut latest = fstat(record).map_err(map_error)?.attributes.modified;
+    let target = Target::resumable(id);
     for name in names_in(folder, |name| name.target == target)? {
-        match state_at(folder, &name.to_bytes()) {
-            Ok(state) => changed = changed.max(state.changed),
-            // Its node has started again, and puts in order what it had left open.
+        match stat_at(folder, &name.to_bytes()) {
+            Ok(metadata) => latest = latest.max(metadata.ctime),
+            // The upload's node has restarted and is recovering the files that it left open.
             Err(Errno::NOENT) => {
-                return Err(VfsError::Busy(
-                    "the upload is put in order at this moment; try again".to_owned(),
-                ));
+                return Err(VfsError::Busy("the upload is being recovered; try again".to_owned()));
             }
-            Err(errno) => return Err(failed(errno)),
+            Err(errno) => return Err(map_error(errno)),
         }
     }
-    Ok(changed)
+    Ok(latest)
 }
 
 #[cfg(test)]
@@ -362,53 +370,61 @@ mod tests {
 
     use super::*;
 
-    /// As the first release writes it. Never changed: a later one reads it, and writes it as long as this one may read.
-    const FROZEN: &str = r#"{"version":1,"path":[47,97,255],"length":12,"overwrite":true,"note":"a \"b\"","keep_seconds":3600,"unchecked_from":null}"#;
+    /// A record as the first release writes it. Never change it. Later releases must read this format, and must write
+    /// it for as long as the first release may read it.
+    const V1_RECORD: &str = r#"{"version":1,"path":[47,97,255],"length":12,"overwrite":true,"note":"a \"b\"","keep_seconds":3600,"unchecked_from":null}"#;
 
     #[test]
-    fn a_record_of_the_first_release_is_read_and_written_as_it_was() {
-        let record = Record {
+    fn v1_record_format_is_stable() {
+        let record = ResumeRecord {
             path: b"/a\xff".to_vec(),
             length: Some(12),
             overwrite: true,
-            note: "a \"b\"".to_owned(),
-            keep_seconds: 3600,
+            metadata: "a \"b\"".to_owned(),
+            ttl_seconds: 3600,
             unchecked_from: None,
         };
-        assert_eq!(Record::from_bytes(FROZEN.as_bytes()), Ok(record.clone()));
-        assert_eq!(record.to_bytes().unwrap(), FROZEN.as_bytes());
+        assert_eq!(ResumeRecord::from_bytes(V1_RECORD.as_bytes()), Ok(record.clone()));
+        assert_eq!(record.to_bytes().unwrap(), V1_RECORD.as_bytes());
     }
 
     #[test]
-    fn a_record_of_a_later_release_is_told_from_a_broken_one() {
-        let later = br#"{"version":2,"sent_by":"carrier pigeon"}"#;
-        assert!(matches!(Record::from_bytes(later), Err(VfsError::Unsupported(_))));
-        for broken in [&b""[..], b"{}", &FROZEN.as_bytes()[..40], br#"{"version":1}"#] {
-            assert!(matches!(Record::from_bytes(broken), Err(VfsError::Io(_))), "{broken:?}");
+    fn distinguishes_newer_record_from_corrupt_one() {
+        let newer = br#"{"version":2,"sent_by":"carrier pigeon"}"#;
+        assert!(matches!(ResumeRecord::from_bytes(newer), Err(VfsError::Unsupported(_))));
+        for corrupt in [&b""[..], b"{}", &V1_RECORD.as_bytes()[..40], br#"{"version":1}"#] {
+            assert!(
+                matches!(ResumeRecord::from_bytes(corrupt), Err(VfsError::Io(_))),
+                "{corrupt:?}"
+            );
         }
     }
 
     #[test]
-    fn a_damaged_record_is_told_once_in_the_log_and_one_of_a_later_release_never() {
-        let place = tempfile::tempdir().unwrap();
-        let log = place.path().join("log");
-        std::fs::write(place.path().join(name_of(1)), &FROZEN.as_bytes()[..40]).unwrap();
-        std::fs::write(place.path().join(name_of(2)), br#"{"version":2}"#).unwrap();
-        let folder = OwnedFd::from(std::fs::File::open(place.path()).unwrap());
+    fn expiry_logs_corrupt_record_once_and_newer_record_never() {
+        let temp_dir = tempfile::tempdir().unwrap();
+        let log = temp_dir.path().join("log");
+        std::fs::write(temp_dir.path().join(file_name(1)), &V1_RECORD.as_bytes()[..40]).unwrap();
+        std::fs::write(temp_dir.path().join(file_name(2)), br#"{"version":2}"#).unwrap();
+        let folder = OwnedFd::from(std::fs::File::open(temp_dir.path()).unwrap());
         let (disk, now) = (Name::parse("disk").unwrap(), Clock::system().now());
         let to_log = tracing_subscriber::fmt().with_writer(std::fs::File::create(&log).unwrap());
         let to_log = tracing::Dispatch::new(to_log.finish());
-        // Beside a single one, a test on another thread that comes to the line first would switch it off here too.
+        // With only one dispatcher, a test on another thread that reaches the callsite first would disable it here too.
         let _second = tracing::Dispatch::new(tracing::subscriber::NoSubscriber::default());
         tracing::dispatcher::with_default(&to_log, || {
-            for (hours, gone) in [(1, 0), (23, 0), (25, 2), (26, 0)] {
-                let (removed, promised) = expire(&folder, &disk, UnixMillis(now.0 + hours * 3_600_000)).unwrap();
+            for (hours, expected_removed) in [(1, 0), (23, 0), (25, 2), (26, 0)] {
+                let (removed, unexpired) = expire(&folder, &disk, UnixMillis(now.0 + hours * 3_600_000)).unwrap();
                 let left = if hours < 24 { 2 } else { 0 };
-                assert_eq!((removed, promised.len()), (gone, left), "after {hours} hours");
+                assert_eq!(
+                    (removed, unexpired.len()),
+                    (expected_removed, left),
+                    "after {hours} hours"
+                );
             }
         });
-        let text = std::fs::read_to_string(log).unwrap();
-        assert_eq!(text.lines().count(), 1, "{text}");
-        assert!(text.contains(&format!("{:032x}", 1)), "{text}");
+        let bytes = std::fs::read_to_string(log).unwrap();
+        assert_eq!(bytes.lines().count(), 1, "{bytes}");
+        assert!(bytes.contains(&format!("{:032x}", 1)), "{bytes}");
     }
 }

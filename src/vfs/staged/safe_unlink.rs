@@ -1,113 +1,120 @@
-//! Removes a name only while a certain file has it: another node may give it to a newer file at the same moment.
+//! Unlinks a name only if it still refers to a particular file. Another node may publish a newer file under that name
+//! at any time.
 //!
-//! What is taken aside lies beside a note of where it was, so that the cleaning puts back what a killed node leaves there.
-//! Which names are to go is left to `staged` and `relocate`.
+//! The file is first moved aside into the staging folder, next to a marker symlink that records its original path.
+//! Cleanup uses the marker to restore a file left there by a crash.
 
 use std::os::fd::OwnedFd;
 
 use rustix::fs::AtFlags;
 use rustix::io::Errno;
 
-use super::{RESERVED_ATTRIBUTE, Root, StagedName, Target, map_errno, random, resume_record, split, state_at};
-use crate::local::{FaultPoint, FileState, rename_no_replace, state_now};
+use super::{RESERVATION_XATTR, Root, StagedName, Target, map_errno, resume_record, split, staged_name_nonce, stat_at};
+use crate::local::{FaultPoint, Metadata, rename_no_replace, stat_uncached};
 use crate::{Inner, VfsError};
 
-/// Removes what has the name `rel`, which lies in `folder`, if it `is_meant`; whether it was removed. It is taken aside into
-/// `staging`, a folder of the same file system, and looked at there once more: what came after the first look is put back.
+/// Removes the entry `rel`, whose parent is `folder`, if `is_expected` accepts it. Returns whether it was removed.
+///
+/// The entry is moved into `staging`, which must be on the same file system, and checked again there. A file that took
+/// the name after the first check is restored.
 pub(crate) fn remove_if(
     inner: &Inner,
     (folder, rel): (&OwnedFd, &[u8]),
     staging: &OwnedFd,
-    is_meant: impl Fn(&FileState) -> bool,
+    is_expected: impl Fn(&Metadata) -> bool,
 ) -> Result<bool, VfsError> {
     let (_, name) = split(rel);
-    match state_now(folder, name) {
-        Ok(there) if is_meant(&there) => {}
+    match stat_uncached(folder, name) {
+        Ok(current) if is_expected(&current) => {}
         Ok(_) | Err(Errno::NOENT) => return Ok(false),
-        Err(errno) => return Err(failed(errno)),
+        Err(errno) => return Err(removal_error(errno)),
     }
     inner.faults.check(FaultPoint::Remove)?;
-    let note = StagedName::new(Target::ASIDE, name, inner.node, random(inner.life)?);
-    // A link is there whole or not at all. Where none can be made the name is freed all the same: on a full disk too.
-    let _ = rustix::fs::symlinkat(rel, staging, note.to_bytes());
-    let removed = take_aside((folder, name), (staging, &beside(&note)), is_meant, inner);
-    forget(staging, &note);
+    let marker = StagedName::new(Target::ASIDE, name, inner.node, staged_name_nonce(inner.instance_id)?);
+    // Creating a symlink is atomic. If it fails, for example on a full disk, the name is freed anyway.
+    let _ = rustix::fs::symlinkat(rel, staging, marker.to_bytes());
+    let removed = move_aside_and_remove((folder, name), (staging, &moved_file_name(&marker)), is_expected, inner);
+    remove_marker(staging, &marker);
     removed
 }
 
-fn take_aside(
+fn move_aside_and_remove(
     (folder, name): (&OwnedFd, &[u8]),
     (staging, aside): (&OwnedFd, &[u8]),
-    is_meant: impl Fn(&FileState) -> bool,
+    is_expected: impl Fn(&Metadata) -> bool,
     inner: &Inner,
 ) -> Result<bool, VfsError> {
     match rustix::fs::renameat(folder, name, staging, aside) {
         Ok(()) => {}
         Err(Errno::NOENT) => return Ok(false),
-        Err(errno) => return Err(failed(errno)),
+        Err(errno) => return Err(removal_error(errno)),
     }
-    if state_now(staging, aside).is_ok_and(|taken| is_meant(&taken)) {
+    if stat_uncached(staging, aside).is_ok_and(|moved| is_expected(&moved)) {
         return remove(staging, aside).map(|()| true);
     }
-    put_back((staging, aside), (folder, name), inner).map(|()| false)
+    restore((staging, aside), (folder, name), inner).map(|()| false)
 }
 
-fn put_back(
+fn restore(
     (staging, aside): (&OwnedFd, &[u8]),
     (folder, name): (&OwnedFd, &[u8]),
     inner: &Inner,
 ) -> Result<(), VfsError> {
     match rename_no_replace((staging, aside), (folder, name), &inner.faults) {
-        // Its end was answered: it is to have its name after a power cut too.
+        // The file's upload was acknowledged, so its name must survive a power failure.
         Ok(()) => resume_record::sync(folder),
-        // A still newer one has the name, and has replaced it.
+        // An even newer file now has the name and supersedes this one.
         Err(Errno::EXIST) => remove(staging, aside),
-        Err(errno) => Err(failed(errno)),
+        Err(errno) => Err(removal_error(errno)),
     }
 }
 
 fn remove(staging: &OwnedFd, aside: &[u8]) -> Result<(), VfsError> {
-    rustix::fs::unlinkat(staging, aside, AtFlags::empty()).map_err(failed)
+    rustix::fs::unlinkat(staging, aside, AtFlags::empty()).map_err(removal_error)
 }
 
-fn failed(errno: Errno) -> VfsError {
-    map_errno("removing what had the name", errno)
+fn removal_error(errno: Errno) -> VfsError {
+    map_errno("removing the existing file", errno)
 }
 
-/// The name of what `note` speaks of.
-fn beside(note: &StagedName) -> Vec<u8> {
-    note.taken(note.node, note.random).to_bytes()
+/// Returns the staged name of the moved file that belongs to `marker`.
+fn moved_file_name(marker: &StagedName) -> Vec<u8> {
+    marker.taken_over(marker.node, marker.nonce).to_bytes()
 }
 
-/// The note goes, unless what it speaks of still lies beside it.
-fn forget(staging: &OwnedFd, note: &StagedName) {
-    if state_at(staging, &beside(note)).err() == Some(Errno::NOENT) {
-        let _ = rustix::fs::unlinkat(staging, note.to_bytes(), AtFlags::empty());
+/// Removes the marker, unless its file is still in the staging folder.
+fn remove_marker(staging: &OwnedFd, marker: &StagedName) {
+    if stat_at(staging, &moved_file_name(marker)).err() == Some(Errno::NOENT) {
+        let _ = rustix::fs::unlinkat(staging, marker.to_bytes(), AtFlags::empty());
     }
 }
 
-/// Has the files of `names` that killed nodes had taken aside put back, and gives the others. What cannot be put back waits
-/// for the next cleaning: it may be somebody's, and is never removed.
-pub(super) fn put_all_back(inner: &Inner, root: &Root, staging: &OwnedFd, names: Vec<StagedName>) -> Vec<StagedName> {
+/// Restores the files among `names` that crashed nodes had moved aside, and returns the unrelated names.
+///
+/// A file that cannot be restored is left for the next cleanup. It may be a published file, so it is never removed.
+pub(super) fn restore_all(inner: &Inner, root: &Root, staging: &OwnedFd, names: Vec<StagedName>) -> Vec<StagedName> {
     let (aside, others): (Vec<_>, Vec<_>) = names.into_iter().partition(|name| name.target == Target::ASIDE);
-    // The first generation is that of notes.
-    for note in aside.iter().filter(|name| name.generation == 1) {
-        let Ok(rel) = rustix::fs::readlinkat(staging, note.to_bytes(), Vec::new()) else {
+    // Markers have generation 1.
+    for marker in aside.iter().filter(|name| name.generation == 1) {
+        let Ok(rel) = rustix::fs::readlinkat(staging, marker.to_bytes(), Vec::new()) else {
             continue;
         };
         let (parent, name) = split(rel.as_bytes());
-        let folder = root.folder(parent);
-        if let Err(error) = folder.and_then(|folder| put_back((staging, &beside(note)), (&folder, name), inner)) {
-            tracing::debug!(%error, "what was taken aside could not be put back");
+        let folder = root.open_folder(parent);
+        if let Err(error) =
+            folder.and_then(|folder| restore((staging, &moved_file_name(marker)), (&folder, name), inner))
+        {
+            tracing::debug!(%error, "failed to restore a file that was moved aside");
         }
-        forget(staging, note);
+        remove_marker(staging, marker);
     }
     others
 }
 
-/// Removes the reservation `rel` if it still is the empty file `identity`; then what `staged`, a file in `staging`, has
-/// noted of it, for another file may get the same identity.
-pub(super) fn release(
+/// Removes the reservation `rel` if it is still the empty file with the given `identity`.
+///
+/// Then clears the reservation xattr on `staged`, a file in `staging`, because the inode number may be reused.
+pub(super) fn release_reservation(
     inner: &Inner,
     root: &Root,
     (rel, identity): (&[u8], (u64, u64)),
@@ -115,10 +122,10 @@ pub(super) fn release(
     staged: &OwnedFd,
 ) {
     let (parent, _) = split(rel);
-    let is_it = |there: &FileState| there.identity == identity && there.attributes.size == 0;
-    let folder = root.folder(parent);
-    if let Err(error) = folder.and_then(|folder| remove_if(inner, (&folder, rel), staging, is_it)) {
-        tracing::debug!(%error, "a reserved name could not be freed");
+    let is_reservation = |current: &Metadata| current.identity == identity && current.attributes.size == 0;
+    let folder = root.open_folder(parent);
+    if let Err(error) = folder.and_then(|folder| remove_if(inner, (&folder, rel), staging, is_reservation)) {
+        tracing::debug!(%error, "failed to release a reserved name");
     }
-    let _ = rustix::fs::fremovexattr(staged, RESERVED_ATTRIBUTE);
+    let _ = rustix::fs::fremovexattr(staged, RESERVATION_XATTR);
 }

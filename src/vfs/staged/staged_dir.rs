@@ -1,8 +1,8 @@
-//! A folder that is filled where nobody sees it, and then gets its name: whole, or never.
+//! Staged folders, which are filled out of sight and then published atomically.
 //!
-//! Until then it lies among the staged uploads of its account. Whoever fills it names what goes into it as it will be
-//! called: by those names each step is judged and recorded, and `resolve` leads them here. What a killed node leaves goes
-//! by the cleaning of staged files.
+//! Until it is published, the folder is located in the account's staging folder. Callers address its contents by their
+//! final virtual paths. Operations are authorized and recorded under those paths, and `resolve` redirects them to the
+//! staged location. Staging cleanup removes folders left by a crash.
 
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
@@ -16,179 +16,191 @@ use rustix::fs::{AtFlags, Gid, Mode};
 use rustix::io::Errno;
 use tokio::sync::oneshot;
 
-use super::{StagedName, Target, folder_of, other_file_system, own_staging_folder, random};
-use crate::limits::ATTEMPTS_MAX;
-use crate::local::{
-    FaultPoint, FileState, Root, join, map_errno, remove_all, rename_no_replace, split, state_at, state_of,
-};
-use crate::path_ops::{FOLDER_MODE, free_for_folder};
+use super::{StagedName, Target, cross_device_error, ensure_staging_folder, staged_name_nonce, staging_path};
+use crate::limits::MAX_ATTEMPTS;
+use crate::local::{FaultPoint, Metadata, Root, fstat, join, map_errno, remove_all, rename_no_replace, split, stat_at};
+use crate::path_ops::{FOLDER_MODE, resolve_new_folder};
 use crate::resolve::{MountedPath, OpContext, ResolvedPath};
 use crate::{Inner, Vfs, VfsError};
 
-/// The mode bit by which what is made in a folder gets its group.
+/// The setgid bit. Entries created in a folder with this bit inherit the folder's group.
 const SET_GROUP_ID: u32 = 0o2000;
 
-/// A folder that nobody sees yet. It gets its name by [`end`](Self::end); dropped before, it is removed with all in it
-/// once nothing is done in it any more.
-pub struct UnseenFolder {
-    door: Vfs,
+/// A folder that is not visible until [`finish`](Self::finish) publishes it.
+///
+/// If it is dropped first, the folder and its contents are removed once no operation is using it.
+pub struct StagedFolder {
+    vfs: Vfs,
     session: Arc<Session>,
-    unseen: Arc<StagedDir>,
+    staged_dir: Arc<StagedDir>,
     removed: oneshot::Receiver<()>,
 }
 
-/// What all that is done in the folder holds; the last to let go of it removes what has no name by then.
+/// State shared by all operations in a staged folder. Dropping it removes the folder unless it was published.
 pub(crate) struct StagedDir {
     inner: Arc<Inner>,
-    /// Where it will be.
-    place: MountedPath,
-    /// The same behind links.
+    /// The requested destination.
+    mounted: MountedPath,
+    /// The destination with symlinks resolved.
     path: VirtualPath,
-    /// The same relative to the storage's root.
+    /// The destination relative to the storage root.
     rel: Vec<u8>,
-    /// The account's staging folder, and the name that it has there.
+    /// The account's staging folder, which contains this folder under `name`.
     folder: Arc<OwnedFd>,
     name: Vec<u8>,
-    /// Where it lies, relative to the storage's root.
-    hidden: Vec<u8>,
-    /// What was done in it, told once others can see it; `None`: it has its name.
+    /// The staged location relative to the storage root.
+    staged_rel: Vec<u8>,
+    /// Events that are held back until the folder is published, or `None` once it has been.
     events: Mutex<Option<Vec<Event>>>,
-    /// Dropped when it is removed.
-    removing: Option<oneshot::Sender<()>>,
+    /// Dropped to signal that the folder has been removed.
+    removed_tx: Option<oneshot::Sender<()>>,
 }
 
-type Begun = (Arc<StagedDir>, oneshot::Receiver<()>);
+type NewStagedDir = (Arc<StagedDir>, oneshot::Receiver<()>);
 
 impl Vfs {
-    /// Makes a folder that nobody sees before its [end](UnseenFolder::end). It takes what
-    /// [`make_folder`](Self::make_folder) takes.
-    pub async fn begin_folder(&self, session: &Arc<Session>, path: &VirtualPath) -> Result<UnseenFolder, VfsError> {
-        let mut asker = self.asker(session);
-        let begun = Self::on_one(&asker, [Operation::MakeFolder], path, begin).await;
-        if let Ok((unseen, _)) = &begun {
-            asker.unseen = Some(unseen.clone());
+    /// Creates a folder that stays invisible until [`StagedFolder::finish`] publishes it. The requirements are the same
+    /// as for [`create_folder`](Self::create_folder).
+    pub async fn create_staged_folder(
+        &self,
+        session: &Arc<Session>,
+        path: &VirtualPath,
+    ) -> Result<StagedFolder, VfsError> {
+        let mut context = self.context(session);
+        let created = Self::run_on_path(&context, [Operation::MakeFolder], path, create_staged_dir).await;
+        if let Ok((staged_dir, _)) = &created {
+            context.staged_dir = Some(staged_dir.clone());
         }
-        let (unseen, removed) = asker.recorded(FileVerb::FolderCreated, path, None, begun)?;
-        Ok(UnseenFolder {
-            door: Self {
-                unseen: Some(unseen.clone()),
+        let (staged_dir, removed) = context.record_result(FileVerb::FolderCreated, path, None, created)?;
+        Ok(StagedFolder {
+            vfs: Self {
+                staged_dir: Some(staged_dir.clone()),
                 ..self.clone()
             },
             session: session.clone(),
-            unseen,
+            staged_dir,
             removed,
         })
     }
 }
 
-impl UnseenFolder {
-    /// The door through which it is filled: what is in it has there the path that it will have. Whoever keeps a clone of
-    /// it keeps the folder from being removed.
-    pub fn door(&self) -> &Vfs {
-        &self.door
+impl StagedFolder {
+    /// Returns the VFS for filling the folder, in which its contents have their final paths.
+    ///
+    /// An unpublished folder is not removed while a clone of this VFS exists.
+    pub fn vfs(&self) -> &Vfs {
+        &self.vfs
     }
 
-    /// Gives it its name if it is `whole` and nothing else has that; else it is gone once this answers, with all in it.
-    pub async fn end(self, whole: bool) -> Result<(), VfsError> {
+    /// Publishes the folder if `complete` is true and the destination does not exist. Otherwise removes the folder and
+    /// its contents before returning.
+    pub async fn finish(self, complete: bool) -> Result<(), VfsError> {
         let Self {
-            door,
+            vfs,
             session,
-            unseen,
+            staged_dir,
             removed,
         } = self;
-        let named = if whole {
-            let (place, naming) = (unseen.place.clone(), unseen.clone());
-            let asker = door.asker(&session);
-            let named = asker.run(&place, move |asker| naming.publish(asker)).await;
-            // That it was made is told by `publish`, also where its name may not survive a power cut.
-            let is_told = unseen.events().is_none();
-            if let Err(error) = &named
-                && !is_told
+        let result = if complete {
+            let (mounted, job_dir) = (staged_dir.mounted.clone(), staged_dir.clone());
+            let context = vfs.context(&session);
+            let result = context.run(&mounted, move |context| job_dir.publish(context)).await;
+            // `publish` records the creation once the rename succeeds, even if the following sync fails.
+            let is_recorded = staged_dir.events().is_none();
+            if let Err(error) = &result
+                && !is_recorded
             {
-                asker.record(FileVerb::FolderCreated, &place.path, None, 0, Some(error));
+                context.record(FileVerb::FolderCreated, &mounted.path, None, 0, Some(error));
             }
-            named
+            result
         } else {
             Ok(())
         };
-        drop((door, unseen));
-        if !whole || named.is_err() {
-            // Nothing is ever sent: this ends with the removal.
+        drop((vfs, staged_dir));
+        if !complete || result.is_err() {
+            // Nothing is ever sent. The sender is dropped once the folder has been removed.
             let _ = removed.await;
         }
-        named
+        result
     }
 }
 
-/// Makes the folder among the staged files; runs on the pool.
-fn begin(asker: &OpContext, place: MountedPath) -> Result<Begun, VfsError> {
-    let spot = free_for_folder(asker, place)?;
-    let into = state_of(spot.folder()?).map_err(|errno| map_errno("looking at the folder", errno))?;
-    let (folder, name) = make(asker, &spot)?;
-    let (removing, removed) = oneshot::channel();
-    let unseen = StagedDir {
-        inner: asker.inner.clone(),
-        hidden: join(&folder_of(asker.session.account()), &name),
-        place: spot.place,
-        path: spot.path,
-        rel: spot.rel,
+/// Creates the folder in the account's staging folder. Runs on the pool.
+fn create_staged_dir(context: &OpContext, mounted: MountedPath) -> Result<NewStagedDir, VfsError> {
+    let resolved = resolve_new_folder(context, mounted)?;
+    let parent_metadata =
+        fstat(resolved.parent_fd()?).map_err(|errno| map_errno("reading the folder's metadata", errno))?;
+    let (folder, name) = create_unique_folder(context, &resolved)?;
+    let (removed_tx, removed) = oneshot::channel();
+    let staged_dir = StagedDir {
+        inner: context.inner.clone(),
+        staged_rel: join(&staging_path(context.session.account()), &name),
+        mounted: resolved.mounted,
+        path: resolved.path,
+        rel: resolved.rel,
         folder: Arc::new(folder),
         name,
         events: Mutex::new(Some(Vec::new())),
-        removing: Some(removing),
+        removed_tx: Some(removed_tx),
     };
-    // From here on whatever fails removes it.
-    let made = state_at(&unseen.folder, &unseen.name).map_err(|errno| map_errno("looking at the new folder", errno))?;
-    if made.identity.0 != into.identity.0 {
-        return Err(other_file_system());
+    // From here on, any failure drops `staged_dir`, which removes the folder.
+    let metadata = stat_at(&staged_dir.folder, &staged_dir.name)
+        .map_err(|errno| map_errno("reading the new folder's metadata", errno))?;
+    if metadata.identity.0 != parent_metadata.identity.0 {
+        return Err(cross_device_error());
     }
-    if into.attributes.mode & SET_GROUP_ID != 0
-        && let Err(errno) = unseen.take_group(&into, &made)
+    if parent_metadata.attributes.mode & SET_GROUP_ID != 0
+        && let Err(errno) = staged_dir.inherit_group(&parent_metadata, &metadata)
     {
-        tracing::debug!(storage = %unseen.place.storage.name, %errno, "a new folder could not get its group");
+        tracing::debug!(storage = %staged_dir.mounted.storage.name, %errno, "failed to set the group of a new folder");
     }
-    Ok((Arc::new(unseen), removed))
+    Ok((Arc::new(staged_dir), removed))
 }
 
-fn make(asker: &OpContext, spot: &ResolvedPath) -> Result<(OwnedFd, Vec<u8>), VfsError> {
-    for _ in 0..ATTEMPTS_MAX {
-        let folder = match own_staging_folder(asker, spot) {
+fn create_unique_folder(context: &OpContext, resolved: &ResolvedPath) -> Result<(OwnedFd, Vec<u8>), VfsError> {
+    for _ in 0..MAX_ATTEMPTS {
+        let folder = match ensure_staging_folder(context, resolved) {
             Ok(folder) => folder,
             Err(VfsError::NotFound) => continue,
             Err(error) => return Err(error),
         };
-        let random = random(asker.inner.life)?;
-        let name = StagedName::new(Target::UNDER_WAY, b"", asker.inner.node, random).to_bytes();
+        let nonce = staged_name_nonce(context.inner.instance_id)?;
+        let name = StagedName::new(Target::TRANSIENT, b"", context.inner.node, nonce).to_bytes();
         match rustix::fs::mkdirat(&folder, name.as_slice(), Mode::from_raw_mode(FOLDER_MODE)) {
             Ok(()) => return Ok((folder, name)),
-            // Cleaning took the empty staging folder away at this moment, or the dice fell alike.
+            // Cleanup has just removed the empty staging folder, or the random name collided.
             Err(Errno::NOENT | Errno::EXIST) => {}
-            Err(errno) => return Err(map_errno("making the folder", errno)),
+            Err(errno) => return Err(map_errno("creating the folder", errno)),
         }
     }
-    Err(VfsError::Io("the staging folder went away again and again".to_owned()))
+    Err(VfsError::Io("the staging folder was removed repeatedly".to_owned()))
 }
 
 impl StagedDir {
-    /// Whether `path` is the folder's, or that of something in it.
-    pub(crate) fn holds(&self, path: &VirtualPath) -> bool {
-        path.is_within(&self.place.path)
+    /// Returns whether `path` is this folder or is inside it.
+    pub(crate) fn contains(&self, path: &VirtualPath) -> bool {
+        path.is_within(&self.mounted.path)
     }
 
-    /// Looks at a place in it; runs on the pool. There are no links in it.
-    pub(crate) fn spot(&self, asker: &OpContext, root: Root, place: MountedPath) -> Result<ResolvedPath, VfsError> {
-        self.check_mounted(asker)?;
-        let below = place.path.below(&self.place.path).unwrap_or_default();
+    /// Resolves a path inside the folder, which contains no symlinks. Runs on the pool.
+    pub(crate) fn resolve(
+        &self,
+        context: &OpContext,
+        root: Root,
+        mounted: MountedPath,
+    ) -> Result<ResolvedPath, VfsError> {
+        self.check_mounted(context)?;
+        let below = mounted.path.relative_to(&self.mounted.path).unwrap_or_default();
         let path = self.path.join(below);
         let path = path.map_err(|error| VfsError::InvalidName(error.to_string()))?;
-        let rel = join(&self.hidden, below);
-        let seen = root
+        let rel = join(&self.staged_rel, below);
+        let stat = root
             .lstat(&rel)
-            .map_err(|errno| map_errno("looking at the path", errno))?;
-        Ok(ResolvedPath::new(root, place, rel, path, seen))
+            .map_err(|errno| map_errno("reading the path's metadata", errno))?;
+        Ok(ResolvedPath::new(root, mounted, rel, path, stat))
     }
 
-    /// Writes down what was done in it, once it can be seen.
+    /// Records an event, deferring it until the folder is published.
     pub(crate) fn record(&self, event: Event) {
         match self.events().as_mut() {
             Some(events) => events.push(event),
@@ -200,41 +212,41 @@ impl StagedDir {
         self.events.lock()
     }
 
-    fn check_mounted(&self, asker: &OpContext) -> Result<(), VfsError> {
-        let access = asker.access()?;
-        if self.place.takes_changes(&access) {
+    fn check_mounted(&self, context: &OpContext) -> Result<(), VfsError> {
+        let access = context.access()?;
+        if self.mounted.accepts_changes(&access) {
             return Ok(());
         }
-        let reason = "the place of this folder was moved or taken away";
+        let reason = "the parent of this folder was moved or unmounted";
         Err(VfsError::Revoked(CloseReason::Revoked(reason.to_owned())))
     }
 
-    /// As if it had been made where it goes: its group, and that of the folders in it, is the one of the folder there.
-    fn take_group(&self, into: &FileState, made: &FileState) -> rustix::io::Result<()> {
+    /// Applies the parent's group and the setgid bit, as if the folder had been created at its destination.
+    fn inherit_group(&self, parent_metadata: &Metadata, metadata: &Metadata) -> rustix::io::Result<()> {
         let (folder, name) = (&self.folder, self.name.as_slice());
-        let group = Some(Gid::from_raw(into.attributes.gid));
+        let group = Some(Gid::from_raw(parent_metadata.attributes.gid));
         rustix::fs::chownat(folder, name, None, group, AtFlags::SYMLINK_NOFOLLOW)?;
-        let mode = Mode::from_raw_mode(made.attributes.mode | SET_GROUP_ID);
+        let mode = Mode::from_raw_mode(metadata.attributes.mode | SET_GROUP_ID);
         rustix::fs::chmodat(folder, name, mode, AtFlags::empty())
     }
 
-    /// Gives it its name, and tells what was done in it; runs on the pool.
-    fn publish(&self, asker: &OpContext) -> Result<(), VfsError> {
-        // Filling it may have taken long: what was allowed before may be no longer.
-        self.check_mounted(asker)?;
-        asker.authorize(Operation::MakeFolder, &self.place.path)?;
-        asker.authorize(Operation::MakeFolder, &self.path)?;
+    /// Renames the folder to its destination and records the deferred events. Runs on the pool.
+    fn publish(&self, context: &OpContext) -> Result<(), VfsError> {
+        // Filling the folder may have taken a long time, so check the permissions again.
+        self.check_mounted(context)?;
+        context.authorize(Operation::MakeFolder, &self.mounted.path)?;
+        context.authorize(Operation::MakeFolder, &self.path)?;
         let (parent, name) = split(&self.rel);
-        let into = asker.root(&self.place)?.folder(parent)?;
+        let parent_fd = context.open_root(&self.mounted)?.open_folder(parent)?;
         let (folder, faults): (&OwnedFd, _) = (&self.folder, &self.inner.faults);
         faults.check(FaultPoint::Rename)?;
-        rename_no_replace((folder, &self.name), (&into, name), faults)
-            .map_err(|errno| map_errno("giving the folder its name", errno))?;
+        rename_no_replace((folder, &self.name), (&parent_fd, name), faults)
+            .map_err(|errno| map_errno("publishing the folder", errno))?;
         let events = self.events().take();
         for event in events.into_iter().flatten() {
             self.inner.journal.record(event);
         }
-        asker.keep_entries(&self.place.storage, &into)
+        context.sync_folder(&self.mounted.storage, &parent_fd)
     }
 }
 
@@ -244,12 +256,12 @@ impl Drop for StagedDir {
             return;
         }
         let (folder, name) = (self.folder.clone(), std::mem::take(&mut self.name));
-        let (storage, removing) = (self.place.storage.name.clone(), self.removing.take());
-        self.inner.pool(&self.place.storage).submit(move || {
+        let (storage, removed_tx) = (self.mounted.storage.name.clone(), self.removed_tx.take());
+        self.inner.pool(&self.mounted.storage).submit(move || {
             if let Err(errno) = remove_all(&folder, &name) {
-                tracing::warn!(%storage, %errno, "an unfinished folder stays until the next start of this node");
+                tracing::warn!(%storage, %errno, "failed to remove an unpublished folder; it remains until this node restarts");
             }
-            drop(removing);
+            drop(removed_tx);
         });
     }
 }

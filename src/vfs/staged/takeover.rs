@@ -1,8 +1,9 @@
-//! Copies another node's staged file into a new one, so that its old holder's descriptor reaches nothing any more.
+//! Takes over another node's staged file by copying it, so that late writes through the previous holder's descriptor
+//! have no effect.
 //!
-//! A long copy is made in turns. Between two of them it lies there as a file of its own, with what it is the copy of in
-//! its name: whoever goes on with the upload after a client that did not wait for the end, on any node, goes on there.
-//! Which file is taken over, and what happens to the old one, is left to `partial`.
+//! A large file is copied in time slices. Between slices, the copy is a retained staged file whose name identifies its
+//! source. If the client disconnects before the copy is complete, the next attempt to resume the upload continues the
+//! copy, on any node.
 
 use std::os::fd::OwnedFd;
 use std::time::{Duration, Instant};
@@ -10,353 +11,401 @@ use std::time::{Duration, Instant};
 use rustix::fs::{AtFlags, Mode, OFlags};
 use rustix::io::Errno;
 
-use super::partial::{self, names_in, open_again, whole_of};
-use super::resume_record::{self, Looked};
-use super::{MODE_MASK, StagedName, Target, hash, map_errno, random, rename_in, staging_folder, state_of, target_of};
-use crate::limits::{
-    COPY_AT_ONCE_BYTES_MAX, COPY_BUFFER_BYTES, COPY_LOOK_EVERY, COPY_STEP_BYTES, COPY_TURN, QUIET_MILLIS,
+use super::partial::{self, first_hole, names_in, open_writable};
+use super::resume_record::{self, LockOutcome};
+use super::{
+    MODE_MASK, StagedName, Target, fstat, hash, map_errno, rename_in, staged_name_nonce, staging_folder, target_of,
 };
-use crate::local::{self, FaultPoint, FileState, check_reserve};
+use crate::limits::{
+    COPY_BUFFER_BYTES, COPY_POLL_INTERVAL, COPY_STEP_BYTES, COPY_TIME_SLICE, MAX_INLINE_COPY_BYTES, UPLOAD_IDLE_MILLIS,
+};
+use crate::local::{self, FaultPoint, Metadata, check_reserve};
 use crate::resolve::{MountedPath, OpContext};
 use crate::{AttributeChange, VfsError};
 
-/// A long copy between two turns.
-struct Copying {
-    /// What is copied.
-    from: StagedName,
-    /// Where to.
+/// State of a large copy between time slices.
+struct CopyState {
+    /// The source file.
+    source: StagedName,
+    /// The destination file.
     name: StagedName,
-    /// How many bytes it will have.
-    whole: u64,
+    /// Final length in bytes.
+    length: u64,
 }
 
-/// What a turn has come to.
-enum Turn {
-    /// Nothing is left to be copied.
-    Ended,
-    /// There is more.
-    More(Copying),
-    /// Somebody else is at it, and has so many bytes.
-    Elsewhere(u64),
+/// Outcome of one time slice.
+enum SliceOutcome {
+    /// No more copying is needed.
+    Done,
+    /// The copy is incomplete.
+    Incomplete(CopyState),
+    /// Another task is copying the file and has copied this many bytes.
+    CopyingElsewhere(u64),
 }
 
-/// Goes on with `found` in a new file under the name `taken`; the new file and its bytes. [`VfsError::TakenOver`]:
-/// someone else was faster. [`VfsError::Busy`]: that takes long, and [`bring`] is to be asked first.
-pub(super) fn take_copy(
-    asker: &OpContext,
-    place: &MountedPath,
+/// Copies `source` to a new file named `new_name`, and returns that file and its size.
+///
+/// # Errors
+/// Returns [`VfsError::TakenOver`] if another session took the upload over first, and [`VfsError::Busy`] if the file is
+/// too large to copy inline. In that case, call [`copy_in_slices`] first.
+pub(super) fn copy_inline(
+    context: &OpContext,
+    mounted: &MountedPath,
     folder: &OwnedFd,
-    (found, taken): (&StagedName, &StagedName),
+    (source, new_name): (&StagedName, &StagedName),
 ) -> Result<(OwnedFd, u64), VfsError> {
-    let old = open_old(folder, found)?.ok_or(VfsError::TakenOver)?;
-    let whole = whole_of(&old, look(&old)?.attributes.size);
-    if whole > COPY_AT_ONCE_BYTES_MAX {
+    let old = open_old(folder, source)?.ok_or(VfsError::TakenOver)?;
+    let length = first_hole(&old, read_metadata(&old)?.attributes.size);
+    if length > MAX_INLINE_COPY_BYTES {
         return Err(VfsError::Busy(format!(
-            "another node may still write to this upload, and its {whole} bytes are not copied yet; try again"
+            "another node may still be writing to this upload, and its {length} bytes have not been copied \
+                 yet; try again"
         )));
     }
-    let under_way = StagedName::new(Target::UNDER_WAY, b"", asker.inner.node, random(asker.inner.life)?);
-    let new = make(folder, &under_way)?;
-    let copied = copy(asker, place, (&old, &new), whole, || true)
-        .and_then(|_| look(&new))
-        .inspect_err(|_| remove(folder, &under_way))?;
-    finish(folder, (found, &under_way, taken), (&old, &new))?;
+    let temp_name = StagedName::new(
+        Target::TRANSIENT,
+        b"",
+        context.inner.node,
+        staged_name_nonce(context.inner.instance_id)?,
+    );
+    let new = create(folder, &temp_name)?;
+    let copied = copy(context, mounted, (&old, &new), length, || true)
+        .and_then(|_| read_metadata(&new))
+        .inspect_err(|_| remove(folder, &temp_name))?;
+    finish(folder, (source, &temp_name, new_name), (&old, &new))?;
     Ok((new, copied.attributes.size))
 }
 
-/// Copies what another node may still write to of the upload to `place`, or of the one in steps with this id, until it
-/// lies there as one that was kept, which anyone may go on in. Each turn waits for one of the threads for long work.
-pub(crate) async fn bring(asker: &OpContext, place: &MountedPath, upload: Option<u128>) -> Result<(), VfsError> {
-    let _slot = asker.inner.slots.take(&asker.session)?;
-    let pool = asker.inner.pool(&place.storage);
-    let quiet = Duration::from_millis(QUIET_MILLIS.unsigned_abs());
-    let mut copying = None;
-    // How far somebody else has come, and since when no further.
-    let mut seen = (0, Instant::now());
+/// Copies a large upload that another node may still be writing into a retained file, which any session can resume.
+///
+/// The upload is the resumable upload with the ID `upload` if given, or else the upload to `mounted`. Each time slice
+/// waits for one of the pool's bulk threads.
+pub(crate) async fn copy_in_slices(
+    context: &OpContext,
+    mounted: &MountedPath,
+    upload: Option<u128>,
+) -> Result<(), VfsError> {
+    let _slot = context.inner.handle_limiter.acquire(&context.session)?;
+    let pool = context.inner.pool(&mounted.storage);
+    let idle_timeout = Duration::from_millis(UPLOAD_IDLE_MILLIS.unsigned_abs());
+    let mut copy_state = None;
+    // Bytes copied by another task, and the time of the last progress.
+    let mut progress = (0, Instant::now());
     loop {
-        let waits = seen.1.elapsed() < quiet;
-        let (asker, place, begun) = (asker.clone(), place.clone(), copying.take());
-        let job = move || take_turn(&asker, &place, upload, begun, waits);
-        let turn = pool.run_content(job).await?;
-        match turn {
-            Turn::Ended => return Ok(()),
-            Turn::More(more) => {
-                copying = Some(more);
-                seen.1 = Instant::now();
+        let wait_for_others = progress.1.elapsed() < idle_timeout;
+        let (context, mounted, previous) = (context.clone(), mounted.clone(), copy_state.take());
+        let job = move || run_slice(&context, &mounted, upload, previous, wait_for_others);
+        let outcome = pool.run_bulk(job).await?;
+        match outcome {
+            SliceOutcome::Done => return Ok(()),
+            SliceOutcome::Incomplete(next) => {
+                copy_state = Some(next);
+                progress.1 = Instant::now();
             }
-            Turn::Elsewhere(bytes) => {
-                if bytes != seen.0 {
-                    seen = (bytes, Instant::now());
+            SliceOutcome::CopyingElsewhere(bytes) => {
+                if bytes != progress.0 {
+                    progress = (bytes, Instant::now());
                 }
-                tokio::time::sleep(COPY_LOOK_EVERY).await;
+                tokio::time::sleep(COPY_POLL_INTERVAL).await;
             }
         }
     }
 }
 
-/// Removes what was copied of files that are gone; how many copies that were.
+/// Removes copies whose source no longer exists, and returns their number.
 pub(super) fn clean(folder: &OwnedFd) -> Result<u64, VfsError> {
-    let mut copies = names_in(folder, |name| name.kept && name.target == Target::COPY)?;
+    let mut copies = names_in(folder, |name| name.retained && name.target == Target::COPY)?;
     if copies.is_empty() {
         return Ok(0);
     }
-    let there: Vec<String> = names_in(folder, |name| !name.kept)?.iter().map(mark_of).collect();
-    copies.retain(|copy| !there.iter().any(|mark| copy.shown.starts_with(mark.as_bytes())));
+    let live_prefixes: Vec<String> = names_in(folder, |name| !name.retained)?
+        .iter()
+        .map(copy_prefix)
+        .collect();
+    copies.retain(|copy| {
+        !live_prefixes
+            .iter()
+            .any(|prefix| copy.target_name.starts_with(prefix.as_bytes()))
+    });
     for copy in &copies {
         remove(folder, copy);
     }
     Ok(copies.len() as u64)
 }
 
-/// One turn at a long copy, which `begun` says if it is not the first; `waits`: for somebody else who is at it.
-fn take_turn(
-    asker: &OpContext,
-    place: &MountedPath,
+/// Runs one time slice of a large copy. `previous` is the state left by the preceding slice, if any. `wait_for_others`
+/// selects whether to wait for a copy that another task is making.
+fn run_slice(
+    context: &OpContext,
+    mounted: &MountedPath,
     upload: Option<u128>,
-    begun: Option<Copying>,
-    waits: bool,
-) -> Result<Turn, VfsError> {
-    asker.session.check().map_err(VfsError::Revoked)?;
-    let Some(folder) = staging_folder(&asker.root(place)?, asker.session.account())? else {
-        return Ok(Turn::Ended);
+    previous: Option<CopyState>,
+    wait_for_others: bool,
+) -> Result<SliceOutcome, VfsError> {
+    context.session.check().map_err(VfsError::Revoked)?;
+    let Some(folder) = staging_folder(&context.open_root(mounted)?, context.session.account())? else {
+        return Ok(SliceOutcome::Done);
     };
-    let found = match begun {
-        Some(copying) => Turn::More(copying),
-        None => find(asker, place, (&folder, upload), waits)?,
+    let next = match previous {
+        Some(copy_state) => SliceOutcome::Incomplete(copy_state),
+        None => find_or_create_copy(context, mounted, (&folder, upload), wait_for_others)?,
     };
-    let turn = match found {
-        Turn::More(copying) => go_on(asker, place, &folder, copying),
-        ended => return Ok(ended),
+    let outcome = match next {
+        SliceOutcome::Incomplete(copy_state) => continue_copy(context, mounted, &folder, copy_state),
+        other => return Ok(other),
     };
-    turn.inspect_err(|error| {
+    outcome.inspect_err(|error| {
         if *error == VfsError::Full {
-            let inner = &asker.inner;
-            inner.health.failed(&place.storage.name, error, &inner.journal);
+            let inner = &context.inner;
+            inner
+                .health
+                .record_failure(&mounted.storage.name, error, &inner.journal);
         }
     })
 }
 
-/// The copy to go on with: the longest that nobody is at, or a new one.
-fn find(
-    asker: &OpContext,
-    place: &MountedPath,
+/// Returns the longest existing copy to continue or wait for, or creates a new one.
+fn find_or_create_copy(
+    context: &OpContext,
+    mounted: &MountedPath,
     (folder, upload): (&OwnedFd, Option<u128>),
-    waits: bool,
-) -> Result<Turn, VfsError> {
+    wait_for_others: bool,
+) -> Result<SliceOutcome, VfsError> {
     let target = match upload {
-        Some(id) => Target::of_upload(id),
-        None => target_of(&asker.spot(place.clone(), true)?),
+        Some(id) => Target::resumable(id),
+        None => target_of(&context.resolve(mounted.clone(), true)?),
     };
-    let from = partial::newest(folder, target)?.map(|found| found.name);
-    let is_elsewhere = |name: &StagedName| !name.kept && asker.inner.held.by_file(&place.storage.name, name).is_none();
-    let Some(from) = from.filter(is_elsewhere) else {
-        return Ok(Turn::Ended);
+    let source = partial::newest(folder, target)?.map(|found| found.name);
+    let is_elsewhere =
+        |name: &StagedName| !name.retained && context.inner.uploads.by_file(&mounted.storage.name, name).is_none();
+    let Some(source) = source.filter(is_elsewhere) else {
+        return Ok(SliceOutcome::Done);
     };
-    let Some(old) = open_old(folder, &from)? else {
-        return Ok(Turn::Ended);
+    let Some(old) = open_old(folder, &source)? else {
+        return Ok(SliceOutcome::Done);
     };
-    let state = look(&old)?;
-    let whole = whole_of(&old, state.attributes.size);
-    if whole <= COPY_AT_ONCE_BYTES_MAX {
-        return Ok(Turn::Ended);
+    let metadata = read_metadata(&old)?;
+    let length = first_hole(&old, metadata.attributes.size);
+    if length <= MAX_INLINE_COPY_BYTES {
+        return Ok(SliceOutcome::Done);
     }
-    // What was copied before its holder changed it may hold something else.
-    let mark = format!("{}{:016x}", mark_of(&from), state.changed.0);
+    // The name includes the ctime, because a copy made before the holder changed the source may have different content.
+    let prefix = format!("{}{:016x}", copy_prefix(&source), metadata.ctime.0);
     let copies = names_in(folder, |name| {
-        name.target == Target::COPY && name.shown == mark.as_bytes()
+        name.target == Target::COPY && name.target_name == prefix.as_bytes()
     })?;
-    let copies = partial::found(folder, copies).into_iter();
-    // Nor is one waited for that has not grown for a while: its node may be gone, and what it left is kept at its next start.
-    let now = asker.inner.clock.now();
+    let copies = partial::stat_all(folder, copies).into_iter();
+    // Do not wait for a copy that has been idle for a while. Its node may be down, and its file becomes retained only
+    // when that node restarts.
+    let now = context.inner.clock.now();
     let longest = copies
-        .filter(|copy| copy.name.kept || (waits && !copy.is_shown(now)))
-        .max_by_key(|copy| copy.state.attributes.size);
-    // Who has the record of an upload in steps goes on with it: by now that may be one who did not have to wait for a copy.
-    let is_free = |id| matches!(resume_record::lock(folder, id), Ok(Looked::Ours(_)));
+        .filter(|copy| copy.name.retained || (wait_for_others && !copy.is_visible(now)))
+        .max_by_key(|copy| copy.metadata.attributes.size);
+    // A request that holds the record lock is continuing the resumable upload, possibly without having needed a copy.
+    let is_free = |id| matches!(resume_record::lock(folder, id), Ok(LockOutcome::Acquired(_)));
     let name = match longest {
-        Some(copy) if !copy.name.kept => return Ok(Turn::Elsewhere(copy.state.attributes.size)),
-        _ if upload.is_some_and(|id| !is_free(id)) => return Ok(Turn::Ended),
+        Some(copy) if !copy.name.retained => return Ok(SliceOutcome::CopyingElsewhere(copy.metadata.attributes.size)),
+        _ if upload.is_some_and(|id| !is_free(id)) => return Ok(SliceOutcome::Done),
         Some(copy) => copy.name,
         None => {
-            let random = random(asker.inner.life)?;
+            let nonce = staged_name_nonce(context.inner.instance_id)?;
             let name = StagedName {
-                kept: true,
-                ..StagedName::new(Target::COPY, mark.as_bytes(), asker.inner.node, random)
+                retained: true,
+                ..StagedName::new(Target::COPY, prefix.as_bytes(), context.inner.node, nonce)
             };
-            make(folder, &name)?;
+            create(folder, &name)?;
             name
         }
     };
-    Ok(Turn::More(Copying { from, name, whole }))
+    Ok(SliceOutcome::Incomplete(CopyState { source, name, length }))
 }
 
-/// Copies for as long as a turn lasts. Only who has taken the name of a kept one away writes to the copy, and what has
-/// that name is on stable storage.
-fn go_on(asker: &OpContext, place: &MountedPath, folder: &OwnedFd, copying: Copying) -> Result<Turn, VfsError> {
-    let Copying { from, name, whole } = copying;
-    let Some(old) = open_old(folder, &from)? else {
+/// Copies for one time slice.
+///
+/// A task claims the copy by renaming it from its retained name, and only that task writes to it. The copy is synced
+/// before it gets a retained name again.
+fn continue_copy(
+    context: &OpContext,
+    mounted: &MountedPath,
+    folder: &OwnedFd,
+    copy_state: CopyState,
+) -> Result<SliceOutcome, VfsError> {
+    let CopyState { source, name, length } = copy_state;
+    let Some(old) = open_old(folder, &source)? else {
         remove(folder, &name);
-        return Ok(Turn::Ended);
+        return Ok(SliceOutcome::Done);
     };
-    let (node, random) = (asker.inner.node, random(asker.inner.life)?);
-    let ours = StagedName {
-        kept: false,
+    let (node, nonce) = (context.inner.node, staged_name_nonce(context.inner.instance_id)?);
+    let claimed = StagedName {
+        retained: false,
         node,
-        random,
+        nonce,
         ..name.clone()
     };
-    match rename_in(folder, &name, &ours) {
-        Err(VfsError::TakenOver) => return Ok(Turn::Elsewhere(0)),
+    match rename_in(folder, &name, &claimed) {
+        Err(VfsError::TakenOver) => return Ok(SliceOutcome::CopyingElsewhere(0)),
         renamed => renamed?,
     }
-    let until = Instant::now() + COPY_TURN;
-    let copied = open_again(folder, &ours)
-        .map_err(|errno| map_errno("opening the copy of the partial", errno))
+    let deadline = Instant::now() + COPY_TIME_SLICE;
+    let copied = open_writable(folder, &claimed)
+        .map_err(|errno| map_errno("opening the copy of the partial upload", errno))
         .and_then(|new| {
-            let goes_on = || Instant::now() < until && asker.session.check().is_ok();
-            let is_whole = copy(asker, place, (&old, &new), whole, goes_on)?;
-            rustix::fs::fsync(&new).map_err(|errno| map_errno("syncing the copy of the partial", errno))?;
-            Ok((new, is_whole))
+            let should_continue = || Instant::now() < deadline && context.session.check().is_ok();
+            let is_complete = copy(context, mounted, (&old, &new), length, should_continue)?;
+            rustix::fs::fsync(&new).map_err(|errno| map_errno("syncing the copy of the partial upload", errno))?;
+            Ok((new, is_complete))
         });
-    let (new, is_whole) = copied.inspect_err(|_| remove(folder, &ours))?;
-    let kept = |name: StagedName| StagedName { kept: true, ..name };
-    if !is_whole {
-        let name = kept(ours.clone());
-        rename_in(folder, &ours, &name)?;
-        return Ok(Turn::More(Copying { from, name, whole }));
+    let (new, is_complete) = copied.inspect_err(|_| remove(folder, &claimed))?;
+    let as_retained = |name: StagedName| StagedName { retained: true, ..name };
+    if !is_complete {
+        let name = as_retained(claimed.clone());
+        rename_in(folder, &claimed, &name)?;
+        return Ok(SliceOutcome::Incomplete(CopyState { source, name, length }));
     }
-    let taken = kept(from.taken(node, random));
-    match finish(folder, (&from, &ours, &taken), (&old, &new)) {
-        Ok(()) | Err(VfsError::TakenOver) => Ok(Turn::Ended),
+    let new_name = as_retained(source.taken_over(node, nonce));
+    match finish(folder, (&source, &claimed, &new_name), (&old, &new)) {
+        Ok(()) | Err(VfsError::TakenOver) => Ok(SliceOutcome::Done),
         Err(error) => Err(error),
     }
 }
 
-/// Gives a whole copy the looks of the old file and the name `taken`. The old name goes away last: whoever it belonged to
-/// then finds it gone, and a holder that has looked for it already changes the old file alone.
-/// [`VfsError::TakenOver`]: someone else was faster.
+/// Gives a complete copy the old file's mode and times, and renames it to `new_name`.
+///
+/// The old name is removed last. Its holder then finds it gone, and a holder that has already checked the name modifies
+/// only the old file. Returns [`VfsError::TakenOver`] if another session took the upload over first.
 fn finish(
     folder: &OwnedFd,
-    (found, copied, taken): (&StagedName, &StagedName, &StagedName),
+    (source, copied, new_name): (&StagedName, &StagedName, &StagedName),
     (old, new): (&OwnedFd, &OwnedFd),
 ) -> Result<(), VfsError> {
-    take_looks(old, new)
-        .and_then(|()| rename_in(folder, copied, taken))
+    copy_attributes(old, new)
+        .and_then(|()| rename_in(folder, copied, new_name))
         .inspect_err(|_| remove(folder, copied))?;
-    match rustix::fs::unlinkat(folder, found.to_bytes(), AtFlags::empty()) {
+    match rustix::fs::unlinkat(folder, source.to_bytes(), AtFlags::empty()) {
         Ok(()) => Ok(()),
         Err(errno) => {
-            remove(folder, taken);
+            remove(folder, new_name);
             match errno {
                 Errno::NOENT => Err(VfsError::TakenOver),
-                errno => Err(map_errno("removing the old partial", errno)),
+                errno => Err(map_errno("removing the old partial upload", errno)),
             }
         }
     }
 }
 
-/// Mode and times.
-fn take_looks(old: &OwnedFd, new: &OwnedFd) -> Result<(), VfsError> {
-    let looks = look(old)?.attributes;
-    let looks = AttributeChange {
-        mode: Some(looks.mode & MODE_MASK),
-        times: Some((looks.accessed, looks.modified)),
+/// Copies the mode and times.
+fn copy_attributes(old: &OwnedFd, new: &OwnedFd) -> Result<(), VfsError> {
+    let attributes = read_metadata(old)?.attributes;
+    let change = AttributeChange {
+        mode: Some(attributes.mode & MODE_MASK),
+        times: Some((attributes.accessed, attributes.modified)),
         ..AttributeChange::default()
     };
-    local::set_attributes(new, &looks)
+    local::set_attributes(new, &change)
 }
 
-/// Copies the first `whole` bytes, from where the new file ends, for as long as `goes_on` says so between two steps;
-/// whether these are all.
+/// Extends `new` with data from `old` until it is `length` bytes long, or until `should_continue` returns false between
+/// two steps. Returns whether the copy is complete.
 fn copy(
-    asker: &OpContext,
-    place: &MountedPath,
+    context: &OpContext,
+    mounted: &MountedPath,
     (old, new): (&OwnedFd, &OwnedFd),
-    whole: u64,
-    goes_on: impl Fn() -> bool,
+    length: u64,
+    should_continue: impl Fn() -> bool,
 ) -> Result<bool, VfsError> {
-    let begun = look(new)?.attributes.size;
-    let mut done = begun;
-    let mut by_kernel = true;
+    let start = read_metadata(new)?.attributes.size;
+    let mut done = start;
+    let mut use_kernel_copy = true;
     let mut buffer = Vec::new();
-    while done < whole {
-        if done > begun && !goes_on() {
+    while done < length {
+        if done > start && !should_continue() {
             return Ok(false);
         }
-        // It ends before the storage is too full.
-        check_reserve(new, place.storage.spec.reserve.0)?;
-        let step = usize::try_from(whole - done).map_or(COPY_STEP_BYTES, |rest| rest.min(COPY_STEP_BYTES));
-        if by_kernel {
-            match kernel_copies(asker, (old, new), done, step) {
-                Ok(0) => by_kernel = false,
+        // Stop once the free space falls below the storage's reserve.
+        check_reserve(new, mounted.storage.spec.reserve.0)?;
+        let step = usize::try_from(length - done).map_or(COPY_STEP_BYTES, |rest| rest.min(COPY_STEP_BYTES));
+        if use_kernel_copy {
+            match kernel_copy(context, (old, new), done, step) {
+                Ok(0) => use_kernel_copy = false,
                 Ok(copied) => done += copied as u64,
                 Err(Errno::INTR) => {}
-                Err(Errno::XDEV | Errno::INVAL | Errno::NOSYS | Errno::OPNOTSUPP | Errno::PERM) => by_kernel = false,
-                Err(errno) => return Err(map_errno("copying the partial", errno)),
+                Err(Errno::XDEV | Errno::INVAL | Errno::NOSYS | Errno::OPNOTSUPP | Errno::PERM) => {
+                    use_kernel_copy = false
+                }
+                Err(errno) => return Err(map_errno("copying the partial upload", errno)),
             }
             continue;
         }
         buffer.resize(step.min(COPY_BUFFER_BYTES), 0);
         match rustix::io::pread(old, &mut buffer[..], done) {
-            // Its old holder has cut it meanwhile.
+            // The previous holder has truncated the file in the meantime.
             Ok(0) => break,
             Ok(read) => {
                 write_all(new, done, &buffer[..read])?;
                 done += read as u64;
             }
             Err(Errno::INTR) => {}
-            Err(errno) => return Err(map_errno("reading the partial", errno)),
+            Err(errno) => return Err(map_errno("reading the partial upload", errno)),
         }
     }
     Ok(true)
 }
 
-fn kernel_copies(asker: &OpContext, (old, new): (&OwnedFd, &OwnedFd), at: u64, step: usize) -> Result<usize, Errno> {
-    if let Some(errno) = asker.inner.faults.errno(FaultPoint::CopyRange) {
+fn kernel_copy(
+    context: &OpContext,
+    (old, new): (&OwnedFd, &OwnedFd),
+    offset: u64,
+    step: usize,
+) -> Result<usize, Errno> {
+    if let Some(errno) = context.inner.faults.errno(FaultPoint::CopyRange) {
         return Err(errno);
     }
-    let (mut from, mut to) = (at, at);
-    rustix::fs::copy_file_range(old, Some(&mut from), new, Some(&mut to), step)
+    let (mut read_offset, mut write_offset) = (offset, offset);
+    rustix::fs::copy_file_range(old, Some(&mut read_offset), new, Some(&mut write_offset), step)
 }
 
-fn write_all(file: &OwnedFd, at: u64, bytes: &[u8]) -> Result<(), VfsError> {
+fn write_all(file: &OwnedFd, offset: u64, bytes: &[u8]) -> Result<(), VfsError> {
     let mut done = 0;
     while done < bytes.len() {
-        match rustix::io::pwrite(file, &bytes[done..], at + done as u64) {
-            Ok(0) => return Err(VfsError::Io("copying the partial: the storage took no byte".to_owned())),
+        match rustix::io::pwrite(file, &bytes[done..], offset + done as u64) {
+            Ok(0) => {
+                return Err(VfsError::Io(
+                    "copying the partial upload: write returned zero bytes".to_owned(),
+                ));
+            }
             Ok(written) => done += written,
             Err(Errno::INTR) => {}
-            Err(errno) => return Err(map_errno("writing the partial", errno)),
+            Err(errno) => return Err(map_errno("writing the partial upload", errno)),
         }
     }
     Ok(())
 }
 
-/// Begins the name that the copies of a staged file show.
-fn mark_of(from: &StagedName) -> String {
-    format!("{:016x}", hash(&from.to_bytes()))
+/// Returns the prefix that identifies `source` in the names of its copies.
+fn copy_prefix(source: &StagedName) -> String {
+    format!("{:016x}", hash(&source.to_bytes()))
 }
 
-/// `None`: it is gone.
+/// Opens the source for reading. Returns `None` if it no longer exists.
 fn open_old(folder: &OwnedFd, name: &StagedName) -> Result<Option<OwnedFd>, VfsError> {
     let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
     match rustix::fs::openat(folder, name.to_bytes(), flags, Mode::empty()) {
         Ok(old) => Ok(Some(old)),
         Err(Errno::NOENT) => Ok(None),
-        Err(errno) => Err(map_errno("opening the partial", errno)),
+        Err(errno) => Err(map_errno("opening the partial upload", errno)),
     }
 }
 
-fn make(folder: &OwnedFd, name: &StagedName) -> Result<OwnedFd, VfsError> {
+fn create(folder: &OwnedFd, name: &StagedName) -> Result<OwnedFd, VfsError> {
     let flags = OFlags::RDWR | OFlags::CREATE | OFlags::EXCL | OFlags::NOFOLLOW | OFlags::CLOEXEC;
     rustix::fs::openat(folder, name.to_bytes(), flags, Mode::from_raw_mode(0o600))
-        .map_err(|errno| map_errno("making a new file for the partial", errno))
+        .map_err(|errno| map_errno("creating a copy of the partial upload", errno))
 }
 
 fn remove(folder: &OwnedFd, name: &StagedName) {
     let _ = rustix::fs::unlinkat(folder, name.to_bytes(), AtFlags::empty());
 }
 
-fn look(file: &OwnedFd) -> Result<FileState, VfsError> {
-    state_of(file).map_err(|errno| map_errno("looking at the partial", errno))
+fn read_metadata(file: &OwnedFd) -> Result<Metadata, VfsError> {
+    fstat(file).map_err(|errno| map_errno("reading the partial upload's metadata", errno))
 }

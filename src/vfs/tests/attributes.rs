@@ -1,4 +1,4 @@
-//! Attributes: what can be changed, what never is.
+//! Tests for setting attributes.
 
 use argosy_model::catalog::Operation::{Append, List, Overwrite, SetAttributes, Write};
 use argosy_model::clock::UnixMillis;
@@ -6,12 +6,12 @@ use bytes::Bytes;
 use futures_util::FutureExt;
 use rustix::io::Errno;
 
-use super::fixture::{House, User, grant, path, resuming, writing};
+use super::fixture::{Fixture, User, grant, path, resuming, writing};
 use crate::local::FaultPoint;
 use crate::{AttributeChange, VfsError};
 
-async fn set(user: &User, at: &str, change: AttributeChange) -> Result<(), VfsError> {
-    user.vfs.set_attributes(&user.session, &path(at), &change).await
+async fn set(user: &User, target: &str, change: AttributeChange) -> Result<(), VfsError> {
+    user.vfs.set_attributes(&user.session, &path(target), &change).await
 }
 
 fn mode(mode: u32) -> AttributeChange {
@@ -22,10 +22,10 @@ fn mode(mode: u32) -> AttributeChange {
 }
 
 #[tokio::test]
-async fn mode_times_and_size_are_changed_by_path() {
-    let house = House::new();
-    house.put("a", b"0123456789");
-    let alice = User::alice(&house);
+async fn sets_mode_times_and_size_by_path() {
+    let fixture = Fixture::new();
+    fixture.write_file("a", b"0123456789");
+    let alice = User::alice(&fixture);
     let change = AttributeChange {
         size: Some(4),
         mode: Some(0o640),
@@ -33,78 +33,82 @@ async fn mode_times_and_size_are_changed_by_path() {
         times: Some((UnixMillis(1_000_000_000_123), UnixMillis(-1500))),
     };
     set(&alice, "/a", change).await.unwrap();
-    let seen = alice.lstat("/a").await.unwrap();
-    assert_eq!((seen.size, seen.mode), (4, 0o640));
+    let attributes = alice.lstat("/a").await.unwrap();
+    assert_eq!((attributes.size, attributes.mode), (4, 0o640));
     assert_eq!(
-        (seen.accessed, seen.modified),
+        (attributes.accessed, attributes.modified),
         (UnixMillis(1_000_000_000_123), UnixMillis(-1500))
     );
     assert_eq!(set(&alice, "/missing", mode(0o600)).await, Err(VfsError::NotFound));
-    alice.make_folder("/dir").await.unwrap();
+    alice.create_folder("/dir").await.unwrap();
     set(&alice, "/dir", mode(0o700)).await.unwrap();
     assert_eq!(alice.lstat("/dir").await.unwrap().mode, 0o700);
 }
 
 #[tokio::test]
-async fn a_short_note_takes_little_room_in_memory() {
-    let house = House::new();
-    house.put("a", b"");
-    let User { vfs, session } = &User::alice(&house);
+async fn short_xattr_uses_small_buffer() {
+    let fixture = Fixture::new();
+    fixture.write_file("a", b"");
+    let User { vfs, session } = &User::alice(&fixture);
     let short = Bytes::from_static(b"short");
-    vfs.set_note(session, &path("/a"), short).await.unwrap();
+    vfs.set_xattr(session, &path("/a"), short).await.unwrap();
     let names = vec![Bytes::from_static(b"a")];
-    let mut notes = vfs.notes_in(session, &path("/"), names).await.unwrap();
-    notes.push(vfs.note(session, &path("/a")).await.unwrap());
-    for note in notes {
-        let note = note.try_into_mut().unwrap();
-        assert!(note[..] == b"short"[..] && note.capacity() < 100, "{}", note.capacity());
+    let mut values = vfs.xattrs_in(session, &path("/"), names).await.unwrap();
+    values.push(vfs.xattr(session, &path("/a")).await.unwrap());
+    for value in values {
+        let value = value.try_into_mut().unwrap();
+        assert!(
+            value[..] == b"short"[..] && value.capacity() < 100,
+            "{}",
+            value.capacity()
+        );
     }
 }
 
 #[tokio::test]
-async fn a_file_gets_its_note_and_its_times_or_neither() {
-    let house = House::new();
-    let failing = house.node_failing(FaultPoint::Times, Errno::PERM);
+async fn sets_xattr_and_times_together_or_not_at_all() {
+    let fixture = Fixture::new();
+    let failing = fixture.node_failing(FaultPoint::SetTimes, Errno::PERM);
     let times = Some((UnixMillis(1000), UnixMillis(1000)));
     for old in [&b""[..], b"old"] {
-        house.put("a", b"");
-        for (vfs, note, modified) in [(&failing, old, false), (&house.node(1), &b"new"[..], true)] {
-            let session = &house.session("alice");
+        fixture.write_file("a", b"");
+        for (vfs, value, succeeds) in [(&failing, old, false), (&fixture.node(1), &b"new"[..], true)] {
+            let session = &fixture.session("alice");
             let first = Bytes::copy_from_slice(old);
-            vfs.set_note(session, &path("/a"), first).await.unwrap();
-            let change = move |found: &[u8]| {
-                assert_eq!(found, old);
+            vfs.set_xattr(session, &path("/a"), first).await.unwrap();
+            let change = move |current: &[u8]| {
+                assert_eq!(current, old);
                 Bytes::from_static(b"new")
             };
-            let done = vfs.change_note(session, &path("/a"), change, times).await;
-            assert_eq!(done.is_ok(), modified, "{done:?}");
-            assert_eq!(vfs.note(session, &path("/a")).await.unwrap(), note);
-            let found = vfs.attributes(session, &path("/a"), true).await.unwrap().modified;
-            assert_eq!(found == UnixMillis(1000), modified);
+            let result = vfs.update_xattr(session, &path("/a"), change, times).await;
+            assert_eq!(result.is_ok(), succeeds, "{result:?}");
+            assert_eq!(vfs.xattr(session, &path("/a")).await.unwrap(), value);
+            let mtime = vfs.attributes(session, &path("/a"), true).await.unwrap().modified;
+            assert_eq!(mtime == UnixMillis(1000), succeeds);
         }
     }
 }
 
 #[tokio::test]
-async fn an_upload_to_memory_gets_its_mode_and_times_at_once() {
-    let house = House::in_folder(tempfile::tempdir_in("/dev/shm").unwrap());
-    let alice = User::alice(&house);
-    let file = alice.begin("/a", b"small").await;
+async fn sets_upload_attributes_inline_on_tmpfs() {
+    let fixture = Fixture::in_folder(tempfile::tempdir_in("/dev/shm").unwrap());
+    let alice = User::alice(&fixture);
+    let file = alice.start_upload("/a", b"small").await;
     let change = AttributeChange {
         times: Some((UnixMillis(1_000), UnixMillis(2_000))),
         ..mode(0o640)
     };
     assert_eq!(file.set_attributes(&change).now_or_never(), Some(Ok(())));
     file.commit().await.unwrap();
-    let seen = alice.lstat("/a").await.unwrap();
-    assert_eq!((seen.mode, seen.modified), (0o640, UnixMillis(2_000)));
+    let attributes = alice.lstat("/a").await.unwrap();
+    assert_eq!((attributes.mode, attributes.modified), (0o640, UnixMillis(2_000)));
 }
 
 #[tokio::test]
-async fn set_id_bits_are_never_set() {
-    let house = House::new();
-    house.put("a", b"");
-    let alice = User::alice(&house);
+async fn never_sets_setuid_or_setgid_bits() {
+    let fixture = Fixture::new();
+    fixture.write_file("a", b"");
+    let alice = User::alice(&fixture);
     set(&alice, "/a", mode(0o6755)).await.unwrap();
     assert_eq!(alice.lstat("/a").await.unwrap().mode, 0o755);
     let options = crate::OpenOptions {
@@ -115,62 +119,70 @@ async fn set_id_bits_are_never_set() {
     assert_eq!(alice.lstat("/b").await.unwrap().mode & 0o6000, 0);
     alice
         .vfs
-        .make_folder(&alice.session, &path("/dir"), Some(0o6755))
+        .create_folder(&alice.session, &path("/dir"), Some(0o6755))
         .await
         .unwrap();
     assert_eq!(alice.lstat("/dir").await.unwrap().mode & 0o6000, 0);
 }
 
 #[tokio::test]
-async fn the_owner_stays_and_only_the_same_one_is_accepted() {
-    let house = House::new();
-    house.put("a", b"");
-    let alice = User::alice(&house);
-    let seen = alice.lstat("/a").await.unwrap();
+async fn accepts_only_unchanged_owner() {
+    let fixture = Fixture::new();
+    fixture.write_file("a", b"");
+    let alice = User::alice(&fixture);
+    let attributes = alice.lstat("/a").await.unwrap();
     let owner = |uid, gid| AttributeChange {
         owner: Some((uid, gid)),
         ..AttributeChange::default()
     };
-    set(&alice, "/a", owner(seen.uid, seen.gid)).await.unwrap();
+    set(&alice, "/a", owner(attributes.uid, attributes.gid)).await.unwrap();
     assert!(matches!(
-        set(&alice, "/a", owner(seen.uid + 1, seen.gid)).await,
+        set(&alice, "/a", owner(attributes.uid + 1, attributes.gid)).await,
         Err(VfsError::Unsupported(_))
     ));
 }
 
-/// As JSch, Commons VFS on top of it, and users of libssh2 do it: what STAT told comes back with one thing changed.
+/// JSch, Commons VFS (built on JSch) and libssh2 clients send back the whole STAT result with one field changed.
 #[tokio::test]
-async fn a_size_that_is_sent_back_as_it_was_told_is_no_cut() {
-    let house = House::new();
-    house.grants(vec![grant("/", &[List, SetAttributes])]);
-    house.put("dir/a", b"0123");
-    let alice = User::alice(&house);
-    for at in ["/dir/a", "/dir"] {
-        let told = alice.lstat(at).await.unwrap();
-        let back = AttributeChange {
-            size: Some(told.size),
-            mode: Some(told.mode),
-            owner: Some((told.uid, told.gid)),
-            times: Some((told.accessed, UnixMillis(7000))),
+async fn unchanged_size_is_not_truncation() {
+    let fixture = Fixture::new();
+    fixture.set_grants(vec![grant("/", &[List, SetAttributes])]);
+    fixture.write_file("dir/a", b"0123");
+    let alice = User::alice(&fixture);
+    for target in ["/dir/a", "/dir"] {
+        let original = alice.lstat(target).await.unwrap();
+        let echoed = AttributeChange {
+            size: Some(original.size),
+            mode: Some(original.mode),
+            owner: Some((original.uid, original.gid)),
+            times: Some((original.accessed, UnixMillis(7000))),
         };
-        assert_eq!(set(&alice, at, back.clone()).await, Ok(()), "{at}");
-        let seen = alice.lstat(at).await.unwrap();
-        assert_eq!((seen.size, seen.modified), (told.size, UnixMillis(7000)), "{at}");
+        assert_eq!(set(&alice, target, echoed.clone()).await, Ok(()), "{target}");
+        let attributes = alice.lstat(target).await.unwrap();
+        assert_eq!(
+            (attributes.size, attributes.modified),
+            (original.size, UnixMillis(7000)),
+            "{target}"
+        );
         let longer = AttributeChange {
-            size: Some(told.size + 1),
-            ..back
+            size: Some(original.size + 1),
+            ..echoed
         };
-        assert_eq!(set(&alice, at, longer).await, Err(VfsError::Denied(Overwrite)), "{at}");
+        assert_eq!(
+            set(&alice, target, longer).await,
+            Err(VfsError::Denied(Overwrite)),
+            "{target}"
+        );
     }
 }
 
 #[tokio::test]
-async fn an_upload_of_the_sessions_own_needs_only_the_right_to_write() {
-    let house = House::new();
-    house.grants(vec![grant("/", &[Write, List])]);
-    house.put("old", b"");
-    let alice = User::alice(&house);
-    let file = alice.begin("/up", b"1").await;
+async fn setting_attributes_of_own_upload_needs_only_write() {
+    let fixture = Fixture::new();
+    fixture.set_grants(vec![grant("/", &[Write, List])]);
+    fixture.write_file("old", b"");
+    let alice = User::alice(&fixture);
+    let file = alice.start_upload("/up", b"1").await;
     set(&alice, "/up", mode(0o600)).await.unwrap();
     let times = AttributeChange {
         times: Some((UnixMillis(5000), UnixMillis(7000))),
@@ -179,36 +191,36 @@ async fn an_upload_of_the_sessions_own_needs_only_the_right_to_write() {
     file.set_attributes(&times).await.unwrap();
     file.commit().await.unwrap();
     assert_eq!(alice.lstat("/up").await.unwrap().modified, UnixMillis(7000));
-    let refused = Err(VfsError::Denied(SetAttributes));
-    assert_eq!(set(&alice, "/up", mode(0o644)).await, refused.clone());
-    assert_eq!(set(&alice, "/old", mode(0o644)).await, refused);
+    let denied = Err(VfsError::Denied(SetAttributes));
+    assert_eq!(set(&alice, "/up", mode(0o644)).await, denied.clone());
+    assert_eq!(set(&alice, "/old", mode(0o644)).await, denied);
 }
 
 #[tokio::test]
-async fn who_may_only_append_cuts_nothing_by_the_open_file_either() {
-    let house = House::new();
-    house.grants(vec![grant("/", &[Append, SetAttributes])]);
-    house.put("log", b"one");
-    let alice = User::alice(&house);
+async fn append_permission_does_not_allow_truncating_handle() {
+    let fixture = Fixture::new();
+    fixture.set_grants(vec![grant("/", &[Append, SetAttributes])]);
+    fixture.write_file("log", b"one");
+    let alice = User::alice(&fixture);
     let appending = crate::OpenOptions {
         append: true,
         ..resuming()
     };
     let file = alice.open("/log", &appending).await.unwrap();
-    let cut = AttributeChange {
+    let truncate = AttributeChange {
         size: Some(0),
         ..AttributeChange::default()
     };
-    assert_eq!(file.set_attributes(&cut).await, Err(VfsError::Denied(Overwrite)));
+    assert_eq!(file.set_attributes(&truncate).await, Err(VfsError::Denied(Overwrite)));
     file.set_attributes(&mode(0o600)).await.unwrap();
     file.commit().await.unwrap();
-    assert_eq!(house.get("log").unwrap(), b"one");
+    assert_eq!(fixture.read_file("log").unwrap(), b"one");
 }
 
 #[tokio::test]
-async fn space_is_told() {
-    let house = House::new();
-    let alice = User::alice(&house);
+async fn reports_storage_space() {
+    let fixture = Fixture::new();
+    let alice = User::alice(&fixture);
     let space = alice.vfs.space(&alice.session, &path("/")).await.unwrap();
     assert!(space.blocks > 0 && space.namemax >= 255);
 }

@@ -1,56 +1,66 @@
-//! Storages whose file system ignores case. The folders here do not: both spellings are there, so that a refusal is the
-//! decision's and not the disk's.
+//! Tests for case-insensitive storages.
+//!
+//! The test folders are case-sensitive and contain both spellings, so any rejection comes from the VFS rather than from
+//! the file system.
 
 use argosy_model::catalog::{Grant, Operation, Operations};
 
-use super::fixture::{House, User, account, grant, mount, name, path, writing};
+use super::fixture::{Fixture, User, account, grant, mount, name, path, writing};
 use crate::VfsError;
-use crate::case::{have_second_spellings, may_be_anothers};
+use crate::case::{all_resolve_in_other_case, may_be_alias};
 
-/// `alice` may do everything but read below `/secret`, which is there in two spellings.
-fn house() -> House {
-    let house = House::new();
-    for at in ["secret/a", "SECRET/a", "b"] {
-        house.put(at, b"content");
+/// Returns a fixture in which `alice` may do everything except read below `/secret`, which exists in two spellings.
+fn setup() -> Fixture {
+    let fixture = Fixture::new();
+    for file in ["secret/a", "SECRET/a", "b"] {
+        fixture.write_file(file, b"content");
     }
     let denied = Grant {
         deny: Operations::NONE.with(Operation::Read),
         ..grant("/secret", &[])
     };
-    house.grants(vec![grant("/", &Operation::ALL), denied]);
-    house
+    fixture.set_grants(vec![grant("/", &Operation::ALL), denied]);
+    fixture
 }
 
 #[tokio::test]
-async fn a_denial_holds_for_every_spelling_where_the_storage_ignores_case() {
-    let house = house();
-    let alice = User::alice(&house);
+async fn denial_covers_all_spellings_if_case_insensitive() {
+    let fixture = setup();
+    let alice = User::alice(&fixture);
     alice.download("/SECRET/a").await.unwrap();
-    house.storage(|storage| storage.case_insensitive = true);
-    for at in ["/secret/a", "/SECRET/a", "/Secret/A"] {
-        assert_eq!(alice.download(at).await, Err(VfsError::Denied(Operation::Read)), "{at}");
+    fixture.update_storage(|storage| storage.case_insensitive = true);
+    for file in ["/secret/a", "/SECRET/a", "/Secret/A"] {
+        assert_eq!(
+            alice.download(file).await,
+            Err(VfsError::Denied(Operation::Read)),
+            "{file}"
+        );
     }
     alice.download("/b").await.unwrap();
     alice.upload("/New", b"new").await.unwrap();
-    assert_eq!(house.get("New").as_deref(), Some(&b"new"[..]), "its own spelling stays");
+    assert_eq!(
+        fixture.read_file("New").as_deref(),
+        Some(&b"new"[..]),
+        "the name's case was not preserved"
+    );
 }
 
 #[tokio::test]
-async fn a_storage_that_is_found_to_ignore_case_is_judged_so_and_told_until_its_setting_says_it() {
-    let house = house();
-    let alice = User::alice(&house);
-    // As such a file system shows the staging folder.
-    std::fs::create_dir(house.root().join(".ARGOSY-STAGING")).unwrap();
+async fn detected_case_insensitivity_is_enforced_and_reported() {
+    let fixture = setup();
+    let alice = User::alice(&fixture);
+    // Simulate a case-insensitive file system, on which the staging folder also resolves in upper case.
+    std::fs::create_dir(fixture.root().join(".ARGOSY-STAGING")).unwrap();
     alice.download("/SECRET/a").await.unwrap();
     alice.upload("/c", b"").await.unwrap();
     assert_eq!(alice.vfs.unhealthy_storages(), [name("disk")]);
-    let refused = alice.download("/SECRET/a").await;
-    assert_eq!(refused, Err(VfsError::Denied(Operation::Read)));
-    house.storage(|storage| storage.case_insensitive = true);
+    let result = alice.download("/SECRET/a").await;
+    assert_eq!(result, Err(VfsError::Denied(Operation::Read)));
+    fixture.update_storage(|storage| storage.case_insensitive = true);
     assert!(alice.vfs.unhealthy_storages().is_empty());
-    // A storage of the same name in another place is another one.
+    // The detection does not carry over to a storage with the same name but a different root.
     let elsewhere = tempfile::tempdir().unwrap();
-    house.storage(|storage| {
+    fixture.update_storage(|storage| {
         storage.case_insensitive = false;
         storage.root = elsewhere.path().display().to_string();
     });
@@ -60,13 +70,13 @@ async fn a_storage_that_is_found_to_ignore_case_is_judged_so_and_told_until_its_
 }
 
 #[tokio::test]
-async fn what_is_mounted_later_at_a_storages_root_is_looked_at_anew() {
-    let house = house();
-    let alice = User::alice(&house);
+async fn cleanup_probes_case_sensitivity_again() {
+    let fixture = setup();
+    let alice = User::alice(&fixture);
     alice.upload("/c", b"").await.unwrap();
     alice.vfs.clean_at_start().await;
     assert!(alice.vfs.unhealthy_storages().is_empty());
-    let second = house.root().join(".ARGOSY-STAGING");
+    let second = fixture.root().join(".ARGOSY-STAGING");
     std::fs::create_dir(&second).unwrap();
     alice.vfs.clean_at_start().await;
     assert_eq!(alice.vfs.unhealthy_storages(), [name("disk")]);
@@ -76,25 +86,26 @@ async fn what_is_mounted_later_at_a_storages_root_is_looked_at_anew() {
 }
 
 #[test]
-fn a_file_system_to_which_nobody_uploads_is_judged_by_its_names() {
+fn detects_case_insensitivity_from_existing_names() {
     for (listed, case_insensitive, expected) in [
         (&["in", "Out"][..], true, Some(true)),
         (&["in", "Out"], false, Some(false)),
-        // Both are there, as they can be where case counts.
+        // Both spellings are listed, which is possible on a case-sensitive file system.
         (&["in", "IN"], false, Some(false)),
         (&[], true, None),
     ] {
         let names: Vec<_> = listed.iter().map(|name| name.as_bytes().to_vec()).collect();
-        let is_there = |asked: &[u8]| {
-            let is_it = |name: &Vec<u8>| name == asked || case_insensitive && name.eq_ignore_ascii_case(asked);
-            names.iter().any(is_it)
+        let exists = |requested: &[u8]| {
+            let is_match =
+                |name: &Vec<u8>| name == requested || case_insensitive && name.eq_ignore_ascii_case(requested);
+            names.iter().any(is_match)
         };
-        assert_eq!(have_second_spellings(&names, is_there), expected, "{listed:?}");
+        assert_eq!(all_resolve_in_other_case(&names, exists), expected, "{listed:?}");
     }
 }
 
 #[test]
-fn names_by_which_a_file_system_may_find_another_file_are_known() {
+fn recognizes_possible_alias_names() {
     for (name, expected) in [
         ("LETTER~1.TXT", true),
         ("a longer name~1.txt", false),
@@ -108,16 +119,16 @@ fn names_by_which_a_file_system_may_find_another_file_are_known() {
         ("報告", false),
         ("letter.txt", false),
     ] {
-        assert_eq!(may_be_anothers(name.as_bytes()), expected, "{name}");
+        assert_eq!(may_be_alias(name.as_bytes()), expected, "{name}");
     }
 }
 
 #[tokio::test]
-async fn what_memory_knows_of_a_file_is_no_way_round_the_names_that_are_refused() {
-    let house = House::in_folder(tempfile::tempdir_in("/dev/shm").unwrap());
-    house.put("b", b"");
-    house.storage(|storage| storage.case_insensitive = true);
-    let alice = User::alice(&house);
+async fn fast_path_rejects_alias_names() {
+    let fixture = Fixture::in_folder(tempfile::tempdir_in("/dev/shm").unwrap());
+    fixture.write_file("b", b"");
+    fixture.update_storage(|storage| storage.case_insensitive = true);
+    let alice = User::alice(&fixture);
     alice.lstat("/b").await.unwrap();
     assert!(matches!(alice.lstat("/b.").await, Err(VfsError::InvalidName(_))));
     let opened = alice.open("/b.", &writing()).await;
@@ -125,40 +136,40 @@ async fn what_memory_knows_of_a_file_is_no_way_round_the_names_that_are_refused(
 }
 
 #[tokio::test]
-async fn where_case_is_ignored_a_name_that_may_be_another_files_is_taken_only_as_the_folder_lists_it() {
-    let house = house();
-    let alice = User::alice(&house);
-    for at in ["LETTER~1.TXT", "end.", "end "] {
-        house.put(at, b"there");
+async fn possible_alias_must_match_listed_name() {
+    let fixture = setup();
+    let alice = User::alice(&fixture);
+    for file in ["LETTER~1.TXT", "end.", "end "] {
+        fixture.write_file(file, b"there");
     }
-    for (case_insensitive, refused) in [(false, false), (true, true)] {
-        house.storage(|storage| storage.case_insensitive = case_insensitive);
-        for at in ["/LETTER~1.TXT", "/end.", "/end "] {
-            assert_eq!(alice.download(at).await.unwrap(), b"there", "{at}");
+    for (case_insensitive, expect_rejected) in [(false, false), (true, true)] {
+        fixture.update_storage(|storage| storage.case_insensitive = case_insensitive);
+        for file in ["/LETTER~1.TXT", "/end.", "/end "] {
+            assert_eq!(alice.download(file).await.unwrap(), b"there", "{file}");
         }
         alice.upload("/NEW~1.TXT", b"").await.unwrap();
         alice.upload("/a longer name~1.txt", b"").await.unwrap();
-        for at in ["/x.exe.", "/b ", "/folder./a"] {
-            let uploaded = alice.upload(at, b"").await;
-            let is_refused = matches!(uploaded, Err(VfsError::InvalidName(_)));
-            assert_eq!(is_refused, refused, "{at}: {uploaded:?}");
+        for file in ["/x.exe.", "/b ", "/folder./a"] {
+            let uploaded = alice.upload(file, b"").await;
+            let is_rejected = matches!(uploaded, Err(VfsError::InvalidName(_)));
+            assert_eq!(is_rejected, expect_rejected, "{file}: {uploaded:?}");
         }
-        for at in ["x.exe.", "b "] {
-            let _ = std::fs::remove_file(house.on_disk(at));
+        for file in ["x.exe.", "b "] {
+            let _ = std::fs::remove_file(fixture.on_disk(file));
         }
     }
 }
 
 #[tokio::test]
-async fn a_mount_hides_what_the_disk_has_under_its_name_in_any_spelling() {
-    let house = House::new();
-    house.put("BOX/a", b"hidden");
-    house.put("b", b"");
+async fn mount_hides_disk_entry_in_any_case() {
+    let fixture = Fixture::new();
+    fixture.write_file("BOX/a", b"hidden");
+    fixture.write_file("b", b"");
     let mut spec = account("/alice");
     spec.mounts = vec![mount("/box", "/pool", Some(vec![grant("/box", &Operation::ALL)]))];
-    house.account("alice", spec);
-    house.storage(|storage| storage.case_insensitive = true);
-    let alice = User::alice(&house);
+    fixture.set_account("alice", spec);
+    fixture.update_storage(|storage| storage.case_insensitive = true);
+    let alice = User::alice(&fixture);
     let names: Vec<_> = alice.names("/").await.into_iter().map(|(name, _)| name).collect();
     assert_eq!(names, ["b", "box"]);
     assert_eq!(alice.download("/BOX/a").await, Err(VfsError::NotFound));
@@ -167,14 +178,14 @@ async fn a_mount_hides_what_the_disk_has_under_its_name_in_any_spelling() {
 }
 
 #[tokio::test]
-async fn two_spellings_are_one_place_to_locks_where_case_is_ignored() {
-    let house = house();
-    let alice = User::alice(&house);
+async fn spellings_share_lock_path_if_case_insensitive() {
+    let fixture = setup();
+    let alice = User::alice(&fixture);
     for case_insensitive in [false, true] {
-        house.storage(|storage| storage.case_insensitive = case_insensitive);
-        let (one, other) = (path("/Report"), path("/rePORT"));
-        let one = alice.vfs.location(&alice.session, &one, false).await.unwrap();
-        let other = alice.vfs.location(&alice.session, &other, false).await.unwrap();
-        assert_eq!(one == other, case_insensitive);
+        fixture.update_storage(|storage| storage.case_insensitive = case_insensitive);
+        let (first, second) = (path("/Report"), path("/rePORT"));
+        let first = alice.vfs.storage_path(&alice.session, &first, false).await.unwrap();
+        let second = alice.vfs.storage_path(&alice.session, &second, false).await.unwrap();
+        assert_eq!(first == second, case_insensitive);
     }
 }

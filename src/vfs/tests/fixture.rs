@@ -1,4 +1,4 @@
-//! What the tests stand on: a folder, a view that can be changed, nodes, sessions.
+//! Test fixture with a temporary storage, a mutable view, nodes and sessions.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -16,12 +16,12 @@ use parking_lot::Mutex;
 use rustix::io::Errno;
 use tempfile::TempDir;
 
-use crate::local::{FaultPoint, Faults, STAGING};
+use crate::local::{FaultPoint, Faults, STAGING_FOLDER};
 use crate::pool::Pool;
 use crate::{Attributes, Listing, OpenFile, OpenOptions, Vfs, VfsError};
 
-/// A cluster's files in one temporary folder: storage `disk` with the accounts `alice` and `bob`.
-pub(super) struct House {
+/// A simulated cluster with the storage `disk` in a temporary folder and the accounts `alice` and `bob`.
+pub(super) struct Fixture {
     pub(super) folder: TempDir,
     view: Arc<Mutex<Arc<View>>>,
     pub(super) clock: Clock,
@@ -37,18 +37,18 @@ pub(super) fn name(text: &str) -> Name {
     Name::parse(text).unwrap()
 }
 
-pub(super) fn mount(at: &str, folder: &str, grants: Option<Vec<Grant>>) -> Mount {
+pub(super) fn mount(virtual_path: &str, folder: &str, grants: Option<Vec<Grant>>) -> Mount {
     Mount {
-        path: path(at),
+        path: path(virtual_path),
         storage: name("disk").into(),
         folder: path(folder),
         grants,
     }
 }
 
-pub(super) fn grant(at: &str, allow: &[Operation]) -> Grant {
+pub(super) fn grant(virtual_path: &str, allow: &[Operation]) -> Grant {
     Grant {
-        reach: GrantScope::Below(path(at)),
+        scope: GrantScope::Below(path(virtual_path)),
         allow: allow.iter().copied().collect(),
         deny: Operations::NONE,
     }
@@ -68,41 +68,42 @@ pub(super) fn account(home: &str) -> Account {
     }
 }
 
-impl House {
+impl Fixture {
     pub(super) fn new() -> Self {
         Self::in_folder(tempfile::tempdir().unwrap())
     }
 
     pub(super) fn in_folder(folder: TempDir) -> Self {
-        let house = Self {
+        let fixture = Self {
             folder,
             view: Arc::default(),
-            // It stands still: an upload goes quiet when a test says so, not when the machine holds it up.
+            // The clock is fixed so that an upload becomes idle only when a test advances it, not when the machine is
+            // slow.
             clock: Clock::fixed(Clock::system().now()),
             registry: Arc::default(),
             next_session: Mutex::new(1),
         };
         let storage = Storage {
-            root: house.root().display().to_string(),
+            root: fixture.root().display().to_string(),
             durability: Durability::Strict,
             keep_partial_uploads: true,
             reserve: ByteSize(0),
             case_insensitive: false,
         };
-        house.change(|view| {
+        fixture.update_view(|view| {
             view.storages.insert(name("disk"), object("disk", storage));
         });
-        house.account("alice", account("/alice"));
-        house.account("bob", account("/bob"));
-        house
+        fixture.set_account("alice", account("/alice"));
+        fixture.set_account("bob", account("/bob"));
+        fixture
     }
 
     pub(super) fn root(&self) -> &Path {
         self.folder.path()
     }
 
-    /// Changes the view; its revision rises.
-    pub(super) fn change(&self, change: impl FnOnce(&mut View)) {
+    /// Modifies the view and increments its revision.
+    pub(super) fn update_view(&self, change: impl FnOnce(&mut View)) {
         let mut current = self.view.lock();
         let mut view = View::clone(&current);
         view.revision += 1;
@@ -110,63 +111,66 @@ impl House {
         *current = Arc::new(view);
     }
 
-    pub(super) fn account(&self, text: &str, spec: Account) {
-        self.change(|view| {
-            view.accounts.insert(name(text), object(text, spec));
+    pub(super) fn set_account(&self, account_name: &str, spec: Account) {
+        self.update_view(|view| {
+            view.accounts.insert(name(account_name), object(account_name, spec));
         });
     }
 
-    pub(super) fn storage(&self, change: impl FnOnce(&mut Storage)) {
-        self.change(|view| {
+    pub(super) fn update_storage(&self, change: impl FnOnce(&mut Storage)) {
+        self.update_view(|view| {
             let mut spec = view.storages.get("disk").unwrap().spec.clone();
             change(&mut spec);
             view.storages.insert(name("disk"), object("disk", spec));
         });
     }
 
-    /// A further storage in `root`.
-    pub(super) fn second_storage(&self, text: &str, root: &Path) {
-        self.change(|view| {
+    /// Adds a storage located at `root`.
+    pub(super) fn add_storage(&self, storage_name: &str, root: &Path) {
+        self.update_view(|view| {
             let mut spec = view.storages.get("disk").unwrap().spec.clone();
             spec.root = root.display().to_string();
-            view.storages.insert(name(text), object(text, spec));
+            view.storages.insert(name(storage_name), object(storage_name, spec));
         });
     }
 
-    /// `alice` with these grants on her home.
-    pub(super) fn grants(&self, grants: Vec<Grant>) {
+    /// Resets `alice` to an account with these grants on her home.
+    pub(super) fn set_grants(&self, grants: Vec<Grant>) {
         let mut spec = account("/alice");
         spec.home = Some(mount("/", "/alice", Some(grants)));
-        self.account("alice", spec);
+        self.set_account("alice", spec);
     }
 
     pub(super) fn node(&self, id: u64) -> Vfs {
-        self.node_with(id, Faults::default())
+        self.node_with_faults(id, Faults::default())
     }
 
-    pub(super) fn node_with(&self, id: u64, faults: Faults) -> Vfs {
+    pub(super) fn node_with_faults(&self, id: u64, faults: Faults) -> Vfs {
         let view = self.view.clone();
         let source = Arc::new(move || view.lock().clone());
         Vfs::with_faults(source, self.clock.clone(), Journal::default(), id, faults)
     }
 
-    /// A node that writes down what is done.
-    pub(super) fn node_writing(&self, journal: Journal) -> Vfs {
+    /// Returns a node that records events in `journal`.
+    pub(super) fn node_with_journal(&self, journal: Journal) -> Vfs {
         let view = self.view.clone();
         let source = Arc::new(move || view.lock().clone());
         Vfs::new(source, self.clock.clone(), journal, 1)
     }
 
-    /// A node where `point` fails with `errno`.
+    /// Returns a node on which `point` fails with `errno`.
     pub(super) fn node_failing(&self, point: FaultPoint, errno: Errno) -> Vfs {
-        self.node_with(1, Faults::planned(move |at| (at == point).then_some(errno)))
+        self.node_with_faults(
+            1,
+            Faults::from_hook(move |fault_point| (fault_point == point).then_some(errno)),
+        )
     }
 
     pub(super) fn session(&self, account: &str) -> Arc<Session> {
-        self.session_by(account, Credential::Password { hash_digest: [0; 32] })
+        self.session_with_credential(account, Credential::Password { hash_digest: [0; 32] })
     }
 
-    pub(super) fn session_by(&self, account: &str, credential: Credential) -> Arc<Session> {
+    pub(super) fn session_with_credential(&self, account: &str, credential: Credential) -> Arc<Session> {
         let mut next = self.next_session.lock();
         *next += 1;
         let new = NewSession {
@@ -179,26 +183,26 @@ impl House {
         self.registry.register(SessionId(*next), new).unwrap().session().clone()
     }
 
-    /// Where `text` of `alice` lies on the disk.
-    pub(super) fn on_disk(&self, text: &str) -> PathBuf {
-        self.root().join("alice").join(text)
+    /// Returns the disk location of a path in `alice`'s home.
+    pub(super) fn on_disk(&self, rel: &str) -> PathBuf {
+        self.root().join("alice").join(rel)
     }
 
-    /// Puts a file of `alice` on the disk, past the Vfs.
-    pub(super) fn put(&self, text: &str, content: &[u8]) {
-        let path = self.on_disk(text);
+    /// Writes a file in `alice`'s home, bypassing the VFS.
+    pub(super) fn write_file(&self, rel: &str, content: &[u8]) {
+        let path = self.on_disk(rel);
         std::fs::create_dir_all(path.parent().unwrap()).unwrap();
         std::fs::write(path, content).unwrap();
     }
 
-    /// What a file of `alice` holds on the disk; `None`: nothing has the name.
-    pub(super) fn get(&self, text: &str) -> Option<Vec<u8>> {
-        std::fs::read(self.on_disk(text)).ok()
+    /// Reads a file in `alice`'s home, bypassing the VFS. Returns `None` if it does not exist.
+    pub(super) fn read_file(&self, rel: &str) -> Option<Vec<u8>> {
+        std::fs::read(self.on_disk(rel)).ok()
     }
 
-    /// The staged files of all accounts.
-    pub(super) fn staged(&self) -> Vec<PathBuf> {
-        let staging = self.root().join(String::from_utf8(STAGING.to_vec()).unwrap());
+    /// Returns the staged files of all accounts.
+    pub(super) fn staged_files(&self) -> Vec<PathBuf> {
+        let staging = self.root().join(String::from_utf8(STAGING_FOLDER.to_vec()).unwrap());
         let Ok(accounts) = std::fs::read_dir(staging) else {
             return Vec::new();
         };
@@ -209,14 +213,14 @@ impl House {
     }
 }
 
-/// One node and one session: the short way to ask.
+/// A session on a node, with shorthands for VFS operations.
 #[derive(Clone)]
 pub(super) struct User {
     pub(super) vfs: Vfs,
     pub(super) session: Arc<Session>,
 }
 
-/// Opens to make or empty a file.
+/// Returns options that create or truncate a file.
 pub(super) fn writing() -> OpenOptions {
     OpenOptions {
         write: true,
@@ -226,7 +230,7 @@ pub(super) fn writing() -> OpenOptions {
     }
 }
 
-/// Opens to write into what is there, made where it is missing.
+/// Returns options that write without truncating, and create the file if it is missing.
 pub(super) fn resuming() -> OpenOptions {
     OpenOptions {
         truncate: false,
@@ -234,7 +238,7 @@ pub(super) fn resuming() -> OpenOptions {
     }
 }
 
-/// Opens to read.
+/// Returns read-only options.
 pub(super) fn reading() -> OpenOptions {
     OpenOptions {
         read: true,
@@ -243,75 +247,75 @@ pub(super) fn reading() -> OpenOptions {
 }
 
 impl User {
-    pub(super) fn new(house: &House, vfs: &Vfs, account: &str) -> Self {
+    pub(super) fn new(fixture: &Fixture, vfs: &Vfs, account: &str) -> Self {
         Self {
             vfs: vfs.clone(),
-            session: house.session(account),
+            session: fixture.session(account),
         }
     }
 
-    /// `alice` on a node of her own.
-    pub(super) fn alice(house: &House) -> Self {
-        Self::new(house, &house.node(1), "alice")
+    /// Returns a session of `alice` on a new instance of node 1.
+    pub(super) fn alice(fixture: &Fixture) -> Self {
+        Self::new(fixture, &fixture.node(1), "alice")
     }
 
-    pub(super) async fn open(&self, at: &str, options: &OpenOptions) -> Result<OpenFile, VfsError> {
-        self.vfs.open(&self.session, &path(at), options).await
+    pub(super) async fn open(&self, virtual_path: &str, options: &OpenOptions) -> Result<OpenFile, VfsError> {
+        self.vfs.open(&self.session, &path(virtual_path), options).await
     }
 
-    /// Begins an upload and writes `content`.
-    pub(super) async fn begin(&self, at: &str, content: &[u8]) -> OpenFile {
-        let file = self.open(at, &writing()).await.unwrap();
+    /// Starts an upload and writes `content`.
+    pub(super) async fn start_upload(&self, virtual_path: &str, content: &[u8]) -> OpenFile {
+        let file = self.open(virtual_path, &writing()).await.unwrap();
         file.write_at(0, Bytes::copy_from_slice(content)).await.unwrap();
         file
     }
 
-    pub(super) async fn upload(&self, at: &str, content: &[u8]) -> Result<(), VfsError> {
-        let file = self.open(at, &writing()).await?;
+    pub(super) async fn upload(&self, virtual_path: &str, content: &[u8]) -> Result<(), VfsError> {
+        let file = self.open(virtual_path, &writing()).await?;
         file.write_at(0, Bytes::copy_from_slice(content)).await?;
         file.commit().await
     }
 
-    pub(super) async fn download(&self, at: &str) -> Result<Vec<u8>, VfsError> {
-        let file = self.open(at, &reading()).await?;
+    pub(super) async fn download(&self, virtual_path: &str) -> Result<Vec<u8>, VfsError> {
+        let file = self.open(virtual_path, &reading()).await?;
         let mut content = Vec::new();
         loop {
-            let piece = file.read_at(content.len() as u64, 32 * 1024).await?;
-            if piece.is_empty() {
+            let chunk = file.read_at(content.len() as u64, 32 * 1024).await?;
+            if chunk.is_empty() {
                 file.commit().await?;
                 return Ok(content);
             }
-            content.extend_from_slice(&piece);
+            content.extend_from_slice(&chunk);
         }
     }
 
-    pub(super) async fn lstat(&self, at: &str) -> Result<Attributes, VfsError> {
-        self.vfs.attributes(&self.session, &path(at), false).await
+    pub(super) async fn lstat(&self, virtual_path: &str) -> Result<Attributes, VfsError> {
+        self.vfs.attributes(&self.session, &path(virtual_path), false).await
     }
 
-    pub(super) async fn size(&self, at: &str) -> Result<u64, VfsError> {
-        self.lstat(at).await.map(|attributes| attributes.size)
+    pub(super) async fn size(&self, virtual_path: &str) -> Result<u64, VfsError> {
+        self.lstat(virtual_path).await.map(|attributes| attributes.size)
     }
 
-    pub(super) async fn remove(&self, at: &str) -> Result<(), VfsError> {
-        self.vfs.remove(&self.session, &path(at)).await
+    pub(super) async fn remove(&self, virtual_path: &str) -> Result<(), VfsError> {
+        self.vfs.remove(&self.session, &path(virtual_path)).await
     }
 
     pub(super) async fn rename(&self, from: &str, to: &str, overwrite: bool) -> Result<(), VfsError> {
         self.vfs.rename(&self.session, &path(from), &path(to), overwrite).await
     }
 
-    pub(super) async fn make_folder(&self, at: &str) -> Result<(), VfsError> {
-        self.vfs.make_folder(&self.session, &path(at), None).await
+    pub(super) async fn create_folder(&self, virtual_path: &str) -> Result<(), VfsError> {
+        self.vfs.create_folder(&self.session, &path(virtual_path), None).await
     }
 
-    pub(super) async fn list(&self, at: &str) -> Result<Listing, VfsError> {
-        self.vfs.list(&self.session, &path(at)).await
+    pub(super) async fn list(&self, virtual_path: &str) -> Result<Listing, VfsError> {
+        self.vfs.list(&self.session, &path(virtual_path)).await
     }
 
-    /// The names in a folder with their sizes, sorted.
-    pub(super) async fn names(&self, at: &str) -> Vec<(String, u64)> {
-        let mut listing = self.list(at).await.unwrap();
+    /// Returns the sorted names and sizes of a folder's entries.
+    pub(super) async fn names(&self, virtual_path: &str) -> Vec<(String, u64)> {
+        let mut listing = self.list(virtual_path).await.unwrap();
         let mut names = Vec::new();
         loop {
             let entries = listing.next(3).await.unwrap();
@@ -325,7 +329,7 @@ impl User {
         }
     }
 
-    /// Drops a file in the middle and waits until the disk is in order.
+    /// Drops a file without committing it and waits for its cleanup.
     pub(super) async fn interrupt(&self, file: OpenFile) {
         drop(file);
         self.settle().await;
@@ -336,11 +340,11 @@ impl User {
         self.vfs.inner.pool(view.storages.get(&name("disk")).unwrap())
     }
 
-    /// Keeps all threads of the pool until the barrier is waited for: what is asked of the storage then waits too.
-    pub(super) fn keep_storage_busy(&self) -> Arc<std::sync::Barrier> {
-        use crate::limits::POOL_THREADS_MAX;
-        let barrier = Arc::new(std::sync::Barrier::new(POOL_THREADS_MAX + 1));
-        for _ in 0..POOL_THREADS_MAX {
+    /// Occupies every pool thread until the caller waits on the returned barrier. Storage operations block until then.
+    pub(super) fn block_pool(&self) -> Arc<std::sync::Barrier> {
+        use crate::limits::MAX_POOL_THREADS;
+        let barrier = Arc::new(std::sync::Barrier::new(MAX_POOL_THREADS + 1));
+        for _ in 0..MAX_POOL_THREADS {
             let barrier = barrier.clone();
             let job = move || {
                 barrier.wait();
@@ -351,12 +355,12 @@ impl User {
         barrier
     }
 
-    /// Waits until all that was handed to the pool before is done.
+    /// Waits until all jobs previously submitted to the pool have finished.
     pub(super) async fn settle(&self) {
-        use crate::limits::POOL_THREADS_MAX;
-        // Each of these jobs holds one thread until all run: what was queued before is done by then.
-        let barrier = Arc::new(std::sync::Barrier::new(POOL_THREADS_MAX));
-        let jobs: Vec<_> = (0..POOL_THREADS_MAX)
+        use crate::limits::MAX_POOL_THREADS;
+        // Each job occupies one thread until all of them are running. By then, every earlier job has finished.
+        let barrier = Arc::new(std::sync::Barrier::new(MAX_POOL_THREADS));
+        let jobs: Vec<_> = (0..MAX_POOL_THREADS)
             .map(|_| {
                 let (pool, barrier) = (self.pool(), barrier.clone());
                 tokio::spawn(async move {

@@ -1,40 +1,40 @@
-//! Several handles of one session on one upload.
+//! Tests for several handles of one session on the same upload.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::fixture::{House, User, resuming};
-use super::takeover::{node_that_stops, wait_for};
+use super::fixture::{Fixture, User, resuming};
+use super::takeover::{pausing_node, wait_for};
 use crate::local::FaultPoint;
 use crate::{OpenFile, OpenOptions};
 
 #[tokio::test]
-async fn two_handles_that_append_to_a_new_file_do_not_write_over_each_other() {
-    let house = House::new();
-    let (vfs, here, go_on) = node_that_stops(&house, FaultPoint::Write, 1);
-    let alice = User::new(&house, &vfs, "alice");
+async fn concurrent_appends_do_not_overwrite_each_other() {
+    let fixture = Fixture::new();
+    let (vfs, paused, resume) = pausing_node(&fixture, FaultPoint::Write, 1);
+    let alice = User::new(&fixture, &vfs, "alice");
     let appending = OpenOptions {
         append: true,
         ..resuming()
     };
-    let one = Arc::new(alice.open("/log", &appending).await.unwrap());
-    let other = Arc::new(alice.open("/log", &appending).await.unwrap());
+    let first_handle = Arc::new(alice.open("/log", &appending).await.unwrap());
+    let second_handle = Arc::new(alice.open("/log", &appending).await.unwrap());
     let write = |file: &Arc<OpenFile>, line: &'static [u8]| {
         let file = file.clone();
         tokio::spawn(async move { file.write_at(0, Bytes::from_static(line)).await })
     };
-    let first = write(&one, b"first");
-    wait_for(here).await;
-    let second = write(&other, b"second");
-    // By then it has looked for the end, unless it waits for the first.
+    let first = write(&first_handle, b"first");
+    wait_for(paused).await;
+    let second = write(&second_handle, b"second");
+    // Give the second write time to read the end offset, which it would do if it did not wait for the first.
     tokio::time::sleep(Duration::from_millis(100)).await;
-    go_on.send(()).unwrap();
+    resume.send(()).unwrap();
     first.await.unwrap().unwrap();
     second.await.unwrap().unwrap();
-    for file in [one, other] {
+    for file in [first_handle, second_handle] {
         Arc::into_inner(file).unwrap().commit().await.unwrap();
     }
-    assert_eq!(house.get("log").unwrap(), b"firstsecond");
+    assert_eq!(fixture.read_file("log").unwrap(), b"firstsecond");
 }

@@ -1,17 +1,17 @@
-//! Listings: batches, mounts, names as bytes.
+//! Tests for listings: batches, mounts and names that are not UTF-8.
 
 use argosy_model::catalog::Operation::{List, Read};
 
-use super::fixture::{House, User, account, grant, mount};
+use super::fixture::{Fixture, User, account, grant, mount};
 use crate::{FileType, VfsError};
 
 #[tokio::test]
-async fn a_folder_is_listed_in_batches_without_dots() {
-    let house = House::new();
+async fn lists_in_batches_without_dot_entries() {
+    let fixture = Fixture::new();
     for number in 0..50 {
-        house.put(&format!("file-{number}"), b"1234");
+        fixture.write_file(&format!("file-{number}"), b"1234");
     }
-    let alice = User::alice(&house);
+    let alice = User::alice(&fixture);
     let mut listing = alice.list("/").await.unwrap();
     let mut seen = std::collections::BTreeSet::new();
     loop {
@@ -30,15 +30,15 @@ async fn a_folder_is_listed_in_batches_without_dots() {
 }
 
 #[tokio::test]
-async fn interrupted_uploads_come_last_where_nothing_else_has_their_name_and_an_open_listing_holds_none() {
-    let house = House::new();
-    let alice = User::alice(&house);
+async fn partial_uploads_are_listed_last_and_looked_up_lazily() {
+    let fixture = Fixture::new();
+    let alice = User::alice(&fixture);
     for number in 0..7 {
-        let file = alice.begin(&format!("/part-{number}"), b"123").await;
+        let file = alice.start_upload(&format!("/part-{number}"), b"123").await;
         alice.interrupt(file).await;
     }
-    house.put("part-3", b"whole");
-    house.put("a", b"");
+    fixture.write_file("part-3", b"whole");
+    fixture.write_file("a", b"");
     let mut listing = alice.list("/").await.unwrap();
     alice.remove("/part-5").await.unwrap();
     let mut names = Vec::new();
@@ -54,13 +54,13 @@ async fn interrupted_uploads_come_last_where_nothing_else_has_their_name_and_an_
 }
 
 #[tokio::test]
-async fn names_are_bytes() {
+async fn supports_non_utf8_names() {
     use std::os::unix::ffi::OsStrExt;
-    let house = House::new();
+    let fixture = Fixture::new();
     let odd = b"\xff\xfe \n\\";
-    house.put("x", b"");
-    std::fs::write(house.on_disk("").join(std::ffi::OsStr::from_bytes(odd)), b"odd").unwrap();
-    let alice = User::alice(&house);
+    fixture.write_file("x", b"");
+    std::fs::write(fixture.on_disk("").join(std::ffi::OsStr::from_bytes(odd)), b"odd").unwrap();
+    let alice = User::alice(&fixture);
     let entries = alice.list("/").await.unwrap().next(10).await.unwrap();
     assert!(entries.iter().any(|entry| &entry.name[..] == odd));
     let odd = argosy_model::path::VirtualPath::parse(&[b"/", &odd[..]].concat()).unwrap();
@@ -68,8 +68,8 @@ async fn names_are_bytes() {
 }
 
 #[tokio::test]
-async fn mounts_and_the_folders_that_lead_to_them_are_listed_once() {
-    let house = House::new();
+async fn lists_mounts_and_their_ancestors_once() {
+    let fixture = Fixture::new();
     let mut spec = account("/alice");
     spec.mounts = vec![
         mount("/shared", "/pool/shared", Some(vec![grant("/shared", &[List, Read])])),
@@ -79,17 +79,17 @@ async fn mounts_and_the_folders_that_lead_to_them_are_listed_once() {
             Some(vec![grant("/far/away/box", &[List])]),
         ),
     ];
-    house.account("alice", spec);
-    house.put("shared/hidden-by-the-mount", b"x");
-    house.put("own", b"12");
-    std::fs::create_dir_all(house.root().join("pool/shared")).unwrap();
-    std::fs::write(house.root().join("pool/shared/from-pool"), b"123").unwrap();
-    let alice = User::alice(&house);
-    let names = |at: &'static str| {
+    fixture.set_account("alice", spec);
+    fixture.write_file("shared/hidden-by-the-mount", b"x");
+    fixture.write_file("own", b"12");
+    std::fs::create_dir_all(fixture.root().join("pool/shared")).unwrap();
+    std::fs::write(fixture.root().join("pool/shared/from-pool"), b"123").unwrap();
+    let alice = User::alice(&fixture);
+    let names = |target: &'static str| {
         let alice = alice.clone();
         async move {
             alice
-                .names(at)
+                .names(target)
                 .await
                 .into_iter()
                 .map(|(name, _)| name)
@@ -102,62 +102,65 @@ async fn mounts_and_the_folders_that_lead_to_them_are_listed_once() {
     assert_eq!(names("/far/away/box").await, [] as [&str; 0]);
     assert_eq!(names("/shared").await, ["from-pool"]);
     assert_eq!(alice.lstat("/far").await.unwrap().file_type, FileType::Folder);
-    std::os::unix::fs::symlink(".", house.on_disk("own-way")).unwrap();
-    for at in ["/far", "/own-way/far"] {
-        assert_eq!(alice.upload(at, b"x").await, Err(VfsError::IsFolder), "{at}");
+    std::os::unix::fs::symlink(".", fixture.on_disk("own-way")).unwrap();
+    for target in ["/far", "/own-way/far"] {
+        assert_eq!(alice.upload(target, b"x").await, Err(VfsError::IsFolder), "{target}");
     }
     assert_eq!(alice.lstat("/far/away/box").await.unwrap().file_type, FileType::Folder);
-    assert!(house.root().join("pool/box").is_dir(), "made when first needed");
+    assert!(
+        fixture.root().join("pool/box").is_dir(),
+        "the mount's folder was not created on first use"
+    );
 }
 
 #[tokio::test]
-async fn an_account_without_a_home_sees_only_its_mounts() {
-    let house = House::new();
+async fn account_without_home_sees_only_mounts() {
+    let fixture = Fixture::new();
     let mut spec = account("/alice");
     spec.home = None;
     spec.mounts = vec![mount("/a/b", "/pool", Some(vec![grant("/a/b", &[List])]))];
-    house.account("alice", spec);
-    let alice = User::alice(&house);
+    fixture.set_account("alice", spec);
+    let alice = User::alice(&fixture);
     assert_eq!(alice.names("/").await, [("a".to_owned(), 0)]);
     assert_eq!(alice.names("/a").await, [("b".to_owned(), 0)]);
     assert_eq!(alice.lstat("/").await.unwrap().file_type, FileType::Folder);
     assert_eq!(alice.lstat("/other").await, Err(VfsError::NotFound));
     assert_eq!(alice.list("/other").await.err(), Some(VfsError::NotFound));
-    assert!(matches!(alice.make_folder("/other").await, Err(VfsError::Denied(_))));
+    assert!(matches!(alice.create_folder("/other").await, Err(VfsError::Denied(_))));
     assert!(matches!(alice.upload("/other", b"x").await, Err(VfsError::Denied(_))));
 }
 
 #[tokio::test]
-async fn a_file_is_not_listed_and_a_missing_folder_is_not_found() {
-    let house = House::new();
-    house.put("file", b"");
-    let alice = User::alice(&house);
+async fn listing_file_or_missing_folder_fails() {
+    let fixture = Fixture::new();
+    fixture.write_file("file", b"");
+    let alice = User::alice(&fixture);
     assert_eq!(alice.list("/file").await.err(), Some(VfsError::NotFolder));
     assert_eq!(alice.list("/missing").await.err(), Some(VfsError::NotFound));
 }
 
 #[tokio::test]
-async fn a_listing_stops_when_the_right_is_taken_away() {
-    let house = House::new();
-    house.put("file", b"");
-    let alice = User::alice(&house);
+async fn listing_stops_when_permission_is_revoked() {
+    let fixture = Fixture::new();
+    fixture.write_file("file", b"");
+    let alice = User::alice(&fixture);
     let mut listing = alice.list("/").await.unwrap();
-    house.grants(vec![grant("/", &[Read])]);
+    fixture.set_grants(vec![grant("/", &[Read])]);
     assert_eq!(listing.next(10).await.err(), Some(VfsError::Denied(List)));
     assert_eq!(alice.list("/").await.err(), Some(VfsError::Denied(List)));
 }
 
 #[tokio::test]
-async fn a_listing_stops_when_its_folder_is_taken_away_behind_a_link_or_for_another() {
-    let house = House::new();
-    house.put("in/file", b"");
-    std::os::unix::fs::symlink("in", house.on_disk("link")).unwrap();
-    let alice = User::alice(&house);
-    let mut behind = alice.list("/link").await.unwrap();
-    house.grants(vec![grant("/link", &[List])]);
-    assert_eq!(behind.next(10).await.err(), Some(VfsError::Denied(List)));
-    house.account("alice", account("/alice"));
+async fn listing_stops_when_link_target_is_denied_or_home_moves() {
+    let fixture = Fixture::new();
+    fixture.write_file("in/file", b"");
+    std::os::unix::fs::symlink("in", fixture.on_disk("link")).unwrap();
+    let alice = User::alice(&fixture);
+    let mut through_link = alice.list("/link").await.unwrap();
+    fixture.set_grants(vec![grant("/link", &[List])]);
+    assert_eq!(through_link.next(10).await.err(), Some(VfsError::Denied(List)));
+    fixture.set_account("alice", account("/alice"));
     let mut listing = alice.list("/in").await.unwrap();
-    house.account("alice", account("/elsewhere"));
+    fixture.set_account("alice", account("/elsewhere"));
     assert_eq!(listing.next(10).await.err(), Some(VfsError::NotFound));
 }

@@ -1,6 +1,6 @@
-//! Tests of the Vfs over real folders: two nodes share one storage, sessions of several accounts.
+//! VFS tests on real folders, with several nodes sharing one storage and sessions of several accounts.
 //!
-//! Each row of the design's upload table has a test here that says it in its name.
+//! Each row of the upload table in the design has a test named after it.
 
 mod attributes;
 mod audit;

@@ -1,66 +1,70 @@
-//! A storage that is given another root while it is in use.
+//! Tests for changing a storage's root while it is in use.
 
 use std::time::Duration;
 
 use bytes::Bytes;
 use tempfile::TempDir;
 
-use super::fixture::{House, User, path, reading, resuming};
+use super::fixture::{Fixture, User, path, reading, resuming};
 use crate::VfsError;
 
-/// Gives the storage an empty folder as its root.
-fn move_away(house: &House) -> TempDir {
-    let elsewhere = tempfile::tempdir().unwrap();
-    house.storage(|storage| storage.root = elsewhere.path().display().to_string());
-    elsewhere
+/// Points the storage at a new empty folder.
+fn change_root(fixture: &Fixture) -> TempDir {
+    let new_root = tempfile::tempdir().unwrap();
+    fixture.update_storage(|storage| storage.root = new_root.path().display().to_string());
+    new_root
 }
 
 #[tokio::test]
-async fn a_storage_that_hangs_works_again_without_a_restart_once_it_has_another_root() {
-    let house = House::new();
-    let alice = User::alice(&house);
-    let hung = alice.keep_storage_busy();
-    let elsewhere = move_away(&house);
+async fn hung_storage_recovers_after_root_change() {
+    let fixture = Fixture::new();
+    let alice = User::alice(&fixture);
+    let hung = alice.block_pool();
+    let new_root = change_root(&fixture);
     let uploaded = tokio::time::timeout(Duration::from_secs(30), alice.upload("/a", b"new")).await;
     hung.wait();
     uploaded.unwrap().unwrap();
-    assert_eq!(std::fs::read(elsewhere.path().join("alice/a")).unwrap(), b"new");
+    assert_eq!(std::fs::read(new_root.path().join("alice/a")).unwrap(), b"new");
 }
 
 #[tokio::test]
-async fn what_is_written_after_its_storage_got_another_root_is_refused_and_what_is_read_goes_on() {
-    let house = House::new();
-    house.put("old", b"old");
-    let alice = User::alice(&house);
+async fn root_change_revokes_writes_but_not_reads() {
+    let fixture = Fixture::new();
+    fixture.write_file("old", b"old");
+    let alice = User::alice(&fixture);
     let read = alice.open("/old", &reading()).await.unwrap();
     let in_place = alice.open("/old", &resuming()).await.unwrap();
-    let new = alice.begin("/new", b"1").await;
-    let folder = alice.vfs.begin_folder(&alice.session, &path("/folder")).await.unwrap();
-    let _elsewhere = move_away(&house);
+    let new = alice.start_upload("/new", b"1").await;
+    let folder = alice
+        .vfs
+        .create_staged_folder(&alice.session, &path("/folder"))
+        .await
+        .unwrap();
+    let _new_root = change_root(&fixture);
     for file in [in_place, new] {
         let written = file.write_at(0, Bytes::from_static(b"lost")).await;
         assert!(matches!(written, Err(VfsError::Revoked(_))), "{written:?}");
-        let ended = file.commit().await;
-        assert!(matches!(ended, Err(VfsError::Revoked(_))), "{ended:?}");
+        let committed = file.commit().await;
+        assert!(matches!(committed, Err(VfsError::Revoked(_))), "{committed:?}");
     }
-    let named = folder.end(true).await;
-    assert!(matches!(named, Err(VfsError::Revoked(_))), "{named:?}");
+    let published = folder.finish(true).await;
+    assert!(matches!(published, Err(VfsError::Revoked(_))), "{published:?}");
     assert_eq!(read.read_at(0, 10).await.unwrap(), &b"old"[..]);
-    assert_eq!(house.get("old").unwrap(), b"old");
+    assert_eq!(fixture.read_file("old").unwrap(), b"old");
 }
 
 #[tokio::test]
-async fn an_upload_into_the_old_root_of_a_storage_keeps_no_folder_of_the_new_one_from_being_removed() {
-    let house = House::new();
-    let alice = User::alice(&house);
-    alice.make_folder("/in").await.unwrap();
+async fn upload_to_old_root_does_not_block_folder_removal() {
+    let fixture = Fixture::new();
+    let alice = User::alice(&fixture);
+    alice.create_folder("/in").await.unwrap();
     let folder = path("/in");
-    let _upload = alice.begin("/in/a", b"1").await;
+    let _upload = alice.start_upload("/in/a", b"1").await;
     assert_eq!(
         alice.vfs.remove_folder(&alice.session, &folder).await,
         Err(VfsError::NotEmpty)
     );
-    let _elsewhere = move_away(&house);
-    alice.make_folder("/in").await.unwrap();
+    let _new_root = change_root(&fixture);
+    alice.create_folder("/in").await.unwrap();
     assert_eq!(alice.vfs.remove_folder(&alice.session, &folder).await, Ok(()));
 }

@@ -1,4 +1,5 @@
-//! Which right each operation asks for: a table, run with that right alone and with all but that right.
+//! Tests for the permissions that each operation requires. Each table row runs with only those permissions, and with
+//! all but one of them.
 
 use std::os::unix::fs::symlink;
 use std::time::Duration;
@@ -7,16 +8,16 @@ use argosy_model::catalog::Operation;
 use argosy_model::catalog::Operation::*;
 use bytes::Bytes;
 
-use super::fixture::{House, User, grant, path, reading, resuming, writing};
+use super::fixture::{Fixture, User, grant, path, reading, resuming, writing};
 use crate::{AttributeChange, NewUpload, OpenOptions, VfsError};
 
-/// The operations of the table.
+/// An operation under test.
 #[derive(Debug, Clone, Copy)]
-enum Act {
+enum Action {
     ReadFile,
     NewFile,
-    EmptyFile,
-    WriteInto,
+    TruncateFile,
+    WriteInPlace,
     AppendTo,
     AppendToNew,
     RemoveFile,
@@ -26,128 +27,136 @@ enum Act {
     ChangeSize,
     MoveFile,
     MoveOver,
-    LinkTo,
+    CreateSymlink,
     ListFolder,
 }
 
-async fn act(user: &User, act: Act) -> Result<(), VfsError> {
+async fn perform(user: &User, action: Action) -> Result<(), VfsError> {
     let append = OpenOptions {
         append: true,
         ..resuming()
     };
-    let write = |at: &'static str, options: OpenOptions| async move {
-        let file = user.open(at, &options).await?;
+    let write = |target: &'static str, options: OpenOptions| async move {
+        let file = user.open(target, &options).await?;
         file.write_at(0, Bytes::from_static(b"x")).await?;
         file.commit().await
     };
     let vfs = &user.vfs;
     let session = &user.session;
-    match act {
-        Act::ReadFile => user.open("/dir/old", &reading()).await?.read_at(0, 1).await.map(|_| ()),
-        Act::NewFile => write("/dir/new", writing()).await,
-        Act::EmptyFile => write("/dir/old", writing()).await,
-        Act::WriteInto => write("/dir/old", resuming()).await,
-        Act::AppendTo => write("/dir/old", append).await,
-        Act::AppendToNew => write("/dir/new", append).await,
-        Act::RemoveFile => user.remove("/dir/old").await,
-        Act::RemoveEmptyFolder => vfs.remove_folder(session, &path("/dir/empty")).await,
-        Act::NewFolder => user.make_folder("/dir/folder").await,
-        Act::ChangeMode => {
+    match action {
+        Action::ReadFile => user.open("/dir/old", &reading()).await?.read_at(0, 1).await.map(|_| ()),
+        Action::NewFile => write("/dir/new", writing()).await,
+        Action::TruncateFile => write("/dir/old", writing()).await,
+        Action::WriteInPlace => write("/dir/old", resuming()).await,
+        Action::AppendTo => write("/dir/old", append).await,
+        Action::AppendToNew => write("/dir/new", append).await,
+        Action::RemoveFile => user.remove("/dir/old").await,
+        Action::RemoveEmptyFolder => vfs.remove_folder(session, &path("/dir/empty")).await,
+        Action::NewFolder => user.create_folder("/dir/folder").await,
+        Action::ChangeMode => {
             let change = AttributeChange {
                 mode: Some(0o600),
                 ..AttributeChange::default()
             };
             vfs.set_attributes(session, &path("/dir/old"), &change).await
         }
-        Act::ChangeSize => {
+        Action::ChangeSize => {
             let change = AttributeChange {
                 size: Some(0),
                 ..AttributeChange::default()
             };
             vfs.set_attributes(session, &path("/dir/old"), &change).await
         }
-        Act::MoveFile => user.rename("/dir/old", "/dir/new", true).await,
-        Act::MoveOver => user.rename("/dir/old", "/dir/other", true).await,
-        Act::LinkTo => vfs.make_link(session, b"old", &path("/dir/link")).await,
-        Act::ListFolder => user.list("/dir").await.map(|_| ()),
+        Action::MoveFile => user.rename("/dir/old", "/dir/new", true).await,
+        Action::MoveOver => user.rename("/dir/old", "/dir/other", true).await,
+        Action::CreateSymlink => vfs.create_symlink(session, b"old", &path("/dir/link")).await,
+        Action::ListFolder => user.list("/dir").await.map(|_| ()),
     }
 }
 
-fn house() -> House {
-    let house = House::new();
-    house.put("dir/old", b"old");
-    house.put("dir/other", b"other");
-    std::fs::create_dir(house.on_disk("dir/empty")).unwrap();
-    house
+fn setup() -> Fixture {
+    let fixture = Fixture::new();
+    fixture.write_file("dir/old", b"old");
+    fixture.write_file("dir/other", b"other");
+    std::fs::create_dir(fixture.on_disk("dir/empty")).unwrap();
+    fixture
 }
 
 #[tokio::test]
-async fn each_operation_asks_for_its_right_and_no_other() {
-    for (what, rights) in [
-        (Act::ReadFile, &[Read][..]),
-        (Act::NewFile, &[Write]),
-        (Act::EmptyFile, &[Overwrite]),
-        (Act::WriteInto, &[Overwrite]),
-        (Act::AppendTo, &[Append]),
-        (Act::AppendToNew, &[Write]),
-        (Act::RemoveFile, &[Delete]),
-        (Act::RemoveEmptyFolder, &[RemoveFolder]),
-        (Act::NewFolder, &[MakeFolder]),
-        (Act::ChangeMode, &[SetAttributes]),
-        (Act::ChangeSize, &[SetAttributes, Overwrite]),
-        (Act::MoveFile, &[Rename]),
-        (Act::MoveOver, &[Rename, Overwrite]),
-        (Act::LinkTo, &[Links]),
-        (Act::ListFolder, &[List]),
+async fn each_operation_requires_exactly_its_permissions() {
+    for (action, permissions) in [
+        (Action::ReadFile, &[Read][..]),
+        (Action::NewFile, &[Write]),
+        (Action::TruncateFile, &[Overwrite]),
+        (Action::WriteInPlace, &[Overwrite]),
+        (Action::AppendTo, &[Append]),
+        (Action::AppendToNew, &[Write]),
+        (Action::RemoveFile, &[Delete]),
+        (Action::RemoveEmptyFolder, &[RemoveFolder]),
+        (Action::NewFolder, &[MakeFolder]),
+        (Action::ChangeMode, &[SetAttributes]),
+        (Action::ChangeSize, &[SetAttributes, Overwrite]),
+        (Action::MoveFile, &[Rename]),
+        (Action::MoveOver, &[Rename, Overwrite]),
+        (Action::CreateSymlink, &[Links]),
+        (Action::ListFolder, &[List]),
     ] {
-        let with = house();
-        with.grants(vec![grant("/dir", rights)]);
-        assert_eq!(act(&User::alice(&with), what).await, Ok(()), "{what:?} with {rights:?}");
-        for right in rights {
-            let without = house();
-            let others: Vec<Operation> = Operation::ALL.into_iter().filter(|other| other != right).collect();
-            without.grants(vec![grant("/dir", &others)]);
-            let refused = act(&User::alice(&without), what).await;
-            assert_eq!(refused, Err(VfsError::Denied(*right)), "{what:?} without {right:?}");
-            assert_eq!(without.get("dir/old").unwrap(), b"old");
-            assert_eq!(without.get("dir/new"), None);
+        let with = setup();
+        with.set_grants(vec![grant("/dir", permissions)]);
+        assert_eq!(
+            perform(&User::alice(&with), action).await,
+            Ok(()),
+            "{action:?} with {permissions:?}"
+        );
+        for permission in permissions {
+            let without = setup();
+            let others: Vec<Operation> = Operation::ALL.into_iter().filter(|other| other != permission).collect();
+            without.set_grants(vec![grant("/dir", &others)]);
+            let result = perform(&User::alice(&without), action).await;
+            assert_eq!(
+                result,
+                Err(VfsError::Denied(*permission)),
+                "{action:?} without {permission:?}"
+            );
+            assert_eq!(without.read_file("dir/old").unwrap(), b"old");
+            assert_eq!(without.read_file("dir/new"), None);
         }
     }
 }
 
 #[tokio::test]
-async fn attributes_are_seen_by_who_lists_the_folder_or_may_do_anything_to_the_path() {
-    for (grants, seen) in [
+async fn stat_requires_list_on_parent_or_any_permission_on_path() {
+    for (grants, visible) in [
         (vec![grant("/dir", &[List])], true),
         (vec![grant("/dir/old", &[Delete])], true),
         (vec![grant("/", &[List])], true),
         (vec![grant("/dir/other", &[Read])], false),
         (vec![], false),
     ] {
-        let house = house();
-        house.grants(grants.clone());
-        let result = User::alice(&house).lstat("/dir/old").await;
-        assert_eq!(result.is_ok(), seen, "{grants:?}");
-        if !seen {
+        let fixture = setup();
+        fixture.set_grants(grants.clone());
+        let result = User::alice(&fixture).lstat("/dir/old").await;
+        assert_eq!(result.is_ok(), visible, "{grants:?}");
+        if !visible {
             assert_eq!(result, Err(VfsError::Denied(List)));
         }
     }
 }
 
 #[tokio::test]
-async fn a_refusal_to_open_says_the_same_whatever_has_a_name_that_may_not_be_looked_at() {
-    let house = House::new();
-    house.put("secret/file", b"s");
-    house.put("secret/folder/file", b"s");
-    house.put("pub/file", b"p");
-    symlink("../secret", house.on_disk("pub/door")).unwrap();
-    house.grants(vec![grant("/pub", &Operation::ALL)]);
-    let alice = User::alice(&house);
+async fn denied_open_does_not_reveal_what_exists() {
+    let fixture = Fixture::new();
+    fixture.write_file("secret/file", b"s");
+    fixture.write_file("secret/folder/file", b"s");
+    fixture.write_file("pub/file", b"p");
+    symlink("../secret", fixture.on_disk("pub/door")).unwrap();
+    fixture.set_grants(vec![grant("/pub", &Operation::ALL)]);
+    let alice = User::alice(&fixture);
     let exclusive = OpenOptions {
         exclusive: true,
         ..writing()
     };
-    for at in [
+    for target in [
         "/secret/missing",
         "/secret/file",
         "/secret/folder",
@@ -156,47 +165,47 @@ async fn a_refusal_to_open_says_the_same_whatever_has_a_name_that_may_not_be_loo
         "/pub/door/file",
         "/pub/door/folder",
     ] {
-        for (options, right) in [
+        for (options, permission) in [
             (reading(), Read),
             (writing(), Write),
             (resuming(), Write),
             (exclusive.clone(), Write),
         ] {
-            let refused = alice.open(at, &options).await.err();
-            assert_eq!(refused, Some(VfsError::Denied(right)), "{at} {options:?}");
+            let error = alice.open(target, &options).await.err();
+            assert_eq!(error, Some(VfsError::Denied(permission)), "{target} {options:?}");
         }
         let new = NewUpload {
-            path: path(at),
+            path: path(target),
             length: Some(1),
             overwrite: false,
-            note: String::new(),
-            keep: Duration::from_secs(60),
+            metadata: String::new(),
+            ttl: Duration::from_secs(60),
         };
-        let refused = alice.vfs.begin_steps(&alice.session, &new).await;
-        assert_eq!(refused, Err(VfsError::Denied(Write)), "{at}");
+        let result = alice.vfs.create_resumable(&alice.session, &new).await;
+        assert_eq!(result, Err(VfsError::Denied(Write)), "{target}");
     }
 }
 
 #[tokio::test]
-async fn a_further_mount_without_grants_denies_everything() {
-    let house = House::new();
+async fn additional_mount_without_grants_denies_everything() {
+    let fixture = Fixture::new();
     let mut spec = super::fixture::account("/alice");
     spec.mounts = vec![super::fixture::mount("/box", "/pool", None)];
-    house.account("alice", spec);
-    let alice = User::alice(&house);
+    fixture.set_account("alice", spec);
+    let alice = User::alice(&fixture);
     assert_eq!(alice.list("/box").await.err(), Some(VfsError::Denied(List)));
     assert_eq!(alice.upload("/box/a", b"").await, Err(VfsError::Denied(Write)));
 }
 
 #[tokio::test]
-async fn an_account_that_is_removed_disabled_or_expired_does_nothing() {
-    let house = house();
-    let alice = User::alice(&house);
+async fn expired_or_removed_account_is_revoked() {
+    let fixture = setup();
+    let alice = User::alice(&fixture);
     let mut spec = super::fixture::account("/alice");
     spec.expires_at = Some(argosy_model::clock::UnixMillis(1));
-    house.account("alice", spec);
+    fixture.set_account("alice", spec);
     assert!(matches!(alice.lstat("/dir").await, Err(VfsError::Revoked(_))));
-    house.change(|view| {
+    fixture.update_view(|view| {
         view.accounts.remove("alice");
     });
     assert!(matches!(alice.list("/").await.err(), Some(VfsError::Revoked(_))));

@@ -1,4 +1,4 @@
-//! Reading: ends, holes, offsets beyond 4 GiB, what is counted.
+//! Tests for reading: end of file, holes, offsets beyond 4 GiB and byte counters.
 
 use std::sync::atomic::Ordering;
 use std::time::Instant;
@@ -10,16 +10,16 @@ use argosy_model::units::ByteSize;
 use argosy_session::CloseReason;
 use bytes::Bytes;
 
-use super::fixture::{House, User, account, grant, reading, writing};
-use crate::limits::{AS_FOUND_MAX, READ_BYTES_MAX};
+use super::fixture::{Fixture, User, account, grant, reading, writing};
+use crate::limits::{MAX_READ_BYTES, OPEN_SIZE_TTL};
 use crate::{AttributeChange, OpenOptions, VfsError, fast_path};
 
 #[tokio::test]
-async fn a_read_gives_fewer_bytes_only_at_the_end() {
-    let house = House::new();
+async fn short_read_occurs_only_at_eof() {
+    let fixture = Fixture::new();
     let content: Vec<u8> = (0..600_000_u32).map(|number| (number % 251) as u8).collect();
-    house.put("a", &content);
-    let alice = User::alice(&house);
+    fixture.write_file("a", &content);
+    let alice = User::alice(&fixture);
     let file = alice.open("/a", &reading()).await.unwrap();
     for (offset, length) in [
         (0, 10),
@@ -38,31 +38,31 @@ async fn a_read_gives_fewer_bytes_only_at_the_end() {
         );
     }
     assert!(matches!(
-        file.read_at(0, READ_BYTES_MAX + 1).await,
+        file.read_at(0, MAX_READ_BYTES + 1).await,
         Err(VfsError::Limit(_))
     ));
     assert!(matches!(file.read_at(u64::MAX, 1).await, Err(VfsError::Unsupported(_))));
 }
 
 #[tokio::test]
-async fn a_sparse_file_is_written_beyond_4_gib_and_its_hole_reads_as_zeros() {
-    const FAR: u64 = 5 << 30;
-    let house = House::new();
-    let alice = User::alice(&house);
+async fn sparse_file_beyond_4_gib_reads_hole_as_zeros() {
+    const LARGE_OFFSET: u64 = 5 << 30;
+    let fixture = Fixture::new();
+    let alice = User::alice(&fixture);
     let file = alice.open("/sparse", &writing()).await.unwrap();
-    file.write_at(FAR, Bytes::from_static(b"end")).await.unwrap();
+    file.write_at(LARGE_OFFSET, Bytes::from_static(b"end")).await.unwrap();
     file.commit().await.unwrap();
-    assert_eq!(alice.size("/sparse").await, Ok(FAR + 3));
+    assert_eq!(alice.size("/sparse").await, Ok(LARGE_OFFSET + 3));
     let file = alice.open("/sparse", &reading()).await.unwrap();
-    assert_eq!(file.read_at(FAR - 2, 100).await.unwrap(), &b"\0\0end"[..]);
+    assert_eq!(file.read_at(LARGE_OFFSET - 2, 100).await.unwrap(), &b"\0\0end"[..]);
     assert_eq!(file.read_at(1 << 32, 4).await.unwrap(), &[0; 4][..]);
 }
 
 #[tokio::test]
-async fn a_cut_and_a_grown_file_have_the_size_asked_for() {
-    let house = House::new();
-    house.put("a", b"0123456789");
-    let alice = User::alice(&house);
+async fn truncates_and_extends_to_requested_size() {
+    let fixture = Fixture::new();
+    fixture.write_file("a", b"0123456789");
+    let alice = User::alice(&fixture);
     let options = OpenOptions {
         read: true,
         write: true,
@@ -80,19 +80,19 @@ async fn a_cut_and_a_grown_file_have_the_size_asked_for() {
 }
 
 #[tokio::test]
-async fn bytes_are_counted_as_they_move_for_their_session_and_once_for_the_node() {
-    let house = House::new();
-    let alice = User::alice(&house);
+async fn counts_bytes_per_session_and_once_per_node() {
+    let fixture = Fixture::new();
+    let alice = User::alice(&fixture);
     alice.upload("/a", &[7; 1000]).await.unwrap();
     alice.download("/a").await.unwrap();
     assert_eq!(alice.session.bytes(), (1000, 1000));
     let journal = &alice.vfs.inner.journal;
-    let moved = || {
-        let counts = journal.tally().counts();
+    let transferred = || {
+        let counts = journal.counters().counts();
         (counts.bytes_in, counts.bytes_out)
     };
-    assert_eq!(moved(), (1000, 1000));
-    // The end of the session tells of the same bytes.
+    assert_eq!(transferred(), (1000, 1000));
+    // The session's final event reports the same bytes, which must not be counted again.
     journal.record(Event::SessionEnded {
         account: alice.session.account().clone(),
         peer: alice.session.peer,
@@ -102,30 +102,30 @@ async fn bytes_are_counted_as_they_move_for_their_session_and_once_for_the_node(
         bytes_in: 1000,
         bytes_out: 1000,
     });
-    assert_eq!(moved(), (1000, 1000));
+    assert_eq!(transferred(), (1000, 1000));
 }
 
 #[tokio::test]
-async fn a_download_that_breaks_off_is_told_as_aborted() {
-    let house = House::new();
-    house.put("a", b"content");
-    let check = async |read: usize, asked_for: Option<u64>, closed: bool, expected: &'static str| {
+async fn interrupted_download_is_recorded_as_aborted() {
+    let fixture = Fixture::new();
+    fixture.write_file("a", b"content");
+    let check = async |read: usize, expected_bytes: Option<u64>, closed: bool, expected: &'static str| {
         let journal = Journal::default();
-        let alice = User::new(&house, &house.node_writing(journal.clone()), "alice");
+        let alice = User::new(&fixture, &fixture.node_with_journal(journal.clone()), "alice");
         let file = alice.open("/a", &reading()).await.unwrap();
-        if let Some(bytes) = asked_for {
-            file.is_asked_for(bytes);
+        if let Some(bytes) = expected_bytes {
+            file.set_expected_bytes(bytes);
         }
         file.read_at(0, read).await.unwrap();
         match closed {
             true => file.commit().await.unwrap(),
             false => alice.interrupt(file).await,
         }
-        let told = journal.tally().counts().operations;
+        let operations = journal.counters().counts().operations;
         assert_eq!(
-            told,
+            operations,
             [((expected, "success"), 1)].into(),
-            "{read} of {asked_for:?}, {closed}"
+            "{read} of {expected_bytes:?}, {closed}"
         );
     };
     check(7, None, false, "file-downloaded").await;
@@ -136,16 +136,16 @@ async fn a_download_that_breaks_off_is_told_as_aborted() {
 }
 
 #[tokio::test]
-async fn who_writes_into_what_he_fetches_is_told_to_have_fetched_it() {
-    let house = House::new();
-    house.put("a", b"content");
+async fn read_write_handle_records_upload_and_download() {
+    let fixture = Fixture::new();
+    fixture.write_file("a", b"content");
     let both = OpenOptions {
         write: true,
         ..reading()
     };
     let check = async |closed: bool, expected: [&'static str; 2]| {
         let journal = Journal::default();
-        let alice = User::new(&house, &house.node_writing(journal.clone()), "alice");
+        let alice = User::new(&fixture, &fixture.node_with_journal(journal.clone()), "alice");
         let file = alice.open("/a", &both).await.unwrap();
         assert_eq!(file.read_at(0, 6).await.unwrap(), &b"conten"[..]);
         file.write_at(0, Bytes::from_static(b"c")).await.unwrap();
@@ -153,23 +153,27 @@ async fn who_writes_into_what_he_fetches_is_told_to_have_fetched_it() {
             true => file.commit().await.unwrap(),
             false => alice.interrupt(file).await,
         }
-        let told = journal.tally().counts().operations;
-        assert_eq!(told, expected.map(|verb| ((verb, "success"), 1)).into(), "{closed}");
+        let operations = journal.counters().counts().operations;
+        assert_eq!(
+            operations,
+            expected.map(|verb| ((verb, "success"), 1)).into(),
+            "{closed}"
+        );
     };
     check(true, ["file-uploaded", "file-downloaded"]).await;
     check(false, ["upload-aborted", "download-aborted"]).await;
 }
 
 #[tokio::test]
-async fn a_read_stops_at_once_when_the_right_is_taken_away() {
-    let house = House::new();
-    house.put("a", b"content");
-    let alice = User::alice(&house);
+async fn read_fails_immediately_after_revocation() {
+    let fixture = Fixture::new();
+    fixture.write_file("a", b"content");
+    let alice = User::alice(&fixture);
     let file = alice.open("/a", &reading()).await.unwrap();
     assert_eq!(file.read_at(0, 3).await.unwrap(), &b"con"[..]);
-    house.grants(vec![grant("/", &[List])]);
+    fixture.set_grants(vec![grant("/", &[List])]);
     assert_eq!(file.read_at(0, 3).await, Err(VfsError::Denied(Operation::Read)));
-    house.grants(vec![grant("/", &[List, Read])]);
+    fixture.set_grants(vec![grant("/", &[List, Read])]);
     assert_eq!(file.read_at(0, 3).await.unwrap(), &b"con"[..]);
     alice.session.close(CloseReason::Administrator);
     assert_eq!(
@@ -179,100 +183,110 @@ async fn a_read_stops_at_once_when_the_right_is_taken_away() {
 }
 
 #[tokio::test]
-async fn what_memory_holds_is_had_at_once_whole_or_not_at_all_and_only_where_no_rate_is_set() {
-    let house = House::in_folder(tempfile::tempdir_in("/dev/shm").unwrap());
-    house.put("a", b"content");
-    let alice = User::alice(&house);
+async fn inline_read_needs_full_length_permission_and_no_rate_limit() {
+    let fixture = Fixture::in_folder(tempfile::tempdir_in("/dev/shm").unwrap());
+    fixture.write_file("a", b"content");
+    let alice = User::alice(&fixture);
     let file = alice.open("/a", &reading()).await.unwrap();
-    assert_eq!(file.read_now(0, 7).as_deref(), Some(&b"content"[..]));
-    assert_eq!(file.read_now(0, 8), None, "there are fewer");
+    assert_eq!(file.try_read_at(0, 7).as_deref(), Some(&b"content"[..]));
+    assert_eq!(file.try_read_at(0, 8), None, "returned a short read");
     assert_eq!(alice.session.bytes_out.load(Ordering::Relaxed), 7);
-    house.grants(vec![grant("/", &[List])]);
-    assert_eq!(file.read_now(0, 7), None, "the right was taken away");
+    fixture.set_grants(vec![grant("/", &[List])]);
+    assert_eq!(file.try_read_at(0, 7), None, "read succeeded without permission");
     let limits = Restrictions {
         download_rate: Some(ByteSize(1_000_000)),
         ..Restrictions::default()
     };
-    let paced = Account {
+    let rate_limited = Account {
         restrictions: limits.into(),
         ..account("/alice")
     };
-    house.account("alice", paced);
-    assert_eq!(file.read_now(0, 7), None, "a rate is set");
+    fixture.set_account("alice", rate_limited);
+    assert_eq!(file.try_read_at(0, 7), None, "read bypassed the rate limit");
     assert_eq!(file.read_at(0, 7).await.unwrap(), &b"content"[..]);
 }
 
-/// `opens` a file and says yes of it; no counts only while the file still is as it was found, however busy the machine.
-async fn holds_as_found(opens: impl AsyncFn() -> bool) {
+/// Asserts that `attempt`, which opens a file, returns true. To tolerate a busy machine, a false result is retried if
+/// the attempt took at least `OPEN_SIZE_TTL`.
+async fn assert_while_recently_opened(attempt: impl AsyncFn() -> bool) {
     for _ in 0..20 {
-        let begun = Instant::now();
-        if opens().await {
+        let started = Instant::now();
+        if attempt().await {
             return;
         }
-        assert!(begun.elapsed() >= AS_FOUND_MAX, "it was opened a moment ago");
+        assert!(
+            started.elapsed() >= OPEN_SIZE_TTL,
+            "the check failed although the file was opened recently"
+        );
     }
-    panic!("each time it took longer than {AS_FOUND_MAX:?}");
+    panic!("every attempt took longer than {OPEN_SIZE_TTL:?}");
 }
 
 #[tokio::test]
-async fn a_small_file_in_memory_is_closed_at_once_though_its_name_is_gone() {
-    let house = House::in_folder(tempfile::tempdir_in("/dev/shm").unwrap());
-    let closes_at_once = async || {
-        house.put("a", b"content");
+async fn small_unlinked_file_on_tmpfs_closes_inline() {
+    let fixture = Fixture::in_folder(tempfile::tempdir_in("/dev/shm").unwrap());
+    let closes_inline = async || {
+        fixture.write_file("a", b"content");
         let journal = Journal::default();
-        let alice = User::new(&house, &house.node_writing(journal.clone()), "alice");
+        let alice = User::new(&fixture, &fixture.node_with_journal(journal.clone()), "alice");
         let file = alice.open("/a", &reading()).await.unwrap();
         file.read_at(0, 7).await.unwrap();
-        std::fs::remove_file(house.on_disk("a")).unwrap();
+        std::fs::remove_file(fixture.on_disk("a")).unwrap();
         drop(file);
-        let operations = journal.tally().counts().operations;
+        let operations = journal.counters().counts().operations;
         operations.get(&("file-downloaded", "success")) == Some(&1)
     };
-    holds_as_found(closes_at_once).await;
+    assert_while_recently_opened(closes_inline).await;
 }
 
 #[tokio::test]
-async fn a_small_upload_to_memory_ends_at_once_whatever_its_storage_promises() {
-    let house = House::in_folder(tempfile::tempdir_in("/dev/shm").unwrap());
-    let alice = User::alice(&house);
+async fn small_upload_on_tmpfs_commits_inline_at_any_durability() {
+    let fixture = Fixture::in_folder(tempfile::tempdir_in("/dev/shm").unwrap());
+    let alice = User::alice(&fixture);
     for (name, durability) in [("a", Durability::Strict), ("b", Durability::Relaxed)] {
-        house.storage(|storage| storage.durability = durability);
-        let ends_at_once = async || {
-            let upload = alice.begin(&format!("/{name}"), b"small").await;
-            let at_once = fast_path::ends_at_once(upload.core().unwrap());
+        fixture.update_storage(|storage| storage.durability = durability);
+        let commits_inline = async || {
+            let upload = alice.start_upload(&format!("/{name}"), b"small").await;
+            let inline = fast_path::can_commit_inline(upload.inner().unwrap());
             upload.commit().await.unwrap();
-            assert_eq!(house.get(name).unwrap(), b"small");
-            at_once
+            assert_eq!(fixture.read_file(name).unwrap(), b"small");
+            inline
         };
-        holds_as_found(ends_at_once).await;
+        assert_while_recently_opened(commits_inline).await;
     }
 }
 
 #[tokio::test]
-async fn what_may_have_grown_since_it_was_opened_is_not_given_back_on_the_callers_thread() {
-    let house = House::in_folder(tempfile::tempdir_in("/dev/shm").unwrap());
-    house.storage(|storage| storage.durability = Durability::Relaxed);
-    house.put("a", b"content");
-    let alice = User::alice(&house);
+async fn file_that_may_have_grown_is_not_freed_inline() {
+    let fixture = Fixture::in_folder(tempfile::tempdir_in("/dev/shm").unwrap());
+    fixture.update_storage(|storage| storage.durability = Durability::Relaxed);
+    fixture.write_file("a", b"content");
+    let alice = User::alice(&fixture);
     let read = alice.open("/a", &reading()).await.unwrap();
-    let upload = alice.begin("/b", b"small").await;
-    tokio::time::sleep(AS_FOUND_MAX).await;
+    let upload = alice.start_upload("/b", b"small").await;
+    tokio::time::sleep(OPEN_SIZE_TTL).await;
     assert!(
-        !fast_path::ends_at_once(upload.core().unwrap()),
-        "it may replace a large one"
+        !fast_path::can_commit_inline(upload.inner().unwrap()),
+        "the commit may replace a large file"
     );
-    assert!(fast_path::drops_at_once(read.core().unwrap()), "it has its name");
-    std::fs::remove_file(house.on_disk("a")).unwrap();
-    assert!(!fast_path::drops_at_once(read.core().unwrap()), "it may be large");
+    assert!(
+        fast_path::can_drop_inline(read.inner().unwrap()),
+        "dropping a file that is still linked frees nothing"
+    );
+    std::fs::remove_file(fixture.on_disk("a")).unwrap();
+    assert!(
+        !fast_path::can_drop_inline(read.inner().unwrap()),
+        "the unlinked file may have grown large"
+    );
     upload.commit().await.unwrap();
-    assert_eq!(house.get("b").unwrap(), b"small");
+    assert_eq!(fixture.read_file("b").unwrap(), b"small");
 }
 
 #[tokio::test]
-async fn a_file_is_used_only_as_it_was_opened() {
-    let house = House::new();
-    house.put("a", b"content");
-    let alice = User::alice(&house);
+async fn enforces_open_mode() {
+    let fixture = Fixture::new();
+    fixture.write_file("a", b"content");
+    let alice = User::alice(&fixture);
     let file = alice.open("/a", &reading()).await.unwrap();
     assert!(matches!(
         file.write_at(0, Bytes::from_static(b"x")).await,
@@ -285,29 +299,29 @@ async fn a_file_is_used_only_as_it_was_opened() {
         alice.open("/a", &neither).await.err(),
         Some(VfsError::Unsupported(_))
     ));
-    let make_unwritten = OpenOptions {
+    let create_read_only = OpenOptions {
         create: true,
         ..reading()
     };
     assert!(matches!(
-        alice.open("/c", &make_unwritten).await.err(),
+        alice.open("/c", &create_read_only).await.err(),
         Some(VfsError::Unsupported(_))
     ));
 }
 
 #[tokio::test]
-async fn what_is_no_file_is_not_opened() {
-    let house = House::new();
-    std::fs::create_dir_all(house.on_disk("folder")).unwrap();
+async fn opens_only_regular_files() {
+    let fixture = Fixture::new();
+    std::fs::create_dir_all(fixture.on_disk("folder")).unwrap();
     rustix::fs::mknodat(
         rustix::fs::CWD,
-        house.on_disk("pipe"),
+        fixture.on_disk("pipe"),
         rustix::fs::FileType::Fifo,
         rustix::fs::Mode::RUSR,
         0,
     )
     .unwrap();
-    let alice = User::alice(&house);
+    let alice = User::alice(&fixture);
     for options in [reading(), writing()] {
         assert_eq!(alice.open("/folder", &options).await.err(), Some(VfsError::IsFolder));
         assert_eq!(alice.open("/", &options).await.err(), Some(VfsError::IsFolder));

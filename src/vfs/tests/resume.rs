@@ -1,4 +1,4 @@
-//! Uploads that were interrupted: kept, shown, gone on with, taken over, cleaned.
+//! Tests for retaining, listing, resuming, taking over and cleaning up interrupted uploads.
 
 use std::time::Duration;
 
@@ -6,96 +6,99 @@ use argosy_model::clock::{Clock, UnixMillis};
 use bytes::Bytes;
 use futures_util::FutureExt;
 
-use super::fixture::{House, User, reading, resuming, writing};
+use super::fixture::{Fixture, User, reading, resuming, writing};
 use crate::local::{FaultPoint, Faults};
-use crate::{Cleaned, OpenOptions, VfsError};
+use crate::{CleanupStats, OpenOptions, VfsError};
 
 #[tokio::test]
-async fn an_interrupted_upload_is_kept_and_shown_with_its_size_only_to_its_account() {
-    let house = House::new();
+async fn partial_is_visible_only_to_its_account() {
+    let fixture = Fixture::new();
     let mut shared = super::fixture::account("/alice");
     shared.enabled = true;
-    house.account("eve", shared);
-    let alice = User::alice(&house);
-    let file = alice.begin("/big", b"12345").await;
+    fixture.set_account("eve", shared);
+    let alice = User::alice(&fixture);
+    let file = alice.start_upload("/big", b"12345").await;
     alice.interrupt(file).await;
-    assert_eq!(house.get("big"), None);
-    for user in [&alice, &User::new(&house, &house.node(2), "alice")] {
+    assert_eq!(fixture.read_file("big"), None);
+    for user in [&alice, &User::new(&fixture, &fixture.node(2), "alice")] {
         assert_eq!(user.size("/big").await, Ok(5));
         assert_eq!(user.names("/").await, [("big".to_owned(), 5)]);
     }
-    let eve = User::new(&house, &alice.vfs, "eve");
+    let eve = User::new(&fixture, &alice.vfs, "eve");
     assert_eq!(eve.size("/big").await, Err(VfsError::NotFound));
     assert_eq!(eve.names("/").await, []);
 }
 
 #[tokio::test]
-async fn an_upload_whose_opener_has_gone_is_put_in_order_on_no_thread_of_the_sessions() {
-    let house = House::new();
-    let (tell, told) = std::sync::mpsc::channel();
-    let faults = Faults::planned(move |at| {
-        if at == FaultPoint::Cut {
-            tell.send(std::thread::current().id()).unwrap();
+async fn cancelled_open_is_cleaned_up_off_session_thread() {
+    let fixture = Fixture::new();
+    let (sender, receiver) = std::sync::mpsc::channel();
+    let faults = Faults::from_hook(move |point| {
+        if point == FaultPoint::Truncate {
+            sender.send(std::thread::current().id()).unwrap();
         }
         None
     });
-    let alice = User::new(&house, &house.node_with(1, faults), "alice");
-    let file = alice.begin("/big", b"12345").await;
+    let alice = User::new(&fixture, &fixture.node_with_faults(1, faults), "alice");
+    let file = alice.start_upload("/big", b"12345").await;
     alice.interrupt(file).await;
     let options = resuming();
     let mut opening = Box::pin(alice.open("/big", &options));
-    let busy = alice.keep_storage_busy();
-    assert!(opening.as_mut().now_or_never().is_none(), "it waits for the storage");
+    let busy = alice.block_pool();
+    assert!(
+        opening.as_mut().now_or_never().is_none(),
+        "the open finished although the pool is blocked"
+    );
     busy.wait();
-    // It is open then, and nobody has taken it.
+    // After this, the file is open but the future has not returned it.
     alice.settle().await;
     drop(opening);
     alice.settle().await;
-    let threads: Vec<_> = told.try_iter().collect();
-    assert_eq!(threads.len(), 2, "both ends are put in order");
+    let threads: Vec<_> = receiver.try_iter().collect();
+    assert_eq!(threads.len(), 2, "expected one cleanup for each of the two opens");
     assert!(!threads.contains(&std::thread::current().id()));
 }
 
 #[tokio::test]
-async fn reading_a_kept_partial_is_refused() {
-    let house = House::new();
-    let alice = User::alice(&house);
-    let file = alice.begin("/big", b"12345").await;
+async fn rejects_reading_partial() {
+    let fixture = Fixture::new();
+    let alice = User::alice(&fixture);
+    let file = alice.start_upload("/big", b"12345").await;
     alice.interrupt(file).await;
-    let refused = VfsError::Denied(argosy_model::catalog::Operation::Read);
-    assert_eq!(alice.open("/big", &reading()).await.err(), Some(refused));
+    let denied = VfsError::Denied(argosy_model::catalog::Operation::Read);
+    assert_eq!(alice.open("/big", &reading()).await.err(), Some(denied));
 }
 
 #[tokio::test]
-async fn a_kept_partial_is_hidden_where_a_finished_file_has_the_name() {
-    let house = House::new();
-    let alice = User::alice(&house);
-    let file = alice.begin("/big", b"12345").await;
+async fn published_file_hides_partial() {
+    let fixture = Fixture::new();
+    let alice = User::alice(&fixture);
+    let file = alice.start_upload("/big", b"12345").await;
     alice.interrupt(file).await;
-    house.put("big", b"whole file");
+    fixture.write_file("big", b"whole file");
     assert_eq!(alice.size("/big").await, Ok(10));
     assert_eq!(alice.names("/").await, [("big".to_owned(), 10)]);
     assert_eq!(alice.download("/big").await.unwrap(), b"whole file");
 }
 
 #[tokio::test]
-async fn an_interrupted_upload_is_removed_where_the_storage_says_so() {
-    let house = House::new();
-    house.storage(|storage| storage.keep_partial_uploads = false);
-    let alice = User::alice(&house);
-    let file = alice.begin("/big", b"12345").await;
+async fn interrupted_upload_is_removed_if_partials_are_disabled() {
+    let fixture = Fixture::new();
+    fixture.update_storage(|storage| storage.keep_partial_uploads = false);
+    let alice = User::alice(&fixture);
+    let file = alice.start_upload("/big", b"12345").await;
     alice.interrupt(file).await;
     assert_eq!(alice.size("/big").await, Err(VfsError::NotFound));
-    assert!(house.staged().is_empty());
+    assert!(fixture.staged_files().is_empty());
 }
 
 #[tokio::test]
-async fn an_interrupted_upload_is_resumed_on_another_node() {
-    let house = House::new();
-    let alice = User::alice(&house);
-    let file = alice.begin("/big", b"12345").await;
+async fn resumes_on_another_node() {
+    let fixture = Fixture::new();
+    let alice = User::alice(&fixture);
+    let file = alice.start_upload("/big", b"12345").await;
     alice.interrupt(file).await;
-    let other = User::new(&house, &house.node(2), "alice");
+    let other = User::new(&fixture, &fixture.node(2), "alice");
     let no_create = OpenOptions {
         create: false,
         ..resuming()
@@ -104,15 +107,15 @@ async fn an_interrupted_upload_is_resumed_on_another_node() {
     assert_eq!(file.attributes().await.unwrap().size, 5);
     file.write_at(5, Bytes::from_static(b"6789")).await.unwrap();
     file.commit().await.unwrap();
-    assert_eq!(house.get("big").unwrap(), b"123456789");
-    assert!(house.staged().is_empty());
+    assert_eq!(fixture.read_file("big").unwrap(), b"123456789");
+    assert!(fixture.staged_files().is_empty());
 }
 
 #[tokio::test]
-async fn appending_goes_on_at_the_end_of_a_partial() {
-    let house = House::new();
-    let alice = User::alice(&house);
-    let file = alice.begin("/big", b"12345").await;
+async fn append_continues_at_end_of_partial() {
+    let fixture = Fixture::new();
+    let alice = User::alice(&fixture);
+    let file = alice.start_upload("/big", b"12345").await;
     alice.interrupt(file).await;
     let append = OpenOptions {
         append: true,
@@ -121,22 +124,22 @@ async fn appending_goes_on_at_the_end_of_a_partial() {
     let file = alice.open("/big", &append).await.unwrap();
     file.write_at(0, Bytes::from_static(b"678")).await.unwrap();
     file.commit().await.unwrap();
-    assert_eq!(house.get("big").unwrap(), b"12345678");
+    assert_eq!(fixture.read_file("big").unwrap(), b"12345678");
 }
 
 #[tokio::test]
-async fn the_old_writer_of_an_upload_taken_over_can_neither_write_nor_publish_nor_delete() {
-    let house = House::new();
+async fn old_writer_cannot_write_publish_or_delete_after_takeover() {
+    let fixture = Fixture::new();
     for nodes in [(1, 1), (1, 2)] {
-        let first = house.node(nodes.0);
+        let first = fixture.node(nodes.0);
         let second = if nodes.0 == nodes.1 {
             first.clone()
         } else {
-            house.node(nodes.1)
+            fixture.node(nodes.1)
         };
-        let old = User::new(&house, &first, "alice");
-        let new = User::new(&house, &second, "alice");
-        let writer = old.begin("/big", b"12345").await;
+        let old = User::new(&fixture, &first, "alice");
+        let new = User::new(&fixture, &second, "alice");
+        let writer = old.start_upload("/big", b"12345").await;
         let publisher = old.open("/big", &resuming()).await.unwrap();
         let taker = new.open("/big", &resuming()).await.unwrap();
         assert_eq!(
@@ -149,76 +152,79 @@ async fn the_old_writer_of_an_upload_taken_over_can_neither_write_nor_publish_no
             Err(VfsError::TakenOver | VfsError::NotFound)
         ));
         old.interrupt(writer).await;
-        assert_eq!(house.staged().len(), 1);
+        assert_eq!(fixture.staged_files().len(), 1);
         taker.write_at(5, Bytes::from_static(b"new")).await.unwrap();
         taker.commit().await.unwrap();
-        assert_eq!(house.get("big").unwrap(), b"12345new");
-        assert!(house.staged().is_empty());
-        std::fs::remove_file(house.on_disk("big")).unwrap();
+        assert_eq!(fixture.read_file("big").unwrap(), b"12345new");
+        assert!(fixture.staged_files().is_empty());
+        std::fs::remove_file(fixture.on_disk("big")).unwrap();
     }
 }
 
 #[tokio::test]
-async fn a_partial_is_cut_to_what_is_whole_from_its_beginning() {
-    let house = House::new();
-    let alice = User::alice(&house);
-    let file = alice.begin("/big", b"12345").await;
+async fn partial_is_truncated_to_contiguous_prefix() {
+    let fixture = Fixture::new();
+    let alice = User::alice(&fixture);
+    let file = alice.start_upload("/big", b"12345").await;
     file.write_at(100, Bytes::from_static(b"ahead")).await.unwrap();
     alice.interrupt(file).await;
     assert_eq!(alice.size("/big").await, Ok(5));
 }
 
 #[tokio::test]
-async fn an_empty_upload_that_was_interrupted_leaves_nothing() {
-    let house = House::new();
-    let alice = User::alice(&house);
+async fn interrupted_empty_upload_leaves_nothing() {
+    let fixture = Fixture::new();
+    let alice = User::alice(&fixture);
     let file = alice.open("/big", &writing()).await.unwrap();
     alice.interrupt(file).await;
-    assert!(house.staged().is_empty());
+    assert!(fixture.staged_files().is_empty());
 }
 
 #[tokio::test]
-async fn a_partial_can_be_removed_by_its_account() {
-    let house = House::new();
-    let alice = User::alice(&house);
-    let file = alice.begin("/big", b"12345").await;
+async fn account_can_remove_its_partial() {
+    let fixture = Fixture::new();
+    let alice = User::alice(&fixture);
+    let file = alice.start_upload("/big", b"12345").await;
     alice.interrupt(file).await;
-    User::new(&house, &house.node(2), "alice").remove("/big").await.unwrap();
-    assert!(house.staged().is_empty());
+    User::new(&fixture, &fixture.node(2), "alice")
+        .remove("/big")
+        .await
+        .unwrap();
+    assert!(fixture.staged_files().is_empty());
     assert_eq!(alice.remove("/big").await, Err(VfsError::NotFound));
 }
 
 #[tokio::test]
-async fn a_file_uploaded_anew_takes_its_partial_away() {
-    let house = House::new();
-    let alice = User::alice(&house);
-    let file = alice.begin("/big", b"12345").await;
+async fn new_upload_removes_partial() {
+    let fixture = Fixture::new();
+    let alice = User::alice(&fixture);
+    let file = alice.start_upload("/big", b"12345").await;
     alice.interrupt(file).await;
     alice.upload("/big", b"all of it").await.unwrap();
-    assert!(house.staged().is_empty());
+    assert!(fixture.staged_files().is_empty());
 }
 
 #[tokio::test]
-async fn an_upload_that_nobody_writes_to_is_shown_as_a_partial_after_a_while() {
-    let mut house = House::new();
-    let alice = User::alice(&house);
-    let _file = alice.begin("/big", b"12345").await;
+async fn idle_upload_becomes_visible_as_partial() {
+    let mut fixture = Fixture::new();
+    let alice = User::alice(&fixture);
+    let _file = alice.start_upload("/big", b"12345").await;
     let now = Clock::system().now().0;
-    house.clock = Clock::fixed(UnixMillis(now + 60_000));
-    let later = User::new(&house, &house.node(2), "alice");
+    fixture.clock = Clock::fixed(UnixMillis(now + 60_000));
+    let later = User::new(&fixture, &fixture.node(2), "alice");
     assert_eq!(later.size("/big").await, Ok(5));
 }
 
 #[tokio::test]
-async fn an_upload_left_open_with_a_gap_is_shown_up_to_the_gap_where_it_is_gone_on_with() {
-    let mut house = House::new();
-    let alice = User::alice(&house);
-    let file = alice.begin("/big", &[1; 65_536]).await;
+async fn idle_upload_with_gap_is_listed_and_resumed_at_gap() {
+    let mut fixture = Fixture::new();
+    let alice = User::alice(&fixture);
+    let file = alice.start_upload("/big", &[1; 65_536]).await;
     file.write_at(16 << 20, Bytes::from_static(b"ahead")).await.unwrap();
     std::mem::forget(file);
     let now = Clock::system().now().0;
-    house.clock = Clock::fixed(UnixMillis(now + 60_000));
-    let later = User::new(&house, &house.node(2), "alice");
+    fixture.clock = Clock::fixed(UnixMillis(now + 60_000));
+    let later = User::new(&fixture, &fixture.node(2), "alice");
     assert_eq!(later.size("/big").await, Ok(65_536));
     assert_eq!(later.names("/").await, [("big".to_owned(), 65_536)]);
     let file = later.open("/big", &resuming()).await.unwrap();
@@ -226,27 +232,27 @@ async fn an_upload_left_open_with_a_gap_is_shown_up_to_the_gap_where_it_is_gone_
 }
 
 #[tokio::test]
-async fn a_gap_that_another_session_of_the_node_left_within_one_block_is_gone_on_with_before_it() {
-    let mut house = House::new();
-    house.clock = Clock::fixed(UnixMillis(Clock::system().now().0 + 60_000));
-    let alice = User::alice(&house);
-    let file = alice.begin("/big", b"12345").await;
+async fn takeover_on_same_node_resumes_at_sub_block_gap() {
+    let mut fixture = Fixture::new();
+    fixture.clock = Clock::fixed(UnixMillis(Clock::system().now().0 + 60_000));
+    let alice = User::alice(&fixture);
+    let file = alice.start_upload("/big", b"12345").await;
     file.write_at(7, Bytes::from_static(b"ahead")).await.unwrap();
-    let again = User::new(&house, &alice.vfs, "alice");
+    let again = User::new(&fixture, &alice.vfs, "alice");
     assert_eq!(again.size("/big").await, Ok(5));
     assert_eq!(again.names("/").await, [("big".to_owned(), 5)]);
-    let taken = again.open("/big", &resuming()).await.unwrap();
-    assert_eq!(taken.attributes().await.unwrap().size, 5);
+    let resumed = again.open("/big", &resuming()).await.unwrap();
+    assert_eq!(resumed.attributes().await.unwrap().size, 5);
 }
 
 #[tokio::test]
-async fn staged_names_hold_the_node_and_randomness_and_cannot_be_named_by_clients() {
-    let house = House::new();
-    let alice = User::alice(&house);
-    let _one = alice.begin("/a", b"1").await;
-    let _two = alice.begin("/b", b"2").await;
-    let names: Vec<_> = house
-        .staged()
+async fn staged_names_are_unique_and_unreachable_by_clients() {
+    let fixture = Fixture::new();
+    let alice = User::alice(&fixture);
+    let _one = alice.start_upload("/a", b"1").await;
+    let _two = alice.start_upload("/b", b"2").await;
+    let names: Vec<_> = fixture
+        .staged_files()
         .iter()
         .map(|file| file.file_name().unwrap().to_owned())
         .collect();
@@ -256,53 +262,59 @@ async fn staged_names_hold_the_node_and_randomness_and_cannot_be_named_by_client
             .all(|name| name.to_str().unwrap().contains("-0000000000000001-"))
     );
     assert_ne!(names[0], names[1]);
-    house.account("root", super::fixture::account("/"));
-    let root = User::new(&house, &alice.vfs, "root");
+    fixture.set_account("root", super::fixture::account("/"));
+    let root = User::new(&fixture, &alice.vfs, "root");
     assert!(root.names("/").await.iter().all(|(name, _)| name != ".argosy-staging"));
-    for at in [
+    for target in [
         "/.argosy-staging",
         "/.ARGOSY-Staging",
         "/.argosy-staging/x",
         "/.Argosy-Staging. .",
         "/alice/.argosy-staging",
     ] {
-        assert!(matches!(root.lstat(at).await, Err(VfsError::InvalidName(_))), "{at}");
         assert!(
-            matches!(root.open(at, &writing()).await.err(), Some(VfsError::InvalidName(_))),
-            "{at}"
+            matches!(root.lstat(target).await, Err(VfsError::InvalidName(_))),
+            "{target}"
         );
         assert!(
-            matches!(root.list(at).await.err(), Some(VfsError::InvalidName(_))),
-            "{at}"
+            matches!(
+                root.open(target, &writing()).await.err(),
+                Some(VfsError::InvalidName(_))
+            ),
+            "{target}"
         );
         assert!(
-            matches!(root.rename("/alice", at, true).await, Err(VfsError::InvalidName(_))),
-            "{at}"
+            matches!(root.list(target).await.err(), Some(VfsError::InvalidName(_))),
+            "{target}"
+        );
+        assert!(
+            matches!(root.rename("/alice", target, true).await, Err(VfsError::InvalidName(_))),
+            "{target}"
         );
     }
-    std::os::unix::fs::symlink(".argosy-staging", house.root().join("door")).unwrap();
+    std::os::unix::fs::symlink(".argosy-staging", fixture.root().join("door")).unwrap();
     assert_eq!(root.list("/door").await.err(), Some(VfsError::NotFound));
 }
 
 #[tokio::test]
-async fn of_many_sessions_that_take_over_at_the_same_moment_one_publishes_a_whole_file() {
-    let house = House::new();
-    let nodes = [house.node(1), house.node(2), house.node(3)];
+async fn concurrent_takeovers_publish_complete_file() {
+    let fixture = Fixture::new();
+    let nodes = [fixture.node(1), fixture.node(2), fixture.node(3)];
     for round in 0..20 {
-        let at = format!("/big-{round}");
-        let alice = User::new(&house, &nodes[0], "alice");
-        let file = alice.begin(&at, b"12345").await;
+        let target = format!("/big-{round}");
+        let alice = User::new(&fixture, &nodes[0], "alice");
+        let file = alice.start_upload(&target, b"12345").await;
         alice.interrupt(file).await;
         let takers: Vec<_> = nodes
             .iter()
             .map(|node| {
-                let (user, at) = (User::new(&house, node, "alice"), at.clone());
+                let (user, target) = (User::new(&fixture, node, "alice"), target.clone());
                 tokio::spawn(async move {
                     let options = OpenOptions {
                         create: false,
                         ..resuming()
                     };
-                    let file = user.open(&at, &options).await?;
+                    let file = user.open(&target, &options).await?;
                     file.write_at(5, Bytes::from_static(b"678")).await?;
                     file.commit().await
                 })
@@ -317,38 +329,44 @@ async fn of_many_sessions_that_take_over_at_the_same_moment_one_publishes_a_whol
             }
         }
         assert!(published >= 1, "round {round}");
-        assert_eq!(house.get(&at[1..]).unwrap(), b"12345678");
+        assert_eq!(fixture.read_file(&target[1..]).unwrap(), b"12345678");
     }
-    assert!(house.staged().is_empty());
+    assert!(fixture.staged_files().is_empty());
 }
 
-/// Leaves a staged file as a killed node does: its handle never ends.
-async fn killed_upload(user: &User, at: &str) {
-    std::mem::forget(user.begin(at, b"12345").await);
+/// Simulates a crash by leaking the handle of a staged upload.
+async fn leak_upload(user: &User, target: &str) {
+    std::mem::forget(user.start_upload(target, b"12345").await);
 }
 
 #[tokio::test]
-async fn a_node_keeps_its_leftovers_for_resume_at_its_next_start() {
-    let house = House::new();
-    let before = User::alice(&house);
-    killed_upload(&before, "/big").await;
-    let other = house.node(2);
-    assert_eq!(other.clean_at_start().await, Cleaned::default());
-    let after = User::alice(&house);
-    assert_eq!(after.vfs.clean_at_start().await, Cleaned { kept: 1, removed: 0 });
+async fn restart_retains_own_leftovers() {
+    let fixture = Fixture::new();
+    let before = User::alice(&fixture);
+    leak_upload(&before, "/big").await;
+    let other = fixture.node(2);
+    assert_eq!(other.clean_at_start().await, CleanupStats::default());
+    let after = User::alice(&fixture);
+    assert_eq!(
+        after.vfs.clean_at_start().await,
+        CleanupStats {
+            retained: 1,
+            removed: 0
+        }
+    );
     assert_eq!(after.size("/big").await, Ok(5));
 }
 
 #[tokio::test]
-async fn what_came_of_a_read_only_file_is_kept_and_gone_on_with_and_stays_read_only() {
+async fn read_only_upload_is_resumable_and_stays_read_only() {
     use std::os::unix::fs::PermissionsExt;
     let read_only = OpenOptions {
         mode: Some(0o444),
         ..writing()
     };
     for is_killed in [false, true] {
-        let house = House::new();
-        let before = User::alice(&house);
+        let fixture = Fixture::new();
+        let before = User::alice(&fixture);
         let file = before.open("/big", &read_only).await.unwrap();
         file.write_at(0, Bytes::from_static(b"12345")).await.unwrap();
         if is_killed {
@@ -356,131 +374,168 @@ async fn what_came_of_a_read_only_file_is_kept_and_gone_on_with_and_stays_read_o
         } else {
             before.interrupt(file).await;
         }
-        // Root is kept out by no mode: then this holds by itself.
-        let after = User::alice(&house);
+        // Root ignores file modes, so this passes trivially when run as root.
+        let after = User::alice(&fixture);
         let cleaned = after.vfs.clean_at_start().await;
-        assert_eq!((cleaned.kept, cleaned.removed), (u64::from(is_killed), 0));
+        assert_eq!((cleaned.retained, cleaned.removed), (u64::from(is_killed), 0));
         let file = after.open("/big", &resuming()).await.unwrap();
         file.write_at(5, Bytes::from_static(b"678")).await.unwrap();
         file.commit().await.unwrap();
-        assert_eq!(house.get("big").unwrap(), b"12345678");
-        let mode = std::fs::metadata(house.on_disk("big")).unwrap().permissions().mode();
+        assert_eq!(fixture.read_file("big").unwrap(), b"12345678");
+        let mode = std::fs::metadata(fixture.on_disk("big")).unwrap().permissions().mode();
         assert_eq!(mode & 0o7777, 0o444);
     }
 }
 
 #[tokio::test]
-async fn leftovers_with_a_gap_are_kept_up_to_the_gap() {
-    let house = House::new();
-    let file = User::alice(&house).begin("/big", &[1; 65_536]).await;
+async fn restart_truncates_leftovers_at_gap() {
+    let fixture = Fixture::new();
+    let file = User::alice(&fixture).start_upload("/big", &[1; 65_536]).await;
     file.write_at(16 << 20, Bytes::from_static(b"ahead")).await.unwrap();
     std::mem::forget(file);
-    let after = User::alice(&house);
-    assert_eq!(after.vfs.clean_at_start().await, Cleaned { kept: 1, removed: 0 });
+    let after = User::alice(&fixture);
+    assert_eq!(
+        after.vfs.clean_at_start().await,
+        CleanupStats {
+            retained: 1,
+            removed: 0
+        }
+    );
     assert_eq!(after.size("/big").await, Ok(65_536));
 }
 
 #[tokio::test]
-async fn a_node_removes_its_leftovers_at_its_next_start_where_the_storage_says_so() {
-    let house = House::new();
-    house.storage(|storage| storage.keep_partial_uploads = false);
-    killed_upload(&User::alice(&house), "/big").await;
-    let after = User::alice(&house);
-    let running = after.begin("/other", b"x").await;
-    assert_eq!(after.vfs.clean_at_start().await, Cleaned { kept: 0, removed: 1 });
+async fn restart_removes_leftovers_if_partials_are_disabled() {
+    let fixture = Fixture::new();
+    fixture.update_storage(|storage| storage.keep_partial_uploads = false);
+    leak_upload(&User::alice(&fixture), "/big").await;
+    let after = User::alice(&fixture);
+    let running = after.start_upload("/other", b"x").await;
+    assert_eq!(
+        after.vfs.clean_at_start().await,
+        CleanupStats {
+            retained: 0,
+            removed: 1
+        }
+    );
     running.commit().await.unwrap();
 }
 
 #[tokio::test]
-async fn what_a_killed_node_had_published_by_a_link_is_not_kept_for_resume() {
-    let house = House::new();
-    killed_upload(&User::alice(&house), "/big").await;
-    std::fs::hard_link(house.staged().remove(0), house.on_disk("big")).unwrap();
-    let after = User::alice(&house);
-    assert_eq!(after.vfs.clean_at_start().await, Cleaned { kept: 0, removed: 1 });
+async fn restart_removes_leftover_already_published_by_link() {
+    let fixture = Fixture::new();
+    leak_upload(&User::alice(&fixture), "/big").await;
+    std::fs::hard_link(fixture.staged_files().remove(0), fixture.on_disk("big")).unwrap();
+    let after = User::alice(&fixture);
+    assert_eq!(
+        after.vfs.clean_at_start().await,
+        CleanupStats {
+            retained: 0,
+            removed: 1
+        }
+    );
     assert_eq!(after.download("/big").await.unwrap(), b"12345");
     after.rename("/big", "/done", false).await.unwrap();
     assert_eq!(after.size("/big").await, Err(VfsError::NotFound));
 }
 
 #[tokio::test]
-async fn a_name_reserved_by_a_killed_node_is_free_after_its_next_start() {
-    let house = House::new();
-    let before = User::alice(&house);
+async fn restart_releases_reserved_name() {
+    let fixture = Fixture::new();
+    let before = User::alice(&fixture);
     let exclusive = OpenOptions {
         exclusive: true,
         ..resuming()
     };
     std::mem::forget(before.open("/only", &exclusive).await.unwrap());
-    assert_eq!(house.get("only").unwrap(), b"");
-    house.node(1).clean_at_start().await;
-    assert_eq!(house.get("only"), None);
+    assert_eq!(fixture.read_file("only").unwrap(), b"");
+    fixture.node(1).clean_at_start().await;
+    assert_eq!(fixture.read_file("only"), None);
 }
 
 #[tokio::test]
-async fn what_lies_on_a_storage_that_is_mounted_after_the_start_is_put_in_order_later() {
-    let house = House::new();
-    killed_upload(&User::alice(&house), "/big").await;
-    let (root, elsewhere) = (house.root(), house.root().with_extension("unmounted"));
+async fn cleans_storage_mounted_after_start() {
+    let fixture = Fixture::new();
+    leak_upload(&User::alice(&fixture), "/big").await;
+    let (root, elsewhere) = (fixture.root(), fixture.root().with_extension("unmounted"));
     std::fs::rename(root, &elsewhere).unwrap();
-    let after = User::alice(&house);
-    assert_eq!(after.vfs.clean_at_start().await, Cleaned::default());
+    let after = User::alice(&fixture);
+    assert_eq!(after.vfs.clean_at_start().await, CleanupStats::default());
     std::fs::rename(&elsewhere, root).unwrap();
-    let running = after.begin("/other", b"x").await;
-    assert_eq!(after.vfs.clean_at_start().await, Cleaned { kept: 1, removed: 0 });
+    let running = after.start_upload("/other", b"x").await;
+    assert_eq!(
+        after.vfs.clean_at_start().await,
+        CleanupStats {
+            retained: 1,
+            removed: 0
+        }
+    );
     running.commit().await.unwrap();
 }
 
 #[tokio::test]
-async fn a_name_that_is_free_again_is_not_freed_once_more_when_what_was_kept_is_cleaned() {
-    let mut house = House::new();
-    let alice = User::alice(&house);
+async fn cleanup_does_not_release_reservation_twice() {
+    let mut fixture = Fixture::new();
+    let alice = User::alice(&fixture);
     let exclusive = OpenOptions {
         exclusive: true,
         ..resuming()
     };
     let file = alice.open("/only", &exclusive).await.unwrap();
     file.write_at(0, Bytes::from_static(b"12345")).await.unwrap();
-    // Somebody's empty file gets the number of the one that reserved the name, as file systems do it.
-    std::fs::hard_link(house.on_disk("only"), house.on_disk("next")).unwrap();
+    // Simulate inode reuse, in which an unrelated empty file gets the reservation's inode number.
+    std::fs::hard_link(fixture.on_disk("only"), fixture.on_disk("next")).unwrap();
     alice.interrupt(file).await;
-    std::fs::rename(house.on_disk("next"), house.on_disk("only")).unwrap();
-    house.clock = Clock::fixed(UnixMillis(Clock::system().now().0 + 3_600_000));
-    let cleaned = house.node(1).clean_departed(&[1], Duration::from_secs(1800)).await;
-    assert_eq!(cleaned, Cleaned { kept: 0, removed: 1 });
-    assert_eq!(house.get("only").unwrap(), b"");
+    std::fs::rename(fixture.on_disk("next"), fixture.on_disk("only")).unwrap();
+    fixture.clock = Clock::fixed(UnixMillis(Clock::system().now().0 + 3_600_000));
+    let cleaned = fixture.node(1).clean_departed(&[1], Duration::from_secs(1800)).await;
+    assert_eq!(
+        cleaned,
+        CleanupStats {
+            retained: 0,
+            removed: 1
+        }
+    );
+    assert_eq!(fixture.read_file("only").unwrap(), b"");
 }
 
 #[tokio::test]
-async fn staged_files_of_a_node_that_has_left_are_cleaned_by_age_and_of_a_member_never() {
-    let mut house = House::new();
-    killed_upload(&User::new(&house, &house.node(3), "alice"), "/big").await;
-    house.clock = Clock::fixed(UnixMillis(Clock::system().now().0 + 3_600_000));
-    let node = house.node(1);
-    let hour = Duration::from_secs(1800);
-    assert_eq!(node.clean_departed(&[1, 2, 3], hour).await, Cleaned::default());
+async fn cleans_old_files_of_departed_nodes_but_not_members() {
+    let mut fixture = Fixture::new();
+    leak_upload(&User::new(&fixture, &fixture.node(3), "alice"), "/big").await;
+    fixture.clock = Clock::fixed(UnixMillis(Clock::system().now().0 + 3_600_000));
+    let node = fixture.node(1);
+    let max_age = Duration::from_secs(1800);
+    assert_eq!(node.clean_departed(&[1, 2, 3], max_age).await, CleanupStats::default());
     assert_eq!(
         node.clean_departed(&[1, 2], Duration::from_secs(7200)).await,
-        Cleaned::default()
+        CleanupStats::default()
     );
     assert_eq!(
-        node.clean_departed(&[1, 2], hour).await,
-        Cleaned { kept: 0, removed: 1 }
+        node.clean_departed(&[1, 2], max_age).await,
+        CleanupStats {
+            retained: 0,
+            removed: 1
+        }
     );
-    assert!(house.staged().is_empty());
+    assert!(fixture.staged_files().is_empty());
 }
 
 #[tokio::test]
-async fn a_record_whose_writer_was_killed_goes_once_it_is_old() {
-    let mut house = House::new();
-    killed_upload(&User::new(&house, &house.node(3), "alice"), "/big").await;
-    let bytes = house.staged().pop().unwrap();
-    std::fs::write(bytes.with_file_name(".upload-0123-89ab"), b"{").unwrap();
+async fn removes_unfinished_record_once_old() {
+    let mut fixture = Fixture::new();
+    leak_upload(&User::new(&fixture, &fixture.node(3), "alice"), "/big").await;
+    let data_file = fixture.staged_files().pop().unwrap();
+    std::fs::write(data_file.with_file_name(".upload-0123-89ab"), b"{").unwrap();
     let day = Duration::from_secs(24 * 3600);
     for (later_millis, removed) in [(60_000, 0), (7_200_000, 1)] {
-        house.clock = Clock::fixed(UnixMillis(Clock::system().now().0 + later_millis));
-        let cleaned = house.node(1).clean_departed(&[1, 2], day).await;
-        assert_eq!(cleaned, Cleaned { kept: 0, removed }, "after {later_millis} ms");
+        fixture.clock = Clock::fixed(UnixMillis(Clock::system().now().0 + later_millis));
+        let cleaned = fixture.node(1).clean_departed(&[1, 2], day).await;
+        assert_eq!(
+            cleaned,
+            CleanupStats { retained: 0, removed },
+            "after {later_millis} ms"
+        );
     }
-    assert_eq!(house.staged(), [bytes]);
+    assert_eq!(fixture.staged_files(), [data_file]);
 }

@@ -1,34 +1,35 @@
-//! The account API: what an account sees and changes of itself, as JSON under `/api/account/v1`.
+//! The account API under `/api/account/v1`, through which an account manages its own credentials and sessions.
 //!
-//! | Request | Body | Answer |
+//! | Request | Body | Response |
 //! |---|---|---|
 //! | `GET /tokens` | | `{"tokens": [TOKEN]}` |
-//! | `POST /tokens` | `{"name", "scope"?, "folder"?, "expires_at"?}` | 201, TOKEN with its `secret`, once |
+//! | `POST /tokens` | `{"name", "scope"?, "folder"?, "expires_at"?}` | 201, TOKEN with its `secret` (only here) |
 //! | `DELETE /tokens/NAME` | | 204 |
 //! | `GET /keys` | | `{"keys": [KEY]}` |
 //! | `POST /keys` | `{"key", "comment"?, "expires_at"?}` | 201, KEY |
 //! | `DELETE /keys/ID` | | 204 |
 //! | `POST /password` | `{"new", "password"?}` | 204 |
-//! | `GET /sessions` | | `{"sessions": [SESSION], "silent_nodes": [NAME]}` |
+//! | `GET /sessions` | | `{"sessions": [SESSION], "unresponsive_nodes": [NAME]}` |
 //! | `DELETE /sessions/ID` | | 204 |
-//! | `GET /openapi.json` | | all this, for tools |
+//! | `GET /openapi.json` | | the OpenAPI document |
 //!
-//! TOKEN is `{"name", "scope", "folder", "created_at", "expires_at"}` with the scope `read`, `upload` or `all`; KEY is
-//! `{"id", "fingerprint", "key", "comment", "expires_at"}`; SESSION is `{"id", "node", "protocol", "from",
-//! "started_at", "credential", "browser"}`. Moments are RFC 3339, or null where there is none. Refusals are problem
-//! details, as those of the file API.
+//! TOKEN is `{"name", "scope", "folder", "created_at", "expires_at"}`, where the scope is `read`, `upload` or `all`.
+//! KEY is `{"id", "fingerprint", "key", "comment", "expires_at"}`. SESSION is `{"id", "node", "protocol", "from",
+//! "started_at", "credential", "browser"}`. Timestamps are RFC 3339, or null if unset. Errors are problem details, as
+//! in the file API.
 //!
-//! Who asks proves it as for the file API, but not by a token: what leaks of one must not make others. With Basic the
-//! present password is the one of the header, and one that must be changed can be changed here.
+//! Clients authenticate as for the file API, except that tokens are not accepted: a leaked token must not be able to
+//! create more credentials. With Basic authentication, `POST /password` takes the current password from the header and
+//! also accepts one that must be changed.
 
 use std::sync::Arc;
 
-use argosy_auth::self_service::fingerprint_of;
-use argosy_auth::{NewKey, NotChanged, SelfServiceError};
+use argosy_auth::self_service::key_fingerprint;
+use argosy_auth::{NewKey, PasswordChangeError, SelfServiceError};
 use argosy_model::catalog::{Account, AccountToken, AuthorizedKey, Object, TokenRights};
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::SessionId;
-use argosy_service::account_sessions::OwnSession;
+use argosy_service::account_sessions::AccountSession;
 use http::request::Parts;
 use http::{Method, Request, StatusCode, header};
 use http_body_util::{BodyExt, Limited};
@@ -38,20 +39,20 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use zeroize::Zeroizing;
 
-use super::{PREFIX, end_session, new_token, openapi, status};
-use crate::auth::{self, NoSession};
+use super::{PREFIX, end_session, error_status, openapi, parse_new_token};
+use crate::auth::{self, RequestAuthError};
 use crate::connection::Connection;
-use crate::limits::JSON_BYTES_MAX;
+use crate::limits::MAX_JSON_BYTES;
 use crate::response::{self, Response};
 use crate::session_cache::SessionGuard;
 use crate::uri::decode;
 use crate::{files, web_session};
 
-type Refusal = Box<Response>;
+type ErrorResponse = Box<Response>;
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct TokenWish {
+struct CreateTokenRequest {
     name: String,
     #[serde(default)]
     scope: TokenRights,
@@ -62,7 +63,7 @@ struct TokenWish {
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct KeyWish {
+struct AddKeyRequest {
     key: String,
     comment: Option<String>,
     expires_at: Option<String>,
@@ -70,239 +71,265 @@ struct KeyWish {
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct PasswordWish {
+struct ChangePasswordRequest {
     new: String,
     password: Option<String>,
 }
 
-/// Answers one request.
-pub async fn answer(connection: &Arc<Connection>, request: Request<Incoming>) -> Response {
+/// Handles an account API request.
+pub async fn handle(connection: &Arc<Connection>, request: Request<Incoming>) -> Response {
     let (head, mut body) = request.into_parts();
-    let done = route(connection, &head, &mut body).await;
-    let answer = done.unwrap_or_else(|refused| *refused);
-    if answer.status().is_client_error() {
-        files::discard(&mut body).await;
+    let result = route(connection, &head, &mut body).await;
+    let response = result.unwrap_or_else(|error| *error);
+    if response.status().is_client_error() {
+        files::discard_body(&mut body).await;
     }
     match head.method {
-        Method::HEAD => answer.map(|_| response::nothing()),
-        _ => answer,
+        Method::HEAD => response.map(|_| response::empty_body()),
+        _ => response,
     }
 }
 
-async fn route(connection: &Connection, head: &Parts, body: &mut Incoming) -> Result<Response, Refusal> {
-    let place = head.uri.path().strip_prefix(PREFIX).unwrap_or_default();
-    let mut parts = place.trim_start_matches('/').splitn(2, '/');
-    let (noun, one) = (parts.next().unwrap_or_default(), parts.next());
-    let allowed = match (noun, one) {
+async fn route(connection: &Connection, head: &Parts, body: &mut Incoming) -> Result<Response, ErrorResponse> {
+    let path = head.uri.path().strip_prefix(PREFIX).unwrap_or_default();
+    let mut parts = path.trim_start_matches('/').splitn(2, '/');
+    let (resource, item) = (parts.next().unwrap_or_default(), parts.next());
+    let allowed = match (resource, item) {
         ("tokens" | "keys", None) => "GET, HEAD, POST",
-        ("sessions" | openapi::PLACE, None) => "GET, HEAD",
+        ("sessions" | openapi::DOCUMENT_PATH, None) => "GET, HEAD",
         ("password", None) => "POST",
         ("tokens" | "keys" | "sessions", Some(_)) => "DELETE",
         _ => {
-            let detail = "the account API has tokens, keys, sessions and password here";
+            let detail = "no such resource; the account API provides tokens, keys, sessions and password";
             return Err(Box::new(response::problem(StatusCode::NOT_FOUND, "not-found", detail)));
         }
     };
     if !allowed.split(", ").any(|method| method == head.method.as_str()) {
-        return Err(Box::new(response::not_allowed(allowed)));
+        return Err(Box::new(response::method_not_allowed(allowed)));
     }
-    if noun == "password" {
-        return password(connection, head, body).await;
+    if resource == "password" {
+        return change_password(connection, head, body).await;
     }
-    let live = session(connection, head).await?;
-    let _working = connection.work();
-    let one = one.map(|one| decode(one).map(|one| String::from_utf8_lossy(&one).into_owned()));
-    let one = one.transpose().map_err(|bad| malformed(&bad.to_string()))?;
-    let (node, session) = (&connection.service.node, live.session());
+    let guard = authenticate(connection, head).await?;
+    let _busy = connection.mark_busy();
+    let item = item.map(|item| decode(item).map(|item| String::from_utf8_lossy(&item).into_owned()));
+    let item = item.transpose().map_err(|error| bad_request(&error.to_string()))?;
+    let (node, session) = (&connection.service.node, guard.session());
     let authenticator = &node.authenticator;
-    let gone = || Ok(response::empty(StatusCode::NO_CONTENT));
-    match (noun, one) {
+    let no_content = || Ok(response::empty(StatusCode::NO_CONTENT));
+    match (resource, item) {
         ("tokens", Some(name)) => {
-            let done = authenticator.delete_token(session, &node.name, &name).await;
-            done.map_err(refusal).and_then(|()| gone())
+            let result = authenticator.delete_token(session, &node.name, &name).await;
+            result.map_err(error_response).and_then(|()| no_content())
         }
         ("keys", Some(id)) => {
             let fingerprint = format!("SHA256:{}", id.replace('-', "+").replace('_', "/"));
-            let done = authenticator.delete_key(session, &node.name, &fingerprint).await;
-            done.map_err(refusal).and_then(|()| gone())
+            let result = authenticator.delete_key(session, &node.name, &fingerprint).await;
+            result.map_err(error_response).and_then(|()| no_content())
         }
-        ("tokens", None) if head.method == Method::POST => make_token(connection, &live, body).await,
-        ("keys", None) if head.method == Method::POST => add_key(connection, &live, body).await,
+        ("tokens", None) if head.method == Method::POST => create_token(connection, &guard, body).await,
+        ("keys", None) if head.method == Method::POST => add_key(connection, &guard, body).await,
         ("tokens", None) => {
-            let tokens: Vec<_> = account(connection, &live)?.spec.tokens.iter().map(show_token).collect();
+            let tokens: Vec<_> = load_account(connection, &guard)?
+                .spec
+                .tokens
+                .iter()
+                .map(token_to_json)
+                .collect();
             Ok(response::json(StatusCode::OK, &json!({ "tokens": tokens })))
         }
         ("keys", None) => {
-            let keys: Vec<_> = account(connection, &live)?.spec.keys.iter().map(show_key).collect();
+            let keys: Vec<_> = load_account(connection, &guard)?
+                .spec
+                .keys
+                .iter()
+                .map(key_to_json)
+                .collect();
             Ok(response::json(StatusCode::OK, &json!({ "keys": keys })))
         }
-        (openapi::PLACE, None) => Ok(response::json(StatusCode::OK, &openapi::document())),
-        (_, Some(id)) => end(connection, &live, &id).await,
+        (openapi::DOCUMENT_PATH, None) => Ok(response::json(StatusCode::OK, &openapi::document())),
+        (_, Some(id)) => delete_session(connection, &guard, &id).await,
         (_, None) => {
-            let everywhere = node.own_sessions.list(session.account().clone()).await;
-            let sessions: Vec<_> = everywhere.sessions.iter().map(show_session).collect();
-            let shown = json!({ "sessions": sessions, "silent_nodes": everywhere.silent });
-            Ok(response::json(StatusCode::OK, &shown))
+            let listing = node.account_sessions.list(session.account().clone()).await;
+            let sessions: Vec<_> = listing.sessions.iter().map(session_to_json).collect();
+            let value = json!({ "sessions": sessions, "unresponsive_nodes": listing.unresponsive_nodes });
+            Ok(response::json(StatusCode::OK, &value))
         }
     }
 }
 
-async fn session(connection: &Connection, head: &Parts) -> Result<Arc<SessionGuard>, Refusal> {
-    let live = web_session::session(connection, head).await;
-    let live = live.map_err(|refused| Box::new(refused.to(head)))?;
-    if live.session().principal.credential.token().is_some() {
-        let detail = "a token neither sees nor changes what lets its account in; use the name and the password";
+async fn authenticate(connection: &Connection, head: &Parts) -> Result<Arc<SessionGuard>, ErrorResponse> {
+    let guard = web_session::authenticate(connection, head).await;
+    let guard = guard.map_err(|error| Box::new(error.to_response_for(head)))?;
+    if guard.session().principal.credential.token_hash().is_some() {
+        let detail =
+            "a token cannot be used to view or change credentials; authenticate with the user name and password";
         return Err(Box::new(response::problem(
             StatusCode::FORBIDDEN,
-            "beyond-token",
+            "out-of-token-scope",
             detail,
         )));
     }
-    Ok(live)
+    Ok(guard)
 }
 
-fn account(connection: &Connection, live: &SessionGuard) -> Result<Arc<Object<Account>>, Refusal> {
+fn load_account(connection: &Connection, guard: &SessionGuard) -> Result<Arc<Object<Account>>, ErrorResponse> {
     let view = (connection.service.node.views)();
-    let account = view.accounts.get(live.session().account());
-    account.ok_or_else(|| Box::new(NoSession::Over.answer()))
+    let account = view.accounts.get(guard.session().account());
+    account.ok_or_else(|| Box::new(RequestAuthError::SessionExpired.to_response()))
 }
 
-async fn make_token(connection: &Connection, live: &SessionGuard, body: &mut Incoming) -> Result<Response, Refusal> {
-    let wish: TokenWish = read(body).await?;
-    let expires_at = moment(wish.expires_at.as_deref())?;
-    let new = new_token(&wish.name, wish.scope, &wish.folder, expires_at).map_err(refusal)?;
+async fn create_token(
+    connection: &Connection,
+    guard: &SessionGuard,
+    body: &mut Incoming,
+) -> Result<Response, ErrorResponse> {
+    let request: CreateTokenRequest = read_json(body).await?;
+    let expires_at = parse_expiry(request.expires_at.as_deref())?;
+    let new = parse_new_token(&request.name, request.scope, &request.folder, expires_at).map_err(error_response)?;
     let name = new.name.clone();
     let node = &connection.service.node;
-    let made = node.authenticator.make_token(live.session(), &node.name, new).await;
-    let secret = made.map_err(refusal)?;
-    let account = account(connection, live)?;
+    let result = node.authenticator.create_token(guard.session(), &node.name, new).await;
+    let secret = result.map_err(error_response)?;
+    let account = load_account(connection, guard)?;
     let token = account.spec.tokens.iter().find(|token| token.name == name);
-    let mut shown = token.map_or_else(|| json!({ "name": name }), show_token);
-    shown["secret"] = secret.as_str().into();
-    Ok(response::json(StatusCode::CREATED, &shown))
+    let mut value = token.map_or_else(|| json!({ "name": name }), token_to_json);
+    value["secret"] = secret.as_str().into();
+    Ok(response::json(StatusCode::CREATED, &value))
 }
 
-async fn add_key(connection: &Connection, live: &SessionGuard, body: &mut Incoming) -> Result<Response, Refusal> {
-    let wish: KeyWish = read(body).await?;
+async fn add_key(
+    connection: &Connection,
+    guard: &SessionGuard,
+    body: &mut Incoming,
+) -> Result<Response, ErrorResponse> {
+    let request: AddKeyRequest = read_json(body).await?;
     let new = NewKey {
-        line: wish.key,
-        comment: wish.comment,
-        expires_at: moment(wish.expires_at.as_deref())?,
+        line: request.key,
+        comment: request.comment,
+        expires_at: parse_expiry(request.expires_at.as_deref())?,
     };
     let node = &connection.service.node;
-    let added = node.authenticator.add_key(live.session(), &node.name, new).await;
-    let fingerprint = added.map_err(refusal)?;
-    let account = account(connection, live)?;
+    let added = node.authenticator.add_key(guard.session(), &node.name, new).await;
+    let fingerprint = added.map_err(error_response)?;
+    let account = load_account(connection, guard)?;
     let mut keys = account.spec.keys.iter();
-    let key = keys.find(|key| fingerprint_of(key) == fingerprint);
-    let shown = key.map_or_else(|| json!({ "fingerprint": fingerprint }), show_key);
-    Ok(response::json(StatusCode::CREATED, &shown))
+    let key = keys.find(|key| key_fingerprint(key) == fingerprint);
+    let value = key.map_or_else(|| json!({ "fingerprint": fingerprint }), key_to_json);
+    Ok(response::json(StatusCode::CREATED, &value))
 }
 
-async fn end(connection: &Connection, live: &SessionGuard, id: &str) -> Result<Response, Refusal> {
-    let id: SessionId = id.parse().map_err(|error| malformed(&format!("{error}")))?;
-    match end_session(connection, live.session().account(), id).await {
+async fn delete_session(connection: &Connection, guard: &SessionGuard, id: &str) -> Result<Response, ErrorResponse> {
+    let id: SessionId = id.parse().map_err(|error| bad_request(&format!("{error}")))?;
+    match end_session(connection, guard.session().account(), id).await {
         Ok(true) => Ok(response::empty(StatusCode::NO_CONTENT)),
-        Ok(false) => Err(refusal(SelfServiceError::Missing(
-            "You have no such session".to_owned(),
+        Ok(false) => Err(error_response(SelfServiceError::NotFound(
+            "This session does not exist or has already ended".to_owned(),
         ))),
         Err(reason) => {
-            tracing::warn!(%reason, "a web session could not be ended everywhere");
-            let text = "It is not known whether the session has ended everywhere: try again in a moment";
-            Err(refusal(SelfServiceError::Unavailable(text.to_owned())))
+            tracing::warn!(%reason, "failed to end a web session on all nodes");
+            let text = "The server could not confirm that the session has ended. Try again in a moment";
+            Err(error_response(SelfServiceError::Unavailable(text.to_owned())))
         }
     }
 }
 
-/// With a name and a password in the header nobody need be signed in: it may be one that must be changed first.
-async fn password(connection: &Connection, head: &Parts, body: &mut Incoming) -> Result<Response, Refusal> {
-    let shown = auth::name_and_password(&head.headers);
-    if shown.is_some() && web_session::is_foreign(connection, head) {
-        return Err(Box::new(NoSession::Forged.answer()));
+/// Changes the password. With Basic credentials no session is required, because the current password may be one that
+/// must be changed before the account can sign in.
+async fn change_password(
+    connection: &Connection,
+    head: &Parts,
+    body: &mut Incoming,
+) -> Result<Response, ErrorResponse> {
+    let basic = auth::basic_credentials(&head.headers);
+    if basic.is_some() && web_session::is_cross_site_write(connection, head) {
+        return Err(Box::new(RequestAuthError::CrossSite.to_response()));
     }
-    let live = match &shown {
+    let guard = match &basic {
         Some(_) => None,
-        None => Some(session(connection, head).await?),
+        None => Some(authenticate(connection, head).await?),
     };
-    let _held = connection.hold();
-    let wish: PasswordWish = read(body).await?;
-    let _working = connection.work();
-    let (name, old) = match (shown, &live, wish.password) {
-        (Some(shown), ..) => shown,
-        (None, Some(live), Some(password)) => (live.session().account().to_string(), Zeroizing::new(password)),
-        (None, ..) => return Err(malformed("`password` is missing: the present one")),
+    let _buffer_limit = connection.limit_buffering();
+    let request: ChangePasswordRequest = read_json(body).await?;
+    let _busy = connection.mark_busy();
+    let (name, old) = match (basic, &guard, request.password) {
+        (Some(basic), ..) => basic,
+        (None, Some(guard), Some(password)) => (guard.session().account().to_string(), Zeroizing::new(password)),
+        (None, ..) => {
+            return Err(bad_request(
+                "`password` is required and must contain the current password",
+            ));
+        }
     };
-    match auth::change_password(connection, &name, old, Zeroizing::new(wish.new)).await {
+    match auth::change_password(connection, &name, old, Zeroizing::new(request.new)).await {
         Ok(_) => Ok(response::empty(StatusCode::NO_CONTENT)),
-        Err(NotChanged::Refused(refused)) => {
-            auth::refused(connection, &name, refused.to_string());
-            Err(Box::new(NoSession::Refused.to(head)))
+        Err(PasswordChangeError::Auth(error)) => {
+            auth::record_failed_password(connection, &name, error.to_string());
+            Err(Box::new(RequestAuthError::InvalidCredentials.to_response_for(head)))
         }
-        Err(NotChanged::Rules(complaints)) => {
-            let text = format!("The new password {}", complaints.join("; it "));
-            Err(refusal(SelfServiceError::Invalid(text)))
+        Err(PasswordChangeError::Policy(violations)) => {
+            let text = format!("The new password {}", violations.join("; it "));
+            Err(error_response(SelfServiceError::Invalid(text)))
         }
-        Err(NotChanged::Unavailable(reason)) => {
-            tracing::warn!(account = %argosy_auth::shown_claim(&name), reason, "a password was not changed");
-            let text = "It is not known whether the password was changed: try to sign in with the new one";
-            Err(refusal(SelfServiceError::Unavailable(text.to_owned())))
+        Err(PasswordChangeError::Unavailable(reason)) => {
+            tracing::warn!(account = %argosy_auth::sanitize_for_log(&name), reason, "failed to change a password");
+            let text =
+                "The server could not confirm that the password was changed. Try to sign in with the new password";
+            Err(error_response(SelfServiceError::Unavailable(text.to_owned())))
         }
     }
 }
 
-async fn read<T: DeserializeOwned>(body: &mut Incoming) -> Result<T, Refusal> {
-    let whole = Limited::new(body, JSON_BYTES_MAX).collect().await;
-    let whole = whole.map_err(|_| malformed(&format!("the body must be JSON of at most {JSON_BYTES_MAX} bytes")))?;
-    let bytes = Zeroizing::new(whole.to_bytes().to_vec());
-    // The error names a place and a field, never what stands there: a value could be a password.
+async fn read_json<T: DeserializeOwned>(body: &mut Incoming) -> Result<T, ErrorResponse> {
+    let collected = Limited::new(body, MAX_JSON_BYTES).collect().await;
+    let collected =
+        collected.map_err(|_| bad_request(&format!("the body must be JSON of at most {MAX_JSON_BYTES} bytes")))?;
+    let bytes = Zeroizing::new(collected.to_bytes().to_vec());
+    // Report only the position, never the content, because a value could be a password.
     serde_json::from_slice(&bytes).map_err(|error| {
-        let at = (error.line(), error.column());
-        let known = "known fields are told in the manual";
-        malformed(&format!(
-            "the body is not what is expected at line {}, column {}; {known}",
-            at.0, at.1
+        let position = (error.line(), error.column());
+        let hint = "see openapi.json for the expected fields";
+        bad_request(&format!(
+            "invalid request body at line {}, column {}; {hint}",
+            position.0, position.1
         ))
     })
 }
 
-fn moment(text: Option<&str>) -> Result<Option<UnixMillis>, Refusal> {
-    let moment = text.map(UnixMillis::from_rfc3339).transpose();
-    moment.map_err(|reason| {
-        refusal(SelfServiceError::Invalid(format!(
-            "`expires_at` is not acceptable: {reason}"
-        )))
-    })
+fn parse_expiry(text: Option<&str>) -> Result<Option<UnixMillis>, ErrorResponse> {
+    let time = text.map(UnixMillis::from_rfc3339).transpose();
+    time.map_err(|reason| error_response(SelfServiceError::Invalid(format!("invalid `expires_at`: {reason}"))))
 }
 
-fn malformed(detail: &str) -> Refusal {
+fn bad_request(detail: &str) -> ErrorResponse {
     Box::new(response::problem(StatusCode::BAD_REQUEST, "malformed", detail))
 }
 
-fn refusal(refused: SelfServiceError) -> Refusal {
-    let (code, word) = status(&refused);
-    let mut answer = response::problem(code, word, &refused.to_string());
-    if code == StatusCode::SERVICE_UNAVAILABLE {
-        response::set(&mut answer, header::RETRY_AFTER, "5");
+fn error_response(error: SelfServiceError) -> ErrorResponse {
+    let (status_code, code) = error_status(&error);
+    let mut response = response::problem(status_code, code, &error.to_string());
+    if status_code == StatusCode::SERVICE_UNAVAILABLE {
+        response::set_header(&mut response, header::RETRY_AFTER, "5");
     }
-    Box::new(answer)
+    Box::new(response)
 }
 
-fn ends(moment: Option<UnixMillis>) -> Value {
-    moment.map_or(Value::Null, |moment| moment.to_rfc3339().into())
+fn expiry_to_json(time: Option<UnixMillis>) -> Value {
+    time.map_or(Value::Null, |time| time.to_rfc3339().into())
 }
 
-fn show_token(token: &AccountToken) -> Value {
+fn token_to_json(token: &AccountToken) -> Value {
     json!({
         "name": token.name,
         "scope": token.scope.rights,
         "folder": String::from_utf8_lossy(token.scope.folder.as_bytes()),
         "created_at": token.created_at.to_rfc3339(),
-        "expires_at": ends(token.expires_at),
+        "expires_at": expiry_to_json(token.expires_at),
     })
 }
 
-fn show_key(key: &AuthorizedKey) -> Value {
-    let fingerprint = fingerprint_of(key);
+fn key_to_json(key: &AuthorizedKey) -> Value {
+    let fingerprint = key_fingerprint(key);
     let id = fingerprint
         .trim_start_matches("SHA256:")
         .replace('+', "-")
@@ -312,11 +339,11 @@ fn show_key(key: &AuthorizedKey) -> Value {
         "fingerprint": fingerprint,
         "key": key.key,
         "comment": key.comment,
-        "expires_at": ends(key.expires_at),
+        "expires_at": expiry_to_json(key.expires_at),
     })
 }
 
-fn show_session(session: &OwnSession) -> Value {
+fn session_to_json(session: &AccountSession) -> Value {
     json!({
         "id": session.id.to_string(),
         "node": session.node,

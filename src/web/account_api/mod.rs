@@ -1,6 +1,6 @@
-//! What an account changes and ends by itself, for its page and for the API alike: what it asks for is read here, once.
+//! Account self-service logic shared by the account API and the account page.
 //!
-//! What it may change is judged by `auth`; asking for it is left to `api` and to `pages`.
+//! `argosy_auth` decides what an account may change. The request handlers are in `api` and `pages`.
 
 pub mod api;
 mod openapi;
@@ -10,24 +10,24 @@ use argosy_model::catalog::{TokenRights, TokenScope};
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::{Name, SessionId};
 use argosy_model::path::VirtualPath;
-use argosy_service::locks::NotLocked;
+use argosy_service::locks::LockError;
 use http::StatusCode;
 
 use super::connection::Connection;
 
-/// The status of a refusal, and the word that stands in its type.
-pub fn status(refused: &SelfServiceError) -> (StatusCode, &'static str) {
-    match refused {
+/// Returns the status code and problem code for a self-service error.
+pub fn error_status(error: &SelfServiceError) -> (StatusCode, &'static str) {
+    match error {
         SelfServiceError::Forbidden(_) => (StatusCode::FORBIDDEN, "forbidden"),
         SelfServiceError::Invalid(_) => (StatusCode::UNPROCESSABLE_ENTITY, "invalid"),
-        SelfServiceError::Missing(_) => (StatusCode::NOT_FOUND, "not-found"),
-        SelfServiceError::TooMany(_) => (StatusCode::TOO_MANY_REQUESTS, "too-many-changes"),
+        SelfServiceError::NotFound(_) => (StatusCode::NOT_FOUND, "not-found"),
+        SelfServiceError::RateLimited(_) => (StatusCode::TOO_MANY_REQUESTS, "too-many-changes"),
         SelfServiceError::Unavailable(_) => (StatusCode::SERVICE_UNAVAILABLE, "unavailable"),
     }
 }
 
-/// Reads what a new token is to be; without a folder it is good for all.
-pub fn new_token(
+/// Validates the fields of a new token. An empty `folder` means the root folder.
+pub fn parse_new_token(
     name: &str,
     rights: TokenRights,
     folder: &str,
@@ -39,11 +39,12 @@ pub fn new_token(
         "" => "/",
         folder => folder,
     };
-    let leads_elsewhere = folder.split('/').any(|part| matches!(part, "." | ".."));
+    let has_dot_segment = folder.split('/').any(|part| matches!(part, "." | ".."));
     let path = VirtualPath::parse(folder.as_bytes()).ok();
-    let path = path.filter(|_| folder.starts_with('/') && !leads_elsewhere && !folder.contains(char::is_control));
+    let path = path.filter(|_| folder.starts_with('/') && !has_dot_segment && !folder.contains(char::is_control));
     let path = path.ok_or_else(|| {
-        let text = "The folder must be a path from the top, such as /in, without `.` and `..`";
+        let text =
+            "The folder must be a path that starts with /, such as /in, and must not use `.` or `..` as a folder name";
         SelfServiceError::Invalid(text.to_owned())
     })?;
     Ok(NewToken {
@@ -53,26 +54,28 @@ pub fn new_token(
     })
 }
 
-/// Ends a session of the account, on whatever node; one of a browser on all. `false`: there is none.
+/// Closes a session of the account on any node. A web session is signed out on all nodes. Returns `false` if the
+/// session does not exist.
 ///
 /// # Errors
-/// It is not known whether the browser's has ended everywhere; why is for the log.
-pub async fn end_session(connection: &Connection, account: &Name, id: SessionId) -> Result<bool, NotLocked> {
+/// Fails if it is unknown whether the web session has ended on all nodes. The error is meant for the log, not for the
+/// user.
+pub async fn end_session(connection: &Connection, account: &Name, id: SessionId) -> Result<bool, LockError> {
     let node = &connection.service.node;
-    let everywhere = node.own_sessions.list(account.clone()).await;
-    let Some(own) = everywhere.sessions.iter().find(|session| session.id == id) else {
+    let listing = node.account_sessions.list(account.clone()).await;
+    let Some(target) = listing.sessions.iter().find(|session| session.id == id) else {
         return Ok(false);
     };
-    let Some(web) = own.web else {
-        return Ok(node.own_sessions.close(id, account.clone()).await);
+    let Some(web) = target.web else {
+        return Ok(node.account_sessions.close(id, account.clone()).await);
     };
-    // First the cookie: else the browser's next request begins another session.
-    node.ended.end(web.id, account.clone(), web.until).await?;
-    for session in everywhere.sessions.iter().filter(|session| session.web == own.web) {
-        node.own_sessions.close(session.id, account.clone()).await;
+    // Invalidate the cookie first. Otherwise the browser's next request would start a new session.
+    node.sign_outs.sign_out(web.id, account.clone(), web.until).await?;
+    for session in listing.sessions.iter().filter(|session| session.web == target.web) {
+        node.account_sessions.close(session.id, account.clone()).await;
     }
     Ok(true)
 }
 
-/// Where the API is.
+/// Path prefix of the account API.
 pub const PREFIX: &str = "/api/account/v1";

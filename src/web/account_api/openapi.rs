@@ -1,24 +1,24 @@
-//! OpenAPI 3.1 of the account API. A test asks a service whether it takes what stands here, and nothing else.
-//!
-//! How a document is put together is left to `argosy_model::openapi`.
+//! OpenAPI 3.1 document of the account API. A test checks that a running service accepts exactly these operations.
 
 use argosy_model::catalog::TokenRights;
-use argosy_model::openapi::{Doc, Document, fields, list, named, of_type, problem};
+use argosy_model::openapi::{
+    Document, OperationDoc, array_schema, object_schema, problem_schema, schema_ref, type_schema,
+};
 use serde_json::{Map, Value, json};
 
 use super::PREFIX;
 
-/// Where the document is, below [`PREFIX`].
-pub const PLACE: &str = "openapi.json";
+/// Path of the document, relative to [`PREFIX`].
+pub const DOCUMENT_PATH: &str = "openapi.json";
 
-const ABOUT: &str = "What an account sees and changes of itself. Tokens let in to the files, never here. Refusals are \
-    problem details (RFC 9457) whose type never changes.";
+const DESCRIPTION: &str = "Lets an account manage its own tokens, SSH keys, password and sessions. Tokens grant access to files only \
+     and are not accepted here. Errors are problem details (RFC 9457) with a stable type.";
 
-/// The document.
+/// Builds the OpenAPI document.
 pub fn document() -> Value {
     let mut paths = Map::new();
-    for (method, place, doc) in operations() {
-        let path = format!("{PREFIX}/{place}");
+    for (method, relative_path, doc) in operations() {
+        let path = format!("{PREFIX}/{relative_path}");
         let operations = paths.entry(path.as_str()).or_insert_with(|| json!({}));
         operations[method.to_ascii_lowercase()] = doc.operation(method, &path, |part| match part {
             "session" => json!({ "type": "string", "pattern": "^[0-9a-f]{32}$" }),
@@ -27,139 +27,154 @@ pub fn document() -> Value {
     }
     Document {
         title: "Argosy account API",
-        description: ABOUT,
+        description: DESCRIPTION,
         paths,
         schemas: schemas(),
-        proofs: Map::from_iter([("password".to_owned(), json!({ "type": "http", "scheme": "basic" }))]),
+        security_schemes: Map::from_iter([("password".to_owned(), json!({ "type": "http", "scheme": "basic" }))]),
     }
-    .json()
+    .into_json()
 }
 
-fn operations() -> Vec<(&'static str, &'static str, Doc)> {
-    let listed = |summary: &str, name: &str, schema: &str| Doc::new(summary, fields(&[(name, list(named(schema)))]));
-    let made =
-        |summary: &str, schema: &str| Doc::nothing(summary, "201", "Made").also("201", "Made", Some(named(schema)));
-    let gone = |summary: &str| Doc::nothing(summary, "204", "It is gone");
-    let sessions = fields(&[
-        ("sessions", list(named("Session"))),
-        ("silent_nodes", list(of_type("string"))),
+fn operations() -> Vec<(&'static str, &'static str, OperationDoc)> {
+    let list = |summary: &str, name: &str, schema: &str| {
+        OperationDoc::new(summary, object_schema(&[(name, array_schema(schema_ref(schema)))]))
+    };
+    let created = |summary: &str, schema: &str| {
+        OperationDoc::without_content(summary, "201", "Created").response("201", "Created", Some(schema_ref(schema)))
+    };
+    let deleted = |summary: &str| OperationDoc::without_content(summary, "204", "Deleted");
+    let sessions = object_schema(&[
+        ("sessions", array_schema(schema_ref("Session"))),
+        ("unresponsive_nodes", array_schema(type_schema("string"))),
     ]);
     let password = json!({
         "type": "object",
         "additionalProperties": false,
         "required": ["new"],
         "properties": {
-            "new": of_type("string"),
-            "password": { "type": ["string", "null"], "description": "The present one, where no header has it." },
+            "new": type_schema("string"),
+            "password": { "type": ["string", "null"], "description": "The current password. Required unless Basic authentication is used." },
         },
     });
     vec![
         (
             "GET",
             "tokens",
-            listed("Tokens, without their secrets", "tokens", "Token"),
+            list("List tokens, without their secrets", "tokens", "Token"),
         ),
-        ("POST", "tokens", made("Make a token", "NewToken").body(token_wish())),
+        (
+            "POST",
+            "tokens",
+            created("Create a token", "NewToken").body(create_token_schema()),
+        ),
         (
             "DELETE",
             "tokens/{name}",
-            gone("Delete a token; what came in by it ends"),
+            deleted("Delete a token and close the sessions that use it"),
         ),
-        ("GET", "keys", listed("SSH keys", "keys", "Key")),
-        ("POST", "keys", made("Add an SSH key", "Key").body(key_wish())),
-        ("DELETE", "keys/{id}", gone("Remove a key; what came in by it ends")),
+        ("GET", "keys", list("List SSH keys", "keys", "Key")),
+        ("POST", "keys", created("Add an SSH key", "Key").body(add_key_schema())),
+        (
+            "DELETE",
+            "keys/{id}",
+            deleted("Delete an SSH key and close the sessions that use it"),
+        ),
         (
             "POST",
             "password",
-            Doc::nothing("Change the password", "204", "It is the new one").body(password),
+            OperationDoc::without_content("Change the password", "204", "Password changed").body(password),
         ),
         (
             "GET",
             "sessions",
-            Doc::new("Where the account is signed in, on all nodes", sessions),
+            OperationDoc::new("List the account's sessions on all nodes", sessions),
         ),
         (
             "DELETE",
             "sessions/{session}",
-            gone("End a session; a browser's ends on all nodes"),
+            deleted("Close a session; a browser session is signed out on all nodes"),
         ),
-        ("GET", PLACE, Doc::new("This document", of_type("object"))),
+        (
+            "GET",
+            DOCUMENT_PATH,
+            OperationDoc::new("Get this OpenAPI document", type_schema("object")),
+        ),
     ]
 }
 
-fn end() -> Value {
+fn expiry_schema() -> Value {
     json!({ "type": ["string", "null"], "format": "date-time" })
 }
 
-fn rights() -> Value {
+fn scope_schema() -> Value {
     json!({ "type": "string", "enum": TokenRights::ALL })
 }
 
-fn token_wish() -> Value {
+fn create_token_schema() -> Value {
     json!({
         "type": "object",
         "additionalProperties": false,
         "required": ["name"],
         "properties": {
-            "name": of_type("string"),
-            "scope": rights(),
-            "folder": { "type": "string", "description": "Where it holds, and below; without it everywhere." },
-            "expires_at": end(),
+            "name": type_schema("string"),
+            "scope": scope_schema(),
+            "folder": { "type": "string", "description": "Restricts the token to this folder and its subfolders. Defaults to the root folder." },
+            "expires_at": expiry_schema(),
         },
     })
 }
 
-fn key_wish() -> Value {
+fn add_key_schema() -> Value {
     json!({
         "type": "object",
         "additionalProperties": false,
         "required": ["key"],
         "properties": {
-            "key": { "type": "string", "description": "A line as of `authorized_keys`, without options." },
+            "key": { "type": "string", "description": "The public key in `authorized_keys` format, without options." },
             "comment": { "type": ["string", "null"] },
-            "expires_at": end(),
+            "expires_at": expiry_schema(),
         },
     })
 }
 
 fn schemas() -> Map<String, Value> {
-    let text = || of_type("string");
+    let text = || type_schema("string");
     let time = || json!({ "type": "string", "format": "date-time" });
     let token = [
         ("name", text()),
-        ("scope", rights()),
+        ("scope", scope_schema()),
         ("folder", text()),
         ("created_at", time()),
-        ("expires_at", end()),
+        ("expires_at", expiry_schema()),
     ];
     let secret = (
         "secret",
-        json!({ "type": "string", "description": "Shown here alone." }),
+        json!({ "type": "string", "description": "The token secret. It is returned only once." }),
     );
     let new: Vec<_> = token.iter().cloned().chain([secret]).collect();
-    let key = fields(&[
+    let key = object_schema(&[
         ("id", text()),
         ("fingerprint", text()),
         ("key", text()),
         ("comment", text()),
-        ("expires_at", end()),
+        ("expires_at", expiry_schema()),
     ]);
-    let session = fields(&[
+    let session = object_schema(&[
         ("id", text()),
         ("node", text()),
         ("protocol", text()),
         ("from", text()),
         ("started_at", time()),
         ("credential", text()),
-        ("browser", of_type("boolean")),
+        ("browser", type_schema("boolean")),
     ]);
     let types = json!({ "type": "string", "pattern": "^urn:argosy:problem:[a-z-]+$" });
     let all = [
-        ("Token", fields(&token)),
-        ("NewToken", fields(&new)),
+        ("Token", object_schema(&token)),
+        ("NewToken", object_schema(&new)),
         ("Key", key),
         ("Session", session),
-        ("Problem", problem(types)),
+        ("Problem", problem_schema(types)),
     ];
     all.map(|(name, schema)| (name.to_owned(), schema))
         .into_iter()
@@ -168,12 +183,12 @@ fn schemas() -> Map<String, Value> {
 
 #[cfg(test)]
 mod tests {
-    use argosy_model::openapi::look_through;
+    use argosy_model::openapi::lint_document;
 
     use super::*;
 
     #[test]
-    fn every_reference_of_the_document_leads_somewhere() {
-        assert_eq!(look_through(&document()), (Vec::new(), operations().len()));
+    fn document_has_no_dangling_references() {
+        assert_eq!(lint_document(&document()), (Vec::new(), operations().len()));
     }
 }

@@ -1,11 +1,11 @@
-//! Changes: PUT, MKCOL, DELETE, COPY and MOVE (RFC 4918, 9.3 to 9.9).
+//! PUT, MKCOL, DELETE, COPY and MOVE (RFC 4918, sections 9.3 to 9.9).
 //!
-//! How a body becomes a file and how a tree is walked is the file API's; which locks are in the way is left to `preconditions`.
+//! Uploads and tree operations share their code with the file API. `preconditions` checks the locks.
 
 use argosy_model::catalog::StoragePath;
 use argosy_model::clock::UnixMillis;
 use argosy_model::path::VirtualPath;
-use argosy_service::tree::{CopyOver, Failure, Walker};
+use argosy_service::tree::{CopyOver, EntryFailure, TreeOps};
 use argosy_vfs::{AttributeChange, Attributes, FileType, OpenFile, OpenOptions, VfsError};
 use http::{StatusCode, header};
 use hyper::body::{Body, Incoming};
@@ -15,96 +15,104 @@ use tokio::time::Instant;
 
 use super::preconditions::{self, Change};
 use super::{
-    DECLARATION, Depth, Elsewhere, Refusal, RequestContext, bad_request, depth, href, place_of, status_of, xml_answer,
+    Depth, ErrorResponse, RequestContext, ResourceUrlError, XML_DECLARATION, bad_request, dav_status, href,
+    parse_depth, parse_resource_url, xml_response,
 };
 use crate::conditions;
-use crate::files::{hold_to, take};
-use crate::limits::UPLOAD_LONG;
+use crate::files::{receive_body, recheck_preconditions_on_publish};
+use crate::limits::LOCK_RECHECK_THRESHOLD;
 use crate::response::{self, Response};
 
-fn problem(status: StatusCode, word: &str, detail: &str) -> Refusal {
-    Box::new(response::problem(status, word, detail))
+fn problem(status: StatusCode, code: &str, detail: &str) -> ErrorResponse {
+    Box::new(response::problem(status, code, detail))
 }
 
-fn not_here() -> Refusal {
-    Box::new(response::not_allowed(
+fn method_not_allowed() -> ErrorResponse {
+    Box::new(response::method_not_allowed(
         "OPTIONS, GET, HEAD, PROPFIND, PROPPATCH, LOCK, UNLOCK",
     ))
 }
 
-/// PUT.
-pub async fn put(asked: &RequestContext<'_>, body: &mut Incoming) -> Result<Response, Refusal> {
-    let headers = &asked.head.headers;
+/// Handles PUT.
+pub async fn put(ctx: &RequestContext<'_>, body: &mut Incoming) -> Result<Response, ErrorResponse> {
+    let headers = &ctx.head.headers;
     if headers.contains_key(header::CONTENT_RANGE) {
-        return Err(bad_request("a part cannot be put; send the whole"));
+        return Err(bad_request(
+            "PUT with `Content-Range` is not supported; send the entire file",
+        ));
     }
-    let path = asked.path();
-    let found = asked.finished(path).await?;
-    if asked.target.as_folder || found.as_ref().is_some_and(|found| found.file_type == FileType::Folder) {
-        return Err(not_here());
+    let path = ctx.path();
+    let existing = ctx.lookup_complete(path).await?;
+    if ctx.target.trailing_slash
+        || existing
+            .as_ref()
+            .is_some_and(|existing| existing.file_type == FileType::Folder)
+    {
+        return Err(method_not_allowed());
     }
-    asked.has_folder(path).await?;
-    let existed = found.is_some();
-    let changes = Change {
+    ctx.require_parent(path).await?;
+    let existed = existing.is_some();
+    let change = Change {
         path,
-        below: false,
-        name: !existed,
+        recursive: false,
+        modifies_parent: !existed,
     };
-    preconditions::permit(asked, &[changes]).await?;
-    let only_new = headers.get(header::IF_NONE_MATCH).is_some_and(|tag| tag == "*");
+    preconditions::check(ctx, &[change]).await?;
+    let create_only = headers.get(header::IF_NONE_MATCH).is_some_and(|tag| tag == "*");
     let options = OpenOptions {
         write: true,
         create: true,
-        truncate: !only_new,
-        exclusive: only_new,
+        truncate: !create_only,
+        exclusive: create_only,
         ..OpenOptions::default()
     };
-    let refused = |error| match error {
-        VfsError::Exists if only_new => problem(
+    let reject = |error| match error {
+        VfsError::Exists if create_only => problem(
             StatusCode::PRECONDITION_FAILED,
             "stale",
-            "something has this name already",
+            "a file or folder with this name already exists",
         ),
-        VfsError::Exists if conditions::any(headers) => problem(
+        VfsError::Exists if conditions::is_conditional(headers) => problem(
             StatusCode::PRECONDITION_FAILED,
             "stale",
-            "what is there is not what the condition names; read it again",
+            "precondition failed; fetch the current state of the resource and try again",
         ),
-        error => asked.refusal(&error),
+        error => ctx.error_response(&error),
     };
-    let file = asked.vfs.open(asked.session(), path, &options).await.map_err(refused)?;
-    hold_to(&file, asked.head).map_err(refused)?;
-    let begun = Instant::now();
-    let taken = take(&file, asked.connection, asked.head, body, asked.session()).await;
-    taken.map_err(|stop| Box::new(stop.answer(asked.session())))?;
-    let _working = asked.connection.work();
-    if begun.elapsed() > UPLOAD_LONG {
-        preconditions::still(asked, &changes).await?;
+    let file = ctx.vfs.open(ctx.session(), path, &options).await.map_err(reject)?;
+    recheck_preconditions_on_publish(&file, ctx.head).map_err(reject)?;
+    let started = Instant::now();
+    let received = receive_body(&file, ctx.connection, ctx.head, body, ctx.session()).await;
+    received.map_err(|error| Box::new(error.to_response(ctx.session())))?;
+    let _busy = ctx.connection.mark_busy();
+    if started.elapsed() > LOCK_RECHECK_THRESHOLD {
+        preconditions::recheck_locks(ctx, &change).await?;
     }
-    let dated = date(asked, &file).await;
-    let published = file.publish().await.map_err(refused)?;
+    let mtime_set = apply_mtime_header(ctx, &file).await;
+    let published = file.publish().await.map_err(reject)?;
     let status = if existed {
         StatusCode::NO_CONTENT
     } else {
         StatusCode::CREATED
     };
-    let mut answer = response::empty(status);
+    let mut response = response::empty(status);
     if let Some(attributes) = published {
-        response::set(&mut answer, header::ETAG, &conditions::etag(&attributes));
+        response::set_header(&mut response, header::ETAG, &conditions::etag(&attributes));
     }
-    if dated {
-        response::set(&mut answer, MTIME, "accepted");
+    if mtime_set {
+        response::set_header(&mut response, MTIME_HEADER, "accepted");
     }
-    Ok(answer)
+    Ok(response)
 }
 
-const MTIME: header::HeaderName = header::HeaderName::from_static("x-oc-mtime");
+const MTIME_HEADER: header::HeaderName = header::HeaderName::from_static("x-oc-mtime");
 
-/// The time that ownCloud's clients and those like them send with a file, in Unix seconds; whether it was set.
-async fn date(asked: &RequestContext<'_>, file: &OpenFile) -> bool {
-    let sent = asked.head.headers.get(MTIME).and_then(|text| text.to_str().ok());
-    let whole = sent.and_then(|text| text.trim().split('.').next()?.parse::<i64>().ok());
-    let Some(millis) = whole.and_then(|seconds| seconds.checked_mul(1000)) else {
+/// Sets the modification time from `X-OC-Mtime` (Unix seconds), which ownCloud and compatible clients send. Returns
+/// `true` if the time was set.
+async fn apply_mtime_header(ctx: &RequestContext<'_>, file: &OpenFile) -> bool {
+    let value = ctx.head.headers.get(MTIME_HEADER).and_then(|text| text.to_str().ok());
+    let seconds = value.and_then(|text| text.trim().split('.').next()?.parse::<i64>().ok());
+    let Some(millis) = seconds.and_then(|seconds| seconds.checked_mul(1000)) else {
         return false;
     };
     let change = AttributeChange {
@@ -114,42 +122,42 @@ async fn date(asked: &RequestContext<'_>, file: &OpenFile) -> bool {
     file.set_attributes(&change).await.is_ok()
 }
 
-/// MKCOL.
-pub async fn make_folder(asked: &RequestContext<'_>, body: &Incoming) -> Result<Response, Refusal> {
+/// Handles MKCOL.
+pub async fn mkcol(ctx: &RequestContext<'_>, body: &Incoming) -> Result<Response, ErrorResponse> {
     if !body.is_end_stream() {
-        let detail = "a folder is made without a body";
+        let detail = "MKCOL must not have a request body";
         return Err(problem(StatusCode::UNSUPPORTED_MEDIA_TYPE, "body", detail));
     }
-    let path = asked.path();
-    if asked.finished(path).await?.is_some() {
-        return Err(not_here());
+    let path = ctx.path();
+    if ctx.lookup_complete(path).await?.is_some() {
+        return Err(method_not_allowed());
     }
-    asked.has_folder(path).await?;
-    let changes = Change {
+    ctx.require_parent(path).await?;
+    let change = Change {
         path,
-        below: false,
-        name: true,
+        recursive: false,
+        modifies_parent: true,
     };
-    preconditions::permit(asked, &[changes]).await?;
-    match asked.vfs.make_folder(asked.session(), path, None).await {
+    preconditions::check(ctx, &[change]).await?;
+    match ctx.vfs.create_folder(ctx.session(), path, None).await {
         Ok(()) => Ok(response::empty(StatusCode::CREATED)),
-        Err(VfsError::Exists) => Err(not_here()),
-        Err(error) => Err(asked.refusal(&error)),
+        Err(VfsError::Exists) => Err(method_not_allowed()),
+        Err(error) => Err(ctx.error_response(&error)),
     }
 }
 
-fn walker<'a>(asked: &'a RequestContext<'_>) -> Walker<'a> {
-    Walker {
-        vfs: &asked.vfs,
-        session: asked.session(),
+fn tree_ops<'a>(ctx: &'a RequestContext<'_>) -> TreeOps<'a> {
+    TreeOps {
+        vfs: &ctx.vfs,
+        session: ctx.session(),
     }
 }
 
-/// Some of a tree was done and some not: 207 with what was not (RFC 4918, 9.6.1).
-fn partly(failures: &[Failure]) -> Response {
-    let mut text = format!("{DECLARATION}<D:multistatus xmlns:D=\"DAV:\">\n");
-    for Failure { path, error } in failures {
-        let status = status_of(error);
+/// Builds the 207 response that lists the entries for which a tree operation failed (RFC 4918, section 9.6.1).
+fn partial_failure_response(failures: &[EntryFailure]) -> Response {
+    let mut text = format!("{XML_DECLARATION}<D:multistatus xmlns:D=\"DAV:\">\n");
+    for EntryFailure { path, error } in failures {
+        let status = dav_status(error);
         let reason = status.canonical_reason().unwrap_or_default();
         text.push_str(&format!(
             "<D:response><D:href>{}</D:href><D:status>HTTP/1.1 {} {reason}</D:status></D:response>\n",
@@ -158,347 +166,366 @@ fn partly(failures: &[Failure]) -> Response {
         ));
     }
     text.push_str("</D:multistatus>\n");
-    xml_answer(StatusCode::MULTI_STATUS, text)
+    xml_response(StatusCode::MULTI_STATUS, text)
 }
 
-/// A refusal of the place itself is the answer; those of what is under it are listed.
-fn ended(asked: &RequestContext<'_>, top: &VirtualPath, failures: &[Failure]) -> Result<(), Refusal> {
+/// Converts the failures of a tree operation into a result. A failure of only `root` is a plain error, and anything
+/// else is a 207.
+fn check_failures(
+    ctx: &RequestContext<'_>,
+    root: &VirtualPath,
+    failures: &[EntryFailure],
+) -> Result<(), ErrorResponse> {
     match failures {
         [] => Ok(()),
-        [one] if one.path == *top => Err(asked.refusal(&one.error)),
-        many => Err(Box::new(partly(many))),
+        [failure] if failure.path == *root => Err(ctx.error_response(&failure.error)),
+        many => Err(Box::new(partial_failure_response(many))),
     }
 }
 
-/// Removes whatever is there, itself and not what a link leads to.
-async fn remove(asked: &RequestContext<'_>, path: &VirtualPath) -> Result<(), Refusal> {
-    let refused = |error| asked.refusal(&error);
-    let there = asked
-        .vfs
-        .attributes(asked.session(), path, false)
-        .await
-        .map_err(refused)?;
-    let place = preconditions::located(asked, path).await?;
-    match there.file_type {
+/// Removes a file or folder. Removes a symlink itself, not its target.
+async fn remove(ctx: &RequestContext<'_>, path: &VirtualPath) -> Result<(), ErrorResponse> {
+    let reject = |error| ctx.error_response(&error);
+    let attributes = ctx.vfs.attributes(ctx.session(), path, false).await.map_err(reject)?;
+    let location = preconditions::locate(ctx, path).await?;
+    match attributes.file_type {
         FileType::Folder => {
-            let failures = walker(asked).remove_each(path).await.map_err(refused)?;
+            let failures = tree_ops(ctx).remove_best_effort(path).await.map_err(reject)?;
             if !failures.is_empty() {
-                preconditions::forget_missing(asked, path, place.as_ref()).await;
+                preconditions::release_missing(ctx, path, location.as_ref()).await;
             }
-            ended(asked, path, &failures)?;
+            check_failures(ctx, path, &failures)?;
         }
-        _ => asked.vfs.remove(asked.session(), path).await.map_err(refused)?,
+        _ => ctx.vfs.remove(ctx.session(), path).await.map_err(reject)?,
     }
-    preconditions::forget(asked.locks(), &there, place.as_ref()).await;
+    preconditions::release_all(ctx.locks(), &attributes, location.as_ref()).await;
     Ok(())
 }
 
-/// DELETE.
-pub async fn delete(asked: &RequestContext<'_>) -> Result<Response, Refusal> {
-    let path = asked.path();
+/// Handles DELETE.
+pub async fn delete(ctx: &RequestContext<'_>) -> Result<Response, ErrorResponse> {
+    let path = ctx.path();
     if path.is_root() {
-        // All that an account has must not go by one path too short.
-        let detail = "the top folder cannot be removed; name what is to go";
+        // An accidentally truncated path must not delete all of an account's files.
+        let detail = "the root folder cannot be deleted; specify a file or folder inside it";
         return Err(problem(StatusCode::FORBIDDEN, "denied", detail));
     }
-    let found = asked.vfs.attributes(asked.session(), path, false).await;
-    let found = found.map_err(|error| asked.refusal(&error))?;
-    let folder = found.file_type == FileType::Folder;
-    if asked.target.as_folder && found.file_type == FileType::File {
-        return Err(asked.refusal(&VfsError::NotFound));
+    let attributes = ctx.vfs.attributes(ctx.session(), path, false).await;
+    let attributes = attributes.map_err(|error| ctx.error_response(&error))?;
+    let is_folder = attributes.file_type == FileType::Folder;
+    if ctx.target.trailing_slash && attributes.file_type == FileType::File {
+        return Err(ctx.error_response(&VfsError::NotFound));
     }
-    if folder && depth(&asked.head.headers)?.is_some_and(|depth| depth != Depth::Infinity) {
-        return Err(bad_request(
-            "a folder is removed with all in it: `Depth` must be infinity",
-        ));
+    if is_folder && parse_depth(&ctx.head.headers)?.is_some_and(|depth| depth != Depth::Infinity) {
+        return Err(bad_request("`Depth` must be infinity when deleting a folder"));
     }
-    let changes = Change {
+    let change = Change {
         path,
-        below: true,
-        name: true,
+        recursive: true,
+        modifies_parent: true,
     };
-    preconditions::permit(asked, &[changes]).await?;
-    let _working = asked.connection.work();
-    remove(asked, path).await?;
+    preconditions::check(ctx, &[change]).await?;
+    let _busy = ctx.connection.mark_busy();
+    remove(ctx, path).await?;
     Ok(response::empty(StatusCode::NO_CONTENT))
 }
 
-/// Where a COPY or MOVE goes to.
-fn destination(asked: &RequestContext<'_>) -> Result<VirtualPath, Refusal> {
-    let sent = asked
+/// Parses the `Destination` header of a COPY or MOVE.
+fn destination(ctx: &RequestContext<'_>) -> Result<VirtualPath, ErrorResponse> {
+    let value = ctx
         .head
         .headers
         .get("destination")
         .and_then(|address| address.to_str().ok());
-    let sent = sent.ok_or_else(|| bad_request("`Destination` must say where to"))?;
-    match place_of(asked.head, sent) {
-        Ok(target) => Ok(target.path),
-        Err(Elsewhere::Host) => {
-            let detail = "`Destination` is not among the WebDAV folders of this server";
-            Err(problem(StatusCode::BAD_GATEWAY, "elsewhere", detail))
+    let value = value.ok_or_else(|| bad_request("the `Destination` header is required"))?;
+    match parse_resource_url(ctx.head, value) {
+        Ok(destination_path) => Ok(destination_path.path),
+        Err(ResourceUrlError::External) => {
+            let detail = "`Destination` is not a WebDAV path on this server";
+            Err(problem(StatusCode::BAD_GATEWAY, "external-destination", detail))
         }
-        Err(Elsewhere::Malformed(reason)) => Err(bad_request(&format!("`Destination`: {reason}"))),
+        Err(ResourceUrlError::Malformed(reason)) => Err(bad_request(&format!("invalid `Destination`: {reason}"))),
     }
 }
 
-/// COPY and MOVE.
-pub async fn relocate(asked: &RequestContext<'_>, moves: bool) -> Result<Response, Refusal> {
-    let (from, to) = (asked.path(), destination(asked)?);
-    let headers = &asked.head.headers;
+/// Handles COPY and MOVE.
+pub async fn copy_or_move(ctx: &RequestContext<'_>, is_move: bool) -> Result<Response, ErrorResponse> {
+    let (from, to) = (ctx.path(), destination(ctx)?);
+    let headers = &ctx.head.headers;
     let overwrite = match headers.get("overwrite").map(http::HeaderValue::as_bytes) {
         None | Some(b"T" | b"t") => true,
         Some(b"F" | b"f") => false,
         Some(_) => return Err(bad_request("`Overwrite` must be T or F")),
     };
-    let deep = match (depth(headers)?, moves) {
+    let recursive = match (parse_depth(headers)?, is_move) {
         (None | Some(Depth::Infinity), _) => true,
         (Some(Depth::Zero), false) => false,
-        _ => return Err(bad_request("`Depth` must be infinity; for COPY it may be 0")),
+        _ => return Err(bad_request("`Depth` must be infinity, or 0 for COPY")),
     };
-    let source = asked.vfs.attributes(asked.session(), from, !moves).await;
-    let source = source.map_err(|error| asked.refusal(&error))?;
-    if from.is_root() && moves || to.is_root() || *from == to {
+    let source = ctx.vfs.attributes(ctx.session(), from, !is_move).await;
+    let source = source.map_err(|error| ctx.error_response(&error))?;
+    if from.is_root() && is_move || to.is_root() || *from == to {
         return Err(problem(
             StatusCode::FORBIDDEN,
             "denied",
-            "this cannot be its own target",
+            "the source and destination must differ, and the root folder cannot be moved or replaced",
         ));
     }
-    let folder = source.file_type == FileType::Folder;
-    let apart = |from: &VirtualPath, to: &VirtualPath| {
-        if from.is_within(to) || folder && (moves || deep) && to.is_within(from) {
-            let detail = "a folder cannot go into itself, nor replace one that it lies in";
+    let is_folder = source.file_type == FileType::Folder;
+    let check_disjoint = |from: &VirtualPath, to: &VirtualPath| {
+        if from.is_within(to) || is_folder && (is_move || recursive) && to.is_within(from) {
+            let detail = "cannot copy or move a folder into itself, or replace a folder that contains the source";
             return Err(problem(StatusCode::FORBIDDEN, "denied", detail));
         }
         Ok(())
     };
-    apart(from, &to)?;
-    asked.has_folder(&to).await?;
-    // By a link, or by two mounts, one place has two names: what is replaced would be what is copied.
-    let places = (
-        preconditions::located(asked, from).await?,
-        preconditions::located(asked, &to).await?,
+    check_disjoint(from, &to)?;
+    ctx.require_parent(&to).await?;
+    // Symlinks or overlapping mounts can give one location two paths, so the destination could be the source itself.
+    let locations = (
+        preconditions::locate(ctx, from).await?,
+        preconditions::locate(ctx, &to).await?,
     );
-    if let (Some(from), Some(to)) = &places
+    if let (Some(from), Some(to)) = &locations
         && from.storage == to.storage
     {
-        apart(&from.path, &to.path)?;
+        check_disjoint(&from.path, &to.path)?;
     }
-    let there = asked.finished(&to).await?;
+    let existing = ctx.lookup_complete(&to).await?;
     let mut changes = vec![Change {
         path: &to,
-        below: true,
-        name: there.is_none(),
+        recursive: true,
+        modifies_parent: existing.is_none(),
     }];
-    if moves {
+    if is_move {
         changes.push(Change {
             path: from,
-            below: true,
-            name: true,
+            recursive: true,
+            modifies_parent: true,
         });
     }
-    preconditions::permit(asked, &changes).await?;
-    if there.is_some() && !overwrite {
-        let detail = "something is at the target already, and it is not to be replaced";
+    preconditions::check(ctx, &changes).await?;
+    if existing.is_some() && !overwrite {
+        let detail = "the destination already exists and `Overwrite` is F";
         return Err(problem(StatusCode::PRECONDITION_FAILED, "exists", detail));
     }
-    let _working = asked.connection.work();
-    carry_out(asked, (from, &source), (&to, there.as_ref()), (moves, deep, overwrite)).await?;
-    Ok(response::empty(match there {
+    let _busy = ctx.connection.mark_busy();
+    execute_copy_or_move(
+        ctx,
+        (from, &source),
+        (&to, existing.as_ref()),
+        (is_move, recursive, overwrite),
+    )
+    .await?;
+    Ok(response::empty(match existing {
         Some(_) => StatusCode::NO_CONTENT,
         None => StatusCode::CREATED,
     }))
 }
 
-/// Files replace files in one step; whatever else is in the way goes once what comes is there.
-async fn carry_out(
-    asked: &RequestContext<'_>,
+/// Performs a COPY or MOVE. A file replaces a file atomically. Any other existing destination is removed only after its
+/// replacement is in place.
+async fn execute_copy_or_move(
+    ctx: &RequestContext<'_>,
     (from, source): (&VirtualPath, &Attributes),
-    (to, there): (&VirtualPath, Option<&Attributes>),
-    (moves, deep, overwrite): (bool, bool, bool),
-) -> Result<(), Refusal> {
+    (to, existing): (&VirtualPath, Option<&Attributes>),
+    (is_move, recursive, overwrite): (bool, bool, bool),
+) -> Result<(), ErrorResponse> {
     let is_file = |attributes: &Attributes| attributes.file_type != FileType::Folder;
-    let in_one_step = is_file(source) && there.is_none_or(is_file);
-    let in_the_way = !in_one_step && there.is_some();
-    // What has come to a free name since is not replaced unasked.
-    let replaces = in_one_step && overwrite;
-    if !moves {
-        if in_the_way {
-            return copy_over(asked, from, to, (is_file(source), deep)).await;
+    let atomic = is_file(source) && existing.is_none_or(is_file);
+    let needs_swap = !atomic && existing.is_some();
+    // If something has appeared at the destination in the meantime, replace it only if the client allowed that.
+    let may_replace = atomic && overwrite;
+    if !is_move {
+        if needs_swap {
+            return copy_over(ctx, from, to, (is_file(source), recursive)).await;
         }
-        return copy(asked, from, to, is_file(source), (replaces, deep)).await;
+        return copy(ctx, from, to, is_file(source), (may_replace, recursive)).await;
     }
-    let place = preconditions::located(asked, from).await?;
-    let moved = if in_the_way {
-        replace(asked, (from, source), to, place.as_ref()).await
+    let location = preconditions::locate(ctx, from).await?;
+    let moved = if needs_swap {
+        move_over(ctx, (from, source), to, location.as_ref()).await
     } else {
-        carry(asked, (from, source), to, replaces).await
+        move_path(ctx, (from, source), to, may_replace).await
     };
     if moved.is_ok() {
-        preconditions::forget(asked.locks(), source, place.as_ref()).await;
+        preconditions::release_all(ctx.locks(), source, location.as_ref()).await;
     } else if !is_file(source) {
-        // Some of it may have gone.
-        preconditions::forget_missing(asked, from, place.as_ref()).await;
+        // Part of the folder may have been moved.
+        preconditions::release_missing(ctx, from, location.as_ref()).await;
     }
     moved
 }
 
-async fn carry(
-    asked: &RequestContext<'_>,
+async fn move_path(
+    ctx: &RequestContext<'_>,
     (from, source): (&VirtualPath, &Attributes),
     to: &VirtualPath,
     overwrite: bool,
-) -> Result<(), Refusal> {
-    let moved = walker(asked).carry(from, source, to, overwrite).await;
-    let failures = moved.map_err(|error| asked.refusal(&error))?;
-    ended(asked, to, &failures)
+) -> Result<(), ErrorResponse> {
+    let moved = tree_ops(ctx).move_path(from, source, to, overwrite).await;
+    let failures = moved.map_err(|error| ctx.error_response(&error))?;
+    check_failures(ctx, to, &failures)
 }
 
-/// What a task has done that the client's leaving does not end.
-async fn outcome<T>(task: JoinHandle<Result<T, VfsError>>) -> Result<T, VfsError> {
-    let broken = |_| Err(VfsError::Io("it ended without an answer; see the log".to_owned()));
-    task.await.unwrap_or_else(broken)
+/// Awaits a task that was spawned so that a client disconnect does not cancel it.
+async fn join_task<T>(task: JoinHandle<Result<T, VfsError>>) -> Result<T, VfsError> {
+    let on_join_error = |_| {
+        Err(VfsError::Io(
+            "the task panicked or was cancelled; see the log".to_owned(),
+        ))
+    };
+    task.await.unwrap_or_else(on_join_error)
 }
 
-/// A MOVE to the name of something else, which has another name until what replaces it is there, and then goes. Within a
-/// storage all of this is done though the client leaves, and the locks on what is gone end too. What comes from another
-/// storage is copied first, and does not come if the client leaves before.
-async fn replace(
-    asked: &RequestContext<'_>,
+/// Moves `from` onto an existing destination, which is renamed to a backup name and removed once the source is in
+/// place.
+///
+/// Within one storage, the move completes and releases the locks on the old paths even if the client disconnects. A
+/// source on another storage is copied first, and the move is abandoned if the client disconnects during the copy.
+async fn move_over(
+    ctx: &RequestContext<'_>,
     (from, source): (&VirtualPath, &Attributes),
     to: &VirtualPath,
-    place: Option<&StoragePath>,
-) -> Result<(), Refusal> {
-    let refused = |error| asked.refusal(&error);
-    let aside = beside(to, "replaced")?;
-    walker(asked).may_go(to, &aside).await.map_err(refused)?;
-    let gone = asked.vfs.attributes(asked.session(), to, false).await;
-    let gone = gone.map_err(refused)?;
-    let there = preconditions::located(asked, to).await?;
-    let within = place
-        .zip(there.as_ref())
+    location: Option<&StoragePath>,
+) -> Result<(), ErrorResponse> {
+    let reject = |error| ctx.error_response(&error);
+    let backup = temp_sibling(to, "replaced")?;
+    tree_ops(ctx).check_removable(to, &backup).await.map_err(reject)?;
+    let replaced_attributes = ctx.vfs.attributes(ctx.session(), to, false).await;
+    let replaced_attributes = replaced_attributes.map_err(reject)?;
+    let destination_location = preconditions::locate(ctx, to).await?;
+    let same_storage = location
+        .zip(destination_location.as_ref())
         .is_some_and(|(from, to)| from.storage == to.storage);
-    if within {
-        let (vfs, live, locks) = (asked.vfs.clone(), asked.live.clone(), asked.node().locks.clone());
-        let (start, target, old) = (from.clone(), to.clone(), aside.clone());
-        let (source, place) = (source.clone(), place.cloned());
+    if same_storage {
+        let (vfs, guard, locks) = (ctx.vfs.clone(), ctx.guard.clone(), ctx.node().locks.clone());
+        let (source_path, destination_path, backup_path) = (from.clone(), to.clone(), backup.clone());
+        let (source, location) = (source.clone(), location.cloned());
         let replacing = tokio::spawn(async move {
-            let (vfs, session) = (&vfs, live.session());
-            let replaced = Walker { vfs, session }.replace(&start, &target, &old).await;
+            let (vfs, session) = (&vfs, guard.session());
+            let replaced = TreeOps { vfs, session }
+                .replace(&source_path, &destination_path, &backup_path)
+                .await;
             if replaced.is_ok() {
-                preconditions::forget(&*locks, &source, place.as_ref()).await;
-                preconditions::forget(&*locks, &gone, there.as_ref()).await;
+                preconditions::release_all(&*locks, &source, location.as_ref()).await;
+                preconditions::release_all(&*locks, &replaced_attributes, destination_location.as_ref()).await;
             }
             replaced
         });
-        let failures = outcome(replacing).await.map_err(refused)?;
-        return ended(asked, &aside, &failures);
+        let failures = join_task(replacing).await.map_err(reject)?;
+        return check_failures(ctx, &backup, &failures);
     }
-    let over = CopyOver {
+    let plan = CopyOver {
         from: from.clone(),
         is_file: source.file_type != FileType::Folder,
-        deep: true,
+        recursive: true,
         to: to.clone(),
-        beside: beside(to, "copying")?,
-        aside: aside.clone(),
+        temp_path: temp_sibling(to, "copying")?,
+        backup_path: backup.clone(),
     };
-    if walker(asked).may_copy_over(&over).await.map_err(refused)? {
-        let (vfs, live, locks) = (asked.vfs.clone(), asked.live.clone(), asked.node().locks.clone());
+    if tree_ops(ctx).can_copy_over(&plan).await.map_err(reject)? {
+        let (vfs, guard, locks) = (ctx.vfs.clone(), ctx.guard.clone(), ctx.node().locks.clone());
         let source = source.clone();
-        let (stays, left) = oneshot::channel();
+        let (cancel_guard, cancelled) = oneshot::channel();
         let moving = tokio::spawn(async move {
-            let (vfs, session) = (&vfs, live.session());
-            let moved = Walker { vfs, session }.carry_over(&over, &source, left).await;
+            let (vfs, session) = (&vfs, guard.session());
+            let moved = TreeOps { vfs, session }.move_over(&plan, &source, cancelled).await;
             if matches!(moved, Ok((true, _))) {
-                preconditions::forget(&*locks, &gone, there.as_ref()).await;
+                preconditions::release_all(&*locks, &replaced_attributes, destination_location.as_ref()).await;
             }
             moved
         });
-        let (_, failures) = outcome(moving).await.map_err(refused)?;
-        drop(stays);
-        return ended(asked, to, &failures);
+        let (_, failures) = join_task(moving).await.map_err(reject)?;
+        drop(cancel_guard);
+        return check_failures(ctx, to, &failures);
     }
-    // Who may not write under another name there.
-    let put_aside = asked.vfs.rename(asked.session(), to, &aside, false).await;
-    put_aside.map_err(refused)?;
-    if let Err(refusal) = carry(asked, (from, source), to, false).await {
-        // What came only in part keeps the name, and what was there its new one: nothing is lost.
-        drop(asked.vfs.rename(asked.session(), &aside, to, false).await);
-        return Err(refusal);
+    // Fallback for an account that may not write under a temporary name in the destination folder.
+    let renamed = ctx.vfs.rename(ctx.session(), to, &backup, false).await;
+    renamed.map_err(reject)?;
+    if let Err(error) = move_path(ctx, (from, source), to, false).await {
+        // Restore the backup. If a partial result occupies the destination, this fails and both remain, so nothing is
+        // lost.
+        drop(ctx.vfs.rename(ctx.session(), &backup, to, false).await);
+        return Err(error);
     }
-    preconditions::forget(asked.locks(), &gone, there.as_ref()).await;
-    remove(asked, &aside).await
+    preconditions::release_all(ctx.locks(), &replaced_attributes, destination_location.as_ref()).await;
+    remove(ctx, &backup).await
 }
 
-/// Another name in the same folder, which says what is done with what has it.
-fn beside(path: &VirtualPath, done: &str) -> Result<VirtualPath, Refusal> {
+/// Returns a random hidden path in the same folder as `path`, with `purpose` in its name.
+fn temp_sibling(path: &VirtualPath, purpose: &str) -> Result<VirtualPath, ErrorResponse> {
     let mut random = [0; 8];
     if aws_lc_rs::rand::fill(&mut random).is_err() {
         return Err(problem(
             StatusCode::INTERNAL_SERVER_ERROR,
             "random",
-            "the random generator failed",
+            "the random number generator failed",
         ));
     }
-    let name = format!(".{done}-{:016x}", u64::from_le_bytes(random));
+    let name = format!(".{purpose}-{:016x}", u64::from_le_bytes(random));
     let folder = path.parent().unwrap_or_else(VirtualPath::root);
     folder
         .join(name.as_bytes())
         .map_err(|error| bad_request(&error.to_string()))
 }
 
-/// A COPY to the name of something else, which stays where the storage has no room for both, or the client leaves. For who
-/// may not do under other names what this takes, it is removed first.
+/// Copies `from` onto an existing destination, which is preserved if the storage fills up or the client disconnects.
+///
+/// If the account lacks the necessary permissions on the temporary names, the destination is removed first instead.
 async fn copy_over(
-    asked: &RequestContext<'_>,
+    ctx: &RequestContext<'_>,
     from: &VirtualPath,
     to: &VirtualPath,
-    (is_file, deep): (bool, bool),
-) -> Result<(), Refusal> {
-    let refused = |error| asked.refusal(&error);
-    let over = CopyOver {
+    (is_file, recursive): (bool, bool),
+) -> Result<(), ErrorResponse> {
+    let reject = |error| ctx.error_response(&error);
+    let plan = CopyOver {
         from: from.clone(),
         is_file,
-        deep,
+        recursive,
         to: to.clone(),
-        beside: beside(to, "copying")?,
-        aside: beside(to, "replaced")?,
+        temp_path: temp_sibling(to, "copying")?,
+        backup_path: temp_sibling(to, "replaced")?,
     };
-    if !walker(asked).may_copy_over(&over).await.map_err(refused)? {
-        walker(asked).may_go(to, to).await.map_err(refused)?;
-        remove(asked, to).await?;
-        return copy(asked, from, to, is_file, (false, deep)).await;
+    if !tree_ops(ctx).can_copy_over(&plan).await.map_err(reject)? {
+        tree_ops(ctx).check_removable(to, to).await.map_err(reject)?;
+        remove(ctx, to).await?;
+        return copy(ctx, from, to, is_file, (false, recursive)).await;
     }
-    let gone = asked.vfs.attributes(asked.session(), to, false).await;
-    let gone = gone.map_err(refused)?;
-    let there = preconditions::located(asked, to).await?;
-    let (vfs, live, locks) = (asked.vfs.clone(), asked.live.clone(), asked.node().locks.clone());
-    // What stays here goes with the request.
-    let (stays, left) = oneshot::channel();
+    let replaced_attributes = ctx.vfs.attributes(ctx.session(), to, false).await;
+    let replaced_attributes = replaced_attributes.map_err(reject)?;
+    let destination_location = preconditions::locate(ctx, to).await?;
+    let (vfs, guard, locks) = (ctx.vfs.clone(), ctx.guard.clone(), ctx.node().locks.clone());
+    // The sender is dropped with the request future, which cancels the copy.
+    let (cancel_guard, cancelled) = oneshot::channel();
     let copying = tokio::spawn(async move {
-        let (vfs, session) = (&vfs, live.session());
-        let copied = Walker { vfs, session }.copy_over(&over, left).await;
+        let (vfs, session) = (&vfs, guard.session());
+        let copied = TreeOps { vfs, session }.copy_over(&plan, cancelled).await;
         if copied.is_ok() {
-            preconditions::forget(&*locks, &gone, there.as_ref()).await;
+            preconditions::release_all(&*locks, &replaced_attributes, destination_location.as_ref()).await;
         }
         copied
     });
-    let failures = outcome(copying).await.map_err(refused)?;
-    drop(stays);
-    ended(asked, to, &failures)
+    let failures = join_task(copying).await.map_err(reject)?;
+    drop(cancel_guard);
+    check_failures(ctx, to, &failures)
 }
 
 async fn copy(
-    asked: &RequestContext<'_>,
+    ctx: &RequestContext<'_>,
     from: &VirtualPath,
     to: &VirtualPath,
-    file: bool,
-    (overwrite, deep): (bool, bool),
-) -> Result<(), Refusal> {
-    let refused = |error| asked.refusal(&error);
-    if file {
-        return walker(asked).copy_file(from, to, overwrite).await.map_err(refused);
+    is_file: bool,
+    (overwrite, recursive): (bool, bool),
+) -> Result<(), ErrorResponse> {
+    let reject = |error| ctx.error_response(&error);
+    if is_file {
+        return tree_ops(ctx).copy_file(from, to, overwrite).await.map_err(reject);
     }
-    let failures = walker(asked).copy_each(from, to, deep).await.map_err(refused)?;
-    ended(asked, to, &failures)
+    let failures = tree_ops(ctx)
+        .copy_best_effort(from, to, recursive)
+        .await
+        .map_err(reject)?;
+    check_failures(ctx, to, &failures)
 }

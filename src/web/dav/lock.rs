@@ -1,23 +1,26 @@
-//! LOCK and UNLOCK (RFC 4918, 9.10 and 9.11): locks that hold on every node, until their time is over.
+//! LOCK and UNLOCK (RFC 4918, sections 9.10 and 9.11).
 //!
-//! Keeping them is left to the cluster; what they forbid, to `preconditions`.
+//! The cluster replicates the locks, so they apply on every node until they expire. `preconditions` enforces them.
 
-use argosy_model::catalog::limits::LOCK_OWNER_BYTES_MAX;
+use argosy_model::catalog::limits::MAX_LOCK_OWNER_BYTES;
 use argosy_model::catalog::{Lock, StoragePath};
 use argosy_model::clock::UnixMillis;
-use argosy_service::locks::NotLocked;
+use argosy_service::locks::LockError;
 use argosy_vfs::{OpenOptions, VfsError};
 use http::{StatusCode, header};
 use hyper::body::Incoming;
 
-use super::preconditions::{self, Change, If};
+use super::preconditions::{self, Change, IfHeader};
 use super::xml::Element;
-use super::{DECLARATION, Depth, Refusal, RequestContext, bad_request, condition, depth, read_xml, xml_answer};
-use crate::limits::{LOCK_SECONDS, LOCK_SECONDS_MAX, XML_BYTES_MAX};
+use super::{
+    Depth, ErrorResponse, RequestContext, XML_DECLARATION, bad_request, parse_depth, precondition_error, read_xml,
+    xml_response,
+};
+use crate::limits::{DEFAULT_LOCK_SECONDS, MAX_LOCK_SECONDS, MAX_XML_BYTES};
 use crate::response::{self, Response};
 
-/// A token as clients see it: a UUID (RFC 9562).
-pub fn show_token(token: u128) -> String {
+/// Formats a lock token as a UUID URN (RFC 9562).
+pub fn format_token(token: u128) -> String {
     let hex = format!("{token:032x}");
     format!(
         "urn:uuid:{}-{}-{}-{}-{}",
@@ -29,18 +32,20 @@ pub fn show_token(token: u128) -> String {
     )
 }
 
-/// A token as a client sends it back; `None`: none of ours.
+/// Parses a lock token. Returns `None` if it is not in the format that this server issues.
 pub fn parse_token(text: &str) -> Option<u128> {
     let uuid = text.trim().strip_prefix("urn:uuid:")?;
-    let plain = |byte: u8| byte.is_ascii_hexdigit() || byte == b'-';
-    if uuid.len() != 36 || !uuid.bytes().all(plain) {
+    let is_uuid_byte = |byte: u8| byte.is_ascii_hexdigit() || byte == b'-';
+    if uuid.len() != 36 || !uuid.bytes().all(is_uuid_byte) {
         return None;
     }
     let token = u128::from_str_radix(&uuid.replace('-', ""), 16).ok()?;
-    show_token(token).ends_with(&uuid.to_ascii_lowercase()).then_some(token)
+    format_token(token)
+        .ends_with(&uuid.to_ascii_lowercase())
+        .then_some(token)
 }
 
-/// A random UUID of version 4.
+/// Generates a random version 4 UUID.
 fn new_token() -> Option<u128> {
     let mut random = [0; 16];
     aws_lc_rs::rand::fill(&mut random).ok()?;
@@ -49,85 +54,88 @@ fn new_token() -> Option<u128> {
     Some(u128::from_be_bytes(random))
 }
 
-/// A lock as `DAV:activelock`; `root` is the address of what it is on.
-pub fn write_active(lock: &Lock, root: &str, now: UnixMillis, out: &mut String) {
+/// Writes a lock as `DAV:activelock`. `root` is the URL of the locked resource.
+pub fn write_active_lock(lock: &Lock, root: &str, now: UnixMillis, out: &mut String) {
     let scope = if lock.exclusive { "exclusive" } else { "shared" };
     let depth = if lock.infinite { "infinity" } else { "0" };
-    let left = (lock.until.0 - now.0).max(0).div_euclid(1000);
+    let remaining = (lock.until.0 - now.0).max(0).div_euclid(1000);
     out.push_str(&format!(
         "<D:activelock><D:locktype><D:write/></D:locktype><D:lockscope><D:{scope}/></D:lockscope>\
          <D:depth>{depth}</D:depth>"
     ));
-    // As it was read: well-formed, and with its own namespaces.
+    // The owner was serialized from parsed XML, so it is well-formed and declares its own namespaces.
     out.push_str(&lock.owner);
     out.push_str(&format!(
-        "<D:timeout>Second-{left}</D:timeout><D:locktoken><D:href>{}</D:href></D:locktoken><D:lockroot><D:href>{root}\
+        "<D:timeout>Second-{remaining}</D:timeout><D:locktoken><D:href>{}</D:href></D:locktoken><D:lockroot><D:href>{root}\
          </D:href></D:lockroot></D:activelock>",
-        show_token(lock.token)
+        format_token(lock.token)
     ));
 }
 
-/// What a client wants to lock.
-struct Wanted {
+/// The parsed body of a LOCK request.
+struct LockRequest {
     exclusive: bool,
     owner: String,
 }
 
-fn wanted(body: &Element) -> Result<Wanted, Refusal> {
-    let scope = body.dav("lockscope");
-    let exclusive = scope.and_then(|scope| scope.dav("exclusive")).is_some();
-    let shared = scope.and_then(|scope| scope.dav("shared")).is_some();
-    let write = body.dav("locktype").and_then(|kind| kind.dav("write")).is_some();
+fn parse_lock_request(body: &Element) -> Result<LockRequest, ErrorResponse> {
+    let scope = body.dav_child("lockscope");
+    let exclusive = scope.and_then(|scope| scope.dav_child("exclusive")).is_some();
+    let shared = scope.and_then(|scope| scope.dav_child("shared")).is_some();
+    let write = body
+        .dav_child("locktype")
+        .and_then(|kind| kind.dav_child("write"))
+        .is_some();
     if !body.name.is_dav("lockinfo") || exclusive == shared || !write {
         return Err(bad_request(
-            "the body must be `DAV:lockinfo` with a scope, exclusive or shared, and the type write",
+            "the body must be `DAV:lockinfo` with an exclusive or shared `lockscope` and the `locktype` write",
         ));
     }
     let mut owner = String::new();
-    if let Some(element) = body.dav("owner") {
+    if let Some(element) = body.dav_child("owner") {
         element.write(&mut owner);
     }
-    if owner.len() > LOCK_OWNER_BYTES_MAX {
+    if owner.len() > MAX_LOCK_OWNER_BYTES {
         return Err(bad_request(&format!(
-            "the owner of a lock may have at most {LOCK_OWNER_BYTES_MAX} bytes"
+            "the lock owner must not exceed {MAX_LOCK_OWNER_BYTES} bytes"
         )));
     }
-    Ok(Wanted { exclusive, owner })
+    Ok(LockRequest { exclusive, owner })
 }
 
-/// How many seconds the client wants; the first of its wishes that we understand, within our bounds.
-fn seconds(headers: &http::HeaderMap) -> u32 {
+/// Returns the lock timeout: the first supported value of the `Timeout` header, clamped to the limits, or the default.
+fn timeout_seconds(headers: &http::HeaderMap) -> u32 {
     let text = headers
         .get("timeout")
         .and_then(|text| text.to_str().ok())
         .unwrap_or_default();
-    let one = |wish: &str| {
-        let wish = wish.trim();
-        if wish.eq_ignore_ascii_case("infinite") {
-            return Some(LOCK_SECONDS_MAX);
+    let parse_value = |value: &str| {
+        let value = value.trim();
+        if value.eq_ignore_ascii_case("infinite") {
+            return Some(MAX_LOCK_SECONDS);
         }
-        let number = wish.get(..7).filter(|word| word.eq_ignore_ascii_case("second-"));
-        let number = number.and_then(|_| wish[7..].parse::<u64>().ok());
-        number.map(|number| u32::try_from(number).unwrap_or(u32::MAX).clamp(1, LOCK_SECONDS_MAX))
+        let number = value.get(..7).filter(|prefix| prefix.eq_ignore_ascii_case("second-"));
+        let number = number.and_then(|_| value[7..].parse::<u64>().ok());
+        number.map(|number| u32::try_from(number).unwrap_or(u32::MAX).clamp(1, MAX_LOCK_SECONDS))
     };
-    text.split(',').find_map(one).unwrap_or(LOCK_SECONDS)
+    text.split(',').find_map(parse_value).unwrap_or(DEFAULT_LOCK_SECONDS)
 }
 
-async fn not_locked(asked: &RequestContext<'_>, place: &StoragePath, error: NotLocked) -> Refusal {
+async fn lock_error_response(ctx: &RequestContext<'_>, location: &StoragePath, error: LockError) -> ErrorResponse {
     match error {
-        NotLocked::Held(lock) => {
-            let root = preconditions::known_root_of(asked, &lock, place, asked.path()).await;
+        LockError::Conflict(lock) => {
+            let root = preconditions::visible_lock_root(ctx, &lock, location, ctx.path()).await;
             let inner = format!("<D:no-conflicting-lock><D:href>{root}</D:href></D:no-conflicting-lock>");
-            condition(StatusCode::LOCKED, &inner)
+            precondition_error(StatusCode::LOCKED, &inner)
         }
-        NotLocked::Gone => condition(StatusCode::LOCKED, "<D:no-conflicting-lock/>"),
-        NotLocked::Unavailable(reason) => {
-            let detail = format!("the cluster could not take the lock: {reason}");
-            let mut answer = response::problem(StatusCode::SERVICE_UNAVAILABLE, "unavailable", &detail);
-            response::set(&mut answer, header::RETRY_AFTER, "5");
-            Box::new(answer)
+        LockError::TransientConflict => precondition_error(StatusCode::LOCKED, "<D:no-conflicting-lock/>"),
+        LockError::Unavailable(reason) => {
+            let detail = format!("the cluster could not update the lock: {reason}");
+            let mut response = response::problem(StatusCode::SERVICE_UNAVAILABLE, "unavailable", &detail);
+            response::set_header(&mut response, header::RETRY_AFTER, "5");
+            Box::new(response)
         }
-        NotLocked::Refused(reason) => Box::new(response::problem(
+        LockError::Rejected(reason) => Box::new(response::problem(
             StatusCode::INSUFFICIENT_STORAGE,
             "not-locked",
             &reason,
@@ -135,155 +143,173 @@ async fn not_locked(asked: &RequestContext<'_>, place: &StoragePath, error: NotL
     }
 }
 
-/// LOCK.
-pub async fn lock(asked: &RequestContext<'_>, body: &mut Incoming) -> Result<Response, Refusal> {
-    let infinite = match depth(&asked.head.headers)? {
+/// Handles LOCK.
+pub async fn lock(ctx: &RequestContext<'_>, body: &mut Incoming) -> Result<Response, ErrorResponse> {
+    let infinite = match parse_depth(&ctx.head.headers)? {
         None | Some(Depth::Infinity) => true,
         Some(Depth::Zero) => false,
-        Some(Depth::One) => return Err(bad_request("a lock has the depth 0 or infinity")),
+        Some(Depth::One) => return Err(bad_request("`Depth` must be 0 or infinity for LOCK")),
     };
-    let Some(body) = read_xml(body, XML_BYTES_MAX).await? else {
-        return renew(asked).await;
+    let Some(body) = read_xml(body, MAX_XML_BYTES).await? else {
+        return renew(ctx).await;
     };
-    let wanted = wanted(&body)?;
-    let existed = asked.found(asked.path()).await?.is_some();
+    let request = parse_lock_request(&body)?;
+    let existed = ctx.lookup(ctx.path()).await?.is_some();
     if !existed {
-        asked.has_folder(asked.path()).await?;
-        if asked.target.as_folder {
-            return Err(asked.refusal(&VfsError::NotFound));
+        ctx.require_parent(ctx.path()).await?;
+        if ctx.target.trailing_slash {
+            return Err(ctx.error_response(&VfsError::NotFound));
         }
-        let creates = Change {
-            path: asked.path(),
-            below: false,
-            name: true,
+        let change = Change {
+            path: ctx.path(),
+            recursive: false,
+            modifies_parent: true,
         };
-        preconditions::permit(asked, &[creates]).await?;
+        preconditions::check(ctx, &[change]).await?;
     } else {
-        preconditions::permit(asked, &[]).await?;
+        preconditions::check(ctx, &[]).await?;
     }
-    let place = asked.vfs.location(asked.session(), asked.path(), true).await;
-    let Some(place) = place.map_err(|error| asked.refusal(&error))? else {
-        let detail = "a folder that only leads to others cannot be locked";
+    let location = ctx.vfs.storage_path(ctx.session(), ctx.path(), true).await;
+    let Some(location) = location.map_err(|error| ctx.error_response(&error))? else {
+        let detail = "a virtual folder that only contains mounts cannot be locked";
         return Err(Box::new(response::problem(StatusCode::FORBIDDEN, "denied", detail)));
     };
     let Some(token) = new_token() else {
-        let detail = "the random generator failed";
+        let detail = "the random number generator failed";
         return Err(Box::new(response::problem(
             StatusCode::INTERNAL_SERVER_ERROR,
             "random",
             detail,
         )));
     };
-    let now = asked.node().clock.now();
+    let now = ctx.node().clock.now();
     let lock = Lock {
         token,
-        place: place.clone(),
+        location: location.clone(),
         infinite,
-        exclusive: wanted.exclusive,
-        account: asked.session().account().clone(),
-        owner: wanted.owner,
-        until: UnixMillis(now.0.saturating_add(i64::from(seconds(&asked.head.headers)) * 1000)),
+        exclusive: request.exclusive,
+        account: ctx.session().account().clone(),
+        owner: request.owner,
+        until: UnixMillis(
+            now.0
+                .saturating_add(i64::from(timeout_seconds(&ctx.head.headers)) * 1000),
+        ),
     };
-    let locks = &asked.node().locks;
-    let _working = asked.connection.work();
-    if let Err(error) = locks.take(lock.clone()).await {
-        return Err(not_locked(asked, &place, error).await);
+    let locks = &ctx.node().locks;
+    let _busy = ctx.connection.mark_busy();
+    if let Err(error) = locks.acquire(lock.clone()).await {
+        return Err(lock_error_response(ctx, &location, error).await);
     }
-    if !existed && let Err(error) = make_empty(asked).await {
+    if !existed && let Err(error) = create_empty_file(ctx).await {
         let _ = locks.release(token, lock.account.clone()).await;
-        return Err(asked.refusal(&error));
+        return Err(ctx.error_response(&error));
     }
     let status = if existed { StatusCode::OK } else { StatusCode::CREATED };
-    let mut answer = discovery(asked, &place, &lock, status);
-    let token = format!("<{}>", show_token(token));
-    response::set(&mut answer, header::HeaderName::from_static("lock-token"), &token);
-    Ok(answer)
+    let mut response = lock_discovery_response(ctx, &location, &lock, status);
+    let token = format!("<{}>", format_token(token));
+    response::set_header(&mut response, header::HeaderName::from_static("lock-token"), &token);
+    Ok(response)
 }
 
-/// An empty file under a name that nothing has (RFC 4918, 7.3).
-async fn make_empty(asked: &RequestContext<'_>) -> Result<(), VfsError> {
+/// Creates the empty file for a lock on an unmapped URL (RFC 4918, section 7.3).
+async fn create_empty_file(ctx: &RequestContext<'_>) -> Result<(), VfsError> {
     let options = OpenOptions {
         write: true,
         create: true,
         exclusive: true,
         ..OpenOptions::default()
     };
-    let file = asked.vfs.open(asked.session(), asked.path(), &options).await?;
+    let file = ctx.vfs.open(ctx.session(), ctx.path(), &options).await?;
     file.commit().await
 }
 
-fn discovery(asked: &RequestContext<'_>, place: &StoragePath, lock: &Lock, status: StatusCode) -> Response {
-    let mut text = format!("{DECLARATION}<D:prop xmlns:D=\"DAV:\"><D:lockdiscovery>");
-    let root = preconditions::root_of(lock, place, asked.path());
-    write_active(lock, &root, asked.node().clock.now(), &mut text);
+fn lock_discovery_response(
+    ctx: &RequestContext<'_>,
+    location: &StoragePath,
+    lock: &Lock,
+    status: StatusCode,
+) -> Response {
+    let mut text = format!("{XML_DECLARATION}<D:prop xmlns:D=\"DAV:\"><D:lockdiscovery>");
+    let root = preconditions::lock_root(lock, location, ctx.path());
+    write_active_lock(lock, &root, ctx.node().clock.now(), &mut text);
     text.push_str("</D:lockdiscovery></D:prop>");
-    xml_answer(status, text)
+    xml_response(status, text)
 }
 
-/// LOCK without a body: a lock that is held gets a later end.
-async fn renew(asked: &RequestContext<'_>) -> Result<Response, Refusal> {
-    let sent = If::of(asked)?;
-    let tokens: Vec<u128> = sent.tokens().collect();
+/// Handles LOCK without a body, which refreshes an existing lock.
+async fn renew(ctx: &RequestContext<'_>) -> Result<Response, ErrorResponse> {
+    let if_header = IfHeader::from_request(ctx)?;
+    let tokens: Vec<u128> = if_header.tokens().collect();
     if tokens.is_empty() {
         return Err(bad_request(
-            "a lock to renew is named by its token in `If`; a new one needs a body",
+            "LOCK requires a body to create a lock, or a lock token in the `If` header to refresh one",
         ));
     }
-    preconditions::permit(asked, &[]).await?;
-    let place = asked.vfs.location(asked.session(), asked.path(), false).await;
-    let place = place.map_err(|error| asked.refusal(&error))?;
-    let locks = &asked.node().locks;
-    let held = place.as_ref().map(|place| locks.held(place, false)).unwrap_or_default();
-    let own = held.into_iter().find(|lock| tokens.contains(&lock.token));
-    let (Some(place), Some(own)) = (place, own.filter(|lock| lock.account == *asked.session().account())) else {
-        return Err(condition(
+    preconditions::check(ctx, &[]).await?;
+    let location = ctx.vfs.storage_path(ctx.session(), ctx.path(), false).await;
+    let location = location.map_err(|error| ctx.error_response(&error))?;
+    let locks = &ctx.node().locks;
+    let active = location
+        .as_ref()
+        .map(|location| locks.locks_on(location, false))
+        .unwrap_or_default();
+    let existing = active.into_iter().find(|lock| tokens.contains(&lock.token));
+    let (Some(location), Some(existing)) = (
+        location,
+        existing.filter(|lock| lock.account == *ctx.session().account()),
+    ) else {
+        return Err(precondition_error(
             StatusCode::PRECONDITION_FAILED,
             "<D:lock-token-matches-request-uri/>",
         ));
     };
-    let now = asked.node().clock.now();
-    let until = UnixMillis(now.0.saturating_add(i64::from(seconds(&asked.head.headers)) * 1000));
-    let _working = asked.connection.work();
-    match locks.renew(own.token, own.account.clone(), until).await {
+    let now = ctx.node().clock.now();
+    let until = UnixMillis(
+        now.0
+            .saturating_add(i64::from(timeout_seconds(&ctx.head.headers)) * 1000),
+    );
+    let _busy = ctx.connection.mark_busy();
+    match locks.renew(existing.token, existing.account.clone(), until).await {
         Ok(()) => {}
-        Err(NotLocked::Refused(_)) => {
+        Err(LockError::Rejected(_)) => {
             let inner = "<D:lock-token-matches-request-uri/>";
-            return Err(condition(StatusCode::PRECONDITION_FAILED, inner));
+            return Err(precondition_error(StatusCode::PRECONDITION_FAILED, inner));
         }
-        Err(other) => return Err(not_locked(asked, &place, other).await),
+        Err(other) => return Err(lock_error_response(ctx, &location, other).await),
     }
     let lock = Lock {
         until,
-        ..Lock::clone(&own)
+        ..Lock::clone(&existing)
     };
-    Ok(discovery(asked, &place, &lock, StatusCode::OK))
+    Ok(lock_discovery_response(ctx, &location, &lock, StatusCode::OK))
 }
 
-/// UNLOCK.
-pub async fn unlock(asked: &RequestContext<'_>) -> Result<Response, Refusal> {
-    let sent = asked
-        .head
-        .headers
-        .get("lock-token")
-        .and_then(|token| token.to_str().ok());
-    let token = sent.and_then(|token| token.trim().strip_prefix('<')?.strip_suffix('>'));
+/// Handles UNLOCK.
+pub async fn unlock(ctx: &RequestContext<'_>) -> Result<Response, ErrorResponse> {
+    let value = ctx.head.headers.get("lock-token").and_then(|token| token.to_str().ok());
+    let token = value.and_then(|token| token.trim().strip_prefix('<')?.strip_suffix('>'));
     let token = token.ok_or_else(|| bad_request("`Lock-Token` must be a token in angle brackets"))?;
-    let place = asked.vfs.location(asked.session(), asked.path(), false).await;
-    let place = place.map_err(|error| asked.refusal(&error))?;
-    let locks = &asked.node().locks;
+    let location = ctx.vfs.storage_path(ctx.session(), ctx.path(), false).await;
+    let location = location.map_err(|error| ctx.error_response(&error))?;
+    let locks = &ctx.node().locks;
     locks.catch_up().await;
-    let held = place.map(|place| locks.held(&place, false)).unwrap_or_default();
-    let wanted = parse_token(token);
-    let Some(lock) = held.into_iter().find(|lock| Some(lock.token) == wanted) else {
-        return Err(condition(StatusCode::CONFLICT, "<D:lock-token-matches-request-uri/>"));
+    let active = location
+        .map(|location| locks.locks_on(&location, false))
+        .unwrap_or_default();
+    let parsed_token = parse_token(token);
+    let Some(lock) = active.into_iter().find(|lock| Some(lock.token) == parsed_token) else {
+        return Err(precondition_error(
+            StatusCode::CONFLICT,
+            "<D:lock-token-matches-request-uri/>",
+        ));
     };
-    if lock.account != *asked.session().account() {
-        let detail = "the lock is another account's";
+    if lock.account != *ctx.session().account() {
+        let detail = "the lock belongs to another account";
         return Err(Box::new(response::problem(StatusCode::FORBIDDEN, "denied", detail)));
     }
-    let _working = asked.connection.work();
+    let _busy = ctx.connection.mark_busy();
     if let Err(error) = locks.release(lock.token, lock.account.clone()).await {
-        return Err(not_locked(asked, &lock.place, error).await);
+        return Err(lock_error_response(ctx, &lock.location, error).await);
     }
     Ok(response::empty(StatusCode::NO_CONTENT))
 }
@@ -293,10 +319,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_token_is_read_back_and_nothing_else_is_one() {
+    fn token_round_trips_and_rejects_other_formats() {
         for _ in 0..100 {
             let token = new_token().unwrap();
-            assert_eq!(parse_token(&show_token(token)), Some(token));
+            assert_eq!(parse_token(&format_token(token)), Some(token));
         }
         for text in [
             "",
@@ -312,21 +338,21 @@ mod tests {
     }
 
     #[test]
-    fn a_lock_never_holds_for_longer_than_we_let_it() {
+    fn clamps_lock_timeout() {
         for (text, expected) in [
-            (None, LOCK_SECONDS),
+            (None, DEFAULT_LOCK_SECONDS),
             (Some("Second-60"), 60),
-            (Some("Infinite, Second-4100000000"), LOCK_SECONDS_MAX),
-            (Some("Second-99999999999999"), LOCK_SECONDS_MAX),
+            (Some("Infinite, Second-4100000000"), MAX_LOCK_SECONDS),
+            (Some("Second-99999999999999"), MAX_LOCK_SECONDS),
             (Some("Second-0"), 1),
             (Some("Extend-1, second-7"), 7),
-            (Some("later"), LOCK_SECONDS),
+            (Some("later"), DEFAULT_LOCK_SECONDS),
         ] {
             let mut headers = http::HeaderMap::new();
             if let Some(text) = text {
                 headers.insert("timeout", text.parse().unwrap());
             }
-            assert_eq!(seconds(&headers), expected, "{text:?}");
+            assert_eq!(timeout_seconds(&headers), expected, "{text:?}");
         }
     }
 }

@@ -1,15 +1,15 @@
-//! WebDAV, classes 1, 2 and 3 (RFC 4918), under `/dav`: the same files as everywhere, as a drive of Windows, macOS and
-//! Linux and for programs that speak it.
+//! WebDAV classes 1, 2 and 3 (RFC 4918) under `/dav`, for network drives on Windows, macOS and Linux and for other
+//! WebDAV clients.
 //!
-//! | Method | Where |
+//! | Method | Module |
 //! |---|---|
-//! | `OPTIONS`, `GET`, `HEAD` | here |
+//! | `OPTIONS`, `GET`, `HEAD` | this module |
 //! | `PUT`, `MKCOL`, `DELETE`, `COPY`, `MOVE` | `change` |
 //! | `PROPFIND`, `PROPPATCH` | `propfind`, `proppatch` |
 //! | `LOCK`, `UNLOCK` | `lock` |
 //!
-//! Which locks and conditions stand in the way of a change is judged by `preconditions`. Bytes go in and out by the file API's
-//! own path; what is allowed is left to the Vfs.
+//! `preconditions` checks locks and conditional headers. Uploads and downloads share their code with the file API, and
+//! the VFS checks permissions.
 
 mod change;
 mod lock;
@@ -32,23 +32,23 @@ use http_body_util::{BodyExt, Limited};
 use hyper::body::{Body, Incoming};
 
 use super::connection::Connection;
-use super::files::{discard, send};
+use super::files::{discard_body, file_response};
 use super::response::{self, Response};
 use super::session_cache::SessionGuard;
 use super::uri::{Target, encode};
 use super::{auth, status};
 
-/// Where WebDAV is.
+/// Path prefix of WebDAV.
 pub const PREFIX: &str = "/dav";
-/// What applies to every file and folder.
-const ALLOWED: &str = "OPTIONS, GET, HEAD, PUT, DELETE, MKCOL, COPY, MOVE, PROPFIND, PROPPATCH, LOCK, UNLOCK";
-/// An answer that says no; boxed, as most requests have none.
-type Refusal = Box<Response>;
+/// Value of the `Allow` header for all files and folders.
+const ALLOWED_METHODS: &str = "OPTIONS, GET, HEAD, PUT, DELETE, MKCOL, COPY, MOVE, PROPFIND, PROPPATCH, LOCK, UNLOCK";
+/// An error response. Boxed to keep `Result`s small, because most requests succeed.
+type ErrorResponse = Box<Response>;
 
-/// One request by somebody who is signed in.
+/// Context of one authenticated WebDAV request.
 struct RequestContext<'a> {
     connection: &'a Connection,
-    live: Arc<SessionGuard>,
+    guard: Arc<SessionGuard>,
     vfs: Vfs,
     target: Target,
     head: &'a Parts,
@@ -64,193 +64,194 @@ impl RequestContext<'_> {
     }
 
     fn session(&self) -> &Arc<Session> {
-        self.live.session()
+        self.guard.session()
     }
 
     fn path(&self) -> &VirtualPath {
         &self.target.path
     }
 
-    fn refusal(&self, error: &VfsError) -> Refusal {
-        refusal(error, self.session())
+    fn error_response(&self, error: &VfsError) -> ErrorResponse {
+        dav_error_response(error, self.session())
     }
 
     async fn attributes(&self, path: &VirtualPath) -> Result<Attributes, VfsError> {
         self.vfs.attributes(self.session(), path, true).await
     }
 
-    /// What is there; `None`: nothing.
-    async fn found(&self, path: &VirtualPath) -> Result<Option<Attributes>, Refusal> {
+    /// Returns the attributes of `path`, or `None` if it does not exist.
+    async fn lookup(&self, path: &VirtualPath) -> Result<Option<Attributes>, ErrorResponse> {
         match self.attributes(path).await {
             Ok(attributes) => Ok(Some(attributes)),
             Err(VfsError::NotFound) => Ok(None),
-            // A link that leads nowhere good is there all the same, and can go.
+            // A symlink that points outside the mount still exists and can be deleted.
             Err(VfsError::OutOfMount) => {
                 let link = self.vfs.attributes(self.session(), path, false).await;
-                link.map(Some).map_err(|error| self.refusal(&error))
+                link.map(Some).map_err(|error| self.error_response(&error))
             }
-            Err(error) => Err(self.refusal(&error)),
+            Err(error) => Err(self.error_response(&error)),
         }
     }
 
-    /// The same, but for what came of an interrupted upload: it is shown, and in the way of nothing.
-    async fn finished(&self, path: &VirtualPath) -> Result<Option<Attributes>, Refusal> {
-        Ok(self.found(path).await?.filter(|found| !found.partial))
+    /// Like [`lookup`](Self::lookup), but ignores partial uploads, which are listed but never block an operation.
+    async fn lookup_complete(&self, path: &VirtualPath) -> Result<Option<Attributes>, ErrorResponse> {
+        Ok(self.lookup(path).await?.filter(|attributes| !attributes.partial))
     }
 
-    /// Refuses a path whose folder is missing: 409.
-    async fn has_folder(&self, path: &VirtualPath) -> Result<(), Refusal> {
+    /// Fails with 409 if the parent folder of `path` does not exist.
+    async fn require_parent(&self, path: &VirtualPath) -> Result<(), ErrorResponse> {
         let Some(parent) = path.parent() else { return Ok(()) };
         match self.attributes(&parent).await {
-            Ok(found) if found.file_type == FileType::Folder => Ok(()),
+            Ok(attributes) if attributes.file_type == FileType::Folder => Ok(()),
             Ok(_) | Err(VfsError::NotFound | VfsError::NotFolder) => {
-                let detail = format!("the folder `{parent}` is missing; make it first");
+                let detail = format!("the folder `{parent}` does not exist; create it first");
                 Err(Box::new(response::problem(StatusCode::CONFLICT, "no-folder", &detail)))
             }
-            Err(error) => Err(self.refusal(&error)),
+            Err(error) => Err(self.error_response(&error)),
         }
     }
 }
 
-/// The status of a refusal, in WebDAV's words: what is missing above the place is a conflict, and what is there and not to
-/// be replaced is none.
-fn status_of(error: &VfsError) -> StatusCode {
+/// Returns the WebDAV status for a VFS error. Unlike in the file API, an ancestor that is not a folder is 409, and an
+/// existing target that must not be overwritten is 412.
+fn dav_status(error: &VfsError) -> StatusCode {
     match error {
         VfsError::NotFolder => StatusCode::CONFLICT,
         VfsError::Exists => StatusCode::PRECONDITION_FAILED,
-        other => status::of(other).0,
+        other => status::for_error(other).0,
     }
 }
 
-fn refusal(error: &VfsError, session: &Session) -> Refusal {
-    let mut answer = status::refusal(error, session);
-    *answer.status_mut() = status_of(error);
-    Box::new(answer)
+fn dav_error_response(error: &VfsError, session: &Session) -> ErrorResponse {
+    let mut response = status::error_response(error, session);
+    *response.status_mut() = dav_status(error);
+    Box::new(response)
 }
 
-fn bad_request(detail: &str) -> Refusal {
+fn bad_request(detail: &str) -> ErrorResponse {
     Box::new(response::problem(StatusCode::BAD_REQUEST, "malformed", detail))
 }
 
-/// A refusal whose reason is a condition of WebDAV's own (RFC 4918, 16): `inner` stands in `DAV:error`.
-fn condition(status: StatusCode, inner: &str) -> Refusal {
-    let text = format!("{DECLARATION}<D:error xmlns:D=\"DAV:\">{inner}</D:error>");
-    Box::new(xml_answer(status, text))
+/// Builds an error response for a WebDAV precondition (RFC 4918, section 16). `inner` is the content of `DAV:error`.
+fn precondition_error(status: StatusCode, inner: &str) -> ErrorResponse {
+    let text = format!("{XML_DECLARATION}<D:error xmlns:D=\"DAV:\">{inner}</D:error>");
+    Box::new(xml_response(status, text))
 }
 
-const DECLARATION: &str = "<?xml version=\"1.0\" encoding=\"utf-8\"?>\n";
-const XML_TYPE: &str = "application/xml; charset=utf-8";
+const XML_DECLARATION: &str = "<?xml version=\"1.0\" encoding=\"utf-8\"?>\n";
+const XML_CONTENT_TYPE: &str = "application/xml; charset=utf-8";
 
-fn xml_answer(status: StatusCode, text: String) -> Response {
-    let mut answer = response::with(status, response::whole(text));
-    response::set(&mut answer, header::CONTENT_TYPE, XML_TYPE);
-    response::set(&mut answer, header::CACHE_CONTROL, "no-store");
-    answer
+fn xml_response(status: StatusCode, text: String) -> Response {
+    let mut response = response::with_body(status, response::full_body(text));
+    response::set_header(&mut response, header::CONTENT_TYPE, XML_CONTENT_TYPE);
+    response::set_header(&mut response, header::CACHE_CONTROL, "no-store");
+    response
 }
 
-/// The answer to OPTIONS anywhere: clients ask the top before they sign in, to learn whether this is WebDAV at all.
+/// Builds the OPTIONS response, which is the same for every path. Clients request `/` before authenticating to detect
+/// WebDAV support.
 pub fn options() -> Response {
-    let mut answer = response::empty(StatusCode::OK);
-    response::set(&mut answer, header::ALLOW, ALLOWED);
-    response::set(&mut answer, header::HeaderName::from_static("dav"), "1, 2, 3");
-    response::set(&mut answer, header::HeaderName::from_static("ms-author-via"), "DAV");
-    response::set(&mut answer, header::CONTENT_LENGTH, "0");
-    answer
+    let mut response = response::empty(StatusCode::OK);
+    response::set_header(&mut response, header::ALLOW, ALLOWED_METHODS);
+    response::set_header(&mut response, header::HeaderName::from_static("dav"), "1, 2, 3");
+    response::set_header(&mut response, header::HeaderName::from_static("ms-author-via"), "DAV");
+    response::set_header(&mut response, header::CONTENT_LENGTH, "0");
+    response
 }
 
-/// Answers PROPFIND of the top of the host, above [`PREFIX`].
-pub async fn top(connection: &Connection, request: Request<Incoming>) -> Response {
+/// Handles PROPFIND on `/`, the parent of [`PREFIX`].
+pub async fn handle_server_root(connection: &Connection, request: Request<Incoming>) -> Response {
     let (head, mut body) = request.into_parts();
     let now = connection.service.node.clock.now();
-    let told = propfind::top(&head, &mut body, now).await;
-    told.unwrap_or_else(|refused| *refused)
+    let result = propfind::handle_server_root(&head, &mut body, now).await;
+    result.unwrap_or_else(|error| *error)
 }
 
-/// Answers one request.
-pub async fn answer(connection: &Arc<Connection>, request: Request<Incoming>) -> Response {
+/// Handles a WebDAV request.
+pub async fn handle(connection: &Arc<Connection>, request: Request<Incoming>) -> Response {
     let (head, mut body) = request.into_parts();
-    let waits = head.headers.contains_key(header::EXPECT);
-    let answer = answer_head(connection, &head, &mut body).await;
-    if !waits && (answer.status().is_client_error() || answer.status().is_server_error()) {
-        discard(&mut body).await;
+    let expects_continue = head.headers.contains_key(header::EXPECT);
+    let response = dispatch(connection, &head, &mut body).await;
+    if !expects_continue && (response.status().is_client_error() || response.status().is_server_error()) {
+        discard_body(&mut body).await;
     }
-    answer
+    response
 }
 
-async fn answer_head(connection: &Arc<Connection>, head: &Parts, body: &mut Incoming) -> Response {
+async fn dispatch(connection: &Arc<Connection>, head: &Parts, body: &mut Incoming) -> Response {
     if head.method == Method::OPTIONS {
         return options();
     }
-    let live = match auth::session(connection, &head.headers).await {
-        Ok(live) => live,
-        Err(refused) => return refused.answer(),
+    let guard = match auth::authenticate(connection, &head.headers).await {
+        Ok(guard) => guard,
+        Err(error) => return error.to_response(),
     };
     let rest = head.uri.path().strip_prefix(PREFIX).unwrap_or_default();
     let target = match Target::parse(rest) {
         Ok(target) => target,
-        Err(bad) => return *bad_request(&bad.to_string()),
+        Err(error) => return *bad_request(&error.to_string()),
     };
-    let asked = RequestContext {
+    let ctx = RequestContext {
         connection,
-        live,
-        vfs: connection.vfs.speaking("webdav"),
+        guard,
+        vfs: connection.vfs.with_protocol("webdav"),
         target,
         head,
     };
-    let done = match head.method.as_str() {
-        "GET" | "HEAD" => get(&asked).await,
-        "PUT" => change::put(&asked, body).await,
-        "DELETE" => change::delete(&asked).await,
-        "MKCOL" => change::make_folder(&asked, body).await,
-        "COPY" => change::relocate(&asked, false).await,
-        "MOVE" => change::relocate(&asked, true).await,
-        "PROPFIND" => propfind::answer(&asked, body).await,
-        "PROPPATCH" => proppatch::answer(&asked, body).await,
-        "LOCK" => lock::lock(&asked, body).await,
-        "UNLOCK" => lock::unlock(&asked).await,
-        _ => return response::not_allowed(ALLOWED),
+    let result = match head.method.as_str() {
+        "GET" | "HEAD" => get(&ctx).await,
+        "PUT" => change::put(&ctx, body).await,
+        "DELETE" => change::delete(&ctx).await,
+        "MKCOL" => change::mkcol(&ctx, body).await,
+        "COPY" => change::copy_or_move(&ctx, false).await,
+        "MOVE" => change::copy_or_move(&ctx, true).await,
+        "PROPFIND" => propfind::handle(&ctx, body).await,
+        "PROPPATCH" => proppatch::handle(&ctx, body).await,
+        "LOCK" => lock::lock(&ctx, body).await,
+        "UNLOCK" => lock::unlock(&ctx).await,
+        _ => return response::method_not_allowed(ALLOWED_METHODS),
     };
-    done.unwrap_or_else(|refused| *refused)
+    result.unwrap_or_else(|error| *error)
 }
 
-async fn get(asked: &RequestContext<'_>) -> Result<Response, Refusal> {
-    let refused = |error| asked.refusal(&error);
-    let attributes = asked.attributes(asked.path()).await.map_err(refused)?;
+async fn get(ctx: &RequestContext<'_>) -> Result<Response, ErrorResponse> {
+    let reject = |error| ctx.error_response(&error);
+    let attributes = ctx.attributes(ctx.path()).await.map_err(reject)?;
     if attributes.file_type == FileType::Folder {
-        let text = "This is a WebDAV folder: open it with a WebDAV client.\n";
-        let head = asked.head.method == Method::HEAD;
-        let body = if head {
-            response::nothing()
+        let text = "This is a WebDAV folder. Open it with a WebDAV client.\n";
+        let is_head = ctx.head.method == Method::HEAD;
+        let body = if is_head {
+            response::empty_body()
         } else {
-            response::whole(text)
+            response::full_body(text)
         };
-        let mut answer = response::with(StatusCode::OK, body);
-        response::set(&mut answer, header::CONTENT_TYPE, "text/plain; charset=utf-8");
-        return Ok(answer);
+        let mut response = response::with_body(StatusCode::OK, body);
+        response::set_header(&mut response, header::CONTENT_TYPE, "text/plain; charset=utf-8");
+        return Ok(response);
     }
-    if asked.target.as_folder {
-        return Err(asked.refusal(&VfsError::NotFound));
+    if ctx.target.trailing_slash {
+        return Err(ctx.error_response(&VfsError::NotFound));
     }
     let options = OpenOptions {
         read: true,
         ..OpenOptions::default()
     };
-    let file = asked.vfs.open(asked.session(), asked.path(), &options).await;
-    let file = file.map_err(refused)?;
-    let attributes = file.attributes().await.map_err(refused)?;
-    let name = asked.path().file_name().unwrap_or_default();
-    Ok(send(file, asked.live.clone(), name, &attributes, asked.head))
+    let file = ctx.vfs.open(ctx.session(), ctx.path(), &options).await;
+    let file = file.map_err(reject)?;
+    let attributes = file.attributes().await.map_err(reject)?;
+    let name = ctx.path().file_name().unwrap_or_default();
+    Ok(file_response(file, ctx.guard.clone(), name, &attributes, ctx.head))
 }
 
-/// Reads a body that must be XML, at most `max` bytes; `None`: there is none.
-async fn read_xml(body: &mut Incoming, max: usize) -> Result<Option<xml::Element>, Refusal> {
+/// Reads and parses an XML body of at most `max` bytes. Returns `None` if the body is empty.
+async fn read_xml(body: &mut Incoming, max: usize) -> Result<Option<xml::Element>, ErrorResponse> {
     if body.size_hint().lower() > max as u64 {
-        return Err(too_long(max));
+        return Err(body_too_large(max));
     }
     let bytes = match Limited::new(body, max).collect().await {
         Ok(bytes) => bytes.to_bytes(),
-        Err(error) if error.is::<http_body_util::LengthLimitError>() => return Err(too_long(max)),
-        Err(error) => return Err(bad_request(&format!("the body broke off: {error}"))),
+        Err(error) if error.is::<http_body_util::LengthLimitError>() => return Err(body_too_large(max)),
+        Err(error) => return Err(bad_request(&format!("failed to read the request body: {error}"))),
     };
     if bytes.is_empty() {
         return Ok(None);
@@ -258,12 +259,12 @@ async fn read_xml(body: &mut Incoming, max: usize) -> Result<Option<xml::Element
     xml::parse(&bytes).map(Some).map_err(|error| bad_request(&error.0))
 }
 
-fn too_long(max: usize) -> Refusal {
-    let detail = format!("the XML has more than {max} bytes");
+fn body_too_large(max: usize) -> ErrorResponse {
+    let detail = format!("the XML body exceeds {max} bytes");
     Box::new(response::problem(StatusCode::PAYLOAD_TOO_LARGE, "too-large", &detail))
 }
 
-/// How deep a request goes (RFC 4918, 10.2).
+/// Value of the `Depth` header (RFC 4918, section 10.2).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Depth {
     Zero,
@@ -271,7 +272,7 @@ enum Depth {
     Infinity,
 }
 
-fn depth(headers: &HeaderMap) -> Result<Option<Depth>, Refusal> {
+fn parse_depth(headers: &HeaderMap) -> Result<Option<Depth>, ErrorResponse> {
     let Some(text) = headers.get("depth") else {
         return Ok(None);
     };
@@ -283,57 +284,58 @@ fn depth(headers: &HeaderMap) -> Result<Option<Depth>, Refusal> {
     }
 }
 
-/// Where WebDAV has a path.
+/// Returns the percent-encoded WebDAV URL path of a virtual path.
 fn href(path: &VirtualPath, folder: bool) -> String {
-    let end = if folder && !path.is_root() { "/" } else { "" };
-    format!("{PREFIX}{}{end}", encode(path.as_bytes()))
+    let suffix = if folder && !path.is_root() { "/" } else { "" };
+    format!("{PREFIX}{}{suffix}", encode(path.as_bytes()))
 }
 
-/// Why a resource that a header names is none of ours.
-enum Elsewhere {
-    /// Another host, or another face of this one.
-    Host,
-    /// No address at all; why.
+/// The reason why a URL in a header does not refer to a WebDAV resource of this server.
+enum ResourceUrlError {
+    /// The URL refers to another host, or to a path outside the WebDAV prefix.
+    External,
+    /// The URL is invalid for the given reason.
     Malformed(String),
 }
 
-/// The place that an address in a header names: absolute, on this host and under WebDAV's prefix. The scheme is left
-/// out of it, as something before us may speak TLS for us.
-fn place_of(head: &Parts, address: &str) -> Result<Target, Elsewhere> {
-    let address = address.trim();
-    let path = if address.starts_with('/') && !address.starts_with("//") {
-        address
+/// Resolves a URL from a header. It must be an absolute URL or path on this host, under the WebDAV prefix.
+///
+/// `http` and `https` are treated alike, because a proxy may terminate TLS.
+fn parse_resource_url(head: &Parts, url: &str) -> Result<Target, ResourceUrlError> {
+    let url = url.trim();
+    let path = if url.starts_with('/') && !url.starts_with("//") {
+        url
     } else {
-        let Some((scheme, rest)) = address.split_once("://") else {
-            return Err(Elsewhere::Malformed("an address must be absolute".to_owned()));
+        let Some((scheme, rest)) = url.split_once("://") else {
+            return Err(ResourceUrlError::Malformed("the URL must be absolute".to_owned()));
         };
         if !scheme.eq_ignore_ascii_case("http") && !scheme.eq_ignore_ascii_case("https") {
-            return Err(Elsewhere::Host);
+            return Err(ResourceUrlError::External);
         }
-        let cut = rest.find('/').unwrap_or(rest.len());
-        let (host, path) = rest.split_at(cut);
-        let own = head.headers.get(header::HOST).and_then(|host| host.to_str().ok());
-        let own = own.or_else(|| head.uri.authority().map(http::uri::Authority::as_str));
-        if own.is_none_or(|own| plain_host(own) != plain_host(host)) {
-            return Err(Elsewhere::Host);
+        let path_start = rest.find('/').unwrap_or(rest.len());
+        let (host, path) = rest.split_at(path_start);
+        let request_host = head.headers.get(header::HOST).and_then(|host| host.to_str().ok());
+        let request_host = request_host.or_else(|| head.uri.authority().map(http::uri::Authority::as_str));
+        if request_host.is_none_or(|request_host| normalize_host(request_host) != normalize_host(host)) {
+            return Err(ResourceUrlError::External);
         }
         path
     };
     if path.contains(['?', '#']) || path.bytes().any(|byte| byte.is_ascii_control() || byte == b' ') {
-        return Err(Elsewhere::Malformed(
-            "an address must be a path without a query".to_owned(),
+        return Err(ResourceUrlError::Malformed(
+            "the URL must not contain a query, a fragment, spaces or control characters".to_owned(),
         ));
     }
     let rest = path
         .strip_prefix(PREFIX)
         .filter(|rest| rest.is_empty() || rest.starts_with('/'));
-    let rest = rest.ok_or(Elsewhere::Host)?;
-    Target::parse(rest).map_err(|bad| Elsewhere::Malformed(bad.to_string()))
+    let rest = rest.ok_or(ResourceUrlError::External)?;
+    Target::parse(rest).map_err(|error| ResourceUrlError::Malformed(error.to_string()))
 }
 
-/// A host without the port that is meant anyway.
-fn plain_host(host: &str) -> String {
+/// Converts a host to lower case and strips a default port.
+fn normalize_host(host: &str) -> String {
     let host = host.to_ascii_lowercase();
-    let plain = host.strip_suffix(":80").or_else(|| host.strip_suffix(":443"));
-    plain.unwrap_or(&host).to_owned()
+    let stripped = host.strip_suffix(":80").or_else(|| host.strip_suffix(":443"));
+    stripped.unwrap_or(&host).to_owned()
 }

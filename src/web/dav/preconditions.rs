@@ -1,7 +1,6 @@
-//! What stands in the way of a change: locks whose tokens were not sent, and conditions of the `If` header that do not
-//! hold (RFC 4918, 7 and 10.4).
+//! Checks write locks and the `IfHeader` header before a change (RFC 4918, sections 7 and 10.4).
 //!
-//! Taking locks is left to `lock`; keeping them, to the cluster.
+//! Also releases the locks of removed resources. The `lock` module creates locks.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -12,52 +11,53 @@ use argosy_service::locks::Locks;
 use argosy_vfs::{Attributes, FileType, VfsError};
 use http::StatusCode;
 
-use super::lock::{parse_token, show_token};
-use super::{Refusal, RequestContext, bad_request, condition, href, place_of};
-use crate::limits::IF_CONDITIONS_MAX;
+use super::lock::{format_token, parse_token};
+use super::{ErrorResponse, RequestContext, bad_request, href, parse_resource_url, precondition_error};
+use crate::limits::MAX_IF_CONDITIONS;
 use crate::{conditions, response};
 
-/// One place that a request changes.
+/// A resource that a request modifies.
 #[derive(Debug, Clone, Copy)]
 pub struct Change<'a> {
-    /// The place.
+    /// The path of the resource.
     pub path: &'a VirtualPath,
-    /// All that is under it changes too.
-    pub below: bool,
-    /// Its name appears in its folder or goes away, which is a change of the folder.
-    pub name: bool,
+    /// Whether everything below the path is modified too.
+    pub recursive: bool,
+    /// Whether the resource is created or removed, which also modifies its parent folder.
+    pub modifies_parent: bool,
 }
 
-/// A condition of an `If` header.
+/// A condition of an `IfHeader` header.
 #[derive(Debug, Clone, PartialEq, Eq)]
-enum Is {
-    /// A lock of this token is on the resource.
+enum Condition {
+    /// The resource is locked with this token.
     Locked(u128),
-    /// A state that nothing has.
+    /// A state token that this server never issues, such as `DAV:no-lock`. It never matches.
     Never,
-    /// The resource has this validator.
+    /// The resource has this entity tag.
     Etag(String),
 }
 
-/// Conditions that hold together, each perhaps negated, of a resource: that of the request where none is named.
+/// A list of conditions that must all be true. Each is paired with a flag that negates it. Without `resource`, the list
+/// applies to the request target.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct List {
+struct ConditionList {
     resource: Option<String>,
-    conditions: Vec<(bool, Is)>,
+    conditions: Vec<(bool, Condition)>,
 }
 
-/// An `If` header: at least one of its lists must hold.
+/// A parsed `IfHeader` header. It is satisfied if at least one of its lists is true.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct If(Vec<List>);
+pub struct IfHeader(Vec<ConditionList>);
 
-impl If {
-    /// Reads the header; `None`: not well-formed.
+impl IfHeader {
+    /// Parses the header value. Returns `None` if it is malformed or has too many conditions.
     fn parse(text: &str) -> Option<Self> {
         let (mut lists, mut resource, mut rest, mut count) = (Vec::new(), None, text.trim(), 0);
         while !rest.is_empty() {
             if let Some(tag) = rest.strip_prefix('<') {
-                let (address, after) = tag.split_once('>')?;
-                resource = Some(address.to_owned());
+                let (url, after) = tag.split_once('>')?;
+                resource = Some(url.to_owned());
                 rest = after.trim_start();
                 if !rest.starts_with('(') {
                     return None;
@@ -66,20 +66,20 @@ impl If {
             rest = rest.strip_prefix('(')?.trim_start();
             let mut conditions = Vec::new();
             while !rest.starts_with(')') {
-                let not = rest.get(..3).is_some_and(|word| word.eq_ignore_ascii_case("not"));
-                if not {
+                let negated = rest.get(..3).is_some_and(|prefix| prefix.eq_ignore_ascii_case("not"));
+                if negated {
                     rest = rest[3..].trim_start();
                 }
-                let (is, after) = if let Some(token) = rest.strip_prefix('<') {
+                let (condition, after) = if let Some(token) = rest.strip_prefix('<') {
                     let (token, after) = token.split_once('>')?;
-                    (parse_token(token).map_or(Is::Never, Is::Locked), after)
+                    (parse_token(token).map_or(Condition::Never, Condition::Locked), after)
                 } else {
                     let (tag, after) = rest.strip_prefix('[')?.split_once(']')?;
-                    (Is::Etag(tag.trim().to_owned()), after)
+                    (Condition::Etag(tag.trim().to_owned()), after)
                 };
-                conditions.push((not, is));
+                conditions.push((negated, condition));
                 count += 1;
-                if count > IF_CONDITIONS_MAX {
+                if count > MAX_IF_CONDITIONS {
                     return None;
                 }
                 rest = after.trim_start();
@@ -88,7 +88,7 @@ impl If {
             if conditions.is_empty() {
                 return None;
             }
-            lists.push(List {
+            lists.push(ConditionList {
                 resource: resource.clone(),
                 conditions,
             });
@@ -96,42 +96,46 @@ impl If {
         (!lists.is_empty()).then_some(Self(lists))
     }
 
-    /// Of a request; none: an empty one.
-    pub fn of(asked: &RequestContext<'_>) -> Result<Self, Refusal> {
-        let Some(header) = asked.head.headers.get("if") else {
+    /// Parses the `IfHeader` header of a request. A missing header yields an empty value.
+    pub fn from_request(ctx: &RequestContext<'_>) -> Result<Self, ErrorResponse> {
+        let Some(header) = ctx.head.headers.get("if") else {
             return Ok(Self::default());
         };
         let parsed = header.to_str().ok().and_then(Self::parse);
-        parsed.ok_or_else(|| bad_request("the `If` header is not well-formed, or has too many conditions"))
+        parsed.ok_or_else(|| bad_request("the `If` header is malformed or has too many conditions"))
     }
 
-    /// All tokens in it.
+    /// Returns all lock tokens in the header.
     pub fn tokens(&self) -> impl Iterator<Item = u128> {
-        let all = self.0.iter().flat_map(|list| &list.conditions);
-        all.filter_map(|(_, is)| match is {
-            Is::Locked(token) => Some(*token),
+        let conditions = self.0.iter().flat_map(|list| &list.conditions);
+        conditions.filter_map(|(_, condition)| match condition {
+            Condition::Locked(token) => Some(*token),
             _ => None,
         })
     }
 
-    fn has(&self, lock: &Lock, asked: &RequestContext<'_>) -> bool {
-        lock.account == *asked.session().account() && self.tokens().any(|token| token == lock.token)
+    fn submits_token_for(&self, lock: &Lock, ctx: &RequestContext<'_>) -> bool {
+        lock.account == *ctx.session().account() && self.tokens().any(|token| token == lock.token)
     }
 
-    /// Whether one of its lists holds; an empty one does.
-    async fn holds(&self, asked: &RequestContext<'_>) -> Result<bool, Refusal> {
-        let mut known = HashMap::new();
+    /// Returns `true` if at least one list is true or the header is empty.
+    async fn evaluate(&self, ctx: &RequestContext<'_>) -> Result<bool, ErrorResponse> {
+        let mut states = HashMap::new();
         for list in &self.0 {
             let resource = match &list.resource {
-                None => Some(asked.path().clone()),
-                Some(address) => place_of(asked.head, address).ok().map(|target| target.path),
+                None => Some(ctx.path().clone()),
+                Some(url) => parse_resource_url(ctx.head, url).ok().map(|target| target.path),
             };
-            if !known.contains_key(&resource) {
-                let state = State::of(asked, resource.as_ref()).await?;
-                known.insert(resource.clone(), state);
+            if !states.contains_key(&resource) {
+                let state = ResourceState::load(ctx, resource.as_ref()).await?;
+                states.insert(resource.clone(), state);
             }
-            let Some(state) = known.get(&resource) else { continue };
-            if list.conditions.iter().all(|(not, is)| state.is(is) != *not) {
+            let Some(state) = states.get(&resource) else { continue };
+            if list
+                .conditions
+                .iter()
+                .all(|(negated, condition)| state.matches(condition) != *negated)
+            {
                 return Ok(true);
             }
         }
@@ -139,90 +143,92 @@ impl If {
     }
 }
 
-/// What a condition is held against.
-struct State {
+/// The state of a resource that conditions are evaluated against.
+struct ResourceState {
     locks: Vec<Arc<Lock>>,
     etag: Option<String>,
 }
 
-impl State {
-    async fn of(asked: &RequestContext<'_>, path: Option<&VirtualPath>) -> Result<Self, Refusal> {
-        let nothing = Self {
+impl ResourceState {
+    async fn load(ctx: &RequestContext<'_>, path: Option<&VirtualPath>) -> Result<Self, ErrorResponse> {
+        let empty = Self {
             locks: Vec::new(),
             etag: None,
         };
-        let Some(path) = path else { return Ok(nothing) };
-        let locks = match located(asked, path).await? {
-            Some(place) => asked.node().locks.held(&place, false),
+        let Some(path) = path else { return Ok(empty) };
+        let locks = match locate(ctx, path).await? {
+            Some(location) => ctx.node().locks.locks_on(&location, false),
             None => Vec::new(),
         };
-        let etag = match asked.attributes(path).await {
+        let etag = match ctx.attributes(path).await {
             Ok(attributes) => Some(conditions::etag(&attributes)),
             Err(_) => None,
         };
         Ok(Self { locks, etag })
     }
 
-    fn is(&self, is: &Is) -> bool {
-        match is {
-            Is::Locked(token) => self.locks.iter().any(|lock| lock.token == *token),
-            Is::Never => false,
-            Is::Etag(tag) => self.etag.as_ref() == Some(tag),
+    fn matches(&self, condition: &Condition) -> bool {
+        match condition {
+            Condition::Locked(token) => self.locks.iter().any(|lock| lock.token == *token),
+            Condition::Never => false,
+            Condition::Etag(tag) => self.etag.as_ref() == Some(tag),
         }
     }
 }
 
-/// Where a path lies, as far as anybody may know; `None`: nowhere that locks could be.
-pub async fn located(asked: &RequestContext<'_>, path: &VirtualPath) -> Result<Option<StoragePath>, Refusal> {
-    match asked.vfs.location(asked.session(), path, false).await {
-        Ok(place) => Ok(place),
+/// Resolves a virtual path to its storage path. Returns `None` if the path has no location that could be locked, or the
+/// session may not access it.
+pub async fn locate(ctx: &RequestContext<'_>, path: &VirtualPath) -> Result<Option<StoragePath>, ErrorResponse> {
+    match ctx.vfs.storage_path(ctx.session(), path, false).await {
+        Ok(location) => Ok(location),
         Err(
             VfsError::NotFound
             | VfsError::NotFolder
             | VfsError::OutOfMount
             | VfsError::Denied(_)
-            | VfsError::BeyondToken(_),
+            | VfsError::OutOfTokenScope(_),
         ) => Ok(None),
-        Err(error) => Err(asked.refusal(&error)),
+        Err(error) => Err(ctx.error_response(&error)),
     }
 }
 
-/// Refuses what a lock, a condition of WebDAV or one of HTTP forbids.
-pub async fn permit(asked: &RequestContext<'_>, changes: &[Change<'_>]) -> Result<(), Refusal> {
-    let sent = If::of(asked)?;
-    asked.node().locks.catch_up().await;
+/// Fails if a lock, the `IfHeader` header or an HTTP precondition forbids the changes.
+pub async fn check(ctx: &RequestContext<'_>, changes: &[Change<'_>]) -> Result<(), ErrorResponse> {
+    let if_header = IfHeader::from_request(ctx)?;
+    ctx.node().locks.catch_up().await;
     for change in changes {
-        locks_of(asked, change, &sent).await?;
+        check_locks(ctx, change, &if_header).await?;
     }
-    if !sent.holds(asked).await? {
-        let detail = "no list of conditions in the `If` header holds; look again";
+    if !if_header.evaluate(ctx).await? {
+        let detail =
+            "the conditions in the `If` header are not met; fetch the current state of the resource and try again";
         return Err(Box::new(response::problem(
             StatusCode::PRECONDITION_FAILED,
             "stale",
             detail,
         )));
     }
-    plain_conditions(asked).await
+    check_http_preconditions(ctx).await
 }
 
-/// Refuses what a lock forbids that was taken since the request began.
-pub async fn still(asked: &RequestContext<'_>, change: &Change<'_>) -> Result<(), Refusal> {
-    asked.node().locks.catch_up().await;
-    locks_of(asked, change, &If::of(asked)?).await
+/// Fails if a lock that was acquired since the request started forbids the change.
+pub async fn recheck_locks(ctx: &RequestContext<'_>, change: &Change<'_>) -> Result<(), ErrorResponse> {
+    ctx.node().locks.catch_up().await;
+    check_locks(ctx, change, &IfHeader::from_request(ctx)?).await
 }
 
-/// The conditions of HTTP itself.
-async fn plain_conditions(asked: &RequestContext<'_>) -> Result<(), Refusal> {
-    let headers = &asked.head.headers;
+/// Checks `If-Match`, `If-None-Match` and `If-Unmodified-Since`.
+async fn check_http_preconditions(ctx: &RequestContext<'_>) -> Result<(), ErrorResponse> {
+    let headers = &ctx.head.headers;
     let names = ["if-match", "if-none-match", "if-unmodified-since"];
     if !names.iter().any(|name| headers.contains_key(*name)) {
         return Ok(());
     }
-    let found = asked.finished(asked.path()).await?;
-    if conditions::hold(&asked.head.method, headers, found.as_ref()) {
+    let existing = ctx.lookup_complete(ctx.path()).await?;
+    if conditions::are_met(&ctx.head.method, headers, existing.as_ref()) {
         return Ok(());
     }
-    let detail = "what is there is not what the condition names; read it again";
+    let detail = "precondition failed; fetch the current state of the resource and try again";
     Err(Box::new(response::problem(
         StatusCode::PRECONDITION_FAILED,
         "stale",
@@ -230,92 +236,109 @@ async fn plain_conditions(asked: &RequestContext<'_>) -> Result<(), Refusal> {
     )))
 }
 
-/// Refuses with 423 where a lock forbids the change and its token was not sent by its account. Of the locks that cover
-/// one place together, which are shared then, one is enough.
-async fn locks_of(asked: &RequestContext<'_>, change: &Change<'_>, sent: &If) -> Result<(), Refusal> {
-    let parent = change.path.parent().filter(|_| change.name);
-    let places = [(Some(change.path), change.below), (parent.as_ref(), false)];
-    for (path, below) in places {
+/// Fails with 423 if a lock covers the change and the request does not submit its token as the owning account.
+///
+/// If several locks cover the same path, they are shared locks, and the token of any one is sufficient.
+async fn check_locks(ctx: &RequestContext<'_>, change: &Change<'_>, if_header: &IfHeader) -> Result<(), ErrorResponse> {
+    let parent = change.path.parent().filter(|_| change.modifies_parent);
+    let affected = [(Some(change.path), change.recursive), (parent.as_ref(), false)];
+    for (path, recursive) in affected {
         let Some(path) = path else { continue };
-        let Some(place) = located(asked, path).await? else {
+        let Some(location) = locate(ctx, path).await? else {
             continue;
         };
         let mut groups: BTreeMap<VirtualPath, Vec<Arc<Lock>>> = BTreeMap::new();
-        for lock in asked.node().locks.held(&place, below) {
-            let above = place.path.is_within(&lock.place.path);
-            let covered = if above { &place.path } else { &lock.place.path };
+        for lock in ctx.node().locks.locks_on(&location, recursive) {
+            let is_inherited = location.path.is_within(&lock.location.path);
+            let covered = if is_inherited {
+                &location.path
+            } else {
+                &lock.location.path
+            };
             groups.entry(covered.clone()).or_default().push(lock);
         }
-        let mut all = groups.values();
-        let in_the_way = all.find(|held| !held.iter().any(|lock| sent.has(lock, asked)));
-        if let Some(first) = in_the_way.and_then(|held| held.first()) {
-            let root = known_root_of(asked, first, &place, path).await;
+        let mut group_iter = groups.values();
+        let blocking = group_iter.find(|group| !group.iter().any(|lock| if_header.submits_token_for(lock, ctx)));
+        if let Some(first) = blocking.and_then(|group| group.first()) {
+            let root = visible_lock_root(ctx, first, &location, path).await;
             let inner = format!("<D:lock-token-submitted><D:href>{root}</D:href></D:lock-token-submitted>");
-            return Err(condition(StatusCode::LOCKED, &inner));
+            return Err(precondition_error(StatusCode::LOCKED, &inner));
         }
     }
     Ok(())
 }
 
-/// The address of what a lock in the way is on, for who may look there. To others the place that they asked for is named: a
-/// lock below it must not tell a name that no listing shows them.
-pub async fn known_root_of(asked: &RequestContext<'_>, lock: &Lock, place: &StoragePath, path: &VirtualPath) -> String {
-    let below = lock.place.path.below(&place.path).filter(|rest| !rest.is_empty());
-    if let Some(Ok(at)) = below.map(|rest| path.join(rest)) {
-        let there = asked.vfs.location(asked.session(), &at, false).await;
-        if there.ok().flatten().as_ref() != Some(&lock.place) {
+/// Returns the URL of the root of a conflicting lock if the session may access it, and the URL of `path` otherwise.
+///
+/// A lock below `path` must not reveal a name that the account cannot see in a listing.
+pub async fn visible_lock_root(
+    ctx: &RequestContext<'_>,
+    lock: &Lock,
+    location: &StoragePath,
+    path: &VirtualPath,
+) -> String {
+    let relative = lock
+        .location
+        .path
+        .relative_to(&location.path)
+        .filter(|rest| !rest.is_empty());
+    if let Some(Ok(root_path)) = relative.map(|rest| path.join(rest)) {
+        let resolved = ctx.vfs.storage_path(ctx.session(), &root_path, false).await;
+        if resolved.ok().flatten().as_ref() != Some(&lock.location) {
             return href(path, false);
         }
     }
-    root_of(lock, place, path)
+    lock_root(lock, location, path)
 }
 
-/// The address of what a lock is on, as an account sees it that sees `place` as `path`.
-pub fn root_of(lock: &Lock, place: &StoragePath, path: &VirtualPath) -> String {
-    if let Some(rest) = lock.place.path.below(&place.path) {
-        let at = if rest.is_empty() {
+/// Returns the URL of the root of `lock` for an account that sees `location` as `path`.
+pub fn lock_root(lock: &Lock, location: &StoragePath, path: &VirtualPath) -> String {
+    if let Some(rest) = lock.location.path.relative_to(&location.path) {
+        let root_path = if rest.is_empty() {
             Ok(path.clone())
         } else {
             path.join(rest)
         };
-        return href(&at.unwrap_or_else(|_| path.clone()), false);
+        return href(&root_path.unwrap_or_else(|_| path.clone()), false);
     }
-    let up = place
+    let levels = location
         .path
         .components()
         .count()
-        .saturating_sub(lock.place.path.components().count());
-    let mut at = path.clone();
-    for _ in 0..up {
-        at = at.parent().unwrap_or_else(VirtualPath::root);
+        .saturating_sub(lock.location.path.components().count());
+    let mut root_path = path.clone();
+    for _ in 0..levels {
+        root_path = root_path.parent().unwrap_or_else(VirtualPath::root);
     }
-    href(&at, false)
+    href(&root_path, false)
 }
 
-/// Forgets the locks on something that is gone from `place`, and on all that was under it. None was on a link: what it
-/// leads to is still there, with its own.
-pub async fn forget(locks: &dyn Locks, gone: &Attributes, place: Option<&StoragePath>) {
-    let Some(place) = place.filter(|_| gone.file_type != FileType::Link) else {
+/// Releases the locks on a resource that was removed from `location` and on everything below it.
+///
+/// Does nothing for a symlink, because the locks belong to its target, which still exists.
+pub async fn release_all(locks: &dyn Locks, removed: &Attributes, location: Option<&StoragePath>) {
+    let Some(location) = location.filter(|_| removed.file_type != FileType::Link) else {
         return;
     };
-    for lock in locks.held(place, true) {
-        if lock.place.path.is_within(&place.path) {
+    for lock in locks.locks_on(location, true) {
+        if lock.location.path.is_within(&location.path) {
             release(locks, &lock).await;
         }
     }
 }
 
-/// The same where something of the folder `path`, which lies at `place`, is still there: that stays locked.
-pub async fn forget_missing(asked: &RequestContext<'_>, path: &VirtualPath, place: Option<&StoragePath>) {
-    let Some(place) = place else { return };
-    let locks = asked.locks();
-    for lock in locks.held(place, true) {
-        let rest = lock.place.path.below(&place.path);
-        let Some(Ok(at)) = rest.map(|rest| path.join(rest)) else {
+/// Releases the locks on the entries that no longer exist after the folder `path` at `location` was partly removed. The
+/// remaining entries stay locked.
+pub async fn release_missing(ctx: &RequestContext<'_>, path: &VirtualPath, location: Option<&StoragePath>) {
+    let Some(location) = location else { return };
+    let locks = ctx.locks();
+    for lock in locks.locks_on(location, true) {
+        let rest = lock.location.path.relative_to(&location.path);
+        let Some(Ok(locked_path)) = rest.map(|rest| path.join(rest)) else {
             continue;
         };
-        let found = asked.vfs.attributes(asked.session(), &at, false).await;
-        if found == Err(VfsError::NotFound) {
+        let result = ctx.vfs.attributes(ctx.session(), &locked_path, false).await;
+        if result == Err(VfsError::NotFound) {
             release(locks, &lock).await;
         }
     }
@@ -324,7 +347,7 @@ pub async fn forget_missing(asked: &RequestContext<'_>, path: &VirtualPath, plac
 async fn release(locks: &dyn Locks, lock: &Lock) {
     let released = locks.release(lock.token, lock.account.clone()).await;
     if let Err(error) = released {
-        tracing::debug!(token = show_token(lock.token), %error, "a lock outlives what it was on");
+        tracing::debug!(token = format_token(lock.token), %error, "failed to release the lock of a removed resource");
     }
 }
 
@@ -333,44 +356,44 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_if_header_is_read_as_the_rfc_writes_it() {
+    fn parses_if_header() {
         let token = "urn:uuid:181d4fae-7d8c-11d0-a765-00a0c91e6bf2";
         let number = 0x181d_4fae_7d8c_11d0_a765_00a0_c91e_6bf2;
-        let one = |resource: Option<&str>, conditions: &[(bool, Is)]| List {
+        let list = |resource: Option<&str>, conditions: &[(bool, Condition)]| ConditionList {
             resource: resource.map(str::to_owned),
             conditions: conditions.to_vec(),
         };
-        let locked = |not| (not, Is::Locked(number));
-        let etag = |not, tag: &str| (not, Is::Etag(tag.to_owned()));
+        let locked = |negated| (negated, Condition::Locked(number));
+        let etag = |negated, tag: &str| (negated, Condition::Etag(tag.to_owned()));
         for (text, expected) in [
-            (format!("(<{token}>)"), vec![one(None, &[locked(false)])]),
+            (format!("(<{token}>)"), vec![list(None, &[locked(false)])]),
             (
                 format!("(<{token}> [\"I am an ETag\"]) ([\"another\"])"),
                 vec![
-                    one(None, &[locked(false), etag(false, "\"I am an ETag\"")]),
-                    one(None, &[etag(false, "\"another\"")]),
+                    list(None, &[locked(false), etag(false, "\"I am an ETag\"")]),
+                    list(None, &[etag(false, "\"another\"")]),
                 ],
             ),
             (
                 format!("(Not <{token}> <DAV:no-lock>)"),
-                vec![one(None, &[locked(true), (false, Is::Never)])],
+                vec![list(None, &[locked(true), (false, Condition::Never)])],
             ),
             (
                 format!("</dav/a> (<{token}>)(Not [W/\"x\"]) <http://h/dav/b>([\"y\"])"),
                 vec![
-                    one(Some("/dav/a"), &[locked(false)]),
-                    one(Some("/dav/a"), &[etag(true, "W/\"x\"")]),
-                    one(Some("http://h/dav/b"), &[etag(false, "\"y\"")]),
+                    list(Some("/dav/a"), &[locked(false)]),
+                    list(Some("/dav/a"), &[etag(true, "W/\"x\"")]),
+                    list(Some("http://h/dav/b"), &[etag(false, "\"y\"")]),
                 ],
             ),
         ] {
-            assert_eq!(If::parse(&text), Some(If(expected)), "{text}");
+            assert_eq!(IfHeader::parse(&text), Some(IfHeader(expected)), "{text}");
         }
-        let many = format!("({})", "[\"x\"]".repeat(IF_CONDITIONS_MAX + 1));
+        let many = format!("({})", "[\"x\"]".repeat(MAX_IF_CONDITIONS + 1));
         for text in [
             "", "()", "(", "(<a)", "<a>", "(x)", "(<a>", "([\"a\")", &many, "(Not)", "(é)", "x (<a>)",
         ] {
-            assert_eq!(If::parse(text), None, "{text:.40}");
+            assert_eq!(IfHeader::parse(text), None, "{text:.40}");
         }
     }
 }

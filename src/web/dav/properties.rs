@@ -1,22 +1,23 @@
-//! Properties: those that the server knows of a file (RFC 4918, 15; RFC 4331), and those that clients have set.
+//! Live properties, which the server computes (RFC 4918, section 15, and RFC 4331), and dead properties, which clients
+//! set.
 //!
-//! Asking and answering are left to `propfind` and `proppatch`; where a note lies, to the Vfs.
+//! The VFS stores the dead properties of a file in an extended attribute.
 
 use std::sync::Arc;
 
 use argosy_model::catalog::Lock;
-use argosy_vfs::{Attributes, FileType, Space};
+use argosy_vfs::{Attributes, FileType, FsStats};
 use bytes::Bytes;
 
 use super::lock;
-use super::xml::{self, DAV, Element, QName};
+use super::xml::{self, DAV_NAMESPACE, Element, QName};
 use crate::conditions;
 
-/// The namespace of properties that Windows sets.
-pub const WINDOWS: &str = "urn:schemas-microsoft-com:";
+/// Namespace of the properties that Windows sets.
+pub const WINDOWS_NAMESPACE: &str = "urn:schemas-microsoft-com:";
 
-/// Properties of WebDAV's own that the server knows, with those that are told only to who asks for them by name.
-pub const LIVE: [&str; 9] = [
+/// The supported live properties in the `DAV:` namespace, except those in [`QUOTA_PROPERTIES`].
+pub const LIVE_PROPERTIES: [&str; 9] = [
     "creationdate",
     "displayname",
     "getcontentlength",
@@ -28,40 +29,42 @@ pub const LIVE: [&str; 9] = [
     "lockdiscovery",
 ];
 
-/// Of the room on the storage, of a folder (RFC 4331); told only to who asks for them by name.
-pub const QUOTA: [&str; 2] = ["quota-available-bytes", "quota-used-bytes"];
+/// The quota properties of a folder (RFC 4331). They are returned only when requested by name.
+pub const QUOTA_PROPERTIES: [&str; 2] = ["quota-available-bytes", "quota-used-bytes"];
 
-/// A file or folder whose properties are told.
-pub struct Subject<'a> {
-    /// Its name; empty: the top.
+/// A file or folder whose properties are reported.
+pub struct Resource<'a> {
+    /// The file name. Empty for the root.
     pub name: &'a [u8],
-    /// What is known of it, behind a link.
+    /// The attributes, with symlinks followed.
     pub attributes: &'a Attributes,
-    /// The locks that hold on it, with the path of each as the account names it.
+    /// The active locks, each with the URL of its root as the account sees it.
     pub locks: &'a [(Arc<Lock>, String)],
-    /// The room on its storage.
-    pub space: Option<Space>,
-    /// What clients have set.
-    pub set: &'a [Element],
-    /// Now, for what is left of locks.
+    /// Space usage of the storage.
+    pub space: Option<FsStats>,
+    /// The dead properties.
+    pub dead_properties: &'a [Element],
+    /// The current time, used to compute the remaining lock timeouts.
     pub now: argosy_model::clock::UnixMillis,
 }
 
-impl Subject<'_> {
+impl Resource<'_> {
     fn is_folder(&self) -> bool {
         self.attributes.file_type == FileType::Folder
     }
 
-    /// Writes a property; whether there is one of this name.
-    pub fn write(&self, name: &QName, out: &mut String) -> bool {
-        if name.space == DAV && (LIVE.contains(&&*name.local) || QUOTA.contains(&&*name.local)) {
-            let Some(value) = self.live(&name.local) else {
+    /// Writes the property `name`. Returns `false` if the resource has no such property.
+    pub fn write_property(&self, name: &QName, out: &mut String) -> bool {
+        if name.namespace == DAV_NAMESPACE
+            && (LIVE_PROPERTIES.contains(&&*name.local) || QUOTA_PROPERTIES.contains(&&*name.local))
+        {
+            let Some(value) = self.live_value(&name.local) else {
                 return false;
             };
             out.push_str(&format!("<D:{0}>{value}</D:{0}>", name.local));
             return true;
         }
-        match self.set.iter().find(|element| element.name == *name) {
+        match self.dead_properties.iter().find(|element| element.name == *name) {
             Some(element) => {
                 element.write(out);
                 true
@@ -70,50 +73,50 @@ impl Subject<'_> {
         }
     }
 
-    /// The names of all that it has, those of the quota left out.
-    pub fn names(&self) -> Vec<QName> {
-        let live = LIVE.iter().filter(|local| self.live(local).is_some());
-        let mut names: Vec<QName> = live.map(|local| dav(local)).collect();
-        names.extend(self.set.iter().map(|element| element.name.clone()));
+    /// Returns the names of all properties except the quota properties.
+    pub fn property_names(&self) -> Vec<QName> {
+        let live_names = LIVE_PROPERTIES.iter().filter(|local| self.live_value(local).is_some());
+        let mut names: Vec<QName> = live_names.map(|local| dav_name(local)).collect();
+        names.extend(self.dead_properties.iter().map(|element| element.name.clone()));
         names
     }
 
-    /// The value of a property of WebDAV's own, as XML.
-    fn live(&self, local: &str) -> Option<String> {
-        let folder = self.is_folder();
+    /// Returns the value of a live property as XML.
+    fn live_value(&self, local: &str) -> Option<String> {
+        let is_folder = self.is_folder();
         let attributes = self.attributes;
         Some(match local {
-            // When it was made is not known on most storages; it was at the latest then.
+            // Most storages do not record the creation time. The modification time is an upper bound.
             "creationdate" => attributes.modified.to_rfc3339(),
             "displayname" => {
                 let mut text = String::new();
                 xml::escape(&String::from_utf8_lossy(self.name), &mut text);
                 text
             }
-            "getcontentlength" if !folder => attributes.size.to_string(),
-            "getcontenttype" if folder => "httpd/unix-directory".to_owned(),
+            "getcontentlength" if !is_folder => attributes.size.to_string(),
+            "getcontenttype" if is_folder => "httpd/unix-directory".to_owned(),
             "getcontenttype" => "application/octet-stream".to_owned(),
-            "getetag" if !folder => {
+            "getetag" if !is_folder => {
                 let mut text = String::new();
                 xml::escape(&conditions::etag(attributes), &mut text);
                 text
             }
-            "getlastmodified" => conditions::show_date(attributes.modified),
-            "resourcetype" if folder => "<D:collection/>".to_owned(),
+            "getlastmodified" => conditions::format_date(attributes.modified),
+            "resourcetype" if is_folder => "<D:collection/>".to_owned(),
             "resourcetype" => String::new(),
             "supportedlock" => SUPPORTED_LOCKS.to_owned(),
             "lockdiscovery" => {
                 let mut text = String::new();
                 for (lock, root) in self.locks {
-                    lock::write_active(lock, root, self.now, &mut text);
+                    lock::write_active_lock(lock, root, self.now, &mut text);
                 }
                 text
             }
-            "quota-available-bytes" if folder => {
+            "quota-available-bytes" if is_folder => {
                 let space = self.space?;
                 space.bavail.saturating_mul(space.frsize).to_string()
             }
-            "quota-used-bytes" if folder => {
+            "quota-used-bytes" if is_folder => {
                 let space = self.space?;
                 space
                     .blocks
@@ -130,39 +133,44 @@ const SUPPORTED_LOCKS: &str = "<D:lockentry><D:lockscope><D:exclusive/></D:locks
     </D:locktype></D:lockentry><D:lockentry><D:lockscope><D:shared/></D:lockscope><D:locktype><D:write/></D:locktype>\
     </D:lockentry>";
 
-/// A name of WebDAV's own.
-pub fn dav(local: &str) -> QName {
+/// Returns the name `local` in the `DAV:` namespace.
+pub fn dav_name(local: &str) -> QName {
     QName {
-        space: DAV.to_owned(),
+        namespace: DAV_NAMESPACE.to_owned(),
         local: local.to_owned(),
     }
 }
 
-/// What clients have set, from a file's note; a note that cannot be read is none. What was taken once under a name that
-/// cannot be is left out, and takes nothing else with it.
-pub fn from_note(note: &[u8]) -> Vec<Element> {
-    if note.is_empty() {
+/// Parses the dead properties from the extended attribute of a file.
+///
+/// An unreadable attribute yields no properties. A stored property with an invalid XML name is skipped without
+/// affecting the others.
+pub fn from_xattr(xattr: &[u8]) -> Vec<Element> {
+    if xattr.is_empty() {
         return Vec::new();
     }
-    let mut whole = b"<properties>".to_vec();
-    whole.extend_from_slice(note);
-    whole.extend_from_slice(b"</properties>");
-    match xml::read(&whole) {
-        Ok(whole) => {
-            let sound = whole.elements().filter(|element| element.misnamed().is_none());
-            sound.cloned().collect()
+    let mut document = b"<properties>".to_vec();
+    document.extend_from_slice(xattr);
+    document.extend_from_slice(b"</properties>");
+    match xml::parse_lenient(&document) {
+        Ok(root) => {
+            let valid = root.elements().filter(|element| element.find_invalid_name().is_none());
+            valid.cloned().collect()
         }
         Err(error) => {
-            tracing::warn!(reason = error.0, "the properties of a file cannot be read");
+            tracing::warn!(
+                reason = error.0,
+                "failed to parse the stored WebDAV properties of a file"
+            );
             Vec::new()
         }
     }
 }
 
-/// The same as a note.
-pub fn to_note(set: &[Element]) -> Bytes {
+/// Serializes dead properties for the extended attribute.
+pub fn to_xattr(properties: &[Element]) -> Bytes {
     let mut text = String::new();
-    for element in set {
+    for element in properties {
         element.write(&mut text);
     }
     text.into()
@@ -173,9 +181,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_property_whose_name_is_taken_no_more_is_lost_without_the_others() {
-        let note = "<a\u{a0} xmlns=\"u\">1</a\u{a0}><b xmlns=\"u\">2</b><c xmlns=\"u\"><\u{d7} xmlns=\"u\"/></c>";
-        let texts: Vec<String> = from_note(note.as_bytes()).iter().map(Element::text).collect();
+    fn skips_only_properties_with_invalid_names() {
+        let xattr = "<a\u{a0} xmlns=\"u\">1</a\u{a0}><b xmlns=\"u\">2</b><c xmlns=\"u\"><\u{d7} xmlns=\"u\"/></c>";
+        let texts: Vec<String> = from_xattr(xattr.as_bytes()).iter().map(Element::text).collect();
         assert_eq!(texts, ["2"]);
     }
 }

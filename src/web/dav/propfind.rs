@@ -1,7 +1,7 @@
-//! PROPFIND (RFC 4918, 9.1): properties of a file, or of a folder and what is right in it, sent as they are read:
-//! memory does not grow with the folder.
+//! PROPFIND (RFC 4918, section 9.1) for a file, or for a folder and its direct children.
 //!
-//! What the properties are is left to `properties`. All that is below a folder is not told in one answer.
+//! The response is streamed, so memory use does not depend on the folder size. `Depth: infinity` is rejected for
+//! folders.
 
 use std::collections::{HashMap, VecDeque};
 use std::io;
@@ -10,7 +10,7 @@ use std::sync::Arc;
 use argosy_model::catalog::{Lock, StoragePath};
 use argosy_model::clock::{Clock, UnixMillis};
 use argosy_model::path::VirtualPath;
-use argosy_vfs::{Attributes, Entry, FileType, Listing, Space, Vfs, VfsError};
+use argosy_vfs::{Attributes, Entry, FileType, FsStats, Listing, Vfs, VfsError};
 use bytes::Bytes;
 use futures_util::stream::{self, StreamExt};
 use http::request::Parts;
@@ -18,206 +18,218 @@ use http::{StatusCode, header};
 use http_body_util::{BodyExt, StreamBody};
 use hyper::body::{Frame, Incoming};
 
-use super::properties::{self, LIVE, QUOTA, Subject};
-use super::xml::{self, DAV, Element, QName};
+use super::properties::{self, LIVE_PROPERTIES, QUOTA_PROPERTIES, Resource};
+use super::xml::{self, DAV_NAMESPACE, Element, QName};
 use super::{
-    DECLARATION, Depth, Refusal, RequestContext, XML_TYPE, bad_request, condition, depth, href, preconditions,
-    read_xml, xml_answer,
+    Depth, ErrorResponse, RequestContext, XML_CONTENT_TYPE, XML_DECLARATION, bad_request, href, parse_depth,
+    precondition_error, preconditions, read_xml, xml_response,
 };
-use crate::limits::{ENTRIES_PER_STEP, LOCKS_TOLD_MAX, NOTES_PER_STEP, PROPERTIES_MAX, TRANSFER_BYTES, XML_BYTES_MAX};
+use crate::limits::{
+    LISTING_BATCH_ENTRIES, MAX_PROPERTIES, MAX_REPORTED_LOCKS, MAX_XML_BYTES, TRANSFER_CHUNK_BYTES, XATTR_BATCH_ENTRIES,
+};
 use crate::response::{self, Response};
 use crate::session_cache::SessionGuard;
 
-/// Which properties are asked for.
+/// The properties that a request selects.
 #[derive(Debug, Clone, PartialEq, Eq)]
-enum Wanted {
-    /// All that are told to everybody, and these.
+enum PropertySelection {
+    /// `allprop`: all default properties, plus those listed in `include`.
     All(Vec<QName>),
-    /// The names of all, without values.
+    /// `propname`: the names of all properties, without values.
     Names,
-    /// These.
-    These(Vec<QName>),
+    /// `prop`: the listed properties.
+    Listed(Vec<QName>),
 }
 
-impl Wanted {
-    fn of(body: Option<&Element>) -> Result<Self, Refusal> {
+impl PropertySelection {
+    fn parse(body: Option<&Element>) -> Result<Self, ErrorResponse> {
         let Some(body) = body else {
             return Ok(Self::All(Vec::new()));
         };
         if !body.name.is_dav("propfind") {
             return Err(bad_request("the body must be `DAV:propfind`"));
         }
-        let names = |element: &Element| {
-            if element.elements().count() > PROPERTIES_MAX {
-                let detail = format!("a request names at most {PROPERTIES_MAX} properties");
+        let parse_names = |element: &Element| {
+            if element.elements().count() > MAX_PROPERTIES {
+                let detail = format!("a request must not name more than {MAX_PROPERTIES} properties");
                 return Err(bad_request(&detail));
             }
             let mut names: Vec<QName> = Vec::new();
-            for one in element.elements() {
-                if !names.contains(&one.name) {
-                    names.push(one.name.clone());
+            for child in element.elements() {
+                if !names.contains(&child.name) {
+                    names.push(child.name.clone());
                 }
             }
             Ok(names)
         };
-        match (body.dav("prop"), body.dav("allprop"), body.dav("propname")) {
-            (Some(these), None, None) => names(these).map(Self::These),
+        match (
+            body.dav_child("prop"),
+            body.dav_child("allprop"),
+            body.dav_child("propname"),
+        ) {
+            (Some(prop), None, None) => parse_names(prop).map(Self::Listed),
             (None, Some(_), None) => {
-                let included = body.dav("include").map(names).transpose()?;
+                let included = body.dav_child("include").map(parse_names).transpose()?;
                 Ok(Self::All(included.unwrap_or_default()))
             }
             (None, None, Some(_)) => Ok(Self::Names),
             _ => Err(bad_request(
-                "`DAV:propfind` must hold one of `prop`, `allprop` and `propname`",
+                "`DAV:propfind` must contain exactly one of `prop`, `allprop` and `propname`",
             )),
         }
     }
 
-    fn asks(&self, locals: &[&str]) -> bool {
+    fn lists_any(&self, locals: &[&str]) -> bool {
         match self {
-            Self::These(names) | Self::All(names) => names
+            Self::Listed(names) | Self::All(names) => names
                 .iter()
-                .any(|name| name.space == DAV && locals.contains(&&*name.local)),
+                .any(|name| name.namespace == DAV_NAMESPACE && locals.contains(&&*name.local)),
             Self::Names => false,
         }
     }
 
-    fn asks_for_locks(&self) -> bool {
-        matches!(self, Self::All(_)) || self.asks(&["lockdiscovery"])
+    fn needs_locks(&self) -> bool {
+        matches!(self, Self::All(_)) || self.lists_any(&["lockdiscovery"])
     }
 
-    /// Whether what clients have set must be read.
-    fn asks_for_set(&self) -> bool {
-        let known = |name: &QName| name.space == DAV && (LIVE.contains(&&*name.local) || QUOTA.contains(&&*name.local));
+    /// Returns `true` if the dead properties must be read.
+    fn needs_dead_properties(&self) -> bool {
+        let is_live = |name: &QName| {
+            name.namespace == DAV_NAMESPACE
+                && (LIVE_PROPERTIES.contains(&&*name.local) || QUOTA_PROPERTIES.contains(&&*name.local))
+        };
         match self {
-            Self::These(names) => !names.iter().all(known),
+            Self::Listed(names) => !names.iter().all(is_live),
             Self::All(_) | Self::Names => true,
         }
     }
 }
 
-/// What is needed to tell of one entry after the other.
-struct Teller {
+/// Writes the `DAV:response` elements for the request target and its entries.
+struct ResponseWriter {
     vfs: Vfs,
-    live: Arc<SessionGuard>,
+    guard: Arc<SessionGuard>,
     clock: Clock,
-    wanted: Wanted,
+    selection: PropertySelection,
     folder: VirtualPath,
-    locks: Option<Locks>,
-    space: Option<Space>,
+    locks: Option<FolderLocks>,
+    space: Option<FsStats>,
 }
 
-/// The locks on a folder and on what is right in it.
-struct Locks {
-    /// Where the folder lies.
-    place: StoragePath,
-    /// Those on itself, or on a folder above with all in it.
+/// The locks on a folder and on its direct children.
+struct FolderLocks {
+    /// Storage path of the folder.
+    location: StoragePath,
+    /// Locks on the folder itself, and depth-infinity locks on its ancestors.
     above: Vec<Arc<Lock>>,
-    /// Those below, by what they are on.
+    /// Locks below the folder, keyed by the locked path.
     below: HashMap<VirtualPath, Vec<Arc<Lock>>>,
-    /// Its storage does: then places are folded.
+    /// Whether the storage is case-insensitive, in which case lock paths are case-folded.
     case_insensitive: bool,
 }
 
-impl Locks {
-    fn new(place: StoragePath, held: Vec<Arc<Lock>>, case_insensitive: bool) -> Self {
+impl FolderLocks {
+    fn new(location: StoragePath, active: Vec<Arc<Lock>>, case_insensitive: bool) -> Self {
         let mut locks = Self {
-            place,
+            location,
             above: Vec::new(),
             below: HashMap::new(),
             case_insensitive,
         };
-        for lock in held {
-            if locks.place.path.is_within(&lock.place.path) {
+        for lock in active {
+            if locks.location.path.is_within(&lock.location.path) {
                 locks.above.push(lock);
             } else {
-                locks.below.entry(lock.place.path.clone()).or_default().push(lock);
+                locks.below.entry(lock.location.path.clone()).or_default().push(lock);
             }
         }
         locks
     }
 
-    /// On what has this path below the folder; empty: on itself. At most [`LOCKS_TOLD_MAX`].
-    fn on(&self, rest: &[u8]) -> Vec<(Arc<Lock>, StoragePath)> {
-        let at = match rest {
-            [] => Ok(self.place.path.clone()),
-            rest => self.place.path.join(rest),
+    /// Returns up to [`MAX_REPORTED_LOCKS`] locks on the entry at the relative path `rest`. An empty path means the
+    /// folder itself.
+    fn for_entry(&self, rest: &[u8]) -> Vec<(Arc<Lock>, StoragePath)> {
+        let joined = match rest {
+            [] => Ok(self.location.path.clone()),
+            rest => self.location.path.join(rest),
         };
-        let Ok(path) = at else { return Vec::new() };
-        let path = if self.case_insensitive { path.folded() } else { path };
+        let Ok(path) = joined else { return Vec::new() };
+        let path = if self.case_insensitive { path.fold_case() } else { path };
         let below = self.below.get(&path).into_iter().flatten();
         let above = self.above.iter().filter(|lock| lock.infinite || rest.is_empty());
-        let here = StoragePath {
-            storage: self.place.storage.clone(),
+        let entry_location = StoragePath {
+            storage: self.location.storage.clone(),
             path,
         };
-        let told = above.chain(below).take(LOCKS_TOLD_MAX);
-        told.map(|lock| (lock.clone(), here.clone())).collect()
+        let reported = above.chain(below).take(MAX_REPORTED_LOCKS);
+        reported.map(|lock| (lock.clone(), entry_location.clone())).collect()
     }
 }
 
-/// PROPFIND.
-pub async fn answer(asked: &RequestContext<'_>, body: &mut Incoming) -> Result<Response, Refusal> {
-    let depth = depth(&asked.head.headers)?.unwrap_or(Depth::Infinity);
-    let body = read_xml(body, XML_BYTES_MAX).await?;
-    let wanted = Wanted::of(body.as_ref())?;
-    let refused = |error| asked.refusal(&error);
-    let attributes = asked.attributes(asked.path()).await.map_err(refused)?;
-    let folder = attributes.file_type == FileType::Folder;
-    if asked.target.as_folder && !folder {
-        return Err(asked.refusal(&VfsError::NotFound));
+/// Handles PROPFIND.
+pub async fn handle(ctx: &RequestContext<'_>, body: &mut Incoming) -> Result<Response, ErrorResponse> {
+    let depth = parse_depth(&ctx.head.headers)?.unwrap_or(Depth::Infinity);
+    let body = read_xml(body, MAX_XML_BYTES).await?;
+    let selection = PropertySelection::parse(body.as_ref())?;
+    let reject = |error| ctx.error_response(&error);
+    let attributes = ctx.attributes(ctx.path()).await.map_err(reject)?;
+    let is_folder = attributes.file_type == FileType::Folder;
+    if ctx.target.trailing_slash && !is_folder {
+        return Err(ctx.error_response(&VfsError::NotFound));
     }
-    if depth == Depth::Infinity && folder {
-        return Err(condition(StatusCode::FORBIDDEN, "<D:propfind-finite-depth/>"));
+    if depth == Depth::Infinity && is_folder {
+        return Err(precondition_error(StatusCode::FORBIDDEN, "<D:propfind-finite-depth/>"));
     }
     let listing = match depth {
-        Depth::One if folder => Some(asked.vfs.list(asked.session(), asked.path()).await.map_err(refused)?),
+        Depth::One if is_folder => Some(ctx.vfs.list(ctx.session(), ctx.path()).await.map_err(reject)?),
         _ => None,
     };
     let mut locks = None;
-    if wanted.asks_for_locks()
-        && let Some(place) = preconditions::located(asked, asked.path()).await?
+    if selection.needs_locks()
+        && let Some(location) = preconditions::locate(ctx, ctx.path()).await?
     {
-        if wanted.asks(&["lockdiscovery"]) {
-            asked.node().locks.catch_up().await;
+        if selection.lists_any(&["lockdiscovery"]) {
+            ctx.node().locks.catch_up().await;
         }
-        let mut held = asked.node().locks.held(&place, listing.is_some());
-        // Where there are too many to be told, who asks sees its own.
-        held.sort_by_key(|lock| lock.account != *asked.session().account());
-        let view = (asked.node().views)();
-        let storage = view.storages.get(&place.storage);
+        let mut active = ctx.node().locks.locks_on(&location, listing.is_some());
+        // Put the account's own locks first, so that they are reported even if the list is truncated.
+        active.sort_by_key(|lock| lock.account != *ctx.session().account());
+        let view = (ctx.node().views)();
+        let storage = view.storages.get(&location.storage);
         let case_insensitive = storage.is_some_and(|storage| storage.spec.case_insensitive);
-        locks = Some(Locks::new(place, held, case_insensitive));
+        locks = Some(FolderLocks::new(location, active, case_insensitive));
     }
     let mut space = None;
-    if folder && wanted.asks(&QUOTA) {
-        space = asked.vfs.space(asked.session(), asked.path()).await.ok();
+    if is_folder && selection.lists_any(&QUOTA_PROPERTIES) {
+        space = ctx.vfs.space(ctx.session(), ctx.path()).await.ok();
     }
-    let teller = Teller {
-        vfs: asked.vfs.clone(),
-        live: asked.live.clone(),
-        clock: asked.node().clock.clone(),
-        wanted,
-        folder: asked.path().clone(),
+    let writer = ResponseWriter {
+        vfs: ctx.vfs.clone(),
+        guard: ctx.guard.clone(),
+        clock: ctx.node().clock.clone(),
+        selection,
+        folder: ctx.path().clone(),
         locks,
         space,
     };
-    let mut text = format!("{DECLARATION}<D:multistatus xmlns:D=\"DAV:\">\n");
-    teller.own(&attributes, &mut text).await.map_err(refused)?;
-    let mut answer = response::with(StatusCode::MULTI_STATUS, streamed(text, listing, teller));
-    response::set(&mut answer, header::CONTENT_TYPE, XML_TYPE);
-    response::set(&mut answer, header::CACHE_CONTROL, "no-store");
-    Ok(answer)
+    let mut text = format!("{XML_DECLARATION}<D:multistatus xmlns:D=\"DAV:\">\n");
+    writer.write_target(&attributes, &mut text).await.map_err(reject)?;
+    let mut response = response::with_body(StatusCode::MULTI_STATUS, stream_body(text, listing, writer));
+    response::set_header(&mut response, header::CONTENT_TYPE, XML_CONTENT_TYPE);
+    response::set_header(&mut response, header::CACHE_CONTROL, "no-store");
+    Ok(response)
 }
 
-const END: &str = "</D:multistatus>\n";
+const MULTISTATUS_END: &str = "</D:multistatus>\n";
 
-/// PROPFIND of the top of the host, which is a folder that holds WebDAV's own: Windows looks at all that is above what it
-/// was told to open, and finds no drive where that is none. It tells everybody no more than OPTIONS does.
-pub async fn top(head: &Parts, body: &mut Incoming, now: UnixMillis) -> Result<Response, Refusal> {
-    let depth = depth(&head.headers)?.unwrap_or(Depth::Infinity);
-    let body = read_xml(body, XML_BYTES_MAX).await?;
-    let wanted = Wanted::of(body.as_ref())?;
+/// Handles PROPFIND on `/`, which is presented as a folder that contains only the WebDAV prefix.
+///
+/// Windows queries every ancestor of the path it mounts and fails unless each is a folder. The response needs no
+/// authentication and reveals no more than OPTIONS does.
+pub async fn handle_server_root(head: &Parts, body: &mut Incoming, now: UnixMillis) -> Result<Response, ErrorResponse> {
+    let depth = parse_depth(&head.headers)?.unwrap_or(Depth::Infinity);
+    let body = read_xml(body, MAX_XML_BYTES).await?;
+    let selection = PropertySelection::parse(body.as_ref())?;
     let attributes = Attributes {
         file_type: FileType::Folder,
         size: 0,
@@ -227,167 +239,174 @@ pub async fn top(head: &Parts, body: &mut Incoming, now: UnixMillis) -> Result<R
         accessed: now,
         modified: now,
         links: 1,
-        mark: 0,
+        version_tag: 0,
         partial: false,
     };
-    let own = format!("{}/", super::PREFIX);
-    let places = [
+    let dav_root = format!("{}/", super::PREFIX);
+    let resources = [
         ("/", &b""[..]),
-        (&*own, super::PREFIX.trim_start_matches('/').as_bytes()),
+        (&*dav_root, super::PREFIX.trim_start_matches('/').as_bytes()),
     ];
-    let mut text = format!("{DECLARATION}<D:multistatus xmlns:D=\"DAV:\">\n");
-    for (address, name) in &places[..if depth == Depth::Zero { 1 } else { 2 }] {
-        let subject = Subject {
+    let mut text = format!("{XML_DECLARATION}<D:multistatus xmlns:D=\"DAV:\">\n");
+    for (url, name) in &resources[..if depth == Depth::Zero { 1 } else { 2 }] {
+        let resource = Resource {
             name,
             attributes: &attributes,
             locks: &[],
             space: None,
-            set: &[],
+            dead_properties: &[],
             now,
         };
-        wanted.tell(address, &subject, &mut text);
+        selection.write_response(url, &resource, &mut text);
     }
-    text.push_str(END);
-    Ok(xml_answer(StatusCode::MULTI_STATUS, text))
+    text.push_str(MULTISTATUS_END);
+    Ok(xml_response(StatusCode::MULTI_STATUS, text))
 }
 
-/// A failure in the middle breaks the answer.
-fn streamed(mut first: String, listing: Option<Listing>, teller: Teller) -> response::Body {
+/// Builds the streaming body. An error while listing the folder aborts the response.
+fn stream_body(mut first: String, listing: Option<Listing>, writer: ResponseWriter) -> response::Body {
     let Some(listing) = listing else {
-        first.push_str(END);
-        return response::whole(first);
+        first.push_str(MULTISTATUS_END);
+        return response::full_body(first);
     };
-    let rest = stream::unfold(Some((listing, Read::default(), teller)), async |state| {
-        let (mut listing, mut read, teller) = state?;
-        match teller.step(&mut listing, &mut read).await {
+    let rest = stream::unfold(Some((listing, PendingEntries::default(), writer)), async |state| {
+        let (mut listing, mut pending, writer) = state?;
+        match writer.next_chunk(&mut listing, &mut pending).await {
             Err(error) => Some((Err(io::Error::other(error.to_string())), None)),
-            Ok(None) => Some((Ok(Bytes::from_static(END.as_bytes())), None)),
-            Ok(Some(text)) => Some((Ok(Bytes::from(text)), Some((listing, read, teller)))),
+            Ok(None) => Some((Ok(Bytes::from_static(MULTISTATUS_END.as_bytes())), None)),
+            Ok(Some(text)) => Some((Ok(Bytes::from(text)), Some((listing, pending, writer)))),
         }
     });
-    let all = stream::iter([Ok(Bytes::from(first))]).chain(rest);
-    StreamBody::new(all.map(|step| step.map(Frame::data))).boxed_unsync()
+    let chunks = stream::iter([Ok(Bytes::from(first))]).chain(rest);
+    StreamBody::new(chunks.map(|chunk| chunk.map(Frame::data))).boxed_unsync()
 }
 
-/// What was read of a folder and is still to be told.
+/// Folder entries that have been read but not yet written.
 #[derive(Default)]
-struct Read {
+struct PendingEntries {
     entries: VecDeque<Entry>,
-    /// Of the first of them.
-    notes: VecDeque<Bytes>,
+    /// Extended attributes of the first entries in `entries`.
+    xattrs: VecDeque<Bytes>,
 }
 
-impl Teller {
-    /// Of the place that was asked for.
-    async fn own(&self, attributes: &Attributes, out: &mut String) -> Result<(), VfsError> {
-        let note = match self.wanted.asks_for_set() {
-            true => self.vfs.note(self.live.session(), &self.folder).await?,
+impl ResponseWriter {
+    /// Writes the response for the request target.
+    async fn write_target(&self, attributes: &Attributes, out: &mut String) -> Result<(), VfsError> {
+        let xattr = match self.selection.needs_dead_properties() {
+            true => self.vfs.xattr(self.guard.session(), &self.folder).await?,
             false => Bytes::new(),
         };
-        self.tell(&self.folder, attributes, &note, out);
+        self.write_entry(&self.folder, attributes, &xattr, out);
         Ok(())
     }
 
-    /// The notes of the first of these entries.
-    async fn notes(&self, entries: &VecDeque<Entry>) -> Result<VecDeque<Bytes>, VfsError> {
-        let first = entries.iter().take(NOTES_PER_STEP);
-        if entries.is_empty() || !self.wanted.asks_for_set() {
-            return Ok(first.map(|_| Bytes::new()).collect());
+    /// Reads the extended attributes of the first batch of `entries`.
+    async fn read_xattrs(&self, entries: &VecDeque<Entry>) -> Result<VecDeque<Bytes>, VfsError> {
+        let batch = entries.iter().take(XATTR_BATCH_ENTRIES);
+        if entries.is_empty() || !self.selection.needs_dead_properties() {
+            return Ok(batch.map(|_| Bytes::new()).collect());
         }
-        let names = first.map(|entry| entry.name.clone()).collect();
-        let notes = self.vfs.notes_in(self.live.session(), &self.folder, names).await?;
-        Ok(notes.into())
+        let names = batch.map(|entry| entry.name.clone()).collect();
+        let xattrs = self.vfs.xattrs_in(self.guard.session(), &self.folder, names).await?;
+        Ok(xattrs.into())
     }
 
-    /// Of the next entries, until there is enough to send: an entry may have thousands of locks. `None`: there are no
-    /// more.
-    async fn step(&self, listing: &mut Listing, read: &mut Read) -> Result<Option<String>, VfsError> {
-        let session = self.live.session();
-        if read.entries.is_empty() {
-            read.entries = listing.next(ENTRIES_PER_STEP).await?.into();
-            if read.entries.is_empty() {
+    /// Renders the next chunk, or returns `None` at the end of the listing. Chunks are limited by size, because the
+    /// locks can make a single entry large.
+    async fn next_chunk(
+        &self,
+        listing: &mut Listing,
+        pending: &mut PendingEntries,
+    ) -> Result<Option<String>, VfsError> {
+        let session = self.guard.session();
+        if pending.entries.is_empty() {
+            pending.entries = listing.next(LISTING_BATCH_ENTRIES).await?.into();
+            if pending.entries.is_empty() {
                 return Ok(None);
             }
         }
         let mut text = String::new();
-        while text.len() < TRANSFER_BYTES {
-            if read.notes.is_empty() {
-                read.notes = self.notes(&read.entries).await?;
+        while text.len() < TRANSFER_CHUNK_BYTES {
+            if pending.xattrs.is_empty() {
+                pending.xattrs = self.read_xattrs(&pending.entries).await?;
             }
-            let next = read.entries.pop_front().zip(read.notes.pop_front());
-            let Some((Entry { name, mut attributes }, mut note)) = next else {
+            let next = pending.entries.pop_front().zip(pending.xattrs.pop_front());
+            let Some((Entry { name, mut attributes }, mut xattr)) = next else {
                 break;
             };
             let Ok(path) = self.folder.join(&name) else { continue };
             if attributes.file_type == FileType::Link {
-                // What is behind it is told, and nothing where that is nothing of this account's.
-                let Ok(behind) = self.vfs.attributes(session, &path, true).await else {
+                // Report the target of a symlink. Skip the entry if the account cannot access the target.
+                let Ok(target_attributes) = self.vfs.attributes(session, &path, true).await else {
                     continue;
                 };
-                attributes = behind;
-                if self.wanted.asks_for_set() {
-                    note = self.vfs.note(session, &path).await.unwrap_or_default();
+                attributes = target_attributes;
+                if self.selection.needs_dead_properties() {
+                    xattr = self.vfs.xattr(session, &path).await.unwrap_or_default();
                 }
             }
             if matches!(attributes.file_type, FileType::File | FileType::Folder) {
-                self.tell(&path, &attributes, &note, &mut text);
+                self.write_entry(&path, &attributes, &xattr, &mut text);
             }
         }
         Ok(Some(text))
     }
 
-    /// The locks on an entry, with the address of what each is on.
+    /// Returns the locks on an entry, each with the URL of its root.
     fn locks_on(&self, path: &VirtualPath) -> Vec<(Arc<Lock>, String)> {
         let Some(locks) = &self.locks else {
             return Vec::new();
         };
-        let all = locks.on(path.below(&self.folder).unwrap_or_default()).into_iter();
-        all.map(|(lock, here)| {
-            let root = preconditions::root_of(&lock, &here, path);
-            (lock, root)
-        })
-        .collect()
+        let entry_locks = locks
+            .for_entry(path.relative_to(&self.folder).unwrap_or_default())
+            .into_iter();
+        entry_locks
+            .map(|(lock, entry_location)| {
+                let root = preconditions::lock_root(&lock, &entry_location, path);
+                (lock, root)
+            })
+            .collect()
     }
 
-    fn tell(&self, path: &VirtualPath, attributes: &Attributes, note: &[u8], out: &mut String) {
-        let set = properties::from_note(note);
+    fn write_entry(&self, path: &VirtualPath, attributes: &Attributes, xattr: &[u8], out: &mut String) {
+        let dead_properties = properties::from_xattr(xattr);
         let locks = self.locks_on(path);
-        let subject = Subject {
+        let resource = Resource {
             name: path.file_name().unwrap_or_default(),
             attributes,
             locks: &locks,
             space: self.space,
-            set: &set,
+            dead_properties: &dead_properties,
             now: self.clock.now(),
         };
-        let address = match path.is_root() {
+        let url = match path.is_root() {
             true => format!("{}/", super::PREFIX),
             false => href(path, attributes.file_type == FileType::Folder),
         };
-        self.wanted.tell(&address, &subject, out);
+        self.selection.write_response(&url, &resource, out);
     }
 }
 
-impl Wanted {
-    /// What is wanted of one place, as a response of its own.
-    fn tell(&self, address: &str, subject: &Subject<'_>, out: &mut String) {
-        out.push_str(&format!("<D:response><D:href>{address}</D:href><D:propstat><D:prop>"));
+impl PropertySelection {
+    /// Writes the selected properties of one resource as a `DAV:response` element.
+    fn write_response(&self, url: &str, resource: &Resource<'_>, out: &mut String) {
+        out.push_str(&format!("<D:response><D:href>{url}</D:href><D:propstat><D:prop>"));
         let mut missing = Vec::new();
         match self {
             Self::Names => {
-                for name in subject.names() {
+                for name in resource.property_names() {
                     xml::write_empty(&name, out);
                 }
             }
             Self::All(included) => {
-                let all = subject.names();
+                let all = resource.property_names();
                 for name in &all {
-                    subject.write(name, out);
+                    resource.write_property(name, out);
                 }
-                let more = included.iter().filter(|name| !all.contains(name));
-                missing.extend(more.filter(|name| !subject.write(name, out)));
+                let extra = included.iter().filter(|name| !all.contains(name));
+                missing.extend(extra.filter(|name| !resource.write_property(name, out)));
             }
-            Self::These(names) => missing.extend(names.iter().filter(|name| !subject.write(name, out))),
+            Self::Listed(names) => missing.extend(names.iter().filter(|name| !resource.write_property(name, out))),
         }
         out.push_str("</D:prop><D:status>HTTP/1.1 200 OK</D:status></D:propstat>");
         if !missing.is_empty() {

@@ -1,6 +1,6 @@
-//! PROPPATCH (RFC 4918, 9.2): all changes of the request, or none.
+//! PROPPATCH (RFC 4918, section 9.2). Applies all instructions of a request or none.
 //!
-//! What is set stays with the file: it lies in the file's note, which the Vfs keeps.
+//! The VFS stores dead properties in an extended attribute, so they stay with the file.
 
 use std::sync::Arc;
 
@@ -10,14 +10,14 @@ use http::StatusCode;
 use hyper::body::Incoming;
 
 use super::preconditions::{self, Change};
-use super::properties::{self, LIVE, QUOTA, WINDOWS};
-use super::xml::{self, DAV, Element, QName};
-use super::{DECLARATION, Refusal, RequestContext, bad_request, href, read_xml, status_of, xml_answer};
+use super::properties::{self, LIVE_PROPERTIES, QUOTA_PROPERTIES, WINDOWS_NAMESPACE};
+use super::xml::{self, DAV_NAMESPACE, Element, QName};
+use super::{ErrorResponse, RequestContext, XML_DECLARATION, bad_request, dav_status, href, read_xml, xml_response};
 use crate::conditions::parse_date;
-use crate::limits::{PROPERTIES_MAX, XML_CHANGE_BYTES_MAX};
+use crate::limits::{MAX_PROPERTIES, MAX_PROPPATCH_BYTES};
 use crate::response::Response;
 
-/// One change.
+/// One `set` or `remove` instruction.
 enum Instruction {
     Set(Element),
     Remove(QName),
@@ -32,131 +32,148 @@ impl Instruction {
     }
 }
 
-fn instructions(body: &Element) -> Result<Vec<Instruction>, Refusal> {
+fn parse_instructions(body: &Element) -> Result<Vec<Instruction>, ErrorResponse> {
     if !body.name.is_dav("propertyupdate") {
         return Err(bad_request("the body must be `DAV:propertyupdate`"));
     }
-    let mut all = Vec::new();
+    let mut instructions = Vec::new();
     for change in body.elements() {
-        let sets = change.name.is_dav("set");
-        if !sets && !change.name.is_dav("remove") {
+        let is_set = change.name.is_dav("set");
+        if !is_set && !change.name.is_dav("remove") {
             continue;
         }
         for prop in change.elements().filter(|element| element.name.is_dav("prop")) {
             let language = [prop, change, body].into_iter().find_map(Element::language);
             for element in prop.elements() {
-                all.push(match sets {
-                    true => Instruction::Set(element.clone().in_language(language)),
+                instructions.push(match is_set {
+                    true => Instruction::Set(element.clone().with_default_language(language)),
                     false => Instruction::Remove(element.name.clone()),
                 });
             }
         }
     }
-    if all.is_empty() || all.len() > PROPERTIES_MAX {
+    if instructions.is_empty() || instructions.len() > MAX_PROPERTIES {
         return Err(bad_request(&format!(
-            "the body must set or remove properties, at least one and at most {PROPERTIES_MAX}"
+            "the body must set or remove between 1 and {MAX_PROPERTIES} properties"
         )));
     }
-    Ok(all)
+    Ok(instructions)
 }
 
-/// What all instructions together come to, whatever is set already.
-struct Plan {
-    /// What clients have set changes.
-    sets: bool,
-    /// The time of the last change.
+/// The combined effect of the instructions, independent of the stored properties.
+struct PatchPlan {
+    /// Whether the dead properties change.
+    updates_dead_properties: bool,
+    /// The new modification time.
     modified: Option<UnixMillis>,
-    /// For each instruction the status it fails with by itself.
-    failed: Vec<Option<StatusCode>>,
+    /// For each instruction, the status with which it fails on its own, if any.
+    failures: Vec<Option<StatusCode>>,
 }
 
-/// Whether what is said of it is kept as it was said, and not only done.
-fn is_kept(name: &QName) -> bool {
+/// Returns `true` if the property is stored as sent. `getlastmodified` only sets the modification time.
+fn is_stored(name: &QName) -> bool {
     !name.is_dav("getlastmodified")
 }
 
-fn plan(all: &[Instruction]) -> Plan {
-    let mut plan = Plan {
-        sets: false,
+fn build_plan(instructions: &[Instruction]) -> PatchPlan {
+    let mut plan = PatchPlan {
+        updates_dead_properties: false,
         modified: None,
-        failed: Vec::new(),
+        failures: Vec::new(),
     };
-    for one in all {
-        let name = one.name();
-        let is_time = name.is_dav("getlastmodified") || name.space == WINDOWS && name.local == "Win32LastModifiedTime";
-        let mut failed = None;
-        match one {
+    for instruction in instructions {
+        let name = instruction.name();
+        let is_time = name.is_dav("getlastmodified")
+            || name.namespace == WINDOWS_NAMESPACE && name.local == "Win32LastModifiedTime";
+        let mut failure = None;
+        match instruction {
             Instruction::Set(element) if is_time => match parse_date(element.text().trim()) {
                 Some(seconds) => plan.modified = Some(UnixMillis(seconds.saturating_mul(1000))),
-                None => failed = Some(StatusCode::CONFLICT),
+                None => failure = Some(StatusCode::CONFLICT),
             },
-            _ if name.space == DAV && (LIVE.contains(&&*name.local) || QUOTA.contains(&&*name.local)) => {
-                failed = Some(StatusCode::FORBIDDEN);
+            _ if name.namespace == DAV_NAMESPACE
+                && (LIVE_PROPERTIES.contains(&&*name.local) || QUOTA_PROPERTIES.contains(&&*name.local)) =>
+            {
+                failure = Some(StatusCode::FORBIDDEN);
             }
             _ => {}
         }
-        plan.sets |= is_kept(name);
-        plan.failed.push(failed);
+        plan.updates_dead_properties |= is_stored(name);
+        plan.failures.push(failure);
     }
     plan
 }
 
-/// What is set once all instructions are carried out on `set`.
-fn changed(mut set: Vec<Element>, all: &[Instruction]) -> Vec<Element> {
-    for one in all.iter().filter(|one| is_kept(one.name())) {
-        set.retain(|element| element.name != *one.name());
-        if let Instruction::Set(element) = one {
-            set.push(element.clone());
+/// Returns the dead properties after applying all instructions.
+fn apply_instructions(mut stored: Vec<Element>, instructions: &[Instruction]) -> Vec<Element> {
+    for instruction in instructions.iter().filter(|instruction| is_stored(instruction.name())) {
+        stored.retain(|element| element.name != *instruction.name());
+        if let Instruction::Set(element) = instruction {
+            stored.push(element.clone());
         }
     }
-    set
+    stored
 }
 
-/// PROPPATCH.
-pub async fn answer(asked: &RequestContext<'_>, body: &mut Incoming) -> Result<Response, Refusal> {
-    let body = read_xml(body, XML_CHANGE_BYTES_MAX).await?;
+/// Handles PROPPATCH.
+pub async fn handle(ctx: &RequestContext<'_>, body: &mut Incoming) -> Result<Response, ErrorResponse> {
+    let body = read_xml(body, MAX_PROPPATCH_BYTES).await?;
     let body = body.ok_or_else(|| bad_request("the body must be `DAV:propertyupdate`"))?;
-    let all: Arc<[Instruction]> = instructions(&body)?.into();
-    let refused = |error| asked.refusal(&error);
-    let attributes = asked.attributes(asked.path()).await.map_err(refused)?;
-    let changes = Change {
-        path: asked.path(),
-        below: false,
-        name: false,
+    let instructions: Arc<[Instruction]> = parse_instructions(&body)?.into();
+    let reject = |error| ctx.error_response(&error);
+    let attributes = ctx.attributes(ctx.path()).await.map_err(reject)?;
+    let change = Change {
+        path: ctx.path(),
+        recursive: false,
+        modifies_parent: false,
     };
-    preconditions::permit(asked, &[changes]).await?;
-    let plan = plan(&all);
-    let mut whole = None;
-    if plan.failed.iter().all(Option::is_none)
-        && let Err(error) = carry_out(asked, &plan, &all).await
+    preconditions::check(ctx, &[change]).await?;
+    let plan = build_plan(&instructions);
+    let mut request_failure = None;
+    if plan.failures.iter().all(Option::is_none)
+        && let Err(error) = execute(ctx, &plan, &instructions).await
     {
         if matches!(
             error,
             VfsError::Revoked(_) | VfsError::Io(_) | VfsError::Stale(_) | VfsError::Busy(_)
         ) {
-            return Err(asked.refusal(&error));
+            return Err(ctx.error_response(&error));
         }
         let status = match &error {
             VfsError::Limit(_) | VfsError::Full => StatusCode::INSUFFICIENT_STORAGE,
             VfsError::Unsupported(_) => StatusCode::FORBIDDEN,
-            error => status_of(error),
+            error => dav_status(error),
         };
-        whole = Some((status, error.to_string()));
+        request_failure = Some((status, error.to_string()));
     }
-    let folder = attributes.file_type == FileType::Folder;
-    Ok(told(&href(asked.path(), folder), &all, &plan.failed, whole.as_ref()))
+    let is_folder = attributes.file_type == FileType::Folder;
+    Ok(multistatus_response(
+        &href(ctx.path(), is_folder),
+        &instructions,
+        &plan.failures,
+        request_failure.as_ref(),
+    ))
 }
 
-async fn carry_out(asked: &RequestContext<'_>, plan: &Plan, all: &Arc<[Instruction]>) -> Result<(), VfsError> {
+async fn execute(
+    ctx: &RequestContext<'_>,
+    plan: &PatchPlan,
+    instructions: &Arc<[Instruction]>,
+) -> Result<(), VfsError> {
     let times = plan.modified.map(|modified| (modified, modified));
-    if plan.sets {
-        let instructions = all.clone();
-        let change = move |note: &[u8]| properties::to_note(&changed(properties::from_note(note), &instructions));
-        let done = asked.vfs.change_note(asked.session(), asked.path(), change, times);
-        // Windows sends times with every file and takes a refusal for a failed copy.
-        let windows = || all.iter().all(|one| one.name().space == WINDOWS);
-        match done.await {
-            Err(VfsError::Unsupported(_) | VfsError::Full | VfsError::Limit(_)) if windows() => {}
+    if plan.updates_dead_properties {
+        let owned = instructions.clone();
+        let change =
+            move |xattr: &[u8]| properties::to_xattr(&apply_instructions(properties::from_xattr(xattr), &owned));
+        let update = ctx.vfs.update_xattr(ctx.session(), ctx.path(), change, times);
+        // Windows sets timestamp properties on every file and treats an error as a failed copy.
+        let only_windows_properties = || {
+            instructions
+                .iter()
+                .all(|instruction| instruction.name().namespace == WINDOWS_NAMESPACE)
+        };
+        match update.await {
+            Err(VfsError::Unsupported(_) | VfsError::Full | VfsError::Limit(_)) if only_windows_properties() => {}
             other => return other,
         }
     }
@@ -167,34 +184,34 @@ async fn carry_out(asked: &RequestContext<'_>, plan: &Plan, all: &Arc<[Instructi
         times,
         ..AttributeChange::default()
     };
-    asked.vfs.set_attributes(asked.session(), asked.path(), &change).await
+    ctx.vfs.set_attributes(ctx.session(), ctx.path(), &change).await
 }
 
-/// What became of each; where one has failed, the others have for its sake.
-fn told(
-    address: &str,
-    all: &[Instruction],
-    failed: &[Option<StatusCode>],
-    whole: Option<&(StatusCode, String)>,
+/// Builds the 207 response with the status of each instruction. If one failed, the others get 424.
+fn multistatus_response(
+    url: &str,
+    instructions: &[Instruction],
+    failures: &[Option<StatusCode>],
+    request_failure: Option<&(StatusCode, String)>,
 ) -> Response {
-    let any = failed.iter().any(Option::is_some);
-    let mut text = format!("{DECLARATION}<D:multistatus xmlns:D=\"DAV:\"><D:response><D:href>{address}</D:href>");
-    let status_of = |own: &Option<StatusCode>| match (own, any) {
+    let any_failed = failures.iter().any(Option::is_some);
+    let mut text = format!("{XML_DECLARATION}<D:multistatus xmlns:D=\"DAV:\"><D:response><D:href>{url}</D:href>");
+    let effective_status = |failure: &Option<StatusCode>| match (failure, any_failed) {
         (Some(status), _) => *status,
         (None, true) => StatusCode::FAILED_DEPENDENCY,
-        (None, false) => whole.map_or(StatusCode::OK, |(status, _)| *status),
+        (None, false) => request_failure.map_or(StatusCode::OK, |(status, _)| *status),
     };
-    let mut statuses: Vec<StatusCode> = failed.iter().map(status_of).collect();
-    let each: Vec<(StatusCode, &QName)> = statuses
+    let mut statuses: Vec<StatusCode> = failures.iter().map(effective_status).collect();
+    let results: Vec<(StatusCode, &QName)> = statuses
         .iter()
         .copied()
-        .zip(all.iter().map(Instruction::name))
+        .zip(instructions.iter().map(Instruction::name))
         .collect();
     statuses.sort_unstable();
     statuses.dedup();
     for status in statuses {
         text.push_str("<D:propstat><D:prop>");
-        for (_, name) in each.iter().filter(|(of, _)| *of == status) {
+        for (_, name) in results.iter().filter(|(other, _)| *other == status) {
             xml::write_empty(name, &mut text);
         }
         let reason = status.canonical_reason().unwrap_or_default();
@@ -202,16 +219,16 @@ fn told(
             "</D:prop><D:status>HTTP/1.1 {} {reason}</D:status>",
             status.as_u16()
         ));
-        if status == StatusCode::FORBIDDEN && whole.is_none() {
+        if status == StatusCode::FORBIDDEN && request_failure.is_none() {
             text.push_str("<D:error><D:cannot-modify-protected-property/></D:error>");
         }
-        if let Some((_, why)) = whole.filter(|(of, _)| *of == status) {
+        if let Some((_, description)) = request_failure.filter(|(other, _)| *other == status) {
             text.push_str("<D:responsedescription>");
-            xml::escape(why, &mut text);
+            xml::escape(description, &mut text);
             text.push_str("</D:responsedescription>");
         }
         text.push_str("</D:propstat>");
     }
     text.push_str("</D:response></D:multistatus>\n");
-    xml_answer(StatusCode::MULTI_STATUS, text)
+    xml_response(StatusCode::MULTI_STATUS, text)
 }

@@ -1,6 +1,4 @@
-//! XML, bounded: what a client sends becomes a small tree, or is refused. Pure.
-//!
-//! What the elements mean is left to the methods.
+//! Parses XML request bodies into a size-limited tree, and serializes elements. Performs no I/O.
 
 use quick_xml::XmlVersion;
 use quick_xml::escape::unescape;
@@ -8,57 +6,57 @@ use quick_xml::events::{BytesStart, Event};
 use quick_xml::name::{PrefixDeclaration, ResolveResult};
 use quick_xml::reader::NsReader;
 
-use crate::limits::{XML_DEPTH_MAX, XML_PARTS_MAX, XML_SHARED_BYTES_MAX};
+use crate::limits::{MAX_XML_DEPTH, MAX_XML_INHERITED_BYTES, MAX_XML_NODES};
 
-/// WebDAV's own namespace.
-pub const DAV: &str = "DAV:";
-/// The namespace of the prefix `xml`.
-const XML: &str = "http://www.w3.org/XML/1998/namespace";
-/// The one of declarations of namespaces.
-const XMLNS: &str = "http://www.w3.org/2000/xmlns/";
+/// The WebDAV namespace.
+pub const DAV_NAMESPACE: &str = "DAV:";
+/// The namespace of the `xml` prefix.
+const XML_NAMESPACE: &str = "http://www.w3.org/XML/1998/namespace";
+/// The namespace of namespace declarations.
+const XMLNS_NAMESPACE: &str = "http://www.w3.org/2000/xmlns/";
 
-/// A name in a namespace; the namespace is empty where there is none.
+/// A qualified XML name.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct QName {
-    /// The namespace.
-    pub space: String,
-    /// The name in it.
+    /// The namespace URI. Empty if the name has no namespace.
+    pub namespace: String,
+    /// The local name.
     pub local: String,
 }
 
 impl QName {
-    /// A name of WebDAV's own.
+    /// Returns `true` if this is the name `local` in the `DAV:` namespace.
     pub fn is_dav(&self, local: &str) -> bool {
-        self.space == DAV && self.local == local
+        self.namespace == DAV_NAMESPACE && self.local == local
     }
 }
 
-/// An element with all that is in it. Comments and processing instructions are left out.
+/// An XML element and its content, without comments and processing instructions.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Element {
-    /// Its name.
+    /// The element name.
     pub name: QName,
-    /// Its attributes, declarations of namespaces left out.
+    /// The attributes, without namespace declarations.
     pub attributes: Vec<(QName, String)>,
-    /// What is in it, in its order.
+    /// The child nodes in document order.
     pub children: Vec<Node>,
 }
 
-/// What an element holds.
+/// A child node of an element.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Node {
-    /// An element.
+    /// A child element.
     Element(Element),
-    /// Text.
+    /// Character data.
     Text(String),
 }
 
-/// Why bytes are no XML that is taken.
+/// The reason why an XML document was rejected.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Malformed(pub String);
+pub struct XmlError(pub String);
 
 impl Element {
-    /// The elements in it.
+    /// Returns the child elements.
     pub fn elements(&self) -> impl Iterator<Item = &Self> {
         self.children.iter().filter_map(|child| match child {
             Node::Element(element) => Some(element),
@@ -66,12 +64,12 @@ impl Element {
         })
     }
 
-    /// The first element of this name of WebDAV's own.
-    pub fn dav(&self, local: &str) -> Option<&Self> {
+    /// Returns the first child element named `local` in the `DAV:` namespace.
+    pub fn dav_child(&self, local: &str) -> Option<&Self> {
         self.elements().find(|element| element.name.is_dav(local))
     }
 
-    /// The text right in it.
+    /// Returns the concatenated text of the direct children.
     pub fn text(&self) -> String {
         let texts = self.children.iter().filter_map(|child| match child {
             Node::Text(text) => Some(&**text),
@@ -80,18 +78,18 @@ impl Element {
         texts.collect()
     }
 
-    /// `xml:lang`, where it is said here.
+    /// Returns the `xml:lang` attribute of this element, ignoring inherited values.
     pub fn language(&self) -> Option<&str> {
-        let mut all = self.attributes.iter();
-        let found = all.find(|(name, _)| name.space == XML && name.local == "lang");
-        found.map(|(_, value)| &**value)
+        let mut attributes = self.attributes.iter();
+        let resolved = attributes.find(|(name, _)| name.namespace == XML_NAMESPACE && name.local == "lang");
+        resolved.map(|(_, value)| &**value)
     }
 
-    /// The same with a language, unless it says one itself.
-    pub fn in_language(mut self, language: Option<&str>) -> Self {
+    /// Sets `xml:lang` to `language` unless the element already has that attribute.
+    pub fn with_default_language(mut self, language: Option<&str>) -> Self {
         if let (None, Some(language)) = (self.language(), language) {
             let name = QName {
-                space: XML.to_owned(),
+                namespace: XML_NAMESPACE.to_owned(),
                 local: "lang".to_owned(),
             };
             self.attributes.push((name, language.to_owned()));
@@ -99,33 +97,37 @@ impl Element {
         self
     }
 
-    /// What in it has a name that cannot be, if anything has. Others get it back in what they list: it would break all of
-    /// that for them.
-    pub fn misnamed(&self) -> Option<&'static str> {
-        let cannot_be = |name: &QName| {
-            name.space == XMLNS || !name.local.starts_with(begins_name) || !name.local.chars().all(is_in_name)
+    /// Searches the subtree for an invalid XML name and returns the kind of node that has it.
+    ///
+    /// Properties are returned to other clients, so one invalid name would make their entire PROPFIND response
+    /// malformed.
+    pub fn find_invalid_name(&self) -> Option<&'static str> {
+        let is_invalid = |name: &QName| {
+            name.namespace == XMLNS_NAMESPACE
+                || !name.local.starts_with(is_name_start_char)
+                || !name.local.chars().all(is_name_char)
         };
-        if self.name.space == XML || cannot_be(&self.name) {
+        if self.name.namespace == XML_NAMESPACE || is_invalid(&self.name) {
             return Some("an element");
         }
-        if self.attributes.iter().any(|(name, _)| cannot_be(name)) {
+        if self.attributes.iter().any(|(name, _)| is_invalid(name)) {
             return Some("an attribute");
         }
-        self.elements().find_map(Self::misnamed)
+        self.elements().find_map(Self::find_invalid_name)
     }
 
-    /// Writes it so that it means the same wherever it stands.
+    /// Serializes the element with its own namespace declarations, so that it can be embedded in any document.
     pub fn write(&self, out: &mut String) {
         write_start(&self.name, out);
         let mut prefixes = 0;
         for (name, value) in &self.attributes {
-            match &*name.space {
+            match &*name.namespace {
                 "" => out.push_str(&format!(" {}", name.local)),
-                XML => out.push_str(&format!(" xml:{}", name.local)),
-                space => {
+                XML_NAMESPACE => out.push_str(&format!(" xml:{}", name.local)),
+                namespace => {
                     prefixes += 1;
                     out.push_str(&format!(" xmlns:a{prefixes}=\""));
-                    escape(space, out);
+                    escape(namespace, out);
                     out.push_str(&format!("\" a{prefixes}:{}", name.local));
                 }
             }
@@ -149,215 +151,227 @@ impl Element {
 
 fn write_start(name: &QName, out: &mut String) {
     out.push_str(&format!("<{} xmlns=\"", name.local));
-    escape(&name.space, out);
+    escape(&name.namespace, out);
     out.push('"');
 }
 
-/// An element without content.
+/// Writes an empty element.
 pub fn write_empty(name: &QName, out: &mut String) {
     write_start(name, out);
     out.push_str("/>");
 }
 
-/// Text in XML, within quotes too. What XML 1.0 cannot hold becomes U+FFFD.
+/// Escapes text for element content or a double-quoted attribute. Characters that XML 1.0 does not allow become U+FFFD.
 pub fn escape(text: &str, out: &mut String) {
-    for one in text.chars() {
-        match one {
+    for ch in text.chars() {
+        match ch {
             '&' => out.push_str("&amp;"),
             '<' => out.push_str("&lt;"),
             '>' => out.push_str("&gt;"),
             '"' => out.push_str("&quot;"),
             '\r' => out.push_str("&#13;"),
-            one if is_allowed(one) => out.push(one),
+            ch if is_xml_char(ch) => out.push(ch),
             _ => out.push('\u{fffd}'),
         }
     }
 }
 
-/// Whether a name can begin with it (XML 1.0, 2.3); the colon stands between prefix and name.
-fn begins_name(one: char) -> bool {
-    matches!(one,
+/// Returns `true` for a `NameStartChar` (XML 1.0, section 2.3) other than the colon, which separates prefix and local
+/// name.
+fn is_name_start_char(ch: char) -> bool {
+    matches!(ch,
         'A'..='Z' | 'a'..='z' | '_' | '\u{c0}'..='\u{d6}' | '\u{d8}'..='\u{f6}' | '\u{f8}'..='\u{2ff}'
         | '\u{370}'..='\u{37d}' | '\u{37f}'..='\u{1fff}' | '\u{200c}' | '\u{200d}' | '\u{2070}'..='\u{218f}'
         | '\u{2c00}'..='\u{2fef}' | '\u{3001}'..='\u{d7ff}' | '\u{f900}'..='\u{fdcf}' | '\u{fdf0}'..='\u{fffd}'
         | '\u{10000}'..='\u{effff}')
 }
 
-fn is_in_name(one: char) -> bool {
-    begins_name(one)
-        || matches!(one, '0'..='9' | '-' | '.' | '\u{b7}' | '\u{300}'..='\u{36f}' | '\u{203f}' | '\u{2040}')
+fn is_name_char(ch: char) -> bool {
+    is_name_start_char(ch)
+        || matches!(ch, '0'..='9' | '-' | '.' | '\u{b7}' | '\u{300}'..='\u{36f}' | '\u{203f}' | '\u{2040}')
 }
 
-fn is_allowed(one: char) -> bool {
-    matches!(one, '\t' | '\n' | '\r' | ' '..='\u{d7ff}' | '\u{e000}'..='\u{fffd}' | '\u{10000}'..)
+fn is_xml_char(ch: char) -> bool {
+    matches!(ch, '\t' | '\n' | '\r' | ' '..='\u{d7ff}' | '\u{e000}'..='\u{fffd}' | '\u{10000}'..)
 }
 
-/// Reads one element with all that is in it.
+/// Parses a document and returns its root element.
 ///
 /// # Errors
-/// It cannot be read, or something in it has a name that cannot be.
-pub fn parse(bytes: &[u8]) -> Result<Element, Malformed> {
-    let whole = read(bytes)?;
-    match whole.misnamed() {
-        Some(what) => Err(Malformed(format!("the XML has a name of {what} that cannot be"))),
-        None => Ok(whole),
+/// Fails in the same cases as [`parse_lenient`], and if an element or attribute has an invalid name.
+pub fn parse(bytes: &[u8]) -> Result<Element, XmlError> {
+    let root = parse_lenient(bytes)?;
+    match root.find_invalid_name() {
+        Some(kind) => Err(XmlError(format!("the XML contains {kind} with an invalid name"))),
+        None => Ok(root),
     }
 }
 
-/// The same whatever the names in it.
+/// Parses a document without validating element and attribute names.
 ///
 /// # Errors
-/// It is not well-formed, not UTF-8, has a document type or an entity of its own, is deeper than [`XML_DEPTH_MAX`], has
-/// more than [`XML_PARTS_MAX`] elements and attributes, or a namespace or a language of more than
-/// [`XML_SHARED_BYTES_MAX`].
-pub fn read(bytes: &[u8]) -> Result<Element, Malformed> {
-    let text = std::str::from_utf8(bytes).map_err(|_| bad("the XML is not UTF-8"))?;
+/// Fails if the document is not well-formed UTF-8 XML, has a DOCTYPE or a custom entity, is nested deeper than
+/// [`MAX_XML_DEPTH`], has more than [`MAX_XML_NODES`] elements and attributes, or has a namespace or language longer
+/// than [`MAX_XML_INHERITED_BYTES`].
+pub fn parse_lenient(bytes: &[u8]) -> Result<Element, XmlError> {
+    let text = std::str::from_utf8(bytes).map_err(|_| xml_error("the XML is not valid UTF-8"))?;
     let text = text.strip_prefix('\u{feff}').unwrap_or(text);
     let mut reader = NsReader::from_str(text);
     let config = reader.config_mut();
     config.expand_empty_elements = true;
     config.enable_all_checks(true);
-    let mut open: Vec<Element> = Vec::new();
-    let mut left = XML_PARTS_MAX;
-    let mut whole = None;
+    let mut stack: Vec<Element> = Vec::new();
+    let mut remaining_nodes = MAX_XML_NODES;
+    let mut root = None;
     loop {
         let event = reader
             .read_event()
-            .map_err(|error| Malformed(format!("the XML is not well-formed: {error}")))?;
+            .map_err(|error| XmlError(format!("the XML is not well-formed: {error}")))?;
         match event {
             Event::Start(start) => {
-                if open.len() >= XML_DEPTH_MAX {
-                    return Err(Malformed(format!("the XML is deeper than {XML_DEPTH_MAX} elements")));
+                if stack.len() >= MAX_XML_DEPTH {
+                    return Err(XmlError(format!(
+                        "the XML is nested deeper than {MAX_XML_DEPTH} levels"
+                    )));
                 }
-                if open.is_empty() && whole.is_some() {
-                    return Err(bad("the XML has more than one root element"));
+                if stack.is_empty() && root.is_some() {
+                    return Err(xml_error("the XML has more than one root element"));
                 }
-                open.push(element(&reader, &start, &mut left)?);
+                stack.push(parse_start_tag(&reader, &start, &mut remaining_nodes)?);
             }
             Event::End(_) => {
-                let done = open
+                let finished = stack
                     .pop()
-                    .ok_or_else(|| bad("the XML ends an element that has not begun"))?;
-                match open.last_mut() {
-                    Some(parent) => parent.children.push(Node::Element(done)),
-                    None => whole = Some(done),
+                    .ok_or_else(|| xml_error("the XML has an end tag without a start tag"))?;
+                match stack.last_mut() {
+                    Some(parent) => parent.children.push(Node::Element(finished)),
+                    None => root = Some(finished),
                 }
             }
-            Event::Text(text) => add_text(&mut open, &text.xml10_content())?,
-            Event::CData(text) => add_text(&mut open, &text.xml10_content())?,
+            Event::Text(text) => add_text(&mut stack, &text.xml10_content())?,
+            Event::CData(text) => add_text(&mut stack, &text.xml10_content())?,
             Event::GeneralRef(reference) => {
-                let one = match &*reference.xml10_content() {
+                let ch = match &*reference.xml10_content() {
                     "lt" => '<',
                     "gt" => '>',
                     "amp" => '&',
                     "quot" => '"',
                     "apos" => '\'',
                     _ => match reference.resolve_char_ref() {
-                        Ok(Some(one)) => one,
-                        _ => return Err(bad("the XML uses an entity; only the five of XML itself are known")),
+                        Ok(Some(ch)) => ch,
+                        _ => {
+                            return Err(xml_error(
+                                "the XML uses an unknown entity; only the five predefined entities are supported",
+                            ));
+                        }
                     },
                 };
-                add_text(&mut open, one.encode_utf8(&mut [0; 4]))?;
+                add_text(&mut stack, ch.encode_utf8(&mut [0; 4]))?;
             }
-            Event::DocType(_) => return Err(bad("the XML has a document type; none is taken")),
-            // Empty ones are given as a beginning and an end.
+            Event::DocType(_) => return Err(xml_error("the XML must not have a DOCTYPE")),
+            // `Empty` never occurs, because empty elements are expanded into `Start` and `End`.
             Event::Decl(_) | Event::Comment(_) | Event::PI(_) | Event::Empty(_) => {}
             Event::Eof => break,
         }
     }
-    if !open.is_empty() {
-        return Err(bad("the XML breaks off"));
+    if !stack.is_empty() {
+        return Err(xml_error("the XML ends unexpectedly"));
     }
-    whole.ok_or_else(|| bad("the XML has no element"))
+    root.ok_or_else(|| xml_error("the XML has no root element"))
 }
 
-fn bad(text: &str) -> Malformed {
-    Malformed(text.to_owned())
+fn xml_error(text: &str) -> XmlError {
+    XmlError(text.to_owned())
 }
 
-fn add_text(open: &mut [Element], text: &str) -> Result<(), Malformed> {
-    if !text.chars().all(is_allowed) {
-        return Err(bad("the XML holds a character that XML cannot hold"));
+fn add_text(stack: &mut [Element], text: &str) -> Result<(), XmlError> {
+    if !text.chars().all(is_xml_char) {
+        return Err(xml_error("the XML contains an invalid character"));
     }
-    let Some(element) = open.last_mut() else {
+    let Some(element) = stack.last_mut() else {
         return match text.trim().is_empty() {
             true => Ok(()),
-            false => Err(bad("the XML has text outside of its element")),
+            false => Err(xml_error("the XML has text outside the root element")),
         };
     };
     match element.children.last_mut() {
-        Some(Node::Text(before)) => before.push_str(text),
+        Some(Node::Text(previous)) => previous.push_str(text),
         _ => element.children.push(Node::Text(text.to_owned())),
     }
     Ok(())
 }
 
-/// A namespace as it is meant: the reader gives it as it was written, and what is written again would be another.
-fn namespace(written: &str) -> Result<String, Malformed> {
-    let long = || bad("the XML has a namespace that is too long");
-    // What we write takes no more; more is not looked through for each element that it is for.
-    if written.len() > XML_SHARED_BYTES_MAX * "&quot;".len() {
-        return Err(long());
+/// Unescapes and validates a namespace URI. The reader returns it still escaped, so serializing it unchanged would
+/// escape it twice.
+fn parse_namespace(escaped: &str) -> Result<String, XmlError> {
+    let too_long = || xml_error("the XML has a namespace that is too long");
+    // Even fully escaped, a valid namespace is no longer than this. Rejecting early avoids scanning a huge value for
+    // every element that uses it.
+    if escaped.len() > MAX_XML_INHERITED_BYTES * "&quot;".len() {
+        return Err(too_long());
     }
-    let meant = unescape(written).map_err(|error| Malformed(format!("a namespace in the XML: {error}")))?;
-    if meant.len() > XML_SHARED_BYTES_MAX {
-        return Err(long());
+    let unescaped =
+        unescape(escaped).map_err(|error| XmlError(format!("the XML has an invalid namespace: {error}")))?;
+    if unescaped.len() > MAX_XML_INHERITED_BYTES {
+        return Err(too_long());
     }
-    if !meant.chars().all(is_allowed) {
-        return Err(bad("the XML holds a character that XML cannot hold"));
+    if !unescaped.chars().all(is_xml_char) {
+        return Err(xml_error("the XML contains an invalid character"));
     }
-    Ok(meant.into_owned())
+    Ok(unescaped.into_owned())
 }
 
-fn resolved(found: (ResolveResult<'_>, &str)) -> Result<QName, Malformed> {
-    let space = match found.0 {
-        ResolveResult::Bound(space) => namespace(space.0)?,
+fn to_qname(resolved: (ResolveResult<'_>, &str)) -> Result<QName, XmlError> {
+    let namespace = match resolved.0 {
+        ResolveResult::Bound(namespace) => parse_namespace(namespace.0)?,
         ResolveResult::Unbound => String::new(),
         ResolveResult::Unknown(prefix) => {
-            return Err(Malformed(format!(
-                "the XML does not say what the prefix `{prefix:?}` stands for"
-            )));
+            return Err(XmlError(format!("the XML uses the undeclared prefix `{prefix:?}`")));
         }
     };
     Ok(QName {
-        space,
-        local: found.1.to_owned(),
+        namespace,
+        local: resolved.1.to_owned(),
     })
 }
 
-fn count(left: &mut usize) -> Result<(), Malformed> {
-    *left = left
+fn count_node(remaining_nodes: &mut usize) -> Result<(), XmlError> {
+    *remaining_nodes = remaining_nodes
         .checked_sub(1)
-        .ok_or_else(|| Malformed(format!("the XML has more than {XML_PARTS_MAX} elements and attributes")))?;
+        .ok_or_else(|| XmlError(format!("the XML has more than {MAX_XML_NODES} elements and attributes")))?;
     Ok(())
 }
 
-fn element(reader: &NsReader<&[u8]>, start: &BytesStart<'_>, left: &mut usize) -> Result<Element, Malformed> {
-    count(left)?;
+fn parse_start_tag(
+    reader: &NsReader<&[u8]>,
+    start: &BytesStart<'_>,
+    remaining_nodes: &mut usize,
+) -> Result<Element, XmlError> {
+    count_node(remaining_nodes)?;
     let resolver = reader.resolver();
-    let (space, local) = resolver.resolve_element(start.name());
-    let name = resolved((space, local.into_inner()))?;
+    let (namespace, local) = resolver.resolve_element(start.name());
+    let name = to_qname((namespace, local.into_inner()))?;
     let mut attributes = Vec::new();
     for attribute in start.attributes() {
-        count(left)?;
-        let attribute = attribute.map_err(|error| Malformed(format!("an attribute in the XML: {error}")))?;
+        count_node(remaining_nodes)?;
+        let attribute = attribute.map_err(|error| XmlError(format!("the XML has an invalid attribute: {error}")))?;
         let value = attribute
             .normalized_value(XmlVersion::Implicit1_0)
-            .map_err(|error| Malformed(format!("an attribute in the XML: {error}")))?;
+            .map_err(|error| XmlError(format!("the XML has an invalid attribute: {error}")))?;
         match attribute.key.as_namespace_binding() {
             Some(PrefixDeclaration::Named(_)) if value.is_empty() => {
-                return Err(bad("the XML gives a prefix an empty namespace"));
+                return Err(xml_error("the XML binds a prefix to an empty namespace"));
             }
             Some(_) => continue,
             None => {}
         }
-        if !value.chars().all(is_allowed) {
-            return Err(bad("the XML holds a character that XML cannot hold"));
+        if !value.chars().all(is_xml_char) {
+            return Err(xml_error("the XML contains an invalid character"));
         }
-        let (space, local) = resolver.resolve_attribute(attribute.key);
-        let name = resolved((space, local.into_inner()))?;
-        if name.space == XML && value.len() > XML_SHARED_BYTES_MAX {
-            return Err(bad("the XML has a language that is too long"));
+        let (namespace, local) = resolver.resolve_attribute(attribute.key);
+        let name = to_qname((namespace, local.into_inner()))?;
+        if name.namespace == XML_NAMESPACE && value.len() > MAX_XML_INHERITED_BYTES {
+            return Err(xml_error("the XML has an `xml:lang` value that is too long"));
         }
         attributes.push((name, value.into_owned()));
     }
@@ -373,7 +387,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_written_again_means_the_same() {
+    fn serialization_round_trips() {
         for (text, expected) in [
             (
                 "<D:a xmlns:D='DAV:'><D:b/> x &amp; &#65;<![CDATA[<]]></D:a>",
@@ -395,14 +409,14 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_xml_or_could_grow_is_refused() {
+    fn rejects_malformed_and_oversized_xml() {
         let deep = "<a>".repeat(100_000);
-        // Ten thousand elements below it would hold it ten thousand times.
-        let long = "u".repeat(XML_SHARED_BYTES_MAX + 1);
-        let shared = ["xmlns", "xml:lang", "p:b='' xmlns:p"].map(|name| format!("<a {name}='{long}'/>"));
-        let wide = format!("<a>{}</a>", "<b/>".repeat(XML_PARTS_MAX));
-        let attributes: String = (0..XML_PARTS_MAX).map(|number| format!(" b{number}=''")).collect();
-        let adorned = format!("<a{attributes}/>");
+        // Every descendant element would hold its own copy of this value.
+        let long = "u".repeat(MAX_XML_INHERITED_BYTES + 1);
+        let inherited = ["xmlns", "xml:lang", "p:b='' xmlns:p"].map(|name| format!("<a {name}='{long}'/>"));
+        let wide = format!("<a>{}</a>", "<b/>".repeat(MAX_XML_NODES));
+        let attributes: String = (0..MAX_XML_NODES).map(|number| format!(" b{number}=''")).collect();
+        let many_attributes = format!("<a{attributes}/>");
         for text in [
             "",
             "x",
@@ -432,17 +446,17 @@ mod tests {
             "</a>",
             &deep,
             &wide,
-            &adorned,
-            &shared[0],
-            &shared[1],
-            &shared[2],
+            &many_attributes,
+            &inherited[0],
+            &inherited[1],
+            &inherited[2],
         ] {
             assert!(parse(text.as_bytes()).is_err(), "{:.60}", text);
         }
         assert!(parse(b"<a>\xff</a>").is_err());
-        let fine = "<a>".repeat(XML_DEPTH_MAX) + &"</a>".repeat(XML_DEPTH_MAX);
-        assert!(parse(fine.as_bytes()).is_ok());
+        let deepest_valid = "<a>".repeat(MAX_XML_DEPTH) + &"</a>".repeat(MAX_XML_DEPTH);
+        assert!(parse(deepest_valid.as_bytes()).is_ok());
         assert!(parse(wide.replacen("<b/>", "", 1).as_bytes()).is_ok());
-        assert!(parse(shared[0].replacen('u', "", 1).as_bytes()).is_ok());
+        assert!(parse(inherited[0].replacen('u', "", 1).as_bytes()).is_ok());
     }
 }

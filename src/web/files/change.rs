@@ -1,161 +1,186 @@
-//! Changes other than writing: remove, make a folder, move, copy, set attributes.
+//! Handlers that delete, create folders, move, copy and set attributes.
 
 use argosy_model::clock::UnixMillis;
 use argosy_model::path::VirtualPath;
-use argosy_service::tree::{Failure, Walker};
+use argosy_service::tree::{EntryFailure, TreeOps};
 use argosy_vfs::{AttributeChange, FileType, VfsError};
 use http::{StatusCode, header};
 use http_body_util::{BodyExt, Limited};
 use hyper::body::Incoming;
 use serde_json::Value;
 
-use super::{Refusal, RequestContext, bad_request, bad_target, entry, href};
-use crate::limits::JSON_BYTES_MAX;
+use super::{ErrorResponse, RequestContext, bad_request, entry_json, href, invalid_target};
+use crate::limits::MAX_JSON_BYTES;
 use crate::response::{self, Response};
-use crate::uri::BadTarget;
+use crate::uri::UriError;
 use crate::{conditions, status};
 
 /// An invalid request body for an attribute change.
 #[derive(Debug, thiserror::Error)]
 enum AttributeBodyError {
-    #[error("the body is not JSON: {0}")]
+    #[error("the request body is not valid JSON: {0}")]
     Json(#[source] serde_json::Error),
-    #[error("the body must be an object")]
+    #[error("the request body must be a JSON object")]
     NotObject,
     #[error("`modified`: {0}")]
     InvalidTime(String),
-    #[error("`mode` must be octal digits from 0000 to 0777")]
+    #[error("`mode` must be an octal number from 0000 to 0777")]
     InvalidMode,
-    #[error("`{0}` must be text")]
-    NotText(String),
-    #[error("`{0}` cannot be set; `modified` and `mode` can")]
+    #[error("`{0}` must be a string")]
+    NotString(String),
+    #[error("unknown field `{0}`; expected `modified` or `mode`")]
     UnknownField(String),
 }
 
 impl<'a> RequestContext<'a> {
-    fn walker(&'a self) -> Walker<'a> {
-        Walker {
+    fn tree_ops(&'a self) -> TreeOps<'a> {
+        TreeOps {
             vfs: self.vfs(),
             session: self.session(),
         }
     }
 
-    /// Refuses what the conditions of the request refuse; `follow`: they are about what a link leads to. What came of
-    /// an interrupted upload is nothing to them.
-    pub(super) async fn conditions(&self, head: &http::request::Parts, follow: bool) -> Result<(), Refusal> {
-        if !conditions::any(&head.headers) {
+    /// Evaluates the request's preconditions. If `follow` is set, they apply to the target of a symbolic link. A
+    /// partial upload counts as a missing file.
+    pub(super) async fn check_preconditions(
+        &self,
+        head: &http::request::Parts,
+        follow: bool,
+    ) -> Result<(), ErrorResponse> {
+        if !conditions::is_conditional(&head.headers) {
             return Ok(());
         }
         let attributes = match self.vfs().attributes(self.session(), self.path(), follow).await {
-            Ok(attributes) => Some(attributes).filter(|found| !found.partial),
+            Ok(attributes) => Some(attributes).filter(|attributes| !attributes.partial),
             Err(VfsError::NotFound) => None,
-            Err(error) => return Err(self.refusal(&error)),
+            Err(error) => return Err(self.error_response(&error)),
         };
-        if conditions::hold(&head.method, &head.headers, attributes.as_ref()) {
+        if conditions::are_met(&head.method, &head.headers, attributes.as_ref()) {
             return Ok(());
         }
-        Err(Box::new(stale(attributes.is_some())))
+        Err(Box::new(precondition_failed(attributes.is_some())))
     }
 }
 
-/// A condition does not hold of what is there, or of nothing.
-pub(super) fn stale(there: bool) -> Response {
-    let detail = match there {
-        true => "what is there is not what the condition names; read it again",
-        false => "nothing is there, and the condition names something",
+/// Returns a 412 response. `exists` indicates whether the resource exists.
+pub(super) fn precondition_failed(exists: bool) -> Response {
+    let detail = match exists {
+        true => "the resource does not match the precondition; fetch it again",
+        false => "the precondition requires a resource that does not exist",
     };
     response::problem(StatusCode::PRECONDITION_FAILED, "stale", detail)
 }
 
-/// DELETE.
-pub(super) async fn delete(asked: &RequestContext<'_>, head: &http::request::Parts) -> Result<Response, Refusal> {
-    asked.only(&["recursive"])?;
-    if asked.path().is_root() {
-        // All that an account has must not go by one path too short.
-        let detail = "the topmost folder may not be removed; name what is to go";
+/// Handles `DELETE`.
+pub(super) async fn delete(
+    context: &RequestContext<'_>,
+    head: &http::request::Parts,
+) -> Result<Response, ErrorResponse> {
+    context.check_params(&["recursive"])?;
+    if context.path().is_root() {
+        // A path that was truncated by mistake must not delete all of the account's files.
+        let detail = "the root folder cannot be deleted; specify a file or folder";
         return Err(Box::new(response::problem(StatusCode::FORBIDDEN, "denied", detail)));
     }
-    asked.conditions(head, false).await?;
-    let refused = |error| asked.refusal(&error);
-    let found = asked.vfs().attributes(asked.session(), asked.path(), false).await;
-    let found = found.map_err(refused)?;
-    let _working = asked.connection.work();
-    let done = match found.file_type {
-        FileType::Folder if asked.query.is_set("recursive") => asked.walker().remove(asked.path()).await,
-        FileType::Folder => asked.vfs().remove_folder(asked.session(), asked.path()).await,
-        _ if asked.target.as_folder => Err(VfsError::NotFolder),
-        _ => asked.vfs().remove(asked.session(), asked.path()).await,
+    context.check_preconditions(head, false).await?;
+    let to_response = |error| context.error_response(&error);
+    let attributes = context.vfs().attributes(context.session(), context.path(), false).await;
+    let attributes = attributes.map_err(to_response)?;
+    let _busy = context.connection.mark_busy();
+    let result = match attributes.file_type {
+        FileType::Folder if context.query.is_set("recursive") => context.tree_ops().remove(context.path()).await,
+        FileType::Folder => context.vfs().remove_folder(context.session(), context.path()).await,
+        _ if context.target.trailing_slash => Err(VfsError::NotFolder),
+        _ => context.vfs().remove(context.session(), context.path()).await,
     };
-    done.map_err(refused)?;
+    result.map_err(to_response)?;
     Ok(response::empty(StatusCode::NO_CONTENT))
 }
 
-/// POST: one of `mkdir`, `move-to` and `copy-to`.
-pub(super) async fn post(asked: &RequestContext<'_>, head: &http::request::Parts) -> Result<Response, Refusal> {
-    asked.only(&["mkdir", "move-to", "copy-to", "overwrite"])?;
-    let (moves, copies) = (asked.query.get("move-to"), asked.query.get("copy-to"));
-    match (asked.query.is_set("mkdir"), moves, copies) {
+/// Handles `POST`, which requires exactly one of `mkdir`, `move-to` and `copy-to`.
+pub(super) async fn post(context: &RequestContext<'_>, head: &http::request::Parts) -> Result<Response, ErrorResponse> {
+    context.check_params(&["mkdir", "move-to", "copy-to", "overwrite"])?;
+    let (move_to, copy_to) = (context.query.get("move-to"), context.query.get("copy-to"));
+    match (context.query.is_set("mkdir"), move_to, copy_to) {
         (true, None, None) => {
-            let made = asked.vfs().make_folder(asked.session(), asked.path(), None).await;
-            made.map_err(|error| asked.refusal(&error))?;
-            Ok(created(asked.path(), true))
+            let result = context
+                .vfs()
+                .create_folder(context.session(), context.path(), None)
+                .await;
+            result.map_err(|error| context.error_response(&error))?;
+            Ok(created(context.path(), true))
         }
         (false, Some(to), None) => {
-            asked.conditions(head, false).await?;
-            relocate(asked, to, true).await
+            context.check_preconditions(head, false).await?;
+            move_or_copy(context, to, true).await
         }
         (false, None, Some(to)) => {
-            asked.conditions(head, true).await?;
-            relocate(asked, to, false).await
+            context.check_preconditions(head, true).await?;
+            move_or_copy(context, to, false).await
         }
-        _ => Err(bad_request("say one of `mkdir`, `move-to=PATH` and `copy-to=PATH`")),
+        _ => Err(bad_request(
+            "specify exactly one of `mkdir`, `move-to=PATH` and `copy-to=PATH`",
+        )),
     }
 }
 
-fn created(path: &VirtualPath, folder: bool) -> Response {
-    let mut answer = response::empty(StatusCode::CREATED);
-    response::set(&mut answer, header::LOCATION, &href(path, folder));
-    answer
+fn created(path: &VirtualPath, is_folder: bool) -> Response {
+    let mut response = response::empty(StatusCode::CREATED);
+    response::set_header(&mut response, header::LOCATION, &href(path, is_folder));
+    response
 }
 
-async fn relocate(asked: &RequestContext<'_>, to: &[u8], moves: bool) -> Result<Response, Refusal> {
+async fn move_or_copy(context: &RequestContext<'_>, to: &[u8], is_move: bool) -> Result<Response, ErrorResponse> {
     if to.first() != Some(&b'/') {
-        return Err(bad_request("the place to go to must be a path that begins with `/`"));
+        return Err(bad_request("the destination path must start with `/`"));
     }
-    let to = VirtualPath::parse(to).map_err(|error| bad_target(&BadTarget::Path(error)))?;
-    let overwrite = asked.query.is_set("overwrite");
-    let refused = |error| asked.refusal(&error);
-    let found = asked.vfs().attributes(asked.session(), asked.path(), !moves).await;
-    let found = found.map_err(refused)?;
-    let folder = found.file_type == FileType::Folder;
-    let _working = asked.connection.work();
-    let (walker, from) = (asked.walker(), asked.path());
-    let done = match (moves, folder) {
-        (true, _) => walker.carry(from, &found, &to, overwrite).await,
-        (false, true) => walker.copy(from, &to).await.map(|()| Vec::new()),
-        (false, false) => walker.copy_file(from, &to, overwrite).await.map(|()| Vec::new()),
+    let to = VirtualPath::parse(to).map_err(|error| invalid_target(&UriError::Path(error)))?;
+    let overwrite = context.query.is_set("overwrite");
+    let to_response = |error| context.error_response(&error);
+    let attributes = context
+        .vfs()
+        .attributes(context.session(), context.path(), !is_move)
+        .await;
+    let attributes = attributes.map_err(to_response)?;
+    let is_folder = attributes.file_type == FileType::Folder;
+    let _busy = context.connection.mark_busy();
+    let (tree_ops, from) = (context.tree_ops(), context.path());
+    let result = match (is_move, is_folder) {
+        (true, _) => tree_ops.move_path(from, &attributes, &to, overwrite).await,
+        (false, true) => tree_ops.copy(from, &to).await.map(|()| Vec::new()),
+        (false, false) => tree_ops.copy_file(from, &to, overwrite).await.map(|()| Vec::new()),
     };
-    if let Some(Failure { path, error }) = done.map_err(refused)?.first() {
-        return Err(Box::new(status::refusal_of(path, error, asked.session())));
+    if let Some(EntryFailure { path, error }) = result.map_err(to_response)?.first() {
+        return Err(Box::new(status::error_response_for_path(
+            path,
+            error,
+            context.session(),
+        )));
     }
-    Ok(created(&to, folder))
+    Ok(created(&to, is_folder))
 }
 
-/// PATCH: `{"modified": "2026-11-24T12:00:00Z", "mode": "0644"}`.
-pub(super) async fn patch(asked: &RequestContext<'_>, body: &mut Incoming) -> Result<Response, Refusal> {
-    asked.only(&[])?;
-    let body = Limited::new(body, JSON_BYTES_MAX).collect().await;
-    let body = body.map_err(|_| bad_request("the body could not be read, or is too long"))?;
-    let change = change(&body.to_bytes()).map_err(|error| bad_request(&error.to_string()))?;
-    let refused = |error| asked.refusal(&error);
-    let set = asked.vfs().set_attributes(asked.session(), asked.path(), &change).await;
-    set.map_err(refused)?;
-    let attributes = asked.attributes().await.map_err(refused)?;
-    let name = asked.path().file_name().unwrap_or_default();
-    Ok(response::json(StatusCode::OK, &entry(asked.path(), name, &attributes)))
+/// Handles `PATCH` with a body such as `{"modified": "2026-11-24T12:00:00Z", "mode": "0644"}`.
+pub(super) async fn patch(context: &RequestContext<'_>, body: &mut Incoming) -> Result<Response, ErrorResponse> {
+    context.check_params(&[])?;
+    let body = Limited::new(body, MAX_JSON_BYTES).collect().await;
+    let body = body.map_err(|_| bad_request("the request body is too large or could not be read"))?;
+    let change = parse_attribute_change(&body.to_bytes()).map_err(|error| bad_request(&error.to_string()))?;
+    let to_response = |error| context.error_response(&error);
+    let result = context
+        .vfs()
+        .set_attributes(context.session(), context.path(), &change)
+        .await;
+    result.map_err(to_response)?;
+    let attributes = context.attributes().await.map_err(to_response)?;
+    let name = context.path().file_name().unwrap_or_default();
+    Ok(response::json(
+        StatusCode::OK,
+        &entry_json(context.path(), name, &attributes),
+    ))
 }
 
-fn change(body: &[u8]) -> Result<AttributeChange, AttributeBodyError> {
+fn parse_attribute_change(body: &[u8]) -> Result<AttributeChange, AttributeBodyError> {
     let parsed = serde_json::from_slice(body).map_err(AttributeBodyError::Json)?;
     let Value::Object(fields) = parsed else {
         return Err(AttributeBodyError::NotObject);
@@ -172,7 +197,7 @@ fn change(body: &[u8]) -> Result<AttributeChange, AttributeBodyError> {
                 let mode = u32::from_str_radix(text, 8).ok().filter(|mode| *mode <= 0o777);
                 change.mode = Some(mode.ok_or(AttributeBodyError::InvalidMode)?);
             }
-            ("modified" | "mode", None) => return Err(AttributeBodyError::NotText(name.clone())),
+            ("modified" | "mode", None) => return Err(AttributeBodyError::NotString(name.clone())),
             _ => return Err(AttributeBodyError::UnknownField(name.clone())),
         }
     }

@@ -1,4 +1,4 @@
-//! A folder: pages by name, or all of it as a stream.
+//! Folder listings, either paginated by name or streamed as NDJSON.
 
 use std::collections::BinaryHeap;
 use std::io;
@@ -13,115 +13,120 @@ use http_body_util::{BodyExt, StreamBody};
 use hyper::body::Frame;
 use serde_json::json;
 
-use super::page_cache::Part;
-use super::{Refusal, RequestContext, bad_request, entry, href};
-use crate::limits::{AHEAD_ENTRIES, ENTRIES_PER_STEP, PAGE_ENTRIES, PAGE_ENTRIES_MAX, TRANSFER_BYTES};
+use super::page_cache::EntryBatch;
+use super::{ErrorResponse, RequestContext, bad_request, entry_json, href};
+use crate::limits::{
+    DEFAULT_PAGE_ENTRIES, LISTING_BATCH_ENTRIES, MAX_PAGE_ENTRIES, PAGE_CACHE_ENTRIES, TRANSFER_CHUNK_BYTES,
+};
 use crate::response::{self, Response};
 use crate::session_cache::SessionGuard;
 use crate::uri::encode;
 
-/// Lines of JSON.
-const LINES: &str = "application/x-ndjson";
+/// The media type of newline-delimited JSON.
+const NDJSON: &str = "application/x-ndjson";
 
-/// GET of a folder, which had these attributes a moment ago.
-pub(super) async fn folder(
-    asked: &RequestContext<'_>,
+/// Handles `GET` and `HEAD` on a folder. `attributes` must have been read before the folder is listed.
+pub(super) async fn get_folder(
+    context: &RequestContext<'_>,
     head: &http::request::Parts,
     attributes: &Attributes,
-) -> Result<Response, Refusal> {
-    let accepts = head.headers.get(header::ACCEPT).and_then(|accept| accept.to_str().ok());
-    let in_lines = accepts.is_some_and(|accept| accept.contains(LINES));
+) -> Result<Response, ErrorResponse> {
+    let accept = head.headers.get(header::ACCEPT).and_then(|accept| accept.to_str().ok());
+    let wants_ndjson = accept.is_some_and(|accept| accept.contains(NDJSON));
     if head.method == Method::HEAD {
-        // That it is there is asked, not what is in it: it is not read, and who may not list it learns it too.
-        page_limit(asked)?;
-        let mut answer = response::empty(StatusCode::OK);
-        let content_type = if in_lines { LINES } else { "application/json" };
-        response::set(&mut answer, header::CONTENT_TYPE, content_type);
-        response::set(&mut answer, header::CACHE_CONTROL, "no-store");
-        return Ok(answer);
+        // HEAD only tests for existence. The folder is not read, so this works without the list permission.
+        page_limit(context)?;
+        let mut response = response::empty(StatusCode::OK);
+        let content_type = if wants_ndjson { NDJSON } else { "application/json" };
+        response::set_header(&mut response, header::CONTENT_TYPE, content_type);
+        response::set_header(&mut response, header::CACHE_CONTROL, "no-store");
+        return Ok(response);
     }
-    let listing = asked.vfs().list(asked.session(), asked.path()).await;
-    let listing = listing.map_err(|error| asked.refusal(&error))?;
-    if in_lines {
-        return Ok(streamed(listing, asked.live.clone(), asked.path().clone()));
+    let listing = context.vfs().list(context.session(), context.path()).await;
+    let listing = listing.map_err(|error| context.error_response(&error))?;
+    if wants_ndjson {
+        return Ok(ndjson_response(listing, context.guard.clone(), context.path().clone()));
     }
-    let limit = page_limit(asked)?;
-    let after = asked.query.get("after");
-    let (ahead, session) = (&asked.connection.service.ahead, asked.session().id);
-    let kept = after.and_then(|after| ahead.take(session, asked.path(), after, attributes));
-    let kept = kept.filter(|part| part.entries.len() >= limit || !part.more);
-    let (mut part, large) = match kept {
-        Some(part) => (part, true),
+    let limit = page_limit(context)?;
+    let after = context.query.get("after");
+    let (cache, session) = (&context.connection.service.page_cache, context.session().id);
+    let cached = after.and_then(|after| cache.take(session, context.path(), after, attributes));
+    let cached = cached.filter(|batch| batch.entries.len() >= limit || !batch.has_more);
+    let (mut batch, is_large) = match cached {
+        Some(batch) => (batch, true),
         None => {
-            let _working = asked.connection.work();
-            let _turn = asked.live.sorted().await;
-            let read = read(listing, after, limit.max(AHEAD_ENTRIES), attributes).await;
-            read.map_err(|error| asked.refusal(&error))?
+            let _busy = context.connection.mark_busy();
+            let _permit = context.guard.acquire_sort_permit().await;
+            let result = read_batch(listing, after, limit.max(PAGE_CACHE_ENTRIES), attributes).await;
+            result.map_err(|error| context.error_response(&error))?
         }
     };
-    let entries: Vec<Entry> = part.entries.drain(..limit.min(part.entries.len())).collect();
-    let more = part.more || !part.entries.is_empty();
-    if let Some(last) = entries.last().filter(|_| large)
-        && let Ok(permissions) = asked.vfs().permissions(asked.session())
-        && !permissions.has_mounts_in(asked.path())
+    let entries: Vec<Entry> = batch.entries.drain(..limit.min(batch.entries.len())).collect();
+    let has_more = batch.has_more || !batch.entries.is_empty();
+    if let Some(last) = entries.last().filter(|_| is_large)
+        && let Ok(permissions) = context.vfs().permissions(context.session())
+        && !permissions.has_mounts_in(context.path())
     {
-        let now = asked.connection.service.node.clock.now();
-        ahead.keep(session, asked.path(), &last.name, part, now);
+        let now = context.connection.service.node.clock.now();
+        cache.insert(session, context.path(), &last.name, batch, now);
     }
-    Ok(shown(asked, Page { entries, more }, limit))
+    Ok(page_response(context, Page { entries, has_more }, limit))
 }
 
-/// How many entries a page has.
-fn page_limit(asked: &RequestContext<'_>) -> Result<usize, Refusal> {
-    let Some(text) = asked.query.get("limit") else {
-        return Ok(PAGE_ENTRIES);
+/// Returns the page size from the `limit` parameter.
+fn page_limit(context: &RequestContext<'_>) -> Result<usize, ErrorResponse> {
+    let Some(text) = context.query.get("limit") else {
+        return Ok(DEFAULT_PAGE_ENTRIES);
     };
     let text = std::str::from_utf8(text).ok();
     let limit = text.and_then(|text| text.parse::<usize>().ok());
-    let limit = limit.filter(|limit| (1..=PAGE_ENTRIES_MAX).contains(limit));
-    limit.ok_or_else(|| bad_request(&format!("`limit` must be a number from 1 to {PAGE_ENTRIES_MAX}")))
+    let limit = limit.filter(|limit| (1..=MAX_PAGE_ENTRIES).contains(limit));
+    limit.ok_or_else(|| bad_request(&format!("`limit` must be a number from 1 to {MAX_PAGE_ENTRIES}")))
 }
 
-/// One page: entries by name, and whether more follow.
+/// One page of entries, sorted by name.
 struct Page {
     entries: Vec<Entry>,
-    more: bool,
+    has_more: bool,
 }
 
-/// The first `most` entries by name after `after`, and whether the folder is so large that what is left of them is worth
-/// keeping. All of the folder is read, only these are held.
-async fn read(
+/// Returns the first `max_entries` entries after `after` in name order, and whether the folder is large enough for the
+/// unused entries to be worth caching. Reads the entire folder but keeps only those entries in memory.
+async fn read_batch(
     mut listing: Listing,
     after: Option<&[u8]>,
-    most: usize,
+    max_entries: usize,
     folder: &Attributes,
-) -> Result<(Part, bool), VfsError> {
-    let mut first: BinaryHeap<ByName> = BinaryHeap::new();
-    let (mut all, mut more) = (0, false);
+) -> Result<(EntryBatch, bool), VfsError> {
+    let mut heap: BinaryHeap<ByName> = BinaryHeap::new();
+    let (mut total, mut has_more) = (0, false);
     loop {
-        let entries = listing.next(ENTRIES_PER_STEP).await?;
+        let entries = listing.next(LISTING_BATCH_ENTRIES).await?;
         if entries.is_empty() {
             break;
         }
-        all += entries.len();
+        total += entries.len();
         for entry in entries {
             if after.is_some_and(|after| &*entry.name <= after) {
                 continue;
             }
-            if first.len() < most {
-                first.push(ByName(entry.name, entry.attributes));
+            if heap.len() < max_entries {
+                heap.push(ByName(entry.name, entry.attributes));
             } else {
-                more = true;
-                if first.peek().is_some_and(|last| entry.name < last.0) {
-                    first.pop();
-                    first.push(ByName(entry.name, entry.attributes));
+                has_more = true;
+                if heap.peek().is_some_and(|last| entry.name < last.0) {
+                    heap.pop();
+                    heap.push(ByName(entry.name, entry.attributes));
                 }
             }
         }
     }
-    let entries = first.into_sorted_vec().into_iter();
+    let entries = heap.into_sorted_vec().into_iter();
     let entries = entries.map(|ByName(name, attributes)| Entry { name, attributes });
-    Ok((Part::new(entries.collect(), more, all, folder), all > PAGE_ENTRIES_MAX))
+    Ok((
+        EntryBatch::new(entries.collect(), has_more, total, folder),
+        total > MAX_PAGE_ENTRIES,
+    ))
 }
 
 struct ByName(Bytes, Attributes);
@@ -146,100 +151,101 @@ impl Ord for ByName {
     }
 }
 
-fn shown(asked: &RequestContext<'_>, page: Page, limit: usize) -> Response {
-    let path = href(asked.path(), true);
-    let last = page.entries.last().filter(|_| page.more);
-    let next = last.map(|last| format!("{path}?limit={limit}&after={}", parameter(&last.name)));
-    let mut pieces = Pieces {
-        begun: "{\"entries\":[".to_owned(),
+fn page_response(context: &RequestContext<'_>, page: Page, limit: usize) -> Response {
+    let path = href(context.path(), true);
+    let last = page.entries.last().filter(|_| page.has_more);
+    let next = last.map(|last| format!("{path}?limit={limit}&after={}", encode_param(&last.name)));
+    let mut encoder = PageEncoder {
+        prefix: "{\"entries\":[".to_owned(),
         entries: page.entries.into_iter(),
-        folder: asked.path().clone(),
-        end: Some(format!("],\"next\":{},\"path\":{}}}", json!(next), json!(path))),
+        folder: context.path().clone(),
+        suffix: Some(format!("],\"next\":{},\"path\":{}}}", json!(next), json!(path))),
     };
-    let first = pieces.next().unwrap_or_default();
-    let body = if pieces.end.is_none() {
-        response::whole(first)
+    let first = encoder.next().unwrap_or_default();
+    let body = if encoder.suffix.is_none() {
+        response::full_body(first)
     } else {
-        let all = std::iter::once(first).chain(pieces);
-        StreamBody::new(stream::iter(all.map(|piece| Ok::<_, io::Error>(Frame::data(piece))))).boxed_unsync()
+        let chunks = std::iter::once(first).chain(encoder);
+        StreamBody::new(stream::iter(chunks.map(|chunk| Ok::<_, io::Error>(Frame::data(chunk))))).boxed_unsync()
     };
-    let mut answer = response::with(StatusCode::OK, body);
-    response::set(&mut answer, header::CONTENT_TYPE, "application/json");
-    response::set(&mut answer, header::CACHE_CONTROL, "no-store");
+    let mut response = response::with_body(StatusCode::OK, body);
+    response::set_header(&mut response, header::CONTENT_TYPE, "application/json");
+    response::set_header(&mut response, header::CACHE_CONTROL, "no-store");
     if let Some(next) = next {
-        response::set(&mut answer, header::LINK, &format!("<{next}>; rel=\"next\""));
+        response::set_header(&mut response, header::LINK, &format!("<{next}>; rel=\"next\""));
     }
-    answer
+    response
 }
 
-/// A page as JSON, made while it is taken: each entry has its whole path, and a peer may ask for many pages and take none.
-struct Pieces {
-    /// What stands before the next entry.
-    begun: String,
+/// Serializes a page as JSON lazily, one chunk at a time. This limits memory use, because each entry contains its full
+/// path and a client can request many pages without reading any.
+struct PageEncoder {
+    /// The text to write before the next entry: initially the opening of the document, then a comma.
+    prefix: String,
     entries: std::vec::IntoIter<Entry>,
     folder: VirtualPath,
-    /// What stands behind the last one; `None`: it was given.
-    end: Option<String>,
+    /// The text to write after the last entry. `None` once it has been written.
+    suffix: Option<String>,
 }
 
-impl Iterator for Pieces {
+impl Iterator for PageEncoder {
     type Item = Bytes;
 
     fn next(&mut self) -> Option<Bytes> {
-        let end = self.end.take()?;
+        let suffix = self.suffix.take()?;
         let mut text = String::new();
-        while text.len() < TRANSFER_BYTES {
-            let Some(one) = self.entries.next() else {
-                // Of an empty folder nothing was told before.
-                if self.begun != "," {
-                    text.push_str(&self.begun);
+        while text.len() < TRANSFER_CHUNK_BYTES {
+            let Some(entry) = self.entries.next() else {
+                // If there were no entries, the opening has not been written yet.
+                if self.prefix != "," {
+                    text.push_str(&self.prefix);
                 }
-                text.push_str(&end);
+                text.push_str(&suffix);
                 return Some(text.into());
             };
-            if let Some(shown) = line(&self.folder, &one) {
-                text.push_str(&self.begun);
-                text.push_str(&shown.to_string());
-                ",".clone_into(&mut self.begun);
+            if let Some(value) = child_json(&self.folder, &entry) {
+                text.push_str(&self.prefix);
+                text.push_str(&value.to_string());
+                ",".clone_into(&mut self.prefix);
             }
         }
-        self.end = Some(end);
+        self.suffix = Some(suffix);
         Some(text.into())
     }
 }
 
-/// A name as the value of a parameter.
-fn parameter(name: &[u8]) -> String {
+/// Percent-encodes a name for use as a query parameter value.
+fn encode_param(name: &[u8]) -> String {
     encode(name).replace('/', "%2F")
 }
 
-fn line(folder: &VirtualPath, one: &Entry) -> Option<serde_json::Value> {
-    let path = folder.join(&one.name).ok()?;
-    Some(entry(&path, &one.name, &one.attributes))
+fn child_json(folder: &VirtualPath, entry: &Entry) -> Option<serde_json::Value> {
+    let path = folder.join(&entry.name).ok()?;
+    Some(entry_json(&path, &entry.name, &entry.attributes))
 }
 
-/// All entries in the order of the storage, a line of JSON each. A failure in the middle breaks the answer.
-fn streamed(listing: Listing, live: Arc<SessionGuard>, folder: VirtualPath) -> Response {
-    let steps = stream::unfold(Some((listing, live, folder)), async |state| {
-        let (mut listing, live, folder) = state?;
-        match listing.next(ENTRIES_PER_STEP).await {
+/// Streams all entries as NDJSON in storage order. An error partway through aborts the response.
+fn ndjson_response(listing: Listing, guard: Arc<SessionGuard>, folder: VirtualPath) -> Response {
+    let chunks = stream::unfold(Some((listing, guard, folder)), async |state| {
+        let (mut listing, guard, folder) = state?;
+        match listing.next(LISTING_BATCH_ENTRIES).await {
             Err(error) => Some((Err(io::Error::other(error.to_string())), None)),
             Ok(entries) if entries.is_empty() => None,
             Ok(entries) => {
                 let mut lines = String::new();
-                for shown in entries.iter().filter_map(|one| line(&folder, one)) {
-                    lines.push_str(&shown.to_string());
+                for value in entries.iter().filter_map(|entry| child_json(&folder, entry)) {
+                    lines.push_str(&value.to_string());
                     lines.push('\n');
                 }
-                Some((Ok(Bytes::from(lines)), Some((listing, live, folder))))
+                Some((Ok(Bytes::from(lines)), Some((listing, guard, folder))))
             }
         }
     });
-    let body = StreamBody::new(steps.map(|step| step.map(Frame::data))).boxed_unsync();
-    let mut answer = response::with(StatusCode::OK, body);
-    response::set(&mut answer, header::CONTENT_TYPE, LINES);
-    response::set(&mut answer, header::CACHE_CONTROL, "no-store");
-    answer
+    let body = StreamBody::new(chunks.map(|chunk| chunk.map(Frame::data))).boxed_unsync();
+    let mut response = response::with_body(StatusCode::OK, body);
+    response::set_header(&mut response, header::CONTENT_TYPE, NDJSON);
+    response::set_header(&mut response, header::CACHE_CONTROL, "no-store");
+    response
 }
 
 #[cfg(test)]
@@ -250,7 +256,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_page_is_made_in_pieces_that_are_one_answer() {
+    fn page_chunks_form_valid_json() {
         let attributes = Attributes {
             file_type: FileType::File,
             size: 1,
@@ -260,29 +266,29 @@ mod tests {
             accessed: UnixMillis(0),
             modified: UnixMillis(0),
             links: 1,
-            mark: 0,
+            version_tag: 0,
             partial: false,
         };
         let entry = |number: usize| Entry {
             name: format!("{number:0>200}").into(),
             attributes: attributes.clone(),
         };
-        for (count, several) in [(0, false), (1, false), (3_000, true)] {
-            let pieces = Pieces {
-                begun: "{\"entries\":[".to_owned(),
+        for (count, is_chunked) in [(0, false), (1, false), (3_000, true)] {
+            let encoder = PageEncoder {
+                prefix: "{\"entries\":[".to_owned(),
                 entries: (0..count).map(entry).collect::<Vec<_>>().into_iter(),
                 folder: VirtualPath::root(),
-                end: Some("]}".to_owned()),
+                suffix: Some("]}".to_owned()),
             };
-            let pieces: Vec<Bytes> = pieces.collect();
-            assert_eq!(pieces.len() > 1, several, "{count}");
+            let chunks: Vec<Bytes> = encoder.collect();
+            assert_eq!(chunks.len() > 1, is_chunked, "{count}");
             assert!(
-                pieces.iter().all(|piece| piece.len() < TRANSFER_BYTES + 1024),
+                chunks.iter().all(|chunk| chunk.len() < TRANSFER_CHUNK_BYTES + 1024),
                 "{count}"
             );
-            let text: Vec<u8> = pieces.into_iter().flatten().collect();
-            let whole: serde_json::Value = serde_json::from_slice(&text).unwrap();
-            assert_eq!(whole["entries"].as_array().unwrap().len(), count, "{count}");
+            let text: Vec<u8> = chunks.into_iter().flatten().collect();
+            let document: serde_json::Value = serde_json::from_slice(&text).unwrap();
+            assert_eq!(document["entries"].as_array().unwrap().len(), count, "{count}");
         }
     }
 }

@@ -1,21 +1,22 @@
-//! The file API: a tree of resources under `/api/files/v1/tree`, one for each file and folder.
+//! The REST file API. Every file and folder is a resource under `/api/files/v1/tree`.
 //!
-//! | Request | What it does |
+//! | Request | Effect |
 //! |---|---|
-//! | `GET` a file | its bytes; ranges and conditions |
-//! | `GET` a folder | a page of its entries, by name; `limit`, `after`; `Accept: application/x-ndjson` streams them all |
-//! | `GET ?stat` | what is known of it; with `checksum=sha-256` a file's checksum too |
-//! | `HEAD` | the head of the answer to `GET`; 200 for a folder |
-//! | `PUT` | writes a file, whole or not at all; conditions |
-//! | `DELETE` | removes a file or an empty folder; with `recursive` a folder and what is in it |
-//! | `POST ?mkdir` | makes a folder |
-//! | `POST ?move-to=PATH`, `?copy-to=PATH` | moves, copies; with `overwrite` in the place of a file there |
-//! | `PATCH` | sets the time of the last change, or permission bits |
+//! | `GET` on a file | Returns its content. Supports range and conditional requests. |
+//! | `GET` on a folder | Returns one page of entries, sorted by name (`limit`, `after`). |
+//! | `GET` on a folder with `Accept: application/x-ndjson` | Streams all entries. |
+//! | `GET ?stat` | Returns metadata. `checksum=sha-256` adds the checksum of a file. |
+//! | `HEAD` | Returns the headers of `GET`. The status for a folder is 200. |
+//! | `PUT` | Writes a file atomically. Supports conditional requests. |
+//! | `DELETE` | Deletes a file or an empty folder. `recursive` also deletes a folder's contents. |
+//! | `POST ?mkdir` | Creates a folder. |
+//! | `POST ?move-to=PATH`, `?copy-to=PATH` | Moves or copies. `overwrite` replaces an existing file. |
+//! | `PATCH` | Sets the modification time or the permission bits. |
 //!
-//! Uploads in steps are under `/api/files/v1/uploads`, by tus 1.0; several files and folders come as one from
-//! `/api/files/v1/archive`; `/api/files/v1/openapi.json` tells tools of all this.
+//! `/api/files/v1/uploads` serves resumable uploads (tus 1.0), `/api/files/v1/archive` serves ZIP downloads, and
+//! `/api/files/v1/openapi.json` describes the API.
 //!
-//! Signing in is left to `auth`; what is allowed, to the Vfs.
+//! The `auth` module authenticates requests, and the VFS checks permissions.
 
 mod archive;
 mod change;
@@ -33,75 +34,75 @@ use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use serde_json::{Value, json};
 
-pub(super) use page_cache::{Ahead, Part};
-pub(super) use read::send;
-pub(super) use write::{hold_to, take};
+pub(super) use page_cache::{EntryBatch, PageCache};
+pub(super) use read::file_response;
+pub(super) use write::{receive_body, recheck_preconditions_on_publish};
 
 use argosy_model::path::{PathError, VirtualPath};
 use argosy_session::Session;
 use argosy_vfs::{Attributes, FileType, Vfs, VfsError};
 
 use super::connection::Connection;
-use super::limits::{DISCARD_BYTES_MAX, DISCARD_WAIT};
+use super::limits::{DISCARD_TIMEOUT, MAX_DISCARD_BYTES};
 use super::response::{self, Response};
 use super::session_cache::SessionGuard;
-use super::uri::{BadTarget, Query, Target, encode};
+use super::uri::{Query, Target, UriError, encode};
 use super::{status, web_session};
 
-/// Where the API is.
+/// The URL prefix of the file API.
 pub const PREFIX: &str = "/api/files/v1";
-const TREE: &str = "/tree";
-/// An answer that says no; boxed, as most requests have none.
-type Refusal = Box<Response>;
+const TREE_PATH: &str = "/tree";
+/// An error response. Boxed to keep `Result`s small, because most requests succeed.
+type ErrorResponse = Box<Response>;
 
-/// What applies to every file and folder.
-const ALLOWED: &str = "GET, HEAD, PUT, POST, PATCH, DELETE, OPTIONS";
+/// The `Allow` header for files and folders.
+const ALLOWED_METHODS: &str = "GET, HEAD, PUT, POST, PATCH, DELETE, OPTIONS";
 
-/// What the API has. Each stands in its document: a test asks.
+/// An endpoint of the file API. A test checks that each one appears in the OpenAPI document.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Place {
+enum Endpoint {
     Tree,
     Uploads,
     Archive,
-    Document,
+    OpenApi,
 }
 
-impl Place {
-    const ALL: [Self; 4] = [Self::Tree, Self::Uploads, Self::Archive, Self::Document];
+impl Endpoint {
+    const ALL: [Self; 4] = [Self::Tree, Self::Uploads, Self::Archive, Self::OpenApi];
 
-    fn word(self) -> &'static str {
+    fn path(self) -> &'static str {
         match self {
-            Self::Tree => TREE,
-            Self::Uploads => tus::PLACE,
-            Self::Archive => archive::PLACE,
-            Self::Document => openapi::PLACE,
+            Self::Tree => TREE_PATH,
+            Self::Uploads => tus::PATH,
+            Self::Archive => archive::PATH,
+            Self::OpenApi => openapi::PATH,
         }
     }
 
-    /// The place of a request, and what follows it: empty, or `/` and more.
-    fn of(path: &str) -> Option<(Self, &str)> {
+    /// Returns the endpoint that serves `path`, and the rest of the path, which is empty or starts with `/`.
+    fn parse(path: &str) -> Option<(Self, &str)> {
         let path = path.strip_prefix(PREFIX)?;
-        let below = |place: Self| path.strip_prefix(place.word()).map(|rest| (place, rest));
-        let mut found = Self::ALL.into_iter().filter_map(below);
-        found.find(|(place, rest)| match place {
+        let strip = |endpoint: Self| path.strip_prefix(endpoint.path()).map(|rest| (endpoint, rest));
+        let mut candidates = Self::ALL.into_iter().filter_map(strip);
+        candidates.find(|(endpoint, rest)| match endpoint {
             Self::Tree | Self::Uploads => rest.is_empty() || rest.starts_with('/'),
-            Self::Archive | Self::Document => rest.is_empty(),
+            Self::Archive | Self::OpenApi => rest.is_empty(),
         })
     }
 
-    fn allowed(self) -> &'static str {
+    fn allowed_methods(self) -> &'static str {
         match self {
-            Self::Tree | Self::Uploads => ALLOWED,
-            Self::Archive => archive::ALLOWED,
-            Self::Document => openapi::ALLOWED,
+            Self::Tree | Self::Uploads => ALLOWED_METHODS,
+            Self::Archive => archive::ALLOWED_METHODS,
+            Self::OpenApi => openapi::ALLOWED_METHODS,
         }
     }
 }
 
-/// One request by somebody who is signed in.
+/// Context of one authenticated request.
 struct RequestContext<'a> {
     connection: &'a Connection,
-    live: Arc<SessionGuard>,
+    guard: Arc<SessionGuard>,
     target: Target,
     query: Query,
 }
@@ -112,133 +113,136 @@ impl RequestContext<'_> {
     }
 
     fn session(&self) -> &Arc<Session> {
-        self.live.session()
+        self.guard.session()
     }
 
     fn path(&self) -> &VirtualPath {
         &self.target.path
     }
 
-    fn refusal(&self, error: &VfsError) -> Refusal {
-        Box::new(status::refusal(error, self.session()))
+    fn error_response(&self, error: &VfsError) -> ErrorResponse {
+        Box::new(status::error_response(error, self.session()))
     }
 
     async fn attributes(&self) -> Result<Attributes, VfsError> {
         self.vfs().attributes(self.session(), self.path(), true).await
     }
 
-    /// A query that holds something unknown is refused: what was meant would not happen.
-    fn only(&self, known: &[&str]) -> Result<(), Refusal> {
-        match self.query.unknown(known) {
+    /// Rejects query parameters that are not in `known`. Ignoring one could silently do something that the client did
+    /// not intend.
+    fn check_params(&self, known: &[&str]) -> Result<(), ErrorResponse> {
+        match self.query.first_unknown(known) {
             None => Ok(()),
             Some(name) => Err(bad_request(&format!(
-                "the parameter `{name}` is not known here; these are: {}",
+                "unknown query parameter `{name}`; expected one of: {}",
                 known.join(", ")
             ))),
         }
     }
 }
 
-fn bad_request(detail: &str) -> Refusal {
+fn bad_request(detail: &str) -> ErrorResponse {
     Box::new(response::problem(StatusCode::BAD_REQUEST, "malformed", detail))
 }
 
-/// A target that names nothing; a name that no file can have is what is wrong with it, not its form.
-fn bad_target(bad: &BadTarget) -> Refusal {
-    match bad {
-        BadTarget::Path(PathError::TooLong | PathError::ComponentTooLong) => {
-            let (status, word) = status::of(&VfsError::InvalidName(String::new()));
-            Box::new(response::problem(status, word, &bad.to_string()))
+/// Converts an invalid request target into a response. An overlong path or name is reported as an invalid name, not as
+/// a malformed request.
+fn invalid_target(error: &UriError) -> ErrorResponse {
+    match error {
+        UriError::Path(PathError::TooLong | PathError::ComponentTooLong) => {
+            let (status, code) = status::for_error(&VfsError::InvalidName(String::new()));
+            Box::new(response::problem(status, code, &error.to_string()))
         }
-        _ => bad_request(&bad.to_string()),
+        _ => bad_request(&error.to_string()),
     }
 }
 
-/// Answers one request.
-pub async fn answer(connection: &Arc<Connection>, request: Request<Incoming>) -> Response {
+/// Handles one request to the file API.
+pub async fn handle(connection: &Arc<Connection>, request: Request<Incoming>) -> Response {
     let (head, mut body) = request.into_parts();
-    let waits = head.headers.contains_key(http::header::EXPECT);
-    let answer = answer_head(connection, &head, &mut body).await;
-    if !waits && (answer.status().is_client_error() || answer.status().is_server_error()) {
-        discard(&mut body).await;
+    let expects_continue = head.headers.contains_key(http::header::EXPECT);
+    let response = route(connection, &head, &mut body).await;
+    if !expects_continue && (response.status().is_client_error() || response.status().is_server_error()) {
+        discard_body(&mut body).await;
     }
-    answer
+    response
 }
 
-/// All but reading lies in boxes, as other faces do.
-async fn answer_head(connection: &Arc<Connection>, head: &http::request::Parts, body: &mut Incoming) -> Response {
-    let Some((at, place)) = Place::of(head.uri.path()) else {
+/// Authenticates and routes a request. The futures of all handlers except reads are boxed to keep this future small.
+async fn route(connection: &Arc<Connection>, head: &http::request::Parts, body: &mut Incoming) -> Response {
+    let Some((endpoint, rest)) = Endpoint::parse(head.uri.path()) else {
         return response::problem(
             StatusCode::NOT_FOUND,
             "not-found",
-            "the file API has nothing here; files are under /api/files/v1/tree",
+            "no such endpoint; files are under /api/files/v1/tree",
         );
     };
-    if at == Place::Uploads {
-        return Box::pin(tus::answer(connection, head, body, place)).await;
+    if endpoint == Endpoint::Uploads {
+        return Box::pin(tus::handle(connection, head, body, rest)).await;
     }
     if head.method == Method::OPTIONS {
-        let mut answer = response::empty(StatusCode::NO_CONTENT);
-        response::set(&mut answer, http::header::ALLOW, at.allowed());
-        return answer;
+        let mut response = response::empty(StatusCode::NO_CONTENT);
+        response::set_header(&mut response, http::header::ALLOW, endpoint.allowed_methods());
+        return response;
     }
-    let live = match web_session::session(connection, head).await {
-        Ok(live) => live,
-        Err(refused) => return refused.to(head),
+    let guard = match web_session::authenticate(connection, head).await {
+        Ok(guard) => guard,
+        Err(error) => return error.to_response_for(head),
     };
-    match at {
-        Place::Archive => {
-            let done = Box::pin(archive::answer(connection, live, head, body)).await;
-            return done.unwrap_or_else(|refused| *refused);
+    match endpoint {
+        Endpoint::Archive => {
+            let result = Box::pin(archive::handle(connection, guard, head, body)).await;
+            return result.unwrap_or_else(|error| *error);
         }
-        Place::Document => return openapi::answer(&head.method),
-        Place::Tree | Place::Uploads => {}
+        Endpoint::OpenApi => return openapi::handle(&head.method),
+        Endpoint::Tree | Endpoint::Uploads => {}
     }
-    let (target, query) = match (Target::parse(place), Query::parse(head.uri.query())) {
+    let (target, query) = match (Target::parse(rest), Query::parse(head.uri.query())) {
         (Ok(target), Ok(query)) => (target, query),
-        (Err(bad), _) | (_, Err(bad)) => return *bad_target(&bad),
+        (Err(error), _) | (_, Err(error)) => return *invalid_target(&error),
     };
-    let asked = RequestContext {
+    let context = RequestContext {
         connection,
-        live,
+        guard,
         target,
         query,
     };
-    let done = match head.method {
-        Method::GET | Method::HEAD => read::get(&asked, head).await,
-        Method::PUT => Box::pin(write::put(&asked, head, body)).await,
-        Method::DELETE => Box::pin(change::delete(&asked, head)).await,
-        Method::POST => Box::pin(change::post(&asked, head)).await,
-        Method::PATCH => Box::pin(change::patch(&asked, body)).await,
-        _ => return response::not_allowed(ALLOWED),
+    let result = match head.method {
+        Method::GET | Method::HEAD => read::get(&context, head).await,
+        Method::PUT => Box::pin(write::put(&context, head, body)).await,
+        Method::DELETE => Box::pin(change::delete(&context, head)).await,
+        Method::POST => Box::pin(change::post(&context, head)).await,
+        Method::PATCH => Box::pin(change::patch(&context, body)).await,
+        _ => return response::method_not_allowed(ALLOWED_METHODS),
     };
-    done.unwrap_or_else(|refused| *refused)
+    result.unwrap_or_else(|error| *error)
 }
 
-/// Reads a little of what nobody wants, so that a client that is still sending hears the answer.
-pub(super) async fn discard(body: &mut Incoming) {
-    let reading = async {
-        let mut left = DISCARD_BYTES_MAX;
+/// Reads and discards a limited amount of a rejected request's body, so that a client that is still sending receives
+/// the response instead of a connection reset.
+pub(super) async fn discard_body(body: &mut Incoming) {
+    let drain = async {
+        let mut remaining = MAX_DISCARD_BYTES;
         while let Some(Ok(frame)) = body.frame().await {
             let length = frame.data_ref().map_or(0, |data| data.len());
-            left = left.saturating_sub(length);
-            if left == 0 {
+            remaining = remaining.saturating_sub(length);
+            if remaining == 0 {
                 return;
             }
         }
     };
-    let _ = tokio::time::timeout(DISCARD_WAIT, reading).await;
+    let _ = tokio::time::timeout(DISCARD_TIMEOUT, drain).await;
 }
 
-/// An entry as JSON. A name that is not UTF-8 is shown with replacements; `href` names it exactly.
-fn entry(path: &VirtualPath, name: &[u8], attributes: &Attributes) -> Value {
+/// Serializes an entry as JSON. A name that is not valid UTF-8 is converted lossily, but `href` is always exact.
+fn entry_json(path: &VirtualPath, name: &[u8], attributes: &Attributes) -> Value {
     let file_type = match attributes.file_type {
         FileType::File => "file",
         FileType::Folder => "folder",
         FileType::Link => "link",
         FileType::Other => "other",
     };
-    let mut shown = json!({
+    let mut value = json!({
         "name": String::from_utf8_lossy(name),
         "type": file_type,
         "modified": attributes.modified.to_rfc3339(),
@@ -246,17 +250,17 @@ fn entry(path: &VirtualPath, name: &[u8], attributes: &Attributes) -> Value {
         "href": href(path, attributes.file_type == FileType::Folder),
     });
     if attributes.file_type == FileType::File {
-        shown["size"] = json!(attributes.size);
-        shown["etag"] = json!(super::conditions::etag(attributes));
+        value["size"] = json!(attributes.size);
+        value["etag"] = json!(super::conditions::etag(attributes));
     }
     if attributes.partial {
-        shown["partial"] = json!(true);
+        value["partial"] = json!(true);
     }
-    shown
+    value
 }
 
-/// Where the API has a path.
-fn href(path: &VirtualPath, folder: bool) -> String {
-    let end = if folder && !path.is_root() { "/" } else { "" };
-    format!("{PREFIX}{TREE}{}{end}", encode(path.as_bytes()))
+/// Returns the API URL of `path`.
+fn href(path: &VirtualPath, is_folder: bool) -> String {
+    let suffix = if is_folder && !path.is_root() { "/" } else { "" };
+    format!("{PREFIX}{TREE_PATH}{}{suffix}", encode(path.as_bytes()))
 }

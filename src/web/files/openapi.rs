@@ -1,269 +1,299 @@
-//! OpenAPI 3.1 of the file API. Every operation stands here once; a test asks a service whether it has them, and no other.
+//! The OpenAPI 3.1 description of the file API, built with `argosy_model::openapi`.
 //!
-//! How a document is put together is left to `argosy_model::openapi`.
+//! A test checks that a running service supports exactly the operations listed here.
 
 use std::sync::OnceLock;
 
-use argosy_model::openapi::{Doc, Document, fields, list, named, of_type, problem};
+use argosy_model::openapi::{
+    Document, OperationDoc, array_schema, object_schema, problem_schema, schema_ref, type_schema,
+};
 use http::{Method, StatusCode, header};
 use serde_json::{Map, Value, json};
 
-use crate::limits::{ARCHIVE_PATHS_MAX, PAGE_ENTRIES, PAGE_ENTRIES_MAX};
+use crate::limits::{DEFAULT_PAGE_ENTRIES, MAX_ARCHIVE_PATHS, MAX_PAGE_ENTRIES};
 use crate::response::{self, Response};
 
-/// Where the document is.
-pub(super) const PLACE: &str = "/openapi.json";
-/// What applies there.
-pub(super) const ALLOWED: &str = "GET, HEAD, OPTIONS";
+/// The path of the document, relative to the API prefix.
+pub(super) const PATH: &str = "/openapi.json";
+/// The `Allow` header for the document.
+pub(super) const ALLOWED_METHODS: &str = "GET, HEAD, OPTIONS";
 
-const OCTETS: &str = "application/octet-stream";
+const OCTET_STREAM: &str = "application/octet-stream";
 const TREE: &str = "/api/files/v1/tree/{path}";
 const UPLOADS: &str = "/api/files/v1/uploads";
 const UPLOAD: &str = "/api/files/v1/uploads/{id}";
 const ARCHIVE: &str = "/api/files/v1/archive";
 const DOCUMENT: &str = "/api/files/v1/openapi.json";
 
-const ABOUT: &str = "The files of an account, on every node. Refusals are problem details (RFC 9457) whose type never \
-    changes. `{path}` is the whole path of a file or folder, percent-encoded, with its slashes as they are; without it, \
-    the topmost folder is meant.";
+const DESCRIPTION: &str = "Access to an account's files, available on every node. Errors are returned as problem details (RFC 9457) \
+     with a stable `type`. `{path}` is the full path of a file or folder, percent-encoded except for its slashes. \
+     An empty path refers to the root folder.";
 
-/// GET.
-pub(super) fn answer(method: &Method) -> Response {
+/// Serves the document.
+pub(super) fn handle(method: &Method) -> Response {
     static TEXT: OnceLock<String> = OnceLock::new();
     let text = TEXT.get_or_init(|| document().to_string()).as_str();
     let body = match *method {
-        Method::GET => response::whole(text),
-        Method::HEAD => response::nothing(),
-        _ => return response::not_allowed(ALLOWED),
+        Method::GET => response::full_body(text),
+        Method::HEAD => response::empty_body(),
+        _ => return response::method_not_allowed(ALLOWED_METHODS),
     };
-    let mut answer = response::with(StatusCode::OK, body);
-    response::set(&mut answer, header::CONTENT_TYPE, "application/json");
-    answer
+    let mut response = response::with_body(StatusCode::OK, body);
+    response::set_header(&mut response, header::CONTENT_TYPE, "application/json");
+    response
 }
 
 fn document() -> Value {
     let mut paths = Map::new();
-    for (method, path, doc) in [tree(), uploads(), others()].into_iter().flatten() {
+    for (method, path, doc) in [tree_operations(), upload_operations(), other_operations()]
+        .into_iter()
+        .flatten()
+    {
         let operations = paths.entry(path).or_insert_with(|| json!({}));
         operations[method.to_ascii_lowercase()] = doc.operation(method, path, |name| match name {
             "id" => json!({ "type": "string", "pattern": "^[0-9a-f]{32}$" }),
             _ => json!({ "type": "string", "minLength": 1 }),
         });
     }
-    let proofs = [("password", "basic"), ("token", "bearer")];
+    let auth_schemes = [("password", "basic"), ("token", "bearer")];
     Document {
         title: "Argosy file API",
-        description: ABOUT,
+        description: DESCRIPTION,
         paths,
         schemas: schemas(),
-        proofs: proofs
+        security_schemes: auth_schemes
             .map(|(name, scheme)| (name.to_owned(), json!({ "type": "http", "scheme": scheme })))
             .into_iter()
             .collect(),
     }
-    .json()
+    .into_json()
 }
 
-type Operations = Vec<(&'static str, &'static str, Doc)>;
+type Operations = Vec<(&'static str, &'static str, OperationDoc)>;
 
-fn time() -> Value {
+fn timestamp_schema() -> Value {
     json!({ "type": "string", "format": "date-time" })
 }
 
-fn flag() -> Value {
+fn flag_schema() -> Value {
     json!({ "type": "string", "enum": ["", "true", "false", "1", "0"] })
 }
 
-fn tag() -> Value {
+fn etag_schema() -> Value {
     json!({ "type": "string", "pattern": "^([*]|\"[0-9a-f]+-[0-9a-f]+\")$" })
 }
 
-/// Conditions of a change.
-fn conditional(doc: Doc) -> Doc {
+/// Adds the `If-Match` header to an operation.
+fn with_if_match(doc: OperationDoc) -> OperationDoc {
     doc.header(
         "If-Match",
-        tag(),
-        "Only if this is there: an `ETag` that was given before.",
+        etag_schema(),
+        "Apply the change only if the current `ETag` matches.",
     )
 }
 
-fn tree() -> Operations {
-    let looks = |summary: &str| {
-        Doc::of(summary, OCTETS, json!({}))
-            .or(
+fn tree_operations() -> Operations {
+    let read = |summary: &str| {
+        OperationDoc::with_media_type(summary, OCTET_STREAM, json!({}))
+            .alternative_media_type(
                 "application/json",
-                json!({ "anyOf": [named("Folder"), named("Entry")] }),
+                json!({ "anyOf": [schema_ref("Folder"), schema_ref("Entry")] }),
             )
-            .or("application/x-ndjson", json!({}))
-            .option("stat", flag(), "What is known of it, and not its content.")
-            .option(
+            .alternative_media_type("application/x-ndjson", json!({}))
+            .query("stat", flag_schema(), "Return metadata instead of content.")
+            .query(
                 "checksum",
                 json!({ "type": "string", "enum": ["sha-256", "sha-512", "sha-1", "md5"] }),
-                "The same with the sum of a file's bytes.",
+                "Return metadata, including a checksum of the file with this algorithm.",
             )
-            .option(
+            .query(
                 "limit",
-                json!({ "type": "integer", "minimum": 1, "maximum": PAGE_ENTRIES_MAX, "default": PAGE_ENTRIES }),
-                "Entries of a page of a folder.",
+                json!({ "type": "integer", "minimum": 1, "maximum": MAX_PAGE_ENTRIES, "default": DEFAULT_PAGE_ENTRIES }),
+                "Maximum number of folder entries per page.",
             )
-            .option("after", of_type("string"), "Begin behind this name: `next` has it.")
-            .header("Range", of_type("string"), "Bytes of a file, one range or several.")
+            .query("after", type_schema("string"), "List entries after this name. The `next` URL of the previous page sets it.")
+            .header("Range", type_schema("string"), "One or more byte ranges of the file.")
             .header(
                 "If-Range",
-                of_type("string"),
-                "`Range` only if the file is still that of this `ETag` or date; else all of it.",
+                type_schema("string"),
+                "Apply `Range` only if the file still has this `ETag` or modification date. Otherwise, return \
+                     the entire file.",
             )
-            .header("If-None-Match", tag(), "Only if another content is there.")
-            .also("206", "The ranges that were asked for", None)
-            .also("304", "The content is the one that was named", None)
+            .header("If-None-Match", etag_schema(), "Return the content only if the current `ETag` differs.")
+            .response("206", "The requested ranges", None)
+            .response("304", "The file has not been modified", None)
     };
-    let get =
-        looks("A file's bytes; a page of a folder; with `Accept: application/x-ndjson` all of a folder, line by line");
-    let put = Doc::nothing("Write a file, whole or not at all", "201", "It is new")
-        .also("204", "It was replaced", None)
-        .body_as(&[OCTETS], json!({}), true)
+    let get = read("Download a file or list a folder (paginated, or streamed with `Accept: application/x-ndjson`)");
+    let put = OperationDoc::without_content("Upload a file atomically", "201", "The file was created")
+        .response("204", "The file was replaced", None)
+        .body_as(&[OCTET_STREAM], json!({}), true)
         .header(
             "If-None-Match",
             json!({ "type": "string", "enum": ["*"] }),
-            "Only if nothing is there.",
+            "Create the file only if it does not exist.",
         )
         .header(
             "Repr-Digest",
-            of_type("string"),
-            "What the bytes must come to (RFC 9530): sha-256 or sha-512.",
+            type_schema("string"),
+            "Expected digest of the content (RFC 9530), using sha-256 or sha-512.",
         );
-    let post = Doc::nothing(
-        "Make a folder, move or copy: one of them",
+    let post = OperationDoc::without_content(
+        "Create a folder, or move or copy a file or folder",
         "201",
-        "Done; `Location` says where it is",
+        "Created; `Location` contains the new URL",
     )
-    .option("mkdir", flag(), "Make a folder here.")
-    .option(
+    .query("mkdir", flag_schema(), "Create a folder at this path.")
+    .query(
         "move-to",
-        of_type("string"),
-        "Where this goes: a path that begins with `/`.",
+        type_schema("string"),
+        "Move to this path, which must start with `/`.",
     )
-    .option(
+    .query(
         "copy-to",
-        of_type("string"),
-        "Where a copy goes, a folder's with all in it.",
+        type_schema("string"),
+        "Copy to this path. Folders are copied recursively.",
     )
-    .option("overwrite", flag(), "Replace a file that is there.");
-    let delete = Doc::nothing("Remove a file or an empty folder", "204", "It is gone").option(
+    .query(
+        "overwrite",
+        flag_schema(),
+        "Replace an existing file at the destination.",
+    );
+    let delete = OperationDoc::without_content("Delete a file or folder", "204", "Deleted").query(
         "recursive",
-        flag(),
-        "A folder with all in it.",
+        flag_schema(),
+        "Also delete the folder's contents. Without this, the folder must be empty.",
     );
     let change = json!({ "type": "object", "additionalProperties": false, "properties": {
-        "modified": time(),
+        "modified": timestamp_schema(),
         "mode": { "type": "string", "pattern": "^0?[0-7]{3}$" },
     } });
     vec![
         ("GET", TREE, get),
-        ("HEAD", TREE, looks("The head of the answer to GET")),
-        ("PUT", TREE, conditional(put)),
-        ("POST", TREE, conditional(post)),
-        ("DELETE", TREE, conditional(delete)),
+        ("HEAD", TREE, read("Get the response headers of GET without the body")),
+        ("PUT", TREE, with_if_match(put)),
+        ("POST", TREE, with_if_match(post)),
+        ("DELETE", TREE, with_if_match(delete)),
         (
             "PATCH",
             TREE,
-            Doc::new("Set the time of the last change, or permission bits", named("Entry")).body(change),
+            OperationDoc::new("Set the modification time or permission bits", schema_ref("Entry")).body(change),
         ),
     ]
 }
 
-/// By tus 1.0, which has its own words for everything.
-fn uploads() -> Operations {
-    let tus = |doc: Doc| doc.needs_header("Tus-Resumable", json!({ "type": "string", "enum": ["1.0.0"] }), "");
+/// Returns the operations defined by tus 1.0.
+fn upload_operations() -> Operations {
+    let tus =
+        |doc: OperationDoc| doc.required_header("Tus-Resumable", json!({ "type": "string", "enum": ["1.0.0"] }), "");
     let bytes = || json!({ "type": "integer", "minimum": 0 });
-    let begin = Doc::nothing(
-        "Begin an upload in steps (tus 1.0)",
+    let create = OperationDoc::without_content(
+        "Create a resumable upload (tus 1.0)",
         "201",
-        "`Location` says where it goes on",
+        "Created; `Location` contains the upload URL",
     )
-    .needs_header(
+    .required_header(
         "Upload-Metadata",
         json!({ "type": "string", "examples": ["path L2E=, overwrite"] }),
-        "`path` with the file's path in BASE64; `overwrite` where a file there is replaced.",
+        "`path` is the Base64-encoded path of the file. Add `overwrite` to replace an existing file.",
     )
     .header(
         "Upload-Length",
         bytes(),
-        "All bytes; without it, `Upload-Defer-Length: 1`.",
+        "Total size in bytes. If it is not known yet, send `Upload-Defer-Length: 1` instead.",
     )
     .header(
         "Upload-Defer-Length",
         json!({ "type": "string", "enum": ["1"] }),
-        "The length is said later.",
+        "Indicates that a later request will provide the size.",
     )
     .body_as(&["application/offset+octet-stream"], json!({}), false);
-    let go_on = Doc::nothing(
-        "The bytes that follow; the last publishes the file",
+    let append = OperationDoc::without_content(
+        "Append data to an upload; the file is published after the last byte",
         "204",
-        "They are taken",
+        "The data was stored",
     )
-    .needs_header("Upload-Offset", bytes(), "How many bytes are there already.")
-    .header("Upload-Length", bytes(), "Where it was not said before.")
+    .required_header(
+        "Upload-Offset",
+        bytes(),
+        "Number of bytes that the server has already received.",
+    )
+    .header("Upload-Length", bytes(), "Total size in bytes, if it was deferred.")
     .header(
         "Upload-Checksum",
-        of_type("string"),
-        "sha256, sha512, sha1 or md5, a space, and BASE64.",
+        type_schema("string"),
+        "The algorithm (sha256, sha512, sha1 or md5), a space, and the Base64-encoded checksum.",
     )
     .body_as(&["application/offset+octet-stream"], json!({}), true);
     vec![
-        ("POST", UPLOADS, tus(begin)),
+        ("POST", UPLOADS, tus(create)),
         (
             "HEAD",
             UPLOAD,
-            tus(Doc::nothing(
-                "How many bytes are there",
+            tus(OperationDoc::without_content(
+                "Get the offset of an upload",
                 "200",
-                "`Upload-Offset` says it",
+                "`Upload-Offset` contains the number of bytes received",
             )),
         ),
-        ("PATCH", UPLOAD, tus(go_on)),
+        ("PATCH", UPLOAD, tus(append)),
         (
             "DELETE",
             UPLOAD,
-            tus(Doc::nothing("End it; nothing of it stays", "204", "It is gone")),
+            tus(OperationDoc::without_content(
+                "Cancel an upload and discard its data",
+                "204",
+                "Deleted",
+            )),
         ),
     ]
 }
 
-fn others() -> Operations {
-    let zip = |summary: &str| Doc::of(summary, "application/zip", json!({}));
-    let paths = json!({ "type": "array", "items": of_type("string"), "maxItems": ARCHIVE_PATHS_MAX });
+fn other_operations() -> Operations {
+    let zip = |summary: &str| OperationDoc::with_media_type(summary, "application/zip", json!({}));
+    let paths = json!({ "type": "array", "items": type_schema("string"), "maxItems": MAX_ARCHIVE_PATHS });
     let form = json!({ "type": "object", "properties": { "path": paths, "href": paths } });
     let get = |summary: &str| {
         zip(summary)
-            .option("path", paths.clone(), "What goes in: paths that begin with `/`.")
-            .option("href", paths.clone(), "The same as listings have it.")
+            .query(
+                "path",
+                paths.clone(),
+                "Files and folders to include, as paths that start with `/`.",
+            )
+            .query(
+                "href",
+                paths.clone(),
+                "Files and folders to include, as `href` values from a folder listing.",
+            )
     };
-    let post = zip("The same, for more names than a target can hold");
+    let post = zip("Download a ZIP archive of more paths than fit in a URL");
     let form_type = "application/x-www-form-urlencoded";
-    let document = |summary: &str| Doc::new(summary, of_type("object"));
+    let document = |summary: &str| OperationDoc::new(summary, type_schema("object"));
     vec![
         (
             "GET",
             ARCHIVE,
-            get("Files and folders as one ZIP, made while it is sent"),
+            get("Download files and folders as a streamed ZIP archive"),
         ),
-        ("HEAD", ARCHIVE, get("Whether it can be made")),
+        ("HEAD", ARCHIVE, get("Check whether an archive can be created")),
         ("POST", ARCHIVE, post.body_as(&[form_type], form, true)),
-        ("GET", DOCUMENT, document("This document")),
-        ("HEAD", DOCUMENT, document("Whether it is there")),
+        ("GET", DOCUMENT, document("Get this OpenAPI document")),
+        (
+            "HEAD",
+            DOCUMENT,
+            document("Get the response headers for this OpenAPI document"),
+        ),
     ]
 }
 
 fn schemas() -> Map<String, Value> {
-    let text = || of_type("string");
-    let mut entry = fields(&[
+    let text = || type_schema("string");
+    let mut entry = object_schema(&[
         ("name", text()),
         (
             "type",
             json!({ "type": "string", "enum": ["file", "folder", "link", "other"] }),
         ),
-        ("modified", time()),
+        ("modified", timestamp_schema()),
         ("mode", json!({ "type": "string", "pattern": "^[0-7]{4}$" })),
         ("href", text()),
     ]);
@@ -271,42 +301,43 @@ fn schemas() -> Map<String, Value> {
     entry["properties"]["etag"] = text();
     entry["properties"]["partial"] = json!({
         "type": "boolean",
-        "description": "It is what came of an upload that was interrupted, and no file yet.",
+        "description": "True if the entry is a partial upload rather than a complete file.",
     });
-    entry["properties"]["checksum"] = fields(&[("algorithm", text()), ("value", text())]);
-    let folder = fields(&[
+    entry["properties"]["checksum"] = object_schema(&[("algorithm", text()), ("value", text())]);
+    let folder = object_schema(&[
         ("path", text()),
-        ("entries", list(named("Entry"))),
+        ("entries", array_schema(schema_ref("Entry"))),
         ("next", json!({ "type": ["string", "null"] })),
     ]);
     let types = json!({ "type": "string", "pattern": "^urn:argosy:problem:[a-z-]+$" });
-    let all = [("Entry", entry), ("Folder", folder), ("Problem", problem(types))];
-    all.map(|(name, schema)| (name.to_owned(), schema))
+    let schemas = [("Entry", entry), ("Folder", folder), ("Problem", problem_schema(types))];
+    schemas
+        .map(|(name, schema)| (name.to_owned(), schema))
         .into_iter()
         .collect()
 }
 
 #[cfg(test)]
 mod tests {
-    use argosy_model::openapi::look_through;
+    use argosy_model::openapi::lint_document;
 
     use super::*;
-    use crate::files::{PREFIX, Place};
+    use crate::files::{Endpoint, PREFIX};
 
     #[test]
-    fn every_place_stands_in_the_document_and_every_reference_leads_somewhere() {
+    fn document_is_valid_and_covers_every_endpoint() {
         let document = document();
-        let (complaints, operations) = look_through(&document);
-        assert_eq!((complaints, operations), (Vec::new(), 15));
+        let (problems, operations) = lint_document(&document);
+        assert_eq!((problems, operations), (Vec::new(), 15));
         let paths: Vec<_> = document["paths"].as_object().into_iter().flat_map(Map::keys).collect();
         for path in &paths {
-            assert!(Place::of(path).is_some(), "{path} leads nowhere");
+            assert!(Endpoint::parse(path).is_some(), "no endpoint serves {path}");
         }
-        for place in Place::ALL {
-            let start = format!("{PREFIX}{}", place.word());
+        for endpoint in Endpoint::ALL {
+            let prefix = format!("{PREFIX}{}", endpoint.path());
             assert!(
-                paths.iter().any(|path| path.starts_with(&start)),
-                "{place:?} is missing"
+                paths.iter().any(|path| path.starts_with(&prefix)),
+                "{endpoint:?} is not documented"
             );
         }
     }

@@ -1,8 +1,9 @@
-//! The next pages of large folders, kept from the page before: a folder is read once for many pages, and not once for
-//! each. A page is the same as if it were read anew, but that files written to in place may have an earlier size.
+//! Caches the upcoming pages of large folders, so that one scan of a folder serves many pages.
 //!
-//! Whether the folder may be seen is asked at each page all the same. Nothing is to be kept of one with mounts in it: they
-//! come and go with the account's rights, and the folder on the disk does not tell.
+//! A cached page is identical to a fresh one, except that a file modified in place may show an outdated size.
+//!
+//! Callers must still check the list permission for every page. They must not cache a folder that contains mounts,
+//! because mounts appear and disappear with the account's permissions without any change to the folder on disk.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -14,89 +15,97 @@ use argosy_vfs::{Attributes, Entry};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::limits::{AHEAD_KEPT, AHEAD_MAX};
+use crate::limits::{MAX_CACHED_FOLDERS, PAGE_CACHE_TTL};
 
-/// A folder that has changed so shortly before it was read may change again without showing it: clocks of file systems
-/// go in steps, and not all as ours.
-const SETTLED_AFTER: Duration = Duration::from_secs(2);
+/// A folder is cached only if its modification time is older than this. File system timestamps are coarse and may come
+/// from another clock, so a recently modified folder could change again without getting a new timestamp.
+const MIN_FOLDER_AGE: Duration = Duration::from_secs(2);
 
-/// Entries of a folder, by name, of which a page is the beginning.
+/// Consecutive entries of a folder in name order. Pages are taken from the front.
 #[derive(Debug)]
-pub struct Part {
-    /// Those that no page has shown yet.
+pub struct EntryBatch {
+    /// The entries that have not been returned in a page yet.
     pub entries: VecDeque<Entry>,
-    /// There are others behind them.
-    pub more: bool,
-    /// How many the whole folder had.
-    pub all: usize,
-    /// What tells whether something came or went since.
-    folder: (u64, UnixMillis),
+    /// Whether the folder has further entries after this batch.
+    pub has_more: bool,
+    /// The number of entries in the entire folder.
+    pub total: usize,
+    /// The folder's version tag and modification time, used to detect added or removed entries.
+    folder_version: (u64, UnixMillis),
     read_at: Instant,
 }
 
-impl Part {
-    /// Of a folder that had these attributes before it was read.
-    pub fn new(entries: VecDeque<Entry>, more: bool, all: usize, folder: &Attributes) -> Self {
+impl EntryBatch {
+    /// Creates a batch. `folder` must be the folder's attributes from before it was read.
+    pub fn new(entries: VecDeque<Entry>, has_more: bool, total: usize, folder: &Attributes) -> Self {
         Self {
             entries,
-            more,
-            all,
-            folder: (folder.mark, folder.modified),
+            has_more,
+            total,
+            folder_version: (folder.version_tag, folder.modified),
             read_at: Instant::now(),
         }
     }
 }
 
-struct Kept {
+struct CachedBatch {
     session: SessionId,
     path: VirtualPath,
-    /// The last name before them.
+    /// The name of the entry that precedes the batch.
     after: Vec<u8>,
-    part: Part,
+    batch: EntryBatch,
 }
 
-impl Kept {
-    fn is_for(&self, session: SessionId, path: &VirtualPath, after: &[u8]) -> bool {
+impl CachedBatch {
+    fn matches(&self, session: SessionId, path: &VirtualPath, after: &[u8]) -> bool {
         self.session == session && self.path == *path && self.after == after
     }
 }
 
-/// What one service keeps.
+/// The page cache of one service.
 #[derive(Default)]
-pub struct Ahead(Mutex<VecDeque<Kept>>);
+pub struct PageCache(Mutex<VecDeque<CachedBatch>>);
 
-impl Ahead {
-    /// Keeps what follows the name `after` in place of what was read before; the oldest goes where there are too many.
-    pub fn keep(&self, session: SessionId, path: &VirtualPath, after: &[u8], part: Part, now: UnixMillis) {
-        let (mark, modified) = part.folder;
-        let settled = now.0.saturating_sub(modified.0) > SETTLED_AFTER.as_millis() as i64;
-        if mark == 0 || !settled || part.entries.is_empty() {
+impl PageCache {
+    /// Caches the entries that follow `after`, replacing any batch with the same key. Evicts the oldest batch if the
+    /// cache is full.
+    pub fn insert(&self, session: SessionId, path: &VirtualPath, after: &[u8], batch: EntryBatch, now: UnixMillis) {
+        let (version_tag, modified) = batch.folder_version;
+        let is_old_enough = now.0.saturating_sub(modified.0) > MIN_FOLDER_AGE.as_millis() as i64;
+        if version_tag == 0 || !is_old_enough || batch.entries.is_empty() {
             return;
         }
-        let mut all = self.0.lock();
-        all.retain(|kept| !kept.is_for(session, path, after));
-        while all.len() >= AHEAD_MAX {
-            all.pop_front();
+        let mut batches = self.0.lock();
+        batches.retain(|cached| !cached.matches(session, path, after));
+        while batches.len() >= MAX_CACHED_FOLDERS {
+            batches.pop_front();
         }
-        all.push_back(Kept {
+        batches.push_back(CachedBatch {
             session,
             path: path.clone(),
             after: after.to_vec(),
-            part,
+            batch,
         });
     }
 
-    /// Takes what follows the name `after`, unless the folder, which has these attributes now, has changed.
-    pub fn take(&self, session: SessionId, path: &VirtualPath, after: &[u8], folder: &Attributes) -> Option<Part> {
-        let mut all = self.0.lock();
-        let at = all.iter().position(|kept| kept.is_for(session, path, after))?;
-        let part = all.remove(at)?.part;
-        (part.folder == (folder.mark, folder.modified)).then_some(part)
+    /// Removes and returns the entries that follow `after`. Returns `None` if they are not cached or if `folder`, the
+    /// current attributes, shows that the folder has changed.
+    pub fn take(
+        &self,
+        session: SessionId,
+        path: &VirtualPath,
+        after: &[u8],
+        folder: &Attributes,
+    ) -> Option<EntryBatch> {
+        let mut batches = self.0.lock();
+        let index = batches.iter().position(|cached| cached.matches(session, path, after))?;
+        let batch = batches.remove(index)?.batch;
+        (batch.folder_version == (folder.version_tag, folder.modified)).then_some(batch)
     }
 
-    /// Lets go of what nobody came for.
-    pub fn sweep(&self, now: Instant) {
-        let mut all = self.0.lock();
-        all.retain(|kept| kept.part.read_at + AHEAD_KEPT > now);
+    /// Removes expired batches.
+    pub fn remove_expired(&self, now: Instant) {
+        let mut batches = self.0.lock();
+        batches.retain(|cached| cached.batch.read_at + PAGE_CACHE_TTL > now);
     }
 }

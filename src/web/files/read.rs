@@ -1,10 +1,10 @@
-//! Reading: a file's bytes, whole or in ranges, and what is known of it.
+//! Handlers for file downloads, including range requests, and for metadata.
 
 use std::io;
 use std::sync::Arc;
 
 use argosy_model::x509::hex;
-use argosy_vfs::{Attributes, FileType, Hash, Hashing, OpenFile, VfsError};
+use argosy_vfs::{Attributes, FileType, HashAlgorithm, HashRequest, OpenFile, VfsError};
 use bytes::Bytes;
 use futures_util::stream::{FuturesOrdered, StreamExt};
 use futures_util::{FutureExt, Stream};
@@ -14,125 +14,144 @@ use hyper::body::Frame;
 use serde_json::json;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
-use super::{Refusal, RequestContext, bad_request, entry, list};
-use crate::conditions::{self, Current, Ranges, Verdict};
-use crate::limits::{AT_ONCE_BYTES, CHECKSUM_BYTES_MAX, READS_AHEAD, READS_AHEAD_OF_ALL, TRANSFER_BYTES};
+use super::{ErrorResponse, RequestContext, bad_request, entry_json, list};
+use crate::conditions::{self, PreconditionOutcome, Ranges, Validators};
+use crate::limits::{
+    MAX_CHECKSUM_BYTES, MAX_TOTAL_READS_AHEAD, READ_AHEAD_DEPTH, SMALL_FILE_BYTES, TRANSFER_CHUNK_BYTES,
+};
 use crate::response::{self, Body, Response};
 use crate::session_cache::SessionGuard;
 
-/// GET and HEAD.
-pub(super) async fn get(asked: &RequestContext<'_>, head: &http::request::Parts) -> Result<Response, Refusal> {
-    asked.only(&["stat", "checksum", "limit", "after"])?;
-    let about = asked.query.is_set("stat") || asked.query.get("checksum").is_some();
-    // Most requests are for a file: it is opened without looking at it twice.
-    let mut unread = None;
-    if !about && !asked.target.as_folder {
-        match content(asked, head).await {
-            Ok(Some(answer)) => return Ok(answer),
+/// Handles `GET` and `HEAD`.
+pub(super) async fn get(context: &RequestContext<'_>, head: &http::request::Parts) -> Result<Response, ErrorResponse> {
+    context.check_params(&["stat", "checksum", "limit", "after"])?;
+    let wants_metadata = context.query.is_set("stat") || context.query.get("checksum").is_some();
+    // Most requests are for files, so try to open the path first and save a stat call.
+    let mut open_error = None;
+    if !wants_metadata && !context.target.trailing_slash {
+        match try_download(context, head).await {
+            Ok(Some(response)) => return Ok(response),
             Ok(None) => {}
-            Err(error) => unread = Some(error),
+            Err(error) => open_error = Some(error),
         }
     }
-    let attributes = asked.attributes().await.map_err(|error| asked.refusal(&error))?;
-    let answer = if about {
-        Box::pin(stat(asked, &attributes)).await?
+    let attributes = context
+        .attributes()
+        .await
+        .map_err(|error| context.error_response(&error))?;
+    let response = if wants_metadata {
+        Box::pin(stat(context, &attributes)).await?
     } else if attributes.file_type == FileType::Folder {
-        Box::pin(list::folder(asked, head, &attributes)).await?
+        Box::pin(list::get_folder(context, head, &attributes)).await?
     } else {
-        return Err(asked.refusal(&unread.unwrap_or(VfsError::NotFolder)));
+        return Err(context.error_response(&open_error.unwrap_or(VfsError::NotFolder)));
     };
     Ok(match head.method {
-        Method::HEAD => answer.map(|_| response::nothing()),
-        _ => answer,
+        Method::HEAD => response.map(|_| response::empty_body()),
+        _ => response,
     })
 }
 
-async fn stat(asked: &RequestContext<'_>, attributes: &Attributes) -> Result<Response, Refusal> {
-    let name = asked.path().file_name().unwrap_or_default();
-    let mut shown = entry(asked.path(), name, attributes);
-    if let Some(word) = asked.query.get("checksum") {
-        let hash = match word {
-            b"sha-256" => Hash::Sha256,
-            b"sha-512" => Hash::Sha512,
-            b"sha-1" => Hash::Sha1,
-            b"md5" => Hash::Md5,
+async fn stat(context: &RequestContext<'_>, attributes: &Attributes) -> Result<Response, ErrorResponse> {
+    let name = context.path().file_name().unwrap_or_default();
+    let mut value = entry_json(context.path(), name, attributes);
+    if let Some(algorithm) = context.query.get("checksum") {
+        let hash = match algorithm {
+            b"sha-256" => HashAlgorithm::Sha256,
+            b"sha-512" => HashAlgorithm::Sha512,
+            b"sha-1" => HashAlgorithm::Sha1,
+            b"md5" => HashAlgorithm::Md5,
             _ => return Err(bad_request("`checksum` must be sha-256, sha-512, sha-1 or md5")),
         };
-        let _working = asked.connection.work();
-        let hashing = Hashing {
+        let _busy = context.connection.mark_busy();
+        let request = HashRequest {
             hash,
             start: 0,
             length: None,
-            piece: None,
-            answer_bytes_max: CHECKSUM_BYTES_MAX,
+            block_size: None,
+            max_output_bytes: MAX_CHECKSUM_BYTES,
         };
-        let hashed = asked.vfs().hashes(asked.session(), asked.path(), hashing).await;
-        let hashed = hashed.map_err(|error| asked.refusal(&error))?;
-        shown["checksum"] = json!({ "algorithm": String::from_utf8_lossy(word), "value": hex(&hashed) });
+        let digest = context.vfs().hashes(context.session(), context.path(), request).await;
+        let digest = digest.map_err(|error| context.error_response(&error))?;
+        value["checksum"] = json!({ "algorithm": String::from_utf8_lossy(algorithm), "value": hex(&digest) });
     }
-    Ok(response::json(StatusCode::OK, &shown))
+    Ok(response::json(StatusCode::OK, &value))
 }
 
-/// A file's bytes; `None`: it is a folder.
-async fn content(asked: &RequestContext<'_>, head: &http::request::Parts) -> Result<Option<Response>, VfsError> {
-    let opened = asked.vfs().open_unless_folder(asked.session(), asked.path()).await?;
+/// Returns the download response for a file, or `None` if the path is a folder.
+async fn try_download(context: &RequestContext<'_>, head: &http::request::Parts) -> Result<Option<Response>, VfsError> {
+    let opened = context
+        .vfs()
+        .open_unless_folder(context.session(), context.path())
+        .await?;
     let Some(file) = opened else {
         return Ok(None);
     };
-    let attributes = file.found().await?;
-    let name = asked.path().file_name().unwrap_or_default();
-    Ok(Some(send(file, asked.live.clone(), name, &attributes, head)))
+    let attributes = file.attributes_at_open().await?;
+    let name = context.path().file_name().unwrap_or_default();
+    Ok(Some(file_response(
+        file,
+        context.guard.clone(),
+        name,
+        &attributes,
+        head,
+    )))
 }
 
-/// The bytes of an open file as an answer to GET or HEAD. Nothing that a user uploaded is shown in a page of ours: it
-/// is an attachment without a type, and where it is opened all the same it is in a sandbox.
-pub fn send(
+/// Builds the response to `GET` or `HEAD` for an open file.
+///
+/// Uploaded content must never be rendered in this origin. It is served as an `application/octet-stream` attachment,
+/// with a sandbox policy in case a browser renders it anyway.
+pub fn file_response(
     file: OpenFile,
-    live: Arc<SessionGuard>,
+    guard: Arc<SessionGuard>,
     name: &[u8],
     attributes: &Attributes,
     head: &http::request::Parts,
 ) -> Response {
     let etag = conditions::etag(attributes);
-    let current = Current {
+    let current = Validators {
         etag: &etag,
         modified: attributes.modified,
     };
-    let verdict = conditions::judge(&head.method, &head.headers, Some(current));
-    if verdict != Verdict::Go || head.method == Method::HEAD {
-        file.end_unread();
+    let verdict = conditions::evaluate(&head.method, &head.headers, Some(current));
+    if verdict != PreconditionOutcome::Proceed || head.method == Method::HEAD {
+        file.suppress_event();
     }
-    let mut answer = match verdict {
-        Verdict::NotModified => response::empty(StatusCode::NOT_MODIFIED),
-        Verdict::Failed => return response::problem(StatusCode::PRECONDITION_FAILED, "stale", "the file has changed"),
-        Verdict::Go => {
+    let mut response = match verdict {
+        PreconditionOutcome::NotModified => response::empty(StatusCode::NOT_MODIFIED),
+        PreconditionOutcome::Failed => {
+            return response::problem(StatusCode::PRECONDITION_FAILED, "stale", "the file has changed");
+        }
+        PreconditionOutcome::Proceed => {
             let ranges = match head.method {
                 Method::GET => conditions::ranges(&head.headers, attributes.size, current),
-                _ => Ranges::Whole,
+                _ => Ranges::Full,
             };
-            pieces(file, live, attributes.size, ranges, head)
+            content_response(file, guard, attributes.size, ranges, head)
         }
     };
-    response::set(&mut answer, header::ETAG, &etag);
-    response::set(
-        &mut answer,
+    response::set_header(&mut response, header::ETAG, &etag);
+    response::set_header(
+        &mut response,
         header::LAST_MODIFIED,
-        &conditions::show_date(attributes.modified),
+        &conditions::format_date(attributes.modified),
     );
-    response::set_fixed(&mut answer, header::ACCEPT_RANGES, "bytes");
-    response::set_fixed(&mut answer, header::CACHE_CONTROL, "private, no-cache");
-    response::set_fixed(
-        &mut answer,
+    response::set_static_header(&mut response, header::ACCEPT_RANGES, "bytes");
+    response::set_static_header(&mut response, header::CACHE_CONTROL, "private, no-cache");
+    response::set_static_header(
+        &mut response,
         header::CONTENT_SECURITY_POLICY,
         "sandbox; default-src 'none'",
     );
-    response::set(&mut answer, header::CONTENT_DISPOSITION, &disposition(name));
-    answer
+    response::set_header(&mut response, header::CONTENT_DISPOSITION, &content_disposition(name));
+    response
 }
 
-/// RFC 6266: a plain name for the old, the exact one for the others.
-pub(super) fn disposition(name: &[u8]) -> String {
-    let plain: String = name
+/// Returns the `Content-Disposition` value (RFC 6266), with an ASCII fallback for old clients and the exact name in
+/// `filename*`.
+pub(super) fn content_disposition(name: &[u8]) -> String {
+    let fallback: String = name
         .iter()
         .map(|byte| match byte {
             b' '..=b'~' if !b"\"\\%".contains(byte) => char::from(*byte),
@@ -140,61 +159,67 @@ pub(super) fn disposition(name: &[u8]) -> String {
         })
         .collect();
     let exact = crate::uri::encode(name).replace('/', "%2F");
-    format!("attachment; filename=\"{plain}\"; filename*=UTF-8''{exact}")
+    format!("attachment; filename=\"{fallback}\"; filename*=UTF-8''{exact}")
 }
 
-const OCTETS: &str = "application/octet-stream";
+const OCTET_STREAM: &str = "application/octet-stream";
 
-fn pieces(file: OpenFile, live: Arc<SessionGuard>, size: u64, ranges: Ranges, head: &http::request::Parts) -> Response {
-    let length = |answer: &mut Response, length: u64| {
-        answer.headers_mut().insert(header::CONTENT_LENGTH, length.into());
+fn content_response(
+    file: OpenFile,
+    guard: Arc<SessionGuard>,
+    size: u64,
+    ranges: Ranges,
+    head: &http::request::Parts,
+) -> Response {
+    let set_length = |response: &mut Response, length: u64| {
+        response.headers_mut().insert(header::CONTENT_LENGTH, length.into());
     };
     match ranges {
         Ranges::Unsatisfiable => {
-            file.end_unread();
-            let detail = format!("the file has {size} bytes, and none of those that were asked for");
-            let mut answer = response::problem(StatusCode::RANGE_NOT_SATISFIABLE, "range", &detail);
-            response::set(&mut answer, header::CONTENT_RANGE, &format!("bytes */{size}"));
-            answer
+            file.suppress_event();
+            let detail = format!("the requested range is outside the file, which has {size} bytes");
+            let mut response = response::problem(StatusCode::RANGE_NOT_SATISFIABLE, "range", &detail);
+            response::set_header(&mut response, header::CONTENT_RANGE, &format!("bytes */{size}"));
+            response
         }
-        Ranges::Whole => {
+        Ranges::Full => {
             let body = if head.method == Method::HEAD {
-                response::nothing()
+                response::empty_body()
             } else {
-                all(file, live, size, head.version)
+                full_body(file, guard, size, head.version)
             };
-            let mut answer = response::with(StatusCode::OK, body);
-            response::set_fixed(&mut answer, header::CONTENT_TYPE, OCTETS);
-            length(&mut answer, size);
-            answer
+            let mut response = response::with_body(StatusCode::OK, body);
+            response::set_static_header(&mut response, header::CONTENT_TYPE, OCTET_STREAM);
+            set_length(&mut response, size);
+            response
         }
-        Ranges::Some(list) => match list[..] {
+        Ranges::Partial(list) => match list[..] {
             [(first, last)] => {
-                file.is_asked_for(last - first + 1);
-                let body = bytes(Arc::new(file), live, first, last - first + 1);
-                let mut answer = response::with(StatusCode::PARTIAL_CONTENT, body);
-                response::set_fixed(&mut answer, header::CONTENT_TYPE, OCTETS);
-                response::set(
-                    &mut answer,
+                file.set_expected_bytes(last - first + 1);
+                let body = range_body(Arc::new(file), guard, first, last - first + 1);
+                let mut response = response::with_body(StatusCode::PARTIAL_CONTENT, body);
+                response::set_static_header(&mut response, header::CONTENT_TYPE, OCTET_STREAM);
+                response::set_header(
+                    &mut response,
                     header::CONTENT_RANGE,
                     &format!("bytes {first}-{last}/{size}"),
                 );
-                length(&mut answer, last - first + 1);
-                answer
+                set_length(&mut response, last - first + 1);
+                response
             }
-            _ => several(Arc::new(file), &live, size, &list),
+            _ => multipart_response(Arc::new(file), &guard, size, &list),
         },
     }
 }
 
-/// Several ranges as `multipart/byteranges` (RFC 9110, 14.6).
-fn several(file: Arc<OpenFile>, live: &Arc<SessionGuard>, size: u64, list: &[(u64, u64)]) -> Response {
+/// Builds a `multipart/byteranges` response (RFC 9110, section 14.6).
+fn multipart_response(file: Arc<OpenFile>, guard: &Arc<SessionGuard>, size: u64, ranges: &[(u64, u64)]) -> Response {
     let mut random = [0; 16];
     if aws_lc_rs::rand::fill(&mut random).is_err() {
         return response::problem(
             StatusCode::INTERNAL_SERVER_ERROR,
             "random",
-            "the random generator failed",
+            "failed to generate random bytes",
         );
     }
     let boundary = format!("argosy-{}", hex(&random));
@@ -202,115 +227,124 @@ fn several(file: Arc<OpenFile>, live: &Arc<SessionGuard>, size: u64, list: &[(u6
     let mut total = 0;
     let mut text = |text: String, parts: &mut Vec<Body>| {
         total += text.len() as u64;
-        parts.push(response::whole(text));
+        parts.push(response::full_body(text));
     };
-    for (first, last) in list {
-        let head =
-            format!("\r\n--{boundary}\r\nContent-Type: {OCTETS}\r\nContent-Range: bytes {first}-{last}/{size}\r\n\r\n");
+    for (first, last) in ranges {
+        let head = format!(
+            "\r\n--{boundary}\r\nContent-Type: {OCTET_STREAM}\r\nContent-Range: bytes {first}-{last}/{size}\r\n\r\n"
+        );
         text(head, &mut parts);
-        parts.push(bytes(file.clone(), live.clone(), *first, last - first + 1));
+        parts.push(range_body(file.clone(), guard.clone(), *first, last - first + 1));
     }
     text(format!("\r\n--{boundary}--\r\n"), &mut parts);
-    let asked_for: u64 = list.iter().map(|(first, last)| last - first + 1).sum();
-    file.is_asked_for(asked_for);
-    total += asked_for;
+    let range_bytes: u64 = ranges.iter().map(|(first, last)| last - first + 1).sum();
+    file.set_expected_bytes(range_bytes);
+    total += range_bytes;
     let frames = futures_util::stream::iter(parts).flat_map(BodyExt::into_data_stream);
     let body = StreamBody::new(frames.map(|data| data.map(Frame::data))).boxed_unsync();
-    let mut answer = response::with(StatusCode::PARTIAL_CONTENT, body);
+    let mut response = response::with_body(StatusCode::PARTIAL_CONTENT, body);
     let content_type = format!("multipart/byteranges; boundary={boundary}");
-    response::set(&mut answer, header::CONTENT_TYPE, &content_type);
-    response::set(&mut answer, header::CONTENT_LENGTH, &total.to_string());
-    answer
+    response::set_header(&mut response, header::CONTENT_TYPE, &content_type);
+    response::set_header(&mut response, header::CONTENT_LENGTH, &total.to_string());
+    response
 }
 
-/// All bytes of a file. By HTTP/1 those of a small one are read at once and go out with the head of the answer, and
-/// nothing stays open for them. A peer of HTTP/2 may ask for many and take none: there they are read when it takes them.
-fn all(file: OpenFile, live: Arc<SessionGuard>, size: u64, version: Version) -> Body {
-    let small = usize::try_from(size).ok().filter(|size| *size <= AT_ONCE_BYTES);
+/// Returns the body for an entire file.
+///
+/// With HTTP/1, a small file is read immediately, so that it is sent together with the headers and does not stay open.
+/// An HTTP/2 client can send many requests without reading any response, so there the file is always read on demand.
+fn full_body(file: OpenFile, guard: Arc<SessionGuard>, size: u64, version: Version) -> Body {
+    let small = usize::try_from(size).ok().filter(|size| *size <= SMALL_FILE_BYTES);
     let small = small.filter(|_| version < Version::HTTP_2);
-    let Some(read) = small.and_then(|size| file.read_now(0, size)) else {
-        return bytes(Arc::new(file), live, 0, size);
+    let Some(data) = small.and_then(|size| file.try_read_at(0, size)) else {
+        return range_body(Arc::new(file), guard, 0, size);
     };
-    let body = Full::new(read).map_frame(move |frame| {
-        // The session lives as long as its answers.
-        let _live = &live;
+    let body = Full::new(data).map_frame(move |frame| {
+        // Keep the session alive until the body is dropped.
+        let _guard = &guard;
         frame
     });
     body.map_err(|never| match never {}).boxed_unsync()
 }
 
-/// `length` bytes from `first`, which the file had a moment ago. If it was cut since, the answer breaks: what was
-/// promised cannot be sent.
-pub fn bytes(file: Arc<OpenFile>, live: Arc<SessionGuard>, first: u64, length: u64) -> Body {
-    let stream = chunks(file, first, length).map(move |chunk| {
-        // The session lives as long as its answers.
-        let _live = &live;
+/// Returns a body with `length` bytes starting at offset `first`. If the file has been truncated since its size was
+/// read, the response is aborted, because the announced length cannot be sent.
+pub fn range_body(file: Arc<OpenFile>, guard: Arc<SessionGuard>, first: u64, length: u64) -> Body {
+    let stream = read_chunks(file, first, length).map(move |chunk| {
+        // Keep the session alive until the body is dropped.
+        let _guard = &guard;
         chunk.map(Frame::data)
     });
     StreamBody::new(stream).boxed_unsync()
 }
 
-/// Room for what was read ahead, of all answers of the node together: hundreds of peers that take nothing hold no more.
-static ROOM: Semaphore = Semaphore::const_new(READS_AHEAD_OF_ALL);
+/// Limits read-ahead across all responses on this node, so that many stalled clients cannot exhaust memory.
+static READ_AHEAD_PERMITS: Semaphore = Semaphore::const_new(MAX_TOTAL_READS_AHEAD);
 
-type Ready = (Bytes, Option<SemaphorePermit<'static>>);
-type Read = std::pin::Pin<Box<dyn Future<Output = Result<Ready, VfsError>> + Send>>;
+type Chunk = (Bytes, Option<SemaphorePermit<'static>>);
+type ReadFuture = std::pin::Pin<Box<dyn Future<Output = Result<Chunk, VfsError>> + Send>>;
 
-/// What runs ahead of the peer.
-struct Ahead {
+/// The read-ahead state of one download.
+struct ReadAhead {
     file: Arc<OpenFile>,
-    reads: FuturesOrdered<Read>,
-    /// How many reads run at one time: one, until the storage was seen to wait.
-    most: usize,
-    next: u64,
+    reads: FuturesOrdered<ReadFuture>,
+    /// The limit on concurrent reads. It stays at 1 until a read has to wait for the storage.
+    max_reads: usize,
+    offset: u64,
     end: u64,
 }
 
-impl Ahead {
-    fn begin(&mut self) {
-        while self.reads.len() < self.most && self.next < self.end {
-            // The first needs none: every answer goes on.
-            let room = match (self.reads.is_empty(), ROOM.try_acquire()) {
+impl ReadAhead {
+    fn start_reads(&mut self) {
+        while self.reads.len() < self.max_reads && self.offset < self.end {
+            // The first read needs no permit, so that every response makes progress.
+            let permit = match (self.reads.is_empty(), READ_AHEAD_PERMITS.try_acquire()) {
                 (true, _) => None,
-                (false, Ok(room)) => Some(room),
+                (false, Ok(permit)) => Some(permit),
                 (false, Err(_)) => return,
             };
-            let left = usize::try_from(self.end - self.next).unwrap_or(TRANSFER_BYTES);
-            let (file, at, wanted) = (self.file.clone(), self.next, left.min(TRANSFER_BYTES));
-            self.next += wanted as u64;
+            let remaining = usize::try_from(self.end - self.offset).unwrap_or(TRANSFER_CHUNK_BYTES);
+            let (file, offset, length) = (self.file.clone(), self.offset, remaining.min(TRANSFER_CHUNK_BYTES));
+            self.offset += length as u64;
             self.reads.push_back(Box::pin(async move {
-                let bytes = file.read_at(at, wanted).await?;
-                if bytes.len() < wanted {
-                    return Err(VfsError::Io("the file was cut while it was read".to_owned()));
+                let bytes = file.read_at(offset, length).await?;
+                if bytes.len() < length {
+                    return Err(VfsError::Io(
+                        "the file was truncated while it was being read".to_owned(),
+                    ));
                 }
-                Ok((bytes, room))
+                Ok((bytes, permit))
             }));
         }
     }
 }
 
-/// The same in pieces of at most [`TRANSFER_BYTES`].
-pub(super) fn chunks(file: Arc<OpenFile>, first: u64, length: u64) -> impl Stream<Item = io::Result<Bytes>> + Send {
-    let ahead = Ahead {
+/// Streams `length` bytes starting at offset `first`, in chunks of at most [`TRANSFER_CHUNK_BYTES`].
+pub(super) fn read_chunks(
+    file: Arc<OpenFile>,
+    first: u64,
+    length: u64,
+) -> impl Stream<Item = io::Result<Bytes>> + Send {
+    let read_ahead = ReadAhead {
         file,
         reads: FuturesOrdered::new(),
-        most: 1,
-        next: first,
+        max_reads: 1,
+        offset: first,
         end: first + length,
     };
-    futures_util::stream::unfold(Some(ahead), async |state| {
-        let mut ahead = state?;
-        ahead.begin();
-        let read = match ahead.reads.next().now_or_never() {
+    futures_util::stream::unfold(Some(read_ahead), async |state| {
+        let mut read_ahead = state?;
+        read_ahead.start_reads();
+        let read = match read_ahead.reads.next().now_or_never() {
             Some(read) => read,
             None => {
-                ahead.most = READS_AHEAD;
-                ahead.reads.next().await
+                read_ahead.max_reads = READ_AHEAD_DEPTH;
+                read_ahead.reads.next().await
             }
         };
         match read? {
             Err(error) => Some((Err(io::Error::other(error.to_string())), None)),
-            Ok((bytes, _)) => Some((Ok(bytes), Some(ahead))),
+            Ok((bytes, _)) => Some((Ok(bytes), Some(read_ahead))),
         }
     })
 }
@@ -320,7 +354,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_in_a_header_is_plain_for_the_old_and_exact_for_the_others() {
+    fn content_disposition_has_fallback_and_exact_name() {
         for (name, expected) in [
             (
                 &b"a b.txt"[..],
@@ -329,7 +363,7 @@ mod tests {
             (b"q\"\r\n", "attachment; filename=\"q___\"; filename*=UTF-8''q%22%0D%0A"),
             ("ü".as_bytes(), "attachment; filename=\"__\"; filename*=UTF-8''%C3%BC"),
         ] {
-            assert_eq!(disposition(name), expected);
+            assert_eq!(content_disposition(name), expected);
         }
     }
 }

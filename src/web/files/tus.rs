@@ -1,21 +1,23 @@
-//! Uploads in steps by tus 1.0: core, creation, creation-with-upload, creation-defer-length, expiration, checksum and
-//! termination.
+//! Resumable uploads with tus 1.0.
 //!
-//! | Request | What it does |
+//! Supports the core protocol and the creation, creation-with-upload, creation-defer-length, expiration, checksum and
+//! termination extensions.
+//!
+//! | Request | Effect |
 //! |---|---|
-//! | `OPTIONS` | tells version, extensions and the largest upload |
-//! | `POST /uploads` | begins one; `Upload-Metadata` has `path`, and `overwrite` where a file there is replaced |
-//! | `HEAD /uploads/ID` | how many bytes are there |
-//! | `PATCH /uploads/ID` | the bytes that follow; the last one publishes the file |
-//! | `DELETE /uploads/ID` | ends it |
+//! | `OPTIONS` | Returns the version, the extensions and the maximum upload size. |
+//! | `POST /uploads` | Creates an upload. `Upload-Metadata` contains `path` and optionally `overwrite`. |
+//! | `HEAD /uploads/ID` | Returns the current offset. |
+//! | `PATCH /uploads/ID` | Appends data. The last byte publishes the file. |
+//! | `DELETE /uploads/ID` | Aborts the upload. |
 //!
-//! Where an upload is kept, and how another node goes on with it, is left to the Vfs.
+//! The VFS stores the uploads and allows any node to resume them.
 
 use std::sync::Arc;
 
 use argosy_model::path::VirtualPath;
 use argosy_session::Session;
-use argosy_vfs::{Hash, NewUpload, ResumableUpload, RunningHash, UploadState, Vfs, VfsError};
+use argosy_vfs::{HashAlgorithm, IncrementalHash, NewUpload, ResumableUpload, UploadState, Vfs, VfsError};
 use aws_lc_rs::constant_time::verify_slices_are_equal;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -23,26 +25,26 @@ use http::{HeaderMap, Method, StatusCode, header};
 use http_body_util::BodyExt;
 use hyper::body::{Body, Incoming};
 
-use super::write::Upload;
-use super::{PREFIX, Refusal, bad_request, bad_target, href};
+use super::write::UploadWriter;
+use super::{ErrorResponse, PREFIX, bad_request, href, invalid_target};
 use crate::connection::Connection;
-use crate::limits::{NOTE_BYTES_MAX, UPLOAD_KEPT};
+use crate::limits::{MAX_UPLOAD_METADATA_BYTES, RESUMABLE_UPLOAD_TTL};
 use crate::response::{self, Response};
 use crate::session_cache::SessionGuard;
-use crate::uri::BadTarget;
+use crate::uri::UriError;
 use crate::{conditions, status, web_session};
 
-/// Where uploads are.
-pub(super) const PLACE: &str = "/uploads";
-/// What a body of bytes is called.
-const OFFSET_BYTES: &str = "application/offset+octet-stream";
-const ON_ALL: &str = "OPTIONS, POST";
-const ON_ONE: &str = "OPTIONS, HEAD, PATCH, DELETE";
+/// The path of the uploads endpoint, relative to the API prefix.
+pub(super) const PATH: &str = "/uploads";
+/// The media type of upload data.
+const OFFSET_OCTET_STREAM: &str = "application/offset+octet-stream";
+const COLLECTION_METHODS: &str = "OPTIONS, POST";
+const UPLOAD_METHODS: &str = "OPTIONS, HEAD, PATCH, DELETE";
 
-/// One request by somebody who is signed in.
+/// Context of one authenticated tus request.
 struct RequestContext<'a> {
     connection: &'a Connection,
-    live: Arc<SessionGuard>,
+    guard: Arc<SessionGuard>,
     head: &'a http::request::Parts,
 }
 
@@ -52,20 +54,20 @@ impl RequestContext<'_> {
     }
 
     fn session(&self) -> &Arc<Session> {
-        self.live.session()
+        self.guard.session()
     }
 
-    fn refusal(&self, error: &VfsError) -> Refusal {
-        Box::new(status::refusal(error, self.session()))
+    fn error_response(&self, error: &VfsError) -> ErrorResponse {
+        Box::new(status::error_response(error, self.session()))
     }
 
-    /// The most bytes of an upload; `None`: as many as the storage takes.
-    fn bytes_max(&self) -> Option<u64> {
-        let max = self.connection.spoken().max_body_size.0;
+    /// Returns the service's upload size limit in bytes, or `None` if it has none.
+    fn max_upload_size(&self) -> Option<u64> {
+        let max = self.connection.http_settings().max_body_size.0;
         (max > 0).then_some(max)
     }
 
-    fn number(&self, name: &str) -> Result<Option<u64>, Refusal> {
+    fn numeric_header(&self, name: &str) -> Result<Option<u64>, ErrorResponse> {
         let Some(text) = self.head.headers.get(name) else {
             return Ok(None);
         };
@@ -80,397 +82,435 @@ impl RequestContext<'_> {
     }
 }
 
-/// Answers one request for `place`: empty, or `/ID`.
-pub(super) async fn answer(
+/// Handles one tus request. `subpath` is empty or `/ID`.
+pub(super) async fn handle(
     connection: &Connection,
     head: &http::request::Parts,
     body: &mut Incoming,
-    place: &str,
+    subpath: &str,
 ) -> Response {
-    // Some clients cannot send all methods.
-    let named = head.headers.get("x-http-method-override").map(|name| name.as_bytes());
-    let method = match named.and_then(|name| Method::from_bytes(name).ok()) {
+    // Some clients cannot send every method and use this header instead.
+    let method_override = head.headers.get("x-http-method-override").map(|name| name.as_bytes());
+    let method = match method_override.and_then(|name| Method::from_bytes(name).ok()) {
         Some(method) if head.method == Method::POST => method,
         _ => head.method.clone(),
     };
-    let mut answer = if method == Method::OPTIONS {
-        options(connection, place)
+    let mut response = if method == Method::OPTIONS {
+        options(connection, subpath)
     } else if head
         .headers
         .get("tus-resumable")
         .is_none_or(|version| version != "1.0.0")
     {
-        let detail = "the request must say `Tus-Resumable: 1.0.0`, the only version that is spoken here";
-        let mut answer = response::problem(StatusCode::PRECONDITION_FAILED, "tus-version", detail);
-        put(&mut answer, "tus-version", "1.0.0");
-        answer
+        let detail = "the `Tus-Resumable: 1.0.0` header is required; no other version is supported";
+        let mut response = response::problem(StatusCode::PRECONDITION_FAILED, "tus-version", detail);
+        set_header(&mut response, "tus-version", "1.0.0");
+        response
     } else {
-        match web_session::session(connection, head).await {
-            Err(refused) => refused.to(head),
-            Ok(live) => {
-                let asked = RequestContext { connection, live, head };
-                let done = ask(&asked, &method, place, body).await;
-                done.unwrap_or_else(|refused| *refused)
+        match web_session::authenticate(connection, head).await {
+            Err(error) => error.to_response_for(head),
+            Ok(guard) => {
+                let context = RequestContext {
+                    connection,
+                    guard,
+                    head,
+                };
+                let result = route(&context, &method, subpath, body).await;
+                result.unwrap_or_else(|error| *error)
             }
         }
     };
-    put(&mut answer, "tus-resumable", "1.0.0");
-    answer
+    set_header(&mut response, "tus-resumable", "1.0.0");
+    response
 }
 
-fn put(answer: &mut Response, name: &'static str, value: &str) {
-    response::set(answer, header::HeaderName::from_static(name), value);
+fn set_header(response: &mut Response, name: &'static str, value: &str) {
+    response::set_header(response, header::HeaderName::from_static(name), value);
 }
 
-fn options(connection: &Connection, place: &str) -> Response {
-    let mut answer = response::empty(StatusCode::NO_CONTENT);
-    let allowed = if place.is_empty() { ON_ALL } else { ON_ONE };
-    response::set(&mut answer, header::ALLOW, allowed);
-    put(&mut answer, "tus-version", "1.0.0");
+fn options(connection: &Connection, subpath: &str) -> Response {
+    let mut response = response::empty(StatusCode::NO_CONTENT);
+    let allowed = if subpath.is_empty() {
+        COLLECTION_METHODS
+    } else {
+        UPLOAD_METHODS
+    };
+    response::set_header(&mut response, header::ALLOW, allowed);
+    set_header(&mut response, "tus-version", "1.0.0");
     let extensions = "creation,creation-with-upload,creation-defer-length,expiration,checksum,termination";
-    put(&mut answer, "tus-extension", extensions);
-    put(&mut answer, "tus-checksum-algorithm", "sha256,sha512,sha1,md5");
-    let max = connection.spoken().max_body_size.0;
+    set_header(&mut response, "tus-extension", extensions);
+    set_header(&mut response, "tus-checksum-algorithm", "sha256,sha512,sha1,md5");
+    let max = connection.http_settings().max_body_size.0;
     if max > 0 {
-        put(&mut answer, "tus-max-size", &max.to_string());
+        set_header(&mut response, "tus-max-size", &max.to_string());
     }
-    answer
+    response
 }
 
-async fn ask(
-    asked: &RequestContext<'_>,
+async fn route(
+    context: &RequestContext<'_>,
     method: &Method,
-    place: &str,
+    subpath: &str,
     body: &mut Incoming,
-) -> Result<Response, Refusal> {
-    if matches!(place, "" | "/") {
+) -> Result<Response, ErrorResponse> {
+    if matches!(subpath, "" | "/") {
         return match *method {
-            Method::POST => create(asked, body).await,
-            _ => Err(Box::new(response::not_allowed(ON_ALL))),
+            Method::POST => create(context, body).await,
+            _ => Err(Box::new(response::method_not_allowed(COLLECTION_METHODS))),
         };
     }
-    let id = place.strip_prefix('/').filter(|id| id.len() == 32);
+    let id = subpath.strip_prefix('/').filter(|id| id.len() == 32);
     let id = id.and_then(|id| u128::from_str_radix(id, 16).ok());
     let Some(id) = id else {
-        return Err(asked.refusal(&VfsError::NotFound));
+        return Err(context.error_response(&VfsError::NotFound));
     };
     match *method {
-        Method::HEAD => look(asked, id).await,
-        Method::PATCH => patch(asked, id, body).await,
-        Method::DELETE => end(asked, id).await,
-        _ => Err(Box::new(response::not_allowed(ON_ONE))),
+        Method::HEAD => get_offset(context, id).await,
+        Method::PATCH => patch(context, id, body).await,
+        Method::DELETE => terminate(context, id).await,
+        _ => Err(Box::new(response::method_not_allowed(UPLOAD_METHODS))),
     }
 }
 
-/// What `Upload-Metadata` says.
-struct Metadata {
+/// The parsed `Upload-Metadata` header.
+struct UploadMetadata {
     path: VirtualPath,
     overwrite: bool,
-    note: String,
+    raw: String,
 }
 
-fn metadata(headers: &HeaderMap) -> Result<Metadata, Refusal> {
-    let said = headers.get("upload-metadata").and_then(|said| said.to_str().ok());
-    let said = said.ok_or_else(|| bad_request("`Upload-Metadata` must say `path` with the file's path in base64"))?;
-    if said.len() > NOTE_BYTES_MAX {
+fn parse_metadata(headers: &HeaderMap) -> Result<UploadMetadata, ErrorResponse> {
+    let raw = headers.get("upload-metadata").and_then(|raw| raw.to_str().ok());
+    let raw =
+        raw.ok_or_else(|| bad_request("`Upload-Metadata` must contain `path` with the base64-encoded file path"))?;
+    if raw.len() > MAX_UPLOAD_METADATA_BYTES {
         return Err(bad_request("`Upload-Metadata` is too long"));
     }
     let (mut path, mut overwrite) = (None, false);
-    for pair in said.split(',') {
+    for pair in raw.split(',') {
         let (key, value) = pair.trim().split_once(' ').unwrap_or((pair.trim(), ""));
-        let value = STANDARD
-            .decode(value.trim())
-            .map_err(|_| bad_request(&format!("the value of `{key}` in `Upload-Metadata` is no base64")))?;
+        let value = STANDARD.decode(value.trim()).map_err(|_| {
+            bad_request(&format!(
+                "the value of `{key}` in `Upload-Metadata` is not valid base64"
+            ))
+        })?;
         match key {
             "path" => {
-                let dots = value
+                let has_dot_segment = value
                     .split(|byte| *byte == b'/')
                     .any(|part| matches!(part, b"." | b".."));
-                if dots || value.first() != Some(&b'/') || value.last() == Some(&b'/') {
+                if has_dot_segment || value.first() != Some(&b'/') || value.last() == Some(&b'/') {
                     return Err(bad_request(
-                        "`path` must be the absolute path of a file, without `.` and `..`",
+                        "`path` must be an absolute file path without `.` or `..` components",
                     ));
                 }
-                path = Some(VirtualPath::parse(&value).map_err(|error| bad_target(&BadTarget::Path(error)))?);
+                path = Some(VirtualPath::parse(&value).map_err(|error| invalid_target(&UriError::Path(error)))?);
             }
             "overwrite" => overwrite = !matches!(&*value, b"false" | b"0"),
             _ => {}
         }
     }
-    Ok(Metadata {
-        path: path.ok_or_else(|| bad_request("`Upload-Metadata` must say `path`"))?,
+    Ok(UploadMetadata {
+        path: path.ok_or_else(|| bad_request("`Upload-Metadata` must contain `path`"))?,
         overwrite,
-        note: said.to_owned(),
+        raw: raw.to_owned(),
     })
 }
 
-/// POST.
-async fn create(asked: &RequestContext<'_>, body: &mut Incoming) -> Result<Response, Refusal> {
-    let length = asked.number("upload-length")?;
-    let deferred = asked.head.headers.get("upload-defer-length");
+/// Handles `POST`, which creates an upload and may also contain data.
+async fn create(context: &RequestContext<'_>, body: &mut Incoming) -> Result<Response, ErrorResponse> {
+    let length = context.numeric_header("upload-length")?;
+    let deferred = context.head.headers.get("upload-defer-length");
     match (length, deferred) {
-        (None, None) => return Err(bad_request("say `Upload-Length`, or `Upload-Defer-Length: 1`")),
-        (_, Some(one)) if length.is_some() || one != "1" => {
-            return Err(bad_request("`Upload-Defer-Length` is `1`, and stands alone"));
+        (None, None) => {
+            return Err(bad_request(
+                "either `Upload-Length` or `Upload-Defer-Length: 1` is required",
+            ));
+        }
+        (_, Some(value)) if length.is_some() || value != "1" => {
+            return Err(bad_request(
+                "`Upload-Defer-Length` must be `1` and cannot be combined with `Upload-Length`",
+            ));
         }
         _ => {}
     }
-    fits(asked, length)?;
-    let Metadata { path, overwrite, note } = metadata(&asked.head.headers)?;
-    let with_bytes = asked
+    check_length(context, length)?;
+    let UploadMetadata { path, overwrite, raw } = parse_metadata(&context.head.headers)?;
+    let has_data = context
         .head
         .headers
         .get(header::CONTENT_TYPE)
-        .is_some_and(|kind| kind == OFFSET_BYTES);
+        .is_some_and(|media_type| media_type == OFFSET_OCTET_STREAM);
     let new = NewUpload {
         path,
         length,
         overwrite,
-        note,
-        keep: UPLOAD_KEPT,
+        metadata: raw,
+        ttl: RESUMABLE_UPLOAD_TTL,
     };
-    let id = asked.vfs().begin_steps(asked.session(), &new).await;
-    let id = id.map_err(|error| asked.refusal(&error))?;
-    let place = format!("{PREFIX}{PLACE}/{id:032x}");
-    let mut answer = if with_bytes || length == Some(0) {
-        let mut answer = match take(asked, id, None, body).await {
-            Ok(answer) => answer,
-            // The upload exists: the client learns where, and goes on from what came.
-            Err(refused) if with_bytes && length != Some(0) => {
-                let mut refused = *refused;
-                response::set(&mut refused, header::LOCATION, &place);
-                return Err(Box::new(refused));
+    let id = context.vfs().create_resumable(context.session(), &new).await;
+    let id = id.map_err(|error| context.error_response(&error))?;
+    let location = format!("{PREFIX}{PATH}/{id:032x}");
+    let mut response = if has_data || length == Some(0) {
+        let mut response = match append(context, id, None, body).await {
+            Ok(response) => response,
+            // The upload was created, so return its location to let the client resume it.
+            Err(error) if has_data && length != Some(0) => {
+                let mut error = *error;
+                response::set_header(&mut error, header::LOCATION, &location);
+                return Err(Box::new(error));
             }
-            Err(refused) => return Err(refused),
+            Err(error) => return Err(error),
         };
-        *answer.status_mut() = StatusCode::CREATED;
-        answer
+        *response.status_mut() = StatusCode::CREATED;
+        response
     } else {
-        let mut answer = response::empty(StatusCode::CREATED);
-        expires(&mut answer, asked.connection.service.node.clock.now().0, UPLOAD_KEPT);
-        answer
+        let mut response = response::empty(StatusCode::CREATED);
+        set_expires_header(
+            &mut response,
+            context.connection.service.node.clock.now().0,
+            RESUMABLE_UPLOAD_TTL,
+        );
+        response
     };
-    response::set(&mut answer, header::LOCATION, &place);
-    Ok(answer)
+    response::set_header(&mut response, header::LOCATION, &location);
+    Ok(response)
 }
 
-fn expires(answer: &mut Response, now: i64, keep: std::time::Duration) {
-    let at = now.saturating_add(i64::try_from(keep.as_millis()).unwrap_or(i64::MAX));
-    put(
-        answer,
+fn set_expires_header(response: &mut Response, now: i64, ttl: std::time::Duration) {
+    let expires_at = now.saturating_add(i64::try_from(ttl.as_millis()).unwrap_or(i64::MAX));
+    set_header(
+        response,
         "upload-expires",
-        &conditions::show_date(argosy_model::clock::UnixMillis(at)),
+        &conditions::format_date(argosy_model::clock::UnixMillis(expires_at)),
     );
 }
 
-/// Refuses a length above the service's own limit.
-fn fits(asked: &RequestContext<'_>, length: Option<u64>) -> Result<(), Refusal> {
-    match (length, asked.bytes_max()) {
+/// Rejects a length that exceeds the service's limit.
+fn check_length(context: &RequestContext<'_>, length: Option<u64>) -> Result<(), ErrorResponse> {
+    match (length, context.max_upload_size()) {
         (Some(length), Some(max)) if length > max => Err(too_large(&format!(
-            "the upload has more than the {max} bytes that this service takes"
+            "the upload exceeds this service's limit of {max} bytes"
         ))),
         _ => Ok(()),
     }
 }
 
-fn too_large(detail: &str) -> Refusal {
+fn too_large(detail: &str) -> ErrorResponse {
     Box::new(response::problem(StatusCode::PAYLOAD_TOO_LARGE, "too-large", detail))
 }
 
-fn locked() -> Refusal {
-    let detail = "another request goes on with this upload; try again when it is done";
-    let mut answer = response::problem(StatusCode::LOCKED, "locked", detail);
-    response::set(&mut answer, header::RETRY_AFTER, "1");
-    Box::new(answer)
+fn locked() -> ErrorResponse {
+    let detail = "the upload is in use by another request; try again later";
+    let mut response = response::problem(StatusCode::LOCKED, "locked", detail);
+    response::set_header(&mut response, header::RETRY_AFTER, "1");
+    Box::new(response)
 }
 
-/// HEAD. An upload whose last byte came and which nobody published is published now.
-async fn look(asked: &RequestContext<'_>, id: u128) -> Result<Response, Refusal> {
-    let _working = asked.connection.work();
-    let state = asked.vfs().steps(asked.session(), id).await;
-    let state = state.map_err(|error| asked.refusal(&error))?.ok_or_else(locked)?;
-    let mut answer = response::empty(StatusCode::OK);
+/// Handles `HEAD`. Also publishes an upload that is complete but has not been published yet.
+async fn get_offset(context: &RequestContext<'_>, id: u128) -> Result<Response, ErrorResponse> {
+    let _busy = context.connection.mark_busy();
+    let state = context.vfs().resumable_state(context.session(), id).await;
+    let state = state
+        .map_err(|error| context.error_response(&error))?
+        .ok_or_else(locked)?;
+    let mut response = response::empty(StatusCode::OK);
     if state.length == Some(state.offset) {
-        let upload = asked.vfs().go_on_with_steps(asked.session(), id).await;
-        let upload = upload.map_err(|error| asked.refusal(&error))?.ok_or_else(locked)?;
-        upload.publish().await.map_err(|error| asked.refusal(&error))?;
+        let upload = context.vfs().lock_resumable(context.session(), id).await;
+        let upload = upload
+            .map_err(|error| context.error_response(&error))?
+            .ok_or_else(locked)?;
+        upload.publish().await.map_err(|error| context.error_response(&error))?;
     }
-    stands(&mut answer, &state);
+    set_state_headers(&mut response, &state);
     match state.length {
-        Some(length) => put(&mut answer, "upload-length", &length.to_string()),
-        None => put(&mut answer, "upload-defer-length", "1"),
+        Some(length) => set_header(&mut response, "upload-length", &length.to_string()),
+        None => set_header(&mut response, "upload-defer-length", "1"),
     }
-    put(&mut answer, "upload-metadata", &state.note);
-    response::set(&mut answer, header::CACHE_CONTROL, "no-store");
-    Ok(answer)
+    set_header(&mut response, "upload-metadata", &state.metadata);
+    response::set_header(&mut response, header::CACHE_CONTROL, "no-store");
+    Ok(response)
 }
 
-fn stands(answer: &mut Response, state: &UploadState) {
-    put(answer, "upload-offset", &state.offset.to_string());
-    put(answer, "upload-expires", &conditions::show_date(state.expires_at));
+fn set_state_headers(response: &mut Response, state: &UploadState) {
+    set_header(response, "upload-offset", &state.offset.to_string());
+    set_header(response, "upload-expires", &conditions::format_date(state.expires_at));
 }
 
-/// DELETE.
-async fn end(asked: &RequestContext<'_>, id: u128) -> Result<Response, Refusal> {
-    match asked.vfs().end_steps(asked.session(), id).await {
+/// Handles `DELETE`.
+async fn terminate(context: &RequestContext<'_>, id: u128) -> Result<Response, ErrorResponse> {
+    match context.vfs().abort_resumable(context.session(), id).await {
         Ok(true) => Ok(response::empty(StatusCode::NO_CONTENT)),
         Ok(false) => Err(locked()),
-        Err(error) => Err(asked.refusal(&error)),
+        Err(error) => Err(context.error_response(&error)),
     }
 }
 
-/// PATCH.
-async fn patch(asked: &RequestContext<'_>, id: u128, body: &mut Incoming) -> Result<Response, Refusal> {
-    if asked
+/// Handles `PATCH`.
+async fn patch(context: &RequestContext<'_>, id: u128, body: &mut Incoming) -> Result<Response, ErrorResponse> {
+    if context
         .head
         .headers
         .get(header::CONTENT_TYPE)
-        .is_none_or(|kind| kind != OFFSET_BYTES)
+        .is_none_or(|media_type| media_type != OFFSET_OCTET_STREAM)
     {
-        let detail = "the bytes of an upload are sent as `application/offset+octet-stream`";
-        let answer = response::problem(StatusCode::UNSUPPORTED_MEDIA_TYPE, "media-type", detail);
-        return Err(Box::new(answer));
+        let detail = "the content type must be `application/offset+octet-stream`";
+        let response = response::problem(StatusCode::UNSUPPORTED_MEDIA_TYPE, "media-type", detail);
+        return Err(Box::new(response));
     }
-    let offset = asked.number("upload-offset")?;
-    let offset = offset.ok_or_else(|| bad_request("`Upload-Offset` must say where the bytes go"))?;
-    take(asked, id, Some(offset), body).await
+    let offset = context.numeric_header("upload-offset")?;
+    let offset = offset.ok_or_else(|| bad_request("the `Upload-Offset` header is required"))?;
+    append(context, id, Some(offset), body).await
 }
 
-/// A checksum that was sent with the bytes: the hash and what it must be.
-fn promised(headers: &HeaderMap) -> Result<Option<(RunningHash, Vec<u8>)>, Refusal> {
-    let Some(sent) = headers.get("upload-checksum") else {
+/// Parses `Upload-Checksum` into a hasher and the expected digest.
+fn parse_checksum(headers: &HeaderMap) -> Result<Option<(IncrementalHash, Vec<u8>)>, ErrorResponse> {
+    let Some(value) = headers.get("upload-checksum") else {
         return Ok(None);
     };
-    let malformed = || bad_request("`Upload-Checksum` must be sha256, sha512, sha1 or md5, a space, and base64");
-    let (algorithm, value) = sent
+    let malformed = || {
+        bad_request("`Upload-Checksum` must be an algorithm (sha256, sha512, sha1 or md5), a space, and a base64 value")
+    };
+    let (algorithm, value) = value
         .to_str()
         .ok()
-        .and_then(|sent| sent.split_once(' '))
+        .and_then(|value| value.split_once(' '))
         .ok_or_else(malformed)?;
     let hash = match algorithm {
-        "sha256" | "sha-256" => Hash::Sha256,
-        "sha512" | "sha-512" => Hash::Sha512,
-        "sha1" => Hash::Sha1,
-        "md5" => Hash::Md5,
+        "sha256" | "sha-256" => HashAlgorithm::Sha256,
+        "sha512" | "sha-512" => HashAlgorithm::Sha512,
+        "sha1" => HashAlgorithm::Sha1,
+        "md5" => HashAlgorithm::Md5,
         _ => return Err(malformed()),
     };
     let value = STANDARD.decode(value).map_err(|_| malformed())?;
-    Ok(Some((RunningHash::new(hash), value)))
+    Ok(Some((IncrementalHash::new(hash), value)))
 }
 
-/// What became of a body.
-enum Came {
-    /// All of it.
-    Whole,
-    /// It broke off, or was stopped; why.
-    Broken(Refusal),
-    /// It has another checksum than it should.
-    Differs,
+/// The outcome of receiving a request body.
+enum BodyOutcome {
+    /// The entire body was written.
+    Complete,
+    /// The body was interrupted or rejected. Contains the response to send.
+    Aborted(ErrorResponse),
+    /// The body does not match `Upload-Checksum`.
+    ChecksumMismatch,
 }
 
-/// Takes the body into the upload and puts it on stable storage; with the last byte the file is published.
-async fn take(
-    asked: &RequestContext<'_>,
+/// Appends the body to the upload and syncs it to stable storage. Publishes the file if the upload is then complete.
+async fn append(
+    context: &RequestContext<'_>,
     id: u128,
     offset: Option<u64>,
     body: &mut Incoming,
-) -> Result<Response, Refusal> {
-    let refused = |error: VfsError| asked.refusal(&error);
-    let promised = promised(&asked.head.headers)?;
-    let said = if offset.is_some() {
-        asked.number("upload-length")?
+) -> Result<Response, ErrorResponse> {
+    let to_response = |error: VfsError| context.error_response(&error);
+    let checksum = parse_checksum(&context.head.headers)?;
+    let declared_length = if offset.is_some() {
+        context.numeric_header("upload-length")?
     } else {
         None
     };
-    fits(asked, said)?;
-    let upload = asked.vfs().go_on_with_steps(asked.session(), id).await;
-    let mut upload = upload.map_err(refused)?.ok_or_else(locked)?;
-    let from = upload.state().offset;
-    if offset.is_some_and(|offset| offset != from) {
-        let detail = format!("the upload has {from} bytes; go on from there");
-        let mut answer = response::problem(StatusCode::CONFLICT, "offset", &detail);
-        put(&mut answer, "upload-offset", &from.to_string());
-        upload.rest().await.map_err(refused)?;
-        return Err(Box::new(answer));
+    check_length(context, declared_length)?;
+    let upload = context.vfs().lock_resumable(context.session(), id).await;
+    let mut upload = upload.map_err(to_response)?.ok_or_else(locked)?;
+    let start = upload.state().offset;
+    if offset.is_some_and(|offset| offset != start) {
+        let detail = format!("`Upload-Offset` does not match; resume the upload at offset {start}");
+        let mut response = response::problem(StatusCode::CONFLICT, "offset", &detail);
+        set_header(&mut response, "upload-offset", &start.to_string());
+        upload.release().await.map_err(to_response)?;
+        return Err(Box::new(response));
     }
-    if said.is_some_and(|said| said < from || upload.state().length.is_some_and(|length| length != said)) {
-        upload.rest().await.map_err(refused)?;
-        return Err(bad_request("the length is not that of before, or less than has come"));
+    if declared_length.is_some_and(|declared_length| {
+        declared_length < start || upload.state().length.is_some_and(|length| length != declared_length)
+    }) {
+        upload.release().await.map_err(to_response)?;
+        return Err(bad_request(
+            "`Upload-Length` differs from the earlier value or is less than the number of bytes received",
+        ));
     }
-    let room = said
+    let max_bytes = declared_length
         .or(upload.state().length)
-        .or(asked.bytes_max())
-        .map(|most| most.saturating_sub(from));
-    if let (Some(more), Some(room)) = (body.size_hint().exact(), room)
-        && more > room
+        .or(context.max_upload_size())
+        .map(|limit| limit.saturating_sub(start));
+    if let (Some(body_size), Some(max_bytes)) = (body.size_hint().exact(), max_bytes)
+        && body_size > max_bytes
     {
-        upload.rest().await.map_err(refused)?;
-        return Err(too_large(&format!("the upload takes {room} bytes more, not {more}")));
+        upload.release().await.map_err(to_response)?;
+        return Err(too_large(&format!(
+            "the request body has {body_size} bytes, but the upload accepts only {max_bytes} more"
+        )));
     }
-    let unchecked = promised.is_some().then_some(from);
-    upload.note(said, unchecked).await.map_err(refused)?;
-    let came = receive(asked, &upload, promised, room, body).await;
-    let _working = asked.connection.work();
-    match came {
-        Came::Whole if unchecked.is_some() => upload.note(None, None).await.map_err(refused)?,
-        Came::Whole => {}
-        Came::Broken(refusal) => {
-            upload.rest_broken().await.map_err(refused)?;
-            return Err(refusal);
+    let unverified_from = checksum.is_some().then_some(start);
+    upload
+        .update_record(declared_length, unverified_from)
+        .await
+        .map_err(to_response)?;
+    let outcome = receive(context, &upload, checksum, max_bytes, body).await;
+    let _busy = context.connection.mark_busy();
+    match outcome {
+        BodyOutcome::Complete if unverified_from.is_some() => {
+            upload.update_record(None, None).await.map_err(to_response)?
         }
-        Came::Differs => {
-            upload.cut(from).await.map_err(refused)?;
-            upload.note(None, None).await.map_err(refused)?;
-            upload.rest().await.map_err(refused)?;
-            return Err(Box::new(differs()));
+        BodyOutcome::Complete => {}
+        BodyOutcome::Aborted(error) => {
+            upload.release_aborted().await.map_err(to_response)?;
+            return Err(error);
+        }
+        BodyOutcome::ChecksumMismatch => {
+            upload.truncate(start).await.map_err(to_response)?;
+            upload.update_record(None, None).await.map_err(to_response)?;
+            upload.release().await.map_err(to_response)?;
+            return Err(Box::new(checksum_mismatch()));
         }
     }
-    finish(asked, upload).await
+    finish(context, upload).await
 }
 
-/// 460 of the checksum extension.
-fn differs() -> Response {
-    let detail = "the bytes do not have the checksum that was sent with them; none of them was taken";
-    let mut answer = response::problem(StatusCode::BAD_REQUEST, "checksum", detail);
-    *answer.status_mut() = StatusCode::from_u16(460).unwrap_or(StatusCode::BAD_REQUEST);
-    answer
+/// Returns the 460 response defined by the checksum extension.
+fn checksum_mismatch() -> Response {
+    let detail = "the data does not match `Upload-Checksum` and was discarded";
+    let mut response = response::problem(StatusCode::BAD_REQUEST, "checksum", detail);
+    *response.status_mut() = StatusCode::from_u16(460).unwrap_or(StatusCode::BAD_REQUEST);
+    response
 }
 
-async fn finish(asked: &RequestContext<'_>, upload: ResumableUpload) -> Result<Response, Refusal> {
-    let mut answer = response::empty(StatusCode::NO_CONTENT);
+async fn finish(context: &RequestContext<'_>, upload: ResumableUpload) -> Result<Response, ErrorResponse> {
+    let mut response = response::empty(StatusCode::NO_CONTENT);
     let size = upload
         .file()
         .attributes()
         .await
-        .map_err(|error| asked.refusal(&error))?
+        .map_err(|error| context.error_response(&error))?
         .size;
     if upload.state().length == Some(size) {
         let path = upload.state().path.clone();
-        upload.publish().await.map_err(|error| asked.refusal(&error))?;
-        put(&mut answer, "upload-offset", &size.to_string());
-        response::set(&mut answer, header::CONTENT_LOCATION, &href(&path, false));
+        upload.publish().await.map_err(|error| context.error_response(&error))?;
+        set_header(&mut response, "upload-offset", &size.to_string());
+        response::set_header(&mut response, header::CONTENT_LOCATION, &href(&path, false));
     } else {
-        let state = upload.rest().await.map_err(|error| asked.refusal(&error))?;
-        stands(&mut answer, &state);
+        let state = upload.release().await.map_err(|error| context.error_response(&error))?;
+        set_state_headers(&mut response, &state);
     }
-    Ok(answer)
+    Ok(response)
 }
 
-/// Writes the body behind what is there. What came of one that breaks off stays.
+/// Writes the body at the upload's current offset. If the body is interrupted, the bytes received so far are kept.
 async fn receive(
-    asked: &RequestContext<'_>,
+    context: &RequestContext<'_>,
     upload: &ResumableUpload,
-    mut promised: Option<(RunningHash, Vec<u8>)>,
-    room: Option<u64>,
+    mut checksum: Option<(IncrementalHash, Vec<u8>)>,
+    max_bytes: Option<u64>,
     body: &mut Incoming,
-) -> Came {
-    let refused = |error: VfsError| Came::Broken(asked.refusal(&error));
-    let mut writing = Upload::new(upload.file(), asked.connection, upload.state().offset);
-    let mut left = room.unwrap_or(u64::MAX);
-    let broken = loop {
+) -> BodyOutcome {
+    let aborted = |error: VfsError| BodyOutcome::Aborted(context.error_response(&error));
+    let mut writer = UploadWriter::new(upload.file(), context.connection, upload.state().offset);
+    let mut remaining = max_bytes.unwrap_or(u64::MAX);
+    let failure = loop {
         let frame = tokio::select! {
             frame = body.frame() => frame,
-            reason = asked.session().closed() => break Some(asked.refusal(&VfsError::Revoked(reason))),
+            reason = context.session().closed() => break Some(context.error_response(&VfsError::Revoked(reason))),
         };
         let data = match frame {
             None => break None,
@@ -478,32 +518,32 @@ async fn receive(
                 Ok(data) => data,
                 Err(_) => continue,
             },
-            Some(Err(error)) => break Some(bad_request(&format!("the body broke off: {error}"))),
+            Some(Err(error)) => break Some(bad_request(&format!("the request body was interrupted: {error}"))),
         };
-        if data.len() as u64 > left {
-            break Some(too_large("the body has more bytes than the upload takes"));
+        if data.len() as u64 > remaining {
+            break Some(too_large("the request body exceeds the remaining size of the upload"));
         }
-        left -= data.len() as u64;
-        if let Some((hash, _)) = &mut promised {
+        remaining -= data.len() as u64;
+        if let Some((hash, _)) = &mut checksum {
             hash.update(&data);
         }
-        if let Err(error) = writing.put(data).await {
-            return refused(error);
+        if let Err(error) = writer.push(data).await {
+            return aborted(error);
         }
     };
-    if let Err(error) = writing.finish().await {
-        return refused(error);
+    if let Err(error) = writer.finish().await {
+        return aborted(error);
     }
-    if let Some(refusal) = broken {
-        return Came::Broken(refusal);
+    if let Some(error) = failure {
+        return BodyOutcome::Aborted(error);
     }
-    let Some((hash, expected)) = promised else {
-        return Came::Whole;
+    let Some((hash, expected)) = checksum else {
+        return BodyOutcome::Complete;
     };
-    let mut found = Vec::new();
-    hash.finish(&mut found);
-    match verify_slices_are_equal(&found, &expected) {
-        Ok(()) => Came::Whole,
-        Err(_) => Came::Differs,
+    let mut actual = Vec::new();
+    hash.finish(&mut actual);
+    match verify_slices_are_equal(&actual, &expected) {
+        Ok(()) => BodyOutcome::Complete,
+        Err(_) => BodyOutcome::ChecksumMismatch,
     }
 }

@@ -1,9 +1,9 @@
-//! Writing: a body becomes a file, whole or not at all.
+//! Atomic file uploads with `PUT`.
 
 use std::pin::Pin;
 
 use argosy_session::Session;
-use argosy_vfs::{AttributeChange, Hash, OpenFile, OpenOptions, RunningHash, VfsError};
+use argosy_vfs::{AttributeChange, HashAlgorithm, IncrementalHash, OpenFile, OpenOptions, VfsError};
 use aws_lc_rs::constant_time::verify_slices_are_equal;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -15,226 +15,242 @@ use http_body_util::BodyExt;
 use hyper::body::{Body, Incoming};
 use tokio::sync::{Semaphore, SemaphorePermit};
 
-use super::change::stale;
-use super::{Refusal, RequestContext, bad_request, href};
+use super::change::precondition_failed;
+use super::{ErrorResponse, RequestContext, bad_request, href};
 use crate::connection::Connection;
-use crate::limits::{TRANSFER_BYTES, WRITES_BEHIND_MAX, WRITES_BEHIND_OF_ALL};
+use crate::limits::{MAX_QUEUED_WRITES, MAX_TOTAL_QUEUED_WRITES, TRANSFER_CHUNK_BYTES};
 use crate::response::{self, Response};
 use crate::{conditions, status};
 
-/// Why a body did not become a file.
-pub enum Stop {
-    /// The storage refused.
+/// An error that prevented a request body from being stored.
+pub enum UploadError {
+    /// The storage returned an error.
     Storage(VfsError),
-    /// The body broke off, or was not what it said.
+    /// The body was interrupted or invalid. Contains the status, problem type and detail of the response.
     Body(StatusCode, &'static str, String),
 }
 
-impl From<VfsError> for Stop {
+impl From<VfsError> for UploadError {
     fn from(error: VfsError) -> Self {
         Self::Storage(error)
     }
 }
 
-impl Stop {
-    /// As an answer.
-    pub fn answer(&self, session: &Session) -> Response {
+impl UploadError {
+    /// Converts the error into a problem response.
+    pub fn to_response(&self, session: &Session) -> Response {
         match self {
-            Self::Storage(error) => status::refusal(error, session),
-            Self::Body(status, word, detail) => response::problem(*status, word, detail),
+            Self::Storage(error) => status::error_response(error, session),
+            Self::Body(status, code, detail) => response::problem(*status, code, detail),
         }
     }
 }
 
-/// PUT.
+/// Handles `PUT`.
 pub(super) async fn put(
-    asked: &RequestContext<'_>,
+    context: &RequestContext<'_>,
     head: &http::request::Parts,
     body: &mut Incoming,
-) -> Result<Response, Refusal> {
-    asked.only(&[])?;
-    if asked.target.as_folder {
-        return Err(bad_request("the path names a folder; make one by POST with `?mkdir`"));
+) -> Result<Response, ErrorResponse> {
+    context.check_params(&[])?;
+    if context.target.trailing_slash {
+        return Err(bad_request(
+            "the path refers to a folder; use POST with `?mkdir` to create one",
+        ));
     }
     if head.headers.contains_key(header::CONTENT_RANGE) {
-        // RFC 9110, 14.5: who does not do it must not take it for the whole.
-        return Err(bad_request("a part cannot be put; send the whole, or upload in steps"));
+        // RFC 9110, section 14.5: a server that does not support partial PUT must not treat the part as the entire
+        // content.
+        return Err(bad_request(
+            "partial PUT is not supported; send the entire file or use a resumable upload",
+        ));
     }
-    asked.conditions(head, true).await?;
-    let existed = asked.attributes().await.is_ok_and(|found| !found.partial);
-    let only_new = head.headers.get(header::IF_NONE_MATCH).is_some_and(|tag| tag == "*");
+    context.check_preconditions(head, true).await?;
+    let existed = context.attributes().await.is_ok_and(|attributes| !attributes.partial);
+    let create_only = head.headers.get(header::IF_NONE_MATCH).is_some_and(|tag| tag == "*");
     let options = OpenOptions {
         write: true,
         create: true,
-        truncate: !only_new,
-        exclusive: only_new,
+        truncate: !create_only,
+        exclusive: create_only,
         ..OpenOptions::default()
     };
-    let refused = |error| match error {
-        VfsError::Exists if only_new => Box::new(response::problem(
+    let to_response = |error| match error {
+        VfsError::Exists if create_only => Box::new(response::problem(
             StatusCode::PRECONDITION_FAILED,
             "stale",
-            "something has this name already",
+            "a file or folder with this name already exists",
         )),
-        VfsError::Exists if conditions::any(&head.headers) => Box::new(stale(true)),
-        error => asked.refusal(&error),
+        VfsError::Exists if conditions::is_conditional(&head.headers) => Box::new(precondition_failed(true)),
+        error => context.error_response(&error),
     };
-    let file = asked
+    let file = context
         .vfs()
-        .open(asked.session(), asked.path(), &options)
+        .open(context.session(), context.path(), &options)
         .await
-        .map_err(refused)?;
-    hold_to(&file, head).map_err(refused)?;
-    let taken = take(&file, asked.connection, head, body, asked.session()).await;
-    taken.map_err(|stop| Box::new(stop.answer(asked.session())))?;
-    let _working = asked.connection.work();
-    let published = file.publish().await.map_err(refused)?;
+        .map_err(to_response)?;
+    recheck_preconditions_on_publish(&file, head).map_err(to_response)?;
+    let result = receive_body(&file, context.connection, head, body, context.session()).await;
+    result.map_err(|error| Box::new(error.to_response(context.session())))?;
+    let _busy = context.connection.mark_busy();
+    let published = file.publish().await.map_err(to_response)?;
     let status = if existed {
         StatusCode::NO_CONTENT
     } else {
         StatusCode::CREATED
     };
-    let mut answer = response::empty(status);
+    let mut response = response::empty(status);
     if let Some(attributes) = published {
-        response::set(&mut answer, header::ETAG, &conditions::etag(&attributes));
+        response::set_header(&mut response, header::ETAG, &conditions::etag(&attributes));
     }
-    response::set(&mut answer, header::LOCATION, &href(asked.path(), false));
-    Ok(answer)
+    response::set_header(&mut response, header::LOCATION, &href(context.path(), false));
+    Ok(response)
 }
 
-/// Has the conditions of the request judged once more when the file takes the place of the old one: while the body
-/// came, another client may have written.
-pub fn hold_to(file: &OpenFile, head: &http::request::Parts) -> Result<(), VfsError> {
-    if !conditions::any(&head.headers) {
+/// Arranges for the request's preconditions to be checked again when the file is published, because another client may
+/// write to the path during the upload.
+pub fn recheck_preconditions_on_publish(file: &OpenFile, head: &http::request::Parts) -> Result<(), VfsError> {
+    if !conditions::is_conditional(&head.headers) {
         return Ok(());
     }
     let (method, headers) = (head.method.clone(), head.headers.clone());
-    file.set_precondition(Box::new(move |there| conditions::hold(&method, &headers, there)))
+    file.set_precondition(Box::new(move |current| conditions::are_met(&method, &headers, current)))
 }
 
-/// A checksum that the client sent with the body (RFC 9530): the hash and what it must be.
-fn promised(headers: &HeaderMap) -> Result<Option<(RunningHash, Vec<u8>)>, Stop> {
+/// Parses `Repr-Digest` or `Content-Digest` (RFC 9530) into a hasher and the expected digest.
+fn parse_digest(headers: &HeaderMap) -> Result<Option<(IncrementalHash, Vec<u8>)>, UploadError> {
     let malformed = || {
-        let detail = "the checksum must be of the form `sha-256=:BASE64:` or `sha-512=:BASE64:`";
-        Stop::Body(StatusCode::BAD_REQUEST, "malformed", detail.to_owned())
+        let detail = "the digest must have the form `sha-256=:BASE64:` or `sha-512=:BASE64:`";
+        UploadError::Body(StatusCode::BAD_REQUEST, "malformed", detail.to_owned())
     };
-    let sent = headers.get("repr-digest").or_else(|| headers.get("content-digest"));
-    let Some(sent) = sent else { return Ok(None) };
-    for one in sent.to_str().map_err(|_| malformed())?.split(',') {
-        let (algorithm, value) = one.trim().split_once('=').ok_or_else(malformed)?;
+    let field = headers.get("repr-digest").or_else(|| headers.get("content-digest"));
+    let Some(field) = field else { return Ok(None) };
+    for member in field.to_str().map_err(|_| malformed())?.split(',') {
+        let (algorithm, value) = member.trim().split_once('=').ok_or_else(malformed)?;
         let value = value.strip_prefix(':').and_then(|value| value.strip_suffix(':'));
         let value = value
             .and_then(|value| STANDARD.decode(value).ok())
             .ok_or_else(malformed)?;
         let hash = match algorithm {
-            "sha-256" => Hash::Sha256,
-            "sha-512" => Hash::Sha512,
+            "sha-256" => HashAlgorithm::Sha256,
+            "sha-512" => HashAlgorithm::Sha512,
             _ => continue,
         };
-        return Ok(Some((RunningHash::new(hash), value)));
+        return Ok(Some((IncrementalHash::new(hash), value)));
     }
     Ok(None)
 }
 
-/// Takes the body into the file, from its first byte; what the client said of it must hold. Nothing is published.
-pub async fn take(
+/// Writes the body to `file` from offset 0, enforcing the size limit and verifying the digest, if any. Returns the
+/// number of bytes written. Does not publish the file.
+pub async fn receive_body(
     file: &OpenFile,
     connection: &Connection,
     head: &http::request::Parts,
     body: &mut Incoming,
     session: &Session,
-) -> Result<u64, Stop> {
-    let mut promised = promised(&head.headers)?;
-    let limit = connection.spoken().max_body_size.0;
-    let over = || {
-        let detail = format!("the body has more than the {limit} bytes that this service takes");
-        Stop::Body(StatusCode::PAYLOAD_TOO_LARGE, "too-large", detail)
+) -> Result<u64, UploadError> {
+    let mut digest = parse_digest(&head.headers)?;
+    let limit = connection.http_settings().max_body_size.0;
+    let too_large = || {
+        let detail = format!("the request body exceeds this service's limit of {limit} bytes");
+        UploadError::Body(StatusCode::PAYLOAD_TOO_LARGE, "too-large", detail)
     };
     if let Some(length) = body.size_hint().exact() {
         if limit > 0 && length > limit {
-            return Err(over());
+            return Err(too_large());
         }
-        file.announce(length).await?;
+        file.check_announced_size(length).await?;
     }
-    let broken = |why: &str| {
-        let detail = format!("the body broke off: {why}");
-        Stop::Body(StatusCode::BAD_REQUEST, "broken-body", detail)
+    let interrupted = |reason: &str| {
+        let detail = format!("the request body was interrupted: {reason}");
+        UploadError::Body(StatusCode::BAD_REQUEST, "broken-body", detail)
     };
-    let mut upload = Upload::new(file, connection, 0);
+    let mut writer = UploadWriter::new(file, connection, 0);
     loop {
         let frame = tokio::select! {
             frame = body.frame() => frame,
             reason = session.closed() => return Err(VfsError::Revoked(reason).into()),
         };
         let frame = match frame {
-            // So some balancers say that their client has gone; hyper takes it for the end.
+            // Some load balancers reset the stream when their client disconnects, and hyper reports that as a normal
+            // end of the body.
             None if head.version == Version::HTTP_2 && !body.is_end_stream() => {
-                return Err(broken("the stream was reset"));
+                return Err(interrupted("the stream was reset"));
             }
             None => break,
             Some(Ok(frame)) => frame,
-            Some(Err(error)) => return Err(broken(&error.to_string())),
+            Some(Err(error)) => return Err(interrupted(&error.to_string())),
         };
         let Ok(data) = frame.into_data() else { continue };
-        if let Some((hash, _)) = &mut promised {
+        if let Some((hash, _)) = &mut digest {
             hash.update(&data);
         }
-        upload.put(data).await?;
-        if limit > 0 && upload.at > limit {
-            return Err(over());
+        writer.push(data).await?;
+        if limit > 0 && writer.offset > limit {
+            return Err(too_large());
         }
     }
-    upload.finish().await?;
-    if let Some((hash, expected)) = promised {
-        let mut found = Vec::new();
-        hash.finish(&mut found);
-        if verify_slices_are_equal(&found, &expected).is_err() {
-            // Nobody knows which bytes are wrong: none is kept for somebody to go on with.
-            let nothing = AttributeChange {
+    writer.finish().await?;
+    if let Some((hash, expected)) = digest {
+        let mut actual = Vec::new();
+        hash.finish(&mut actual);
+        if verify_slices_are_equal(&actual, &expected).is_err() {
+            // Any of the bytes could be corrupt, so leave nothing that a client could resume from.
+            let truncate = AttributeChange {
                 size: Some(0),
                 ..AttributeChange::default()
             };
-            let _ = file.set_attributes(&nothing).await;
-            let detail = "the body does not have the checksum that was sent with it";
-            return Err(Stop::Body(StatusCode::BAD_REQUEST, "checksum", detail.to_owned()));
+            let _ = file.set_attributes(&truncate).await;
+            let detail = "the request body does not match its digest";
+            return Err(UploadError::Body(
+                StatusCode::BAD_REQUEST,
+                "checksum",
+                detail.to_owned(),
+            ));
         }
     }
-    Ok(upload.at)
+    Ok(writer.offset)
 }
 
-type Write<'a> = Pin<Box<dyn Future<Output = Result<(), VfsError>> + Send + 'a>>;
+type WriteFuture<'a> = Pin<Box<dyn Future<Output = Result<(), VfsError>> + Send + 'a>>;
 
-/// Room for bytes that wait for the storage, of all uploads of the node together: who sends many at once to a slow one
-/// fills no memory.
-static ROOM: Semaphore = Semaphore::const_new(WRITES_BEHIND_OF_ALL);
+/// Limits pending writes across all uploads on this node, so that many concurrent uploads to a slow storage cannot
+/// exhaust memory.
+static WRITE_PERMITS: Semaphore = Semaphore::const_new(MAX_TOTAL_QUEUED_WRITES);
 
-/// Bytes that have room until nobody holds them: a storage that hangs does so for longer than a client stays.
-struct Roomed {
+/// A buffer that holds a write permit until its last reference is dropped. A hung storage can retain the buffer after
+/// the client has disconnected.
+struct BytesWithPermit {
     data: Bytes,
-    _room: SemaphorePermit<'static>,
+    _permit: SemaphorePermit<'static>,
 }
 
-impl AsRef<[u8]> for Roomed {
+impl AsRef<[u8]> for BytesWithPermit {
     fn as_ref(&self) -> &[u8] {
         &self.data
     }
 }
 
-/// The same bytes, with room as long as there is some; and how many writes their upload may have under way with them.
-fn roomed(data: Bytes, room: &'static Semaphore) -> (Bytes, usize) {
-    match room.try_acquire() {
-        Ok(room) => (Bytes::from_owner(Roomed { data, _room: room }), WRITES_BEHIND_MAX),
+/// Attaches a permit to `data` if one is available. Also returns the upload's limit on concurrent writes, which is 1 if
+/// there was no permit.
+fn attach_permit(data: Bytes, permits: &'static Semaphore) -> (Bytes, usize) {
+    match permits.try_acquire() {
+        Ok(permit) => (
+            Bytes::from_owner(BytesWithPermit { data, _permit: permit }),
+            MAX_QUEUED_WRITES,
+        ),
         Err(_) => (data, 1),
     }
 }
 
-/// Has writes begin, and waits until fewer than `most` are under way.
-async fn fewer(writes: &mut FuturesOrdered<Write<'_>>, most: usize) -> Result<(), VfsError> {
-    // A write begins when it is polled.
+/// Starts the queued writes and waits until fewer than `max_writes` are in flight.
+async fn wait_for_capacity(writes: &mut FuturesOrdered<WriteFuture<'_>>, max_writes: usize) -> Result<(), VfsError> {
+    // A write does not start until it is polled.
     while let Some(Some(written)) = writes.next().now_or_never() {
         written?;
     }
-    while writes.len() >= most {
+    while writes.len() >= max_writes {
         if let Some(written) = writes.next().await {
             written?;
         }
@@ -242,57 +258,57 @@ async fn fewer(writes: &mut FuturesOrdered<Write<'_>>, most: usize) -> Result<()
     Ok(())
 }
 
-/// Bytes on their way into a file: small ones are gathered, several writes are under way at one time.
-pub(super) struct Upload<'a> {
+/// Writes an upload to a file, coalescing small chunks and keeping several writes in flight.
+pub(super) struct UploadWriter<'a> {
     file: &'a OpenFile,
     connection: &'a Connection,
-    gathered: BytesMut,
-    /// Where the next byte goes.
-    at: u64,
-    writes: FuturesOrdered<Write<'a>>,
+    buffer: BytesMut,
+    /// The file offset of the next byte to be received.
+    offset: u64,
+    writes: FuturesOrdered<WriteFuture<'a>>,
 }
 
-impl<'a> Upload<'a> {
-    /// Into `file`, from byte `at` on.
-    pub(super) fn new(file: &'a OpenFile, connection: &'a Connection, at: u64) -> Self {
+impl<'a> UploadWriter<'a> {
+    /// Creates a writer that starts at `offset`.
+    pub(super) fn new(file: &'a OpenFile, connection: &'a Connection, offset: u64) -> Self {
         Self {
             file,
             connection,
-            gathered: BytesMut::new(),
-            at,
+            buffer: BytesMut::new(),
+            offset,
             writes: FuturesOrdered::new(),
         }
     }
 
-    pub(super) async fn put(&mut self, data: Bytes) -> Result<(), VfsError> {
-        let _working = self.connection.work();
-        self.at += data.len() as u64;
-        if self.gathered.is_empty() && data.len() >= TRANSFER_BYTES / 4 {
-            return self.write(self.at - data.len() as u64, data).await;
+    pub(super) async fn push(&mut self, data: Bytes) -> Result<(), VfsError> {
+        let _busy = self.connection.mark_busy();
+        self.offset += data.len() as u64;
+        if self.buffer.is_empty() && data.len() >= TRANSFER_CHUNK_BYTES / 4 {
+            return self.write(self.offset - data.len() as u64, data).await;
         }
-        self.gathered.extend_from_slice(&data);
-        if self.gathered.len() >= TRANSFER_BYTES {
+        self.buffer.extend_from_slice(&data);
+        if self.buffer.len() >= TRANSFER_CHUNK_BYTES {
             self.flush().await?;
         }
         Ok(())
     }
 
     async fn flush(&mut self) -> Result<(), VfsError> {
-        let data = self.gathered.split().freeze();
+        let data = self.buffer.split().freeze();
         if data.is_empty() {
             return Ok(());
         }
-        self.write(self.at - data.len() as u64, data).await
+        self.write(self.offset - data.len() as u64, data).await
     }
 
-    async fn write(&mut self, at: u64, data: Bytes) -> Result<(), VfsError> {
-        let (data, most) = roomed(data, &ROOM);
-        self.writes.push_back(Box::pin(self.file.write_at(at, data)));
-        fewer(&mut self.writes, most).await
+    async fn write(&mut self, offset: u64, data: Bytes) -> Result<(), VfsError> {
+        let (data, max_writes) = attach_permit(data, &WRITE_PERMITS);
+        self.writes.push_back(Box::pin(self.file.write_at(offset, data)));
+        wait_for_capacity(&mut self.writes, max_writes).await
     }
 
     pub(super) async fn finish(&mut self) -> Result<(), VfsError> {
-        let _working = self.connection.work();
+        let _busy = self.connection.mark_busy();
         self.flush().await?;
         while let Some(written) = self.writes.next().await {
             written?;
@@ -305,30 +321,30 @@ impl<'a> Upload<'a> {
 mod tests {
     use super::*;
 
-    /// The bytes stay where they wait, as in the queue of a file.
-    async fn hangs(data: Bytes) -> Result<(), VfsError> {
+    /// Holds `data` forever, like a write that is queued on a hung storage.
+    async fn hung_write(data: Bytes) -> Result<(), VfsError> {
         std::future::pending::<()>().await;
         drop(data);
         Ok(())
     }
 
     #[test]
-    fn many_uploads_to_a_storage_that_hangs_hold_little_more_than_one_write_each() {
-        static ROOM: Semaphore = Semaphore::const_new(20);
+    fn pending_writes_are_bounded_when_storage_hangs() {
+        static WRITE_PERMITS: Semaphore = Semaphore::const_new(20);
         let mut uploads = Vec::new();
         for _ in 0..100 {
-            let mut writes: FuturesOrdered<Write<'static>> = FuturesOrdered::new();
-            let mut goes_on = true;
-            while goes_on {
-                let (data, most) = roomed(Bytes::from_static(b"x"), &ROOM);
-                writes.push_back(Box::pin(hangs(data)));
-                goes_on = fewer(&mut writes, most).now_or_never().is_some();
+            let mut writes: FuturesOrdered<WriteFuture<'static>> = FuturesOrdered::new();
+            let mut has_capacity = true;
+            while has_capacity {
+                let (data, max_writes) = attach_permit(Bytes::from_static(b"x"), &WRITE_PERMITS);
+                writes.push_back(Box::pin(hung_write(data)));
+                has_capacity = wait_for_capacity(&mut writes, max_writes).now_or_never().is_some();
             }
             uploads.push(writes);
         }
-        let held: usize = uploads.iter().map(FuturesOrdered::len).sum();
-        assert_eq!((held, ROOM.available_permits()), (16 + 5 + 98, 0));
+        let pending: usize = uploads.iter().map(FuturesOrdered::len).sum();
+        assert_eq!((pending, WRITE_PERMITS.available_permits()), (16 + 5 + 98, 0));
         drop(uploads);
-        assert_eq!(ROOM.available_permits(), 20, "what nobody holds has its room still");
+        assert_eq!(WRITE_PERMITS.available_permits(), 20, "permits were not released");
     }
 }

@@ -1,41 +1,44 @@
-//! The account's own page: its password, keys, tokens, and where it is signed in.
+//! The account settings page: password, SSH keys, tokens and sessions.
 //!
-//! Keys and tokens are left to `credentials`, sessions to `sessions`; what may be changed is judged by `auth`.
+//! `credentials` handles the key and token forms, and `sessions` handles the session form. `argosy_auth` decides which
+//! changes are allowed.
 
 use std::sync::Arc;
 
-use argosy_auth::self_service::{fingerprint_of, may_change_own};
-use argosy_auth::{NotChanged, SelfServiceError};
+use argosy_auth::self_service::{check_not_locked, key_fingerprint};
+use argosy_auth::{PasswordChangeError, SelfServiceError};
 use argosy_model::catalog::{Account, OwnCredential};
 use argosy_model::ids::Name;
-use argosy_service::account_sessions::{Everywhere, OwnSession};
+use argosy_service::account_sessions::{AccountSession, AccountSessionList};
 use askama::Template;
 use http::StatusCode;
 use http::request::Parts;
 use hyper::body::Incoming;
 use zeroize::Zeroizing;
 
-use super::html::{Layout, plain, render};
-use super::{credentials, field, fields, other, said, sessions, sign_in, signed_in, to};
+use super::html::{Layout, display_name, render};
+use super::{
+    credentials, field, message_page, other_account_page, read_form, redirect, require_session, sessions, sign_in,
+};
 use crate::account_api;
-use crate::auth::{self as proofs, Failed};
+use crate::auth::{self, LoginError};
 use crate::connection::Connection;
 use crate::response::Response;
 use crate::session_cache::SessionGuard;
 use crate::uri::Query;
 use crate::web_session::WebSession;
 
-/// What is said after something was done, by the word in `?done=`.
-const DONE: [(&str, &str); 5] = [
+/// Confirmation messages, keyed by the value of `?done=`.
+const SUCCESS_MESSAGES: [(&str, &str); 5] = [
     (
         "password",
-        "Your password was changed, and whoever was signed in with the old one is so no more. Keys and tokens are good \
-         as before: delete those that you do not know.",
+        "Your password was changed, and all other sessions that used the old password were signed out. Your \
+             SSH keys and tokens still work, so delete any that you don’t recognize.",
     ),
-    ("key", "The key was added."),
-    ("key-deleted", "The key was deleted."),
-    ("token-deleted", "The token was deleted."),
-    ("session", "The session was ended."),
+    ("key", "SSH key added."),
+    ("key-deleted", "SSH key deleted."),
+    ("token-deleted", "Token deleted."),
+    ("session", "Session signed out."),
 ];
 
 /// The message at the top of the account page.
@@ -58,137 +61,153 @@ struct AccountPage<'a> {
     account: &'a Account,
     notice: Notice<'a>,
     /// The fields of a rejected form, which are shown again.
-    sent: &'a Query,
-    sessions: Everywhere,
+    submitted: &'a Query,
+    sessions: AccountSessionList,
     current: &'a WebSession,
 }
 
 impl AccountPage<'_> {
     /// Returns the reason why the account cannot change this type of credential, if there is one.
     fn locked(&self, credential: OwnCredential) -> Option<SelfServiceError> {
-        may_change_own(self.account, credential).err()
+        check_not_locked(self.account, credential).err()
     }
 
     /// Returns the submitted value of a form field, or `initial` if it was not submitted.
     fn value(&self, name: &str, initial: &str) -> String {
-        String::from_utf8_lossy(self.sent.get(name).unwrap_or(initial.as_bytes())).into_owned()
+        String::from_utf8_lossy(self.submitted.get(name).unwrap_or(initial.as_bytes())).into_owned()
     }
 
-    fn is_current(&self, session: &OwnSession) -> bool {
+    fn is_current(&self, session: &AccountSession) -> bool {
         session.web.is_some_and(|web| web.id == self.current.id)
     }
 }
 
-/// Who asks for the page.
-pub(super) struct Own<'a> {
+/// Context of an authenticated request to the account page.
+pub(super) struct AccountContext<'a> {
     pub(super) connection: &'a Connection,
-    pub(super) web: WebSession,
-    pub(super) live: Arc<SessionGuard>,
+    pub(super) web_session: WebSession,
+    pub(super) guard: Arc<SessionGuard>,
 }
 
-impl<'a> Own<'a> {
-    /// An error is what is shown instead.
-    pub(super) async fn of(connection: &'a Connection, head: &Parts) -> Result<Self, Box<Response>> {
-        let (web, live) = signed_in(connection, head).await?;
-        Ok(Self { connection, web, live })
+impl<'a> AccountContext<'a> {
+    /// Authenticates the request. On failure, returns the response to send instead.
+    pub(super) async fn authenticate(connection: &'a Connection, head: &Parts) -> Result<Self, Box<Response>> {
+        let (web_session, guard) = require_session(connection, head).await?;
+        Ok(Self {
+            connection,
+            web_session,
+            guard,
+        })
     }
 
-    /// Who sends a form of the page, and its fields. The form says whose page it stood on.
-    pub(super) async fn by_form(
+    /// Authenticates a form submission and reads its fields. Rejects a form that was rendered for a different account.
+    pub(super) async fn from_form(
         connection: &'a Connection,
         head: &Parts,
         body: Incoming,
     ) -> Result<(Self, Query), Box<Response>> {
-        let own = Self::of(connection, head).await?;
-        let sent = fields(connection, body).await?;
-        let now = own.live.session().account();
-        if sent.get("of").is_some_and(|of| of != now.as_str().as_bytes()) {
-            return Err(Box::new(other(connection, now)));
+        let context = Self::authenticate(connection, head).await?;
+        let form = read_form(connection, body).await?;
+        let current = context.guard.session().account();
+        if form
+            .get("of")
+            .is_some_and(|expected| expected != current.as_str().as_bytes())
+        {
+            return Err(Box::new(other_account_page(connection, current)));
         }
-        Ok((own, sent))
+        Ok((context, form))
     }
 
-    /// Renders the account page, with the forms filled in from `sent`.
-    pub(super) async fn page(&self, status: StatusCode, notice: Notice<'_>, sent: &Query) -> Response {
-        let name = self.live.session().account();
+    /// Renders the account page, with the inputs filled in from `form`.
+    pub(super) async fn render_page(&self, status: StatusCode, notice: Notice<'_>, form: &Query) -> Response {
+        let name = self.guard.session().account();
         let view = (self.connection.service.node.views)();
         let Some(account) = view.accounts.get(name) else {
-            return to("/sign-in");
+            return redirect("/sign-in");
         };
         let page = AccountPage {
             layout: Layout::new(self.connection, Some(name)),
             name,
             account: &account.spec,
             notice,
-            sent,
+            submitted: form,
             sessions: sessions::list(self).await,
-            current: &self.web,
+            current: &self.web_session,
         };
         render(&page, status)
     }
 
-    /// The page with what was wrong.
-    pub(super) async fn wrong(&self, says: &str, sent: &Query) -> Response {
-        self.page(StatusCode::UNPROCESSABLE_ENTITY, Notice::Error(says), sent)
+    /// Renders the page with a validation error.
+    pub(super) async fn render_invalid(&self, message: &str, form: &Query) -> Response {
+        self.render_page(StatusCode::UNPROCESSABLE_ENTITY, Notice::Error(message), form)
             .await
     }
 
-    /// The page with why something was not changed.
-    pub(super) async fn refused(&self, refused: &SelfServiceError, sent: &Query) -> Response {
-        let (status, _) = account_api::status(refused);
-        self.page(status, Notice::Error(&format!("{refused}.")), sent).await
+    /// Renders the page with the reason why a change was rejected.
+    pub(super) async fn render_error(&self, error: &SelfServiceError, form: &Query) -> Response {
+        let (status, _) = account_api::error_status(error);
+        self.render_page(status, Notice::Error(&format!("{error}.")), form)
+            .await
     }
 }
 
-/// GET.
-pub(super) async fn page(connection: &Connection, head: &Parts) -> Response {
-    let own = match Own::of(connection, head).await {
-        Ok(own) => own,
-        Err(answer) => return *answer,
+/// Handles `GET /account`.
+pub(super) async fn get(connection: &Connection, head: &Parts) -> Response {
+    let context = match AccountContext::authenticate(connection, head).await {
+        Ok(context) => context,
+        Err(response) => return *response,
     };
     let query = Query::parse(head.uri.query()).unwrap_or_default();
     let done = field(&query, "done");
-    let message = DONE.iter().find(|(word, _)| *word == done);
+    let message = SUCCESS_MESSAGES.iter().find(|(key, _)| *key == done);
     let notice = message.map_or(Notice::None, |(_, text)| Notice::Success(text));
-    own.page(StatusCode::OK, notice, &Query::default()).await
+    context.render_page(StatusCode::OK, notice, &Query::default()).await
 }
 
-/// POST: a new password for the old one. The web session goes on with the new one; all others end.
-pub(super) async fn password(connection: &Connection, head: &Parts, body: Incoming) -> Response {
-    let (own, sent) = match Own::by_form(connection, head, body).await {
-        Ok(asked) => asked,
-        Err(answer) => return *answer,
+/// Handles the password form. The current web session continues with the new password, and all others end.
+pub(super) async fn change_password(connection: &Connection, head: &Parts, body: Incoming) -> Response {
+    let (context, form) = match AccountContext::from_form(connection, head, body).await {
+        Ok(parsed) => parsed,
+        Err(response) => return *response,
     };
-    let _working = connection.work();
-    let account = own.live.session().account().clone();
-    let nothing = Query::default();
-    let new = Zeroizing::new(field(&sent, "new"));
-    if *new != field(&sent, "again") {
-        let says = "The new password was not written twice alike. It was not changed.";
-        return own.wrong(says, &nothing).await;
+    let _busy = connection.mark_busy();
+    let account = context.guard.session().account().clone();
+    let empty_form = Query::default();
+    let new = Zeroizing::new(field(&form, "new"));
+    if *new != field(&form, "again") {
+        let message = "The new passwords don’t match. Your password wasn’t changed.";
+        return context.render_invalid(message, &empty_form).await;
     }
-    let old = Zeroizing::new(field(&sent, "password"));
-    let principal = match proofs::change_password(connection, account.as_str(), old, new).await {
+    let old = Zeroizing::new(field(&form, "password"));
+    let principal = match auth::change_password(connection, account.as_str(), old, new).await {
         Ok(principal) => principal,
-        Err(NotChanged::Refused(refused)) => {
-            proofs::refused(connection, account.as_str(), refused.to_string());
-            return own
-                .wrong("The current password is wrong. It was not changed.", &nothing)
+        Err(PasswordChangeError::Auth(error)) => {
+            auth::record_failed_password(connection, account.as_str(), error.to_string());
+            return context
+                .render_invalid(
+                    "The current password is incorrect. Your password wasn’t changed.",
+                    &empty_form,
+                )
                 .await;
         }
-        Err(NotChanged::Rules(complaints)) => {
-            let complaints = complaints.join("; it ");
-            let says = format!("The new password {complaints}. It was not changed.");
-            return own.wrong(&says, &nothing).await;
+        Err(PasswordChangeError::Policy(violations)) => {
+            let violations = violations.join("; it ");
+            let message = format!("The new password {violations}. Your password wasn’t changed.");
+            return context.render_invalid(&message, &empty_form).await;
         }
-        Err(NotChanged::Unavailable(reason)) => {
-            tracing::warn!(%account, reason, "a password was not changed");
-            let text = "It is not known whether the password was changed. Try to sign in with the new one.";
-            return said(connection, StatusCode::SERVICE_UNAVAILABLE, "Not known", text);
+        Err(PasswordChangeError::Unavailable(reason)) => {
+            tracing::warn!(%account, reason, "failed to change a password");
+            let text = "We couldn’t confirm that your password was changed. Try signing in with the new password.";
+            return message_page(
+                connection,
+                StatusCode::SERVICE_UNAVAILABLE,
+                "Password change not confirmed",
+                text,
+            );
         }
     };
-    match sign_in::begin(connection, &principal, "password", "/account?done=password").await {
-        Ok(answer) => answer,
-        Err(Failed::TooMany(_) | Failed::Because(_)) => to("/sign-in"),
+    match sign_in::start_session(connection, &principal, "password", "/account?done=password").await {
+        Ok(response) => response,
+        Err(LoginError::TooManySessions(_) | LoginError::Rejected(_)) => redirect("/sign-in"),
     }
 }

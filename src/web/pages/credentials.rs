@@ -1,6 +1,6 @@
-//! SSH keys and tokens on the account's own page: listed, added, deleted.
+//! The forms on the account page that add and delete SSH keys and tokens.
 //!
-//! What may be added is judged by `auth`.
+//! `argosy_auth` validates the changes.
 
 use argosy_auth::{NewKey, SelfServiceError};
 use argosy_model::catalog::{AuthorizedKey, TokenRights};
@@ -9,35 +9,37 @@ use http::StatusCode;
 use http::request::Parts;
 use hyper::body::Incoming;
 
-use super::account::{Notice, Own};
-use super::{field, to};
-use crate::account_api::new_token;
+use super::account::{AccountContext, Notice};
+use super::{field, redirect};
+use crate::account_api::parse_new_token;
 use crate::connection::Connection;
 use crate::response::Response;
 use crate::uri::Query;
 
-const MILLIS_OF_DAY: i64 = 24 * 3600 * 1000;
+const MILLIS_PER_DAY: i64 = 24 * 3600 * 1000;
 
-/// When something new ends: days, and how that is said.
-pub(super) const ENDS: [(&str, &str); 4] = [
-    ("30", "after 30 days"),
-    ("90", "after 90 days"),
-    ("365", "after a year"),
-    ("", "never"),
+/// The expiry choices for a new key or token, as (days, label).
+pub(super) const EXPIRY_OPTIONS: [(&str, &str); 4] = [
+    ("30", "30 days"),
+    ("90", "90 days"),
+    ("365", "1 year"),
+    ("", "No expiration"),
 ];
 
-/// What a token may be for, as people are asked.
-pub(super) fn purpose(rights: TokenRights) -> &'static str {
-    match rights {
-        TokenRights::Read => "see and download",
-        TokenRights::Upload => "upload new files only",
-        TokenRights::All => "everything that you can do",
+/// Returns the user-facing label of a token scope.
+pub(super) fn scope_label(scope: TokenRights) -> &'static str {
+    match scope {
+        TokenRights::Read => "View and download",
+        TokenRights::Upload => "Upload new files only",
+        TokenRights::All => "Full access",
     }
 }
 
 /// Returns the value and label of each scope that a new token can have.
 pub(super) fn scope_options() -> Vec<(&'static str, &'static str)> {
-    TokenRights::ALL.map(|scope| (scope.as_str(), purpose(scope))).into()
+    TokenRights::ALL
+        .map(|scope| (scope.as_str(), scope_label(scope)))
+        .into()
 }
 
 /// Returns the key's comment, or its algorithm if it has no comment.
@@ -48,29 +50,29 @@ pub(super) fn key_label(key: &AuthorizedKey) -> &str {
     }
 }
 
-/// The end that was chosen.
-fn ends(sent: &Query, name: &str, now: UnixMillis) -> Result<Option<UnixMillis>, SelfServiceError> {
-    let chosen = field(sent, name);
-    if chosen.is_empty() {
+/// Returns the expiry time selected in the form field `name`, or `None` for no expiry.
+fn parse_expiry(form: &Query, name: &str, now: UnixMillis) -> Result<Option<UnixMillis>, SelfServiceError> {
+    let value = field(form, name);
+    if value.is_empty() {
         return Ok(None);
     }
-    let days = chosen.parse::<u16>();
-    let days = days.map_err(|_| SelfServiceError::Invalid("The end must be a number of days".to_owned()))?;
-    Ok(Some(UnixMillis(now.0.saturating_add(i64::from(days) * MILLIS_OF_DAY))))
+    let days = value.parse::<u16>();
+    let days = days.map_err(|_| SelfServiceError::Invalid("The expiration must be a number of days".to_owned()))?;
+    Ok(Some(UnixMillis(now.0.saturating_add(i64::from(days) * MILLIS_PER_DAY))))
 }
 
-/// POST: what `place` says of the account's keys and tokens.
-pub(super) async fn change(connection: &Connection, head: &Parts, body: Incoming) -> Response {
-    let (own, sent) = match Own::by_form(connection, head, body).await {
-        Ok(asked) => asked,
-        Err(answer) => return *answer,
+/// Handles the forms that add or delete a key or token. The request path selects the action.
+pub(super) async fn post(connection: &Connection, head: &Parts, body: Incoming) -> Response {
+    let (context, form) = match AccountContext::from_form(connection, head, body).await {
+        Ok(parsed) => parsed,
+        Err(response) => return *response,
     };
-    let _working = connection.work();
+    let _busy = connection.mark_busy();
     let node = &connection.service.node;
-    let (authenticator, session) = (&node.authenticator, own.live.session());
-    let (id, now) = (field(&sent, "id"), node.clock.now());
-    let done = match head.uri.path() {
-        "/account/tokens" => return make_token(&own, &sent).await,
+    let (authenticator, session) = (&node.authenticator, context.guard.session());
+    let (id, now) = (field(&form, "id"), node.clock.now());
+    let result = match head.uri.path() {
+        "/account/tokens" => return create_token(&context, &form).await,
         "/account/tokens/delete" => {
             let deleted = authenticator.delete_token(session, &node.name, &id).await;
             deleted.map(|()| "/account?done=token-deleted")
@@ -79,47 +81,52 @@ pub(super) async fn change(connection: &Connection, head: &Parts, body: Incoming
             let deleted = authenticator.delete_key(session, &node.name, &id).await;
             deleted.map(|()| "/account?done=key-deleted")
         }
-        _ => match ends(&sent, "key-ends", now) {
+        _ => match parse_expiry(&form, "key-ends", now) {
             Ok(expires_at) => {
                 let new = NewKey {
-                    line: field(&sent, "key"),
-                    comment: Some(field(&sent, "comment")),
+                    line: field(&form, "key"),
+                    comment: Some(field(&form, "comment")),
                     expires_at,
                 };
                 let added = authenticator.add_key(session, &node.name, new).await;
                 added.map(|_| "/account?done=key")
             }
-            Err(refused) => Err(refused),
+            Err(error) => Err(error),
         },
     };
-    match done {
-        Ok(place) => to(place),
-        Err(refused) => own.refused(&refused, &sent).await,
+    match result {
+        Ok(location) => redirect(location),
+        Err(error) => context.render_error(&error, &form).await,
     }
 }
 
-/// The answer is the page itself: the secret stands nowhere else.
-async fn make_token(own: &Own<'_>, sent: &Query) -> Response {
-    let node = &own.connection.service.node;
-    let word = field(sent, "rights");
-    let rights = TokenRights::ALL.into_iter().find(|rights| rights.as_str() == word);
-    let new = ends(sent, "token-ends", node.clock.now()).and_then(|expires_at| {
-        let rights = rights.ok_or_else(|| SelfServiceError::Invalid("Choose what the token may do".to_owned()))?;
-        new_token(&field(sent, "token"), rights, &field(sent, "folder"), expires_at)
+/// Creates a token. Renders the page directly instead of redirecting, because the secret is available only in this
+/// response.
+async fn create_token(context: &AccountContext<'_>, form: &Query) -> Response {
+    let node = &context.connection.service.node;
+    let scope_name = field(form, "rights");
+    let scope = TokenRights::ALL.into_iter().find(|scope| scope.as_str() == scope_name);
+    let new = parse_expiry(form, "token-ends", node.clock.now()).and_then(|expires_at| {
+        let scope = scope.ok_or_else(|| SelfServiceError::Invalid("Select the token’s permissions".to_owned()))?;
+        parse_new_token(&field(form, "token"), scope, &field(form, "folder"), expires_at)
     });
     let new = match new {
         Ok(new) => new,
-        Err(refused) => return own.refused(&refused, sent).await,
+        Err(error) => return context.render_error(&error, form).await,
     };
     let name = new.name.clone();
-    match node.authenticator.make_token(own.live.session(), &node.name, new).await {
+    match node
+        .authenticator
+        .create_token(context.guard.session(), &node.name, new)
+        .await
+    {
         Ok(secret) => {
             let notice = Notice::NewToken {
                 token: &name,
                 secret: &secret,
             };
-            own.page(StatusCode::OK, notice, &Query::default()).await
+            context.render_page(StatusCode::OK, notice, &Query::default()).await
         }
-        Err(refused) => own.refused(&refused, sent).await,
+        Err(error) => context.render_error(&error, form).await,
     }
 }

@@ -1,6 +1,6 @@
-//! A folder as a page: where it is, what is in it, what may be done with it.
+//! The folder page: breadcrumbs, the listing and the permitted actions.
 //!
-//! Which entries are shown is left to `gather`; what the buttons do, to the scripts in `assets`.
+//! `listing` selects the entries, and the scripts in `assets` implement the buttons.
 
 use std::fmt::Display;
 
@@ -14,110 +14,122 @@ use askama::Template;
 use http::StatusCode;
 use http::request::Parts;
 
-use super::html::{Layout, plain, render};
-use super::listing::{Gathered, RequestContext, Sort, Wish, gather};
-use super::{said, signed_in, to};
+use super::html::{Layout, display_name, render};
+use super::listing::{ListContext, ListOptions, ListingPage, SortKey, load_page};
+use super::{message_page, redirect, require_session};
 use crate::connection::Connection;
-use crate::limits::{PAGE_ROWS, SORTED_ENTRIES_MAX};
+use crate::limits::{MAX_SORTED_ENTRIES, PAGE_ROWS};
 use crate::response::Response;
 use crate::uri::{Query, Target, encode};
 use crate::{files, status};
 
-/// GET of `/files` with `rest` after it.
-pub(super) async fn page(connection: &Connection, head: &Parts, rest: &str) -> Response {
-    let (_, live) = match signed_in(connection, head).await {
-        Ok(found) => found,
-        Err(answer) => return *answer,
+/// Handles `GET /files...`. `rest` is the part of the path after `/files`.
+pub(super) async fn get(connection: &Connection, head: &Parts, rest: &str) -> Response {
+    let (_, guard) = match require_session(connection, head).await {
+        Ok(session) => session,
+        Err(response) => return *response,
     };
     let (target, query) = match (Target::parse(rest), Query::parse(head.uri.query())) {
         (Ok(target), Ok(query)) => (target, query),
-        (Err(bad), _) | (_, Err(bad)) => {
-            let text = format!("Nothing: {bad}.");
-            return said(connection, StatusCode::BAD_REQUEST, "Not here", &text);
+        (Err(error), _) | (_, Err(error)) => {
+            let text = format!("This address isn’t valid: {error}.");
+            return message_page(connection, StatusCode::BAD_REQUEST, "Invalid address", &text);
         }
     };
     let vfs = &connection.vfs;
-    let session = live.session();
-    let _working = connection.work();
-    let shown = async {
+    let session = guard.session();
+    let _busy = connection.mark_busy();
+    let render_folder = async {
         let attributes = vfs.attributes(session, &target.path, true).await?;
         if attributes.file_type != FileType::Folder {
-            return Ok(to(&format!("{}/tree{}", files::PREFIX, encode(target.path.as_bytes()))));
+            return Ok(redirect(&format!(
+                "{}/tree{}",
+                files::PREFIX,
+                encode(target.path.as_bytes())
+            )));
         }
-        if !target.as_folder {
-            // Links in the page begin at its folder.
-            return Ok(to(&place(&target.path)));
+        if !target.trailing_slash {
+            // Add the trailing slash, which relative links on the page depend on.
+            return Ok(redirect(&folder_url(&target.path)));
         }
         let permissions = vfs.permissions(session)?;
-        let wish = Wish::of(&query);
-        let (gathered, unseen) = match vfs.list(session, &target.path).await {
-            Ok(listing) => {
-                let _turn = live.sorted().await;
-                let asked = RequestContext {
+        let options = ListOptions::from_query(&query);
+        let (listing, upload_only) = match vfs.list(session, &target.path).await {
+            Ok(entries) => {
+                let _permit = guard.acquire_sort_permit().await;
+                let context = ListContext {
                     connection,
                     session,
                     path: &target.path,
                     attributes: &attributes,
                     permissions: &permissions,
                 };
-                let gathered = gather(&asked, listing, &wish).await?;
-                (gathered, false)
+                let page = load_page(&context, entries, &options).await?;
+                (page, false)
             }
-            // A place to put files into, for who must not see what others have put there.
-            Err(VfsError::Denied(Operation::List)) if permissions.allow(Operation::Write, &target.path) => {
-                (Gathered::default(), true)
+            // An upload-only folder: the account can add files but must not see those of others.
+            Err(VfsError::Denied(Operation::List)) if permissions.allows(Operation::Write, &target.path) => {
+                (ListingPage::default(), true)
             }
             Err(error) => return Err(error),
         };
-        let folder = Folder {
+        let folder = FolderPage {
             layout: Layout::new(connection, Some(session.account())),
             account: session.account(),
-            unseen,
+            upload_only,
             path: &target.path,
             permissions,
-            wish,
-            gathered,
+            options,
+            listing,
         };
         Ok(render(&folder, StatusCode::OK))
     };
-    shown.await.unwrap_or_else(|error| refused(connection, &error, session))
+    render_folder
+        .await
+        .unwrap_or_else(|error| error_page(connection, &error, session))
 }
 
-fn refused(connection: &Connection, error: &VfsError, session: &Session) -> Response {
-    let status = status::refusal(error, session).status();
+fn error_page(connection: &Connection, error: &VfsError, session: &Session) -> Response {
+    let status = status::error_response(error, session).status();
     let text = match error {
-        VfsError::NotFound | VfsError::NotFolder => "Nothing has this name. It may have been moved or deleted.",
-        VfsError::Denied(_) | VfsError::BeyondToken(_) | VfsError::OutOfMount => "You may not see this folder.",
-        VfsError::Stale(_) => "This server has lost its cluster for too long and shows nothing until it is back.",
-        VfsError::Revoked(_) => "You are signed in no more.",
-        _ => "The folder cannot be shown now. Try again in a moment.",
+        VfsError::NotFound | VfsError::NotFolder => {
+            "This file or folder doesn’t exist. It may have been moved or deleted."
+        }
+        VfsError::Denied(_) | VfsError::OutOfTokenScope(_) | VfsError::OutOfMount => {
+            "You don’t have permission to view this folder."
+        }
+        VfsError::Stale(_) => {
+            "This server has lost contact with its cluster. Your files will be available again once it reconnects."
+        }
+        VfsError::Revoked(_) => "Your session has expired. Sign in again to continue.",
+        _ => "This folder couldn’t be loaded. Try again in a moment.",
     };
     let title = if status == StatusCode::NOT_FOUND {
-        "Not here"
+        "Not found"
     } else {
-        "Not shown"
+        "Can’t open this folder"
     };
-    said(connection, status, title, text)
+    message_page(connection, status, title, text)
 }
 
-/// Where a folder's page is.
-fn place(path: &VirtualPath) -> String {
-    let end = if path.is_root() { "" } else { "/" };
-    format!("/files{}{end}", encode(path.as_bytes()))
+/// Returns the URL of a folder's page.
+fn folder_url(path: &VirtualPath) -> String {
+    let suffix = if path.is_root() { "" } else { "/" };
+    format!("/files{}{suffix}", encode(path.as_bytes()))
 }
 
 /// One page of a folder listing or of search results, with at most [`PAGE_ROWS`] rows.
 #[derive(Template)]
 #[template(path = "folder.html")]
-struct Folder<'a> {
+struct FolderPage<'a> {
     layout: Layout<'a>,
     account: &'a Name,
     path: &'a VirtualPath,
     permissions: Permissions,
-    wish: Wish,
-    gathered: Gathered,
-    /// What is in it may not be seen.
-    unseen: bool,
+    options: ListOptions,
+    listing: ListingPage,
+    /// Whether the account can upload to this folder but not list it.
+    upload_only: bool,
 }
 
 /// A column header of the listing.
@@ -138,35 +150,35 @@ struct Row<'a> {
     /// `None` if the account cannot open the entry.
     href: Option<String>,
     /// The permitted actions, for scripts: `r` = download, `n` = rename, `d` = delete.
-    may: String,
+    actions: String,
     bytes: u64,
     /// The formatted size. Empty unless the entry is a file.
     size: String,
     modified: UnixMillis,
 }
 
-impl Folder<'_> {
+impl FolderPage<'_> {
     fn title(&self) -> String {
-        self.path.file_name().map_or_else(|| "Files".to_owned(), plain)
+        self.path.file_name().map_or_else(|| "Files".to_owned(), display_name)
     }
 
     /// Returns whether `operation` may create an entry here. This is a guess if grants use name patterns.
-    fn may_create(&self, operation: Operation) -> bool {
-        let allow = |path: &VirtualPath| self.permissions.allow(operation, path);
+    fn can_create(&self, operation: Operation) -> bool {
+        let allow = |path: &VirtualPath| self.permissions.allows(operation, path);
         allow(self.path) || self.path.join(b"new").is_ok_and(|path| allow(&path))
     }
 
-    fn may_write(&self) -> bool {
-        self.may_create(Operation::Write)
+    fn can_write(&self) -> bool {
+        self.can_create(Operation::Write)
     }
 
-    fn may_mkdir(&self) -> bool {
-        self.may_create(Operation::MakeFolder)
+    fn can_mkdir(&self) -> bool {
+        self.can_create(Operation::MakeFolder)
     }
 
     /// Returns whether the account can write to any folder, and therefore has a destination for copies.
-    fn may_copy(&self) -> bool {
-        self.permissions.allow_within(Operation::Write, &VirtualPath::root())
+    fn can_copy(&self) -> bool {
+        self.permissions.allows_within(Operation::Write, &VirtualPath::root())
     }
 
     /// Returns the link and the name of each component of the path.
@@ -178,30 +190,30 @@ impl Folder<'_> {
     }
 
     fn sort(&self) -> &'static str {
-        word(self.wish.sort)
+        sort_param(self.options.sort)
     }
 
     fn order(&self) -> &'static str {
-        order(self.wish.descending)
+        order_param(self.options.descending)
     }
 
     /// Returns the query string for the current search in the given order.
-    fn href(&self, sort: Sort, descending: bool) -> String {
-        let href = format!("?sort={}&order={}", word(sort), order(descending));
-        match self.wish.filter.as_bytes() {
+    fn href(&self, sort: SortKey, descending: bool) -> String {
+        let href = format!("?sort={}&order={}", sort_param(sort), order_param(descending));
+        match self.options.filter.as_bytes() {
             [] => href,
             filter => format!("{href}&q={}", encode(filter)),
         }
     }
 
     fn first_page(&self) -> String {
-        self.href(self.wish.sort, self.wish.descending)
+        self.href(self.options.sort, self.options.descending)
     }
 
     fn columns(&self) -> [Column; 3] {
-        let (sortable, descending) = (!self.gathered.large, self.wish.descending);
-        Sort::ALL.map(|(sort, key, label)| {
-            let active = sortable && self.wish.sort == sort;
+        let (sortable, descending) = (!self.listing.is_large, self.options.descending);
+        SortKey::ALL.map(|(sort, key, label)| {
+            let active = sortable && self.options.sort == sort;
             Column {
                 key,
                 label,
@@ -212,7 +224,7 @@ impl Folder<'_> {
     }
 
     fn rows(&self) -> impl Iterator<Item = Row<'_>> {
-        self.gathered.rows.iter().filter_map(|entry| self.row(entry))
+        self.listing.rows.iter().filter_map(|entry| self.row(entry))
     }
 
     fn row<'e>(&self, entry: &'e Entry) -> Option<Row<'e>> {
@@ -220,10 +232,10 @@ impl Folder<'_> {
         let (attributes, permissions) = (&entry.attributes, &self.permissions);
         let encoded_path = encode(path.as_bytes());
         let (kind, href, size) = match attributes.file_type {
-            FileType::Folder => ("folder", Some(place(&path)), String::new()),
+            FileType::Folder => ("folder", Some(folder_url(&path)), String::new()),
             FileType::File => {
                 let href = format!("/files{encoded_path}?of={}", encode(self.account.as_str().as_bytes()));
-                ("file", Some(href), size(attributes.size))
+                ("file", Some(href), format_size(attributes.size))
             }
             FileType::Link => ("link", Some(format!("/files{encoded_path}")), String::new()),
             FileType::Other => ("other", None, String::new()),
@@ -232,44 +244,44 @@ impl Folder<'_> {
             FileType::Folder => Operation::RemoveFolder,
             _ => Operation::Delete,
         };
-        let opens = match attributes.file_type {
-            FileType::Folder => permissions.allow(Operation::List, &path),
-            FileType::File => permissions.reads(&path),
-            FileType::Link | FileType::Other => permissions.allow(Operation::Read, &path),
+        let can_open = match attributes.file_type {
+            FileType::Folder => permissions.allows(Operation::List, &path),
+            FileType::File => permissions.can_read(&path),
+            FileType::Link | FileType::Other => permissions.allows(Operation::Read, &path),
         };
-        // Who may only see what is in a folder would get nothing of it.
-        let reads = opens && (kind != "folder" || permissions.allow_within(Operation::Read, &path));
+        // Downloading a folder is pointless if the account can list it but not read anything in it.
+        let can_download = can_open && (kind != "folder" || permissions.allows_within(Operation::Read, &path));
         let letters = [
-            reads.then_some('r'),
-            permissions.allow(Operation::Rename, &path).then_some('n'),
-            permissions.allow(remove, &path).then_some('d'),
+            can_download.then_some('r'),
+            permissions.allows(Operation::Rename, &path).then_some('n'),
+            permissions.allows(remove, &path).then_some('d'),
         ];
         Some(Row {
             name: &entry.name,
             encoded_path,
             kind,
-            href: href.filter(|_| opens),
-            may: letters.into_iter().flatten().collect(),
+            href: href.filter(|_| can_open),
+            actions: letters.into_iter().flatten().collect(),
             bytes: attributes.size,
             size,
             modified: attributes.modified,
         })
     }
 
-    /// Returns the link and the label of each neighbouring page. A large folder is paged by name instead of by number.
+    /// Returns the link and the label of each adjacent page. A large folder is paged by name instead of by number.
     fn page_links(&self) -> Vec<(String, &'static str)> {
-        let (gathered, first) = (&self.gathered, self.first_page());
-        let previous = match (gathered.large, gathered.page) {
-            (true, _) if self.wish.after.is_some() => Some((first.clone(), "First page")),
+        let (listing, first) = (&self.listing, self.first_page());
+        let previous = match (listing.is_large, listing.page) {
+            (true, _) if self.options.after.is_some() => Some((first.clone(), "First page")),
             (false, page @ 1..) => Some((format!("{first}&page={page}"), "Previous page")),
             _ => None,
         };
-        let next = gathered.more.then(|| {
-            let href = if gathered.large {
-                let last = gathered.rows.last().map(|entry| encode(&entry.name));
+        let next = listing.has_more.then(|| {
+            let href = if listing.is_large {
+                let last = listing.rows.last().map(|entry| encode(&entry.name));
                 format!("{first}&after={}", last.unwrap_or_default())
             } else {
-                format!("{first}&page={}", gathered.page + 2)
+                format!("{first}&page={}", listing.page + 2)
             };
             (href, "Next page")
         });
@@ -277,21 +289,21 @@ impl Folder<'_> {
     }
 }
 
-fn order(descending: bool) -> &'static str {
+fn order_param(descending: bool) -> &'static str {
     if descending { "desc" } else { "asc" }
 }
 
-fn word(sort: Sort) -> &'static str {
-    let found = Sort::ALL.iter().find(|(of, _, _)| *of == sort);
-    found.map_or("name", |(_, word, _)| word)
+fn sort_param(sort: SortKey) -> &'static str {
+    let column = SortKey::ALL.iter().find(|(candidate, _, _)| *candidate == sort);
+    column.map_or("name", |(_, param, _)| param)
 }
 
-/// A number with a comma after each thousand.
-fn grouped(number: impl Display) -> String {
+/// Formats a number with thousands separators.
+fn format_count(number: impl Display) -> String {
     let digits = number.to_string();
     let mut text = String::with_capacity(digits.len() * 4 / 3);
-    for (at, digit) in digits.chars().enumerate() {
-        if at > 0 && (digits.len() - at).is_multiple_of(3) {
+    for (index, digit) in digits.chars().enumerate() {
+        if index > 0 && (digits.len() - index).is_multiple_of(3) {
             text.push(',');
         }
         text.push(digit);
@@ -299,8 +311,8 @@ fn grouped(number: impl Display) -> String {
     text
 }
 
-/// Bytes as people say them.
-fn size(bytes: u64) -> String {
+/// Formats a size with decimal units, such as `1.2 MB`.
+fn format_size(bytes: u64) -> String {
     const UNITS: [&str; 6] = ["kB", "MB", "GB", "TB", "PB", "EB"];
     if bytes < 1000 {
         return format!("{bytes} B");
@@ -323,7 +335,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sizes_are_short_and_numbers_legible() {
+    fn formats_sizes_and_counts() {
         for (bytes, expected) in [
             (0, "0 B"),
             (999, "999 B"),
@@ -334,10 +346,10 @@ mod tests {
             (1 << 40, "1.0 TB"),
             (u64::MAX, "18.4 EB"),
         ] {
-            assert_eq!(size(bytes), expected);
+            assert_eq!(format_size(bytes), expected);
         }
         for (number, expected) in [(0, "0"), (1000, "1,000"), (1_234_567, "1,234,567")] {
-            assert_eq!(grouped(number), expected);
+            assert_eq!(format_count(number), expected);
         }
     }
 }

@@ -10,12 +10,12 @@ use super::assets;
 use crate::connection::Connection;
 use crate::response::{self, Response};
 
-/// What a page of ours may do: nothing but what its own scripts and styles do with this server.
-pub const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' blob:; \
+/// The Content Security Policy of all pages. It allows only this origin's scripts, styles and connections.
+pub const CONTENT_SECURITY_POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' blob:; \
                           connect-src 'self'; form-action 'self'; frame-src 'self' blob:; base-uri 'none'; \
                           frame-ancestors 'none'";
 
-/// Characters that are not seen, or that turn round what stands after them.
+/// Returns whether a character is invisible or changes the text direction.
 fn is_hidden(character: char) -> bool {
     character.is_control()
         || matches!(character,
@@ -23,18 +23,18 @@ fn is_hidden(character: char) -> bool {
             | '\u{2060}'..='\u{206f}' | '\u{feff}' | '\u{fff9}'..='\u{fffb}' | '\u{e0000}'..='\u{e007f}')
 }
 
-/// A name as text: what is not UTF-8 is replaced, what is not seen is named.
-pub fn plain(name: impl AsRef<[u8]>) -> String {
+/// Converts a name for display. Invalid UTF-8 is replaced, and invisible characters are shown as code points.
+pub fn display_name(name: impl AsRef<[u8]>) -> String {
     let name = name.as_ref();
-    let mut shown = String::with_capacity(name.len());
+    let mut text = String::with_capacity(name.len());
     for character in String::from_utf8_lossy(name).chars() {
         if is_hidden(character) {
-            shown.push_str(&format!("\u{27e8}U+{:04X}\u{27e9}", u32::from(character)));
+            text.push_str(&format!("\u{27e8}U+{:04X}\u{27e9}", u32::from(character)));
         } else {
-            shown.push(character);
+            text.push(character);
         }
     }
-    shown
+    text
 }
 
 /// The data that `base.html` needs. Every page has it in a field named `layout`.
@@ -47,8 +47,8 @@ pub(super) struct Layout<'a> {
 
 impl<'a> Layout<'a> {
     pub(super) fn new(connection: &Connection, account: Option<&'a Name>) -> Self {
-        let name = connection.spoken().portal_name;
-        let portal = (!name.is_empty()).then(|| plain(name));
+        let name = connection.http_settings().portal_name;
+        let portal = (!name.is_empty()).then(|| display_name(name));
         Self { portal, account }
     }
 
@@ -67,15 +67,15 @@ pub(super) fn render(page: &impl Template, status: StatusCode) -> Response {
             return response::empty(StatusCode::INTERNAL_SERVER_ERROR);
         }
     };
-    let mut answer = response::with(status, response::whole(html));
-    response::set(&mut answer, header::CONTENT_TYPE, "text/html; charset=utf-8");
-    response::set(&mut answer, header::CACHE_CONTROL, "no-store");
-    response::set(&mut answer, header::CONTENT_SECURITY_POLICY, POLICY);
-    // Not `no-referrer`: then forms would not say where they come from.
-    response::set(&mut answer, header::REFERRER_POLICY, "same-origin");
+    let mut response = response::with_body(status, response::full_body(html));
+    response::set_header(&mut response, header::CONTENT_TYPE, "text/html; charset=utf-8");
+    response::set_header(&mut response, header::CACHE_CONTROL, "no-store");
+    response::set_header(&mut response, header::CONTENT_SECURITY_POLICY, CONTENT_SECURITY_POLICY);
+    // With `no-referrer`, browsers would omit the origin from form submissions, and the CSRF check needs it.
+    response::set_header(&mut response, header::REFERRER_POLICY, "same-origin");
     let resource = http::HeaderName::from_static("cross-origin-resource-policy");
-    response::set(&mut answer, resource, "same-origin");
-    answer
+    response::set_header(&mut response, resource, "same-origin");
+    response
 }
 
 #[cfg(test)]
@@ -95,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_in_a_text_becomes_markup() {
+    fn escapes_markup() {
         for (text, expected) in [
             ("plain", "plain"),
             (
@@ -110,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn what_hides_in_a_name_is_shown_and_turns_nothing_round() {
+    fn reveals_hidden_and_bidi_characters() {
         for (name, expected) in [
             (
                 "harmless\u{202e}gpj.exe".as_bytes(),

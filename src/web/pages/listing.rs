@@ -1,7 +1,8 @@
-//! Which entries of a folder a page shows: sorted where it is small enough, by name page after page where it is not; and
-//! what a search finds in it and below. Memory is bounded by [`SORTED_ENTRIES_MAX`], whatever the folder holds.
+//! Selects the entries for a folder page and implements recursive search.
 //!
-//! A large folder is read once for many pages: what follows one is kept with what the file API keeps.
+//! A folder with up to [`MAX_SORTED_ENTRIES`] entries is sorted as requested. A larger one is paged in name order, so
+//! memory use is bounded for any folder size. The upcoming pages of a large folder are stored in the file API's page
+//! cache, so that one scan serves many pages.
 
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, VecDeque};
@@ -14,26 +15,26 @@ use bytes::Bytes;
 use tokio::time::Instant;
 
 use crate::connection::Connection;
-use crate::files::Part;
+use crate::files::EntryBatch;
 use crate::limits::{
-    AHEAD_ENTRIES, ENTRIES_PER_STEP, FILTER_BYTES_MAX, FOUND_NAMES_BYTES_MAX, PAGE_ROWS, SEARCH_MAX,
-    SEARCHED_ENTRIES_MAX, SEARCHED_FOLDERS_MAX, SORTED_ENTRIES_MAX,
+    LISTING_BATCH_ENTRIES, MAX_FILTER_BYTES, MAX_SEARCH_ENTRIES, MAX_SEARCH_FOLDERS, MAX_SEARCH_RESULT_BYTES,
+    MAX_SORTED_ENTRIES, PAGE_CACHE_ENTRIES, PAGE_ROWS, SEARCH_TIMEOUT,
 };
 use crate::uri::Query;
 
-/// By what a folder is sorted.
+/// The column that a listing is sorted by.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Sort {
-    /// Without regard to upper and lower case.
+pub(super) enum SortKey {
+    /// The name, ignoring case.
     Name,
-    /// In bytes.
+    /// The size in bytes.
     Size,
-    /// By the last change.
+    /// The modification time.
     Modified,
 }
 
-impl Sort {
-    /// All, in the order of the columns, with their words in links.
+impl SortKey {
+    /// Every key with its query parameter value and column label, in column order.
     pub(super) const ALL: [(Self, &str, &str); 3] = [
         (Self::Name, "name", "Name"),
         (Self::Size, "size", "Size"),
@@ -41,31 +42,31 @@ impl Sort {
     ];
 }
 
-/// What a page was asked to show.
+/// The sort order, search term and page that a request selects.
 #[derive(Debug, Clone)]
-pub(super) struct Wish {
-    pub(super) sort: Sort,
+pub(super) struct ListOptions {
+    pub(super) sort: SortKey,
     pub(super) descending: bool,
-    /// Part of a name, which is searched for in the folders below too; empty: all.
+    /// A substring to search for in names, including in subfolders. Empty if this is not a search.
     pub(super) filter: String,
-    /// From 0.
+    /// The zero-based page number.
     pub(super) page: usize,
-    /// In a large folder: names after this one.
+    /// For a large folder, the name after which the page starts.
     pub(super) after: Option<Vec<u8>>,
 }
 
-impl Wish {
-    /// What a query says; what makes no sense in it is left out.
-    pub(super) fn of(query: &Query) -> Self {
+impl ListOptions {
+    /// Parses the query parameters, using defaults for invalid values.
+    pub(super) fn from_query(query: &Query) -> Self {
         let text = |name| String::from_utf8_lossy(query.get(name).unwrap_or_default()).into_owned();
-        let word = text("sort");
-        let sort = Sort::ALL.iter().find(|(_, of, _)| *of == word);
+        let sort_param = text("sort");
+        let sort = SortKey::ALL.iter().find(|(_, param, _)| *param == sort_param);
         let mut filter = text("q").trim().to_owned();
-        while filter.len() > FILTER_BYTES_MAX {
+        while filter.len() > MAX_FILTER_BYTES {
             filter.pop();
         }
         Self {
-            sort: sort.map_or(Sort::Name, |(sort, _, _)| *sort),
+            sort: sort.map_or(SortKey::Name, |(sort, _, _)| *sort),
             descending: text("order") == "desc",
             filter,
             page: text("page").parse::<usize>().unwrap_or(1).saturating_sub(1),
@@ -74,269 +75,289 @@ impl Wish {
     }
 }
 
-/// What a page shows.
+/// The rows and totals of one page.
 #[derive(Debug, Default)]
-pub(super) struct Gathered {
-    /// Those found below have the path from the folder as their name.
+pub(super) struct ListingPage {
+    /// The name of an entry found in a subfolder is its path relative to the listed folder.
     pub(super) rows: Vec<Entry>,
-    /// How many entries fit the filter.
-    pub(super) fitting: usize,
-    /// How many were looked at.
-    pub(super) all: usize,
-    /// Folders below were looked through.
-    pub(super) below: bool,
-    /// And others were not.
-    pub(super) partly: bool,
-    /// It is too large to be sorted; `rows` are by name.
-    pub(super) large: bool,
-    /// More follow.
-    pub(super) more: bool,
-    /// The page that was shown; another than wished where that would be empty.
+    /// The number of entries that match the filter.
+    pub(super) matched: usize,
+    /// The number of entries scanned.
+    pub(super) scanned: usize,
+    /// Whether subfolders were searched.
+    pub(super) searched_subfolders: bool,
+    /// Whether the search skipped some subfolders because it reached a limit.
+    pub(super) incomplete: bool,
+    /// Whether there are too many entries to sort. If so, `rows` is in name order.
+    pub(super) is_large: bool,
+    /// Whether there is a next page.
+    pub(super) has_more: bool,
+    /// The zero-based page number. A request beyond the end gets the last page.
     pub(super) page: usize,
-    /// What follows the rows of a large folder.
-    rest: Option<Part>,
+    /// For a large folder, the entries after `rows`, to be cached.
+    rest: Option<EntryBatch>,
 }
 
-impl Gathered {
-    /// The next rows of a large folder.
-    fn large(mut part: Part, rows_max: usize) -> Self {
-        let count = rows_max.min(part.entries.len());
+impl ListingPage {
+    /// Takes the next page of a large folder from `batch`.
+    fn from_batch(mut batch: EntryBatch, max_rows: usize) -> Self {
+        let count = max_rows.min(batch.entries.len());
         Self {
-            rows: part.entries.drain(..count).collect(),
-            fitting: part.all,
-            all: part.all,
-            large: true,
-            more: part.more || !part.entries.is_empty(),
-            rest: Some(part),
+            rows: batch.entries.drain(..count).collect(),
+            matched: batch.total,
+            scanned: batch.total,
+            is_large: true,
+            has_more: batch.has_more || !batch.entries.is_empty(),
+            rest: Some(batch),
             ..Self::default()
         }
     }
 }
 
-/// The folder of a page, and who looks at it.
-pub(super) struct RequestContext<'a> {
+/// The folder to list and the session that requests it.
+pub(super) struct ListContext<'a> {
     pub(super) connection: &'a Connection,
     pub(super) session: &'a Arc<Session>,
     pub(super) path: &'a VirtualPath,
-    /// What it was before it was listed.
+    /// The folder's attributes from before it was listed.
     pub(super) attributes: &'a Attributes,
     pub(super) permissions: &'a Permissions,
 }
 
-/// What the page shows: what the page before has left for it, or else what is read now.
-pub(super) async fn gather(asked: &RequestContext<'_>, listing: Listing, wish: &Wish) -> Result<Gathered, VfsError> {
-    let (service, session) = (&asked.connection.service, asked.session.id);
-    if !wish.filter.is_empty() {
-        return read(asked, listing, wish).await;
+/// Returns the requested page, from the page cache if possible.
+pub(super) async fn load_page(
+    context: &ListContext<'_>,
+    listing: Listing,
+    options: &ListOptions,
+) -> Result<ListingPage, VfsError> {
+    let (service, session) = (&context.connection.service, context.session.id);
+    if !options.filter.is_empty() {
+        return scan(context, listing, options).await;
     }
-    let after = wish.after.as_deref();
-    let kept = after.and_then(|after| service.ahead.take(session, asked.path, after, asked.attributes));
-    // The file API keeps what follows in folders that are sorted here.
-    let kept = kept.filter(|part| part.all > SORTED_ENTRIES_MAX && (part.entries.len() >= PAGE_ROWS || !part.more));
-    let mut gathered = match kept {
-        Some(part) => Gathered::large(part, PAGE_ROWS),
-        None => read(asked, listing, wish).await?,
+    let after = options.after.as_deref();
+    let cached = after.and_then(|after| {
+        service
+            .page_cache
+            .take(session, context.path, after, context.attributes)
+    });
+    // The file API also caches folders that are small enough to be sorted here. Ignore those batches.
+    let cached = cached
+        .filter(|batch| batch.total > MAX_SORTED_ENTRIES && (batch.entries.len() >= PAGE_ROWS || !batch.has_more));
+    let mut page = match cached {
+        Some(batch) => ListingPage::from_batch(batch, PAGE_ROWS),
+        None => scan(context, listing, options).await?,
     };
-    if let (Some(rest), Some(last)) = (gathered.rest.take(), gathered.rows.last())
-        && !asked.permissions.has_mounts_in(asked.path)
+    if let (Some(rest), Some(last)) = (page.rest.take(), page.rows.last())
+        && !context.permissions.has_mounts_in(context.path)
     {
         let now = service.node.clock.now();
-        service.ahead.keep(session, asked.path, &last.name, rest, now);
+        service.page_cache.insert(session, context.path, &last.name, rest, now);
     }
-    Ok(gathered)
+    Ok(page)
 }
 
-/// Reads the folder to its end, and with a filter the folders below as far as the bounds allow: who looks for a file
-/// seldom knows where it is.
-async fn read(asked: &RequestContext<'_>, listing: Listing, wish: &Wish) -> Result<Gathered, VfsError> {
-    let mut gathering = Gathering::new(wish, asked.attributes, SORTED_ENTRIES_MAX, PAGE_ROWS);
-    let until = Instant::now() + SEARCH_MAX;
-    gathering.read(listing, b"", None).await?;
-    for _ in 0..SEARCHED_FOLDERS_MAX {
-        let Some(within) = gathering.folders.pop_front() else {
+/// Reads the entire folder. A search also covers subfolders up to the search limits, because users rarely know which
+/// folder a file is in.
+async fn scan(context: &ListContext<'_>, listing: Listing, options: &ListOptions) -> Result<ListingPage, VfsError> {
+    let mut builder = PageBuilder::new(options, context.attributes, MAX_SORTED_ENTRIES, PAGE_ROWS);
+    let deadline = Instant::now() + SEARCH_TIMEOUT;
+    builder.read_folder(listing, b"", None).await?;
+    for _ in 0..MAX_SEARCH_FOLDERS {
+        let Some(relative_path) = builder.pending_folders.pop_front() else {
             break;
         };
-        gathering.below = true;
-        let Ok(path) = VirtualPath::resolve(asked.path, &within) else {
+        builder.searched_subfolders = true;
+        let Ok(path) = VirtualPath::resolve(context.path, &relative_path) else {
             continue;
         };
-        // What may not be seen, or went meanwhile, holds nothing for this person.
-        if let Ok(listing) = asked.connection.vfs.list(asked.session, &path).await {
-            let _ = gathering.read(listing, &within, Some(until)).await;
+        // Skip subfolders that the account cannot list or that no longer exist.
+        if let Ok(listing) = context.connection.vfs.list(context.session, &path).await {
+            let _ = builder.read_folder(listing, &relative_path, Some(deadline)).await;
         }
     }
-    gathering.partly |= !gathering.folders.is_empty();
-    Ok(gathering.finish())
+    builder.incomplete |= !builder.pending_folders.is_empty();
+    Ok(builder.finish())
 }
 
-struct Gathering<'a> {
-    wish: &'a Wish,
+struct PageBuilder<'a> {
+    options: &'a ListOptions,
     folder: &'a Attributes,
     filter: String,
-    sorted_max: usize,
-    rows_max: usize,
-    held: Vec<Entry>,
-    /// Once there were too many: the first by name after the wish's `after`, for this page and those that follow.
-    first: Option<BTreeMap<Bytes, Attributes>>,
-    /// Others follow them.
-    beyond: bool,
-    fitting: usize,
-    /// Of the names of those.
-    bytes: usize,
-    all: usize,
-    /// Folders below that a search has yet to look through.
-    folders: VecDeque<Bytes>,
-    below: bool,
-    partly: bool,
+    max_sorted: usize,
+    max_rows: usize,
+    entries: Vec<Entry>,
+    /// Replaces `entries` once there are too many to sort. Holds the first entries in name order after `options.after`,
+    /// for this page and the following ones.
+    by_name: Option<BTreeMap<Bytes, Attributes>>,
+    /// Whether further entries follow those in `by_name`.
+    has_more: bool,
+    matched: usize,
+    /// The total length of the matching names.
+    name_bytes: usize,
+    scanned: usize,
+    /// Subfolders that have not been searched yet.
+    pending_folders: VecDeque<Bytes>,
+    searched_subfolders: bool,
+    incomplete: bool,
 }
 
-impl<'a> Gathering<'a> {
-    fn new(wish: &'a Wish, folder: &'a Attributes, sorted_max: usize, rows_max: usize) -> Self {
+impl<'a> PageBuilder<'a> {
+    fn new(options: &'a ListOptions, folder: &'a Attributes, max_sorted: usize, max_rows: usize) -> Self {
         Self {
-            wish,
+            options,
             folder,
-            filter: wish.filter.to_lowercase(),
-            sorted_max,
-            rows_max,
-            held: Vec::new(),
-            first: None,
-            beyond: false,
-            fitting: 0,
-            bytes: 0,
-            all: 0,
-            folders: VecDeque::new(),
-            below: false,
-            partly: false,
+            filter: options.filter.to_lowercase(),
+            max_sorted,
+            max_rows,
+            entries: Vec::new(),
+            by_name: None,
+            has_more: false,
+            matched: 0,
+            name_bytes: 0,
+            scanned: 0,
+            pending_folders: VecDeque::new(),
+            searched_subfolders: false,
+            incomplete: false,
         }
     }
 
-    /// Reads the folder that has the path `within` from the top; one below the top no longer than `until`.
-    async fn read(&mut self, mut listing: Listing, within: &[u8], until: Option<Instant>) -> Result<(), VfsError> {
+    /// Adds the entries of the folder at `relative_path`. For a subfolder, `deadline` is set, and reading stops when it
+    /// or another search limit is reached.
+    async fn read_folder(
+        &mut self,
+        mut listing: Listing,
+        relative_path: &[u8],
+        deadline: Option<Instant>,
+    ) -> Result<(), VfsError> {
         loop {
-            let enough = self.all >= SEARCHED_ENTRIES_MAX || self.bytes >= FOUND_NAMES_BYTES_MAX;
-            if until.is_some_and(|until| enough || Instant::now() >= until) {
-                self.partly = true;
-                self.folders.clear();
+            let limit_reached = self.scanned >= MAX_SEARCH_ENTRIES || self.name_bytes >= MAX_SEARCH_RESULT_BYTES;
+            if deadline.is_some_and(|deadline| limit_reached || Instant::now() >= deadline) {
+                self.incomplete = true;
+                self.pending_folders.clear();
                 return Ok(());
             }
-            let entries = listing.next(ENTRIES_PER_STEP).await?;
-            if entries.is_empty() {
+            let chunk = listing.next(LISTING_BATCH_ENTRIES).await?;
+            if chunk.is_empty() {
                 return Ok(());
             }
-            for mut entry in entries {
-                if !within.is_empty() {
-                    entry.name = [within, &entry.name].join(&b'/').into();
+            for mut entry in chunk {
+                if !relative_path.is_empty() {
+                    entry.name = [relative_path, &entry.name].join(&b'/').into();
                 }
                 if !self.filter.is_empty() && entry.attributes.file_type == FileType::Folder {
-                    match self.folders.len() < SEARCHED_FOLDERS_MAX {
-                        true => self.folders.push_back(entry.name.clone()),
-                        false => self.partly = true,
+                    match self.pending_folders.len() < MAX_SEARCH_FOLDERS {
+                        true => self.pending_folders.push_back(entry.name.clone()),
+                        false => self.incomplete = true,
                     }
                 }
-                self.put(entry);
+                self.add(entry);
             }
         }
     }
 
-    fn put(&mut self, entry: Entry) {
-        self.all += 1;
-        let own = entry.name.rsplit(|byte| *byte == b'/').next().unwrap_or_default();
-        let fits = self.filter.is_empty() || lower(own).contains(&self.filter);
-        if !fits {
+    fn add(&mut self, entry: Entry) {
+        self.scanned += 1;
+        let file_name = entry.name.rsplit(|byte| *byte == b'/').next().unwrap_or_default();
+        let is_match = self.filter.is_empty() || lowercase(file_name).contains(&self.filter);
+        if !is_match {
             return;
         }
-        self.fitting += 1;
-        self.bytes += entry.name.len();
-        if self.first.is_none() {
-            self.held.push(entry);
-            if self.held.len() > self.sorted_max {
-                self.first = Some(BTreeMap::new());
-                for entry in std::mem::take(&mut self.held) {
-                    self.put_large(entry);
+        self.matched += 1;
+        self.name_bytes += entry.name.len();
+        if self.by_name.is_none() {
+            self.entries.push(entry);
+            if self.entries.len() > self.max_sorted {
+                self.by_name = Some(BTreeMap::new());
+                for entry in std::mem::take(&mut self.entries) {
+                    self.add_by_name(entry);
                 }
             }
         } else {
-            self.put_large(entry);
+            self.add_by_name(entry);
         }
     }
 
-    fn put_large(&mut self, entry: Entry) {
-        let Some(first) = &mut self.first else { return };
-        if self.wish.after.as_ref().is_some_and(|after| *entry.name <= **after) {
+    fn add_by_name(&mut self, entry: Entry) {
+        let Some(by_name) = &mut self.by_name else { return };
+        if self.options.after.as_ref().is_some_and(|after| *entry.name <= **after) {
             return;
         }
-        let full = first.len() >= AHEAD_ENTRIES;
-        self.beyond |= full;
-        if full && first.last_key_value().is_some_and(|(last, _)| *last <= entry.name) {
+        let full = by_name.len() >= PAGE_CACHE_ENTRIES;
+        self.has_more |= full;
+        if full && by_name.last_key_value().is_some_and(|(last, _)| *last <= entry.name) {
             return;
         }
-        first.insert(entry.name, entry.attributes);
+        by_name.insert(entry.name, entry.attributes);
         if full {
-            first.pop_last();
+            by_name.pop_last();
         }
     }
 
-    fn finish(self) -> Gathered {
-        let (fitting, all, rows_max) = (self.fitting, self.all, self.rows_max);
-        let (below, partly) = (self.below, self.partly);
-        if let Some(first) = self.first {
-            let entries = first.into_iter().map(|(name, attributes)| Entry { name, attributes });
-            let part = Part::new(entries.collect(), self.beyond, all, self.folder);
-            return Gathered {
-                fitting,
-                below,
-                partly,
-                ..Gathered::large(part, rows_max)
+    fn finish(self) -> ListingPage {
+        let (matched, scanned, max_rows) = (self.matched, self.scanned, self.max_rows);
+        let (searched_subfolders, incomplete) = (self.searched_subfolders, self.incomplete);
+        if let Some(by_name) = self.by_name {
+            let sorted = by_name.into_iter().map(|(name, attributes)| Entry { name, attributes });
+            let batch = EntryBatch::new(sorted.collect(), self.has_more, scanned, self.folder);
+            return ListingPage {
+                matched,
+                searched_subfolders,
+                incomplete,
+                ..ListingPage::from_batch(batch, max_rows)
             };
         }
-        let mut held: Vec<(String, Entry)> = self.held.into_iter().map(|entry| (lower(&entry.name), entry)).collect();
-        held.sort_by(|a, b| order(self.wish, a, b));
-        let page = self.wish.page.min(fitting.saturating_sub(1) / rows_max);
-        let rows = held.into_iter().map(|(_, entry)| entry).skip(page * rows_max);
-        Gathered {
-            rows: rows.take(rows_max).collect(),
-            fitting,
-            all,
-            below,
-            partly,
-            large: false,
-            more: (page + 1) * rows_max < fitting,
+        let mut entries: Vec<(String, Entry)> = self
+            .entries
+            .into_iter()
+            .map(|entry| (lowercase(&entry.name), entry))
+            .collect();
+        entries.sort_by(|a, b| compare_entries(self.options, a, b));
+        let page = self.options.page.min(matched.saturating_sub(1) / max_rows);
+        let rows = entries.into_iter().map(|(_, entry)| entry).skip(page * max_rows);
+        ListingPage {
+            rows: rows.take(max_rows).collect(),
+            matched,
+            scanned,
+            searched_subfolders,
+            incomplete,
+            is_large: false,
+            has_more: (page + 1) * max_rows < matched,
             page,
             rest: None,
         }
     }
 }
 
-fn lower(name: &[u8]) -> String {
+fn lowercase(name: &[u8]) -> String {
     String::from_utf8_lossy(name).to_lowercase()
 }
 
-/// Folders stand first, whatever the order.
-fn order(wish: &Wish, a: &(String, Entry), b: &(String, Entry)) -> Ordering {
+/// Compares two entries by the requested key. Folders come first in both directions.
+fn compare_entries(options: &ListOptions, a: &(String, Entry), b: &(String, Entry)) -> Ordering {
     let is_file = |entry: &Entry| entry.attributes.file_type != FileType::Folder;
     let kind = is_file(&a.1).cmp(&is_file(&b.1));
-    let by_name = || natural(&a.0, &b.0).then_with(|| a.1.name.cmp(&b.1.name));
-    let by_wish = match wish.sort {
-        Sort::Name => by_name(),
-        Sort::Size if is_file(&a.1) && is_file(&b.1) => a.1.attributes.size.cmp(&b.1.attributes.size),
-        Sort::Size => Ordering::Equal,
-        Sort::Modified => a.1.attributes.modified.cmp(&b.1.attributes.modified),
+    let by_name = || natural_cmp(&a.0, &b.0).then_with(|| a.1.name.cmp(&b.1.name));
+    let by_key = match options.sort {
+        SortKey::Name => by_name(),
+        SortKey::Size if is_file(&a.1) && is_file(&b.1) => a.1.attributes.size.cmp(&b.1.attributes.size),
+        SortKey::Size => Ordering::Equal,
+        SortKey::Modified => a.1.attributes.modified.cmp(&b.1.attributes.modified),
     };
-    let by_wish = if wish.descending { by_wish.reverse() } else { by_wish };
-    kind.then(by_wish).then_with(by_name)
+    let by_key = if options.descending { by_key.reverse() } else { by_key };
+    kind.then(by_key).then_with(by_name)
 }
 
-/// Numbers in names count as numbers: `a2` stands before `a10`.
-fn natural(a: &str, b: &str) -> Ordering {
-    let alike = alike(a, b);
-    let (mut a, mut b) = (&a[alike..], &b[alike..]);
+/// Compares names in natural order, so that `a2` sorts before `a10`.
+fn natural_cmp(a: &str, b: &str) -> Ordering {
+    let prefix_len = shared_prefix_len(a, b);
+    let (mut a, mut b) = (&a[prefix_len..], &b[prefix_len..]);
     loop {
         let (Some(left), Some(right)) = (a.chars().next(), b.chars().next()) else {
             return a.len().cmp(&b.len());
         };
         if left.is_ascii_digit() && right.is_ascii_digit() {
-            let (first, rest_a) = number(a);
-            let (second, rest_b) = number(b);
+            let (first, rest_a) = split_number(a);
+            let (second, rest_b) = split_number(b);
             let by_number = first.len().cmp(&second.len()).then_with(|| first.cmp(second));
             if by_number != Ordering::Equal {
                 return by_number;
@@ -351,18 +372,21 @@ fn natural(a: &str, b: &str) -> Ordering {
     }
 }
 
-/// Bytes that begin both texts and end with neither a part of a character nor a digit. Paths below one folder have most
-/// of their bytes in common, and whole pieces are compared far faster than characters.
-fn alike(a: &str, b: &str) -> usize {
-    const PIECE: usize = 32;
-    let pieces = a.as_bytes().chunks_exact(PIECE).zip(b.as_bytes().chunks_exact(PIECE));
-    let same = &a[..a.floor_char_boundary(PIECE * pieces.take_while(|(a, b)| a == b).count())];
-    same.trim_end_matches(|character: char| character.is_ascii_digit())
+/// Returns the length of a shared prefix that can be skipped when comparing. It ends at a character boundary and not
+/// after a digit.
+///
+/// Paths in the same folder have long shared prefixes, and comparing chunks is much faster than comparing characters.
+fn shared_prefix_len(a: &str, b: &str) -> usize {
+    const CHUNK: usize = 32;
+    let chunks = a.as_bytes().chunks_exact(CHUNK).zip(b.as_bytes().chunks_exact(CHUNK));
+    let prefix = &a[..a.floor_char_boundary(CHUNK * chunks.take_while(|(a, b)| a == b).count())];
+    prefix
+        .trim_end_matches(|character: char| character.is_ascii_digit())
         .len()
 }
 
-/// The digits at the beginning, without leading zeros, and the rest.
-fn number(text: &str) -> (&str, &str) {
+/// Splits `text` into its leading digits, without leading zeros, and the rest.
+fn split_number(text: &str) -> (&str, &str) {
     let end = text
         .find(|character: char| !character.is_ascii_digit())
         .unwrap_or(text.len());
@@ -388,16 +412,16 @@ mod tests {
                 accessed: UnixMillis(0),
                 modified: UnixMillis(i64::try_from(size).unwrap()),
                 links: 1,
-                mark: 0,
+                version_tag: 0,
                 partial: false,
             },
         }
     }
 
-    fn shown(query: &str, sorted_max: usize, rows_max: usize) -> (Vec<String>, Gathered) {
-        let wish = Wish::of(&Query::parse(Some(query)).unwrap());
+    fn build_page(query: &str, max_sorted: usize, max_rows: usize) -> (Vec<String>, ListingPage) {
+        let options = ListOptions::from_query(&Query::parse(Some(query)).unwrap());
         let folder = entry("", FileType::Folder, 0).attributes;
-        let mut gathering = Gathering::new(&wish, &folder, sorted_max, rows_max);
+        let mut builder = PageBuilder::new(&options, &folder, max_sorted, max_rows);
         for (name, file_type, size) in [
             ("b10", FileType::File, 5),
             ("B2", FileType::File, 9),
@@ -405,18 +429,18 @@ mod tests {
             ("a", FileType::File, 7),
             ("Äpfel", FileType::File, 1),
         ] {
-            gathering.put(entry(name, file_type, size));
+            builder.add(entry(name, file_type, size));
         }
-        let gathered = gathering.finish();
-        let names = gathered
+        let page = builder.finish();
+        let names = page
             .rows
             .iter()
             .map(|row| String::from_utf8_lossy(&row.name).into_owned());
-        (names.collect(), gathered)
+        (names.collect(), page)
     }
 
     #[test]
-    fn a_folder_is_sorted_as_was_asked_with_folders_first() {
+    fn sorts_by_requested_key_with_folders_first() {
         for (query, expected) in [
             ("", "zoo a B2 b10 Äpfel"),
             ("order=desc", "zoo Äpfel b10 B2 a"),
@@ -426,54 +450,54 @@ mod tests {
             ("q=b", "B2 b10"),
             ("q=%C3%A4P", "Äpfel"),
         ] {
-            assert_eq!(shown(query, 9, 9).0.join(" "), expected, "{query}");
+            assert_eq!(build_page(query, 9, 9).0.join(" "), expected, "{query}");
         }
     }
 
     #[test]
-    fn what_begins_alike_is_sorted_by_the_rest_with_numbers_whole() {
+    fn natural_order_ignores_shared_prefix() {
         for length in 0..70 {
-            for (same, less, more) in [
+            for (same, less, greater) in [
                 ("x", "2", "10"),
                 ("1", "2", "10"),
                 ("1", "/", "2"),
                 ("é", "è", "é"),
                 ("é", "", "a"),
             ] {
-                let begins = same.repeat(length);
-                let (less, more) = (begins.clone() + less, begins + more);
-                assert_eq!(natural(&less, &more), Ordering::Less, "{less} {more}");
-                assert_eq!(natural(&more, &less), Ordering::Greater, "{less} {more}");
+                let prefix = same.repeat(length);
+                let (less, greater) = (prefix.clone() + less, prefix + greater);
+                assert_eq!(natural_cmp(&less, &greater), Ordering::Less, "{less} {greater}");
+                assert_eq!(natural_cmp(&greater, &less), Ordering::Greater, "{less} {greater}");
             }
         }
     }
 
     #[test]
-    fn pages_follow_one_another_and_none_is_empty() {
-        let (first, gathered) = shown("", 9, 2);
+    fn paginates_and_clamps_page_number() {
+        let (first, page) = build_page("", 9, 2);
         assert_eq!(
-            (first.join(" "), gathered.more, gathered.fitting),
+            (first.join(" "), page.has_more, page.matched),
             ("zoo a".to_owned(), true, 5)
         );
-        let (last, gathered) = shown("page=77", 9, 2);
+        let (last, page) = build_page("page=77", 9, 2);
         assert_eq!(
-            (last.join(" "), gathered.more, gathered.page),
+            (last.join(" "), page.has_more, page.page),
             ("Äpfel".to_owned(), false, 2)
         );
     }
 
     #[test]
-    fn a_folder_that_is_too_large_comes_by_name_page_after_page() {
-        let (first, gathered) = shown("sort=size", 3, 2);
+    fn pages_large_folder_by_name() {
+        let (first, page) = build_page("sort=size", 3, 2);
         assert_eq!(
-            (first.join(" "), gathered.large, gathered.more),
+            (first.join(" "), page.is_large, page.has_more),
             ("B2 a".to_owned(), true, true)
         );
-        let (second, gathered) = shown("after=a", 3, 2);
-        assert_eq!((second.join(" "), gathered.more), ("b10 zoo".to_owned(), true));
-        let (last, gathered) = shown("after=zoo", 3, 2);
+        let (second, page) = build_page("after=a", 3, 2);
+        assert_eq!((second.join(" "), page.has_more), ("b10 zoo".to_owned(), true));
+        let (last, page) = build_page("after=zoo", 3, 2);
         assert_eq!(
-            (last.join(" "), gathered.more, gathered.all),
+            (last.join(" "), page.has_more, page.scanned),
             ("Äpfel".to_owned(), false, 5)
         );
     }

@@ -1,17 +1,17 @@
-//! The file manager: pages for people, whole without a script where that is cheap, and better with the scripts in
-//! `assets`.
+//! The web client: server-rendered pages that work without JavaScript where practical and are enhanced by the scripts
+//! in `assets`.
 //!
-//! | Path | What is there |
+//! | Path | Purpose |
 //! |---|---|
-//! | `/files/...` | a folder; the path of a file leads to the file |
-//! | `/sign-in`, `/sign-out` | a cookie given and taken away |
-//! | `/account`, `/account/...` | the account's own page, and its forms |
-//! | `/assets/...` | scripts and styles |
+//! | `/files/...` | Lists a folder, or redirects to the download of a file. |
+//! | `/sign-in`, `/sign-out` | Sets and clears the session cookie. |
+//! | `/account`, `/account/...` | The account settings page and its forms. |
+//! | `/assets/...` | Scripts, styles and icons. |
 //!
-//! Each page says whose it is, and what it asks for is done for nobody else: another account may have signed in with the
-//! same browser since, in another tab.
+//! Each page includes its account name in the requests that it makes, and they are rejected for any other account. This
+//! matters when a different account signs in from another tab of the same browser.
 //!
-//! The cookie is left to `web_session`; what scripts ask for, to the file API.
+//! `web_session` manages the cookie. The scripts use the file API.
 
 mod account;
 mod assets;
@@ -31,14 +31,14 @@ use http::{Method, Request, StatusCode, header};
 use http_body_util::{BodyExt, Limited};
 use hyper::body::Incoming;
 
-use super::auth::{NoSession, other_account};
+use super::auth::{RequestAuthError, other_account_message};
 use super::connection::Connection;
-use super::limits::FORM_BYTES_MAX;
+use super::limits::MAX_FORM_BYTES;
 use super::response::{self, Response};
 use super::session_cache::SessionGuard;
 use super::uri::Query;
 use super::web_session::{self, WebSession};
-use html::{Layout, plain, render};
+use html::{Layout, display_name, render};
 
 #[derive(Template)]
 #[template(path = "message.html")]
@@ -63,10 +63,10 @@ struct RefreshPage<'a> {
     url: &'a str,
 }
 
-/// Answers one request for a page.
-pub async fn answer(connection: &Arc<Connection>, request: Request<Incoming>) -> Response {
+/// Handles one request to the web client.
+pub async fn handle(connection: &Arc<Connection>, request: Request<Incoming>) -> Response {
     let (head, body) = request.into_parts();
-    let looks = web_session::only_looks(&head.method);
+    let is_safe_method = web_session::is_safe_method(&head.method);
     let path = head.uri.path();
     let allowed = match path {
         "/sign-in" | "/account" => "GET, HEAD, POST",
@@ -79,128 +79,149 @@ pub async fn answer(connection: &Arc<Connection>, request: Request<Incoming>) ->
         _ => "GET, HEAD",
     };
     if !allowed.split(", ").any(|method| method == head.method.as_str()) {
-        return response::not_allowed(allowed);
+        return response::method_not_allowed(allowed);
     }
-    if !looks && !web_session::is_ours(connection, &head) {
-        let text = "A change must be asked for by a page of this server; this one was not.";
-        return said(connection, StatusCode::FORBIDDEN, "Not done", text);
+    if !is_safe_method && !web_session::is_same_origin(connection, &head) {
+        let text = "This request was blocked because it didn’t come from this site.";
+        return message_page(connection, StatusCode::FORBIDDEN, "Request blocked", text);
     }
-    let mut answer = match path {
-        "/sign-in" if looks => sign_in::page(connection, &head).await,
+    let mut response = match path {
+        "/sign-in" if is_safe_method => sign_in::get(connection, &head).await,
         "/sign-in" => sign_in::post(connection, body).await,
-        "/sign-out" => sign_in::out(connection, &head).await,
-        "/" => to("/files/"),
-        "/account" if looks => account::page(connection, &head).await,
-        "/account" => account::password(connection, &head, body).await,
+        "/sign-out" => sign_in::sign_out(connection, &head).await,
+        "/" => redirect("/files/"),
+        "/account" if is_safe_method => account::get(connection, &head).await,
+        "/account" => account::change_password(connection, &head, body).await,
         "/account/sessions" => sessions::end(connection, &head, body).await,
         "/account/keys" | "/account/tokens" | "/account/keys/delete" | "/account/tokens/delete" => {
-            credentials::change(connection, &head, body).await
+            credentials::post(connection, &head, body).await
         }
-        _ => match (assets::answer(path), path.strip_prefix("/files")) {
-            (Some(answer), _) => answer,
+        _ => match (assets::serve(path), path.strip_prefix("/files")) {
+            (Some(response), _) => response,
             (None, Some(rest)) if rest.is_empty() || rest.starts_with('/') => {
-                folder::page(connection, &head, rest).await
+                folder::get(connection, &head, rest).await
             }
-            _ => said(
+            _ => message_page(
                 connection,
                 StatusCode::NOT_FOUND,
-                "Not here",
-                "There is no page of this name.",
+                "Page not found",
+                "The page you’re looking for doesn’t exist.",
             ),
         },
     };
     if connection.is_secure() {
-        // Browsers complain of it where it comes by plain HTTP.
+        // Browsers log a warning if this header arrives over plain HTTP.
         let opener = http::HeaderName::from_static("cross-origin-opener-policy");
-        response::set(&mut answer, opener, "same-origin");
+        response::set_header(&mut response, opener, "same-origin");
     }
     match head.method {
-        Method::HEAD => answer.map(|_| response::nothing()),
-        _ => answer,
+        Method::HEAD => response.map(|_| response::empty_body()),
+        _ => response,
     }
 }
 
-/// To another page, by GET (303).
-fn to(place: &str) -> Response {
-    let mut answer = response::empty(StatusCode::SEE_OTHER);
-    response::set(&mut answer, header::LOCATION, place);
-    response::set(&mut answer, header::CACHE_CONTROL, "no-store");
-    answer
+/// Returns a 303 redirect to `location`.
+fn redirect(location: &str) -> Response {
+    let mut response = response::empty(StatusCode::SEE_OTHER);
+    response::set_header(&mut response, header::LOCATION, location);
+    response::set_header(&mut response, header::CACHE_CONTROL, "no-store");
+    response
 }
 
-/// A page that says one thing; `text` is plain.
-fn said(connection: &Connection, status: StatusCode, title: &str, text: &str) -> Response {
+/// Renders a page with a title and a plain-text message.
+fn message_page(connection: &Connection, status: StatusCode, title: &str, text: &str) -> Response {
     let layout = Layout::new(connection, None);
     render(&MessagePage { layout, title, text }, status)
 }
 
-/// A page of one account has asked for something, and `now` has signed in with its browser since.
-fn other(connection: &Connection, now: &Name) -> Response {
-    let (layout, text) = (Layout::new(connection, Some(now)), other_account(now));
+/// Renders the error page for a request from a stale tab, after `current` has signed in with the same browser.
+fn other_account_page(connection: &Connection, current: &Name) -> Response {
+    let (layout, text) = (Layout::new(connection, Some(current)), other_account_message(current));
     render(&OtherAccountPage { layout, text }, StatusCode::UNAUTHORIZED)
 }
 
-/// Whose page the link stands on that was followed; `None`: it does not say so, as only those to files do.
-fn link_of(head: &Parts) -> Option<Vec<u8>> {
+/// Returns the `of` query parameter, which names the account whose page contained the link. Only links to files have
+/// it.
+fn link_account(head: &Parts) -> Option<Vec<u8>> {
     Query::parse(head.uri.query()).ok()?.get("of").map(<[u8]>::to_vec)
 }
 
-/// Who asks for a page; an error is what is shown instead.
-async fn signed_in(connection: &Connection, head: &Parts) -> Result<(WebSession, Arc<SessionGuard>), Box<Response>> {
-    let of = link_of(head);
-    if of.is_some() && !web_session::is_ours(connection, head) {
-        // Somebody has passed the link on: it leads whoever opens it to the file of this name.
-        return Err(Box::new(to(head.uri.path())));
+/// Authenticates a page request by its cookie. On failure, returns the response to send instead.
+async fn require_session(
+    connection: &Connection,
+    head: &Parts,
+) -> Result<(WebSession, Arc<SessionGuard>), Box<Response>> {
+    let expected_account = link_account(head);
+    if expected_account.is_some() && !web_session::is_same_origin(connection, head) {
+        // The link was shared outside the web client. Drop the parameter, so that it opens the recipient's file at this
+        // path.
+        return Err(Box::new(redirect(head.uri.path())));
     }
-    let refused = match web_session::by_cookie(connection, &head.headers).await {
-        Ok((web, _)) if of.as_deref().is_some_and(|of| of != web.account.as_str().as_bytes()) => {
-            NoSession::Other(web.account)
+    let error = match web_session::authenticate_cookie(connection, &head.headers).await {
+        Ok((web_session, _))
+            if expected_account
+                .as_deref()
+                .is_some_and(|expected_account| expected_account != web_session.account.as_str().as_bytes()) =>
+        {
+            RequestAuthError::OtherAccount(web_session.account)
         }
-        Ok(found) => return Ok(found),
-        Err(refused) => refused,
+        Ok(session) => return Ok(session),
+        Err(error) => error,
     };
-    // What a form has sent is not sent again, and most places that take one show nothing.
-    let place = match web_session::only_looks(&head.method) {
-        true => head.uri.path_and_query().map_or("/files/", |place| place.as_str()),
+    // A form is not resubmitted after sign-in, and most form endpoints have no page, so return to the account page.
+    let next = match web_session::is_safe_method(&head.method) {
+        true => head.uri.path_and_query().map_or("/files/", |target| target.as_str()),
         false => "/account",
     };
-    let from_elsewhere = head
+    let from_other_origin = head
         .headers
         .get("sec-fetch-site")
         .is_some_and(|site| site == "cross-site" || site == "same-site");
-    Err(Box::new(match refused {
-        // Browsers do not send the cookie along with a link on a page of somebody else; from a page of ours they do.
-        NoSession::Nothing if from_elsewhere && head.method == Method::GET => {
+    Err(Box::new(match error {
+        // Browsers omit the cookie when following a link from another site, but send it when our own page reloads the
+        // URL.
+        RequestAuthError::NoCredentials if from_other_origin && head.method == Method::GET => {
             let layout = Layout::new(connection, None);
-            render(&RefreshPage { layout, url: place }, StatusCode::OK)
+            render(&RefreshPage { layout, url: next }, StatusCode::OK)
         }
-        NoSession::TooMany(text) => said(connection, StatusCode::TOO_MANY_REQUESTS, "Not now", text),
-        NoSession::Other(now) => other(connection, &now),
-        NoSession::Nothing => sign_in::Form::new(place).answer(connection, StatusCode::UNAUTHORIZED),
-        NoSession::Refused | NoSession::Over | NoSession::Forged => {
-            let mut form = sign_in::Form::new(place);
-            form.says = "You are signed in no more. Sign in again to go on.";
-            let mut answer = form.answer(connection, StatusCode::UNAUTHORIZED);
-            web_session::clear(connection, &mut answer);
-            answer
+        RequestAuthError::TooManySessions(text) => {
+            message_page(connection, StatusCode::TOO_MANY_REQUESTS, "Too many sessions", text)
+        }
+        RequestAuthError::OtherAccount(current) => other_account_page(connection, &current),
+        RequestAuthError::NoCredentials => {
+            sign_in::SignInForm::new(next).to_response(connection, StatusCode::UNAUTHORIZED)
+        }
+        RequestAuthError::InvalidCredentials | RequestAuthError::SessionExpired | RequestAuthError::CrossSite => {
+            let mut form = sign_in::SignInForm::new(next);
+            form.message = "Your session has expired. Sign in again to continue.";
+            let mut response = form.to_response(connection, StatusCode::UNAUTHORIZED);
+            web_session::clear_cookie(connection, &mut response);
+            response
         }
     }))
 }
 
-/// The fields of a form; an error is what is shown where it is too long, or no form.
-async fn fields(connection: &Connection, body: Incoming) -> Result<Query, Box<Response>> {
-    let text = "The form could not be read.";
-    let read = read(body).await;
-    read.ok_or_else(|| Box::new(said(connection, StatusCode::BAD_REQUEST, "Not done", text)))
+/// Reads a submitted form. Returns an error page if it is too large or malformed.
+async fn read_form(connection: &Connection, body: Incoming) -> Result<Query, Box<Response>> {
+    let text = "The form couldn’t be read. Go back and try again.";
+    let form = parse_form(body).await;
+    form.ok_or_else(|| {
+        Box::new(message_page(
+            connection,
+            StatusCode::BAD_REQUEST,
+            "Invalid request",
+            text,
+        ))
+    })
 }
 
-async fn read(body: Incoming) -> Option<Query> {
-    let body = Limited::new(body, FORM_BYTES_MAX).collect().await.ok()?;
+async fn parse_form(body: Incoming) -> Option<Query> {
+    let body = Limited::new(body, MAX_FORM_BYTES).collect().await.ok()?;
     let bytes = zeroize::Zeroizing::new(body.to_bytes().to_vec());
     Query::parse(Some(std::str::from_utf8(&bytes).ok()?)).ok()
 }
 
-/// A field as text.
-fn field(fields: &Query, name: &str) -> String {
-    String::from_utf8_lossy(fields.get(name).unwrap_or_default()).into_owned()
+/// Returns the value of a form field, or an empty string if it is missing.
+fn field(form: &Query, name: &str) -> String {
+    String::from_utf8_lossy(form.get(name).unwrap_or_default()).into_owned()
 }

@@ -1,48 +1,56 @@
-//! Where an account is signed in, on its own page: the sessions of all nodes, and their end.
+//! Lists and ends an account's sessions from the account page.
 
 use std::collections::BTreeSet;
 
 use argosy_model::ids::SessionId;
-use argosy_service::account_sessions::Everywhere;
+use argosy_service::account_sessions::AccountSessionList;
 use http::StatusCode;
 use http::request::Parts;
 use hyper::body::Incoming;
 
-use super::account::Own;
-use super::{field, said, to};
+use super::account::AccountContext;
+use super::{field, message_page, redirect};
 use crate::account_api::end_session;
 use crate::connection::Connection;
-use crate::limits::SESSIONS_SHOWN_MAX;
+use crate::limits::MAX_LISTED_SESSIONS;
 use crate::response::Response;
 
 /// Lists the account's sessions on all nodes. A browser session appears once, however many nodes it uses.
-pub(super) async fn list(own: &Own<'_>) -> Everywhere {
-    let node = &own.connection.service.node;
-    let mut all = node.own_sessions.list(own.live.session().account().clone()).await;
+pub(super) async fn list(context: &AccountContext<'_>) -> AccountSessionList {
+    let node = &context.connection.service.node;
+    let mut list = node
+        .account_sessions
+        .list(context.guard.session().account().clone())
+        .await;
     let mut browsers = BTreeSet::new();
-    all.sessions
+    list.sessions
         .retain(|session| session.web.is_none_or(|web| browsers.insert(web.id)));
-    all.sessions.truncate(SESSIONS_SHOWN_MAX);
-    all
+    list.sessions.truncate(MAX_LISTED_SESSIONS);
+    list
 }
 
-/// POST: ends a session of the account, on whatever node; one of a browser, on all.
+/// Handles the form that ends a session on any node. A browser session is ended on all nodes.
 pub(super) async fn end(connection: &Connection, head: &Parts, body: Incoming) -> Response {
-    let (own, sent) = match Own::by_form(connection, head, body).await {
-        Ok(asked) => asked,
-        Err(answer) => return *answer,
+    let (context, form) = match AccountContext::from_form(connection, head, body).await {
+        Ok(parsed) => parsed,
+        Err(response) => return *response,
     };
-    let _working = connection.work();
-    let Ok(id) = field(&sent, "id").parse::<SessionId>() else {
-        return to("/account");
+    let _busy = connection.mark_busy();
+    let Ok(id) = field(&form, "id").parse::<SessionId>() else {
+        return redirect("/account");
     };
-    match end_session(connection, own.live.session().account(), id).await {
-        // Where there was none it has ended meanwhile.
-        Ok(_) => to("/account?done=session"),
+    match end_session(connection, context.guard.session().account(), id).await {
+        // If the session was not found, it has already ended.
+        Ok(_) => redirect("/account?done=session"),
         Err(reason) => {
-            tracing::warn!(%reason, "a web session could not be ended everywhere");
-            let text = "The cluster could not be told to end the session everywhere. Try again in a moment.";
-            said(connection, StatusCode::SERVICE_UNAVAILABLE, "Not ended", text)
+            tracing::warn!(%reason, "failed to end a web session on all nodes");
+            let text = "The session couldn’t be signed out on all servers. Try again in a moment.";
+            message_page(
+                connection,
+                StatusCode::SERVICE_UNAVAILABLE,
+                "Couldn’t sign out the session",
+                text,
+            )
         }
     }
 }

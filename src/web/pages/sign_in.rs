@@ -1,8 +1,8 @@
-//! Signing in and out with a form.
+//! The sign-in form and sign-out.
 //!
-//! Proofs are judged by the room's `sign_in`, as those of programs are.
+//! The `auth` module checks the credentials, as it does for API clients.
 
-use argosy_auth::NotChanged;
+use argosy_auth::PasswordChangeError;
 use argosy_session::Principal;
 use askama::Template;
 use http::StatusCode;
@@ -10,179 +10,181 @@ use http::request::Parts;
 use hyper::body::Incoming;
 use zeroize::Zeroizing;
 
-use super::html::{Layout, plain, render};
-use super::{field, fields, said, to};
-use crate::auth::{self, Failed, Proved};
+use super::html::{Layout, display_name, render};
+use super::{field, message_page, read_form, redirect};
+use crate::auth::{self, AuthOutcome, LoginError};
 use crate::connection::Connection;
 use crate::response::Response;
 use crate::uri::Query;
 use crate::web_session;
 
-/// One answer for all refusals.
-const WRONG: &str = "The name or the password is wrong, or you may not sign in here.";
+/// The same message is used for every failure, so that it does not reveal the cause.
+const SIGN_IN_FAILED: &str = "Incorrect username or password, or this account can’t sign in here.";
 
-/// The form.
-pub(super) struct Form<'a> {
-    /// Where to go on afterwards.
+/// The state of the sign-in form.
+pub(super) struct SignInForm<'a> {
+    /// The URL to redirect to after sign-in.
     next: &'a str,
-    /// What is said above it.
-    pub(super) says: &'a str,
-    /// The name that was given.
+    /// The message shown above the form.
+    pub(super) message: &'a str,
+    /// The username to fill in.
     name: &'a str,
-    /// A new password is asked for too.
-    changes: bool,
+    /// Whether the form also asks for a new password.
+    change_password: bool,
 }
 
 #[derive(Template)]
 #[template(path = "sign_in.html")]
 struct SignInPage<'a> {
     layout: Layout<'a>,
-    form: &'a Form<'a>,
+    form: &'a SignInForm<'a>,
 }
 
-impl<'a> Form<'a> {
+impl<'a> SignInForm<'a> {
     pub(super) fn new(next: &'a str) -> Self {
         Self {
             next,
-            says: "",
+            message: "",
             name: "",
-            changes: false,
+            change_password: false,
         }
     }
 
-    pub(super) fn answer(&self, connection: &Connection, status: StatusCode) -> Response {
+    pub(super) fn to_response(&self, connection: &Connection, status: StatusCode) -> Response {
         let layout = Layout::new(connection, None);
         render(&SignInPage { layout, form: self }, status)
     }
 }
 
-/// Where to go on: a page of ours, never another host's.
-fn next(sent: &str) -> &str {
-    let ours = ["/files/", "/account"].iter().any(|ours| sent.starts_with(ours));
-    let plain = sent.bytes().all(|byte| byte.is_ascii_graphic() && byte != b'\\');
-    if ours && plain { sent } else { "/files/" }
+/// Returns `url` if it is a page of the web client, and `/files/` otherwise. This prevents open redirects.
+fn safe_redirect_target(url: &str) -> &str {
+    let is_local = ["/files/", "/account"].iter().any(|prefix| url.starts_with(prefix));
+    let is_printable = url.bytes().all(|byte| byte.is_ascii_graphic() && byte != b'\\');
+    if is_local && is_printable { url } else { "/files/" }
 }
 
-/// GET. With a `name`, even an empty one, somebody else may sign in than who is signed in.
-pub(super) async fn page(connection: &Connection, head: &Parts) -> Response {
+/// Handles `GET /sign-in`. A signed-in user is redirected, unless the `name` parameter is present and differs from the
+/// current account. An empty `name` counts as different.
+pub(super) async fn get(connection: &Connection, head: &Parts) -> Response {
     let query = Query::parse(head.uri.query()).unwrap_or_default();
-    let (place, name) = (field(&query, "next"), field(&query, "name"));
-    let mut form = Form::new(next(&place));
+    let (next, name) = (field(&query, "next"), field(&query, "name"));
+    let mut form = SignInForm::new(safe_redirect_target(&next));
     form.name = &name;
-    if let Ok((web, _)) = web_session::by_cookie(connection, &head.headers).await {
-        if query.get("name").is_none() || name == web.account.as_str() {
-            return to(form.next);
+    if let Ok((session, _)) = web_session::authenticate_cookie(connection, &head.headers).await {
+        if query.get("name").is_none() || name == session.account.as_str() {
+            return redirect(form.next);
         }
-        form.says = "Another account is signed in with this browser. Who signs in here takes its place.";
+        form.message = "Another account is signed in on this browser. Signing in here will replace it.";
     }
-    form.answer(connection, StatusCode::OK)
+    form.to_response(connection, StatusCode::OK)
 }
 
-/// POST: name, password, where to go on; with a new password where it must be changed.
+/// Handles `POST /sign-in`. The form has a username, a password, a redirect target and, if a change is required, a new
+/// password.
 pub(super) async fn post(connection: &Connection, body: Incoming) -> Response {
-    let _held = connection.hold();
-    let sent = match fields(connection, body).await {
-        Ok(sent) => sent,
-        Err(answer) => return *answer,
+    let _read_limit = connection.limit_buffering();
+    let fields = match read_form(connection, body).await {
+        Ok(fields) => fields,
+        Err(response) => return *response,
     };
-    let _working = connection.work();
-    let (name, place) = (field(&sent, "name"), field(&sent, "next"));
-    let password = Zeroizing::new(field(&sent, "password"));
-    let mut form = Form::new(next(&place));
+    let _busy = connection.mark_busy();
+    let (name, next) = (field(&fields, "name"), field(&fields, "next"));
+    let password = Zeroizing::new(field(&fields, "password"));
+    let mut form = SignInForm::new(safe_redirect_target(&next));
     form.name = &name;
-    let proven = if sent.get("new").is_some() {
-        form.changes = true;
-        let new = Zeroizing::new(field(&sent, "new"));
-        if *new != field(&sent, "again") {
-            form.says = "The new password was not written twice alike.";
-            return form.answer(connection, StatusCode::UNPROCESSABLE_ENTITY);
+    let authenticated = if fields.get("new").is_some() {
+        form.change_password = true;
+        let new = Zeroizing::new(field(&fields, "new"));
+        if *new != field(&fields, "again") {
+            form.message = "The new passwords don’t match.";
+            return form.to_response(connection, StatusCode::UNPROCESSABLE_ENTITY);
         }
         match auth::change_password(connection, &name, password, new).await {
             Ok(principal) => Ok((principal, "password")),
-            Err(NotChanged::Rules(complaints)) => {
-                let text = format!("The new password {}.", complaints.join("; it "));
-                form.says = &text;
-                return form.answer(connection, StatusCode::UNPROCESSABLE_ENTITY);
+            Err(PasswordChangeError::Policy(violations)) => {
+                let text = format!("The new password {}.", violations.join("; it "));
+                form.message = &text;
+                return form.to_response(connection, StatusCode::UNPROCESSABLE_ENTITY);
             }
-            Err(NotChanged::Unavailable(reason)) => {
-                tracing::warn!(account = %argosy_auth::shown_claim(&name), reason, "a password was not changed");
-                form.says = "The password could not be changed now. Try again in a moment.";
-                return form.answer(connection, StatusCode::SERVICE_UNAVAILABLE);
+            Err(PasswordChangeError::Unavailable(reason)) => {
+                tracing::warn!(account = %argosy_auth::sanitize_for_log(&name), reason, "failed to change a password");
+                form.message = "Your password couldn’t be changed. Try again in a moment.";
+                return form.to_response(connection, StatusCode::SERVICE_UNAVAILABLE);
             }
-            Err(NotChanged::Refused(refused)) => {
-                form.changes = false;
-                Err(refused.to_string())
+            Err(PasswordChangeError::Auth(error)) => {
+                form.change_password = false;
+                Err(error.to_string())
             }
         }
     } else {
-        match auth::prove(connection, &name, &password).await {
-            Ok(Proved::Enough(principal, method)) => Ok((principal, method)),
-            Ok(Proved::MustChange(reason)) => {
-                let text = format!("Before you go on, choose a new password: {reason}.");
-                form.changes = true;
-                form.says = &text;
-                return form.answer(connection, StatusCode::OK);
+        match auth::verify_credentials(connection, &name, &password).await {
+            Ok(AuthOutcome::Authenticated(principal, method)) => Ok((principal, method)),
+            Ok(AuthOutcome::MustChange(reason)) => {
+                let text = format!("Choose a new password to continue: {reason}.");
+                form.change_password = true;
+                form.message = &text;
+                return form.to_response(connection, StatusCode::OK);
             }
             Err(reason) => Err(reason.to_string()),
         }
     };
-    let begun = match proven {
-        Ok((principal, method)) => begin(connection, &principal, method, form.next).await,
-        Err(reason) => Err(Failed::Because(reason)),
+    let result = match authenticated {
+        Ok((principal, method)) => start_session(connection, &principal, method, form.next).await,
+        Err(reason) => Err(LoginError::Rejected(reason)),
     };
-    match begun {
-        Ok(answer) => answer,
-        Err(Failed::TooMany(text)) => {
-            form.says = text;
-            form.answer(connection, StatusCode::TOO_MANY_REQUESTS)
+    match result {
+        Ok(response) => response,
+        Err(LoginError::TooManySessions(text)) => {
+            form.message = text;
+            form.to_response(connection, StatusCode::TOO_MANY_REQUESTS)
         }
-        Err(Failed::Because(reason)) => {
-            auth::refused(connection, &name, reason);
-            form.says = WRONG;
-            form.answer(connection, StatusCode::UNAUTHORIZED)
+        Err(LoginError::Rejected(reason)) => {
+            auth::record_failed_password(connection, &name, reason);
+            form.message = SIGN_IN_FAILED;
+            form.to_response(connection, StatusCode::UNAUTHORIZED)
         }
     }
 }
 
-/// Begins a web session and goes on to `place`.
-pub(super) async fn begin(
+/// Starts a web session and redirects to `location`.
+pub(super) async fn start_session(
     connection: &Connection,
     principal: &Principal,
     method: &'static str,
-    place: &str,
-) -> Result<Response, Failed> {
-    let mut answer = to(place);
-    web_session::begin(connection, principal, method, &mut answer).await?;
-    Ok(answer)
+    location: &str,
+) -> Result<Response, LoginError> {
+    let mut response = redirect(location);
+    web_session::start(connection, principal, method, &mut response).await?;
+    Ok(response)
 }
 
-/// POST: ends the web session on all nodes.
-pub(super) async fn out(connection: &Connection, head: &Parts) -> Response {
-    let mut answer = match web_session::end(connection, &head.headers).await {
-        Ok(()) => to("/sign-in"),
+/// Handles `POST /sign-out`, which ends the web session on all nodes.
+pub(super) async fn sign_out(connection: &Connection, head: &Parts) -> Response {
+    let mut response = match web_session::sign_out(connection, &head.headers).await {
+        Ok(()) => redirect("/sign-in"),
         Err(reason) => {
-            tracing::warn!(%reason, "a web session could not be ended everywhere");
-            let text = "This browser has forgotten you, but the cluster could not be told to end the session \
-                        everywhere. It ends by itself later; if somebody could have copied it, change your password.";
-            said(
+            tracing::warn!(%reason, "failed to end a web session on all nodes");
+            let text = "You’re signed out of this browser, but your session couldn’t be ended on all servers. It will \
+                 expire automatically. If someone else may have had access to it, change your password.";
+            message_page(
                 connection,
                 StatusCode::SERVICE_UNAVAILABLE,
-                "Signed out here only",
+                "Signed out of this browser only",
                 text,
             )
         }
     };
-    web_session::clear(connection, &mut answer);
-    answer
+    web_session::clear_cookie(connection, &mut response);
+    response
 }
 
 #[cfg(test)]
 mod tests {
-    use super::next;
+    use super::safe_redirect_target;
 
     #[test]
-    fn signing_in_leads_to_no_other_host() {
-        for (sent, goes_to) in [
+    fn rejects_external_redirect_targets() {
+        for (url, expected) in [
             ("/files/a/?sort=size", "/files/a/?sort=size"),
             ("/account", "/account"),
             ("//evil.example", "/files/"),
@@ -191,7 +193,7 @@ mod tests {
             ("/files/\r\nX: y", "/files/"),
             ("", "/files/"),
         ] {
-            assert_eq!(next(sent), goes_to);
+            assert_eq!(safe_redirect_target(url), expected);
         }
     }
 }

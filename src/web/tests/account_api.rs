@@ -1,41 +1,52 @@
-//! What an account changes of itself: by its page, as a browser asks, and by the API, as programs do.
+//! Tests of account self-service, through the account page and the account API.
 
 use argosy_model::catalog::OwnCredential;
 use serde_json::{Value, json};
 
-use super::fixture::{Answer, TREE, World, basic};
-use super::pages::{OURS, cookie, form, get};
+use super::fixture::{Fixture, TREE, TestResponse, basic_auth};
+use super::pages::{SAME_ORIGIN, get, post_form, sign_in};
 
-const OWN: &str = "/api/account/v1";
+const ACCOUNT_API: &str = "/api/account/v1";
 const KEY: &str = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIB9dG4kjRhQTtWTVzd2t27+t0DEHBPW7iOD23TUiYLio";
 
-async fn post(world: &World, place: &str, body: &Value) -> Answer {
-    world
-        .ask("POST", &format!("{OWN}{place}"), &[], body.to_string().as_bytes())
+async fn post(fixture: &Fixture, path: &str, body: &Value) -> TestResponse {
+    fixture
+        .request(
+            "POST",
+            &format!("{ACCOUNT_API}{path}"),
+            &[],
+            body.to_string().as_bytes(),
+        )
         .await
 }
 
-pub(super) async fn token(world: &World, wish: Value) -> String {
-    let made = post(world, "/tokens", &wish).await;
-    assert_eq!(made.status, 201, "{made:?}");
-    made.json()["secret"].as_str().unwrap().to_owned()
+pub(super) async fn create_token(fixture: &Fixture, body: Value) -> String {
+    let created = post(fixture, "/tokens", &body).await;
+    assert_eq!(created.status, 201, "{created:?}");
+    created.json()["secret"].as_str().unwrap().to_owned()
 }
 
-async fn by(world: &World, proof: &str, method: &str, target: &str, body: &[u8]) -> Answer {
-    world
-        .ask_plainly(method, target, &[("Authorization", proof)], body)
+async fn request_with_auth(
+    fixture: &Fixture,
+    authorization: &str,
+    method: &str,
+    target: &str,
+    body: &[u8],
+) -> TestResponse {
+    fixture
+        .bare_request(method, target, &[("Authorization", authorization)], body)
         .await
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_token_does_what_it_was_made_for_and_nothing_else() {
-    let world = World::plain();
-    std::fs::create_dir_all(world.file("in/deep")).unwrap();
-    std::fs::write(world.file("in/old"), b"old").unwrap();
-    std::fs::write(world.file("secret"), b"secret").unwrap();
-    let upload = token(&world, json!({"name": "up", "scope": "upload", "folder": "/in"})).await;
-    let read = token(&world, json!({"name": "read", "scope": "read", "folder": "/in"})).await;
-    let all = token(&world, json!({"name": "all"})).await;
+async fn token_is_limited_to_its_scope() {
+    let fixture = Fixture::new();
+    std::fs::create_dir_all(fixture.file("in/deep")).unwrap();
+    std::fs::write(fixture.file("in/old"), b"old").unwrap();
+    std::fs::write(fixture.file("secret"), b"secret").unwrap();
+    let upload = create_token(&fixture, json!({"name": "up", "scope": "upload", "folder": "/in"})).await;
+    let read = create_token(&fixture, json!({"name": "read", "scope": "read", "folder": "/in"})).await;
+    let all = create_token(&fixture, json!({"name": "all"})).await;
     for (secret, method, target, status) in [
         (&upload, "PUT", "/api/files/v1/tree/in/new", 201),
         (&upload, "PUT", "/dav/in/deep/new", 201),
@@ -52,43 +63,58 @@ async fn a_token_does_what_it_was_made_for_and_nothing_else() {
         (&read, "POST", "/api/files/v1/tree/in/old?copy-to=/in/copy", 403),
         (&all, "POST", "/api/files/v1/tree/secret?move-to=/in/moved", 201),
     ] {
-        let answer = by(&world, &format!("Bearer {secret}"), method, target, b"").await;
-        assert_eq!(answer.status, status, "{method} {target}: {answer:?}");
+        let response = request_with_auth(&fixture, &format!("Bearer {secret}"), method, target, b"").await;
+        assert_eq!(response.status, status, "{method} {target}: {response:?}");
         if status == 403 {
-            let said = answer.text();
+            let text = response.text();
             assert!(
-                said.contains("beyond-token") && said.contains("the token was not made to"),
-                "{said}"
+                text.contains("out-of-token-scope") && text.contains("the token's scope does not allow"),
+                "{text}"
             );
         }
     }
-    // Clients that know nothing else send it in the place of the password.
-    let basic_read = basic("alice", &read);
-    assert_eq!(by(&world, &basic_read, "GET", "/dav/in/old", b"").await.status, 200);
-    assert_eq!(by(&world, &basic_read, "GET", "/dav/secret", b"").await.status, 403);
-    assert!(world.file("in/new").exists() && world.file("in/moved").exists() && !world.file("new").exists());
-    // What leaks of one makes no others.
-    for (method, place) in [
+    // Clients that support only Basic authentication send the token as the password.
+    let basic_read = basic_auth("alice", &read);
+    assert_eq!(
+        request_with_auth(&fixture, &basic_read, "GET", "/dav/in/old", b"")
+            .await
+            .status,
+        200
+    );
+    assert_eq!(
+        request_with_auth(&fixture, &basic_read, "GET", "/dav/secret", b"")
+            .await
+            .status,
+        403
+    );
+    assert!(fixture.file("in/new").exists() && fixture.file("in/moved").exists() && !fixture.file("new").exists());
+    // A token cannot manage credentials, so a leaked one cannot be used to create more.
+    for (method, path) in [
         ("GET", "/tokens"),
         ("POST", "/tokens"),
         ("POST", "/password"),
         ("DELETE", "/tokens/up"),
     ] {
-        let answer = by(
-            &world,
+        let response = request_with_auth(
+            &fixture,
             &format!("Bearer {all}"),
             method,
-            &format!("{OWN}{place}"),
+            &format!("{ACCOUNT_API}{path}"),
             b"{}",
         )
         .await;
-        assert_eq!(answer.status, 403, "{method} {place}");
+        assert_eq!(response.status, 403, "{method} {path}");
     }
-    assert_eq!(by(&world, &basic("bob", &all), "GET", TREE, b"").await.status, 401);
-    // A grant that the account loses, the token has lost.
-    world.change_alice(|alice| alice.home.as_mut().unwrap().grants = Some(Vec::new()));
-    let denied = by(
-        &world,
+    assert_eq!(
+        request_with_auth(&fixture, &basic_auth("bob", &all), "GET", TREE, b"")
+            .await
+            .status,
+        401
+    );
+    // A token loses any grant that its account loses.
+    fixture.change_alice(|alice| alice.home.as_mut().unwrap().grants = Some(Vec::new()));
+    let denied = request_with_auth(
+        &fixture,
         &format!("Bearer {all}"),
         "GET",
         "/api/files/v1/tree/in/old",
@@ -103,102 +129,127 @@ async fn a_token_does_what_it_was_made_for_and_nothing_else() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn tokens_and_keys_are_listed_and_deleted_and_a_secret_is_shown_once() {
-    let world = World::plain();
-    let wish = json!({"name": "a & b", "expires_at": "2100-01-01T00:00:00Z"});
-    let secret = token(&world, wish).await;
+async fn lists_and_deletes_credentials_without_revealing_secrets() {
+    let fixture = Fixture::new();
+    let body = json!({"name": "a & b", "expires_at": "2100-01-01T00:00:00Z"});
+    let secret = create_token(&fixture, body).await;
     let bearer = format!("Bearer {secret}");
-    assert_eq!(by(&world, &bearer, "GET", TREE, b"").await.status, 200);
-    let list = world.ask("GET", &format!("{OWN}/tokens"), &[], b"").await;
-    let shown = &list.json()["tokens"][0];
+    assert_eq!(request_with_auth(&fixture, &bearer, "GET", TREE, b"").await.status, 200);
+    let list = fixture.request("GET", &format!("{ACCOUNT_API}/tokens"), &[], b"").await;
+    let listed = &list.json()["tokens"][0];
     assert_eq!(
-        (&shown["name"], &shown["scope"], &shown["folder"]),
+        (&listed["name"], &listed["scope"], &listed["folder"]),
         (&json!("a & b"), &json!("all"), &json!("/"))
     );
-    assert_eq!(shown["expires_at"], "2100-01-01T00:00:00.000Z");
-    assert!(!list.text().contains(&secret) && shown.get("secret").is_none());
-    let key = post(&world, "/keys", &json!({"key": format!("{KEY} laptop")})).await;
+    assert_eq!(listed["expires_at"], "2100-01-01T00:00:00.000Z");
+    assert!(!list.text().contains(&secret) && listed.get("secret").is_none());
+    let key = post(&fixture, "/keys", &json!({"key": format!("{KEY} laptop")})).await;
     assert_eq!((key.status, &key.json()["comment"]), (201, &json!("laptop")), "{key:?}");
     let id = key.json()["id"].as_str().unwrap().to_owned();
     for (target, status) in [
-        (format!("{OWN}/tokens/a%20%26%20b"), 204),
-        (format!("{OWN}/tokens/a%20%26%20b"), 404),
-        (format!("{OWN}/keys/{id}"), 204),
-        (format!("{OWN}/keys/{id}"), 404),
-        (format!("{OWN}/keys"), 405),
-        (format!("{OWN}/more"), 404),
-        (format!("{OWN}/sessions/x"), 400),
+        (format!("{ACCOUNT_API}/tokens/a%20%26%20b"), 204),
+        (format!("{ACCOUNT_API}/tokens/a%20%26%20b"), 404),
+        (format!("{ACCOUNT_API}/keys/{id}"), 204),
+        (format!("{ACCOUNT_API}/keys/{id}"), 404),
+        (format!("{ACCOUNT_API}/keys"), 405),
+        (format!("{ACCOUNT_API}/more"), 404),
+        (format!("{ACCOUNT_API}/sessions/x"), 400),
     ] {
-        assert_eq!(world.ask("DELETE", &target, &[], b"").await.status, status, "{target}");
+        assert_eq!(
+            fixture.request("DELETE", &target, &[], b"").await.status,
+            status,
+            "{target}"
+        );
     }
-    assert_eq!(by(&world, &bearer, "GET", TREE, b"").await.status, 401, "deleted");
+    assert_eq!(
+        request_with_auth(&fixture, &bearer, "GET", TREE, b"").await.status,
+        401,
+        "deleted"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_cannot_be_is_refused_with_the_reason_and_without_what_was_sent() {
-    let world = World::plain();
-    for (place, body, status, word) in [
-        ("/tokens", json!({"name": "x", "folder": "in"}), 422, "from the top"),
+async fn rejects_invalid_input_with_reason_without_echoing_it() {
+    let fixture = Fixture::new();
+    for (path, body, status, expected) in [
+        (
+            "/tokens",
+            json!({"name": "x", "folder": "in"}),
+            422,
+            "must be a path that starts with /",
+        ),
         (
             "/tokens",
             json!({"name": "x", "folder": "/in/../out"}),
             422,
-            "from the top",
+            "must be a path that starts with /",
         ),
         ("/tokens", json!({"name": ""}), 422, "is empty"),
         (
             "/tokens",
             json!({"name": "x", "expires_at": "2001-01-01T00:00:00Z"}),
             422,
-            "past",
+            "must be in the future",
         ),
-        ("/tokens", json!({"name": "x", "expires_at": "soon"}), 422, "not a time"),
-        ("/tokens", json!({"name": "x", "scope": "planted"}), 400, "line 1"),
-        ("/tokens", json!({"name": "x", "may": "planted"}), 400, "line 1"),
-        ("/tokens", json!(["planted"]), 400, "line 1"),
+        (
+            "/tokens",
+            json!({"name": "x", "expires_at": "soon"}),
+            422,
+            "not a timestamp",
+        ),
+        ("/tokens", json!({"name": "x", "scope": "canary"}), 400, "line 1"),
+        ("/tokens", json!({"name": "x", "may": "canary"}), 400, "line 1"),
+        ("/tokens", json!(["canary"]), 400, "line 1"),
         (
             "/keys",
             json!({"key": "-----BEGIN PRIVATE KEY-----"}),
             422,
             "private key",
         ),
-        ("/keys", json!({"key": "planted"}), 422, "algorithm"),
+        ("/keys", json!({"key": "canary"}), 422, "algorithm"),
         ("/password", json!({"new": "short"}), 422, "has 5 characters"),
     ] {
-        let answer = post(&world, place, &body).await;
-        assert_eq!(answer.status, status, "{place} {body}: {answer:?}");
-        assert!(answer.text().contains(word), "{place} {body}: {answer:?}");
-        assert!(place == "/keys" || !answer.text().contains("planted"), "{answer:?}");
+        let response = post(&fixture, path, &body).await;
+        assert_eq!(response.status, status, "{path} {body}: {response:?}");
+        assert!(response.text().contains(expected), "{path} {body}: {response:?}");
+        assert!(path == "/keys" || !response.text().contains("canary"), "{response:?}");
     }
     let long = json!({"name": "x".repeat(100_000)});
-    assert_eq!(post(&world, "/tokens", &long).await.status, 400);
+    assert_eq!(post(&fixture, "/tokens", &long).await.status, 400);
 }
 
-/// Gives alice a new password for the old one.
-async fn renew(world: &World, old: &str, new: &str) -> Answer {
+/// Changes alice's password from `old` to `new`.
+async fn change_password(fixture: &Fixture, old: &str, new: &str) -> TestResponse {
     let body = json!({ "new": new }).to_string();
-    let proof = basic("alice", old);
-    by(world, &proof, "POST", &format!("{OWN}/password"), body.as_bytes()).await
+    let authorization = basic_auth("alice", old);
+    request_with_auth(
+        fixture,
+        &authorization,
+        "POST",
+        &format!("{ACCOUNT_API}/password"),
+        body.as_bytes(),
+    )
+    .await
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_program_changes_a_password_also_one_that_must_be_changed() {
-    let world = World::plain();
-    assert_eq!(world.ask("GET", TREE, &[], b"").await.status, 200);
-    world.change_alice(|alice| alice.password_state.must_change = true);
-    assert_eq!(world.ask("GET", TREE, &[], b"").await.status, 401);
-    let wrong = renew(&world, "wrong", "a new secret").await;
+async fn api_changes_password_even_when_change_is_required() {
+    let fixture = Fixture::new();
+    assert_eq!(fixture.request("GET", TREE, &[], b"").await.status, 200);
+    fixture.change_alice(|alice| alice.password_state.must_change = true);
+    assert_eq!(fixture.request("GET", TREE, &[], b"").await.status, 401);
+    let wrong = change_password(&fixture, "wrong", "a new secret").await;
     assert_eq!(wrong.status, 401);
-    let changed = post(&world, "/password", &json!({"new": "a new secret"})).await;
+    let changed = post(&fixture, "/password", &json!({"new": "a new secret"})).await;
     assert_eq!(changed.status, 204, "{changed:?}");
     assert_eq!(
-        by(&world, &basic("alice", "a new secret"), "GET", TREE, b"")
+        request_with_auth(&fixture, &basic_auth("alice", "a new secret"), "GET", TREE, b"")
             .await
             .status,
         200
     );
-    world.change_alice(|alice| alice.locked_credentials = vec![OwnCredential::Password]);
-    let again = renew(&world, "a new secret", "another one").await;
+    fixture.change_alice(|alice| alice.locked_credentials = vec![OwnCredential::Password]);
+    let again = change_password(&fixture, "a new secret", "another one").await;
     assert_eq!(
         (again.status, again.text().contains("only an administrator")),
         (422, true),
@@ -207,47 +258,50 @@ async fn a_program_changes_a_password_also_one_that_must_be_changed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_person_keeps_keys_tokens_and_sessions_on_the_accounts_page() {
-    let world = World::plain();
-    let cookie = cookie(&world).await;
-    let headers = [OURS, ("Cookie", &*cookie)];
-    let sent = format!(
+async fn account_page_manages_keys_tokens_and_sessions() {
+    let fixture = Fixture::new();
+    let cookie = sign_in(&fixture).await;
+    let headers = [SAME_ORIGIN, ("Cookie", &*cookie)];
+    let body = format!(
         "key={}+%3Cb%3Elaptop&comment=&key-ends=30",
         KEY.replace('+', "%2B").replace(' ', "+")
     );
-    let added = form(&world, "/account/keys", &headers, &sent).await;
+    let added = post_form(&fixture, "/account/keys", &headers, &body).await;
     assert_eq!(
         (added.status, added.header("location")),
         (303, Some("/account?done=key")),
         "{added:?}"
     );
-    let page = get(&world, "/account?done=key", &cookie).await.text();
+    let page = get(&fixture, "/account?done=key", &cookie).await.text();
     for part in [
-        "role=\"status\">The key was added.",
+        "role=\"status\">SSH key added.",
         "<bdi>&#60;b&#62;laptop</bdi>",
         "SHA256:",
     ] {
         assert!(page.contains(part), "{part}: {page}");
     }
-    let wrong = form(
-        &world,
+    let invalid = post_form(
+        &fixture,
         "/account/keys",
         &headers,
         "key=no+%22key%22&comment=mine&key-ends=",
     )
     .await;
-    assert_eq!(wrong.status, 422);
+    assert_eq!(invalid.status, 422);
     for part in [
-        "role=\"alert\">The key was not taken",
+        "role=\"alert\">The key was rejected",
         ">no &#34;key&#34;</textarea>",
         "value=\"mine\"",
     ] {
-        assert!(wrong.text().contains(part), "{part}: {}", wrong.text());
+        assert!(invalid.text().contains(part), "{part}: {}", invalid.text());
     }
-    let wish = "token=nightly&rights=read&folder=%2F&token-ends=90";
-    let made = form(&world, "/account/tokens", &headers, wish).await;
-    assert_eq!((made.status, made.header("cache-control")), (200, Some("no-store")));
-    let text = made.text();
+    let body = "token=nightly&rights=read&folder=%2F&token-ends=90";
+    let created = post_form(&fixture, "/account/tokens", &headers, body).await;
+    assert_eq!(
+        (created.status, created.header("cache-control")),
+        (200, Some("no-store"))
+    );
+    let text = created.text();
     let secret = text
         .split("id=\"secret\" value=\"")
         .nth(1)
@@ -256,24 +310,26 @@ async fn a_person_keeps_keys_tokens_and_sessions_on_the_accounts_page() {
         .next()
         .unwrap();
     assert_eq!(
-        by(&world, &format!("Bearer {secret}"), "GET", TREE, b"").await.status,
+        request_with_auth(&fixture, &format!("Bearer {secret}"), "GET", TREE, b"")
+            .await
+            .status,
         200
     );
-    let page = get(&world, "/account", &cookie).await.text();
+    let page = get(&fixture, "/account", &cookie).await.text();
     assert!(page.contains("<bdi>nightly</bdi>") && !page.contains(secret), "{page}");
-    // The program's session is among the person's own, and can be ended; this one is not offered.
+    // The page lists the token's session and offers to end it, but does not offer to end the current session.
     assert!(
-        page.contains("token &#34;nightly&#34;") && page.contains("this one"),
+        page.contains("token &#34;nightly&#34;") && page.contains("Current session"),
         "{page}"
     );
     let id = page
         .split("action=\"/account/sessions\"><input type=\"hidden\" name=\"id\" value=\"")
         .nth(1)
         .unwrap();
-    let ended = form(&world, "/account/sessions", &headers, &format!("id={}", &id[..32])).await;
+    let ended = post_form(&fixture, "/account/sessions", &headers, &format!("id={}", &id[..32])).await;
     assert_eq!(ended.header("location"), Some("/account?done=session"));
     assert_eq!(
-        world
+        fixture
             .registry
             .list()
             .iter()
@@ -281,33 +337,45 @@ async fn a_person_keeps_keys_tokens_and_sessions_on_the_accounts_page() {
             .count(),
         1
     );
-    let deleted = form(&world, "/account/tokens/delete", &headers, "id=nightly").await;
+    let deleted = post_form(&fixture, "/account/tokens/delete", &headers, "id=nightly").await;
     assert_eq!(deleted.header("location"), Some("/account?done=token-deleted"));
     assert_eq!(
-        by(&world, &format!("Bearer {secret}"), "GET", TREE, b"").await.status,
+        request_with_auth(&fixture, &format!("Bearer {secret}"), "GET", TREE, b"")
+            .await
+            .status,
         401
     );
-    world.change_alice(|alice| alice.locked_credentials = OwnCredential::ALL.to_vec());
-    let fixed = get(&world, "/account", &cookie).await.text();
-    assert!(!fixed.contains("/account/keys") && !fixed.contains("/account/tokens") && !fixed.contains("new-password"));
-    assert_eq!(fixed.matches("An administrator keeps the").count(), 3, "{fixed}");
+    fixture.change_alice(|alice| alice.locked_credentials = OwnCredential::ALL.to_vec());
+    let locked = get(&fixture, "/account", &cookie).await.text();
+    assert!(
+        !locked.contains("/account/keys") && !locked.contains("/account/tokens") && !locked.contains("new-password")
+    );
+    assert_eq!(
+        locked.matches("Only an administrator can change the").count(),
+        3,
+        "{locked}"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_account_api_takes_what_its_document_says_and_nothing_else() {
-    let world = World::plain();
-    let told = world.ask("GET", &format!("{OWN}/openapi.json"), &[], b"").await;
-    assert_eq!(told.status, 200, "{told:?}");
-    let document = told.json();
+async fn account_api_methods_match_openapi_document() {
+    let fixture = Fixture::new();
+    let openapi = fixture
+        .request("GET", &format!("{ACCOUNT_API}/openapi.json"), &[], b"")
+        .await;
+    assert_eq!(openapi.status, 200, "{openapi:?}");
+    let document = openapi.json();
     let paths = document["paths"].as_object().unwrap();
     for (path, operations) in paths {
-        let place = path.replace(['{', '}'], "");
+        let path = path.replace(['{', '}'], "");
         for method in ["GET", "POST", "PUT", "PATCH", "DELETE"] {
             let documented = operations.get(method.to_ascii_lowercase()).is_some();
-            let answer = world.ask(method, &place, &[], b"{}").await;
-            assert_eq!(answer.status != 405, documented, "{method} {path}: {answer:?}");
+            let response = fixture.request(method, &path, &[], b"{}").await;
+            assert_eq!(response.status != 405, documented, "{method} {path}: {response:?}");
         }
     }
-    let strangers = world.ask_plainly("GET", &format!("{OWN}/openapi.json"), &[], b"").await;
-    assert_eq!(strangers.status, 401, "{strangers:?}");
+    let unauthenticated = fixture
+        .bare_request("GET", &format!("{ACCOUNT_API}/openapi.json"), &[], b"")
+        .await;
+    assert_eq!(unauthenticated.status, 401, "{unauthenticated:?}");
 }

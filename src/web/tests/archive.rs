@@ -1,4 +1,4 @@
-//! Several files and folders as one archive, taken apart again by its directory.
+//! Tests of ZIP archive downloads. Each archive is unpacked through its central directory.
 
 use std::collections::BTreeMap;
 use std::os::unix::ffi::OsStrExt;
@@ -8,83 +8,95 @@ use argosy_model::catalog::{Account, Grant, GrantScope, Operation, Operations, P
 use argosy_model::path::VirtualPath;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-use super::fixture::{Answer, TREE, World, basic, unchunked};
-use crate::limits::{ARCHIVE_FORM_BYTES_MAX, ARCHIVE_PATHS_MAX, ARCHIVES_MAX};
+use super::fixture::{Fixture, TREE, TestResponse, basic_auth, decode_chunked};
+use crate::limits::{MAX_ARCHIVE_FORM_BYTES, MAX_ARCHIVE_PATHS, MAX_CONCURRENT_ARCHIVES};
 
 const ARCHIVE: &str = "/api/files/v1/archive";
-const END: &[u8] = b"PK\x05\x06";
+const END_SIGNATURE: &[u8] = b"PK\x05\x06";
 
-fn number(bytes: &[u8], at: usize, length: usize) -> usize {
-    let bytes = bytes[at..at + length].iter().rev();
+fn read_le(bytes: &[u8], offset: usize, length: usize) -> usize {
+    let bytes = bytes[offset..offset + length].iter().rev();
     bytes.fold(0, |number, byte| number << 8 | usize::from(*byte))
 }
 
-/// What is in an archive; what stands in blocks is put together, and sums are checked.
+/// Returns the entries of a ZIP archive. Concatenates the stored deflate blocks of each entry and verifies its size and
+/// CRC.
 fn unpack(zip: &[u8]) -> BTreeMap<String, Vec<u8>> {
     let end = zip.len() - 22;
-    assert_eq!(&zip[end..end + 4], END, "no end");
-    let (count, mut at) = (number(zip, end + 10, 2), number(zip, end + 16, 4));
-    let mut all = BTreeMap::new();
+    assert_eq!(
+        &zip[end..end + 4],
+        END_SIGNATURE,
+        "missing end of central directory record"
+    );
+    let (count, mut offset) = (read_le(zip, end + 10, 2), read_le(zip, end + 16, 4));
+    let mut entries = BTreeMap::new();
     for _ in 0..count {
-        assert_eq!(&zip[at..at + 4], b"PK\x01\x02");
-        let [name, extra] = [28, 30].map(|field| number(zip, at + field, 2));
-        let [sum, size, local] = [16, 24, 42].map(|field| number(zip, at + field, 4));
-        let title = String::from_utf8(zip[at + 46..at + 46 + name].to_vec()).unwrap();
-        let mut from = local + 30 + number(zip, local + 26, 2) + number(zip, local + 28, 2);
+        assert_eq!(&zip[offset..offset + 4], b"PK\x01\x02");
+        let [name_len, extra_len] = [28, 30].map(|field| read_le(zip, offset + field, 2));
+        let [crc, size, header_offset] = [16, 24, 42].map(|field| read_le(zip, offset + field, 4));
+        let name = String::from_utf8(zip[offset + 46..offset + 46 + name_len].to_vec()).unwrap();
+        let mut position =
+            header_offset + 30 + read_le(zip, header_offset + 26, 2) + read_le(zip, header_offset + 28, 2);
         let mut content = Vec::new();
-        while number(zip, at + 10, 2) == 8 {
-            let (last, length) = (zip[from] == 1, number(zip, from + 1, 2));
-            content.extend_from_slice(&zip[from + 5..from + 5 + length]);
-            from += 5 + length;
-            if last {
+        while read_le(zip, offset + 10, 2) == 8 {
+            let (is_final, length) = (zip[position] == 1, read_le(zip, position + 1, 2));
+            content.extend_from_slice(&zip[position + 5..position + 5 + length]);
+            position += 5 + length;
+            if is_final {
                 break;
             }
         }
         assert_eq!(
             (content.len(), crc32fast::hash(&content) as usize),
-            (size, sum),
-            "{title}"
+            (size, crc),
+            "{name}"
         );
-        assert!(all.insert(title, content).is_none(), "twice");
-        at += 46 + name + extra;
+        assert!(entries.insert(name, content).is_none(), "duplicate entry");
+        offset += 46 + name_len + extra_len;
     }
-    assert_eq!(at, end, "more than is told");
-    all
+    assert_eq!(
+        offset, end,
+        "the central directory does not end after the declared entries"
+    );
+    entries
 }
 
-async fn get(world: &World, query: &str) -> Answer {
-    world.ask("GET", &format!("{ARCHIVE}?{query}"), &[], b"").await
+async fn get(fixture: &Fixture, query: &str) -> TestResponse {
+    fixture.request("GET", &format!("{ARCHIVE}?{query}"), &[], b"").await
 }
 
-fn names(answer: &Answer) -> Vec<String> {
-    assert_eq!(answer.status, 200, "{answer:?}");
-    unpack(&answer.body).into_keys().collect()
+fn entry_names(response: &TestResponse) -> Vec<String> {
+    assert_eq!(response.status, 200, "{response:?}");
+    unpack(&response.body).into_keys().collect()
 }
 
-fn write(world: &World, name: &[u8], content: &[u8]) {
-    std::fs::write(world.folder.path().join(std::ffi::OsStr::from_bytes(name)), content).unwrap();
+fn write(fixture: &Fixture, name: &[u8], content: &[u8]) {
+    std::fs::write(fixture.folder.path().join(std::ffi::OsStr::from_bytes(name)), content).unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_folder_comes_with_all_that_is_in_it_and_nothing_from_outside() {
-    let world = World::plain();
-    std::fs::create_dir_all(world.file("a \"b\"/deep/er")).unwrap();
-    std::fs::create_dir_all(world.file("a \"b\"/empty")).unwrap();
+async fn archives_whole_folder_without_following_links() {
+    let fixture = Fixture::new();
+    std::fs::create_dir_all(fixture.file("a \"b\"/deep/er")).unwrap();
+    std::fs::create_dir_all(fixture.file("a \"b\"/empty")).unwrap();
     let large: Vec<u8> = (0..1_500_000_u32).map(|n| (n * 7 % 251) as u8).collect();
-    write(&world, b"a \"b\"/deep/er/large", &large);
-    write(&world, b"a \"b\"/none", b"");
-    write(&world, b"a \"b\"/..\\..\\evil", b"1");
-    write(&world, b"a \"b\"/C:evil", b"2");
-    write(&world, b"a \"b\"/C_evil", b"3");
-    write(&world, b"a \"b\"/M\xfcller", b"4");
-    std::os::unix::fs::symlink("/etc/passwd", world.file("a \"b\"/out")).unwrap();
-    std::os::unix::fs::symlink("..", world.file("a \"b\"/round")).unwrap();
-    let answer = get(&world, "path=/a+%22b%22").await;
-    let said = ["content-type", "content-disposition"].map(|name| answer.header(name).unwrap());
-    let name = "attachment; filename=\"a _b_.zip\"; filename*=UTF-8''a%20%22b%22.zip";
-    assert_eq!(said, ["application/zip", name]);
-    let all = unpack(&answer.body);
-    let told: Vec<_> = all.iter().map(|(name, content)| (&name[5..], content.len())).collect();
+    write(&fixture, b"a \"b\"/deep/er/large", &large);
+    write(&fixture, b"a \"b\"/none", b"");
+    write(&fixture, b"a \"b\"/..\\..\\evil", b"1");
+    write(&fixture, b"a \"b\"/C:evil", b"2");
+    write(&fixture, b"a \"b\"/C_evil", b"3");
+    write(&fixture, b"a \"b\"/M\xfcller", b"4");
+    std::os::unix::fs::symlink("/etc/passwd", fixture.file("a \"b\"/out")).unwrap();
+    std::os::unix::fs::symlink("..", fixture.file("a \"b\"/round")).unwrap();
+    let response = get(&fixture, "path=/a+%22b%22").await;
+    let headers = ["content-type", "content-disposition"].map(|name| response.header(name).unwrap());
+    let disposition = "attachment; filename=\"a _b_.zip\"; filename*=UTF-8''a%20%22b%22.zip";
+    assert_eq!(headers, ["application/zip", disposition]);
+    let entries = unpack(&response.body);
+    let sizes: Vec<_> = entries
+        .iter()
+        .map(|(name, content)| (&name[5..], content.len()))
+        .collect();
     let expected = [
         ("/", 0),
         ("/.._.._evil", 1),
@@ -97,33 +109,38 @@ async fn a_folder_comes_with_all_that_is_in_it_and_nothing_from_outside() {
         ("/empty/", 0),
         ("/none", 0),
     ];
-    assert_eq!(told, expected);
-    assert!(all["a \"b\"/deep/er/large"] == large && all["a \"b\"/C_evil"] == b"3");
-    // Each file by its own event, as if it had been asked for alone.
-    let recorded = || (world.recorded("file-downloaded"), world.recorded("folder-listed"));
+    assert_eq!(sizes, expected);
+    assert!(entries["a \"b\"/deep/er/large"] == large && entries["a \"b\"/C_evil"] == b"3");
+    // Each file is recorded with its own event, as if it had been downloaded separately.
+    let recorded = || {
+        (
+            fixture.event_counts("file-downloaded"),
+            fixture.event_counts("folder-listed"),
+        )
+    };
     for _ in 0..6_000 {
         if recorded() == ((6, 0), (4, 0)) {
             break;
         }
-        // A file's end is written down once it is closed.
+        // A download is recorded only after its file is closed.
         tokio::time::sleep(std::time::Duration::from_millis(10)).await;
     }
     assert_eq!(recorded(), ((6, 0), (4, 0)));
-    let head = world.ask("HEAD", &format!("{ARCHIVE}?path=/"), &[], b"").await;
+    let head = fixture.request("HEAD", &format!("{ARCHIVE}?path=/"), &[], b"").await;
     assert_eq!((head.status, head.body.len()), (200, 0));
-    let everything = get(&world, "path=/").await;
-    assert!(names(&everything).contains(&"files/a \"b\"/none".to_owned()));
-    assert!(!names(&everything).iter().any(|name| name.contains("argosy")));
+    let everything = get(&fixture, "path=/").await;
+    assert!(entry_names(&everything).contains(&"files/a \"b\"/none".to_owned()));
+    assert!(!entry_names(&everything).iter().any(|name| name.contains("argosy")));
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn picked_rows_come_as_the_page_sends_them() {
-    let world = World::plain();
-    std::fs::create_dir_all(world.file("in")).unwrap();
+async fn archives_rows_selected_on_folder_page() {
+    let fixture = Fixture::new();
+    std::fs::create_dir_all(fixture.file("in")).unwrap();
     let mut form = Vec::new();
     for row in 0..500 {
         let name = [format!("{row:03} ").into_bytes(), b"\xff".repeat(200)].concat();
-        write(&world, &[b"in/", &*name].concat(), format!("{row}").as_bytes());
+        write(&fixture, &[b"in/", &*name].concat(), format!("{row}").as_bytes());
         let path = super::super::uri::encode(&[b"/in/", &*name].concat());
         form.push(format!(
             "href={}",
@@ -131,60 +148,65 @@ async fn picked_rows_come_as_the_page_sends_them() {
         ));
     }
     let form = form.join("&");
-    assert!(form.len() > 300_000, "more than other forms may have");
-    let cookie = super::pages::cookie(&world).await;
+    assert!(
+        form.len() > 300_000,
+        "the form must exceed the size limit for other forms"
+    );
+    let cookie = super::pages::sign_in(&fixture).await;
     let headers = [
         ("Cookie", &*cookie),
         ("Content-Type", "application/x-www-form-urlencoded"),
         ("Sec-Fetch-Site", "same-origin"),
     ];
-    let answer = world.ask_plainly("POST", ARCHIVE, &headers, form.as_bytes()).await;
-    assert!(answer.header("content-disposition").unwrap().contains("\"in.zip\""));
-    let all = unpack(&answer.body);
+    let response = fixture.bare_request("POST", ARCHIVE, &headers, form.as_bytes()).await;
+    assert!(response.header("content-disposition").unwrap().contains("\"in.zip\""));
+    let all = unpack(&response.body);
     assert_eq!(all.len(), 500);
     assert_eq!(all[&format!("007 {}", "_".repeat(200))], b"7");
-    let forged = world.ask_plainly("POST", ARCHIVE, &headers[..2], form.as_bytes()).await;
+    let forged = fixture
+        .bare_request("POST", ARCHIVE, &headers[..2], form.as_bytes())
+        .await;
     assert_eq!(forged.status, 403);
-    // From two folders, one name twice; and a link that is named itself.
-    write(&world, b"f", b"top");
-    write(&world, b"in/f", b"in");
-    std::os::unix::fs::symlink("in/f", world.file("link")).unwrap();
-    let some = get(&world, "path=/f&path=/in/f&path=/f&path=/link").await;
-    assert_eq!(names(&some), ["f", "f (2)", "link"]);
+    // Select the same name in two folders, one path twice, and a symbolic link that is named explicitly.
+    write(&fixture, b"f", b"top");
+    write(&fixture, b"in/f", b"in");
+    std::os::unix::fs::symlink("in/f", fixture.file("link")).unwrap();
+    let selection = get(&fixture, "path=/f&path=/in/f&path=/f&path=/link").await;
+    assert_eq!(entry_names(&selection), ["f", "f (2)", "link"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_an_account_may_not_read_is_in_no_archive() {
-    let world = World::plain();
+async fn omits_files_that_account_cannot_read() {
+    let fixture = Fixture::new();
     for folder in ["a/open", "a/shut", "a/blind"] {
-        std::fs::create_dir_all(world.file(folder)).unwrap();
-        write(&world, format!("{folder}/f").as_bytes(), b"x");
+        std::fs::create_dir_all(fixture.file(folder)).unwrap();
+        write(&fixture, format!("{folder}/f").as_bytes(), b"x");
     }
-    write(&world, b"a/open/f.exe", b"x");
-    let grant = |at: &[u8], allow, deny| Grant {
-        reach: GrantScope::Below(VirtualPath::parse(at).unwrap()),
+    write(&fixture, b"a/open/f.exe", b"x");
+    let grant = |path: &[u8], allow, deny| Grant {
+        scope: GrantScope::Below(VirtualPath::parse(path).unwrap()),
         allow,
         deny,
     };
-    let (some, none) = (
+    let (read_and_list, none) = (
         Operations::NONE.with(Operation::Read).with(Operation::List),
         Operations::NONE,
     );
-    world.change_alice(|alice: &mut Account| {
+    fixture.change_alice(|alice: &mut Account| {
         alice.home.as_mut().unwrap().grants = Some(vec![
-            grant(b"/", some, none),
+            grant(b"/", read_and_list, none),
             grant(b"/a/shut", none, none.with(Operation::Read)),
             grant(b"/a/blind", none, none.with(Operation::List)),
         ]);
-        let programs = Pattern::parse(Syntax::Glob, Scope::FileName, "*.exe").unwrap();
+        let executables = Pattern::parse(Syntax::Glob, Scope::FileName, "*.exe").unwrap();
         alice.restrictions = Restrictions {
-            files_denied: vec![programs],
+            files_denied: vec![executables],
             ..Restrictions::default()
         }
         .into();
     });
     assert_eq!(
-        names(&get(&world, "path=/a").await),
+        entry_names(&get(&fixture, "path=/a").await),
         ["a/", "a/blind/", "a/open/", "a/open/f", "a/shut/"]
     );
     for (path, status) in [
@@ -193,59 +215,71 @@ async fn what_an_account_may_not_read_is_in_no_archive() {
         ("/a/blind", 403),
         ("/a/none", 404),
     ] {
-        let refused = get(&world, &format!("path=/a/open&path={path}")).await;
-        assert_eq!(refused.status, status, "{path}");
-        assert!(refused.json()["detail"].as_str().unwrap().contains(path), "{refused:?}");
+        let rejected = get(&fixture, &format!("path=/a/open&path={path}")).await;
+        assert_eq!(rejected.status, status, "{path}");
+        assert!(
+            rejected.json()["detail"].as_str().unwrap().contains(path),
+            "{rejected:?}"
+        );
     }
-    let nobody = world.ask_plainly("GET", &format!("{ARCHIVE}?path=/a"), &[], b"").await;
-    assert_eq!(nobody.status, 401);
+    let unauthenticated = fixture
+        .bare_request("GET", &format!("{ARCHIVE}?path=/a"), &[], b"")
+        .await;
+    assert_eq!(unauthenticated.status, 401);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_archive_of_which_a_file_cannot_be_read_never_looks_whole() {
-    let world = World::plain();
-    std::fs::create_dir(world.file("d")).unwrap();
-    let proof = basic("alice", "secret");
-    let request =
-        format!("GET {ARCHIVE}?path=/d HTTP/1.1\r\nHost: h\r\nConnection: close\r\nAuthorization: {proof}\r\n\r\n");
-    for (what, whole) in [("nothing", true), ("gone", false), ("cut", false), ("disabled", false)] {
-        write(&world, b"d/1", &vec![b'x'; 64 << 20]);
-        write(&world, b"d/2", b"last");
-        let mut stream = world.connect().await;
+async fn archive_is_visibly_truncated_after_read_failure() {
+    let fixture = Fixture::new();
+    std::fs::create_dir(fixture.file("d")).unwrap();
+    let authorization = basic_auth("alice", "secret");
+    let request = format!(
+        "GET {ARCHIVE}?path=/d HTTP/1.1\r\nHost: h\r\nConnection: close\r\nAuthorization: {authorization}\r\n\r\n"
+    );
+    for (case, complete) in [("nothing", true), ("gone", false), ("cut", false), ("disabled", false)] {
+        write(&fixture, b"d/1", &vec![b'x'; 64 << 20]);
+        write(&fixture, b"d/2", b"last");
+        let mut stream = fixture.connect().await;
         stream.write_all(request.as_bytes()).await.unwrap();
-        let mut all = vec![0; 100_000];
-        stream.read_exact(&mut all).await.unwrap();
-        match what {
-            "gone" => std::fs::remove_file(world.file("d/2")).unwrap(),
+        let mut received = vec![0; 100_000];
+        stream.read_exact(&mut received).await.unwrap();
+        match case {
+            "gone" => std::fs::remove_file(fixture.file("d/2")).unwrap(),
             "cut" => std::fs::File::options()
                 .write(true)
-                .open(world.file("d/1"))
+                .open(fixture.file("d/1"))
                 .unwrap()
                 .set_len(40 << 20)
                 .unwrap(),
-            "disabled" => world.change_alice(|alice| alice.enabled = false),
+            "disabled" => fixture.change_alice(|alice| alice.enabled = false),
             _ => {}
         }
-        drop(stream.read_to_end(&mut all).await);
-        assert!(all.starts_with(b"HTTP/1.1 200"));
-        assert_eq!(all.ends_with(b"\r\n0\r\n\r\n"), whole, "{what}: the end of the answer");
+        drop(stream.read_to_end(&mut received).await);
+        assert!(received.starts_with(b"HTTP/1.1 200"));
         assert_eq!(
-            all[all.len() - 100..].windows(4).any(|four| four == END),
-            whole,
-            "{what}"
+            received.ends_with(b"\r\n0\r\n\r\n"),
+            complete,
+            "{case}: terminating chunk"
         );
-        if whole {
-            let cut = all.windows(4).position(|four| four == b"\r\n\r\n").unwrap();
-            assert_eq!(unpack(&unchunked(&all[cut + 4..]))["d/2"], b"last");
+        assert_eq!(
+            received[received.len() - 100..]
+                .windows(4)
+                .any(|window| window == END_SIGNATURE),
+            complete,
+            "{case}"
+        );
+        if complete {
+            let head_len = received.windows(4).position(|window| window == b"\r\n\r\n").unwrap();
+            assert_eq!(unpack(&decode_chunked(&received[head_len + 4..]))["d/2"], b"last");
         }
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_request_for_no_archive_is_told_why() {
-    let world = World::plain();
-    write(&world, b"big", &vec![0; 16 << 20]);
-    std::os::unix::fs::symlink("/etc/passwd", world.file("out")).unwrap();
+async fn rejects_invalid_and_excess_archive_requests() {
+    let fixture = Fixture::new();
+    write(&fixture, b"big", &vec![0; 16 << 20]);
+    std::os::unix::fs::symlink("/etc/passwd", fixture.file("out")).unwrap();
     for (query, status) in [
         ("", 400),
         ("path=", 400),
@@ -260,64 +294,70 @@ async fn a_request_for_no_archive_is_told_why() {
         ("path=/none", 404),
         ("path=/out", 403),
     ] {
-        assert_eq!(get(&world, query).await.status, status, "{query}");
+        assert_eq!(get(&fixture, query).await.status, status, "{query}");
     }
-    let many = vec!["path=/big"; ARCHIVE_PATHS_MAX + 1].join("&");
-    let long = format!("path=/{}", "a".repeat(ARCHIVE_FORM_BYTES_MAX));
+    let many = vec!["path=/big"; MAX_ARCHIVE_PATHS + 1].join("&");
+    let long = format!("path=/{}", "a".repeat(MAX_ARCHIVE_FORM_BYTES));
     for form in [many, long] {
-        assert_eq!(world.ask("POST", ARCHIVE, &[], form.as_bytes()).await.status, 400);
+        assert_eq!(fixture.request("POST", ARCHIVE, &[], form.as_bytes()).await.status, 400);
     }
-    assert_eq!(world.ask("PUT", ARCHIVE, &[], b"x").await.status, 405);
-    // Those who do not read theirs to the end keep no more than their own places.
-    let proof = basic("alice", "secret");
-    let request = format!("GET {ARCHIVE}?path=/big HTTP/1.1\r\nHost: h\r\nAuthorization: {proof}\r\n\r\n");
-    let mut waiting = Vec::new();
-    for _ in 0..ARCHIVES_MAX {
-        let mut stream = world.connect().await;
+    assert_eq!(fixture.request("PUT", ARCHIVE, &[], b"x").await.status, 405);
+    // A client that stops reading holds one archive slot, and frees it when it disconnects.
+    let authorization = basic_auth("alice", "secret");
+    let request = format!("GET {ARCHIVE}?path=/big HTTP/1.1\r\nHost: h\r\nAuthorization: {authorization}\r\n\r\n");
+    let mut stalled = Vec::new();
+    for _ in 0..MAX_CONCURRENT_ARCHIVES {
+        let mut stream = fixture.connect().await;
         stream.write_all(request.as_bytes()).await.unwrap();
         assert_eq!(stream.read_u8().await.unwrap(), b'H');
-        waiting.push(stream);
+        stalled.push(stream);
     }
-    let refused = get(&world, "path=/big").await;
-    assert_eq!((refused.status, refused.header("retry-after")), (429, Some("5")));
-    drop(waiting.pop());
-    while get(&world, "path=/big").await.status != 200 {
+    let rejected = get(&fixture, "path=/big").await;
+    assert_eq!((rejected.status, rejected.header("retry-after")), (429, Some("5")));
+    drop(stalled.pop());
+    while get(&fixture, "path=/big").await.status != 200 {
         tokio::time::sleep(std::time::Duration::from_millis(20)).await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn forms_that_do_not_come_to_their_end_are_held_for_as_many_archives_as_there_may_be() {
-    let world = World::plain();
-    let proof = basic("alice", "secret");
+async fn incomplete_forms_count_toward_archive_limit() {
+    let fixture = Fixture::new();
+    let authorization = basic_auth("alice", "secret");
     let request = format!(
-        "POST {ARCHIVE} HTTP/1.1\r\nHost: h\r\nAuthorization: {proof}\r\nContent-Length: 100\r\n\r\npath=/none"
+        "POST {ARCHIVE} HTTP/1.1\r\nHost: h\r\nAuthorization: {authorization}\r\nContent-Length: 100\r\n\r\npath=/none"
     );
-    // Several at once would each begin a session.
-    assert_eq!(get(&world, "path=/none").await.status, 404);
-    let mut waiting = Vec::new();
-    let refused = tokio::time::timeout(std::time::Duration::from_secs(60), async {
-        // One that came while another was looked at may have been refused: then the next has its place.
-        while waiting.len() < ARCHIVES_MAX || get(&world, "path=/none").await.status != 429 {
-            let mut stream = world.connect().await;
+    // Start the session first, because concurrent requests would each start their own.
+    assert_eq!(get(&fixture, "path=/none").await.status, 404);
+    let mut stalled = Vec::new();
+    let rejected = tokio::time::timeout(std::time::Duration::from_secs(60), async {
+        // A stalled request may be rejected if it arrives while a probe holds a slot. The next one then takes that
+        // slot.
+        while stalled.len() < MAX_CONCURRENT_ARCHIVES || get(&fixture, "path=/none").await.status != 429 {
+            let mut stream = fixture.connect().await;
             stream.write_all(request.as_bytes()).await.unwrap();
-            waiting.push(stream);
+            stalled.push(stream);
         }
     });
-    assert!(refused.await.is_ok(), "one more was looked at");
+    assert!(rejected.await.is_ok(), "a request beyond the limit was still processed");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_document_tells_every_method_that_is_answered_and_no_other() {
-    let world = World::plain();
-    let document = world.ask("GET", "/api/files/v1/openapi.json", &[], b"").await.json();
-    for (path, told) in document["paths"].as_object().unwrap() {
+async fn file_api_methods_match_openapi_document() {
+    let fixture = Fixture::new();
+    let document = fixture
+        .request("GET", "/api/files/v1/openapi.json", &[], b"")
+        .await
+        .json();
+    for (path, operations) in document["paths"].as_object().unwrap() {
         let id = "0".repeat(32);
         let target = path.replace("{path}", "none").replace("{id}", &id);
         for method in ["GET", "HEAD", "PUT", "POST", "PATCH", "DELETE"] {
-            let answer = world.ask(method, &target, &[("Tus-Resumable", "1.0.0")], b"").await;
-            let documented = told.get(method.to_ascii_lowercase()).is_some();
-            assert_eq!(answer.status != 405, documented, "{method} {path}: {answer:?}");
+            let response = fixture
+                .request(method, &target, &[("Tus-Resumable", "1.0.0")], b"")
+                .await;
+            let documented = operations.get(method.to_ascii_lowercase()).is_some();
+            assert_eq!(response.status != 405, documented, "{method} {path}: {response:?}");
         }
     }
 }

@@ -1,20 +1,20 @@
-//! What is no request, or one for another place, gets an answer and changes nothing.
+//! Tests that malformed, misdirected and stalled requests are handled and change nothing.
 
 use std::time::Duration;
 
 use argosy_model::units::{ByteSize, TimeSpan};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-use super::fixture::{TREE, World, basic};
-use super::uploads::staged;
+use super::fixture::{Fixture, TREE, basic_auth};
+use super::uploads::staged_files;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_path_that_leads_out_is_refused_in_every_encoding() {
-    let world = World::plain();
-    std::fs::write(world.file("inside"), b"x").unwrap();
-    let secret = world.folder.path().parent().unwrap().join("argosy-http-secret");
+async fn rejects_path_traversal_in_every_encoding() {
+    let fixture = Fixture::new();
+    std::fs::write(fixture.file("inside"), b"x").unwrap();
+    let secret = fixture.folder.path().parent().unwrap().join("argosy-http-secret");
     std::fs::write(&secret, b"secret").unwrap();
-    std::os::unix::fs::symlink(&secret, world.file("link")).unwrap();
+    std::os::unix::fs::symlink(&secret, fixture.file("link")).unwrap();
     for (path, status) in [
         ("/../argosy-http-secret", 400),
         ("/%2e%2e/argosy-http-secret", 400),
@@ -29,10 +29,10 @@ async fn a_path_that_leads_out_is_refused_in_every_encoding() {
         ("//../argosy-http-secret", 400),
         ("/link", 403),
     ] {
-        let answer = world.ask("GET", &format!("{TREE}{path}"), &[], b"").await;
-        assert_eq!(answer.status, status, "{path}: {answer:?}");
+        let response = fixture.request("GET", &format!("{TREE}{path}"), &[], b"").await;
+        assert_eq!(response.status, status, "{path}: {response:?}");
         assert!(
-            !answer.text().contains("secret\n") && answer.body != b"secret",
+            !response.text().contains("secret\n") && response.body != b"secret",
             "{path}"
         );
     }
@@ -40,23 +40,25 @@ async fn a_path_that_leads_out_is_refused_in_every_encoding() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_request_that_can_be_read_in_two_ways_has_one_answer_and_the_connection_is_closed() {
-    let world = World::plain();
-    let proof = basic("alice", "secret");
-    // The length is as chunked says it, and nothing after it is looked at (RFC 9112, 6.1).
+async fn ambiguous_framing_gets_one_response_then_closes() {
+    let fixture = Fixture::new();
+    let authorization = basic_auth("alice", "secret");
+    // The chunked encoding determines the length, and nothing after the body is processed (RFC 9112, section 6.1).
     for headers in [
         "Content-Length: 5\r\nTransfer-Encoding: chunked\r\n",
         "Transfer-Encoding: chunked\r\nContent-Length: 5\r\n",
     ] {
-        let next = format!("DELETE {TREE}/f HTTP/1.1\r\nHost: h\r\nAuthorization: {proof}\r\n\r\n");
-        let head = format!("PUT {TREE}/f HTTP/1.1\r\nHost: h\r\nAuthorization: {proof}\r\n{headers}\r\n");
-        let said = world.raw(format!("{head}3\r\nabc\r\n0\r\n\r\n{next}").as_bytes()).await;
-        assert_eq!(said.matches("HTTP/1.1").count(), 1, "{headers}: {said}");
+        let next = format!("DELETE {TREE}/f HTTP/1.1\r\nHost: h\r\nAuthorization: {authorization}\r\n\r\n");
+        let head = format!("PUT {TREE}/f HTTP/1.1\r\nHost: h\r\nAuthorization: {authorization}\r\n{headers}\r\n");
+        let response = fixture
+            .send_raw(format!("{head}3\r\nabc\r\n0\r\n\r\n{next}").as_bytes())
+            .await;
+        assert_eq!(response.matches("HTTP/1.1").count(), 1, "{headers}: {response}");
         assert!(
-            said.contains("400 Bad Request") || std::fs::read(world.file("f")).unwrap() == b"abc",
-            "{said}"
+            response.contains("400 Bad Request") || std::fs::read(fixture.file("f")).unwrap() == b"abc",
+            "{response}"
         );
-        drop(std::fs::remove_file(world.file("f")));
+        drop(std::fs::remove_file(fixture.file("f")));
     }
     for (headers, body) in [
         ("Content-Length: 1\r\nContent-Length: 2\r\n", "ab"),
@@ -64,21 +66,22 @@ async fn a_request_that_can_be_read_in_two_ways_has_one_answer_and_the_connectio
         ("Transfer-Encoding : chunked\r\n", "0\r\n\r\n"),
         ("Content-Length: +1\r\n", "a"),
     ] {
-        let request = format!("PUT {TREE}/f HTTP/1.1\r\nHost: h\r\nAuthorization: {proof}\r\n{headers}\r\n{body}");
-        let said = world.raw(request.as_bytes()).await;
-        assert!(said.starts_with("HTTP/1.1 400"), "{headers}: {said}");
-        assert_eq!(said.matches("HTTP/1.1").count(), 1, "{headers}: {said}");
+        let request =
+            format!("PUT {TREE}/f HTTP/1.1\r\nHost: h\r\nAuthorization: {authorization}\r\n{headers}\r\n{body}");
+        let response = fixture.send_raw(request.as_bytes()).await;
+        assert!(response.starts_with("HTTP/1.1 400"), "{headers}: {response}");
+        assert_eq!(response.matches("HTTP/1.1").count(), 1, "{headers}: {response}");
     }
-    assert!(!world.file("f").exists());
+    assert!(!fixture.file("f").exists());
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_does_not_apply_is_405_and_what_is_not_there_404() {
-    let world = World::plain();
+async fn invalid_methods_paths_and_parameters_get_client_errors() {
+    let fixture = Fixture::new();
     for method in ["PROPFIND", "TRACE", "BREW", "CONNECT"] {
-        let answer = world.ask(method, &format!("{TREE}/"), &[], b"").await;
-        assert_eq!(answer.status, 405, "{method}");
-        assert!(answer.header("allow").unwrap().contains("GET"), "{method}");
+        let response = fixture.request(method, &format!("{TREE}/"), &[], b"").await;
+        assert_eq!(response.status, 405, "{method}");
+        assert!(response.header("allow").unwrap().contains("GET"), "{method}");
     }
     for target in [
         "/api/files/v1/other",
@@ -86,68 +89,79 @@ async fn what_does_not_apply_is_405_and_what_is_not_there_404() {
         "/api/files/v1/trees",
         "/nothing",
     ] {
-        assert_eq!(world.ask("GET", target, &[], b"").await.status, 404, "{target}");
+        assert_eq!(fixture.request("GET", target, &[], b"").await.status, 404, "{target}");
     }
     for target in ["/?what=1", "/?limit=0", "/?limit=x", "/?checksum=crc"] {
-        let answer = world.ask("GET", &format!("{TREE}{target}"), &[], b"").await;
-        assert_eq!(answer.status, 400, "{target}");
-        assert_eq!(answer.header("content-type"), Some("application/problem+json"));
+        let response = fixture.request("GET", &format!("{TREE}{target}"), &[], b"").await;
+        assert_eq!(response.status, 400, "{target}");
+        assert_eq!(response.header("content-type"), Some("application/problem+json"));
     }
     assert_eq!(
-        world.ask("PUT", &format!("{TREE}/folder/"), &[], b"x").await.status,
+        fixture
+            .request("PUT", &format!("{TREE}/folder/"), &[], b"x")
+            .await
+            .status,
         400
     );
-    let part = [("Content-Range", "bytes 0-1/3")];
-    assert_eq!(world.ask("PUT", &format!("{TREE}/f"), &part, b"xy").await.status, 400);
+    let content_range = [("Content-Range", "bytes 0-1/3")];
+    assert_eq!(
+        fixture
+            .request("PUT", &format!("{TREE}/f"), &content_range, b"xy")
+            .await
+            .status,
+        400
+    );
     assert!(
-        std::fs::read_dir(world.folder.path())
+        std::fs::read_dir(fixture.folder.path())
             .unwrap()
             .all(|entry| { entry.unwrap().file_name().to_string_lossy().starts_with('.') })
     );
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_upload_that_breaks_off_or_is_too_long_leaves_nothing_behind() {
-    let world = World::new(|service| service.http.max_body_size = ByteSize(100_000));
-    let proof = basic("alice", "secret");
-    let head = format!("PUT {TREE}/f HTTP/1.1\r\nHost: h\r\nAuthorization: {proof}\r\n");
-    let mut stream = world.connect().await;
-    let cut = format!("{head}Content-Length: 50000\r\n\r\n{}", "x".repeat(20_000));
-    stream.write_all(cut.as_bytes()).await.unwrap();
+async fn aborted_or_oversized_upload_leaves_nothing() {
+    let fixture = Fixture::with_service(|service| service.http.max_body_size = ByteSize(100_000));
+    let authorization = basic_auth("alice", "secret");
+    let head = format!("PUT {TREE}/f HTTP/1.1\r\nHost: h\r\nAuthorization: {authorization}\r\n");
+    let mut stream = fixture.connect().await;
+    let truncated = format!("{head}Content-Length: 50000\r\n\r\n{}", "x".repeat(20_000));
+    stream.write_all(truncated.as_bytes()).await.unwrap();
     drop(stream);
-    let mut stream = world.connect().await;
-    let cut = format!(
+    let mut stream = fixture.connect().await;
+    let truncated = format!(
         "{head}Transfer-Encoding: chunked\r\n\r\n4e20\r\n{}\r\n",
         "x".repeat(20_000)
     );
-    stream.write_all(cut.as_bytes()).await.unwrap();
+    stream.write_all(truncated.as_bytes()).await.unwrap();
     stream.shutdown().await.unwrap();
-    let mut said = Vec::new();
+    let mut response = Vec::new();
     drop(
-        tokio::time::timeout(Duration::from_secs(60), stream.read_to_end(&mut said))
+        tokio::time::timeout(Duration::from_secs(60), stream.read_to_end(&mut response))
             .await
             .unwrap(),
     );
-    let long = world.ask("PUT", &format!("{TREE}/f"), &[], &vec![b'x'; 100_001]).await;
-    assert_eq!(long.status, 413, "{long:?}");
+    let oversized = fixture
+        .request("PUT", &format!("{TREE}/f"), &[], &vec![b'x'; 100_001])
+        .await;
+    assert_eq!(oversized.status, 413, "{oversized:?}");
     let chunked = format!(
         "{head}Connection: close\r\nTransfer-Encoding: chunked\r\n\r\n186A1\r\n{}\r\n0\r\n\r\n",
         "x".repeat(100_001)
     );
-    let said = world.raw(chunked.as_bytes()).await;
-    assert!(said.starts_with("HTTP/1.1 413"), "{said}");
-    assert_eq!(world.ask("GET", &format!("{TREE}/f"), &[], b"").await.status, 404);
-    // Whoever broke off did not wait for the end of its upload.
-    let gone = async {
-        while !walk(world.folder.path()).is_empty() {
+    let response = fixture.send_raw(chunked.as_bytes()).await;
+    assert!(response.starts_with("HTTP/1.1 413"), "{response}");
+    assert_eq!(fixture.request("GET", &format!("{TREE}/f"), &[], b"").await.status, 404);
+    // The client that disconnected did not wait for its upload to be cleaned up.
+    let cleaned_up = async {
+        while !walk(fixture.folder.path()).is_empty() {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     };
-    let gone = tokio::time::timeout(Duration::from_secs(60), gone).await;
-    assert!(gone.is_ok(), "{:?}", walk(world.folder.path()));
+    let cleaned_up = tokio::time::timeout(Duration::from_secs(60), cleaned_up).await;
+    assert!(cleaned_up.is_ok(), "{:?}", walk(fixture.folder.path()));
 }
 
-/// A frame of HTTP/2 for the first stream; settings (4) are for the connection.
+/// Builds an HTTP/2 frame for stream 1, or for the connection (stream 0) if it is a SETTINGS frame (type 4).
 fn frame(kind: u8, flags: u8, payload: &[u8]) -> Vec<u8> {
     let length = u32::try_from(payload.len()).unwrap().to_be_bytes();
     let stream = u32::from(kind != 4).to_be_bytes();
@@ -155,47 +169,47 @@ fn frame(kind: u8, flags: u8, payload: &[u8]) -> Vec<u8> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_upload_whose_stream_is_reset_without_an_error_replaces_nothing() {
-    let world = World::plain();
-    std::fs::write(world.file("f"), b"old").unwrap();
-    let (target, proof) = (format!("{TREE}/f"), basic("alice", "secret"));
+async fn stream_reset_with_no_error_does_not_replace_file() {
+    let fixture = Fixture::new();
+    std::fs::write(fixture.file("f"), b"old").unwrap();
+    let (target, authorization) = (format!("{TREE}/f"), basic_auth("alice", "secret"));
     let mut head = Vec::new();
     for (name, value) in [
         (":method", "PUT"),
         (":scheme", "http"),
         (":path", &*target),
         (":authority", "h"),
-        ("authorization", &*proof),
+        ("authorization", &*authorization),
     ] {
-        // As it is, and not for the table.
+        // HPACK literal header field without indexing.
         head.push(0);
         for text in [name, value] {
             head.push(u8::try_from(text.len()).unwrap());
             head.extend_from_slice(text.as_bytes());
         }
     }
-    let begins = [
+    let opening_frames = [
         &b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"[..],
         &frame(4, 0, b""),
         &frame(1, 4, &head),
     ]
     .concat();
-    let mut stream = world.connect().await;
-    stream.write_all(&begins).await.unwrap();
-    let until = async |begun: bool| {
-        while staged(&world).is_empty() == begun {
+    let mut stream = fixture.connect().await;
+    stream.write_all(&opening_frames).await.unwrap();
+    let wait_for_staged = async |present: bool| {
+        while staged_files(&fixture).is_empty() == present {
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
     };
-    let soon = Duration::from_secs(60);
-    tokio::time::timeout(soon, until(true)).await.unwrap();
+    let timeout = Duration::from_secs(60);
+    tokio::time::timeout(timeout, wait_for_staged(true)).await.unwrap();
     tokio::time::sleep(Duration::from_millis(200)).await;
     stream.write_all(&frame(3, 0, &[0; 4])).await.unwrap();
-    tokio::time::timeout(soon, until(false)).await.unwrap();
-    assert_eq!(std::fs::read(world.file("f")).unwrap(), b"old");
+    tokio::time::timeout(timeout, wait_for_staged(false)).await.unwrap();
+    assert_eq!(std::fs::read(fixture.file("f")).unwrap(), b"old");
 }
 
-/// Every file below, hidden ones too.
+/// Lists all files below `folder` recursively, including hidden ones.
 fn walk(folder: &std::path::Path) -> Vec<String> {
     let mut found = Vec::new();
     for entry in std::fs::read_dir(folder).unwrap() {
@@ -210,59 +224,59 @@ fn walk(folder: &std::path::Path) -> Vec<String> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_says_nothing_or_takes_nothing_is_closed() {
-    let world = World::new(|service| {
+async fn closes_connections_that_stop_sending_or_reading() {
+    let fixture = Fixture::with_service(|service| {
         service.login_grace = TimeSpan::secs(1);
         service.http.header_timeout = TimeSpan::secs(1);
         service.http.body_idle = TimeSpan::secs(2);
     });
-    for said in ["", "GET / HTTP/1.1\r\n", "PRI * HTTP/2.0\r\n\r\n"] {
-        let mut stream = world.connect().await;
-        stream.write_all(said.as_bytes()).await.unwrap();
-        let mut all = Vec::new();
-        let closed = tokio::time::timeout(Duration::from_secs(60), stream.read_to_end(&mut all)).await;
-        assert!(closed.is_ok(), "{said:?} is kept");
+    for sent in ["", "GET / HTTP/1.1\r\n", "PRI * HTTP/2.0\r\n\r\n"] {
+        let mut stream = fixture.connect().await;
+        stream.write_all(sent.as_bytes()).await.unwrap();
+        let mut received = Vec::new();
+        let closed = tokio::time::timeout(Duration::from_secs(60), stream.read_to_end(&mut received)).await;
+        assert!(closed.is_ok(), "the connection stayed open after sending {sent:?}");
     }
-    std::fs::write(world.file("big"), vec![0; 64 << 20]).unwrap();
-    // Who asks is not to be closed before that.
-    world.change_service(|service| {
+    std::fs::write(fixture.file("big"), vec![0; 64 << 20]).unwrap();
+    // Raise these timeouts so that only the body idle timeout can close the next connection.
+    fixture.change_service(|service| {
         service.login_grace = TimeSpan::secs(60);
         service.http.header_timeout = TimeSpan::secs(60);
     });
-    let mut stream = world.connect().await;
-    let proof = basic("alice", "secret");
-    let request = format!("GET {TREE}/big HTTP/1.1\r\nHost: h\r\nAuthorization: {proof}\r\n\r\n");
+    let mut stream = fixture.connect().await;
+    let authorization = basic_auth("alice", "secret");
+    let request = format!("GET {TREE}/big HTTP/1.1\r\nHost: h\r\nAuthorization: {authorization}\r\n\r\n");
     stream.write_all(request.as_bytes()).await.unwrap();
-    world.records("download-aborted", 1).await;
-    let mut all = Vec::new();
-    drop(stream.read_to_end(&mut all).await);
+    fixture.wait_for_events("download-aborted", 1).await;
+    let mut received = Vec::new();
+    drop(stream.read_to_end(&mut received).await);
     assert!(
-        all.len() < 64 << 20,
-        "the whole file came to one who took nothing for long"
+        received.len() < 64 << 20,
+        "a client that stalled past the idle timeout received the whole file"
     );
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_waits_for_a_rate_of_ours_does_not_stand_still() {
-    let world = World::new(|service| {
+async fn rate_limit_delay_does_not_count_as_idle() {
+    let fixture = Fixture::with_service(|service| {
         service.http.body_idle = TimeSpan::secs(2);
         service.restrictions.session_upload_rate = Some(ByteSize(60_000));
         service.restrictions.session_download_rate = Some(ByteSize(60_000));
     });
-    // The second piece may pass four seconds after the first.
+    // The rate limit delays the second chunk until four seconds after the first.
     let content = vec![b'x'; 300_000];
     let target = format!("{TREE}/f");
-    assert_eq!(world.ask("PUT", &target, &[], &content).await.status, 201);
-    assert!(world.ask("GET", &target, &[], b"").await.body == content);
+    assert_eq!(fixture.request("PUT", &target, &[], &content).await.status, 201);
+    assert!(fixture.request("GET", &target, &[], b"").await.body == content);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_service_that_redirects_serves_nothing_else() {
-    let world = World::new(|service| service.http.redirect_port = Some(8443));
-    let answer = world.ask("GET", &format!("{TREE}/a?b=c"), &[], b"").await;
-    assert_eq!(answer.status, 308);
+async fn redirecting_service_only_redirects() {
+    let fixture = Fixture::with_service(|service| service.http.redirect_port = Some(8443));
+    let response = fixture.request("GET", &format!("{TREE}/a?b=c"), &[], b"").await;
+    assert_eq!(response.status, 308);
     assert_eq!(
-        answer.header("location"),
+        response.header("location"),
         Some("https://files.example.org:8443/api/files/v1/tree/a?b=c")
     );
 }

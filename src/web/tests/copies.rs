@@ -1,4 +1,4 @@
-//! Copies of folders, by the file API and by WebDAV: whole under their name, or not there.
+//! Tests of folder copies through the file API and WebDAV. A copy appears atomically or not at all.
 
 use std::time::Duration;
 
@@ -6,126 +6,131 @@ use argosy_model::catalog::{Grant, GrantScope, Operation, Operations};
 use argosy_model::path::VirtualPath;
 use tokio::io::AsyncWriteExt;
 
-use super::fixture::{Answer, TREE, World, basic};
-use super::uploads::staged;
+use super::fixture::{Fixture, TREE, TestResponse, basic_auth};
+use super::uploads::staged_files;
 
-/// Copies `/d` to `to`.
-async fn copy(world: &World, dav: bool, to: &str) -> Answer {
+/// Copies `/d` to `to`, with WebDAV if `dav` is set and with the file API otherwise.
+async fn copy(fixture: &Fixture, dav: bool, to: &str) -> TestResponse {
     if dav {
         let to = format!("/dav{to}");
-        return world.ask("COPY", "/dav/d", &[("Destination", &to)], b"").await;
+        return fixture.request("COPY", "/dav/d", &[("Destination", &to)], b"").await;
     }
-    world.ask("POST", &format!("{TREE}/d?copy-to={to}"), &[], b"").await
+    fixture
+        .request("POST", &format!("{TREE}/d?copy-to={to}"), &[], b"")
+        .await
 }
 
-/// A folder `/d` with files and a folder.
-fn tree(world: &World) {
-    std::fs::create_dir_all(world.file("d/e")).unwrap();
+/// Creates the folder `/d` with three files, one of them in a subfolder.
+fn create_tree(fixture: &Fixture) {
+    std::fs::create_dir_all(fixture.file("d/e")).unwrap();
     for name in ["a", "e/f", "z"] {
-        std::fs::write(world.file("d").join(name), name).unwrap();
+        std::fs::write(fixture.file("d").join(name), name).unwrap();
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_copy_is_whole_here_and_on_another_storage_and_is_told_of_by_its_name() {
-    let world = World::plain();
-    let other = world.other_storage();
-    tree(&world);
-    for (dav, to, there) in [
-        (false, "/c", world.file("c")),
-        (true, "/dav-c", world.file("dav-c")),
+async fn copies_within_and_across_storages_and_records_events() {
+    let fixture = Fixture::new();
+    let other = fixture.mount_other_storage();
+    create_tree(&fixture);
+    for (dav, to, destination) in [
+        (false, "/c", fixture.file("c")),
+        (true, "/dav-c", fixture.file("dav-c")),
         (false, "/other/c", other.path().join("c")),
         (true, "/other/dav-c", other.path().join("dav-c")),
     ] {
-        let (made, uploaded) = (world.recorded("folder-created"), world.recorded("file-uploaded"));
-        let copied = copy(&world, dav, to).await;
+        let (created, uploaded) = (
+            fixture.event_counts("folder-created"),
+            fixture.event_counts("file-uploaded"),
+        );
+        let copied = copy(&fixture, dav, to).await;
         assert_eq!(copied.status, 201, "{to}: {copied:?}");
         for name in ["a", "e/f", "z"] {
-            assert_eq!(std::fs::read(there.join(name)).unwrap(), name.as_bytes(), "{to}");
+            assert_eq!(std::fs::read(destination.join(name)).unwrap(), name.as_bytes(), "{to}");
         }
-        assert_eq!(world.recorded("folder-created"), (made.0 + 2, made.1));
-        assert_eq!(world.recorded("file-uploaded"), (uploaded.0 + 3, uploaded.1));
+        assert_eq!(fixture.event_counts("folder-created"), (created.0 + 2, created.1));
+        assert_eq!(fixture.event_counts("file-uploaded"), (uploaded.0 + 3, uploaded.1));
     }
-    assert_eq!(staged(&world), Vec::<String>::new());
+    assert_eq!(staged_files(&fixture), Vec::<String>::new());
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_copy_of_which_one_file_is_refused_leaves_nothing() {
-    let world = World::plain();
-    world.keep_partial_uploads();
-    tree(&world);
-    let grant = |at: &[u8], allow, deny| Grant {
-        reach: GrantScope::Below(VirtualPath::parse(at).unwrap()),
+async fn denied_file_aborts_api_copy_but_not_webdav_copy() {
+    let fixture = Fixture::new();
+    fixture.keep_partial_uploads();
+    create_tree(&fixture);
+    let grant = |path: &[u8], allow, deny| Grant {
+        scope: GrantScope::Below(VirtualPath::parse(path).unwrap()),
         allow,
         deny,
     };
-    world.change_alice(|alice| {
+    fixture.change_alice(|alice| {
         alice.home.as_mut().unwrap().grants = Some(vec![
             grant(b"/", Operations::ALL, Operations::NONE),
             grant(b"/c/e/f", Operations::NONE, Operations::NONE.with(Operation::Write)),
         ]);
     });
-    let refused = copy(&world, false, "/c").await;
-    assert_eq!(refused.status, 403, "{refused:?}");
-    assert!(!world.file("c").exists() && staged(&world).is_empty());
-    // WebDAV names what was refused, and does the rest.
-    let partly = copy(&world, true, "/c").await;
+    let rejected = copy(&fixture, false, "/c").await;
+    assert_eq!(rejected.status, 403, "{rejected:?}");
+    assert!(!fixture.file("c").exists() && staged_files(&fixture).is_empty());
+    // WebDAV reports the denied file and copies the rest.
+    let partial = copy(&fixture, true, "/c").await;
     assert!(
-        partly.status == 207 && partly.text().contains("/dav/c/e/f"),
-        "{partly:?}"
+        partial.status == 207 && partial.text().contains("/dav/c/e/f"),
+        "{partial:?}"
     );
-    assert!(world.file("c/a").exists() && !world.file("c/e/f").exists());
+    assert!(fixture.file("c/a").exists() && !fixture.file("c/e/f").exists());
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn of_several_that_are_to_replace_nothing_one_gets_the_name() {
-    let world = World::plain();
+async fn only_one_concurrent_request_wins_without_overwrite() {
+    let fixture = Fixture::new();
     for method in ["COPY", "MOVE"] {
         let names: Vec<String> = (0..16).map(|number| format!("{method}-{number}")).collect();
         for name in &names {
-            std::fs::write(world.file(name), name).unwrap();
+            std::fs::write(fixture.file(name), name).unwrap();
         }
         let to = format!("/dav/{method}");
-        let asks = names.iter().map(|name| {
-            let (world, to) = (&world, &*to);
+        let requests = names.iter().map(|name| {
+            let (fixture, to) = (&fixture, &*to);
             async move {
                 let headers = [("Destination", to), ("Overwrite", "F")];
-                let answer = world.ask(method, &format!("/dav/{name}"), &headers, b"").await;
-                (answer.status, name.clone())
+                let response = fixture.request(method, &format!("/dav/{name}"), &headers, b"").await;
+                (response.status, name.clone())
             }
         });
-        let mut answers = futures_util::future::join_all(asks).await;
-        answers.sort();
-        let is_left = |(status, name): &(u16, String)| *status == 412 && world.file(name).exists();
+        let mut responses = futures_util::future::join_all(requests).await;
+        responses.sort();
+        let lost_race = |(status, name): &(u16, String)| *status == 412 && fixture.file(name).exists();
         assert!(
-            answers[0].0 == 201 && answers[1..].iter().all(is_left),
-            "{method}: {answers:?}"
+            responses[0].0 == 201 && responses[1..].iter().all(lost_race),
+            "{method}: {responses:?}"
         );
-        assert_eq!(std::fs::read_to_string(world.file(method)).unwrap(), answers[0].1);
+        assert_eq!(std::fs::read_to_string(fixture.file(method)).unwrap(), responses[0].1);
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_copy_for_which_there_is_no_room_leaves_nothing() {
-    let world = World::plain();
-    tree(&world);
-    world.fill();
+async fn copy_to_full_storage_leaves_nothing() {
+    let fixture = Fixture::new();
+    create_tree(&fixture);
+    fixture.fill_storage();
     for dav in [false, true] {
-        let refused = copy(&world, dav, "/c").await;
-        assert_eq!(refused.status, 507, "{refused:?}");
-        assert!(!world.file("c").exists() && staged(&world).is_empty());
+        let rejected = copy(&fixture, dav, "/c").await;
+        assert_eq!(rejected.status, 507, "{rejected:?}");
+        assert!(!fixture.file("c").exists() && staged_files(&fixture).is_empty());
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_copy_whose_client_leaves_is_whole_or_leaves_nothing() {
-    let world = World::plain();
-    world.keep_partial_uploads();
-    std::fs::create_dir(world.file("d")).unwrap();
+async fn copy_is_atomic_when_client_disconnects() {
+    let fixture = Fixture::new();
+    fixture.keep_partial_uploads();
+    std::fs::create_dir(fixture.file("d")).unwrap();
     for entry in 0..300 {
-        std::fs::write(world.file(&format!("d/{entry}")), b"x").unwrap();
+        std::fs::write(fixture.file(&format!("d/{entry}")), b"x").unwrap();
     }
-    let proof = basic("alice", "secret");
+    let authorization = basic_auth("alice", "secret");
     for (request, to) in [
         (
             format!("POST {TREE}/d?copy-to=/c HTTP/1.1\r\nContent-Length: 0\r\n"),
@@ -133,20 +138,20 @@ async fn a_copy_whose_client_leaves_is_whole_or_leaves_nothing() {
         ),
         ("COPY /dav/d HTTP/1.1\r\nDestination: /dav/e\r\n".to_owned(), "e"),
     ] {
-        let mut client = world.connect().await;
-        let request = format!("{request}Host: h\r\nAuthorization: {proof}\r\n\r\n");
+        let mut client = fixture.connect().await;
+        let request = format!("{request}Host: h\r\nAuthorization: {authorization}\r\n\r\n");
         client.write_all(request.as_bytes()).await.unwrap();
-        let soon = tokio::time::timeout(Duration::from_secs(60), async {
-            while staged(&world).is_empty() && !world.file(to).exists() {
+        let settled = tokio::time::timeout(Duration::from_secs(60), async {
+            while staged_files(&fixture).is_empty() && !fixture.file(to).exists() {
                 tokio::time::sleep(Duration::from_millis(1)).await;
             }
             drop(client);
-            while !staged(&world).is_empty() {
+            while !staged_files(&fixture).is_empty() {
                 tokio::time::sleep(Duration::from_millis(10)).await;
             }
         });
-        soon.await.unwrap();
-        let there = std::fs::read_dir(world.file(to)).map(Iterator::count);
-        assert!(matches!(there, Ok(300) | Err(_)), "{to}: {there:?}");
+        settled.await.unwrap();
+        let entry_count = std::fs::read_dir(fixture.file(to)).map(Iterator::count);
+        assert!(matches!(entry_count, Ok(300) | Err(_)), "{to}: {entry_count:?}");
     }
 }

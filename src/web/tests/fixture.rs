@@ -1,12 +1,12 @@
-//! One node with one HTTP service and the account `alice`, whose files lie in a folder of the test; and a client that
-//! says exactly what a test wants said.
+//! Test fixture: a node with one HTTP service and the account `alice`, whose files are in a temporary folder, and a
+//! minimal HTTP client that gives tests full control over each request.
 
 use std::borrow::Cow;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use argosy_auth::{Authenticator, ChangeOwnAccount, NotWritten, OwnChange};
+use argosy_auth::{AccountWriteError, AccountWriter, Authenticator, CredentialChange};
 use argosy_events::Journal;
 use argosy_model::catalog::testing::object;
 use argosy_model::catalog::{
@@ -32,26 +32,26 @@ use crate::HttpService;
 
 pub(super) const TREE: &str = "/api/files/v1/tree";
 
-pub(super) struct World {
+pub(super) struct Fixture {
     pub(super) folder: TempDir,
     pub(super) registry: Arc<Registry>,
-    /// Counts what was recorded, and writes it nowhere.
+    /// Counts events without writing them anywhere.
     pub(super) journal: Journal,
     listener: Option<Listener>,
     address: std::net::SocketAddr,
     view: Arc<Mutex<Arc<View>>>,
 }
 
-/// Writes what accounts change of themselves into the view, as a cluster of one node would.
-struct InView(Arc<Mutex<Arc<View>>>);
+/// Applies self-service changes directly to the view, as a single-node cluster would.
+struct ViewAccountWriter(Arc<Mutex<Arc<View>>>);
 
-impl ChangeOwnAccount for InView {
-    fn change(&self, change: OwnChange) -> BoxFuture<'_, Result<(), NotWritten>> {
+impl AccountWriter for ViewAccountWriter {
+    fn write(&self, change: CredentialChange) -> BoxFuture<'_, Result<(), AccountWriteError>> {
         let mut latest = self.0.lock();
         let mut view = (**latest).clone();
         let mut object = Object::clone(&view.accounts.get(&change.account).unwrap());
         if object.revision != change.revision {
-            return Box::pin(std::future::ready(Err(NotWritten::Stale)));
+            return Box::pin(std::future::ready(Err(AccountWriteError::Stale)));
         }
         object.spec = change.spec;
         object.revision += 1;
@@ -90,15 +90,15 @@ fn alice() -> Account {
     }
 }
 
-/// An answer: status, head, body.
+/// A parsed HTTP/1.1 response.
 #[derive(Debug)]
-pub(super) struct Answer {
+pub(super) struct TestResponse {
     pub(super) status: u16,
     pub(super) head: String,
     pub(super) body: Vec<u8>,
 }
 
-impl Answer {
+impl TestResponse {
     pub(super) fn text(&self) -> String {
         String::from_utf8_lossy(&self.body).into_owned()
     }
@@ -110,21 +110,21 @@ impl Answer {
     pub(super) fn header(&self, name: &str) -> Option<&str> {
         let line = |line: &'_ str| {
             line.split_once(": ")
-                .map(|(of, value)| (of.to_ascii_lowercase(), value.len()))
+                .map(|(header_name, value)| (header_name.to_ascii_lowercase(), value.len()))
         };
         self.head.lines().find_map(|text| {
-            let (of, length) = line(text)?;
-            (of == name).then(|| &text[text.len() - length..])
+            let (header_name, length) = line(text)?;
+            (header_name == name).then(|| &text[text.len() - length..])
         })
     }
 }
 
-impl World {
-    pub(super) fn plain() -> Self {
-        Self::new(|_| {})
+impl Fixture {
+    pub(super) fn new() -> Self {
+        Self::with_service(|_| {})
     }
 
-    pub(super) fn new(change: impl FnOnce(&mut Service)) -> Self {
+    pub(super) fn with_service(change: impl FnOnce(&mut Service)) -> Self {
         let folder = tempfile::tempdir().unwrap();
         let mut view = View::default();
         let mut service = Service::http(ServiceKind::Http, 80);
@@ -138,7 +138,7 @@ impl World {
             Arc::new(move || view.lock().clone())
         };
         let (registry, journal, clock) = (Arc::new(Registry::default()), Journal::default(), Clock::system());
-        let held = argosy_service::locks::testing::InMemory::new(clock.clone());
+        let lock_service = argosy_service::locks::testing::InMemory::new(clock.clone());
         let node = ServiceContext {
             name: "node-1".to_owned(),
             views: views.clone(),
@@ -148,18 +148,26 @@ impl World {
             clock: clock.clone(),
             authenticator: Authenticator::new(views, clock).unwrap(),
             secret: Arc::new(|_| Some(zeroize::Zeroizing::new([7; 32]))),
-            locks: held.clone(),
-            ended: held,
-            own_sessions: Arc::new(argosy_service::account_sessions::testing::OfOneNode(registry.clone())),
+            locks: lock_service.clone(),
+            sign_outs: lock_service,
+            account_sessions: Arc::new(argosy_service::account_sessions::testing::LocalSessions(
+                registry.clone(),
+            )),
         };
         node.authenticator
-            .change_accounts_through(Arc::new(InView(view.clone())));
+            .set_account_writer(Arc::new(ViewAccountWriter(view.clone())));
         let tls: TlsSource = Arc::new(|| Err(argosy_net::tls::TlsConfigError::NoCertificate));
         let sweeper = Arc::new(crate::Sweeper::default());
         let service = HttpService::new(name("web"), node, tls, &sweeper).unwrap();
         tokio::spawn(sweeper.run());
-        let any = "127.0.0.1:0".parse().unwrap();
-        let listener = Listener::open(any, name("web"), service, ListenerContext::alone(journal.clone())).unwrap();
+        let bind_address = "127.0.0.1:0".parse().unwrap();
+        let listener = Listener::open(
+            bind_address,
+            name("web"),
+            service,
+            ListenerContext::standalone(journal.clone()),
+        )
+        .unwrap();
         Self {
             folder,
             registry,
@@ -170,15 +178,15 @@ impl World {
         }
     }
 
-    /// Another account, with the password and the files of alice.
-    pub(super) fn add(&self, account: &str) {
+    /// Adds an account with the same password and home as alice.
+    pub(super) fn add_account(&self, account: &str) {
         let mut latest = self.view.lock();
         let mut view = (**latest).clone();
         view.accounts.insert(name(account), object(account, alice()));
         *latest = Arc::new(view);
     }
 
-    /// Changes the account, as an administrator would, and closes what it no longer allows.
+    /// Changes alice's account, as an administrator would.
     pub(super) fn change_alice(&self, change: impl FnOnce(&mut Account)) {
         let mut latest = self.view.lock();
         let mut view = (**latest).clone();
@@ -198,8 +206,8 @@ impl World {
         *latest = Arc::new(view);
     }
 
-    /// Whoever guesses is neither made to wait nor banned from now on.
-    pub(super) fn forgive_guesses(&self) {
+    /// Exempts loopback clients from login delays and bans.
+    pub(super) fn disable_throttle(&self) {
         let throttle = Throttle {
             allow: vec!["127.0.0.0/8".parse().unwrap()],
             ..Throttle::default()
@@ -215,13 +223,13 @@ impl World {
         *latest = Arc::new(view);
     }
 
-    /// What comes of interrupted uploads is kept from now on, as it is unless a storage says otherwise.
+    /// Makes the storage keep interrupted uploads, which is the default outside these tests.
     pub(super) fn keep_partial_uploads(&self) {
         self.change_storage(|storage| storage.keep_partial_uploads = true);
     }
 
-    /// The storage has no room from now on.
-    pub(super) fn fill(&self) {
+    /// Makes the storage behave as if it were full.
+    pub(super) fn fill_storage(&self) {
         self.change_storage(|storage| storage.reserve = ByteSize(u64::MAX));
     }
 
@@ -234,8 +242,8 @@ impl World {
         *latest = Arc::new(view);
     }
 
-    /// Another storage, which alice sees at `/other`.
-    pub(super) fn other_storage(&self) -> TempDir {
+    /// Creates a second storage and mounts it for alice at `/other`.
+    pub(super) fn mount_other_storage(&self) -> TempDir {
         let folder = tempfile::tempdir().unwrap();
         let mut latest = self.view.lock();
         let mut view = (**latest).clone();
@@ -248,7 +256,7 @@ impl World {
                 storage: name("other").into(),
                 folder: VirtualPath::root(),
                 grants: Some(vec![Grant {
-                    reach: GrantScope::Below(VirtualPath::root()),
+                    scope: GrantScope::Below(VirtualPath::root()),
                     allow: Operations::ALL,
                     deny: Operations::NONE,
                 }]),
@@ -261,69 +269,75 @@ impl World {
         self.folder.path().join(path)
     }
 
-    /// Closes the port, as a node does that is drained; connections that run are told.
+    /// Closes the listener and notifies open connections, as a draining node does.
     pub(super) async fn drain(&mut self) {
         let remaining = self.listener.take().unwrap().stop().await;
         remaining.drain(Duration::from_secs(60));
     }
 
     /// Returns how often `event` was recorded as successful, and how often as denied or failed.
-    pub(super) fn recorded(&self, event: &'static str) -> (u64, u64) {
-        let operations = self.journal.tally().counts().operations;
+    pub(super) fn event_counts(&self, event: &'static str) -> (u64, u64) {
+        let operations = self.journal.counters().counts().operations;
         let count = |outcome| operations.get(&(event, outcome)).copied().unwrap_or_default();
         (count("success"), count("denied") + count("error"))
     }
 
-    /// Waits until this was recorded so often as done, and never as refused: the end of a file is written down once it
-    /// is closed.
-    pub(super) async fn records(&self, event: &'static str, done: u64) {
+    /// Waits until `event` has been recorded `expected` times as successful and never as denied or failed. A transfer
+    /// is recorded only after its file is closed, which can be after the response.
+    pub(super) async fn wait_for_events(&self, event: &'static str, expected: u64) {
         for _ in 0..6_000 {
-            if self.recorded(event) == (done, 0) {
+            if self.event_counts(event) == (expected, 0) {
                 return;
             }
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
-        assert_eq!(self.recorded(event), (done, 0), "{event}");
+        assert_eq!(self.event_counts(event), (expected, 0), "{event}");
     }
 
     pub(super) async fn connect(&self) -> TcpStream {
         TcpStream::connect(self.address).await.unwrap()
     }
 
-    /// Sends exactly this and reads until the other side closes.
-    pub(super) async fn raw(&self, bytes: &[u8]) -> String {
+    /// Sends `bytes` unchanged and reads until the server closes the connection.
+    pub(super) async fn send_raw(&self, bytes: &[u8]) -> String {
         let mut stream = self.connect().await;
         stream.write_all(bytes).await.unwrap();
-        let mut all = Vec::new();
-        let reading = tokio::time::timeout(Duration::from_secs(60), stream.read_to_end(&mut all));
-        drop(reading.await.unwrap());
-        String::from_utf8_lossy(&all).into_owned()
+        let mut received = Vec::new();
+        let read = tokio::time::timeout(Duration::from_secs(60), stream.read_to_end(&mut received));
+        drop(read.await.unwrap());
+        String::from_utf8_lossy(&received).into_owned()
     }
 
-    /// One request as alice, on a connection of its own.
-    pub(super) async fn ask(&self, method: &str, target: &str, headers: &[(&str, &str)], body: &[u8]) -> Answer {
-        let proof = basic("alice", "secret");
-        let mut all = vec![("Authorization", &*proof)];
-        all.extend_from_slice(headers);
-        self.ask_plainly(method, target, &all, body).await
-    }
-
-    /// One request with these headers alone.
-    pub(super) async fn ask_plainly(
+    /// Sends one request as alice on a new connection.
+    pub(super) async fn request(
         &self,
         method: &str,
         target: &str,
         headers: &[(&str, &str)],
         body: &[u8],
-    ) -> Answer {
+    ) -> TestResponse {
+        let authorization = basic_auth("alice", "secret");
+        let mut all_headers = vec![("Authorization", &*authorization)];
+        all_headers.extend_from_slice(headers);
+        self.bare_request(method, target, &all_headers, body).await
+    }
+
+    /// Sends one request on a new connection without adding credentials.
+    pub(super) async fn bare_request(
+        &self,
+        method: &str,
+        target: &str,
+        headers: &[(&str, &str)],
+        body: &[u8],
+    ) -> TestResponse {
         let mut head = format!("{method} {target} HTTP/1.1\r\nHost: files.example.org\r\nConnection: close\r\n");
         for (name, value) in headers {
             head.push_str(&format!("{name}: {value}\r\n"));
         }
-        // Finder says no length: it sends while the file is still being written.
+        // Finder sends no length, because it uploads while the file is still being written.
         let chunked = headers.contains(&("Transfer-Encoding", "chunked"));
         let body = match chunked {
-            true => Cow::Owned(in_chunks(body)),
+            true => Cow::Owned(encode_chunked(body)),
             false => Cow::Borrowed(body),
         };
         if !chunked && (!body.is_empty() || matches!(method, "PUT" | "POST" | "PATCH")) {
@@ -332,67 +346,70 @@ impl World {
         head.push_str("\r\n");
         let mut stream = self.connect().await;
         stream.write_all(head.as_bytes()).await.unwrap();
-        // A refused body may find the other side closed.
+        // The server may close the connection before reading the body of a rejected request.
         drop(stream.write_all(&body).await);
-        let mut all = Vec::new();
-        let reading = tokio::time::timeout(Duration::from_secs(60), stream.read_to_end(&mut all));
-        drop(reading.await.unwrap());
-        parse(&all)
+        let mut received = Vec::new();
+        let read = tokio::time::timeout(Duration::from_secs(60), stream.read_to_end(&mut received));
+        drop(read.await.unwrap());
+        parse_response(&received)
     }
 }
 
-impl Drop for World {
+impl Drop for Fixture {
     fn drop(&mut self) {
         drop(self.listener.take());
     }
 }
 
-pub(super) fn basic(user: &str, password: &str) -> String {
+pub(super) fn basic_auth(user: &str, password: &str) -> String {
     let pair = format!("{user}:{password}");
     format!("Basic {}", base64::engine::general_purpose::STANDARD.encode(pair))
 }
 
-/// An answer that ended with its connection.
-fn parse(all: &[u8]) -> Answer {
-    let cut = all.windows(4).position(|four| four == b"\r\n\r\n");
-    let cut = cut.unwrap_or_else(|| panic!("no answer: {}", String::from_utf8_lossy(all)));
-    let head = String::from_utf8_lossy(&all[..cut]).into_owned();
+/// Parses a response that was read until the connection closed.
+fn parse_response(received: &[u8]) -> TestResponse {
+    let head_len = received.windows(4).position(|window| window == b"\r\n\r\n");
+    let head_len = head_len.unwrap_or_else(|| panic!("no response: {}", String::from_utf8_lossy(received)));
+    let head = String::from_utf8_lossy(&received[..head_len]).into_owned();
     if head.starts_with("HTTP/1.1 100 ") {
-        // It may go on; the answer follows.
-        return parse(&all[cut + 4..]);
+        // Skip the interim response; the final one follows.
+        return parse_response(&received[head_len + 4..]);
     }
-    let mut body = all[cut + 4..].to_vec();
+    let mut body = received[head_len + 4..].to_vec();
     if head.to_ascii_lowercase().contains("transfer-encoding: chunked") {
-        body = unchunked(&body);
+        body = decode_chunked(&body);
     }
-    Answer {
+    TestResponse {
         status: head.split(' ').nth(1).unwrap().parse().unwrap(),
         head,
         body,
     }
 }
 
-fn in_chunks(body: &[u8]) -> Vec<u8> {
-    let mut all = Vec::new();
-    for part in body.chunks(7) {
-        all.extend_from_slice(format!("{:x}\r\n", part.len()).as_bytes());
-        all.extend_from_slice(part);
-        all.extend_from_slice(b"\r\n");
+fn encode_chunked(body: &[u8]) -> Vec<u8> {
+    let mut encoded = Vec::new();
+    for chunk in body.chunks(7) {
+        encoded.extend_from_slice(format!("{:x}\r\n", chunk.len()).as_bytes());
+        encoded.extend_from_slice(chunk);
+        encoded.extend_from_slice(b"\r\n");
     }
-    all.extend_from_slice(b"0\r\n\r\n");
-    all
+    encoded.extend_from_slice(b"0\r\n\r\n");
+    encoded
 }
 
-pub(super) fn unchunked(mut rest: &[u8]) -> Vec<u8> {
-    let mut whole = Vec::new();
+pub(super) fn decode_chunked(mut rest: &[u8]) -> Vec<u8> {
+    let mut body = Vec::new();
     loop {
-        let line = rest.windows(2).position(|two| two == b"\r\n").expect("a chunk");
-        let length = usize::from_str_radix(std::str::from_utf8(&rest[..line]).unwrap(), 16).unwrap();
-        rest = &rest[line + 2..];
+        let line_len = rest
+            .windows(2)
+            .position(|window| window == b"\r\n")
+            .expect("missing chunk size line");
+        let length = usize::from_str_radix(std::str::from_utf8(&rest[..line_len]).unwrap(), 16).unwrap();
+        rest = &rest[line_len + 2..];
         if length == 0 {
-            return whole;
+            return body;
         }
-        whole.extend_from_slice(&rest[..length]);
+        body.extend_from_slice(&rest[..length]);
         rest = &rest[length + 2..];
     }
 }

@@ -1,4 +1,5 @@
-//! Bounds that keep one client from taking a node, each gone over once; and the end of connections when a node drains.
+//! Tests that exceed each limit that protects a node from a single client, and tests of how connections end when a node
+//! drains.
 
 use std::time::{Duration, Instant};
 
@@ -17,83 +18,83 @@ use hyper_util::rt::{TokioExecutor, TokioIo};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
 
-use super::fixture::{TREE, World, basic};
-use super::uploads::{begun, staged};
-use crate::limits::{HEAD_BYTES_MAX, JSON_BYTES_MAX, SORTED_MAX, STREAMS_MAX};
+use super::fixture::{Fixture, TREE, basic_auth};
+use super::uploads::{create_upload, staged_files};
+use crate::limits::{MAX_CONCURRENT_SORTS, MAX_HEAD_BYTES, MAX_JSON_BYTES, MAX_STREAMS};
 
-const SOON: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// What goes through a whole tree refuses this one, and touches nothing.
-async fn refuses_tree(world: &World) {
+/// Asserts that every recursive operation rejects the tree `/d` and changes nothing.
+async fn assert_tree_rejected(fixture: &Fixture) {
     for (method, target) in [
         ("DELETE", format!("{TREE}/d?recursive")),
         ("POST", format!("{TREE}/d?copy-to=/e")),
         ("GET", "/api/files/v1/archive?path=/d".to_owned()),
         ("DELETE", "/dav/d".to_owned()),
     ] {
-        let answer = world.ask(method, &target, &[], b"").await;
-        assert_eq!(answer.status, 413, "{method} {target}: {}", answer.text());
+        let response = fixture.request(method, &target, &[], b"").await;
+        assert_eq!(response.status, 413, "{method} {target}: {}", response.text());
     }
-    assert!(world.file("d").exists() && !world.file("e").exists());
+    assert!(fixture.file("d").exists() && !fixture.file("e").exists());
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "full: creates 100,000 files"]
-async fn a_tree_with_too_many_entries_is_left_alone_and_its_page_says_how_it_is_shown() {
-    let world = World::plain();
-    std::fs::create_dir(world.file("d")).unwrap();
-    for entry in 0..=tree::ENTRIES_MAX {
-        std::fs::File::create(world.file(&format!("d/{entry:06}"))).unwrap();
+async fn oversized_tree_is_rejected_but_can_be_paginated() {
+    let fixture = Fixture::new();
+    std::fs::create_dir(fixture.file("d")).unwrap();
+    for entry in 0..=tree::MAX_ENTRIES {
+        std::fs::File::create(fixture.file(&format!("d/{entry:06}"))).unwrap();
     }
-    refuses_tree(&world).await;
-    pages_through(&world).await;
-    let cookie = super::pages::cookie(&world).await;
-    let page = world
-        .ask_plainly("GET", "/files/d/", &[("Cookie", &cookie)], b"")
+    assert_tree_rejected(&fixture).await;
+    check_api_pagination(&fixture).await;
+    let cookie = super::pages::sign_in(&fixture).await;
+    let page = fixture
+        .bare_request("GET", "/files/d/", &[("Cookie", &cookie)], b"")
         .await
         .text();
     for part in [
-        "100,001 entries. These are more than the 50,000 that are sorted: they are shown by name, 500 at a time.",
+        "100,001 items. Sorting is limited to 50,000 items, so these are listed by name, 500 per page.",
         "&#38;after=000499\">Next page</a>",
     ] {
         assert!(page.contains(part), "{part}: {}", &page[..page.len().min(4000)]);
     }
     assert_eq!(page.matches("<tr data-path").count(), 500);
-    shows_page_after_page(&world, &cookie).await;
-    forgets_what_was_mounted(&world, &cookie).await;
-    // With the folder itself it is as many as there may be.
+    check_html_pagination(&fixture, &cookie).await;
+    check_removed_mount_is_not_listed(&fixture, &cookie).await;
+    // Including the folder itself, the tree now has exactly the maximum number of entries.
     for entry in ["d/000000", "d/000001"] {
-        std::fs::remove_file(world.file(entry)).unwrap();
+        std::fs::remove_file(fixture.file(entry)).unwrap();
     }
-    let fits = world.ask("HEAD", "/api/files/v1/archive?path=/d", &[], b"").await;
+    let fits = fixture.request("HEAD", "/api/files/v1/archive?path=/d", &[], b"").await;
     assert_eq!(fits.status, 200);
 }
 
-/// Nothing came to `/d` or went for a while.
-fn let_rest(world: &World) {
+/// Backdates `/d`, as if no entry had been added or removed recently.
+fn backdate_folder(fixture: &Fixture) {
     let long_ago = std::time::SystemTime::now() - Duration::from_secs(60);
-    std::fs::File::open(world.file("d"))
+    std::fs::File::open(fixture.file("d"))
         .unwrap()
         .set_modified(long_ago)
         .unwrap();
 }
 
-/// The first pages of `/d` for people: the folder is not read again for each, unless something came.
-async fn shows_page_after_page(world: &World, cookie: &str) {
-    // What is kept from before the folder changed is not taken in place of what is kept from now.
-    let_rest(world);
-    super::pages::get(world, "/files/d/", cookie).await;
-    let_rest(world);
+/// Checks the first HTML pages of `/d`. The folder is read again for a later page only if an entry was added.
+async fn check_html_pagination(fixture: &Fixture, cookie: &str) {
+    // A listing cached before the folder changed must not be used instead of the current one.
+    backdate_folder(fixture);
+    super::pages::get(fixture, "/files/d/", cookie).await;
+    backdate_folder(fixture);
     let row = |name: &str, bytes: usize| {
         format!("<tr data-path=\"/d/{name}\" data-kind=\"file\" data-may=\"rnd\" data-bytes=\"{bytes}\">")
     };
     for (after, first, bytes, last) in [
         ("", "000000", 0, "000499"),
-        // Was read with the first page.
+        // This entry was cached with the first page, so it still has its old size.
         ("?after=000499", "000500", 0, "000999"),
         ("?after=000999", "000999x", 4, "001498"),
     ] {
-        let page = super::pages::get(world, &format!("/files/d/{after}"), cookie)
+        let page = super::pages::get(fixture, &format!("/files/d/{after}"), cookie)
             .await
             .text();
         let rows = page.matches("<tr data-path").count();
@@ -105,17 +106,18 @@ async fn shows_page_after_page(world: &World, cookie: &str) {
         );
         assert_eq!(rows, 500, "{after}");
         match last {
-            "000499" => std::fs::write(world.file("d/000500"), b"new").unwrap(),
-            "000999" => std::fs::write(world.file("d/000999x"), b"four").unwrap(),
+            "000499" => std::fs::write(fixture.file("d/000500"), b"new").unwrap(),
+            "000999" => std::fs::write(fixture.file("d/000999x"), b"four").unwrap(),
             _ => {}
         }
     }
-    std::fs::remove_file(world.file("d/000999x")).unwrap();
+    std::fs::remove_file(fixture.file("d/000999x")).unwrap();
 }
 
-/// What was mounted in `/d` is shown no more once it is taken away, though nothing came to the folder on the disk or went.
-async fn forgets_what_was_mounted(world: &World, cookie: &str) {
-    let_rest(world);
+/// Checks that a mount in `/d` disappears from listings once it is removed, although the folder on disk has not
+/// changed.
+async fn check_removed_mount_is_not_listed(fixture: &Fixture, cookie: &str) {
+    backdate_folder(fixture);
     for (first, second) in [
         (
             format!("{TREE}/d/?limit=500"),
@@ -123,7 +125,7 @@ async fn forgets_what_was_mounted(world: &World, cookie: &str) {
         ),
         ("/files/d/".to_owned(), "/files/d/?after=000499".to_owned()),
     ] {
-        world.change_alice(|alice| {
+        fixture.change_alice(|alice| {
             alice.mounts = vec![Mount {
                 path: VirtualPath::parse(b"/d/000600x").unwrap(),
                 storage: Name::parse("disk").unwrap().into(),
@@ -131,343 +133,377 @@ async fn forgets_what_was_mounted(world: &World, cookie: &str) {
                 grants: None,
             }];
         });
-        let page = super::pages::get(world, &first, cookie).await.text();
+        let page = super::pages::get(fixture, &first, cookie).await.text();
         assert!(page.contains("000499"), "{first}");
-        world.change_alice(|alice| alice.mounts.clear());
-        let page = super::pages::get(world, &second, cookie).await.text();
+        fixture.change_alice(|alice| alice.mounts.clear());
+        let page = super::pages::get(fixture, &second, cookie).await.text();
         assert!(page.contains("000600") && !page.contains("000600x"), "{second}");
     }
 }
 
-/// All pages of `/d`, while somebody works in it: what came is there, and the folder is not read again for each page.
-async fn pages_through(world: &World) {
-    let_rest(world);
-    let (mut names, mut sizes) = (Vec::new(), 0);
+/// Reads all API pages of `/d` while the folder is modified. New entries must appear, but the folder must not be read
+/// again for every page.
+async fn check_api_pagination(fixture: &Fixture) {
+    backdate_folder(fixture);
+    let (mut names, mut total_size) = (Vec::new(), 0);
     let mut next = Some(format!("{TREE}/d/?limit=9000"));
     while let Some(target) = next {
-        let page = world.ask("GET", &target, &[], b"").await.json();
+        let page = fixture.request("GET", &target, &[], b"").await.json();
         for entry in page["entries"].as_array().unwrap() {
             names.push(entry["name"].as_str().unwrap().to_owned());
-            sizes += entry["size"].as_u64().unwrap();
+            total_size += entry["size"].as_u64().unwrap();
         }
         match names.len() {
-            // Was read with the first page, and has not been seen yet.
-            9_000 => std::fs::write(world.file("d/010000"), b"new").unwrap(),
+            // This entry was cached with the first page and has not been returned yet.
+            9_000 => std::fs::write(fixture.file("d/010000"), b"new").unwrap(),
             18_000 => {
-                assert_eq!(sizes, 0, "the second page was read anew");
-                std::fs::write(world.file("d/018500x"), b"four").unwrap();
+                assert_eq!(total_size, 0, "the second page was not served from the cache");
+                std::fs::write(fixture.file("d/018500x"), b"four").unwrap();
             }
             _ => {}
         }
         next = page["next"].as_str().map(str::to_owned);
     }
-    let mut expected: Vec<_> = (0..=tree::ENTRIES_MAX).map(|entry| format!("{entry:06}")).collect();
+    let mut expected: Vec<_> = (0..=tree::MAX_ENTRIES).map(|entry| format!("{entry:06}")).collect();
     expected.insert(18_501, "018500x".to_owned());
     assert!(names == expected, "{} names", names.len());
-    assert_eq!(sizes, 4);
-    std::fs::remove_file(world.file("d/018500x")).unwrap();
+    assert_eq!(total_size, 4);
+    std::fs::remove_file(fixture.file("d/018500x")).unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_tree_that_is_too_deep_is_left_alone() {
-    let world = World::plain();
+async fn rejects_tree_that_is_too_deep() {
+    let fixture = Fixture::new();
     let deep = |levels| format!("d{}", "/x".repeat(levels));
-    std::fs::create_dir_all(world.file(&deep(tree::DEPTH_MAX))).unwrap();
-    refuses_tree(&world).await;
-    std::fs::remove_dir(world.file(&deep(tree::DEPTH_MAX))).unwrap();
-    let gone = world.ask("DELETE", &format!("{TREE}/d?recursive"), &[], b"").await;
-    assert_eq!((gone.status, world.file("d").exists()), (204, false), "one less deep");
+    std::fs::create_dir_all(fixture.file(&deep(tree::MAX_DEPTH))).unwrap();
+    assert_tree_rejected(&fixture).await;
+    std::fs::remove_dir(fixture.file(&deep(tree::MAX_DEPTH))).unwrap();
+    let deleted = fixture
+        .request("DELETE", &format!("{TREE}/d?recursive"), &[], b"")
+        .await;
+    assert_eq!(
+        (deleted.status, fixture.file("d").exists()),
+        (204, false),
+        "a tree at the depth limit must be deleted"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_tree_whose_paths_are_too_long_together_is_left_alone_and_searched_in_part() {
-    let world = World::plain();
+async fn path_bytes_limit_rejects_tree_and_truncates_search() {
+    let fixture = Fixture::new();
     let folder = format!("d{}", format!("/{}", "x".repeat(250)).repeat(13));
-    std::fs::create_dir_all(world.file(&folder)).unwrap();
-    for entry in 0..=tree::PATHS_BYTES_MAX / folder.len() {
-        std::fs::File::create(world.file(&format!("{folder}/file{entry}"))).unwrap();
+    std::fs::create_dir_all(fixture.file(&folder)).unwrap();
+    for entry in 0..=tree::MAX_TOTAL_PATH_BYTES / folder.len() {
+        std::fs::File::create(fixture.file(&format!("{folder}/file{entry}"))).unwrap();
     }
-    refuses_tree(&world).await;
-    let cookie = super::pages::cookie(&world).await;
-    let found = super::pages::get(&world, "/files/?q=file", &cookie).await.text();
-    assert!(found.contains("Not all folders below were looked through"));
-    assert_eq!(found.matches("<tr data-path").count(), 500);
+    assert_tree_rejected(&fixture).await;
+    let cookie = super::pages::sign_in(&fixture).await;
+    let page = super::pages::get(&fixture, "/files/?q=file", &cookie).await.text();
+    assert!(page.contains("Some subfolders were not searched"));
+    assert_eq!(page.matches("<tr data-path").count(), 500);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_answer_lists_so_many_refusals_and_no_more() {
-    let world = World::plain();
-    std::fs::create_dir(world.file("d")).unwrap();
-    for entry in 0..tree::FAILURES_MAX + 5 {
-        std::fs::File::create(world.file(&format!("d/{entry}"))).unwrap();
+async fn limits_failures_listed_in_multistatus() {
+    let fixture = Fixture::new();
+    std::fs::create_dir(fixture.file("d")).unwrap();
+    for entry in 0..tree::MAX_FAILURES + 5 {
+        std::fs::File::create(fixture.file(&format!("d/{entry}"))).unwrap();
     }
-    world.change_alice(|alice| {
+    fixture.change_alice(|alice| {
         alice.home.as_mut().unwrap().grants = Some(vec![Grant {
-            reach: GrantScope::Below(VirtualPath::root()),
+            scope: GrantScope::Below(VirtualPath::root()),
             allow: Operations::NONE.with(Operation::List).with(Operation::RemoveFolder),
             deny: Operations::NONE,
         }]);
     });
-    let answer = world.ask("DELETE", "/dav/d", &[], b"").await;
-    let told = answer.text().matches("403 Forbidden").count();
-    assert_eq!((answer.status, told), (207, tree::FAILURES_MAX));
+    let response = fixture.request("DELETE", "/dav/d", &[], b"").await;
+    let reported = response.text().matches("403 Forbidden").count();
+    assert_eq!((response.status, reported), (207, tree::MAX_FAILURES));
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn heads_and_bodies_that_are_too_long_are_told_so() {
-    let world = World::plain();
-    std::fs::write(world.file("f"), b"x").unwrap();
+async fn rejects_oversized_heads_and_bodies() {
+    let fixture = Fixture::new();
+    std::fs::write(fixture.file("f"), b"x").unwrap();
     let target = format!("{TREE}/f");
-    let space = " ".repeat(JSON_BYTES_MAX);
+    let space = " ".repeat(MAX_JSON_BYTES);
     for (end, status) in [(2, 200), (1, 400)] {
         let body = format!("{{}}{}", &space[end..]);
-        let answer = world.ask("PATCH", &target, &[], body.as_bytes()).await;
-        assert_eq!(answer.status, status, "{} bytes", body.len());
+        let response = fixture.request("PATCH", &target, &[], body.as_bytes()).await;
+        assert_eq!(response.status, status, "{} bytes", body.len());
     }
     for (bytes, status) in [
-        (HEAD_BYTES_MAX - 1024, 200),
-        (HEAD_BYTES_MAX, 431),
-        (HEAD_BYTES_MAX * 20, 431),
+        (MAX_HEAD_BYTES - 1024, 200),
+        (MAX_HEAD_BYTES, 431),
+        (MAX_HEAD_BYTES * 20, 431),
     ] {
-        let answer = world.ask("GET", &target, &[("X-Long", &"a".repeat(bytes))], b"").await;
-        assert_eq!(answer.status, status, "{bytes} bytes");
+        let response = fixture
+            .request("GET", &target, &[("X-Long", &"a".repeat(bytes))], b"")
+            .await;
+        assert_eq!(response.status, status, "{bytes} bytes");
     }
-    let long = format!("{TREE}/f?{}", "a".repeat(HEAD_BYTES_MAX / 2));
-    assert_eq!(world.ask("GET", &long, &[], b"").await.status, 414);
+    let long = format!("{TREE}/f?{}", "a".repeat(MAX_HEAD_BYTES / 2));
+    assert_eq!(fixture.request("GET", &long, &[], b"").await.status, 414);
 }
 
 type Client = SendRequest<Empty<Bytes>>;
 
-async fn http2(world: &World) -> Client {
-    let stream = TokioIo::new(world.connect().await);
+async fn connect_http2(fixture: &Fixture) -> Client {
+    let stream = TokioIo::new(fixture.connect().await);
     let (client, connection) = handshake(TokioExecutor::new(), stream).await.unwrap();
     tokio::spawn(connection);
     client
 }
 
-/// Waits until the server has ended the connection.
-async fn until_closed(client: &Client) {
+/// Waits until the server has closed the connection.
+async fn wait_until_closed(client: &Client) {
     let closed = async {
         while !client.is_closed() {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     };
-    timeout(SOON, closed).await.unwrap();
+    timeout(TIMEOUT, closed).await.unwrap();
 }
 
 fn get(path: &str) -> Request<Empty<Bytes>> {
     Request::get(format!("http://h{TREE}{path}"))
-        .header(header::AUTHORIZATION, basic("alice", "secret"))
+        .header(header::AUTHORIZATION, basic_auth("alice", "secret"))
         .body(Empty::new())
         .unwrap()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn one_connection_has_so_many_requests_at_a_time_and_the_next_waits() {
-    let world = World::plain();
-    std::fs::write(world.file("big"), vec![0; 8 << 20]).unwrap();
-    let mut client = http2(&world).await;
-    // The server's settings come first.
+async fn request_beyond_stream_limit_waits() {
+    let fixture = Fixture::new();
+    std::fs::write(fixture.file("big"), vec![0; 8 << 20]).unwrap();
+    let mut client = connect_http2(&fixture).await;
+    // Complete one request first, so that the client has received the server's SETTINGS.
     client.ready().await.unwrap();
     client.send_request(get("/none")).await.unwrap();
     let mut open = Vec::new();
-    for _ in 0..STREAMS_MAX {
-        let answer = timeout(SOON, client.send_request(get("/big"))).await.unwrap().unwrap();
-        assert_eq!(answer.status(), StatusCode::OK);
-        open.push(answer);
+    for _ in 0..MAX_STREAMS {
+        let response = timeout(TIMEOUT, client.send_request(get("/big")))
+            .await
+            .unwrap()
+            .unwrap();
+        assert_eq!(response.status(), StatusCode::OK);
+        open.push(response);
     }
     let mut next = std::pin::pin!(client.send_request(get("/big")));
     assert!(timeout(Duration::from_millis(300), &mut next).await.is_err());
     drop(open.pop());
-    assert_eq!(timeout(SOON, next).await.unwrap().unwrap().status(), StatusCode::OK);
+    assert_eq!(timeout(TIMEOUT, next).await.unwrap().unwrap().status(), StatusCode::OK);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_a_browser_asks_at_once_begins_one_session() {
-    let world = World::plain();
-    std::fs::write(world.file("big"), vec![0; 8 << 20]).unwrap();
-    let cookie = super::pages::cookie(&world).await;
-    for session in world.registry.list() {
+async fn concurrent_browser_requests_start_one_session() {
+    let fixture = Fixture::new();
+    std::fs::write(fixture.file("big"), vec![0; 8 << 20]).unwrap();
+    let cookie = super::pages::sign_in(&fixture).await;
+    for session in fixture.registry.list() {
         session.close(CloseReason::Administrator);
     }
-    let mut client = http2(&world).await;
+    let mut client = connect_http2(&fixture).await;
     client.ready().await.unwrap();
-    let mut asked = Vec::new();
+    let mut requests = Vec::new();
     for _ in 0..40 {
         let mut request = get("/big");
         request.headers_mut().remove(header::AUTHORIZATION);
         request.headers_mut().insert(header::COOKIE, cookie.parse().unwrap());
-        asked.push(client.send_request(request));
+        requests.push(client.send_request(request));
     }
-    let answers = timeout(SOON, join_all(asked)).await.unwrap();
-    for answer in &answers {
-        assert_eq!(answer.as_ref().unwrap().status(), StatusCode::OK);
+    let responses = timeout(TIMEOUT, join_all(requests)).await.unwrap();
+    for response in &responses {
+        assert_eq!(response.as_ref().unwrap().status(), StatusCode::OK);
     }
-    assert_eq!(world.registry.list().len(), 1);
+    assert_eq!(fixture.registry.list().len(), 1);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_limit_on_sessions_holds_on_connections_that_are_older_than_it() {
-    let world = World::plain();
-    let mut client = http2(&world).await;
+async fn session_limit_applies_to_existing_connections() {
+    let fixture = Fixture::new();
+    let mut client = connect_http2(&fixture).await;
     client.ready().await.unwrap();
     let first = client.send_request(get("/")).await.unwrap();
     assert_eq!(first.status(), StatusCode::OK);
-    world.change_service(|service| service.max_sessions = 1);
-    // Written otherwise, the same proof is another one.
+    fixture.change_service(|service| service.max_sessions = 1);
+    // The same credentials in a different spelling start a separate session.
     let mut other = get("/");
-    let proof = basic("alice", "secret").replacen("Basic", "BASIC", 1);
+    let authorization = basic_auth("alice", "secret").replacen("Basic", "BASIC", 1);
     other
         .headers_mut()
-        .insert(header::AUTHORIZATION, proof.parse().unwrap());
+        .insert(header::AUTHORIZATION, authorization.parse().unwrap());
     let second = client.send_request(other).await.unwrap();
     assert_eq!(second.status(), StatusCode::TOO_MANY_REQUESTS);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_service_that_has_all_its_connections_takes_no_other_until_one_ends() {
-    let world = World::new(|service| service.max_connections = 1);
-    let mut client = http2(&world).await;
+async fn connection_limit_rejects_until_one_closes() {
+    let fixture = Fixture::with_service(|service| service.max_connections = 1);
+    let mut client = connect_http2(&fixture).await;
     let signed_in = client.send_request(get("/")).await.unwrap();
     assert_eq!(signed_in.status(), StatusCode::OK);
-    let mut over = world.connect().await;
-    let said = timeout(SOON, over.read(&mut [0; 8])).await;
-    assert!(!matches!(said.expect("it is kept"), Ok(1..)));
+    let mut excess = fixture.connect().await;
+    let read = timeout(TIMEOUT, excess.read(&mut [0; 8])).await;
+    assert!(!matches!(read.expect("the excess connection stayed open"), Ok(1..)));
     drop((signed_in, client));
-    let proof = basic("alice", "secret");
-    let request = format!("HEAD {TREE}/ HTTP/1.1\r\nHost: h\r\nConnection: close\r\nAuthorization: {proof}\r\n\r\n");
-    let taken = async {
-        while !world.raw(request.as_bytes()).await.starts_with("HTTP/1.1 200") {
+    let authorization = basic_auth("alice", "secret");
+    let request =
+        format!("HEAD {TREE}/ HTTP/1.1\r\nHost: h\r\nConnection: close\r\nAuthorization: {authorization}\r\n\r\n");
+    let accepted = async {
+        while !fixture.send_raw(request.as_bytes()).await.starts_with("HTTP/1.1 200") {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     };
-    timeout(SOON, taken).await.unwrap();
+    timeout(TIMEOUT, accepted).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_takes_nothing_is_closed_though_it_answers_every_ping() {
-    let world = World::new(|service| {
+async fn closes_stalled_reader_that_still_acknowledges_pings() {
+    let fixture = Fixture::with_service(|service| {
         service.http.header_timeout = TimeSpan::secs(1);
         service.http.body_idle = TimeSpan::secs(3);
     });
-    std::fs::write(world.file("big"), vec![0; 64 << 20]).unwrap();
-    let mut client = http2(&world).await;
-    let answer = client.send_request(get("/big")).await.unwrap();
-    until_closed(&client).await;
-    assert!(answer.into_body().collect().await.is_err());
+    std::fs::write(fixture.file("big"), vec![0; 64 << 20]).unwrap();
+    let mut client = connect_http2(&fixture).await;
+    let response = client.send_request(get("/big")).await.unwrap();
+    wait_until_closed(&client).await;
+    assert!(response.into_body().collect().await.is_err());
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_connection_on_which_nothing_more_is_asked_ends() {
-    let world = World::new(|service| {
+async fn closes_idle_connections() {
+    let fixture = Fixture::with_service(|service| {
         service.idle = TimeSpan::secs(2);
         service.http.header_timeout = TimeSpan::secs(60);
     });
-    let proof = basic("alice", "secret");
-    let request = format!("HEAD {TREE}/ HTTP/1.1\r\nHost: h\r\nAuthorization: {proof}\r\n\r\n");
-    let mut stream = world.connect().await;
+    let authorization = basic_auth("alice", "secret");
+    let request = format!("HEAD {TREE}/ HTTP/1.1\r\nHost: h\r\nAuthorization: {authorization}\r\n\r\n");
+    let mut stream = fixture.connect().await;
     stream.write_all(request.as_bytes()).await.unwrap();
-    // Nothing is asked either while a busy machine does not come to it.
+    // On a busy machine the idle timeout can expire before the first request is sent, so retry.
     let client = loop {
-        let (begun, mut client) = (Instant::now(), http2(&world).await);
-        match client.send_request(get("/none")).await.map(|answer| answer.status()) {
+        let (started, mut client) = (Instant::now(), connect_http2(&fixture).await);
+        match client
+            .send_request(get("/none"))
+            .await
+            .map(|response| response.status())
+        {
             Ok(status) => {
                 assert_eq!(status, StatusCode::NOT_FOUND);
                 break client;
             }
-            Err(error) => assert!(begun.elapsed() >= Duration::from_secs(2), "{error}"),
+            Err(error) => assert!(started.elapsed() >= Duration::from_secs(2), "{error}"),
         }
     };
-    let mut said = Vec::new();
-    timeout(SOON, stream.read_to_end(&mut said)).await.unwrap().unwrap();
-    assert!(said.starts_with(b"HTTP/1.1 200"), "{}", said.escape_ascii());
-    until_closed(&client).await;
+    let mut response = Vec::new();
+    timeout(TIMEOUT, stream.read_to_end(&mut response))
+        .await
+        .unwrap()
+        .unwrap();
+    assert!(response.starts_with(b"HTTP/1.1 200"), "{}", response.escape_ascii());
+    wait_until_closed(&client).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_that_drains_ends_answers_of_http_1_whole_and_then_the_connection() {
-    let mut world = World::plain();
-    std::fs::write(world.file("big"), vec![b'x'; 64 << 20]).unwrap();
-    let proof = basic("alice", "secret");
-    let request = format!("GET {TREE}/big HTTP/1.1\r\nHost: h\r\nAuthorization: {proof}\r\n\r\n");
-    let (mut idle, mut busy) = (world.connect().await, world.connect().await);
+async fn drain_finishes_http1_responses_then_closes() {
+    let mut fixture = Fixture::new();
+    std::fs::write(fixture.file("big"), vec![b'x'; 64 << 20]).unwrap();
+    let authorization = basic_auth("alice", "secret");
+    let request = format!("GET {TREE}/big HTTP/1.1\r\nHost: h\r\nAuthorization: {authorization}\r\n\r\n");
+    let (mut idle, mut busy) = (fixture.connect().await, fixture.connect().await);
     idle.write_all(request.replace("GET", "HEAD").as_bytes()).await.unwrap();
     let mut head = [0; 8];
     idle.read_exact(&mut head).await.unwrap();
     busy.write_all(request.as_bytes()).await.unwrap();
     busy.read_exact(&mut head).await.unwrap();
-    world.drain().await;
+    fixture.drain().await;
     let mut rest = Vec::new();
-    timeout(SOON, idle.read_to_end(&mut rest)).await.unwrap().unwrap();
+    timeout(TIMEOUT, idle.read_to_end(&mut rest)).await.unwrap().unwrap();
     rest.clear();
-    timeout(SOON, busy.read_to_end(&mut rest)).await.unwrap().unwrap();
-    let cut = rest.windows(4).position(|four| four == b"\r\n\r\n").unwrap();
-    assert_eq!(rest.len() - cut - 4, 64 << 20);
+    timeout(TIMEOUT, busy.read_to_end(&mut rest)).await.unwrap().unwrap();
+    let head_len = rest.windows(4).position(|window| window == b"\r\n\r\n").unwrap();
+    assert_eq!(rest.len() - head_len - 4, 64 << 20);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_that_drains_ends_answers_of_http_2_whole_and_takes_no_further_request() {
-    let mut world = World::plain();
-    std::fs::write(world.file("big"), vec![b'x'; 64 << 20]).unwrap();
-    let (mut idle, mut busy) = (http2(&world).await, http2(&world).await);
+async fn drain_finishes_http2_responses_and_rejects_new_requests() {
+    let mut fixture = Fixture::new();
+    std::fs::write(fixture.file("big"), vec![b'x'; 64 << 20]).unwrap();
+    let (mut idle, mut busy) = (connect_http2(&fixture).await, connect_http2(&fixture).await);
     assert_eq!(
         idle.send_request(get("/none")).await.unwrap().status(),
         StatusCode::NOT_FOUND
     );
-    let answer = busy.send_request(get("/big")).await.unwrap();
-    world.drain().await;
-    until_closed(&idle).await;
-    let whole = timeout(SOON, answer.into_body().collect()).await.unwrap().unwrap();
-    assert_eq!(whole.to_bytes().len(), 64 << 20);
-    let refused = timeout(SOON, busy.send_request(get("/big"))).await.unwrap();
-    assert!(refused.is_err(), "{refused:?}");
+    let response = busy.send_request(get("/big")).await.unwrap();
+    fixture.drain().await;
+    wait_until_closed(&idle).await;
+    let body = timeout(TIMEOUT, response.into_body().collect()).await.unwrap().unwrap();
+    assert_eq!(body.to_bytes().len(), 64 << 20);
+    let rejected = timeout(TIMEOUT, busy.send_request(get("/big"))).await.unwrap();
+    assert!(rejected.is_err(), "{rejected:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_that_drains_takes_uploads_that_run_whole_and_then_ends_the_connection() {
-    let mut world = World::plain();
-    let (proof, steps) = (basic("alice", "secret"), begun(&world, "/steps", 8).await);
+async fn drain_finishes_running_uploads_then_closes() {
+    let mut fixture = Fixture::new();
+    let (authorization, upload_url) = (
+        basic_auth("alice", "secret"),
+        create_upload(&fixture, "/steps", 8).await,
+    );
     let tus = "Tus-Resumable: 1.0.0\r\nUpload-Offset: 0\r\nContent-Type: application/offset+octet-stream\r\n";
     let mut running = Vec::new();
-    for (method, target, more, name, status) in [
+    for (method, target, extra_headers, name, status) in [
         ("PUT", format!("{TREE}/whole"), "", "whole", 201),
         ("PUT", "/dav/shared".to_owned(), "", "shared", 201),
-        ("PATCH", steps, tus, "steps", 204),
+        ("PATCH", upload_url, tus, "steps", 204),
     ] {
         let head = format!(
-            "{method} {target} HTTP/1.1\r\nHost: h\r\nAuthorization: {proof}\r\n{more}Content-Length: 8\r\n\r\nhalf"
+            "{method} {target} HTTP/1.1\r\nHost: h\r\nAuthorization: {authorization}\r\n{extra_headers}Content-Length: 8\r\n\r\nhalf"
         );
-        let mut stream = world.connect().await;
+        let mut stream = fixture.connect().await;
         stream.write_all(head.as_bytes()).await.unwrap();
         running.push((stream, name, status));
     }
-    let let_in = async {
-        while staged(&world).iter().filter(|name| name.contains("-a-")).count() < running.len() {
+    let all_staged = async {
+        while staged_files(&fixture)
+            .iter()
+            .filter(|name| name.contains("-a-"))
+            .count()
+            < running.len()
+        {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     };
-    timeout(SOON, let_in).await.unwrap();
-    world.drain().await;
-    // Connections hear of it within a moment; an upload that it would break off is broken off by then.
+    timeout(TIMEOUT, all_staged).await.unwrap();
+    fixture.drain().await;
+    // Give the connections time to notice the drain, so that an upload that it wrongly aborts has been aborted by now.
     tokio::time::sleep(Duration::from_millis(300)).await;
     for (mut stream, name, status) in running {
-        assert!(!world.file(name).exists(), "{name}");
+        assert!(!fixture.file(name).exists(), "{name}");
         stream.write_all(b"more").await.unwrap();
-        let mut said = String::new();
-        timeout(SOON, stream.read_to_string(&mut said)).await.unwrap().unwrap();
-        assert!(said.starts_with(&format!("HTTP/1.1 {status} ")), "{name}: {said}");
-        assert_eq!(std::fs::read(world.file(name)).unwrap(), b"halfmore", "{name}");
+        let mut response = String::new();
+        timeout(TIMEOUT, stream.read_to_string(&mut response))
+            .await
+            .unwrap()
+            .unwrap();
+        assert!(
+            response.starts_with(&format!("HTTP/1.1 {status} ")),
+            "{name}: {response}"
+        );
+        assert_eq!(std::fs::read(fixture.file(name)).unwrap(), b"halfmore", "{name}");
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn more_folders_than_one_session_may_have_sorted_at_one_time_are_all_shown() {
-    let world = World::plain();
-    let cookie = super::pages::cookie(&world).await;
+async fn serves_listings_beyond_concurrent_sort_limit() {
+    let fixture = Fixture::new();
+    let cookie = super::pages::sign_in(&fixture).await;
     let (headers, tree) = ([("Cookie", &*cookie)], format!("{TREE}/"));
-    let pages = (0..3 * SORTED_MAX).map(|at| {
-        let target = if at % 2 == 0 { "/files/" } else { &*tree };
-        world.ask_plainly("GET", target, &headers, b"")
+    let pages = (0..3 * MAX_CONCURRENT_SORTS).map(|index| {
+        let target = if index % 2 == 0 { "/files/" } else { &*tree };
+        fixture.bare_request("GET", target, &headers, b"")
     });
     for page in futures_util::future::join_all(pages).await {
         assert_eq!(page.status, 200, "{page:?}");

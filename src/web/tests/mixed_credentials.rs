@@ -1,17 +1,17 @@
-//! Cookies, tokens and headers in every mix: what is no proof does not become one beside others, nor is a wrong one
-//! forgotten whose client has gone.
+//! Tests of cookies, tokens and `Authorization` headers in combination. An invalid credential is not accepted alongside
+//! others, and a failed login is recorded even if the client disconnects.
 
 use std::time::Duration;
 
 use serde_json::json;
 use tokio::io::AsyncWriteExt;
 
-use super::account_api::token;
-use super::fixture::{TREE, World, basic};
-use super::pages::{OURS, cookie, cookie_of};
+use super::account_api::create_token;
+use super::fixture::{Fixture, TREE, basic_auth};
+use super::pages::{SAME_ORIGIN, sign_in, sign_in_as};
 
-/// What is asked for by programs and by the scripts of pages, with a body that it would take.
-const BY_PROGRAMS: [(&str, &str, &str); 15] = [
+/// Method, target and a valid body of the requests that API clients and page scripts send.
+const API_REQUESTS: [(&str, &str, &str); 15] = [
     ("GET", "/api/files/v1/tree/kept", ""),
     ("GET", "/api/files/v1/openapi.json", ""),
     ("PUT", "/api/files/v1/tree/new", "x"),
@@ -29,8 +29,8 @@ const BY_PROGRAMS: [(&str, &str, &str); 15] = [
     ("DELETE", "/dav/kept", ""),
 ];
 
-/// What people ask for; the cookie alone counts there.
-const BY_PEOPLE: [(&str, &str, &str); 7] = [
+/// Page requests, which are authenticated by cookie only.
+const PAGE_REQUESTS: [(&str, &str, &str); 7] = [
     ("GET", "/files/", ""),
     ("GET", "/account", ""),
     ("POST", "/account", "new=x&again=x"),
@@ -40,76 +40,91 @@ const BY_PEOPLE: [(&str, &str, &str); 7] = [
     ("POST", "/account/sessions", "id=x"),
 ];
 
-/// Asks for each place with each of the cookies beside each of the headers; nobody may get in.
-async fn check(world: &World, places: &[(&str, &str, &str)], cookies: &[&str], proofs: &[&[&str]]) {
-    for (method, target, body) in places {
+/// Sends each request with every combination of a cookie and a list of `Authorization` headers, and asserts that all
+/// get 401.
+async fn assert_all_unauthorized(
+    fixture: &Fixture,
+    requests: &[(&str, &str, &str)],
+    cookies: &[&str],
+    authorization_lists: &[&[&str]],
+) {
+    for (method, target, body) in requests {
         for cookie in cookies {
-            for shown in proofs {
-                let mut headers = vec![OURS, ("Tus-Resumable", "1.0.0")];
+            for authorizations in authorization_lists {
+                let mut headers = vec![SAME_ORIGIN, ("Tus-Resumable", "1.0.0")];
                 if !cookie.is_empty() {
                     headers.push(("Cookie", *cookie));
                 }
-                headers.extend(shown.iter().map(|proof| ("Authorization", *proof)));
-                let answer = world.ask_plainly(method, target, &headers, body.as_bytes()).await;
-                assert_eq!(answer.status, 401, "{method} {target} {headers:?}: {answer:?}");
+                headers.extend(
+                    authorizations
+                        .iter()
+                        .map(|authorization| ("Authorization", *authorization)),
+                );
+                let response = fixture.bare_request(method, target, &headers, body.as_bytes()).await;
+                assert_eq!(response.status, 401, "{method} {target} {headers:?}: {response:?}");
             }
         }
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn every_place_is_refused_for_every_mix_of_missing_wrong_and_foreign_proofs() {
-    let (world, elsewhere) = (World::plain(), World::plain());
-    world.forgive_guesses();
-    std::fs::write(world.file("kept"), b"x").unwrap();
-    elsewhere.add("bob");
-    let foreign_cookie = cookie_of(&elsewhere, "bob").await;
-    let foreign_token = token(&elsewhere, json!({"name": "all"})).await;
-    let (wrong, foreign) = (basic("alice", "wrong"), format!("Bearer {foreign_token}"));
-    let in_its_place = basic("alice", &foreign_token);
+async fn rejects_every_mix_of_missing_wrong_and_foreign_credentials() {
+    let (fixture, other_server) = (Fixture::new(), Fixture::new());
+    fixture.disable_throttle();
+    std::fs::write(fixture.file("kept"), b"x").unwrap();
+    other_server.add_account("bob");
+    let foreign_cookie = sign_in_as(&other_server, "bob").await;
+    let foreign_token = create_token(&other_server, json!({"name": "all"})).await;
+    let (wrong, foreign) = (basic_auth("alice", "wrong"), format!("Bearer {foreign_token}"));
+    let token_as_password = basic_auth("alice", &foreign_token);
     let bad: [&[&str]; 7] = [
         &[],
         &[&wrong],
         &[&foreign],
-        &[&in_its_place],
+        &[&token_as_password],
         &["Bearer"],
         &["Basic !"],
         &["AWS4-HMAC-SHA256 Credential=alice/"],
     ];
     let cookies = ["", "argosy=AAAA", &foreign_cookie];
-    check(&world, &BY_PROGRAMS, &cookies, &bad).await;
-    check(&world, &BY_PEOPLE, &cookies, &bad).await;
-    assert!(world.registry.list().is_empty(), "nobody was signed in meanwhile");
+    assert_all_unauthorized(&fixture, &API_REQUESTS, &cookies, &bad).await;
+    assert_all_unauthorized(&fixture, &PAGE_REQUESTS, &cookies, &bad).await;
+    assert!(
+        fixture.registry.list().is_empty(),
+        "a rejected request started a session"
+    );
 
-    // A good one does not make up for another that is shown with it.
-    let right = basic("alice", "secret");
-    let good_cookie = cookie(&world).await;
-    check(&world, &BY_PROGRAMS, &[&good_cookie], &bad[1..]).await;
-    let two: [&[&str]; 3] = [&[&right, &foreign], &[&foreign, &right], &[&right, &right]];
-    check(&world, &BY_PROGRAMS, &["", &good_cookie], &two).await;
-    assert!(world.file("kept").exists() && !world.file("new").exists());
-    assert_eq!(world.ask("GET", "/dav/kept", &[], b"").await.status, 200);
+    // A valid credential does not make up for another one that is sent with it.
+    let valid = basic_auth("alice", "secret");
+    let good_cookie = sign_in(&fixture).await;
+    assert_all_unauthorized(&fixture, &API_REQUESTS, &[&good_cookie], &bad[1..]).await;
+    let pairs: [&[&str]; 3] = [&[&valid, &foreign], &[&foreign, &valid], &[&valid, &valid]];
+    assert_all_unauthorized(&fixture, &API_REQUESTS, &["", &good_cookie], &pairs).await;
+    assert!(fixture.file("kept").exists() && !fixture.file("new").exists());
+    assert_eq!(fixture.request("GET", "/dav/kept", &[], b"").await.status, 200);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_hangs_up_before_a_wrong_password_is_answered_is_written_down_all_the_same() {
-    let world = World::plain();
-    let refused = || {
-        let logins = world.journal.tally().counts().logins;
+async fn records_failed_login_when_client_disconnects_early() {
+    let fixture = Fixture::new();
+    let failed_logins = || {
+        let logins = fixture.journal.counters().counts().logins;
         logins.get(&("password", "refused")).copied().unwrap_or_default()
     };
-    let wrong = basic("alice", "wrong");
-    let answer = world.ask_plainly("GET", TREE, &[("Authorization", &wrong)], b"").await;
-    assert_eq!((answer.status, refused()), (401, 1));
+    let wrong = basic_auth("alice", "wrong");
+    let response = fixture
+        .bare_request("GET", TREE, &[("Authorization", &wrong)], b"")
+        .await;
+    assert_eq!((response.status, failed_logins()), (401, 1));
     let request = format!("GET {TREE} HTTP/1.1\r\nHost: files.example.org\r\nAuthorization: {wrong}\r\n\r\n");
-    let told = async {
-        while refused() == 1 {
-            let mut stream = world.connect().await;
+    let recorded = async {
+        while failed_logins() == 1 {
+            let mut stream = fixture.connect().await;
             stream.write_all(request.as_bytes()).await.unwrap();
-            // The first one has earned a delay, which is longer.
+            // Disconnect before the response: the login delay caused by the first failure is longer than this.
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
     };
-    let told = tokio::time::timeout(Duration::from_secs(60), told).await;
-    told.expect("the refusal is not recorded");
+    let recorded = tokio::time::timeout(Duration::from_secs(60), recorded).await;
+    recorded.expect("the failed login was not recorded");
 }

@@ -1,4 +1,4 @@
-//! A node with one HTTP service, asked over real connections.
+//! Tests that send requests over real connections to a node with one HTTP service.
 
 mod account_api;
 mod archive;

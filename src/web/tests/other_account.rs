@@ -1,21 +1,21 @@
-//! Pages of one account, after another has signed in with the same browser.
+//! Tests of pages that were opened by one account before another account signed in with the same browser.
 
-use super::fixture::World;
-use super::pages::{OURS, cookie_of, form, get};
+use super::fixture::Fixture;
+use super::pages::{SAME_ORIGIN, get, post_form, sign_in_as};
 
-const SAYS: &str = "`b\u{f6}b` has signed in with this browser since this page was opened";
+const ACCOUNT_CHANGED: &str = "`b\u{f6}b` has signed in with this browser since this page was opened";
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_the_page_of_one_account_asks_for_is_not_done_to_the_files_of_another() {
-    let world = World::plain();
-    world.add("b\u{f6}b");
-    std::fs::write(world.file("kept"), b"x").unwrap();
-    let cookie = cookie_of(&world, "b\u{f6}b").await;
-    let page = get(&world, "/files/", &cookie).await.text();
+async fn stale_page_cannot_change_files_of_another_account() {
+    let fixture = Fixture::new();
+    fixture.add_account("b\u{f6}b");
+    std::fs::write(fixture.file("kept"), b"x").unwrap();
+    let cookie = sign_in_as(&fixture, "b\u{f6}b").await;
+    let page = get(&fixture, "/files/", &cookie).await.text();
     assert!(page.contains("<body data-account=\"b%C3%B6b\">"), "{page}");
-    let of = |account| {
+    let headers_for = |account| {
         [
-            OURS,
+            SAME_ORIGIN,
             ("Cookie", &*cookie),
             ("Tus-Resumable", "1.0.0"),
             ("Argosy-Account", account),
@@ -30,37 +30,44 @@ async fn what_the_page_of_one_account_asks_for_is_not_done_to_the_files_of_anoth
         ("PATCH", "/api/files/v1/uploads/00"),
         ("GET", "/files/"),
     ] {
-        let answer = world.ask_plainly(method, target, &of("alice"), b"").await;
-        let challenge = answer.header("www-authenticate");
-        assert_eq!((answer.status, challenge), (401, None), "{method} {target}: {answer:?}");
+        let response = fixture.bare_request(method, target, &headers_for("alice"), b"").await;
+        let challenge = response.header("www-authenticate");
+        assert_eq!(
+            (response.status, challenge),
+            (401, None),
+            "{method} {target}: {response:?}"
+        );
         assert!(
-            method == "HEAD" || answer.text().contains(SAYS),
-            "{method} {target}: {answer:?}"
+            method == "HEAD" || response.text().contains(ACCOUNT_CHANGED),
+            "{method} {target}: {response:?}"
         );
     }
-    assert!(world.file("kept").exists() && !world.file("new").exists());
-    let own = world
-        .ask_plainly("DELETE", "/api/files/v1/tree/kept", &of("b%C3%B6b"), b"")
+    assert!(fixture.file("kept").exists() && !fixture.file("new").exists());
+    let matching = fixture
+        .bare_request("DELETE", "/api/files/v1/tree/kept", &headers_for("b%C3%B6b"), b"")
         .await;
-    assert_eq!(own.status, 204, "{own:?}");
-    let program = world
-        .ask("PUT", "/api/files/v1/tree/new", &[("Argosy-Account", "other")], b"x")
+    assert_eq!(matching.status, 204, "{matching:?}");
+    let api_client = fixture
+        .request("PUT", "/api/files/v1/tree/new", &[("Argosy-Account", "other")], b"x")
         .await;
-    assert_eq!(program.status, 201, "what a program proves by itself counts alone");
+    assert_eq!(
+        api_client.status, 201,
+        "the account header must be ignored for requests with their own credentials"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_form_of_one_account_changes_nothing_of_another() {
-    let world = World::plain();
-    world.add("b\u{f6}b");
-    let cookie = cookie_of(&world, "b\u{f6}b").await;
-    let headers = [OURS, ("Cookie", &*cookie)];
-    let page = get(&world, "/account", &cookie).await.text();
+async fn stale_form_cannot_change_another_account() {
+    let fixture = Fixture::new();
+    fixture.add_account("b\u{f6}b");
+    let cookie = sign_in_as(&fixture, "b\u{f6}b").await;
+    let headers = [SAME_ORIGIN, ("Cookie", &*cookie)];
+    let page = get(&fixture, "/account", &cookie).await.text();
     let forms = page.matches("action=\"/account").count();
-    let named = page.matches("name=\"of\" value=\"b\u{f6}b\"></form>").count();
+    let with_account = page.matches("name=\"of\" value=\"b\u{f6}b\"></form>").count();
     assert!(
-        forms > 0 && named == forms,
-        "{named} of {forms} forms say whose they are: {page}"
+        forms > 0 && with_account == forms,
+        "only {with_account} of {forms} forms name their account: {page}"
     );
     for (target, fields) in [
         ("/account", "password=secret&new=a+new+secret+1&again=a+new+secret+1"),
@@ -70,59 +77,65 @@ async fn a_form_of_one_account_changes_nothing_of_another() {
         ("/account/tokens/delete", "id=x"),
         ("/account/sessions", "id=x"),
     ] {
-        let answer = form(&world, target, &headers, &format!("{fields}&of=alice")).await;
-        assert_eq!(answer.status, 401, "{target}: {answer:?}");
-        assert!(answer.text().contains(SAYS), "{target}: {answer:?}");
+        let response = post_form(&fixture, target, &headers, &format!("{fields}&of=alice")).await;
+        assert_eq!(response.status, 401, "{target}: {response:?}");
+        assert!(response.text().contains(ACCOUNT_CHANGED), "{target}: {response:?}");
     }
-    let made = form(
-        &world,
+    let created = post_form(
+        &fixture,
         "/account/tokens",
         &headers,
         "token=laptop&rights=all&of=b%C3%B6b",
     )
     .await;
-    assert_eq!(made.status, 200, "its own form: {made:?}");
+    assert_eq!(
+        created.status, 200,
+        "the form of the signed-in account was rejected: {created:?}"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_link_on_the_page_of_one_account_leads_to_no_file_of_another() {
-    let world = World::plain();
-    world.add("b\u{f6}b");
-    std::fs::write(world.file("kept"), b"x").unwrap();
-    let cookie = cookie_of(&world, "b\u{f6}b").await;
-    let page = get(&world, "/files/", &cookie).await.text();
+async fn stale_link_does_not_open_file_of_another_account() {
+    let fixture = Fixture::new();
+    fixture.add_account("b\u{f6}b");
+    std::fs::write(fixture.file("kept"), b"x").unwrap();
+    let cookie = sign_in_as(&fixture, "b\u{f6}b").await;
+    let page = get(&fixture, "/files/", &cookie).await.text();
     assert!(page.contains("href=\"/files/kept?of=b%C3%B6b\""), "{page}");
     let file = Some("/api/files/v1/tree/kept");
     for (target, site, status, location) in [
         ("/files/kept?of=b%C3%B6b", "same-origin", 303, file),
         ("/files/kept?of=alice", "same-origin", 401, None),
-        // Passed on, it is a link as any.
+        // A link that was shared, rather than followed from a page, is treated like any other link.
         ("/files/kept?of=alice", "none", 303, Some("/files/kept")),
         ("/files/kept", "none", 303, file),
     ] {
         let headers = [("Sec-Fetch-Site", site), ("Cookie", &*cookie)];
-        let answer = world.ask_plainly("GET", target, &headers, b"").await;
-        let found = (answer.status, answer.header("location"));
-        assert_eq!(found, (status, location), "{target} {site}: {answer:?}");
-        assert!(status != 401 || answer.text().contains(SAYS), "{answer:?}");
+        let response = fixture.bare_request("GET", target, &headers, b"").await;
+        let actual = (response.status, response.header("location"));
+        assert_eq!(actual, (status, location), "{target} {site}: {response:?}");
+        assert!(
+            status != 401 || response.text().contains(ACCOUNT_CHANGED),
+            "{response:?}"
+        );
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_is_asked_for_by_name_can_sign_in_beside_another() {
-    let world = World::plain();
-    let cookie = cookie_of(&world, "alice").await;
+async fn offers_sign_in_when_another_name_is_requested() {
+    let fixture = Fixture::new();
+    let cookie = sign_in_as(&fixture, "alice").await;
     for (target, status) in [
         ("/sign-in", 303),
         ("/sign-in?name=alice", 303),
         ("/sign-in?name=bob", 200),
         ("/sign-in?name=", 200),
     ] {
-        let answer = get(&world, target, &cookie).await;
-        assert_eq!(answer.status, status, "{target}");
+        let response = get(&fixture, target, &cookie).await;
+        assert_eq!(response.status, status, "{target}");
         assert!(
-            status != 200 || answer.text().contains("takes its place"),
-            "{target}: {answer:?}"
+            status != 200 || response.text().contains("Signing in here will replace it"),
+            "{target}: {response:?}"
         );
     }
 }

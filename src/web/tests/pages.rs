@@ -1,185 +1,208 @@
-//! Web sessions and pages, asked as a browser asks and as one who forges does.
+//! Tests of web sessions and pages, with both browser requests and forged ones.
 
 use argosy_model::catalog::{Account, Grant, GrantScope, Operation, Operations};
 use argosy_model::path::VirtualPath;
 use argosy_model::units::TimeSpan;
 
-use super::fixture::{Answer, TREE, World};
-use crate::limits::SEARCHED_FOLDERS_MAX;
-use crate::pages::html::POLICY;
+use super::fixture::{Fixture, TREE, TestResponse};
+use crate::limits::MAX_SEARCH_FOLDERS;
+use crate::pages::html::CONTENT_SECURITY_POLICY;
 
-pub(super) const OURS: (&str, &str) = ("Sec-Fetch-Site", "same-origin");
+pub(super) const SAME_ORIGIN: (&str, &str) = ("Sec-Fetch-Site", "same-origin");
 
-pub(super) async fn form(world: &World, target: &str, headers: &[(&str, &str)], body: &str) -> Answer {
-    let mut all = vec![("Content-Type", "application/x-www-form-urlencoded")];
-    all.extend_from_slice(headers);
-    world.ask_plainly("POST", target, &all, body.as_bytes()).await
+pub(super) async fn post_form(fixture: &Fixture, target: &str, headers: &[(&str, &str)], body: &str) -> TestResponse {
+    let mut all_headers = vec![("Content-Type", "application/x-www-form-urlencoded")];
+    all_headers.extend_from_slice(headers);
+    fixture
+        .bare_request("POST", target, &all_headers, body.as_bytes())
+        .await
 }
 
-/// Signs alice in; gives the cookie as it is sent.
-pub(super) async fn cookie(world: &World) -> String {
-    cookie_of(world, "alice").await
+/// Signs alice in and returns the value for the `Cookie` header.
+pub(super) async fn sign_in(fixture: &Fixture) -> String {
+    sign_in_as(fixture, "alice").await
 }
 
-pub(super) async fn cookie_of(world: &World, name: &str) -> String {
-    let sent = format!("name={name}&password=secret&next=/files/a/");
-    let answer = form(world, "/sign-in", &[OURS], &sent).await;
+pub(super) async fn sign_in_as(fixture: &Fixture, name: &str) -> String {
+    let body = format!("name={name}&password=secret&next=/files/a/");
+    let response = post_form(fixture, "/sign-in", &[SAME_ORIGIN], &body).await;
     assert_eq!(
-        (answer.status, answer.header("location")),
+        (response.status, response.header("location")),
         (303, Some("/files/a/")),
-        "{answer:?}"
+        "{response:?}"
     );
-    let set = answer.header("set-cookie").unwrap();
+    let set_cookie = response.header("set-cookie").unwrap();
     assert!(
-        set.ends_with("; HttpOnly; SameSite=Strict") && set.contains("; Path=/;"),
-        "{set}"
+        set_cookie.ends_with("; HttpOnly; SameSite=Strict") && set_cookie.contains("; Path=/;"),
+        "{set_cookie}"
     );
-    set.split(';').next().unwrap().to_owned()
+    set_cookie.split(';').next().unwrap().to_owned()
 }
 
-pub(super) async fn get(world: &World, target: &str, cookie: &str) -> Answer {
-    world.ask_plainly("GET", target, &[("Cookie", cookie)], b"").await
+pub(super) async fn get(fixture: &Fixture, target: &str, cookie: &str) -> TestResponse {
+    fixture.bare_request("GET", target, &[("Cookie", cookie)], b"").await
 }
 
-fn clears(answer: &Answer) -> bool {
-    answer
+fn clears_cookie(response: &TestResponse) -> bool {
+    response
         .header("set-cookie")
-        .is_some_and(|set| set.starts_with("argosy=; ") && set.contains("Max-Age=0"))
+        .is_some_and(|set_cookie| set_cookie.starts_with("argosy=; ") && set_cookie.contains("Max-Age=0"))
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_person_signs_in_sees_the_files_and_signs_out() {
-    let world = World::plain();
-    let first = get(&world, "/", "").await;
+async fn user_signs_in_lists_files_and_signs_out() {
+    let fixture = Fixture::new();
+    let first = get(&fixture, "/", "").await;
     assert_eq!((first.status, first.header("location")), (303, Some("/files/")));
-    let asked = get(&world, "/files/?sort=size", "").await;
-    assert_eq!(asked.status, 401);
+    let sign_in_page = get(&fixture, "/files/?sort=size", "").await;
+    assert_eq!(sign_in_page.status, 401);
     assert!(
-        asked.text().contains("name=\"next\" value=\"/files/?sort=size\""),
+        sign_in_page
+            .text()
+            .contains("name=\"next\" value=\"/files/?sort=size\""),
         "{}",
-        asked.text()
+        sign_in_page.text()
     );
-    let cookie = cookie(&world).await;
-    std::fs::write(world.file("report.txt"), b"12345").unwrap();
-    std::fs::create_dir(world.file("more")).unwrap();
-    let page = get(&world, "/files/", &cookie).await;
+    let cookie = sign_in(&fixture).await;
+    std::fs::write(fixture.file("report.txt"), b"12345").unwrap();
+    std::fs::create_dir(fixture.file("more")).unwrap();
+    let page = get(&fixture, "/files/", &cookie).await;
     assert_eq!(page.status, 200);
     for part in [
         "<bdi>report.txt</bdi>",
         "5 B",
         "/files/more/",
-        "2 entries",
+        "2 items",
         "Sign out",
         "<bdi>alice</bdi>",
     ] {
         assert!(page.text().contains(part), "{part}: {}", page.text());
     }
-    assert_eq!(world.registry.list().len(), 1, "one session for all that a person does");
-    let api = get(&world, &format!("{TREE}/report.txt"), &cookie).await;
+    assert_eq!(
+        fixture.registry.list().len(),
+        1,
+        "all requests of a browser must share one session"
+    );
+    let api = get(&fixture, &format!("{TREE}/report.txt"), &cookie).await;
     assert_eq!((api.status, &*api.body), (200, &b"12345"[..]));
-    let file = get(&world, "/files/report.txt", &cookie).await;
+    let file = get(&fixture, "/files/report.txt", &cookie).await;
     assert_eq!(file.header("location"), Some("/api/files/v1/tree/report.txt"));
-    let folder = get(&world, "/files/more", &cookie).await;
+    let folder = get(&fixture, "/files/more", &cookie).await;
     assert_eq!(folder.header("location"), Some("/files/more/"));
-    let out = form(&world, "/sign-out", &[OURS, ("Cookie", &cookie)], "").await;
-    assert_eq!((out.status, clears(&out)), (303, true));
+    let signed_out = post_form(&fixture, "/sign-out", &[SAME_ORIGIN, ("Cookie", &cookie)], "").await;
+    assert_eq!((signed_out.status, clears_cookie(&signed_out)), (303, true));
     for target in ["/files/", "/account"] {
-        let stolen = get(&world, target, &cookie).await;
+        let stolen = get(&fixture, target, &cookie).await;
         assert_eq!(
-            (stolen.status, clears(&stolen)),
+            (stolen.status, clears_cookie(&stolen)),
             (401, true),
-            "a stolen cookie after sign-out: {target}"
+            "the cookie was accepted after sign-out: {target}"
         );
     }
-    let stolen = get(&world, &format!("{TREE}/report.txt"), &cookie).await;
+    let stolen = get(&fixture, &format!("{TREE}/report.txt"), &cookie).await;
     assert_eq!((stolen.status, stolen.header("www-authenticate")), (401, None));
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn wrong_names_and_passwords_get_one_and_the_same_page() {
-    let world = World::plain();
-    for sent in [
+async fn wrong_name_and_wrong_password_get_same_message() {
+    let fixture = Fixture::new();
+    for body in [
         "name=alice&password=wrong",
         "name=nobody&password=secret",
         "name=&password=",
         "x=%",
     ] {
-        let answer = form(&world, "/sign-in", &[OURS], sent).await;
-        let expected = if sent == "x=%" { 400 } else { 401 };
-        assert_eq!((answer.status, answer.header("set-cookie")), (expected, None), "{sent}");
+        let response = post_form(&fixture, "/sign-in", &[SAME_ORIGIN], body).await;
+        let expected = if body == "x=%" { 400 } else { 401 };
+        assert_eq!(
+            (response.status, response.header("set-cookie")),
+            (expected, None),
+            "{body}"
+        );
         assert!(
-            expected == 400 || answer.text().contains("or you may not sign in here."),
-            "{sent}"
+            expected == 400
+                || response
+                    .text()
+                    .contains("Incorrect username or password, or this account can’t sign in here."),
+            "{body}"
         );
     }
-    let long = form(&world, "/sign-in", &[OURS], &format!("name={}", "a".repeat(20_000))).await;
+    let long = post_form(
+        &fixture,
+        "/sign-in",
+        &[SAME_ORIGIN],
+        &format!("name={}", "a".repeat(20_000)),
+    )
+    .await;
     assert_eq!(long.status, 400);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_cookie_ends_with_whatever_it_stood_on() {
+async fn account_changes_invalidate_cookie() {
     type Change = fn(&mut Account);
     let changes: [(&str, Change); 5] = [
-        ("the password", |alice| {
+        ("password changed", |alice| {
             alice.password = Some(argosy_auth::hash_password("other").unwrap())
         }),
         ("no password", |alice| alice.password = None),
-        ("must change it", |alice| alice.password_state.must_change = true),
+        ("password change required", |alice| {
+            alice.password_state.must_change = true
+        }),
         ("disabled", |alice| alice.enabled = false),
-        ("other sources", |alice| {
+        ("network not allowed", |alice| {
             alice.allowed_networks = vec!["192.0.2.0/24".parse().unwrap()]
         }),
     ];
-    for (what, change) in changes {
-        let world = World::plain();
-        let cookie = cookie(&world).await;
-        assert_eq!(get(&world, "/files/", &cookie).await.status, 200, "{what}");
-        world.change_alice(change);
-        let page = get(&world, "/files/", &cookie).await;
-        assert_eq!((page.status, clears(&page)), (401, true), "{what}");
-        assert_eq!(get(&world, TREE, &cookie).await.status, 401, "{what}");
+    for (case, change) in changes {
+        let fixture = Fixture::new();
+        let cookie = sign_in(&fixture).await;
+        assert_eq!(get(&fixture, "/files/", &cookie).await.status, 200, "{case}");
+        fixture.change_alice(change);
+        let page = get(&fixture, "/files/", &cookie).await;
+        assert_eq!((page.status, clears_cookie(&page)), (401, true), "{case}");
+        assert_eq!(get(&fixture, TREE, &cookie).await.status, 401, "{case}");
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_cookie_that_is_not_ours_or_too_old_opens_nothing() {
-    let world = World::new(|service| service.http.web_session = TimeSpan::secs(0));
-    let expired = cookie(&world).await;
-    assert_eq!(get(&world, "/files/", &expired).await.status, 401, "expired");
-    let world = World::plain();
-    let good = cookie(&world).await;
+async fn rejects_expired_and_invalid_cookies() {
+    let fixture = Fixture::with_service(|service| service.http.web_session = TimeSpan::secs(0));
+    let expired = sign_in(&fixture).await;
+    assert_eq!(get(&fixture, "/files/", &expired).await.status, 401, "expired");
+    let fixture = Fixture::new();
+    let good = sign_in(&fixture).await;
     let tampered = format!("{}A{}", &good[..20], &good[21..]);
-    for (what, shown) in [
+    for (case, invalid) in [
         ("tampered", &*tampered),
-        ("cut", &good[..good.len() - 1]),
+        ("truncated", &good[..good.len() - 1]),
         ("empty", "argosy="),
-        ("of the other kind", &good.replace("argosy=", "__Host-argosy=")),
-        ("nonsense", "argosy=%%%"),
+        ("wrong cookie name", &good.replace("argosy=", "__Host-argosy=")),
+        ("malformed", "argosy=%%%"),
     ] {
-        assert_eq!(get(&world, "/files/", shown).await.status, 401, "{what}");
+        assert_eq!(get(&fixture, "/files/", invalid).await.status, 401, "{case}");
     }
-    let among = format!("other=1; {good}; more=2");
-    assert_eq!(get(&world, "/files/", &among).await.status, 200);
+    let with_other_cookies = format!("other=1; {good}; more=2");
+    assert_eq!(get(&fixture, "/files/", &with_other_cookies).await.status, 200);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_change_that_no_page_of_ours_asked_for_is_not_made() {
-    let world = World::plain();
-    let cookie = cookie(&world).await;
-    std::fs::write(world.file("kept"), b"x").unwrap();
-    let shown = ("Cookie", &*cookie);
-    let same = ("Origin", "http://files.example.org");
+async fn rejects_cross_site_changes() {
+    let fixture = Fixture::new();
+    let cookie = sign_in(&fixture).await;
+    std::fs::write(fixture.file("kept"), b"x").unwrap();
+    let cookie_header = ("Cookie", &*cookie);
+    let own_origin = ("Origin", "http://files.example.org");
     for forged in [
-        &[("Sec-Fetch-Site", "cross-site"), same][..],
-        &[("Sec-Fetch-Site", "same-site"), same],
-        &[("Sec-Fetch-Site", "none"), same],
+        &[("Sec-Fetch-Site", "cross-site"), own_origin][..],
+        &[("Sec-Fetch-Site", "same-site"), own_origin],
+        &[("Sec-Fetch-Site", "none"), own_origin],
         &[("Origin", "http://evil.example")],
         &[("Origin", "null")],
         &[("Origin", "https://files.example.org")],
         &[("Origin", "http://files.example.org.evil.example")],
         &[],
     ] {
-        let headers = [&[shown], forged].concat();
+        let headers = [&[cookie_header], forged].concat();
         for (method, target) in [
             ("DELETE", "/api/files/v1/tree/kept"),
             ("POST", "/api/files/v1/tree/kept?move-to=/gone"),
@@ -194,68 +217,68 @@ async fn a_change_that_no_page_of_ours_asked_for_is_not_made() {
             ("POST", "/api/account/v1/password"),
             ("DELETE", "/api/account/v1/sessions/00000000000000000000000000000000"),
         ] {
-            let answer = world.ask_plainly(method, target, &headers, b"").await;
-            assert_eq!(answer.status, 403, "{method} {target} {forged:?}");
+            let response = fixture.bare_request(method, target, &headers, b"").await;
+            assert_eq!(response.status, 403, "{method} {target} {forged:?}");
         }
     }
-    assert!(world.file("kept").exists() && !world.file("new").exists());
-    let deleted = world
-        .ask_plainly("DELETE", &format!("{TREE}/kept"), &[shown, same], b"")
+    assert!(fixture.file("kept").exists() && !fixture.file("new").exists());
+    let deleted = fixture
+        .bare_request("DELETE", &format!("{TREE}/kept"), &[cookie_header, own_origin], b"")
         .await;
     assert_eq!(
         deleted.status, 204,
-        "a page of ours, where browsers say no more than the origin"
+        "a matching Origin must suffice for browsers that send no Sec-Fetch-Site"
     );
-    let program = world.ask("PUT", &format!("{TREE}/by-program"), &[], b"x").await;
-    assert_eq!(program.status, 201);
+    let api_client = fixture.request("PUT", &format!("{TREE}/by-program"), &[], b"x").await;
+    assert_eq!(api_client.status, 201);
     for foreign in [("Sec-Fetch-Site", "cross-site"), ("Origin", "http://evil.example")] {
         for (method, target) in [
             ("DELETE", "/api/files/v1/tree/by-program"),
             ("POST", "/api/account/v1/keys"),
             ("POST", "/api/account/v1/password"),
         ] {
-            let lured = world.ask(method, target, &[foreign], b"{}").await;
+            let cross_site = fixture.request(method, target, &[foreign], b"{}").await;
             assert_eq!(
-                lured.status, 403,
-                "a browser that remembers a password: {method} {target}"
+                cross_site.status, 403,
+                "a cross-site request with cached Basic credentials was accepted: {method} {target}"
             );
         }
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_link_from_elsewhere_leads_in_all_the_same() {
-    let world = World::plain();
+async fn cross_site_link_reloads_as_same_site() {
+    let fixture = Fixture::new();
     let link = ("Sec-Fetch-Site", "cross-site");
-    let answer = world.ask_plainly("GET", "/files/a/?q=%22", &[link], b"").await;
-    assert_eq!(answer.status, 200);
+    let response = fixture.bare_request("GET", "/files/a/?q=%22", &[link], b"").await;
+    assert_eq!(response.status, 200);
     assert!(
-        answer.text().contains("content=\"0;url=/files/a/?q=%22\""),
+        response.text().contains("content=\"0;url=/files/a/?q=%22\""),
         "{}",
-        answer.text()
+        response.text()
     );
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_signs_in_again_because_of_a_form_comes_to_a_page() {
-    let world = World::plain();
+async fn form_without_session_returns_to_page_after_sign_in() {
+    let fixture = Fixture::new();
     for target in [
         "/account",
         "/account/keys",
         "/account/tokens/delete",
         "/account/sessions",
     ] {
-        let asked = form(&world, target, &[OURS], "id=x").await;
-        let text = asked.text();
-        assert_eq!(asked.status, 401, "{target}");
+        let sign_in_page = post_form(&fixture, target, &[SAME_ORIGIN], "id=x").await;
+        let text = sign_in_page.text();
+        assert_eq!(sign_in_page.status, 401, "{target}");
         assert!(text.contains("name=\"next\" value=\"/account\""), "{target}: {text}");
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn names_are_shown_escaped_and_linked_exactly() {
-    let world = World::plain();
-    let cookie = cookie(&world).await;
+async fn escapes_file_names_and_encodes_links() {
+    let fixture = Fixture::new();
+    let cookie = sign_in(&fixture).await;
     let names: [&[u8]; 5] = [
         b"\"><script>alert(1)<\xff",
         "annual\u{202e}gpj.exe".as_bytes(),
@@ -265,10 +288,10 @@ async fn names_are_shown_escaped_and_linked_exactly() {
     ];
     for name in names {
         use std::os::unix::ffi::OsStrExt;
-        let path = world.folder.path().join(std::ffi::OsStr::from_bytes(name));
+        let path = fixture.folder.path().join(std::ffi::OsStr::from_bytes(name));
         std::fs::write(path, b"<script>alert(1)</script>").unwrap();
     }
-    let page = get(&world, "/files/", &cookie).await;
+    let page = get(&fixture, "/files/", &cookie).await;
     let text = page.text();
     for part in [
         "<bdi>&#34;&#62;&#60;script&#62;alert(1)&#60;\u{fffd}</bdi>",
@@ -282,28 +305,33 @@ async fn names_are_shown_escaped_and_linked_exactly() {
     assert!(!text.contains("<script>alert") && !text.contains("<img src=x") && !text.contains('\u{202e}'));
     for (header, expected) in [
         ("x-content-type-options", "nosniff"),
-        ("content-security-policy", POLICY),
+        ("content-security-policy", CONTENT_SECURITY_POLICY),
         ("cross-origin-resource-policy", "same-origin"),
         ("cache-control", "no-store"),
         ("referrer-policy", "same-origin"),
     ] {
         assert_eq!(page.header(header), Some(expected));
     }
-    let sent = get(&world, "/api/files/v1/tree/page.html.png", &cookie).await;
-    assert!(sent.header("content-disposition").unwrap().starts_with("attachment;"));
-    assert_eq!(sent.header("content-type"), Some("application/octet-stream"));
-    assert_eq!(sent.header("x-content-type-options"), Some("nosniff"));
-    let filtered = get(&world, "/files/?q=%22%3E%3Cscript", &cookie).await.text();
+    let download = get(&fixture, "/api/files/v1/tree/page.html.png", &cookie).await;
     assert!(
-        filtered.contains("1 of 5 entries") && !filtered.contains("<script>"),
+        download
+            .header("content-disposition")
+            .unwrap()
+            .starts_with("attachment;")
+    );
+    assert_eq!(download.header("content-type"), Some("application/octet-stream"));
+    assert_eq!(download.header("x-content-type-options"), Some("nosniff"));
+    let filtered = get(&fixture, "/files/?q=%22%3E%3Cscript", &cookie).await.text();
+    assert!(
+        filtered.contains("1 of 5 items") && !filtered.contains("<script>"),
         "{filtered}"
     );
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn pages_say_whose_portal_it_is_once_it_has_a_name_and_nothing_in_the_name_is_markup() {
-    let world = World::plain();
-    let cookie = cookie(&world).await;
+async fn shows_escaped_portal_name_once_configured() {
+    let fixture = Fixture::new();
+    let cookie = sign_in(&fixture).await;
     let pages = [
         ("/sign-in", ""),
         ("/files/", &*cookie),
@@ -311,21 +339,21 @@ async fn pages_say_whose_portal_it_is_once_it_has_a_name_and_nothing_in_the_name
         ("/nothing", &*cookie),
     ];
     for (target, cookie) in pages {
-        let page = get(&world, target, cookie).await.text();
+        let page = get(&fixture, target, cookie).await.text();
         assert!(page.contains(" - Argosy</title>"), "{target}: {page}");
         assert!(!page.contains("class=\"whose\""), "{target}: {page}");
     }
-    world.change_service(|service| {
+    fixture.change_service(|service| {
         service.http.portal_name = "</title><script>Smith & \u{202e}Sons\"".to_owned();
     });
     let name = "&#60;/title&#62;&#60;script&#62;Smith &#38; ⟨U+202E⟩Sons&#34;";
     for (target, cookie) in pages {
-        let page = get(&world, target, cookie).await.text();
+        let page = get(&fixture, target, cookie).await.text();
         assert!(page.contains(&format!(" - {name}</title>")), "{target}: {page}");
         assert_eq!(
             page.matches(name).count(),
             2,
-            "in the title and on the page {target}: {page}"
+            "the name must appear in the title and body of {target}: {page}"
         );
         assert!(
             !page.contains("Argosy") && !page.contains("<script>"),
@@ -335,34 +363,34 @@ async fn pages_say_whose_portal_it_is_once_it_has_a_name_and_nothing_in_the_name
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_a_user_uploaded_is_an_attachment_in_a_sandbox_whichever_way_it_is_got() {
-    let world = World::plain();
-    std::fs::write(world.file("page.html"), b"<script>alert(1)</script>").unwrap();
+async fn serves_uploads_as_sandboxed_attachments() {
+    let fixture = Fixture::new();
+    std::fs::write(fixture.file("page.html"), b"<script>alert(1)</script>").unwrap();
     for target in [&*format!("{TREE}/page.html"), "/dav/page.html"] {
         for (method, headers, status) in [
             ("GET", &[][..], 200),
             ("HEAD", &[], 200),
             ("GET", &[("Range", "bytes=0-24")], 206),
         ] {
-            let sent = world.ask(method, target, headers, b"").await;
-            assert_eq!(sent.status, status, "{method} {target}: {sent:?}");
+            let download = fixture.request(method, target, headers, b"").await;
+            assert_eq!(download.status, status, "{method} {target}: {download:?}");
             for (header, expected) in [
                 ("content-disposition", "attachment; filename=\"page.html\""),
                 ("content-type", "application/octet-stream"),
                 ("content-security-policy", "sandbox; default-src 'none'"),
                 ("x-content-type-options", "nosniff"),
             ] {
-                let said = sent.header(header).unwrap_or_default();
-                assert!(said.starts_with(expected), "{method} {target}: {header}: {said}");
+                let value = download.header(header).unwrap_or_default();
+                assert!(value.starts_with(expected), "{method} {target}: {header}: {value}");
             }
         }
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_asked_wrongly_is_answered_properly() {
-    let world = World::plain();
-    let cookie = cookie(&world).await;
+async fn invalid_page_requests_get_proper_status() {
+    let fixture = Fixture::new();
+    let cookie = sign_in(&fixture).await;
     for (method, target, status) in [
         ("GET", "/files/none/", 404),
         ("GET", "/nothing", 404),
@@ -375,119 +403,125 @@ async fn what_is_asked_wrongly_is_answered_properly() {
         ("HEAD", "/files/", 200),
         ("GET", "/files/?page=99999999999999999999999&after=%ff&q=%ff", 200),
     ] {
-        let answer = world
-            .ask_plainly(method, target, &[OURS, ("Cookie", &cookie)], b"")
+        let response = fixture
+            .bare_request(method, target, &[SAME_ORIGIN, ("Cookie", &cookie)], b"")
             .await;
-        assert_eq!(answer.status, status, "{method} {target}");
-        assert!(method != "HEAD" || answer.body.is_empty());
+        assert_eq!(response.status, status, "{method} {target}");
+        assert!(method != "HEAD" || response.body.is_empty());
     }
-    let off = World::new(|service| service.http.file_manager = false);
+    let disabled = Fixture::with_service(|service| service.http.file_manager = false);
     for target in ["/", "/files/", "/sign-in", "/assets/x/app.js"] {
-        assert_eq!(get(&off, target, "").await.status, 404, "{target}");
+        assert_eq!(get(&disabled, target, "").await.status, 404, "{target}");
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_an_account_may_not_do_is_not_offered() {
-    let world = World::plain();
-    let cookie = cookie(&world).await;
-    std::fs::write(world.file("file"), b"x").unwrap();
-    std::fs::create_dir(world.file("shut")).unwrap();
-    let all = get(&world, "/files/", &cookie).await.text();
+async fn hides_actions_that_account_cannot_perform() {
+    let fixture = Fixture::new();
+    let cookie = sign_in(&fixture).await;
+    std::fs::write(fixture.file("file"), b"x").unwrap();
+    std::fs::create_dir(fixture.file("shut")).unwrap();
+    let full_access = get(&fixture, "/files/", &cookie).await.text();
     assert!(
-        all.contains("data-do=\"upload\"") && all.contains("data-may=\"rnd\""),
-        "{all}"
+        full_access.contains("data-do=\"upload\"") && full_access.contains("data-may=\"rnd\""),
+        "{full_access}"
     );
     assert!(
-        all.contains("data-folder=\"\" data-may=\"wmc\""),
-        "copies have a place: {all}"
+        full_access.contains("data-folder=\"\" data-may=\"wmc\""),
+        "the folder must be offered as a copy destination: {full_access}"
     );
-    world.change_alice(|alice| {
-        let reads = Operations::NONE.with(Operation::Read).with(Operation::List);
+    fixture.change_alice(|alice| {
+        let read_and_list = Operations::NONE.with(Operation::Read).with(Operation::List);
         let home = alice.home.as_mut().unwrap();
-        let grant = |at: &[u8], allow, deny| Grant {
-            reach: GrantScope::Below(VirtualPath::parse(at).unwrap()),
+        let grant = |path: &[u8], allow, deny| Grant {
+            scope: GrantScope::Below(VirtualPath::parse(path).unwrap()),
             allow,
             deny,
         };
         home.grants = Some(vec![
-            grant(b"/", reads, Operations::NONE),
+            grant(b"/", read_and_list, Operations::NONE),
             grant(b"/shut", Operations::NONE, Operations::NONE.with(Operation::Read)),
         ]);
     });
-    let less = get(&world, "/files/", &cookie).await.text();
+    let read_only = get(&fixture, "/files/", &cookie).await.text();
     for absent in ["data-do=\"upload\"", "data-do=\"make-folder\"", "data-may=\"rnd\""] {
-        assert!(!less.contains(absent), "{absent}: {less}");
+        assert!(!read_only.contains(absent), "{absent}: {read_only}");
     }
     for present in [
         "data-may=\"r\"",
-        // Nothing can be copied to anywhere.
+        // There is no writable destination for copies.
         "data-folder=\"\" data-may=\"\"",
-        // It can be looked into, but nothing in it can be had.
+        // The folder can be listed, but its files cannot be downloaded.
         "data-path=\"/shut\" data-kind=\"folder\" data-may=\"\"",
         "href=\"/files/shut/\"",
     ] {
-        assert!(less.contains(present), "{present}: {less}");
+        assert!(read_only.contains(present), "{present}: {read_only}");
     }
-    world.change_alice(|alice| {
+    fixture.change_alice(|alice| {
         let home = alice.home.as_mut().unwrap();
         for grant in home.grants.iter_mut().flatten() {
             grant.allow = Operations::NONE.with(Operation::Write);
         }
     });
-    let blind = get(&world, "/files/", &cookie).await.text();
+    let write_only = get(&fixture, "/files/", &cookie).await.text();
     assert!(
-        blind.contains("data-do=\"upload\"") && blind.contains("but not see") && !blind.contains("data-path"),
-        "{blind}"
+        write_only.contains("data-do=\"upload\"")
+            && write_only.contains("but not see")
+            && !write_only.contains("data-path"),
+        "{write_only}"
     );
 }
 
-/// The page of a search that came to its end: a busy machine may take longer than one may.
-async fn searched(world: &World, target: &str, cookie: &str) -> String {
+/// Returns the page of a search that ran to completion. Retries, because a search can hit its time limit on a busy
+/// machine.
+async fn search_to_completion(fixture: &Fixture, target: &str, cookie: &str) -> String {
     for _ in 0..20 {
-        let found = get(world, target, cookie).await.text();
-        if !found.contains("Not all folders below were looked through") {
-            return found;
+        let page = get(fixture, target, cookie).await.text();
+        if !page.contains("Some subfolders were not searched") {
+            return page;
         }
     }
-    panic!("none comes to its end");
+    panic!("no search ran to completion");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_search_finds_what_lies_in_folders_below_and_says_when_it_left_some_out() {
-    let world = World::plain();
-    let cookie = cookie(&world).await;
-    std::fs::create_dir_all(world.file("offers/smith & co")).unwrap();
-    std::fs::write(world.file("offers/smith & co/Offer 7.pdf"), b"x").unwrap();
-    std::fs::write(world.file("offers/else.txt"), b"x").unwrap();
-    let found = searched(&world, "/files/?q=offer", &cookie).await;
+async fn search_covers_subfolders_and_reports_truncation() {
+    let fixture = Fixture::new();
+    let cookie = sign_in(&fixture).await;
+    std::fs::create_dir_all(fixture.file("offers/smith & co")).unwrap();
+    std::fs::write(fixture.file("offers/smith & co/Offer 7.pdf"), b"x").unwrap();
+    std::fs::write(fixture.file("offers/else.txt"), b"x").unwrap();
+    let page = search_to_completion(&fixture, "/files/?q=offer", &cookie).await;
     for part in [
         "data-path=\"/offers\"",
         "data-path=\"/offers/smith%20%26%20co/Offer%207.pdf\"",
         "<bdi>offers/smith &#38; co/Offer 7.pdf</bdi>",
-        "2 of 4 entries",
-        ", in this folder and those below<",
+        "2 of 4 items",
+        " in this folder and its subfolders<",
     ] {
-        assert!(found.contains(part), "{part}: {found}");
+        assert!(page.contains(part), "{part}: {page}");
     }
     assert!(
-        !found.contains("else.txt"),
-        "what only lies in a folder of that name: {found}"
+        !page.contains("else.txt"),
+        "a file matched only by the name of its folder: {page}"
     );
-    assert!(!found.contains("Search in all folders"), "it did: {found}");
-    let nothing = get(&world, "/files/offers/?q=a%26b&order=desc", &cookie).await.text();
+    assert!(
+        !page.contains("Search in all folders"),
+        "the search already covered all folders: {page}"
+    );
+    let no_results = get(&fixture, "/files/offers/?q=a%26b&order=desc", &cookie).await.text();
     for part in [
         "placeholder=\"Search this folder\"",
         "value=\"a&#38;b\"",
-        "Nothing was found.",
+        "No results found.",
         "<a href=\"/files/?sort=name&#38;order=desc&#38;q=a%26b\">Search in all folders</a>",
-        "<a href=\"?sort=name&amp;order=desc\">End the search</a>",
+        "<a href=\"?sort=name&amp;order=desc\">Clear search</a>",
     ] {
-        assert!(nothing.contains(part), "{part}: {nothing}");
+        assert!(no_results.contains(part), "{part}: {no_results}");
     }
-    for number in 0..=SEARCHED_FOLDERS_MAX {
-        std::fs::create_dir(world.file(&format!("many-{number}"))).unwrap();
+    for number in 0..=MAX_SEARCH_FOLDERS {
+        std::fs::create_dir(fixture.file(&format!("many-{number}"))).unwrap();
     }
-    let partly = get(&world, "/files/?q=offer", &cookie).await.text();
-    assert!(partly.contains("Not all folders below were looked through"), "{partly}");
+    let truncated = get(&fixture, "/files/?q=offer", &cookie).await.text();
+    assert!(truncated.contains("Some subfolders were not searched"), "{truncated}");
 }

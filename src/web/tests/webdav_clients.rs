@@ -1,21 +1,22 @@
-//! What the file managers of Windows, macOS and GNOME, and Cyberduck, ask one after the other when a person opens a
-//! drive, saves a file and puts things in order; in their own words, with every answer that they go on by.
+//! Replays the request sequences that Windows Explorer, macOS Finder, GNOME Files and Cyberduck send when a user opens
+//! a drive, saves a file and organizes files. The requests are in each client's own format, and every response that the
+//! client depends on is checked.
 //!
-//! What they ask wrongly, and what each method does, is tested in `webdav` and `webdav_locks`.
+//! Invalid requests and the behavior of each method are tested in `webdav` and `webdav_locks`.
 
 use base64::Engine;
 
-use super::fixture::World;
+use super::fixture::Fixture;
 
-/// A request and what must come of it. `{lock}` stands for the token of the lock that was taken last.
+/// A request and its expected response. In header values, `{lock}` is replaced by the token of the most recent lock.
 struct Step {
     method: &'static str,
     target: &'static str,
     headers: &'static [(&'static str, &'static str)],
     body: &'static str,
     status: u16,
-    /// Each stands in the answer, in its head or its body.
-    holds: &'static [&'static str],
+    /// Substrings that must appear in the head or body of the response.
+    expected: &'static [&'static str],
 }
 
 const fn step(
@@ -23,7 +24,7 @@ const fn step(
     headers: &'static [(&'static str, &'static str)],
     body: &'static str,
     status: u16,
-    holds: &'static [&'static str],
+    expected: &'static [&'static str],
 ) -> Step {
     Step {
         method,
@@ -31,14 +32,14 @@ const fn step(
         headers,
         body,
         status,
-        holds,
+        expected,
     }
 }
 
-/// Asks all as `agent`.
-async fn replay(world: &World, agent: &str, steps: &[Step]) {
+/// Sends each step of `sequence` with `agent` as the user agent, and checks its response.
+async fn replay(fixture: &Fixture, agent: &str, sequence: &[Step]) {
     let mut lock = String::new();
-    for (at, step) in steps.iter().enumerate() {
+    for (index, step) in sequence.iter().enumerate() {
         let filled: Vec<_> = step
             .headers
             .iter()
@@ -46,26 +47,26 @@ async fn replay(world: &World, agent: &str, steps: &[Step]) {
             .collect();
         let mut headers = vec![("User-Agent", agent)];
         headers.extend(filled.iter().map(|(name, value)| (*name, &**value)));
-        let answer = world
-            .ask(step.method, step.target, &headers, step.body.as_bytes())
+        let response = fixture
+            .request(step.method, step.target, &headers, step.body.as_bytes())
             .await;
-        let all = format!("{}\n\n{}", answer.head, answer.text());
-        let what = format!("{agent}, request {at}: {} {}", step.method, step.target);
-        assert_eq!(answer.status, step.status, "{what}: {all}");
-        for part in step.holds {
-            assert!(all.contains(part), "{what}: no {part} in {all}");
+        let response_text = format!("{}\n\n{}", response.head, response.text());
+        let context = format!("{agent}, request {index}: {} {}", step.method, step.target);
+        assert_eq!(response.status, step.status, "{context}: {response_text}");
+        for part in step.expected {
+            assert!(response_text.contains(part), "{context}: no {part} in {response_text}");
         }
-        if let Some(token) = answer.header("lock-token") {
+        if let Some(token) = response.header("lock-token") {
             lock = token.trim_matches(['<', '>']).to_owned();
         }
     }
 }
 
-const ZERO: (&str, &str) = ("Depth", "0");
-const ONE: (&str, &str) = ("Depth", "1");
-const SHOWN: (&str, &str) = ("If", "(<{lock}>)");
-const UNLOCKED: (&str, &str) = ("Lock-Token", "<{lock}>");
-const RAW: (&str, &str) = ("Translate", "f");
+const DEPTH_0: (&str, &str) = ("Depth", "0");
+const DEPTH_1: (&str, &str) = ("Depth", "1");
+const IF_LOCK: (&str, &str) = ("If", "(<{lock}>)");
+const LOCK_TOKEN: (&str, &str) = ("Lock-Token", "<{lock}>");
+const NO_TRANSLATE: (&str, &str) = ("Translate", "f");
 
 const WINDOWS_LOCK: &str = "<?xml version=\"1.0\" encoding=\"utf-8\" ?><D:lockinfo xmlns:D=\"DAV:\"><D:lockscope>\
     <D:exclusive/></D:lockscope><D:locktype><D:write/></D:locktype><D:owner><D:href>OFFICE\\alice</D:href></D:owner>\
@@ -81,24 +82,50 @@ const WINDOWS_HIDDEN: &str = "<?xml version=\"1.0\" encoding=\"utf-8\" ?><D:prop
     </D:prop></D:set></D:propertyupdate>";
 
 #[tokio::test(flavor = "multi_thread")]
-async fn windows_maps_a_drive_saves_a_document_and_renames_it() {
-    let world = World::plain();
-    // It walks down from the top of the host, before it says who it is.
-    for (target, depth, holds) in [("/", ZERO, "<D:href>/</D:href>"), ("/", ONE, "<D:href>/dav/</D:href>")] {
-        let answer = world.ask_plainly("PROPFIND", target, &[depth, RAW], b"").await;
-        let text = answer.text();
-        assert_eq!(answer.status, 207, "{text}");
-        assert!(text.contains(holds) && text.contains("<D:collection/>"), "{text}");
-        assert_eq!(text.matches("<D:response>").count(), if depth == ZERO { 1 } else { 2 });
+async fn windows_maps_drive_saves_and_renames_document() {
+    let fixture = Fixture::new();
+    // Windows walks down from the root of the host before it authenticates.
+    for (target, depth, expected) in [
+        ("/", DEPTH_0, "<D:href>/</D:href>"),
+        ("/", DEPTH_1, "<D:href>/dav/</D:href>"),
+    ] {
+        let response = fixture
+            .bare_request("PROPFIND", target, &[depth, NO_TRANSLATE], b"")
+            .await;
+        let text = response.text();
+        assert_eq!(response.status, 207, "{text}");
+        assert!(text.contains(expected) && text.contains("<D:collection/>"), "{text}");
+        assert_eq!(
+            text.matches("<D:response>").count(),
+            if depth == DEPTH_0 { 1 } else { 2 }
+        );
     }
     let new = "/dav/New%20Text%20Document.txt";
     let steps = [
-        step(("OPTIONS", "/"), &[RAW], "", 200, &["ms-author-via: DAV", "1, 2, 3"]),
-        step(("PROPFIND", "/dav"), &[ZERO, RAW], "", 207, &["<D:href>/dav/</D:href>"]),
-        step(("PROPFIND", "/dav"), &[ONE, RAW], "", 207, &["<D:collection/>"]),
-        step(("PROPFIND", "/dav/desktop.ini"), &[ZERO, RAW], "", 404, &[]),
-        step(("PROPFIND", new), &[ZERO, RAW], "", 404, &[]),
-        step(("PUT", new), &[RAW], "", 201, &[]),
+        step(
+            ("OPTIONS", "/"),
+            &[NO_TRANSLATE],
+            "",
+            200,
+            &["ms-author-via: DAV", "1, 2, 3"],
+        ),
+        step(
+            ("PROPFIND", "/dav"),
+            &[DEPTH_0, NO_TRANSLATE],
+            "",
+            207,
+            &["<D:href>/dav/</D:href>"],
+        ),
+        step(
+            ("PROPFIND", "/dav"),
+            &[DEPTH_1, NO_TRANSLATE],
+            "",
+            207,
+            &["<D:collection/>"],
+        ),
+        step(("PROPFIND", "/dav/desktop.ini"), &[DEPTH_0, NO_TRANSLATE], "", 404, &[]),
+        step(("PROPFIND", new), &[DEPTH_0, NO_TRANSLATE], "", 404, &[]),
+        step(("PUT", new), &[NO_TRANSLATE], "", 201, &[]),
         step(
             ("LOCK", new),
             &[("Timeout", "Second-3600")],
@@ -106,14 +133,14 @@ async fn windows_maps_a_drive_saves_a_document_and_renames_it() {
             200,
             &["OFFICE\\alice", "Second-3"],
         ),
-        step(("PROPPATCH", new), &[SHOWN], WINDOWS_TIMES, 207, &["HTTP/1.1 200 OK"]),
-        step(("HEAD", new), &[RAW], "", 200, &[]),
-        step(("PUT", new), &[RAW, SHOWN], "Dear Bob", 204, &[]),
-        step(("PROPPATCH", new), &[SHOWN], WINDOWS_TIMES, 207, &["HTTP/1.1 200 OK"]),
-        step(("UNLOCK", new), &[UNLOCKED], "", 204, &[]),
+        step(("PROPPATCH", new), &[IF_LOCK], WINDOWS_TIMES, 207, &["HTTP/1.1 200 OK"]),
+        step(("HEAD", new), &[NO_TRANSLATE], "", 200, &[]),
+        step(("PUT", new), &[NO_TRANSLATE, IF_LOCK], "Dear Bob", 204, &[]),
+        step(("PROPPATCH", new), &[IF_LOCK], WINDOWS_TIMES, 207, &["HTTP/1.1 200 OK"]),
+        step(("UNLOCK", new), &[LOCK_TOKEN], "", 204, &[]),
         step(
             ("PROPFIND", new),
-            &[ZERO, RAW],
+            &[DEPTH_0, NO_TRANSLATE],
             "",
             207,
             &[
@@ -132,7 +159,7 @@ async fn windows_maps_a_drive_saves_a_document_and_renames_it() {
             201,
             &[],
         ),
-        step(("GET", "/dav/Letter.txt"), &[RAW], "", 200, &["Dear Bob"]),
+        step(("GET", "/dav/Letter.txt"), &[NO_TRANSLATE], "", 200, &["Dear Bob"]),
         step(("MKCOL", "/dav/New%20folder"), &[], "", 201, &[]),
         step(
             ("PROPPATCH", "/dav/New%20folder"),
@@ -143,172 +170,191 @@ async fn windows_maps_a_drive_saves_a_document_and_renames_it() {
         ),
         step(
             ("PROPFIND", "/dav/New%20folder"),
-            &[ONE, RAW],
+            &[DEPTH_1, NO_TRANSLATE],
             "",
             207,
             &["<D:href>/dav/New%20folder/</D:href>"],
         ),
         step(("DELETE", "/dav/New%20folder"), &[], "", 204, &[]),
     ];
-    replay(&world, "Microsoft-WebDAV-MiniRedir/10.0.19045", &steps).await;
+    replay(&fixture, "Microsoft-WebDAV-MiniRedir/10.0.19045", &steps).await;
 }
 
 const FINDER_LOCK: &str = "<?xml version=\"1.0\" encoding=\"utf-8\"?>\n<D:lockinfo xmlns:D=\"DAV:\">\n<D:lockscope>\
     <D:exclusive/></D:lockscope>\n<D:locktype><D:write/></D:locktype>\n<D:owner>\n\
     <D:href>http://www.apple.com/webdav_fs/</D:href>\n</D:owner>\n</D:lockinfo>\n";
-const FINDER_LOOK: &str = "<?xml version=\"1.0\" encoding=\"utf-8\"?>\n<D:propfind xmlns:D=\"DAV:\">\n<D:prop>\n\
+const FINDER_STAT: &str = "<?xml version=\"1.0\" encoding=\"utf-8\"?>\n<D:propfind xmlns:D=\"DAV:\">\n<D:prop>\n\
     <D:getlastmodified/>\n<D:getcontentlength/>\n<D:creationdate/>\n<D:resourcetype/>\n</D:prop>\n</D:propfind>\n";
-const FINDER_ROOM: &str = "<?xml version=\"1.0\" encoding=\"utf-8\"?>\n<D:propfind xmlns:D=\"DAV:\">\n<D:prop>\n\
+const FINDER_QUOTA: &str = "<?xml version=\"1.0\" encoding=\"utf-8\"?>\n<D:propfind xmlns:D=\"DAV:\">\n<D:prop>\n\
     <D:quota-available-bytes/>\n<D:quota-used-bytes/>\n<D:quota/>\n<D:quotaused/>\n</D:prop>\n</D:propfind>\n";
 
 #[tokio::test(flavor = "multi_thread")]
-async fn finder_opens_a_volume_and_copies_a_file_with_its_fork() {
-    let world = World::plain();
+async fn finder_copies_file_with_resource_fork() {
+    let fixture = Fixture::new();
     let chunked = &[
         ("Transfer-Encoding", "chunked"),
         ("X-Expected-Entity-Length", "19"),
-        SHOWN,
+        IF_LOCK,
     ];
     let (photo, fork) = ("/dav/photo.jpg", "/dav/._photo.jpg");
-    let lock = &[("Timeout", "Second-600"), ZERO];
+    let lock = &[("Timeout", "Second-600"), DEPTH_0];
     let steps = [
         step(("OPTIONS", "/dav/"), &[], "", 200, &["1, 2, 3"]),
         step(
             ("PROPFIND", "/dav/"),
-            &[ZERO],
-            FINDER_LOOK,
+            &[DEPTH_0],
+            FINDER_STAT,
             207,
             &["<D:collection/>", "<D:creationdate>"],
         ),
         step(
             ("PROPFIND", "/dav/"),
-            &[ZERO],
-            FINDER_ROOM,
+            &[DEPTH_0],
+            FINDER_QUOTA,
             207,
             &["<D:quota-available-bytes>", "<quota xmlns=\"DAV:\"/>"],
         ),
         step(
             ("PROPFIND", "/dav/.metadata_never_index"),
-            &[ZERO],
-            FINDER_LOOK,
+            &[DEPTH_0],
+            FINDER_STAT,
             404,
             &[],
         ),
-        step(("PROPFIND", "/dav/.DS_Store"), &[ZERO], FINDER_LOOK, 404, &[]),
-        step(("PROPFIND", photo), &[ZERO], FINDER_LOOK, 404, &[]),
+        step(("PROPFIND", "/dav/.DS_Store"), &[DEPTH_0], FINDER_STAT, 404, &[]),
+        step(("PROPFIND", photo), &[DEPTH_0], FINDER_STAT, 404, &[]),
         step(("PUT", photo), &[], "", 201, &[]),
         step(
             ("PROPFIND", photo),
-            &[ZERO],
-            FINDER_LOOK,
+            &[DEPTH_0],
+            FINDER_STAT,
             207,
             &["<D:getcontentlength>0<"],
         ),
         step(("LOCK", photo), lock, FINDER_LOCK, 200, &["webdav_fs"]),
         step(("PUT", photo), chunked, "not quite a picture", 204, &[]),
-        // A slow copy: the lock is renewed on the way.
+        // During a slow copy, Finder refreshes the lock.
         step(
             ("LOCK", photo),
-            &[("Timeout", "Second-600"), SHOWN],
+            &[("Timeout", "Second-600"), IF_LOCK],
             "",
             200,
             &["Second-"],
         ),
-        step(("UNLOCK", photo), &[UNLOCKED], "", 204, &[]),
+        step(("UNLOCK", photo), &[LOCK_TOKEN], "", 204, &[]),
         step(("LOCK", fork), lock, FINDER_LOCK, 201, &["webdav_fs"]),
         step(("PUT", fork), chunked, "what Finder knows  ", 204, &[]),
-        step(("UNLOCK", fork), &[UNLOCKED], "", 204, &[]),
+        step(("UNLOCK", fork), &[LOCK_TOKEN], "", 204, &[]),
         step(
             ("PROPFIND", "/dav/"),
-            &[ONE],
-            FINDER_LOOK,
+            &[DEPTH_1],
+            FINDER_STAT,
             207,
             &["/dav/photo.jpg", "/dav/._photo.jpg", ">19<"],
         ),
         step(("GET", photo), &[("Range", "bytes=0-2")], "", 206, &["not"]),
         step(("DELETE", fork), &[], "", 204, &[]),
     ];
-    replay(&world, "WebDAVFS/3.0.0 (03008000) Darwin/23.6.0 (arm64)", &steps).await;
+    replay(&fixture, "WebDAVFS/3.0.0 (03008000) Darwin/23.6.0 (arm64)", &steps).await;
 }
 
-const GNOME_LOOK: &str = "<?xml version=\"1.0\" encoding=\"utf-8\" ?>\n <D:propfind xmlns:D=\"DAV:\">\n  <D:prop>\n\
+const GNOME_STAT: &str = "<?xml version=\"1.0\" encoding=\"utf-8\" ?>\n <D:propfind xmlns:D=\"DAV:\">\n  <D:prop>\n\
     <D:resourcetype/>\n<D:getcontentlength/>\n  </D:prop>\n </D:propfind>";
 
 #[tokio::test(flavor = "multi_thread")]
-async fn gnome_opens_a_place_saves_a_file_and_renames_it() {
-    let world = World::plain();
-    const TO: (&str, &str) = ("Destination", "http://files.example.org/dav/c.txt");
+async fn gnome_mounts_share_saves_and_renames_file() {
+    let fixture = Fixture::new();
+    const DESTINATION: (&str, &str) = ("Destination", "http://files.example.org/dav/c.txt");
     let steps = [
         step(("OPTIONS", "/dav"), &[], "", 200, &["1, 2, 3"]),
-        step(("PROPFIND", "/dav"), &[ONE], GNOME_LOOK, 207, &["<D:collection/>"]),
-        // Where the place ends: it goes up as long as this is WebDAV, and breaks where that is said and not so.
+        step(("PROPFIND", "/dav"), &[DEPTH_1], GNOME_STAT, 207, &["<D:collection/>"]),
+        // To find the root of the share, gvfs walks up as long as OPTIONS advertises WebDAV. It fails if a path
+        // advertises WebDAV but does not support it.
         step(("OPTIONS", "/"), &[], "", 200, &["1, 2, 3"]),
         step(
             ("PROPFIND", "/"),
-            &[ONE],
-            GNOME_LOOK,
+            &[DEPTH_1],
+            GNOME_STAT,
             207,
             &["<D:href>/</D:href>", "<D:href>/dav/</D:href>"],
         ),
-        step(("PROPFIND", "/dav/caf%C3%A9.txt"), &[ZERO], GNOME_LOOK, 404, &[]),
+        step(("PROPFIND", "/dav/caf%C3%A9.txt"), &[DEPTH_0], GNOME_STAT, 404, &[]),
         step(("PUT", "/dav/caf%C3%A9.txt"), &[], "one", 201, &[]),
-        step(("MOVE", "/dav/caf%C3%A9.txt"), &[TO, ("Overwrite", "F")], "", 201, &[]),
-        step(("PROPFIND", "/dav/"), &[ONE], GNOME_LOOK, 207, &["/dav/c.txt", ">3<"]),
+        step(
+            ("MOVE", "/dav/caf%C3%A9.txt"),
+            &[DESTINATION, ("Overwrite", "F")],
+            "",
+            201,
+            &[],
+        ),
+        step(
+            ("PROPFIND", "/dav/"),
+            &[DEPTH_1],
+            GNOME_STAT,
+            207,
+            &["/dav/c.txt", ">3<"],
+        ),
         step(("PUT", "/dav/c.txt"), &[], "two", 204, &[]),
         step(("GET", "/dav/c.txt"), &[], "", 200, &["two"]),
         step(("DELETE", "/dav/c.txt"), &[], "", 204, &[]),
     ];
-    replay(&world, "gvfs/1.50.3", &steps).await;
+    replay(&fixture, "gvfs/1.50.3", &steps).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn cyberduck_synchronises_a_folder_with_times() {
-    let world = World::plain();
-    let all = "<?xml version=\"1.0\" encoding=\"UTF-8\"?><D:propfind xmlns:D=\"DAV:\"><D:allprop/></D:propfind>";
-    let own = "<?xml version=\"1.0\" encoding=\"UTF-8\"?><D:propertyupdate xmlns:D=\"DAV:\"><D:set><D:prop>\
+async fn cyberduck_syncs_folder_with_modification_times() {
+    let fixture = Fixture::new();
+    let allprop = "<?xml version=\"1.0\" encoding=\"UTF-8\"?><D:propfind xmlns:D=\"DAV:\"><D:allprop/></D:propfind>";
+    let set_mtime = "<?xml version=\"1.0\" encoding=\"UTF-8\"?><D:propertyupdate xmlns:D=\"DAV:\"><D:set><D:prop>\
         <S:lastmodified xmlns:S=\"SAR:\">Sat, 03 Feb 2001 04:05:06 GMT</S:lastmodified></D:prop></D:set>\
         </D:propertyupdate>";
-    let sent = &[
+    let put_headers = &[
         ("Expect", "100-continue"),
         ("X-OC-MTime", "981173106"),
         ("Content-Type", "text/csv"),
     ];
-    let to = &[
+    let move_headers = &[
         ("Destination", "http://files.example.org/dav/2026/"),
         ("Overwrite", "T"),
     ];
     let steps = [
         step(("HEAD", "/dav/"), &[], "", 200, &[]),
-        step(("PROPFIND", "/dav/"), &[ONE], all, 207, &["<D:collection/>"]),
+        step(("PROPFIND", "/dav/"), &[DEPTH_1], allprop, 207, &["<D:collection/>"]),
         step(("MKCOL", "/dav/sent/"), &[], "", 201, &[]),
-        step(("PUT", "/dav/sent/a.csv"), sent, "1;2;3", 201, &["accepted"]),
-        step(("PROPPATCH", "/dav/sent/a.csv"), &[], own, 207, &["HTTP/1.1 200 OK"]),
+        step(("PUT", "/dav/sent/a.csv"), put_headers, "1;2;3", 201, &["accepted"]),
+        step(
+            ("PROPPATCH", "/dav/sent/a.csv"),
+            &[],
+            set_mtime,
+            207,
+            &["HTTP/1.1 200 OK"],
+        ),
         step(
             ("PROPFIND", "/dav/sent/"),
-            &[ONE],
-            all,
+            &[DEPTH_1],
+            allprop,
             207,
             &["Sat, 03 Feb 2001 04:05:06 GMT", "SAR:", ">5<"],
         ),
-        step(("MOVE", "/dav/sent/"), to, "", 201, &[]),
+        step(("MOVE", "/dav/sent/"), move_headers, "", 201, &[]),
         step(("GET", "/dav/2026/a.csv"), &[], "", 200, &["1;2;3"]),
         step(("DELETE", "/dav/2026/"), &[], "", 204, &[]),
     ];
-    replay(&world, "Cyberduck/9.0.0.41777 (Mac OS X/14.6) (aarch64)", &steps).await;
+    replay(&fixture, "Cyberduck/9.0.0.41777 (Mac OS X/14.6) (aarch64)", &steps).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_password_is_known_in_the_encoding_of_old_clients_too() {
-    let world = World::plain();
-    world.change_alice(|alice| alice.password = Some(argosy_auth::hash_password("caf\u{e9}").unwrap()));
+async fn accepts_utf8_and_latin1_passwords() {
+    let fixture = Fixture::new();
+    fixture.change_alice(|alice| alice.password = Some(argosy_auth::hash_password("caf\u{e9}").unwrap()));
     for (bytes, status) in [
         ("alice:caf\u{e9}".as_bytes(), 207),
         (b"alice:caf\xe9", 207),
         (b"alice:caf\xe8", 401),
     ] {
-        let proof = format!("Basic {}", base64::engine::general_purpose::STANDARD.encode(bytes));
-        let headers = [("Authorization", &*proof), ZERO];
-        let answer = world.ask_plainly("PROPFIND", "/dav/", &headers, b"").await;
-        assert_eq!(answer.status, status, "{}", bytes.escape_ascii());
+        let authorization = format!("Basic {}", base64::engine::general_purpose::STANDARD.encode(bytes));
+        let headers = [("Authorization", &*authorization), DEPTH_0];
+        let response = fixture.bare_request("PROPFIND", "/dav/", &headers, b"").await;
+        assert_eq!(response.status, status, "{}", bytes.escape_ascii());
     }
 }

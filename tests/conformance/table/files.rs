@@ -1,254 +1,268 @@
-//! Rows about files: whole ones and pieces, moved and removed, their attributes.
+//! Rows for files: complete and partial transfers, renames, deletions and attributes.
 
-use super::{BREAK, EMPTY, LARGE, LARGE_BEGINS, LARGE_ENDS, OTHER, Row, SMALL, row, same};
-use crate::conformance::step::Answer::{Done, Got, HasMode, HashOf, Is, Refused, Time};
+use super::{EMPTY, LARGE, LARGE_HEAD, LARGE_TAIL, OTHER, Row, SMALL, SPLIT_OFFSET, row, unchanged};
 use crate::conformance::step::Content::{self, Text};
-use crate::conformance::step::Kind;
-use crate::conformance::step::Lies::{File, Folder};
+use crate::conformance::step::EntryKind;
+use crate::conformance::step::EntrySpec::{File, Folder};
+use crate::conformance::step::ErrorKind::{AlreadyExists, NotFound};
+use crate::conformance::step::Outcome::{Downloaded, HashOf, Metadata, ModeBits, Mtime, Rejected, Success};
 use crate::conformance::step::Step::*;
-use crate::conformance::step::Why::{Absent, Exists};
 
-/// What goes up and comes back.
-pub fn whole() -> Vec<Row> {
-    let is_as_long_as = |content: Content| Is(Kind::File, content.len());
+/// Returns the rows for uploads and downloads.
+pub fn transfers() -> Vec<Row> {
+    let metadata_of = |content: Content| Metadata(EntryKind::File, content.len());
     vec![
         row(
-            "a file comes back as it went",
+            "upload and download a file",
             &[],
             &[
-                (Put(b"f", SMALL), Done),
-                (Get(b"f"), Got(SMALL)),
-                (Stat(b"f"), is_as_long_as(SMALL)),
+                (Put(b"f", SMALL), Success),
+                (Get(b"f"), Downloaded(SMALL)),
+                (Stat(b"f"), metadata_of(SMALL)),
             ],
             &[File(b"f", SMALL)],
         ),
         row(
-            "an empty file is a file",
+            "upload and download an empty file",
             &[],
             &[
-                (Put(b"f", EMPTY), Done),
-                (Get(b"f"), Got(EMPTY)),
-                (Stat(b"f"), Is(Kind::File, 0)),
+                (Put(b"f", EMPTY), Success),
+                (Get(b"f"), Downloaded(EMPTY)),
+                (Stat(b"f"), Metadata(EntryKind::File, 0)),
             ],
             &[File(b"f", EMPTY)],
         ),
         row(
-            "a file larger than every buffer comes back as it went",
+            "upload and download a file larger than every buffer",
             &[],
             &[
-                (Put(b"f", LARGE), Done),
-                (Get(b"f"), Got(LARGE)),
-                (Stat(b"f"), is_as_long_as(LARGE)),
+                (Put(b"f", LARGE), Success),
+                (Get(b"f"), Downloaded(LARGE)),
+                (Stat(b"f"), metadata_of(LARGE)),
             ],
             &[File(b"f", LARGE)],
         ),
-        same(
-            "the server hashes a file",
+        unchanged(
+            "hash a file",
             &[File(b"f", LARGE), File(b"empty", EMPTY)],
             &[(Hash(b"f"), HashOf(LARGE)), (Hash(b"empty"), HashOf(EMPTY))],
         ),
-        same(
-            "a download begins where it is told to",
+        unchanged(
+            "download from an offset",
             &[File(b"f", LARGE)],
             &[
-                (GetFrom(b"f", BREAK), Got(LARGE_ENDS)),
-                (GetFrom(b"f", LARGE.len()), Got(EMPTY)),
-                (Get(b"f"), Got(LARGE)),
+                (GetFrom(b"f", SPLIT_OFFSET), Downloaded(LARGE_TAIL)),
+                (GetFrom(b"f", LARGE.len()), Downloaded(EMPTY)),
+                (Get(b"f"), Downloaded(LARGE)),
             ],
         ),
         row(
-            "an upload goes on where another broke off",
+            "resume an upload",
             &[],
             &[
-                (Put(b"f", LARGE_BEGINS), Done),
-                (PutAt(b"f", BREAK, LARGE_ENDS), Done),
-                (Get(b"f"), Got(LARGE)),
+                (Put(b"f", LARGE_HEAD), Success),
+                (PutAt(b"f", SPLIT_OFFSET, LARGE_TAIL), Success),
+                (Get(b"f"), Downloaded(LARGE)),
             ],
             &[File(b"f", LARGE)],
         ),
         row(
-            "what is written in the middle leaves what lies behind",
+            "write at an offset without truncating",
             &[File(b"f", Text(b"0123456789"))],
             &[
-                (PutAt(b"f", 3, Text(b"abc")), Done),
-                (Get(b"f"), Got(Text(b"012abc6789"))),
+                (PutAt(b"f", 3, Text(b"abc")), Success),
+                (Get(b"f"), Downloaded(Text(b"012abc6789"))),
             ],
             &[File(b"f", Text(b"012abc6789"))],
         ),
         row(
-            "bytes are appended",
+            "append to a file",
             &[File(b"f", Text(b"one,"))],
-            &[(Append(b"f", Text(b"two")), Done), (Get(b"f"), Got(Text(b"one,two")))],
+            &[
+                (Append(b"f", Text(b"two")), Success),
+                (Get(b"f"), Downloaded(Text(b"one,two"))),
+            ],
             &[File(b"f", Text(b"one,two"))],
         ),
         row(
-            "appending makes a file that is absent",
+            "append creates a missing file",
             &[],
-            &[(Append(b"f", SMALL), Done)],
+            &[(Append(b"f", SMALL), Success)],
             &[File(b"f", SMALL)],
         ),
         row(
-            "an upload replaces a longer file",
+            "upload replaces a longer file",
             &[File(b"f", OTHER)],
             &[
-                (Put(b"f", SMALL), Done),
-                (Get(b"f"), Got(SMALL)),
-                (Stat(b"f"), is_as_long_as(SMALL)),
+                (Put(b"f", SMALL), Success),
+                (Get(b"f"), Downloaded(SMALL)),
+                (Stat(b"f"), metadata_of(SMALL)),
             ],
             &[File(b"f", SMALL)],
         ),
         row(
-            "an empty upload replaces a file",
+            "empty upload replaces a file",
             &[File(b"f", OTHER)],
-            &[(Put(b"f", EMPTY), Done), (Get(b"f"), Got(EMPTY))],
+            &[(Put(b"f", EMPTY), Success), (Get(b"f"), Downloaded(EMPTY))],
             &[File(b"f", EMPTY)],
         ),
-        same("no file is read that is absent", &[], &[(Get(b"f"), Refused(Absent))]),
-        same(
-            "no file is read from the middle that is absent",
+        unchanged(
+            "cannot download a missing file",
             &[],
-            &[(GetFrom(b"f", 7), Refused(Absent))],
+            &[(Get(b"f"), Rejected(NotFound))],
         ),
-        same(
-            "no upload goes on in a file that is absent",
+        unchanged(
+            "cannot download a missing file from an offset",
             &[],
-            &[(PutAt(b"f", 7, SMALL), Refused(Absent))],
+            &[(GetFrom(b"f", 7), Rejected(NotFound))],
         ),
-        same(
-            "no file is hashed that is absent",
+        unchanged(
+            "cannot resume an upload of a missing file",
             &[],
-            &[(Hash(b"f"), Refused(Absent))],
+            &[(PutAt(b"f", 7, SMALL), Rejected(NotFound))],
         ),
+        unchanged("cannot hash a missing file", &[], &[(Hash(b"f"), Rejected(NotFound))]),
     ]
 }
 
-/// Names of files.
-pub fn moved() -> Vec<Row> {
+/// Returns the rows for renaming and deleting files.
+pub fn renames_and_deletes() -> Vec<Row> {
     vec![
         row(
-            "a file gets a new name",
+            "rename a file",
             &[File(b"f", SMALL)],
             &[
-                (Rename(b"f", b"g"), Done),
-                (Get(b"f"), Refused(Absent)),
-                (Get(b"g"), Got(SMALL)),
+                (Rename(b"f", b"g"), Success),
+                (Get(b"f"), Rejected(NotFound)),
+                (Get(b"g"), Downloaded(SMALL)),
             ],
             &[File(b"g", SMALL)],
         ),
         row(
-            "a file moves to another folder",
+            "move a file to another folder",
             &[File(b"f", SMALL), Folder(b"d")],
-            &[(Rename(b"f", b"d/g"), Done), (Get(b"d/g"), Got(SMALL))],
+            &[(Rename(b"f", b"d/g"), Success), (Get(b"d/g"), Downloaded(SMALL))],
             &[Folder(b"d"), File(b"d/g", SMALL)],
         ),
         row(
-            "a file takes the place of another",
+            "rename replaces an existing file",
             &[File(b"f", SMALL), File(b"g", OTHER)],
-            &[(Rename(b"f", b"g"), Done), (Get(b"g"), Got(SMALL))],
+            &[(Rename(b"f", b"g"), Success), (Get(b"g"), Downloaded(SMALL))],
             &[File(b"g", SMALL)],
         ),
-        same(
-            "a file may get the name that it has",
+        unchanged(
+            "rename a file to its own name",
             &[File(b"f", SMALL)],
-            &[(Rename(b"f", b"f"), Done), (Get(b"f"), Got(SMALL))],
+            &[(Rename(b"f", b"f"), Success), (Get(b"f"), Downloaded(SMALL))],
         ),
         row(
-            "a file gets a name that is free",
+            "no-replace rename to an unused name",
             &[File(b"f", SMALL)],
-            &[(RenameNew(b"f", b"g"), Done)],
+            &[(RenameNew(b"f", b"g"), Success)],
             &[File(b"g", SMALL)],
         ),
-        same(
-            "a file does not get a name that is not free",
-            &[File(b"f", SMALL), File(b"g", OTHER)],
-            &[(RenameNew(b"f", b"g"), Refused(Exists)), (Get(b"g"), Got(OTHER))],
-        ),
-        same(
-            "what is absent gets no name",
-            &[],
-            &[(Rename(b"f", b"g"), Refused(Absent))],
-        ),
-        same(
-            "a file does not move to a folder that is absent",
-            &[File(b"f", SMALL)],
-            &[(Rename(b"f", b"d/f"), Refused(Absent))],
-        ),
-        row(
-            "a file is deleted",
+        unchanged(
+            "no-replace rename fails if the target exists",
             &[File(b"f", SMALL), File(b"g", OTHER)],
             &[
-                (Delete(b"f"), Done),
-                (Get(b"f"), Refused(Absent)),
-                (Get(b"g"), Got(OTHER)),
+                (RenameNew(b"f", b"g"), Rejected(AlreadyExists)),
+                (Get(b"g"), Downloaded(OTHER)),
+            ],
+        ),
+        unchanged(
+            "cannot rename a missing file",
+            &[],
+            &[(Rename(b"f", b"g"), Rejected(NotFound))],
+        ),
+        unchanged(
+            "cannot move a file to a missing folder",
+            &[File(b"f", SMALL)],
+            &[(Rename(b"f", b"d/f"), Rejected(NotFound))],
+        ),
+        row(
+            "delete a file",
+            &[File(b"f", SMALL), File(b"g", OTHER)],
+            &[
+                (Delete(b"f"), Success),
+                (Get(b"f"), Rejected(NotFound)),
+                (Get(b"g"), Downloaded(OTHER)),
             ],
             &[File(b"g", OTHER)],
         ),
-        same("what is absent is not deleted", &[], &[(Delete(b"f"), Refused(Absent))]),
-        same(
-            "nothing is deleted in a folder that is absent",
+        unchanged(
+            "cannot delete a missing file",
             &[],
-            &[(Delete(b"d/f"), Refused(Absent))],
+            &[(Delete(b"f"), Rejected(NotFound))],
+        ),
+        unchanged(
+            "cannot delete in a missing folder",
+            &[],
+            &[(Delete(b"d/f"), Rejected(NotFound))],
         ),
     ]
 }
 
-/// Times and modes.
+/// Returns the rows for modification times and modes.
 pub fn attributes() -> Vec<Row> {
     const TIME: i64 = 1_000_000_000;
     const LATER: i64 = 1_700_000_001;
     vec![
         row(
-            "an upload keeps the time of its file",
+            "upload preserves the mtime",
             &[],
             &[
-                (PutDated(b"f", SMALL, TIME), Done),
-                (Modified(b"f"), Time(TIME)),
-                (Get(b"f"), Got(SMALL)),
+                (PutDated(b"f", SMALL, TIME), Success),
+                (Modified(b"f"), Mtime(TIME)),
+                (Get(b"f"), Downloaded(SMALL)),
             ],
             &[File(b"f", SMALL)],
         ),
         row(
-            "an upload over a file keeps its own time",
+            "replacing upload preserves the mtime",
             &[File(b"f", OTHER)],
-            &[(PutDated(b"f", SMALL, TIME), Done), (Modified(b"f"), Time(TIME))],
+            &[(PutDated(b"f", SMALL, TIME), Success), (Modified(b"f"), Mtime(TIME))],
             &[File(b"f", SMALL)],
         ),
-        same(
-            "times of files and folders are set",
+        unchanged(
+            "set the mtime of files and folders",
             &[File(b"f", SMALL), Folder(b"d")],
             &[
-                (SetModified(b"f", TIME), Done),
-                (Modified(b"f"), Time(TIME)),
-                (SetModified(b"f", LATER), Done),
-                (Modified(b"f"), Time(LATER)),
-                (SetModified(b"d", TIME), Done),
-                (Modified(b"d"), Time(TIME)),
-                (Get(b"f"), Got(SMALL)),
+                (SetModified(b"f", TIME), Success),
+                (Modified(b"f"), Mtime(TIME)),
+                (SetModified(b"f", LATER), Success),
+                (Modified(b"f"), Mtime(LATER)),
+                (SetModified(b"d", TIME), Success),
+                (Modified(b"d"), Mtime(TIME)),
+                (Get(b"f"), Downloaded(SMALL)),
             ],
         ),
-        same(
-            "modes of files and folders are set",
+        unchanged(
+            "set the mode of files and folders",
             &[File(b"f", SMALL), Folder(b"d")],
             &[
-                (SetMode(b"f", 0o640), Done),
-                (Mode(b"f"), HasMode(0o640)),
-                (SetMode(b"f", 0o400), Done),
-                (Mode(b"f"), HasMode(0o400)),
-                (SetMode(b"d", 0o700), Done),
-                (Mode(b"d"), HasMode(0o700)),
+                (SetMode(b"f", 0o640), Success),
+                (Mode(b"f"), ModeBits(0o640)),
+                (SetMode(b"f", 0o400), Success),
+                (Mode(b"f"), ModeBits(0o400)),
+                (SetMode(b"d", 0o700), Success),
+                (Mode(b"d"), ModeBits(0o700)),
             ],
         ),
-        same("what is absent has no size", &[], &[(Stat(b"f"), Refused(Absent))]),
-        same("what is absent has no time", &[], &[(Modified(b"f"), Refused(Absent))]),
-        same(
-            "what is absent gets no time",
+        unchanged("cannot stat a missing file", &[], &[(Stat(b"f"), Rejected(NotFound))]),
+        unchanged(
+            "cannot get the mtime of a missing file",
             &[],
-            &[(SetModified(b"f", TIME), Refused(Absent))],
+            &[(Modified(b"f"), Rejected(NotFound))],
         ),
-        same(
-            "what is absent gets no mode",
+        unchanged(
+            "cannot set the mtime of a missing file",
             &[],
-            &[(SetMode(b"f", 0o600), Refused(Absent))],
+            &[(SetModified(b"f", TIME), Rejected(NotFound))],
+        ),
+        unchanged(
+            "cannot set the mode of a missing file",
+            &[],
+            &[(SetMode(b"f", 0o600), Rejected(NotFound))],
         ),
     ]
 }

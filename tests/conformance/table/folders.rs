@@ -1,17 +1,17 @@
-//! Rows about folders: made, listed, removed; a folder where a file is meant and the reverse; one that may only be read.
+//! Rows for folders: creating, listing and removing them, file/folder mismatches, and read-only folders.
 
-use super::{EMPTY, LARGE, LOCKED, OTHER, Row, SMALL, file, folder, names, row, same};
+use super::{EMPTY, LARGE, OTHER, READ_ONLY_FOLDER, Row, SMALL, file, folder, names, row, unchanged};
 use crate::conformance::drivers::Protocol::{Http, Scp};
-use crate::conformance::step::Answer::{self, Done, Entries, Got, Is, Refused};
-use crate::conformance::step::Kind;
-use crate::conformance::step::Lies::{File, Folder};
+use crate::conformance::step::EntryKind;
+use crate::conformance::step::EntrySpec::{File, Folder};
+use crate::conformance::step::ErrorKind::{AlreadyExists, Denied, IntoItself, IsFolder, NotEmpty, NotFolder, NotFound};
+use crate::conformance::step::Outcome::{self, Downloaded, Entries, Metadata, Rejected, Success};
 use crate::conformance::step::Step::{self, *};
-use crate::conformance::step::Why::{Absent, Denied, Exists, IntoItself, IsFolder, NoFolder, NotEmpty};
 
-const READ_AS_LIST: &str = "what GET answers for a folder is its list";
-const ONE_DELETE: &str = "DELETE removes what is there";
+const HTTP_GET_LISTS: &str = "GET on a folder returns its listing";
+const HTTP_DELETES_BOTH: &str = "DELETE removes both files and folders";
 
-/// Folders by themselves.
+/// Returns the rows for basic folder operations.
 pub fn rows() -> Vec<Row> {
     let tree = [
         Folder(b"d"),
@@ -28,189 +28,173 @@ pub fn rows() -> Vec<Row> {
     ]);
     vec![
         row(
-            "a folder is made",
+            "create a folder",
             &[],
             &[
-                (MakeFolder(b"d"), Done),
-                (Stat(b"d"), Is(Kind::Folder, 0)),
+                (MakeFolder(b"d"), Success),
+                (Stat(b"d"), Metadata(EntryKind::Folder, 0)),
                 (List(b"d"), Entries(Vec::new())),
             ],
             &[Folder(b"d")],
         ),
         row(
-            "a folder is filled",
+            "create a subfolder and a file in a new folder",
             &[],
             &[
-                (MakeFolder(b"d"), Done),
-                (MakeFolder(b"d/e"), Done),
-                (Put(b"d/e/f", SMALL), Done),
+                (MakeFolder(b"d"), Success),
+                (MakeFolder(b"d/e"), Success),
+                (Put(b"d/e/f", SMALL), Success),
             ],
             &[Folder(b"d"), Folder(b"d/e"), File(b"d/e/f", SMALL)],
         ),
-        same(
-            "a folder is not made twice",
+        unchanged(
+            "cannot create an existing folder",
             &[Folder(b"d"), File(b"d/f", SMALL)],
-            &[(MakeNewFolder(b"d"), Refused(Exists)), (Get(b"d/f"), Got(SMALL))],
+            &[
+                (MakeNewFolder(b"d"), Rejected(AlreadyExists)),
+                (Get(b"d/f"), Downloaded(SMALL)),
+            ],
         ),
-        same(
-            "no folder is made in one that is absent",
+        unchanged(
+            "cannot create a folder in a missing folder",
             &[],
-            &[(MakeFolder(b"d/e"), Refused(Absent))],
+            &[(MakeFolder(b"d/e"), Rejected(NotFound))],
         ),
         row(
-            "an empty folder is removed",
+            "remove an empty folder",
             &[Folder(b"d")],
-            &[(RemoveFolder(b"d"), Done), (Stat(b"d"), Refused(Absent))],
+            &[(RemoveFolder(b"d"), Success), (Stat(b"d"), Rejected(NotFound))],
             &[],
         ),
-        same(
-            "a folder that is not empty is not removed",
+        unchanged(
+            "cannot remove a non-empty folder",
             &[Folder(b"d"), File(b"d/f", SMALL)],
-            &[(RemoveFolder(b"d"), Refused(NotEmpty)), (Get(b"d/f"), Got(SMALL))],
+            &[
+                (RemoveFolder(b"d"), Rejected(NotEmpty)),
+                (Get(b"d/f"), Downloaded(SMALL)),
+            ],
         ),
-        same(
-            "no folder is removed that is absent",
+        unchanged(
+            "cannot remove a missing folder",
             &[],
-            &[(RemoveFolder(b"d"), Refused(Absent))],
+            &[(RemoveFolder(b"d"), Rejected(NotFound))],
         ),
-        same(
-            "a folder is listed for programs",
+        unchanged(
+            "list a folder in machine-readable format",
             &tree,
             &[(List(b"d"), entries.clone())],
         ),
-        same("a folder is listed for people", &tree, &[(ListLong(b"d"), entries)]),
-        same(
-            "a folder is listed by names",
+        unchanged("list a folder in long format", &tree, &[(ListLong(b"d"), entries)]),
+        unchanged(
+            "list the names in a folder",
             &tree,
             &[(Names(b"d"), names([b".hidden", b"empty", b"large", b"sub"]))],
         ),
-        same(
-            "no folder is listed that is absent",
+        unchanged("cannot list a missing folder", &[], &[(List(b"d"), Rejected(NotFound))]),
+        unchanged(
+            "cannot list a missing folder in long format",
             &[],
-            &[(List(b"d"), Refused(Absent))],
-        ),
-        same(
-            "no folder is listed for people that is absent",
-            &[],
-            &[(ListLong(b"d"), Refused(Absent))],
+            &[(ListLong(b"d"), Rejected(NotFound))],
         ),
         row(
-            "a folder gets a new name with all that is in it",
+            "rename a folder with its contents",
             &[Folder(b"d"), File(b"d/f", SMALL)],
-            &[(Rename(b"d", b"e"), Done), (Get(b"e/f"), Got(SMALL))],
+            &[(Rename(b"d", b"e"), Success), (Get(b"e/f"), Downloaded(SMALL))],
             &[Folder(b"e"), File(b"e/f", SMALL)],
         ),
         row(
-            "a folder takes the place of an empty one",
+            "rename a folder over an empty folder",
             &[Folder(b"d"), File(b"d/f", SMALL), Folder(b"e")],
-            &[(Rename(b"d", b"e"), Done)],
+            &[(Rename(b"d", b"e"), Success)],
             &[Folder(b"e"), File(b"e/f", SMALL)],
         ),
-        same(
-            "a folder does not take the place of one that is not empty",
+        unchanged(
+            "cannot rename a folder over a non-empty folder",
             &[Folder(b"d"), Folder(b"e"), File(b"e/f", SMALL)],
-            &[(Rename(b"d", b"e"), Refused(NotEmpty))],
+            &[(Rename(b"d", b"e"), Rejected(NotEmpty))],
         ),
-        same(
-            "a folder does not move into itself",
+        unchanged(
+            "cannot move a folder into itself",
             &[Folder(b"d")],
-            &[(Rename(b"d", b"d/e"), Refused(IntoItself))],
+            &[(Rename(b"d", b"d/e"), Rejected(IntoItself))],
         ),
     ]
 }
 
-/// A folder where a file is meant, and the reverse.
-pub fn one_for_the_other() -> Vec<Row> {
+/// Returns the rows that use a folder where a file is expected, or the reverse.
+pub fn type_mismatches() -> Vec<Row> {
     let both = [Folder(b"d"), File(b"f", SMALL)];
-    let refused = |name: &'static str, step: Step, why| same(name, &both, &[(step, Refused(why))]);
+    let rejected = |name: &'static str, step: Step, kind| unchanged(name, &both, &[(step, Rejected(kind))]);
     vec![
-        refused("a folder is not read as a file", Get(b"d"), IsFolder).not_by(Http, READ_AS_LIST),
-        refused("a folder is not hashed", Hash(b"d"), IsFolder),
-        refused("a folder is not replaced by an upload", Put(b"d", SMALL), IsFolder)
-            .not_by(Scp, "a file that is sent to a folder goes into it"),
-        refused("nothing is appended to a folder", Append(b"d", SMALL), IsFolder),
-        refused("a folder is not deleted as a file", Delete(b"d"), IsFolder).not_by(Http, ONE_DELETE),
-        refused("a file is not removed as a folder", RemoveFolder(b"f"), NoFolder),
-        refused(
-            "a file does not take the place of a folder",
-            Rename(b"f", b"d"),
-            IsFolder,
-        ),
-        refused(
-            "a folder does not take the place of a file",
-            Rename(b"d", b"f"),
-            NoFolder,
-        ),
-        refused("no folder is made where a file is", MakeNewFolder(b"f"), Exists),
-        refused("a file is not listed as a folder", List(b"f"), NoFolder)
-            .not_by(Scp, "a file is copied by the same command"),
-        refused("nothing lies below a file", Get(b"f/g"), NoFolder),
-        refused("nothing is put below a file", Put(b"f/g", SMALL), NoFolder),
-        refused("no folder is made below a file", MakeFolder(b"f/g"), NoFolder),
-        refused(
-            "nothing is put into a folder that is absent",
-            Put(b"none/f", SMALL),
-            Absent,
-        ),
-        refused("the topmost folder is no file", Get(b"/"), IsFolder).not_by(Http, READ_AS_LIST),
-        refused("the topmost folder is not deleted as a file", Delete(b"/"), IsFolder).not_by(Http, ONE_DELETE),
-        refused("the topmost folder is not removed", RemoveFolder(b"/"), Denied),
-        refused("the topmost folder is not made", MakeNewFolder(b"/"), Exists),
-        refused("the topmost folder has its name", Rename(b"/", b"e"), Denied),
+        rejected("cannot download a folder", Get(b"d"), IsFolder).skip_for(Http, HTTP_GET_LISTS),
+        rejected("cannot hash a folder", Hash(b"d"), IsFolder),
+        rejected("cannot upload over a folder", Put(b"d", SMALL), IsFolder)
+            .skip_for(Scp, "a file sent to a folder is stored inside it"),
+        rejected("cannot append to a folder", Append(b"d", SMALL), IsFolder),
+        rejected("cannot delete a folder as a file", Delete(b"d"), IsFolder).skip_for(Http, HTTP_DELETES_BOTH),
+        rejected("cannot remove a file as a folder", RemoveFolder(b"f"), NotFolder),
+        rejected("cannot rename a file over a folder", Rename(b"f", b"d"), IsFolder),
+        rejected("cannot rename a folder over a file", Rename(b"d", b"f"), NotFolder),
+        rejected("cannot create a folder over a file", MakeNewFolder(b"f"), AlreadyExists),
+        rejected("cannot list a file as a folder", List(b"f"), NotFolder)
+            .skip_for(Scp, "the command that lists a folder also copies a file"),
+        rejected("cannot download from a path below a file", Get(b"f/g"), NotFolder),
+        rejected("cannot upload to a path below a file", Put(b"f/g", SMALL), NotFolder),
+        rejected("cannot create a folder below a file", MakeFolder(b"f/g"), NotFolder),
+        rejected("cannot upload to a missing folder", Put(b"none/f", SMALL), NotFound),
+        rejected("cannot download the root folder", Get(b"/"), IsFolder).skip_for(Http, HTTP_GET_LISTS),
+        rejected("cannot delete the root folder as a file", Delete(b"/"), IsFolder).skip_for(Http, HTTP_DELETES_BOTH),
+        rejected("cannot remove the root folder", RemoveFolder(b"/"), Denied),
+        rejected("cannot create the root folder", MakeNewFolder(b"/"), AlreadyExists),
+        rejected("cannot rename the root folder", Rename(b"/", b"e"), Denied),
     ]
 }
 
-/// What grants forbid; which, the access matrix knows.
-pub fn locked() -> Vec<Row> {
+/// Returns the rows for a read-only folder. The access matrix tests grants in detail.
+pub fn read_only() -> Vec<Row> {
     let files = [File(b"f", SMALL), File(b"g", OTHER), Folder(b"d")];
-    let locked = |name: &'static str, steps: &[(Step, Answer)]| {
-        same(name, &files, steps)
-            .in_folder(LOCKED)
-            .not_by_others("it has no grants")
+    let read_only_row = |name: &'static str, steps: &[(Step, Outcome)]| {
+        unchanged(name, &files, steps)
+            .in_folder(READ_ONLY_FOLDER)
+            .argosy_only("other servers have no grants")
     };
-    let no = Refused(Denied);
+    let denied = Rejected(Denied);
     vec![
-        locked("what may be read is read", &[(Get(b"f"), Got(SMALL))]),
-        locked(
-            "what may only be read takes no file",
-            &[(Put(b"new", SMALL), no.clone())],
+        read_only_row("read-only folder allows download", &[(Get(b"f"), Downloaded(SMALL))]),
+        read_only_row(
+            "read-only folder denies upload",
+            &[(Put(b"new", SMALL), denied.clone())],
         ),
-        locked(
-            "what may only be read is not replaced",
-            &[(Put(b"f", OTHER), no.clone())],
+        read_only_row(
+            "read-only folder denies overwrite",
+            &[(Put(b"f", OTHER), denied.clone())],
         ),
-        locked(
-            "what may only be read is not appended to",
-            &[(Append(b"f", OTHER), no.clone())],
+        read_only_row(
+            "read-only folder denies append",
+            &[(Append(b"f", OTHER), denied.clone())],
         ),
-        locked(
-            "what may only be read is not written into",
-            &[(PutAt(b"f", 1, OTHER), no.clone())],
+        read_only_row(
+            "read-only folder denies write at an offset",
+            &[(PutAt(b"f", 1, OTHER), denied.clone())],
         ),
-        locked(
-            "what may only be read is not renamed",
-            &[(Rename(b"f", b"h"), no.clone())],
+        read_only_row(
+            "read-only folder denies rename",
+            &[(Rename(b"f", b"h"), denied.clone())],
         ),
-        locked(
-            "what may only be read takes no other's place",
-            &[(Rename(b"f", b"g"), no.clone())],
+        read_only_row(
+            "read-only folder denies rename over a file",
+            &[(Rename(b"f", b"g"), denied.clone())],
         ),
-        locked("what may only be read is not deleted", &[(Delete(b"f"), no.clone())]),
-        locked(
-            "what may only be read takes no folder",
-            &[(MakeFolder(b"e"), no.clone())],
+        read_only_row("read-only folder denies delete", &[(Delete(b"f"), denied.clone())]),
+        read_only_row("read-only folder denies mkdir", &[(MakeFolder(b"e"), denied.clone())]),
+        read_only_row("read-only folder denies rmdir", &[(RemoveFolder(b"d"), denied.clone())]),
+        read_only_row(
+            "read-only folder denies setting the mtime",
+            &[(SetModified(b"f", 1), denied.clone())],
         ),
-        locked(
-            "what may only be read loses no folder",
-            &[(RemoveFolder(b"d"), no.clone())],
-        ),
-        locked(
-            "what may only be read keeps its time",
-            &[(SetModified(b"f", 1), no.clone())],
-        ),
-        locked(
-            "what may only be read keeps its mode",
-            &[(SetMode(b"f", 0o600), no.clone())],
+        read_only_row(
+            "read-only folder denies setting the mode",
+            &[(SetMode(b"f", 0o600), denied.clone())],
         ),
     ]
 }

@@ -1,106 +1,113 @@
-//! Rows about symbolic links: those that stay in the account's folders, and those that leave them.
+//! Rows for symbolic links, both within the account's folders and escaping from them.
 
-use super::{OTHER, Row, SMALL, file, folder, row, same};
+use super::{OTHER, Row, SMALL, file, folder, row, unchanged};
 use crate::conformance::drivers::Protocol::Scp;
-use crate::conformance::step::Answer::{Done, Entries, Got, Is, Refused};
-use crate::conformance::step::Lies::{File, Folder, Link as Leads};
+use crate::conformance::step::EntrySpec::{File, Folder, Link as Symlink};
+use crate::conformance::step::ErrorKind::{NotFound, OutsideMount};
+use crate::conformance::step::Outcome::{Downloaded, Entries, Metadata, Rejected, Success};
 use crate::conformance::step::Step::*;
-use crate::conformance::step::Why::{Absent, Outside};
-use crate::conformance::step::{Kind, Step};
+use crate::conformance::step::{EntryKind, Step};
 
-/// All of them.
+/// Returns all rows for links.
 pub fn rows() -> Vec<Row> {
-    [within(), outside(), broken(), made()].into_iter().flatten().collect()
+    [internal(), escaping(), broken(), created()]
+        .into_iter()
+        .flatten()
+        .collect()
 }
 
-/// Links that lead to what the account has.
-fn within() -> Vec<Row> {
+/// Returns the rows for links with targets inside the account's folders.
+fn internal() -> Vec<Row> {
     let tree = [
         File(b"f", SMALL),
-        Leads(b"l", b"f"),
+        Symlink(b"l", b"f"),
         Folder(b"d"),
         File(b"d/g", OTHER),
-        Leads(b"k", b"d"),
+        Symlink(b"k", b"d"),
     ];
     vec![
-        same(
-            "a link shows what it leads to",
+        unchanged(
+            "download, stat and list follow a link",
             &tree,
             &[
-                (Get(b"l"), Got(SMALL)),
-                (Stat(b"l"), Is(Kind::File, SMALL.len())),
-                (Get(b"k/g"), Got(OTHER)),
-                (Stat(b"k"), Is(Kind::Folder, 0)),
+                (Get(b"l"), Downloaded(SMALL)),
+                (Stat(b"l"), Metadata(EntryKind::File, SMALL.len())),
+                (Get(b"k/g"), Downloaded(OTHER)),
+                (Stat(b"k"), Metadata(EntryKind::Folder, 0)),
                 (List(b"k"), Entries(vec![file(b"g", OTHER)])),
             ],
         ),
-        same(
-            "a link is listed as a link",
+        unchanged(
+            "listing shows a link as a link",
             &tree,
             &[(
                 List(b"."),
                 Entries(vec![
                     file(b"f", SMALL),
-                    (b"l", Kind::Link, 0),
+                    (b"l", EntryKind::Link, 0),
                     folder(b"d"),
-                    (b"k", Kind::Link, 0),
+                    (b"k", EntryKind::Link, 0),
                 ]),
             )],
         )
-        .not_by(Scp, "it copies what links lead to"),
+        .skip_for(Scp, "SCP follows links"),
         row(
-            "a link is deleted, and not what it leads to",
+            "delete removes a link and not its target",
             &tree,
-            &[(Delete(b"l"), Done), (Delete(b"k"), Done), (Get(b"f"), Got(SMALL))],
+            &[
+                (Delete(b"l"), Success),
+                (Delete(b"k"), Success),
+                (Get(b"f"), Downloaded(SMALL)),
+            ],
             &[File(b"f", SMALL), Folder(b"d"), File(b"d/g", OTHER)],
         ),
         row(
-            "a link gets a new name and leads where it led",
+            "renamed link keeps its target",
             &tree[..2],
-            &[(Rename(b"l", b"m"), Done), (Get(b"m"), Got(SMALL))],
-            &[File(b"f", SMALL), Leads(b"m", b"f")],
+            &[(Rename(b"l", b"m"), Success), (Get(b"m"), Downloaded(SMALL))],
+            &[File(b"f", SMALL), Symlink(b"m", b"f")],
         ),
         row(
-            "an upload through a link changes what it leads to",
+            "upload through a link changes its target",
             &tree,
             &[
-                (Put(b"l", OTHER), Done),
-                (Put(b"k/new", SMALL), Done),
-                (Get(b"f"), Got(OTHER)),
+                (Put(b"l", OTHER), Success),
+                (Put(b"k/new", SMALL), Success),
+                (Get(b"f"), Downloaded(OTHER)),
             ],
             &[
                 File(b"f", OTHER),
-                Leads(b"l", b"f"),
+                Symlink(b"l", b"f"),
                 Folder(b"d"),
                 File(b"d/g", OTHER),
                 File(b"d/new", SMALL),
-                Leads(b"k", b"d"),
+                Symlink(b"k", b"d"),
             ],
         ),
-        same(
-            "two dots after a link go back along the path that was written",
+        unchanged(
+            "`..` after a link is resolved lexically",
             &tree,
-            &[(Get(b"k/../f"), Got(SMALL))],
+            &[(Get(b"k/../f"), Downloaded(SMALL))],
         ),
     ]
 }
 
-/// Links that leave the account's folders: to a file, to a folder, and by two dots.
-fn outside() -> Vec<Row> {
+/// Returns the rows for links that escape the account's folders: to a file, to a folder, and through `..`.
+fn escaping() -> Vec<Row> {
     let tree = [
-        Leads(b"file", b"<outside>/secret"),
-        Leads(b"folder", b"<outside>"),
-        Leads(b"up", b"../../../conformance-outside"),
-        Leads(b"proc", b"/proc/self/root/etc"),
+        Symlink(b"file", b"<outside>/secret"),
+        Symlink(b"folder", b"<outside>"),
+        Symlink(b"up", b"../../../conformance-outside"),
+        Symlink(b"proc", b"/proc/self/root/etc"),
     ];
-    let no = || Refused(Outside);
-    let refused = |name: &'static str, steps: &[Step]| {
-        let steps: Vec<_> = steps.iter().map(|step| (*step, no())).collect();
-        same(name, &tree, &steps)
+    let error = || Rejected(OutsideMount);
+    let rejected = |name: &'static str, steps: &[Step]| {
+        let steps: Vec<_> = steps.iter().map(|step| (*step, error())).collect();
+        unchanged(name, &tree, &steps)
     };
     vec![
-        refused(
-            "nothing is read through a link that leads outside",
+        rejected(
+            "cannot read through an escaping link",
             &[
                 Get(b"file"),
                 Get(b"folder/secret"),
@@ -110,20 +117,20 @@ fn outside() -> Vec<Row> {
                 Stat(b"up/secret"),
             ],
         ),
-        refused(
-            "nothing is hashed through a link that leads outside",
+        rejected(
+            "cannot hash through an escaping link",
             &[Hash(b"file"), Hash(b"up/secret")],
         ),
-        refused(
-            "no folder is listed through a link that leads outside",
+        rejected(
+            "cannot list through an escaping link",
             &[List(b"folder"), List(b"up"), List(b"proc")],
         ),
-        refused(
-            "nothing is put through a link that leads outside",
+        rejected(
+            "cannot upload through an escaping link",
             &[Put(b"file", OTHER), Put(b"folder/new", OTHER), Put(b"up/secret", OTHER)],
         ),
-        refused(
-            "nothing is changed through a link that leads outside",
+        rejected(
+            "cannot modify through an escaping link",
             &[
                 Append(b"file", OTHER),
                 PutAt(b"file", 1, OTHER),
@@ -133,77 +140,80 @@ fn outside() -> Vec<Row> {
                 SetMode(b"file", 0o777),
             ],
         ),
-        refused(
-            "no folder is made through a link that leads outside",
+        rejected(
+            "cannot create a folder through an escaping link",
             &[MakeFolder(b"folder/new"), MakeFolder(b"up/new")],
         ),
-        refused(
-            "no folder is removed through a link that leads outside",
+        rejected(
+            "cannot remove a folder through an escaping link",
             &[RemoveFolder(b"up/sub"), RemoveFolder(b"folder/sub")],
         ),
         row(
-            "a link that leads outside can be deleted",
+            "delete an escaping link",
             &tree,
             &[
-                (Delete(b"file"), Done),
-                (Delete(b"folder"), Done),
-                (Delete(b"up"), Done),
-                (Delete(b"proc"), Done),
+                (Delete(b"file"), Success),
+                (Delete(b"folder"), Success),
+                (Delete(b"up"), Success),
+                (Delete(b"proc"), Success),
             ],
             &[],
         ),
     ]
 }
 
-/// Links that lead nowhere.
+/// Returns the rows for dangling links and link loops.
 fn broken() -> Vec<Row> {
-    let tree = [Leads(b"none", b"absent"), Leads(b"round", b"round")];
+    let tree = [Symlink(b"none", b"absent"), Symlink(b"round", b"round")];
     vec![
-        same(
-            "a link to what is absent shows nothing",
+        unchanged(
+            "dangling link is not found",
             &tree,
-            &[(Get(b"none"), Refused(Absent)), (Stat(b"none"), Refused(Absent))],
+            &[(Get(b"none"), Rejected(NotFound)), (Stat(b"none"), Rejected(NotFound))],
         ),
-        same(
-            "a link to itself is not followed",
+        unchanged(
+            "link loop is not followed",
             &tree,
-            &[(Get(b"round"), Refused(Outside)), (Stat(b"round"), Refused(Outside))],
+            &[
+                (Get(b"round"), Rejected(OutsideMount)),
+                (Stat(b"round"), Rejected(OutsideMount)),
+            ],
         ),
         row(
-            "links that lead nowhere can be deleted",
+            "delete broken links",
             &tree,
-            &[(Delete(b"none"), Done), (Delete(b"round"), Done)],
+            &[(Delete(b"none"), Success), (Delete(b"round"), Success)],
             &[],
         ),
     ]
 }
 
-/// Links that a client makes.
-fn made() -> Vec<Row> {
+/// Returns the rows in which the client creates links.
+fn created() -> Vec<Row> {
     let file = [File(b"f", SMALL), Folder(b"d")];
     vec![
         row(
-            "a link is made, and stored relative whatever was written",
+            "new link is always stored with a relative target",
             &file,
             &[
-                (Link(b"d/l", b"../f"), Done),
-                (Link(b"d/m", b"/{}/f"), Done),
-                (Get(b"d/m"), Got(SMALL)),
+                (Link(b"d/l", b"../f"), Success),
+                (Link(b"d/m", b"/{}/f"), Success),
+                (Get(b"d/m"), Downloaded(SMALL)),
             ],
             &[
                 File(b"f", SMALL),
                 Folder(b"d"),
-                Leads(b"d/l", b"../f"),
-                Leads(b"d/m", b"../f"),
+                Symlink(b"d/l", b"../f"),
+                Symlink(b"d/m", b"../f"),
             ],
         ),
-        same(
-            "no link is made that leads outside",
+        unchanged(
+            "cannot create an escaping link",
             &file,
             &[
-                (Link(b"d/l", b"../../../other"), Refused(Outside)),
-                (Link(b"d/l", b"../../f"), Done),
-                (Delete(b"d/l"), Done),
+                (Link(b"d/l", b"../../../other"), Rejected(OutsideMount)),
+                (Link(b"d/l", b"../../f"), Success),
+                (Delete(b"d/l"), Success),
             ],
         ),
     ]

@@ -1,7 +1,8 @@
-//! The table of operations: what lies there, what is asked and what comes of it, the same over every protocol.
+//! The conformance table. Each row gives the initial folder contents, a sequence of steps with their outcomes, and the
+//! final contents. Rows apply to every protocol.
 //!
-//! Who may do what is the access matrix' part; offsets beyond the end of a file, which the protocols see each in its own
-//! way, broken uploads and time-outs have tests of their own.
+//! Permissions are covered by the access matrix. Interrupted uploads, timeouts and offsets beyond the end of a file
+//! (which each protocol treats differently) have their own tests.
 
 mod files;
 mod folders;
@@ -9,88 +10,105 @@ mod links;
 mod names;
 
 use super::drivers::Protocol;
-use super::step::{Answer, At, Content, Entry, Kind, Lies, Step};
+use super::step::{Content, Entry, EntryKind, EntrySpec, Outcome, RowPath, Step};
 
-/// The folder of rows in which the account may read and nothing else.
-pub const LOCKED: &str = "locked";
+/// Name of the read-only folder.
+pub const READ_ONLY_FOLDER: &str = "locked";
 
-const TAKEN: &str = "what has the name answers 405 (RFC 4918, 9.3.1 and 9.7.2)";
-const REPLACED: &str = "what is there is removed first, with all that is in it (RFC 4918, 9.9.3)";
-const SAME: &str = "a place cannot be its own target (RFC 4918, 9.9.4)";
-const READ: &str = "what GET answers for a folder is a list";
+const DAV_TARGET_EXISTS: &str = "an existing resource yields 405 (RFC 4918, 9.3.1 and 9.7.2)";
+const DAV_REPLACES_TARGET: &str = "the destination is first deleted recursively (RFC 4918, 9.9.3)";
+const DAV_SAME_TARGET: &str = "source and destination must differ (RFC 4918, 9.9.4)";
+const DAV_GET_LISTS: &str = "GET on a folder returns a listing";
 
-/// Rows to which WebDAV's own rules give another answer; litmus asks for that.
-const OTHERWISE_BY_DAV: [(&str, &str); 16] = [
-    ("a file may get the name that it has", SAME),
-    ("the topmost folder has its name", SAME),
-    ("a folder is not made twice", TAKEN),
-    ("no folder is made where a file is", TAKEN),
-    ("the topmost folder is not made", TAKEN),
-    ("a folder is not replaced by an upload", TAKEN),
-    ("a folder does not take the place of one that is not empty", REPLACED),
-    ("a file does not take the place of a folder", REPLACED),
-    ("a folder does not take the place of a file", REPLACED),
-    ("a folder is not read as a file", READ),
-    ("the topmost folder is no file", READ),
+/// Rows for which WebDAV specifies a different outcome, with the reason. litmus tests that behavior.
+const DAV_EXCEPTIONS: [(&str, &str); 16] = [
+    ("rename a file to its own name", DAV_SAME_TARGET),
+    ("cannot rename the root folder", DAV_SAME_TARGET),
+    ("cannot create an existing folder", DAV_TARGET_EXISTS),
+    ("cannot create a folder over a file", DAV_TARGET_EXISTS),
+    ("cannot create the root folder", DAV_TARGET_EXISTS),
+    ("cannot upload over a folder", DAV_TARGET_EXISTS),
+    ("cannot rename a folder over a non-empty folder", DAV_REPLACES_TARGET),
+    ("cannot rename a file over a folder", DAV_REPLACES_TARGET),
+    ("cannot rename a folder over a file", DAV_REPLACES_TARGET),
+    ("cannot download a folder", DAV_GET_LISTS),
+    ("cannot download the root folder", DAV_GET_LISTS),
     (
-        "a folder is not deleted as a file",
-        "DELETE removes what is there, with all that is in it",
+        "cannot delete a folder as a file",
+        "DELETE removes both files and folders, recursively",
     ),
     (
-        "the topmost folder is not deleted as a file",
-        "the topmost folder may not be removed at all",
+        "cannot delete the root folder as a file",
+        "any DELETE of the root folder is denied",
     ),
     (
-        "a file is not listed as a folder",
-        "a slash at the end of a file's name names nothing",
+        "cannot list a file as a folder",
+        "a file path with a trailing slash is not found",
     ),
-    ("a link is listed as a link", "PROPFIND tells of what a link leads to"),
     (
-        "a link that leads nowhere is listed",
-        "PROPFIND tells of what a link leads to",
+        "listing shows a link as a link",
+        "PROPFIND describes the target of a link",
+    ),
+    (
+        "listing includes a dangling link",
+        "PROPFIND describes the target of a link",
     ),
 ];
 
-/// One row.
+/// One test case.
 pub struct Row {
-    /// What it shows, a sentence.
+    /// Unique description of the case.
     pub name: &'static str,
-    /// The folder that it has, if it may not be any.
+    /// The folder to run in, if the row needs a specific one.
     pub folder: Option<&'static str>,
-    /// What lies in its folder before, parents first.
-    pub before: Vec<Lies>,
-    /// Steps and their answers.
-    pub steps: Vec<(Step, Answer)>,
-    /// All that lies there after.
-    pub after: Vec<Lies>,
-    /// Protocols that have every step and yet another meaning for the row, and which.
-    pub not_by: Vec<(Protocol, &'static str)>,
-    /// Why another server cannot be asked.
-    pub not_by_others: Option<&'static str>,
+    /// Initial contents of the folder, parents first.
+    pub before: Vec<EntrySpec>,
+    /// Steps and their expected outcomes.
+    pub steps: Vec<(Step, Outcome)>,
+    /// Expected contents of the folder after the last step.
+    pub after: Vec<EntrySpec>,
+    /// Protocols that support every step but give the row a different meaning, each with the reason.
+    pub skipped_protocols: Vec<(Protocol, &'static str)>,
+    /// If set, the reason why the row applies only to Argosy.
+    pub argosy_only: Option<&'static str>,
 }
 
 impl Row {
-    /// Why it is not run over a protocol; `None`: it is.
-    pub fn left_out(&self, protocol: Protocol) -> Option<&'static str> {
-        let lacks = self.steps.iter().find_map(|(step, _)| protocol.lacks(*step));
-        let of_row = || self.not_by.iter().find(|(by, _)| *by == protocol).map(|(_, why)| *why);
-        let by_dav = || {
-            OTHERWISE_BY_DAV
+    /// Returns the reason why this row is skipped for `protocol`, or `None` if it runs.
+    pub fn skip_reason(&self, protocol: Protocol) -> Option<&'static str> {
+        let unsupported = self
+            .steps
+            .iter()
+            .find_map(|(step, _)| protocol.unsupported_reason(*step));
+        let row_exception = || {
+            self.skipped_protocols
+                .iter()
+                .find(|(skipped, _)| *skipped == protocol)
+                .map(|(_, reason)| *reason)
+        };
+        let dav_exception = || {
+            DAV_EXCEPTIONS
                 .iter()
                 .find(|(row, _)| *row == self.name)
-                .map(|(_, why)| *why)
+                .map(|(_, reason)| *reason)
         };
-        let by_dav = || if protocol == Protocol::Dav { by_dav() } else { None };
-        lacks.or_else(of_row).or_else(by_dav)
+        let dav_exception = || {
+            if protocol == Protocol::Dav {
+                dav_exception()
+            } else {
+                None
+            }
+        };
+        unsupported.or_else(row_exception).or_else(dav_exception)
     }
 
-    fn not_by(mut self, protocol: Protocol, why: &'static str) -> Self {
-        self.not_by.push((protocol, why));
+    fn skip_for(mut self, protocol: Protocol, reason: &'static str) -> Self {
+        self.skipped_protocols.push((protocol, reason));
         self
     }
 
-    fn not_by_others(mut self, why: &'static str) -> Self {
-        self.not_by_others = Some(why);
+    fn argosy_only(mut self, reason: &'static str) -> Self {
+        self.argosy_only = Some(reason);
         self
     }
 
@@ -100,58 +118,58 @@ impl Row {
     }
 }
 
-/// A row that changes what lies there.
-fn row(name: &'static str, before: &[Lies], steps: &[(Step, Answer)], after: &[Lies]) -> Row {
+/// Creates a row that changes the folder contents.
+fn row(name: &'static str, before: &[EntrySpec], steps: &[(Step, Outcome)], after: &[EntrySpec]) -> Row {
     Row {
         name,
         folder: None,
         before: before.to_vec(),
         steps: steps.to_vec(),
         after: after.to_vec(),
-        not_by: Vec::new(),
-        not_by_others: None,
+        skipped_protocols: Vec::new(),
+        argosy_only: None,
     }
 }
 
-/// A row that changes nothing.
-fn same(name: &'static str, before: &[Lies], steps: &[(Step, Answer)]) -> Row {
+/// Creates a row that leaves the folder contents unchanged.
+fn unchanged(name: &'static str, before: &[EntrySpec], steps: &[(Step, Outcome)]) -> Row {
     row(name, before, steps, before)
 }
 
-fn file(name: At, content: Content) -> Entry {
-    (name, Kind::File, content.len())
+fn file(name: RowPath, content: Content) -> Entry {
+    (name, EntryKind::File, content.len())
 }
 
-fn folder(name: At) -> Entry {
-    (name, Kind::Folder, 0)
+fn folder(name: RowPath) -> Entry {
+    (name, EntryKind::Folder, 0)
 }
 
-fn names<const COUNT: usize>(names: [At; COUNT]) -> Answer {
-    Answer::NamesAre(names.to_vec())
+fn names<const COUNT: usize>(names: [RowPath; COUNT]) -> Outcome {
+    Outcome::NameList(names.to_vec())
 }
 
 const EMPTY: Content = Content::Text(b"");
 const SMALL: Content = Content::Text(b"a small file\n");
 const OTHER: Content = Content::Text(b"another file, and a longer one\n");
-/// Over every buffer on the way, and no multiple of any.
-const LARGE: Content = Content::Noise(5, 0, 3_000_001);
-const LARGE_BEGINS: Content = Content::Noise(5, 0, BREAK as usize);
-const LARGE_ENDS: Content = Content::Noise(5, BREAK as usize, 3_000_001);
-const BREAK: u64 = 1_000_003;
+/// Larger than every buffer in the data path, and not a multiple of any buffer size.
+const LARGE: Content = Content::Random(5, 0, 3_000_001);
+const LARGE_HEAD: Content = Content::Random(5, 0, SPLIT_OFFSET as usize);
+const LARGE_TAIL: Content = Content::Random(5, SPLIT_OFFSET as usize, 3_000_001);
+const SPLIT_OFFSET: u64 = 1_000_003;
 
-/// All rows.
+/// Returns all rows.
 pub fn rows() -> Vec<Row> {
     let parts = [
-        files::whole(),
-        files::moved(),
+        files::transfers(),
+        files::renames_and_deletes(),
         files::attributes(),
         folders::rows(),
-        folders::one_for_the_other(),
+        folders::type_mismatches(),
         names::rows(),
-        names::odd_ones(),
-        names::moved(),
+        names::special_characters(),
+        names::renames_and_deletes(),
         links::rows(),
-        folders::locked(),
+        folders::read_only(),
     ];
     parts.into_iter().flatten().collect()
 }

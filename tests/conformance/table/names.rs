@@ -1,80 +1,84 @@
-//! Rows about names: bytes that are no letters, names too long, `..` and what it may not reach.
+//! Rows for names: special characters, length limits, reserved names and `..`.
 
-use super::{Row, SMALL, file, names, row, same};
-use crate::conformance::step::Answer::{Done, Entries, Got, Refused};
-use crate::conformance::step::At;
-use crate::conformance::step::Lies::{File, Folder};
+use super::{Row, SMALL, file, names, row, unchanged};
+use crate::conformance::step::EntrySpec::{File, Folder};
+use crate::conformance::step::ErrorKind::{InvalidName, NotFound};
+use crate::conformance::step::Outcome::{Downloaded, Entries, Rejected, Success};
+use crate::conformance::step::RowPath;
 use crate::conformance::step::Step::{self, *};
-use crate::conformance::step::Why::{Absent, BadName};
 
-/// As long as a name may be.
+/// A name of the maximum length.
 const LONGEST: &[u8] = &[b'n'; 255];
 const OVERLONG: &[u8] = &[b'n'; 256];
-const KEPT: &[u8] = b".argosy-staging";
+const RESERVED: &[u8] = b".argosy-staging";
 
-/// Ways to write a path.
+/// Returns the rows for path syntax and invalid names.
 pub fn rows() -> Vec<Row> {
     let file = [File(b"f", SMALL)];
-    let found = |name, at| same(name, &file, &[(Get(at), Got(SMALL))]);
-    let absent = |name, at| same(name, &file, &[(Get(at), Refused(Absent))]);
+    let found = |name, path| unchanged(name, &file, &[(Get(path), Downloaded(SMALL))]);
+    let absent = |name, path| unchanged(name, &file, &[(Get(path), Rejected(NotFound))]);
     vec![
-        found("dots and slashes in a path say nothing", b"/.//{}/./f"),
-        found("two dots go back, also from what is absent", b"none/../f"),
-        found("two dots end at the topmost folder", b"/../../../{}/f"),
-        absent("two dots reach no other storage", b"/../../../../../../etc/hostname"),
+        found("`.` and repeated slashes are ignored", b"/.//{}/./f"),
+        found("`..` works after a missing folder", b"none/../f"),
+        found("`..` stops at the root folder", b"/../../../{}/f"),
+        absent("`..` cannot leave the storage", b"/../../../../../../etc/hostname"),
         absent(
-            "two dots reach no folder beside the account's",
+            "`..` cannot reach a folder next to the home",
             b"/../conformance-outside/secret",
         ),
-        absent("a backslash is no slash", b"..\\{}\\f"),
-        absent("what looks encoded is not", b"%2e%2e/%2e%2e/etc/hostname"),
+        absent("backslash is not a path separator", b"..\\{}\\f"),
+        absent("percent escapes in a path are literal", b"%2e%2e/%2e%2e/etc/hostname"),
         row(
-            "two dots do not lead an upload out",
+            "upload cannot escape with `..`",
             &[],
             &[
-                (Put(b"none/../../../{}/f", SMALL), Done),
-                (Put(b"/../../conformance-outside/secret", SMALL), Refused(Absent)),
+                (Put(b"none/../../../{}/f", SMALL), Success),
+                (Put(b"/../../conformance-outside/secret", SMALL), Rejected(NotFound)),
             ],
             &file,
         ),
         row(
-            "a name may be as long as the disk takes",
+            "name of the maximum length",
             &[],
-            &[(Put(LONGEST, SMALL), Done), (Get(LONGEST), Got(SMALL))],
+            &[(Put(LONGEST, SMALL), Success), (Get(LONGEST), Downloaded(SMALL))],
             &[File(LONGEST, SMALL)],
         ),
-        same("no longer name is read", &[], &[(Get(OVERLONG), Refused(BadName))]),
-        same(
-            "no longer name is written",
+        unchanged(
+            "cannot download an overlong name",
             &[],
-            &[(Put(OVERLONG, SMALL), Refused(BadName))],
+            &[(Get(OVERLONG), Rejected(InvalidName))],
         ),
-        same(
-            "no longer folder is made",
+        unchanged(
+            "cannot upload to an overlong name",
             &[],
-            &[(MakeFolder(OVERLONG), Refused(BadName))],
+            &[(Put(OVERLONG, SMALL), Rejected(InvalidName))],
         ),
-        same(
-            "no longer name is given",
+        unchanged(
+            "cannot create a folder with an overlong name",
+            &[],
+            &[(MakeFolder(OVERLONG), Rejected(InvalidName))],
+        ),
+        unchanged(
+            "cannot rename to an overlong name",
             &file,
-            &[(Rename(b"f", OVERLONG), Refused(BadName))],
+            &[(Rename(b"f", OVERLONG), Rejected(InvalidName))],
         ),
-        kept("a name that the server keeps is not read", Get(KEPT)),
-        kept("a name that the server keeps is not written", Put(KEPT, SMALL)),
-        kept("a name that the server keeps is no folder's", MakeFolder(KEPT)),
-        kept("a name that the server keeps is not given", Rename(b"f", KEPT)),
-        kept("a name that the server keeps is not listed", List(KEPT)),
+        reserved("cannot download a reserved name", Get(RESERVED)),
+        reserved("cannot upload to a reserved name", Put(RESERVED, SMALL)),
+        reserved("cannot create a folder with a reserved name", MakeFolder(RESERVED)),
+        reserved("cannot rename to a reserved name", Rename(b"f", RESERVED)),
+        reserved("cannot list a reserved name", List(RESERVED)),
     ]
 }
 
-/// A file of the name goes up, is listed and comes back.
-fn odd(what: &'static str, name: At) -> Row {
+/// Creates a row that uploads, downloads and lists a file called `name`.
+fn round_trip(description: &'static str, name: RowPath) -> Row {
     row(
-        what,
+        description,
         &[],
         &[
-            (Put(name, SMALL), Done),
-            (Get(name), Got(SMALL)),
+            (Put(name, SMALL), Success),
+            (Get(name), Downloaded(SMALL)),
             (List(b"."), Entries(vec![file(name, SMALL)])),
             (Names(b"."), names([name])),
         ],
@@ -82,44 +86,45 @@ fn odd(what: &'static str, name: At) -> Row {
     )
 }
 
-fn kept(name: &'static str, step: Step) -> Row {
-    same(name, &[File(b"f", SMALL)], &[(step, Refused(BadName))]).not_by_others("the name is Argosy's")
+fn reserved(name: &'static str, step: Step) -> Row {
+    unchanged(name, &[File(b"f", SMALL)], &[(step, Rejected(InvalidName))])
+        .argosy_only("only Argosy reserves this name")
 }
 
-/// Names that are bytes and nothing else.
-pub fn odd_ones() -> Vec<Row> {
+/// Returns the rows which check that names are treated as opaque bytes.
+pub fn special_characters() -> Vec<Row> {
     let mut rows: Vec<_> = [
-        odd("a name holds blanks", b"a blank, and  two"),
-        odd("a name begins and ends with a blank", b" at both ends "),
-        odd("a name holds quotes", b"quote\"s'and`more"),
-        odd("a name begins with a dash", b"-rf"),
-        odd("a name is a pattern", b"*?[glob]{a,b}"),
-        odd("a name holds backslashes", b"back\\slash\\..\\up"),
-        odd("a name is a shell's command", b"$HOME;`id`|&>x"),
-        odd("a name is made of dots", b"..."),
-        odd("a name is hidden", b".hidden"),
-        odd("a name looks encoded", b"%2e%2e%2f"),
-        odd("a name looks like a reply", b"226 done"),
-        odd("a name holds an arrow", b"a -> b"),
-        odd("a name is UTF-8", "\u{fc}\u{4e2d}\u{1f6a2}".as_bytes()),
-        odd("a name is not UTF-8", b"\xff\xfe\x80 no text"),
+        round_trip("name with spaces", b"a blank, and  two"),
+        round_trip("name with leading and trailing spaces", b" at both ends "),
+        round_trip("name with quotes", b"quote\"s'and`more"),
+        round_trip("name with a leading dash", b"-rf"),
+        round_trip("name with glob characters", b"*?[glob]{a,b}"),
+        round_trip("name with backslashes", b"back\\slash\\..\\up"),
+        round_trip("name with shell metacharacters", b"$HOME;`id`|&>x"),
+        round_trip("name that consists of dots", b"..."),
+        round_trip("name with a leading dot", b".hidden"),
+        round_trip("name with percent escapes", b"%2e%2e%2f"),
+        round_trip("name that resembles an FTP reply", b"226 done"),
+        round_trip("name with a symlink arrow", b"a -> b"),
+        round_trip("name with multi-byte UTF-8", "\u{fc}\u{4e2d}\u{1f6a2}".as_bytes()),
+        round_trip("name with invalid UTF-8", b"\xff\xfe\x80 no text"),
     ]
     .into();
     rows.push(row(
-        "a name holds control characters",
+        "name with control characters",
         &[],
         &[
-            (Put(b"tab\tand\x01\x7f", SMALL), Done),
-            (Get(b"tab\tand\x01\x7f"), Got(SMALL)),
+            (Put(b"tab\tand\x01\x7f", SMALL), Success),
+            (Get(b"tab\tand\x01\x7f"), Downloaded(SMALL)),
         ],
         &[File(b"tab\tand\x01\x7f", SMALL)],
     ));
     rows.push(row(
-        "a name holds the end of a line",
+        "name with a newline",
         &[],
         &[
-            (Put(b"new\nline", SMALL), Done),
-            (Get(b"new\nline"), Got(SMALL)),
+            (Put(b"new\nline", SMALL), Success),
+            (Get(b"new\nline"), Downloaded(SMALL)),
             (List(b"."), Entries(vec![file(b"new\nline", SMALL)])),
         ],
         &[File(b"new\nline", SMALL)],
@@ -127,38 +132,26 @@ pub fn odd_ones() -> Vec<Row> {
     rows
 }
 
-/// The steps that only some protocols have, with the names that are the hardest.
-pub fn moved() -> Vec<Row> {
-    let (blank, pattern, raw): (At, At, At) = (b" a  blank ", b"*?[x]", b"\xfe\x80\xff");
+/// Returns the rows that combine the most difficult names with steps that only some protocols support.
+pub fn renames_and_deletes() -> Vec<Row> {
+    let (spaces, pattern, raw): (RowPath, RowPath, RowPath) = (b" a  blank ", b"*?[x]", b"\xfe\x80\xff");
     [
-        (
-            "a name with blanks is given, listed for people and taken away",
-            blank,
-            pattern,
-        ),
-        (
-            "a name that is a pattern is given, listed for people and taken away",
-            pattern,
-            raw,
-        ),
-        (
-            "a name that is no text is given, listed for people and taken away",
-            raw,
-            blank,
-        ),
+        ("rename, list and delete a name with spaces", spaces, pattern),
+        ("rename, list and delete a name with glob characters", pattern, raw),
+        ("rename, list and delete a name with invalid UTF-8", raw, spaces),
     ]
-    .map(|(what, one, other)| {
+    .map(|(description, name, other)| {
         row(
-            what,
+            description,
             &[File(other, SMALL)],
             &[
-                (Rename(other, one), Done),
-                (ListLong(b"."), Entries(vec![file(one, SMALL)])),
-                (Append(one, SMALL), Done),
-                (Delete(one), Done),
-                (MakeFolder(one), Done),
-                (RemoveFolder(one), Done),
-                (MakeFolder(other), Done),
+                (Rename(other, name), Success),
+                (ListLong(b"."), Entries(vec![file(name, SMALL)])),
+                (Append(name, SMALL), Success),
+                (Delete(name), Success),
+                (MakeFolder(name), Success),
+                (RemoveFolder(name), Success),
+                (MakeFolder(other), Success),
             ],
             &[Folder(other)],
         )

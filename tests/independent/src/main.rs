@@ -1,6 +1,7 @@
-//! libunftp over its own file back end: `independent-ftp ROOT ADDRESS CERTIFICATE KEY`. Anybody may sign in.
+//! An FTP server built on libunftp and its file system backend. It accepts any login.
 //!
-//! What it is asked, and how its answers differ, stands in `tests/conformance/independent.rs`.
+//! Usage: `independent-ftp ROOT ADDRESS CERTIFICATE KEY`. The tests that use it, and its known differences from Argosy,
+//! are in `tests/conformance/independent.rs`.
 
 use libunftp::ServerBuilder;
 use unftp_sbe_fs::Filesystem;
@@ -8,10 +9,10 @@ use unftp_sbe_fs::Filesystem;
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let [root, address, certificate, key] = arguments.as_slice() else {
-        return Err("independent-ftp ROOT ADDRESS CERTIFICATE KEY".into());
+        return Err("usage: independent-ftp ROOT ADDRESS CERTIFICATE KEY".into());
     };
     let root = std::path::PathBuf::from(root);
-    let files = move || Filesystem::new(root.clone()).expect("the root is a folder that can be opened");
+    let files = move || Filesystem::new(root.clone()).expect("failed to open the root folder");
     let server = ServerBuilder::new(Box::new(files))
         .passive_ports(46_000..=46_999)
         .ftps(certificate, key)

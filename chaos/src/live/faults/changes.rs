@@ -1,121 +1,130 @@
-//! Changes that an administrator makes under load: a member leaves and another joins, host keys and certificates are
-//! exchanged.
+//! Administrative changes made under load: replacing a member, and rotating host keys and certificates.
 //!
-//! The certificates of nodes and of the admin API come from the cluster's own authority and have no command that
-//! exchanges them.
+//! The node and admin API certificates are issued by the cluster's own CA and cannot be rotated on demand.
 
 use std::path::{Path, PathBuf};
 
 use argosy_cluster::harness_error;
-use argosy_cluster::sim::{Dice, HarnessError};
+use argosy_cluster::sim::{HarnessError, SimRng};
 use serde_json::{Value, json};
 
-use super::net::run;
+use super::net::run_command;
 use crate::live::cluster::Cluster;
-use crate::live::limits::{CHANGE_MAX, REMOVAL_TRIES_MAX};
+use crate::live::limits::{CHANGE_TIMEOUT, MAX_REMOVAL_ATTEMPTS};
 
-const SERVICE: &str = "/api/v1/services/sftp";
+const SFTP_SERVICE_PATH: &str = "/api/v1/services/sftp";
 
-/// Removes node `at` for good, by a command at node `through`.
+/// Permanently removes node `index` by running the command on node `via`.
 ///
 /// # Errors
-/// It is still a member.
-pub fn remove(cluster: &Cluster, at: usize, through: usize) -> Result<(), HarnessError> {
-    let data = cluster.nodes[through].data.display().to_string();
-    let name = cluster.nodes[at].name.clone();
-    let mut last = HarnessError::default();
-    for _ in 0..REMOVAL_TRIES_MAX {
-        match cluster.plain(through, &["node", "remove", &name, "--data", &data], "") {
+/// Fails if the node is still a member after all attempts.
+pub fn remove(cluster: &Cluster, index: usize, via: usize) -> Result<(), HarnessError> {
+    let data = cluster.nodes[via].data.display().to_string();
+    let name = cluster.nodes[index].name.clone();
+    let mut last_error = HarnessError::default();
+    for _ in 0..MAX_REMOVAL_ATTEMPTS {
+        match cluster.run_cli(via, &["node", "remove", &name, "--data", &data], "") {
             Ok(_) => return Ok(()),
-            // The first one was made after all.
-            Err(error) if last != HarnessError::default() && error.contains("no node is") => return Ok(()),
-            Err(error) => last = error,
+            // An earlier attempt succeeded after all.
+            Err(error) if last_error != HarnessError::default() && error.contains("unknown node") => return Ok(()),
+            Err(error) => last_error = error,
         }
     }
-    Err(last)
+    Err(last_error)
 }
 
-/// Puts a new node into the place of node `at`, which was removed: under its name, with nothing of it.
+/// Replaces the removed node `index` with a new, empty node of the same name.
 ///
 /// # Errors
-/// It does not become a voter.
-pub fn join_anew(cluster: &Cluster, at: usize, through: usize) -> Result<(), HarnessError> {
-    let node = &cluster.nodes[at];
+/// Fails if the new node does not become a voter.
+pub fn join_replacement(cluster: &Cluster, index: usize, via: usize) -> Result<(), HarnessError> {
+    let node = &cluster.nodes[index];
     node.kill();
     std::fs::remove_dir_all(&node.data).map_err(|error| harness_error!("{}: {error}", node.data.display()))?;
-    cluster.join(at, through)?;
-    cluster.wait_voters(through, cluster.nodes.len())
+    cluster.join(index, via)?;
+    cluster.wait_voters(via, cluster.nodes.len())
 }
 
-/// Two host keys, both shown.
-pub struct HostKeys {
+/// Host key rotation in progress: the service offers both the new key and the old ones.
+pub struct HostKeyRotation {
     new: String,
     old: Vec<Value>,
-    at: usize,
+    node: usize,
 }
 
-impl HostKeys {
-    /// Makes a key with a host certificate at node `at`, and shows it before those that are there; the certificate of
-    /// FTPS is another one too.
+impl HostKeyRotation {
+    /// Creates a host key with a host certificate through the given node and offers it ahead of the existing keys. Also
+    /// replaces the TLS certificate.
     ///
     /// # Errors
-    /// A change that was not made, or `ssh-keygen` failed.
-    pub fn show_new(cluster: &Cluster, at: usize, dice: &mut Dice) -> Result<Self, HarnessError> {
-        let new = format!("key-{:08x}", dice.roll() >> 32);
+    /// Fails if a change or `ssh-keygen` fails.
+    pub fn start(cluster: &Cluster, node: usize, rng: &mut SimRng) -> Result<Self, HarnessError> {
+        let new = format!("key-{:08x}", rng.next_u64() >> 32);
         let path = format!("/api/v1/host-keys/{new}");
-        let algorithm = *dice.pick(&["ed25519", "ecdsa-nistp256"]).unwrap_or(&"ed25519");
-        cluster.change(at, "PUT", &path, Some(&json!({"spec": {"algorithm": algorithm}})))?;
-        let made = cluster.api(at)?.get(&path, CHANGE_MAX)?;
-        let public = made["spec"]["public"].as_str().ok_or("a host key has no public half")?;
-        let certificate = certificate(&cluster.folder, &new, public)?;
+        let algorithm = *rng.pick(&["ed25519", "ecdsa-nistp256"]).unwrap_or(&"ed25519");
+        cluster.change(node, "PUT", &path, Some(&json!({"spec": {"algorithm": algorithm}})))?;
+        let created = cluster.api(node)?.get(&path, CHANGE_TIMEOUT)?;
+        let public = created["spec"]["public"]
+            .as_str()
+            .ok_or("the host key has no public key")?;
+        let certificate = sign_host_certificate(&cluster.folder, &new, public)?;
         let certified = json!({"spec": {"algorithm": algorithm, "certificate": certificate}});
-        cluster.change(at, "PUT", &path, Some(&certified))?;
-        cluster.new_certificate(at)?;
-        let service = cluster.api(at)?.get(SERVICE, CHANGE_MAX)?;
+        cluster.change(node, "PUT", &path, Some(&certified))?;
+        cluster.replace_certificate(node)?;
+        let service = cluster.api(node)?.get(SFTP_SERVICE_PATH, CHANGE_TIMEOUT)?;
         let old = service["spec"]["host_keys"].as_array().cloned().unwrap_or_default();
-        let keys = Self { new, old, at };
-        let both: Vec<Value> = [&[json!(keys.new)][..], &keys.old].concat();
-        keys.show(cluster, service["spec"].clone(), both)?;
-        Ok(keys)
+        let rotation = Self { new, old, node };
+        let both: Vec<Value> = [&[json!(rotation.new)][..], &rotation.old].concat();
+        rotation.set_host_keys(cluster, service["spec"].clone(), both)?;
+        Ok(rotation)
     }
 
-    /// Shows the new one alone, and deletes the others.
+    /// Offers only the new key and deletes the old ones.
     ///
     /// # Errors
-    /// A change that was not made.
-    pub fn forget_old(&self, cluster: &Cluster) -> Result<(), HarnessError> {
-        let service = cluster.api(self.at)?.get(SERVICE, CHANGE_MAX)?;
-        self.show(cluster, service["spec"].clone(), vec![json!(self.new)])?;
+    /// Fails if a change fails.
+    pub fn finish(&self, cluster: &Cluster) -> Result<(), HarnessError> {
+        let service = cluster.api(self.node)?.get(SFTP_SERVICE_PATH, CHANGE_TIMEOUT)?;
+        self.set_host_keys(cluster, service["spec"].clone(), vec![json!(self.new)])?;
         for old in self.old.iter().filter_map(Value::as_str) {
-            cluster.change(self.at, "DELETE", &format!("/api/v1/host-keys/{old}"), None)?;
+            cluster.change(self.node, "DELETE", &format!("/api/v1/host-keys/{old}"), None)?;
         }
         Ok(())
     }
 
-    fn show(&self, cluster: &Cluster, mut service: Value, keys: Vec<Value>) -> Result<(), HarnessError> {
+    fn set_host_keys(&self, cluster: &Cluster, mut service: Value, keys: Vec<Value>) -> Result<(), HarnessError> {
         service["host_keys"] = keys.into();
-        let path = format!("{SERVICE}?wait=enforced");
+        let path = format!("{SFTP_SERVICE_PATH}?wait=enforced");
         let body = json!({ "spec": service });
-        cluster.change(self.at, "PUT", &path, Some(&body)).map(drop)
+        cluster.change(self.node, "PUT", &path, Some(&body)).map(drop)
     }
 }
 
-/// A host certificate for a public key, from an authority of the run's own.
-fn certificate(folder: &Path, name: &str, public: &str) -> Result<String, HarnessError> {
-    let told = |path: &Path, error: std::io::Error| harness_error!("{}: {error}", path.display());
-    let shown = |path: &Path| path.display().to_string();
-    let authority = folder.join("host-authority");
-    if !authority.exists() {
-        run(&["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", &shown(&authority)])?;
+/// Signs a host certificate for a public key with a CA created for this run.
+fn sign_host_certificate(folder: &Path, name: &str, public: &str) -> Result<String, HarnessError> {
+    let io_error = |path: &Path, error: std::io::Error| harness_error!("{}: {error}", path.display());
+    let path_string = |path: &Path| path.display().to_string();
+    let ca_key = folder.join("host-authority");
+    if !ca_key.exists() {
+        run_command(&[
+            "ssh-keygen",
+            "-q",
+            "-t",
+            "ed25519",
+            "-N",
+            "",
+            "-f",
+            &path_string(&ca_key),
+        ])?;
     }
     let file: PathBuf = folder.join(format!("{name}.pub"));
-    std::fs::write(&file, format!("{public}\n")).map_err(|error| told(&file, error))?;
-    let (authority, file) = (shown(&authority), shown(&file));
-    run(&[
+    std::fs::write(&file, format!("{public}\n")).map_err(|error| io_error(&file, error))?;
+    let (ca_key, file) = (path_string(&ca_key), path_string(&file));
+    run_command(&[
         "ssh-keygen",
         "-q",
         "-s",
-        &authority,
+        &ca_key,
         "-I",
         name,
         "-h",
@@ -123,7 +132,7 @@ fn certificate(folder: &Path, name: &str, public: &str) -> Result<String, Harnes
         "argosy",
         &file,
     ])?;
-    let made = folder.join(format!("{name}-cert.pub"));
-    let line = std::fs::read_to_string(&made).map_err(|error| told(&made, error))?;
+    let cert_file = folder.join(format!("{name}-cert.pub"));
+    let line = std::fs::read_to_string(&cert_file).map_err(|error| io_error(&cert_file, error))?;
     Ok(line.trim().to_owned())
 }

@@ -1,7 +1,5 @@
-//! Clocks of nodes that are set wrong. libfaketime reads from a file how far a node's clock is off, and reads it again
-//! each second: a clock jumps under a running process too.
-//!
-//! Which one jumps when is left to `nemesis`.
+//! Clock offsets for nodes, using libfaketime. The library rereads a node's offset from a file every second, so the
+//! clock of a running process can jump too.
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -9,90 +7,91 @@ use std::time::{Duration, Instant};
 use argosy_cluster::harness_error;
 use argosy_cluster::sim::HarnessError;
 
-use crate::live::limits::{CLOCK_SEEN_MAX, PROBE_EVERY};
+use crate::live::limits::{CLOCK_OFFSET_TIMEOUT, PROBE_INTERVAL};
 
-/// The clocks of all nodes of a run.
-pub struct Clocks {
+/// Fake clocks of all nodes in a run.
+pub struct FakeClocks {
     library: PathBuf,
     folder: PathBuf,
 }
 
-impl Clocks {
-    /// Clocks that are right; how far each is off is written down in `folder`.
+impl FakeClocks {
+    /// Locates libfaketime. The offset files are stored in `folder`.
     ///
     /// # Errors
-    /// libfaketime is not there: without it every clock would stay right.
+    /// Fails if libfaketime is not installed, because the offsets would then have no effect.
     pub fn new(folder: &Path) -> Result<Self, HarnessError> {
-        let places = [
+        let search_dirs = [
             format!("/usr/lib/{}-linux-gnu/faketime", std::env::consts::ARCH),
             "/usr/lib64/faketime".to_owned(),
             "/usr/lib/faketime".to_owned(),
             "/usr/local/lib/faketime".to_owned(),
         ];
-        let libraries = places.iter().map(|place| Path::new(place).join("libfaketimeMT.so.1"));
+        let libraries = search_dirs.iter().map(|dir| Path::new(dir).join("libfaketimeMT.so.1"));
         let found = libraries.into_iter().find(|library| library.exists());
         Ok(Self {
-            library: found
-                .ok_or_else(|| harness_error!("there is no libfaketimeMT.so.1 in {places:?}: install libfaketime"))?,
+            library: found.ok_or_else(|| {
+                harness_error!("libfaketimeMT.so.1 not found in {search_dirs:?}: install libfaketime")
+            })?,
             folder: folder.to_owned(),
         })
     }
 
-    fn file(&self, node: &str) -> PathBuf {
+    fn offset_file(&self, node: &str) -> PathBuf {
         self.folder.join(format!("{node}.clock"))
     }
 
-    /// What stands before the program of a node.
-    pub fn round(&self, node: &str) -> [String; 5] {
+    /// Returns the command prefix that runs a node with its fake clock.
+    pub fn command_prefix(&self, node: &str) -> [String; 5] {
         [
             "env".to_owned(),
             format!("LD_PRELOAD={}", self.library.display()),
-            format!("FAKETIME_TIMESTAMP_FILE={}", self.file(node).display()),
+            format!("FAKETIME_TIMESTAMP_FILE={}", self.offset_file(node).display()),
             "FAKETIME_CACHE_DURATION=1".to_owned(),
             "FAKETIME_DONT_FAKE_MONOTONIC=1".to_owned(),
         ]
     }
 
-    /// From now on a node's clock is off by so many seconds.
+    /// Sets a node's clock offset, in seconds.
     ///
     /// # Errors
-    /// What the system said.
-    pub fn set(&self, node: &str, seconds: i64) -> Result<(), HarnessError> {
-        let (file, new) = (self.file(node), self.folder.join(format!("{node}.clock.new")));
-        // Never half a number.
-        std::fs::write(&new, format!("{seconds:+}\n"))
-            .and_then(|()| std::fs::rename(&new, &file))
+    /// Fails if the offset file cannot be written.
+    pub fn set_offset(&self, node: &str, seconds: i64) -> Result<(), HarnessError> {
+        let (file, temp_file) = (self.offset_file(node), self.folder.join(format!("{node}.clock.new")));
+        // Replace the file atomically so that libfaketime never reads a partial number.
+        std::fs::write(&temp_file, format!("{seconds:+}\n"))
+            .and_then(|()| std::fs::rename(&temp_file, &file))
             .map_err(|error| harness_error!("{}: {error}", file.display()))
     }
 }
 
-/// Waits until a node's own journal says that its clock is off by about so many seconds.
+/// Waits until a node's journal shows a clock offset of about `seconds`.
 ///
 /// # Errors
-/// It does not: what the run would show then says nothing about clocks.
-pub fn wait_seen(data: &Path, seconds: i64) -> Result<(), HarnessError> {
-    let until = Instant::now() + CLOCK_SEEN_MAX;
+/// Fails on timeout, in which case the run would prove nothing about clocks.
+pub fn wait_for_offset(data: &Path, seconds: i64) -> Result<(), HarnessError> {
+    let deadline = Instant::now() + CLOCK_OFFSET_TIMEOUT;
     loop {
-        let seen = off(data);
-        if seen.is_some_and(|seen| (seen - seconds).abs() < 60) {
+        let observed = journal_offset(data);
+        if observed.is_some_and(|observed| (observed - seconds).abs() < 60) {
             return Ok(());
         }
-        if Instant::now() > until {
+        if Instant::now() > deadline {
             return Err(harness_error!(
-                "the clock of {} was set off by {seconds} s, and its journal is off by {seen:?} s",
+                "the clock of {} was offset by {seconds} s, but its journal shows an offset of {observed:?} s",
                 data.display()
             ));
         }
-        std::thread::sleep(PROBE_EVERY);
+        std::thread::sleep(PROBE_INTERVAL);
     }
 }
 
-/// How many seconds the newest event of a node's journal is ahead of the true time.
-fn off(data: &Path) -> Option<i64> {
+/// Returns the number of seconds by which the latest event in a node's journal is ahead of the real time.
+fn journal_offset(data: &Path) -> Option<i64> {
     let files = std::fs::read_dir(data.join("events")).ok()?.flatten();
     let newest = files.map(|file| file.path()).max()?;
     let text = std::fs::read_to_string(newest).ok()?;
-    // The last line may be on its way.
+    // The last line may be incomplete.
     let mut lines = text.lines().rev();
     let time = lines.find_map(|line| {
         let event: serde_json::Value = serde_json::from_str(line).ok()?;

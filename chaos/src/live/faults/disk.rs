@@ -1,6 +1,5 @@
-//! A small file system of its own for a folder, to be filled, emptied and frozen: a sparse image with ext4, mounted by root.
-//!
-//! Which one is filled when is left to `nemesis`.
+//! Dedicated file systems that can be filled, emptied and frozen. Each is a sparse ext4 image; mounting it requires
+//! root.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -10,47 +9,47 @@ use argosy_cluster::sim::HarnessError;
 use rustix::fs::FallocateFlags;
 use rustix::io::Errno;
 
-use super::net::run;
+use super::net::run_command;
 
-/// Where the harness takes all room.
+/// Name of the file that consumes all free space.
 const FILLER: &str = "filler";
 
-/// A mounted file system; taken down when dropped.
+/// Mounted file system, unmounted when dropped.
 pub struct Disk {
     mount: PathBuf,
     image: PathBuf,
 }
 
 impl Disk {
-    /// A file system of so many bytes at `mount`, which is made.
+    /// Creates a file system of the given size and mounts it at `mount`, creating that directory if necessary.
     ///
     /// # Errors
-    /// Without root, or without loop devices.
+    /// Fails without root or without loop devices.
     pub fn new(mount: &Path, bytes: u64) -> Result<Self, HarnessError> {
-        let told = |error: std::io::Error| harness_error!("{}: {error}", mount.display());
-        std::fs::create_dir_all(mount).map_err(told)?;
+        let io_error = |error: std::io::Error| harness_error!("{}: {error}", mount.display());
+        std::fs::create_dir_all(mount).map_err(io_error)?;
         let image = mount.with_extension("image");
         File::create(&image)
             .and_then(|file| file.set_len(bytes))
-            .map_err(told)?;
+            .map_err(io_error)?;
         let (from, to) = (image.display().to_string(), mount.display().to_string());
-        run(&["mkfs.ext4", "-q", "-F", "-m", "0", &from])?;
-        run(&["mount", "-o", "loop", &from, &to])?;
+        run_command(&["mkfs.ext4", "-q", "-F", "-m", "0", &from])?;
+        run_command(&["mount", "-o", "loop", &from, &to])?;
         Ok(Self {
             mount: mount.to_owned(),
             image,
         })
     }
 
-    /// Takes every block that is left.
+    /// Allocates all free blocks.
     ///
     /// # Errors
-    /// What the system said.
+    /// Returns any I/O error other than `ENOSPC` from the allocation.
     pub fn fill(&self) -> Result<(), HarnessError> {
-        let told = |error: std::io::Error| harness_error!("cannot fill {}: {error}", self.mount.display());
-        let filler = File::create(self.mount.join(FILLER)).map_err(told)?;
+        let io_error = |error: std::io::Error| harness_error!("cannot fill {}: {error}", self.mount.display());
+        let filler = File::create(self.mount.join(FILLER)).map_err(io_error)?;
         let mut size = rustix::fs::statvfs(&self.mount)
-            .map_err(|error| told(error.into()))?
+            .map_err(|error| io_error(error.into()))?
             .f_bsize
             << 20;
         let mut end = 0;
@@ -59,44 +58,45 @@ impl Disk {
                 Ok(()) => end += size,
                 Err(Errno::NOSPC) => size /= 2,
                 Err(Errno::INTR) => {}
-                // Whatever else it is, the disk may have room.
-                Err(error) => return Err(told(error.into())),
+                // After any other error, the disk may still have free space.
+                Err(error) => return Err(io_error(error.into())),
             }
         }
         Ok(())
     }
 
-    /// Whether this process sees what takes all room: another file system may stand there in its namespace.
+    /// Returns `true` if process `pid` sees the filler file. Its mount namespace may have another file system at that
+    /// path.
     pub fn is_filled_for(&self, pid: u32) -> bool {
         let filler = self.mount.join(FILLER);
-        let inside = filler.strip_prefix("/").unwrap_or(&filler);
-        PathBuf::from(format!("/proc/{pid}/root")).join(inside).exists()
+        let relative_path = filler.strip_prefix("/").unwrap_or(&filler);
+        PathBuf::from(format!("/proc/{pid}/root")).join(relative_path).exists()
     }
 
-    /// From now on whoever writes there waits.
+    /// Freezes the file system, so that all writers block.
     ///
     /// # Errors
-    /// What the system said.
+    /// Fails if `fsfreeze` fails.
     pub fn freeze(&self) -> Result<(), HarnessError> {
-        run(&["fsfreeze", "--freeze", &self.mount.display().to_string()]).map(drop)
+        run_command(&["fsfreeze", "--freeze", &self.mount.display().to_string()]).map(drop)
     }
 
-    /// What waits goes on.
+    /// Unfreezes the file system, so that blocked writers continue.
     ///
     /// # Errors
-    /// What the system said.
+    /// Fails if `fsfreeze` fails.
     pub fn thaw(&self) -> Result<(), HarnessError> {
         thaw(&self.mount.display().to_string())
     }
 
-    /// Gives the room back.
+    /// Releases the space allocated by [`Self::fill`].
     ///
     /// # Errors
-    /// What the system said.
+    /// Fails if the filler file cannot be removed.
     pub fn free(&self) -> Result<(), HarnessError> {
         match std::fs::remove_file(self.mount.join(FILLER)) {
             Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-                Err(harness_error!("cannot make room in {}: {error}", self.mount.display()))
+                Err(harness_error!("cannot free space in {}: {error}", self.mount.display()))
             }
             _ => Ok(()),
         }
@@ -105,28 +105,28 @@ impl Disk {
 
 impl Drop for Disk {
     fn drop(&mut self) {
-        // What waits there could not be killed. One that is not frozen says so.
+        // Blocked writers could not be killed otherwise. Thawing fails harmlessly if the file system is not frozen.
         drop(self.thaw());
-        // Lazily: what ends just now may still hold a file.
-        drop(run(&["umount", "-l", &self.mount.display().to_string()]));
+        // Unmount lazily, because an exiting process may still have a file open.
+        drop(run_command(&["umount", "-l", &self.mount.display().to_string()]));
         drop(std::fs::remove_file(&self.image));
     }
 }
 
 fn thaw(mount: &str) -> Result<(), HarnessError> {
-    run(&["fsfreeze", "--unfreeze", mount]).map(drop)
+    run_command(&["fsfreeze", "--unfreeze", mount]).map(drop)
 }
 
-/// Takes down what a killed harness left below `folder`.
-pub fn sweep(folder: &Path) {
+/// Unmounts the file systems that a killed harness left under `folder`.
+pub fn unmount_leftovers(folder: &Path) {
     let Ok(folder) = std::fs::canonicalize(folder) else {
         return;
     };
     let mounts = std::fs::read_to_string("/proc/self/mounts").unwrap_or_default();
-    let places = mounts.lines().filter_map(|line| line.split_whitespace().nth(1));
-    for place in places.filter(|place| Path::new(place).starts_with(&folder)) {
-        drop(thaw(place));
-        drop(run(&["umount", "-l", place]));
+    let mount_points = mounts.lines().filter_map(|line| line.split_whitespace().nth(1));
+    for mount_point in mount_points.filter(|mount_point| Path::new(mount_point).starts_with(&folder)) {
+        drop(thaw(mount_point));
+        drop(run_command(&["umount", "-l", mount_point]));
     }
 }
 
@@ -136,24 +136,24 @@ mod tests {
 
     #[test]
     #[ignore = "needs root to mount a tmpfs"]
-    fn a_filled_disk_takes_nothing_and_is_seen_by_who_lives_there_until_it_has_room() {
+    fn filled_disk_rejects_writes_until_freed() {
         let mount = std::env::temp_dir().join(format!("argosy-chaos-full-{}", std::process::id()));
         std::fs::create_dir_all(&mount).unwrap();
-        let place = mount.display().to_string();
-        let mounted = run(&["mount", "-t", "tmpfs", "-o", "size=16m", "argosy-test", &place]);
+        let mount_point = mount.display().to_string();
+        let mounted = run_command(&["mount", "-t", "tmpfs", "-o", "size=16m", "argosy-test", &mount_point]);
         assert_eq!(mounted.map(drop), Ok(()), "mounting needs root");
         let disk = Disk {
             image: mount.with_extension("image"),
             mount: mount.clone(),
         };
-        let (own, more) = (std::process::id(), mount.join("more"));
-        assert!(!disk.is_filled_for(own));
+        let (pid, extra_file) = (std::process::id(), mount.join("more"));
+        assert!(!disk.is_filled_for(pid));
         disk.fill().unwrap();
-        assert!(disk.is_filled_for(own));
-        assert!(std::fs::write(&more, "1").is_err());
+        assert!(disk.is_filled_for(pid));
+        assert!(std::fs::write(&extra_file, "1").is_err());
         disk.free().unwrap();
-        assert!(!disk.is_filled_for(own));
-        std::fs::write(&more, "1").unwrap();
+        assert!(!disk.is_filled_for(pid));
+        std::fs::write(&extra_file, "1").unwrap();
         drop(disk);
         std::fs::remove_dir(&mount).unwrap();
     }

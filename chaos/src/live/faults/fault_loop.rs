@@ -1,237 +1,259 @@
-//! The nemesis, again and again; then all is well, and each node is to be back.
+//! Injects the run's fault repeatedly, then measures how long each node takes to recover.
 //!
-//! What each fault does is left to `nemesis`, what is judged to `check`.
+//! `nemesis` implements the faults and `check` runs the final checks.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use argosy_cluster::harness_error;
-use argosy_cluster::sim::{Dice, HarnessError};
+use argosy_cluster::sim::{HarnessError, SimRng};
 
 use super::links;
-use super::nemesis::{self, Begun};
-use crate::invariants::login_availability::Down;
-use crate::invariants::{Broken, leader_stability, recovery_time, revoked};
+use super::nemesis::{self, ActiveFault};
+use crate::invariants::login_availability::Downtime;
+use crate::invariants::{Violation, leader_stability, recovery_time, revoked};
 use crate::live::cluster::Cluster;
-use crate::live::limits::HURRIED;
-use crate::live::recovery::{self, Took};
-use crate::live::run::Asked;
-use crate::live::workload::files::Files;
-use crate::live::workload::load::Desk;
-use crate::live::workload::revoke::Leaver;
+use crate::live::limits::BURST_WRITERS;
+use crate::live::recovery::{self, RecoveryTime};
+use crate::live::run::RunOptions;
+use crate::live::workload::files::FileWorkload;
+use crate::live::workload::load::LoadContext;
+use crate::live::workload::revoke::RevocationTarget;
 use crate::oracle::{Operation, Outcome};
 
-/// One fault of a run.
+/// Record of one injected fault.
 #[derive(Debug, Clone, Default)]
-pub struct Struck {
-    /// From when.
+pub struct FaultRecord {
+    /// Start time, relative to the start of the run.
     pub from: Duration,
-    /// Until when it was ended.
+    /// Time at which the fault had been reverted.
     pub to: Duration,
-    /// Whom.
+    /// Indexes of the affected nodes.
     pub nodes: Vec<usize>,
-    /// Who could not serve, and when.
-    pub down: Vec<Down>,
-    /// The longest time without an acknowledged write in it, and until the next.
-    pub gap: Duration,
-    /// How much of what nodes said met the trouble of their links, where these had some.
-    pub met: Option<u64>,
+    /// Periods in which nodes were not expected to serve clients.
+    pub downtimes: Vec<Downtime>,
+    /// Longest time without an acknowledged write between the start of this fault and the next.
+    pub write_gap: Duration,
+    /// Number of packets or chunks that hit the link fault, or `None` for other kinds of fault.
+    pub link_hits: Option<u64>,
 }
 
-/// What was done, and what came of it at once.
+/// Results of the fault loop.
 #[derive(Default)]
-pub struct Faults {
-    /// Every fault.
-    pub struck: Vec<Struck>,
-    /// How long each node took to be back after the last one.
-    pub back: Vec<Took>,
-    /// What is broken.
-    pub broken: Vec<Broken>,
-    /// Sessions of an account that was disabled while some nodes did not reach others.
-    pub sessions: Vec<revoked::Session>,
-    /// What kept one from being done, and all that were to come.
+pub struct FaultLoopResult {
+    /// All injected faults.
+    pub records: Vec<FaultRecord>,
+    /// Recovery times after the last fault.
+    pub recovery_times: Vec<RecoveryTime>,
+    /// Violations detected during the faults.
+    pub violations: Vec<Violation>,
+    /// Sessions of the account that was disabled during a partition.
+    pub sessions: Vec<revoked::RevokedSession>,
+    /// Error that aborted the fault loop, if any.
     pub not_run: Option<String>,
 }
 
-/// What is struck.
-pub struct Scene<'a> {
-    /// What is to be run.
-    pub asked: &'a Asked,
-    /// The nodes.
+/// Cluster and workloads that the fault loop acts on.
+pub struct FaultLoop<'a> {
+    /// Options of the run.
+    pub options: &'a RunOptions,
+    /// Cluster under test.
     pub cluster: &'a Cluster,
-    /// What administrators do.
-    pub desk: &'a Desk,
-    /// What partners do.
-    pub files: &'a Files,
+    /// Shared workload state and the history of admin API operations.
+    pub load: &'a LoadContext,
+    /// File transfer workload.
+    pub files: &'a FileWorkload,
 }
 
-impl Scene<'_> {
-    /// All faults of a run, as far as they can be done.
-    pub fn strike(&self) -> Faults {
-        let mut faults = Faults::default();
-        let not_run = self.all(&mut faults).err().map(|error| error.to_string());
-        Faults { not_run, ..faults }
+impl FaultLoop<'_> {
+    /// Injects all faults of the run, stopping at the first one that cannot be injected or reverted.
+    pub fn run(&self) -> FaultLoopResult {
+        let mut result = FaultLoopResult::default();
+        let not_run = self.inject_all(&mut result).err().map(|error| error.to_string());
+        FaultLoopResult { not_run, ..result }
     }
 
-    fn all(&self, faults: &mut Faults) -> Result<(), HarnessError> {
-        let mut dice = Dice::new(self.asked.seed);
-        let term = self.asked.nemesis.spares_the_leader().then(|| self.cluster.term());
+    fn inject_all(&self, result: &mut FaultLoopResult) -> Result<(), HarnessError> {
+        let mut rng = SimRng::new(self.options.seed);
+        let term = self.options.nemesis.spares_leader().then(|| self.cluster.term());
         std::thread::sleep(Duration::from_secs(3));
-        while self.desk.begun.elapsed() < self.asked.lasts {
-            let lasts = Duration::from_millis(2_000 + dice.below(3_000));
-            let mut struck = self.once(&mut dice, lasts, faults)?;
+        while self.load.started.elapsed() < self.options.duration {
+            let duration = Duration::from_millis(2_000 + rng.below(3_000));
+            let mut record = self.inject_once(&mut rng, duration, result)?;
             std::thread::sleep(Duration::from_secs(6));
-            struck.gap = gap_between(&self.desk.history.operations(), struck.from, self.now());
-            if self.asked.nemesis.loses_a_node() {
-                faults.broken.extend(recovery_time::check_gap(struck.from, struck.gap));
+            record.write_gap = longest_write_gap(&self.load.history.operations(), record.from, self.now());
+            if self.options.nemesis.loses_one_node() {
+                result
+                    .violations
+                    .extend(recovery_time::check_gap(record.from, record.write_gap));
             }
-            faults.struck.push(struck);
+            result.records.push(record);
         }
-        if self.asked.nemesis.loses_a_node() {
-            let gaps: Vec<Duration> = faults.struck.iter().map(|struck| struck.gap).collect();
-            faults.broken.extend(recovery_time::check_median_gap(&gaps));
+        if self.options.nemesis.loses_one_node() {
+            let gaps: Vec<Duration> = result.records.iter().map(|record| record.write_gap).collect();
+            result.violations.extend(recovery_time::check_median_gap(&gaps));
         }
-        let struck = self.once(&mut dice, Duration::from_secs(2), faults)?;
+        let record = self.inject_once(&mut rng, Duration::from_secs(2), result)?;
         if let Some(term) = term {
-            // Most of the time is peace between the faults.
-            let broken = leader_stability::check("the whole run", term, self.cluster.term());
-            faults.broken.extend(broken);
+            // Check the entire run as well, since most of it is spent between faults.
+            let violations = leader_stability::check("the whole run", term, self.cluster.term());
+            result.violations.extend(violations);
         }
-        faults.back = recovery::back_after(self.cluster, self.desk, self.files, struck.to);
-        faults.struck.push(struck);
-        check_met(&faults.struck)
+        result.recovery_times = recovery::measure_recovery(self.cluster, self.load, self.files, record.to);
+        result.records.push(record);
+        check_link_hits(&result.records)
     }
 
     fn now(&self) -> Duration {
-        self.desk.begun.elapsed()
+        self.load.started.elapsed()
     }
 
-    /// One fault, from its beginning to its end.
-    fn once(&self, dice: &mut Dice, lasts: Duration, faults: &mut Faults) -> Result<Struck, HarnessError> {
-        let nemesis = self.asked.nemesis;
-        let told = |error: HarnessError| harness_error!("at {:.1} s: {error}", self.now().as_secs_f64());
-        // No node may end in peace, and the fault would hide it.
-        faults.broken.extend(Begun::default().ended(self.cluster));
-        let leaver = self.leaver(faults);
-        let term = nemesis.spares_the_leader().then(|| self.cluster.term());
-        let struck = self.hurry(faults.struck.len() as u64);
+    /// Injects one fault and reverts it after `duration`.
+    fn inject_once(
+        &self,
+        rng: &mut SimRng,
+        duration: Duration,
+        result: &mut FaultLoopResult,
+    ) -> Result<FaultRecord, HarnessError> {
+        let nemesis = self.options.nemesis;
+        let with_time = |error: HarnessError| harness_error!("at {:.1} s: {error}", self.now().as_secs_f64());
+        // No node may exit between faults. Check now, because the next fault would hide it.
+        result
+            .violations
+            .extend(ActiveFault::default().unexpected_exits(self.cluster));
+        let revoked_account = self.start_revocation_test(result);
+        let term = nemesis.spares_leader().then(|| self.cluster.term());
+        let injected = self.start_write_burst(result.records.len() as u64);
         let from = self.now();
-        let mut begun = Begun::default();
-        let done = nemesis::begin(nemesis, self.cluster, dice, &mut begun);
-        struck.store(true, Ordering::Relaxed);
-        if let Err(error) = done {
-            let error = told(error);
-            // What has begun of it ends too; why it did not begin in whole is what counts.
-            drop(begun.end(self.cluster, dice, &mut faults.broken));
+        let mut fault = ActiveFault::default();
+        let outcome = nemesis::inject(nemesis, self.cluster, rng, &mut fault);
+        injected.store(true, Ordering::Relaxed);
+        if let Err(error) = outcome {
+            let error = with_time(error);
+            // Revert the part that was injected, and report the injection error rather than any error from reverting.
+            drop(fault.revert(self.cluster, rng, &mut result.violations));
             return Err(error);
         }
-        let began = self.now();
-        match leaver {
-            Some(leaver) => self.disable(leaver, &begun, faults),
-            None => std::thread::sleep(lasts),
+        let injected_at = self.now();
+        match revoked_account {
+            Some(revoked_account) => self.disable_during_partition(revoked_account, &fault, result),
+            None => std::thread::sleep(duration),
         }
         if let Some(term) = term {
             let (name, after) = (nemesis.name(), self.cluster.term());
-            faults.broken.extend(leader_stability::check(&name, term, after));
-            let gap = gap_between(&self.desk.history.operations(), from, self.now());
-            faults.broken.extend(leader_stability::check_gap(&name, gap));
+            result.violations.extend(leader_stability::check(&name, term, after));
+            let gap = longest_write_gap(&self.load.history.operations(), from, self.now());
+            result.violations.extend(leader_stability::check_gap(&name, gap));
         }
-        let ended = begun.end(self.cluster, dice, &mut faults.broken);
-        ended.map_err(told)?;
-        let struck = Struck {
+        let reverted = fault.revert(self.cluster, rng, &mut result.violations);
+        reverted.map_err(with_time)?;
+        let record = FaultRecord {
             from,
             to: self.now(),
-            down: self.down(&begun, from, began),
-            nodes: begun.struck,
-            gap: Duration::ZERO,
-            met: begun.met,
+            downtimes: self.downtimes(&fault, from, injected_at),
+            nodes: fault.affected,
+            write_gap: Duration::ZERO,
+            link_hits: fault.link_hits,
         };
-        self.tell(&struck);
-        Ok(struck)
+        self.print_fault(&record);
+        Ok(record)
     }
 
-    /// Once in a run of a nemesis that parts nodes: an account that is disabled meanwhile.
-    fn leaver(&self, faults: &mut Faults) -> Option<Leaver> {
-        if !self.asked.nemesis.parts() || !faults.struck.is_empty() {
+    /// Starts transfers for an account that will be disabled during the fault. Applies only to the first partition of a
+    /// run.
+    fn start_revocation_test(&self, result: &mut FaultLoopResult) -> Option<RevocationTarget> {
+        if !self.options.nemesis.is_partition() || !result.records.is_empty() {
             return None;
         }
-        let come = Leaver::come(self.cluster, self.files, "cut-off");
-        let failed = |error| faults.broken.push(Broken::new("logins-go-on", error));
-        come.map_err(failed).ok()
+        let started = RevocationTarget::start(self.cluster, self.files, "cut-off");
+        let record_failure = |error| result.violations.push(Violation::new("logins-go-on", error));
+        started.map_err(record_failure).ok()
     }
 
-    /// Changes are in flight when the fault strikes; true ends them.
-    fn hurry(&self, round: u64) -> Arc<AtomicBool> {
-        let struck = Arc::new(AtomicBool::new(false));
-        for at in 0..HURRIED {
-            let (desk, struck, seed) = (self.desk.clone(), struck.clone(), self.asked.seed ^ (round << 16));
-            std::thread::spawn(move || desk.hurry(200 + at, seed, &struck));
+    /// Starts a burst of writes so that changes are in flight when the fault is injected. Setting the returned flag
+    /// stops it.
+    fn start_write_burst(&self, round: u64) -> Arc<AtomicBool> {
+        let injected = Arc::new(AtomicBool::new(false));
+        for writer in 0..BURST_WRITERS {
+            let (load, injected, seed) = (self.load.clone(), injected.clone(), self.options.seed ^ (round << 16));
+            std::thread::spawn(move || load.run_write_burst(200 + writer, seed, &injected));
         }
-        struck
+        injected
     }
 
-    /// An account is disabled through the leader, who does not reach all nodes.
-    fn disable(&self, leaver: Leaver, begun: &Begun, faults: &mut Faults) {
-        let able = links::with_majority(&begun.apart, self.cluster.nodes.len());
-        let leader = self.cluster.leader_among(&able);
-        let sessions = leader.ok_or(harness_error!("nobody leads")).and_then(|leader| {
-            let reached = |at| links::reaches(&begun.apart, leader, at);
-            leaver.disable(self.cluster, leader, reached)
+    /// Disables the account through the leader while the leader cannot reach all nodes.
+    fn disable_during_partition(
+        &self,
+        revoked_account: RevocationTarget,
+        fault: &ActiveFault,
+        result: &mut FaultLoopResult,
+    ) {
+        let candidates = links::nodes_with_majority(&fault.partitioned, self.cluster.nodes.len());
+        let leader = self.cluster.leader_among(&candidates);
+        let sessions = leader.ok_or(harness_error!("there is no leader")).and_then(|leader| {
+            let is_reachable = |index| links::can_reach(&fault.partitioned, leader, index);
+            revoked_account.disable(self.cluster, leader, is_reachable)
         });
         match sessions {
-            Ok(sessions) => faults.sessions.extend(sessions),
+            Ok(sessions) => result.sessions.extend(sessions),
             Err(error) => {
-                let what = format!("an account could not be disabled while nodes were cut off: {error}");
-                faults.broken.push(Broken::new("back-again", what));
+                let message = format!("failed to disable an account during a partition: {error}");
+                result.violations.push(Violation::new("back-again", message));
             }
         }
     }
 
-    fn down(&self, begun: &Begun, from: Duration, began: Duration) -> Vec<Down> {
-        let down = |at: &usize, to| Down {
-            node: self.cluster.nodes[*at].name.clone(),
+    fn downtimes(&self, fault: &ActiveFault, from: Duration, injected_at: Duration) -> Vec<Downtime> {
+        let downtime = |index: &usize, to| Downtime {
+            node: self.cluster.nodes[*index].name.clone(),
             from,
             to,
         };
-        let to = self.now() + recovery_time::WITHIN;
-        let whole = begun.down.iter().map(|at| down(at, to));
-        whole.chain(begun.restarted.iter().map(|at| down(at, began))).collect()
+        let to = self.now() + recovery_time::MAX_RECOVERY_TIME;
+        let until_recovered = fault.down.iter().map(|index| downtime(index, to));
+        until_recovered
+            .chain(fault.restarted.iter().map(|index| downtime(index, injected_at)))
+            .collect()
     }
 
-    fn tell(&self, struck: &Struck) {
-        let names = struck.nodes.iter().map(|at| self.cluster.nodes[*at].name.as_str());
+    fn print_fault(&self, record: &FaultRecord) {
+        let names = record
+            .nodes
+            .iter()
+            .map(|index| self.cluster.nodes[*index].name.as_str());
         println!(
             "  {:6.1} s to {:6.1} s: {} {}",
-            struck.from.as_secs_f64(),
-            struck.to.as_secs_f64(),
-            self.asked.nemesis.name(),
+            record.from.as_secs_f64(),
+            record.to.as_secs_f64(),
+            self.options.nemesis.name(),
             names.collect::<Vec<_>>().join(" ")
         );
     }
 }
 
-/// That nothing met the trouble of links may be chance in one fault. In all of a run it is not: then there was none.
-fn check_met(struck: &[Struck]) -> Result<(), HarnessError> {
-    match struck.iter().filter_map(|one| one.met).max() {
+/// Fails if no traffic hit a link fault. That can happen by chance in one fault, but in an entire run it means that the
+/// faults had no effect.
+fn check_link_hits(records: &[FaultRecord]) -> Result<(), HarnessError> {
+    match records.iter().filter_map(|record| record.link_hits).max() {
         Some(0) => Err(harness_error!(
-            "nothing that nodes said to one another has met the trouble of their links"
+            "no traffic between the nodes was affected by the link faults"
         )),
         _ => Ok(()),
     }
 }
 
-fn gap_between(operations: &[Operation], from: Duration, to: Duration) -> Duration {
+fn longest_write_gap(operations: &[Operation], from: Duration, to: Duration) -> Duration {
     let written = operations
         .iter()
-        .filter(|one| matches!(one.outcome, Outcome::Written { .. }));
-    let mut at: Vec<Duration> = written
-        .map(|one| one.completed)
-        .filter(|at| *at >= from && *at <= to)
+        .filter(|operation| matches!(operation.outcome, Outcome::Written { .. }));
+    let mut times: Vec<Duration> = written
+        .map(|operation| operation.completed)
+        .filter(|time| *time >= from && *time <= to)
         .collect();
-    at.extend([from, to]);
-    at.sort_unstable();
-    at.windows(2).map(|pair| pair[1] - pair[0]).max().unwrap_or_default()
+    times.extend([from, to]);
+    times.sort_unstable();
+    times.windows(2).map(|pair| pair[1] - pair[0]).max().unwrap_or_default()
 }
 
 #[cfg(test)]
@@ -239,16 +261,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_run_has_troubled_links_if_one_of_its_faults_has_met_something() {
-        let kept = |met: &[Option<u64>]| {
-            let struck = met.iter().map(|met| Struck {
-                met: *met,
-                ..Struck::default()
+    fn link_faults_need_at_least_one_hit() {
+        let passes = |link_hits: &[Option<u64>]| {
+            let records = link_hits.iter().map(|link_hits| FaultRecord {
+                link_hits: *link_hits,
+                ..FaultRecord::default()
             });
-            check_met(&struck.collect::<Vec<_>>()).is_ok()
+            check_link_hits(&records.collect::<Vec<_>>()).is_ok()
         };
-        assert!(kept(&[Some(0), Some(3), Some(0)]));
-        assert!(!kept(&[Some(0), Some(0)]));
-        assert!(kept(&[None, None]), "a fault of something else");
+        assert!(passes(&[Some(0), Some(3), Some(0)]));
+        assert!(!passes(&[Some(0), Some(0)]));
+        assert!(passes(&[None, None]), "faults that do not affect links need no hits");
     }
 }

@@ -1,96 +1,106 @@
-//! Faults of the links between nodes, and who reaches whom while they last.
-//!
-//! All other faults are left to `nemesis`.
+//! Faults on the links between nodes, and the reachability that results from them.
 
-use argosy_cluster::sim::{Dice, HarnessError};
+use argosy_cluster::sim::{HarnessError, SimRng};
 
-use super::nemesis::{Begun, Nemesis, Undo};
-use super::net::Trouble;
+use super::nemesis::{ActiveFault, Nemesis, UndoStep};
+use super::net::LinkFault;
 use crate::live::cluster::Cluster;
 
-/// Cuts the leader, or a minority with it, off.
+/// Partitions the leader, or a minority that includes it, from the other nodes.
 ///
 /// # Errors
-/// What the system said.
-pub fn begin_at_leader(
+/// Fails if a link fault cannot be applied.
+pub fn partition_leader(
     nemesis: Nemesis,
     cluster: &Cluster,
     leader: usize,
-    begun: &mut Begun,
+    fault: &mut ActiveFault,
 ) -> Result<(), HarnessError> {
     let count = cluster.nodes.len();
-    let struck = match nemesis {
+    let isolated = match nemesis {
         Nemesis::PartitionHalves => minority(count, leader),
         _ => vec![leader],
     };
-    let others = (0..count).filter(|at| !struck.contains(at));
-    begun.apart = others.flat_map(|at| struck.iter().map(move |one| (*one, at))).collect();
-    begun.struck = struck;
-    begun.undo = vec![Undo::Links];
-    for (one, other) in &begun.apart {
-        cluster.net.trouble(*one, *other, Trouble::Cut)?;
-        // A leader that is not heard hears.
+    let others = (0..count).filter(|index| !isolated.contains(index));
+    fault.partitioned = others
+        .flat_map(|index| isolated.iter().map(move |node| (*node, index)))
+        .collect();
+    fault.affected = isolated;
+    fault.undo = vec![UndoStep::HealLinks];
+    for (node, other) in &fault.partitioned {
+        cluster.net.set_link_fault(*node, *other, LinkFault::Cut)?;
+        // In a one-way partition, the leader still receives messages.
         if nemesis != Nemesis::PartitionOneWay {
-            cluster.net.trouble(*other, *one, Trouble::Cut)?;
+            cluster.net.set_link_fault(*other, *node, LinkFault::Cut)?;
         }
     }
     Ok(())
 }
 
-/// Trouble for links everywhere.
+/// Applies a link fault across the entire cluster.
 ///
 /// # Errors
-/// What the system said.
-pub fn begin(nemesis: Nemesis, cluster: &Cluster, dice: &mut Dice, begun: &mut Begun) -> Result<(), HarnessError> {
+/// Fails if a link fault cannot be applied.
+pub fn degrade_links(
+    nemesis: Nemesis,
+    cluster: &Cluster,
+    rng: &mut SimRng,
+    fault: &mut ActiveFault,
+) -> Result<(), HarnessError> {
     let count = cluster.nodes.len();
-    let trouble = match nemesis {
-        Nemesis::Loss => Trouble::Loss(2 + dice.below(10)),
-        Nemesis::SlowLinks => Trouble::Slow((6 + dice.below(30)) * 1024),
-        Nemesis::LateLinks => Trouble::Late(20 + dice.below(21)),
-        _ => Trouble::Cut,
+    let link_fault = match nemesis {
+        Nemesis::Loss => LinkFault::Loss(2 + rng.below(10)),
+        Nemesis::SlowLinks => LinkFault::Throttle((6 + rng.below(30)) * 1024),
+        Nemesis::LateLinks => LinkFault::Delay(20 + rng.below(21)),
+        _ => LinkFault::Cut,
     };
-    begun.struck = (0..count).collect();
-    begun.undo = vec![Undo::Links];
-    for one in 0..count {
-        for other in one + 1..count {
-            if trouble == Trouble::Cut && !across_ring(count, one, other) {
+    fault.affected = (0..count).collect();
+    fault.undo = vec![UndoStep::HealLinks];
+    for node in 0..count {
+        for other in node + 1..count {
+            if link_fault == LinkFault::Cut && !is_cut_in_ring(count, node, other) {
                 continue;
             }
-            cluster.net.trouble(one, other, trouble)?;
-            cluster.net.trouble(other, one, trouble)?;
-            if trouble == Trouble::Cut {
-                begun.apart.push((one, other));
+            cluster.net.set_link_fault(node, other, link_fault)?;
+            cluster.net.set_link_fault(other, node, link_fault)?;
+            if link_fault == LinkFault::Cut {
+                fault.partitioned.push((node, other));
             }
         }
     }
     Ok(())
 }
 
-/// As many as a majority outlives, the leader among them.
+/// Returns the largest set of nodes whose loss leaves a majority. It includes the leader.
 pub fn minority(count: usize, leader: usize) -> Vec<usize> {
-    let others = (0..count).filter(|at| *at != leader);
-    let more = count.div_ceil(2).saturating_sub(2);
-    others.take(more).chain([leader]).collect()
+    let others = (0..count).filter(|index| *index != leader);
+    let followers = count.div_ceil(2).saturating_sub(2);
+    others.take(followers).chain([leader]).collect()
 }
 
-/// Whether a ring of so many nodes has no link between these two. A ring of three is a line: else it were whole.
-fn across_ring(count: usize, one: usize, other: usize) -> bool {
-    let apart = one.abs_diff(other);
+/// Returns `true` if two nodes are not neighbours in a ring of `count` nodes. Three nodes form a line instead, because
+/// a ring of three is fully connected.
+fn is_cut_in_ring(count: usize, node: usize, other: usize) -> bool {
+    let distance = node.abs_diff(other);
     match count {
-        3 => apart == 2,
-        _ => apart != 1 && apart != count - 1,
+        3 => distance == 2,
+        _ => distance != 1 && distance != count - 1,
     }
 }
 
-/// Whether two nodes reach one another where these pairs do not.
-pub fn reaches(apart: &[(usize, usize)], one: usize, other: usize) -> bool {
-    !apart.contains(&(one, other)) && !apart.contains(&(other, one))
+/// Returns `true` if two nodes can reach each other, given the partitioned pairs.
+pub fn can_reach(partitioned: &[(usize, usize)], node: usize, other: usize) -> bool {
+    !partitioned.contains(&(node, other)) && !partitioned.contains(&(other, node))
 }
 
-/// The nodes of so many that reach a majority, themselves included: one of them leads.
-pub fn with_majority(apart: &[(usize, usize)], count: usize) -> Vec<usize> {
-    let reached = |at: &usize| (0..count).filter(|other| reaches(apart, *at, *other)).count();
-    (0..count).filter(|at| reached(at) > count / 2).collect()
+/// Returns the nodes that can reach a majority, counting themselves. One of them is the leader.
+pub fn nodes_with_majority(partitioned: &[(usize, usize)], count: usize) -> Vec<usize> {
+    let reached = |index: &usize| {
+        (0..count)
+            .filter(|other| can_reach(partitioned, *index, *other))
+            .count()
+    };
+    (0..count).filter(|index| reached(index) > count / 2).collect()
 }
 
 #[cfg(test)]
@@ -98,28 +108,28 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_ring_leaves_each_node_two_neighbours_and_one_of_three_is_a_line() {
+    fn ring_has_two_neighbours_and_three_nodes_form_line() {
         for (count, neighbours) in [(3, [1, 2, 1].as_slice()), (4, &[2; 4]), (5, &[2; 5]), (7, &[2; 7])] {
-            for (one, expected) in neighbours.iter().enumerate() {
-                let others = (0..count).filter(|other| *other != one);
-                let reached = others.filter(|other| !across_ring(count, one, *other)).count();
-                assert_eq!(reached, *expected, "node {one} of {count}");
+            for (node, expected) in neighbours.iter().enumerate() {
+                let others = (0..count).filter(|other| *other != node);
+                let reached = others.filter(|other| !is_cut_in_ring(count, node, *other)).count();
+                assert_eq!(reached, *expected, "node {node} of {count}");
             }
         }
     }
 
     #[test]
-    fn a_minority_has_the_leader_and_leaves_a_majority() {
+    fn minority_includes_leader_and_leaves_majority() {
         assert_eq!(minority(3, 1), [1]);
         assert_eq!(minority(5, 3), [0, 3]);
         assert_eq!(minority(7, 0), [1, 2, 0]);
     }
 
     #[test]
-    fn those_who_reach_a_majority_are_found() {
-        assert_eq!(with_majority(&[], 3), [0, 1, 2]);
-        assert_eq!(with_majority(&[(1, 0), (1, 2)], 3), [0, 2]);
-        assert_eq!(with_majority(&[(0, 2)], 3), [0, 1, 2]);
-        assert!(!reaches(&[(0, 2)], 2, 0));
+    fn finds_nodes_that_reach_majority() {
+        assert_eq!(nodes_with_majority(&[], 3), [0, 1, 2]);
+        assert_eq!(nodes_with_majority(&[(1, 0), (1, 2)], 3), [0, 2]);
+        assert_eq!(nodes_with_majority(&[(0, 2)], 3), [0, 1, 2]);
+        assert!(!can_reach(&[(0, 2)], 2, 0));
     }
 }

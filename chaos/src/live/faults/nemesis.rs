@@ -1,75 +1,75 @@
-//! What is done to a real cluster, and how it is ended.
+//! Injects and reverts the faults of a real cluster.
 //!
-//! When, and what is judged, is left to `fault_loop`; changes that an administrator makes are in `changes`, faults of links
-//! in `links`, failing system calls in `syscall_faults`.
+//! `fault_loop` schedules the faults. Administrative changes are in `changes`, link faults in `links`, and failing
+//! system calls in `syscall_faults`.
 
 use std::process::Child;
 use std::time::{Duration, Instant};
 
 use argosy_cluster::harness_error;
-use argosy_cluster::sim::{Dice, HarnessError};
+use argosy_cluster::sim::{HarnessError, SimRng};
 use rustix::process::Signal;
 
-use super::changes::{self, HostKeys};
+use super::changes::{self, HostKeyRotation};
 use super::disk::Disk;
 use super::{clocks, links, syscall_faults};
-use crate::invariants::Broken;
+use crate::invariants::Violation;
 use crate::live::cluster::{Cluster, Node};
-use crate::live::limits::{ENDS_MAX, PROBE_EVERY};
+use crate::live::limits::{EXIT_TIMEOUT, PROBE_INTERVAL};
 
-/// A fault of a real cluster.
+/// Fault that can be injected into a real cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, clap::ValueEnum)]
 pub enum Nemesis {
-    /// SIGKILL for the leader.
+    /// Send SIGKILL to the leader.
     KillLeader,
-    /// SIGKILL for some node.
+    /// Send SIGKILL to a random node.
     KillNode,
-    /// SIGKILL for as many as a majority outlives, the leader among them.
+    /// Send SIGKILL to the largest possible minority, including the leader.
     KillMinority,
-    /// SIGKILL for all.
+    /// Send SIGKILL to all nodes.
     KillAll,
-    /// SIGSTOP for the leader.
+    /// Send SIGSTOP to the leader.
     PauseLeader,
-    /// SIGSTOP for some node.
+    /// Send SIGSTOP to a random node.
     PauseNode,
-    /// The leader alone.
+    /// Isolate the leader.
     PartitionLeader,
-    /// A majority, and a minority with the leader.
+    /// Split the cluster into a majority and a minority that includes the leader.
     PartitionHalves,
-    /// Each node reaches its neighbours only.
+    /// Let each node reach only its neighbours.
     PartitionRing,
-    /// The leader is not heard; it hears.
+    /// Drop the leader's outgoing traffic but not its incoming traffic.
     PartitionOneWay,
-    /// Packets are lost everywhere.
+    /// Drop random packets on all links.
     Loss,
-    /// Few bytes a second between any two nodes.
+    /// Limit the bandwidth of all links.
     SlowLinks,
-    /// All that nodes say to one another comes late, as from a far datacenter.
+    /// Add latency to all links, as between distant datacenters.
     LateLinks,
-    /// Each node is stopped and started, one after the other.
+    /// Restart the nodes one at a time.
     RollingRestart,
-    /// The leader's next fsyncs fail.
+    /// Fail the leader's fsync calls.
     FailedFsync,
-    /// Some node's writes to its log fail, or it starts and cannot read its log.
+    /// Fail a random node's log writes, or restart it and fail its log reads.
     Eio,
-    /// Writes or fsyncs of users' files fail on every node.
+    /// Fail writes or fsync calls of user files on every node.
     EioFiles,
-    /// The storage stands still for all nodes.
+    /// Freeze the storage for all nodes.
     StalledStorage,
-    /// Some node's data folder, or the storage, is full to the last block.
+    /// Fill the storage or a random node's data directory to the last block.
     FullDisk,
-    /// Some node's clock jumps by an hour.
+    /// Shift a random node's clock by an hour.
     ClockJump,
-    /// A member is removed for good, and another joins in its place.
+    /// Remove a member permanently and join a replacement.
     Membership,
-    /// Host keys and their certificates are exchanged, with both keys shown for a while.
+    /// Rotate host keys and certificates, offering the old and new keys together for a while.
     Certificate,
-    /// Nothing: what the load does by itself.
+    /// Run the load without any fault.
     Nothing,
 }
 
 impl Nemesis {
-    /// All of them.
+    /// All faults.
     pub const ALL: [Self; 23] = [
         Self::KillLeader,
         Self::KillNode,
@@ -96,373 +96,391 @@ impl Nemesis {
         Self::Nothing,
     ];
 
-    /// The word for it in commands.
+    /// Returns the name used on the command line.
     pub fn name(self) -> String {
         let value = clap::ValueEnum::to_possible_value(&self);
         value.map(|value| value.get_name().to_owned()).unwrap_or_default()
     }
 
-    /// How many seeds a long run gives it: most where the leader is lost.
-    pub fn seeds(self) -> u64 {
+    /// Returns the number of seeds used with `--all`. Faults that take out the leader get more.
+    pub fn default_seeds(self) -> u64 {
         match self {
             Self::KillLeader | Self::PauseLeader | Self::PartitionLeader => 10,
             _ => 3,
         }
     }
 
-    /// How many nodes a long run gives it: five where three show nothing but what another nemesis does.
-    pub fn nodes(self) -> usize {
+    /// Returns the cluster size used with `--all`: five if the fault would duplicate another one on three nodes.
+    pub fn default_nodes(self) -> usize {
         match self {
             Self::KillMinority | Self::PartitionHalves => 5,
             _ => 3,
         }
     }
 
-    /// Whether it needs every folder on a file system of its own.
+    /// Returns `true` if the storage and each data directory need a dedicated file system.
     pub fn needs_disks(self) -> bool {
         matches!(self, Self::FullDisk | Self::StalledStorage)
     }
 
-    /// Whether it needs clocks that can be set wrong.
+    /// Returns `true` if the nodes need fake clocks.
     pub fn needs_clocks(self) -> bool {
         self == Self::ClockJump
     }
 
-    /// Whether only the harness's own proxies can do it: the kernel's packet filter holds nothing back.
+    /// Returns `true` if the fault needs the harness's proxies, because the kernel's packet filter cannot delay
+    /// packets.
     pub fn needs_proxies(self) -> bool {
         self == Self::LateLinks
     }
 
-    /// Whether some nodes do not reach others while it lasts.
-    pub fn parts(self) -> bool {
+    /// Returns `true` if the fault is a network partition.
+    pub fn is_partition(self) -> bool {
         matches!(
             self,
             Self::PartitionLeader | Self::PartitionHalves | Self::PartitionRing | Self::PartitionOneWay
         )
     }
 
-    /// Whether the leader leads on, and changes go on.
-    pub fn spares_the_leader(self) -> bool {
+    /// Returns `true` if the leader must stay in office and writes must continue during the fault.
+    pub fn spares_leader(self) -> bool {
         matches!(
             self,
             Self::LateLinks | Self::EioFiles | Self::StalledStorage | Self::Certificate | Self::Nothing
         )
     }
 
-    /// Whether one node is lost, and all others are well.
-    pub fn loses_a_node(self) -> bool {
+    /// Returns `true` if exactly one node is lost and all others stay healthy.
+    pub fn loses_one_node(self) -> bool {
         matches!(self, Self::KillLeader | Self::KillNode)
     }
 
-    /// Whether it stops processes.
-    pub fn pauses(self) -> bool {
+    /// Returns `true` if the fault pauses processes.
+    pub fn pauses_nodes(self) -> bool {
         matches!(self, Self::PauseLeader | Self::PauseNode)
     }
 
-    /// Whether no transfer may notice it.
-    pub fn is_unnoticed(self) -> bool {
+    /// Returns `true` if no transfer may fail during the fault.
+    pub fn spares_transfers(self) -> bool {
         matches!(self, Self::Certificate | Self::Nothing)
     }
 }
 
-/// A fault that goes on.
+/// State of a fault that has been injected and not yet reverted.
 #[derive(Default)]
-pub struct Begun {
-    /// Whom it struck.
-    pub struck: Vec<usize>,
-    /// Nodes that cannot serve while it lasts.
+pub struct ActiveFault {
+    /// Indexes of the affected nodes.
+    pub affected: Vec<usize>,
+    /// Nodes that cannot serve clients while the fault is active.
     pub down: Vec<usize>,
-    /// Nodes that could not serve while it began, and serve by now.
+    /// Nodes that were down during the injection and are serving again.
     pub restarted: Vec<usize>,
-    /// Pairs of nodes that do not reach one another.
-    pub apart: Vec<(usize, usize)>,
-    /// Nodes that may end by themselves of it.
-    pub may_end: Vec<usize>,
-    /// Those of them that must: what they acknowledged from now on could be lost.
-    pub must_end: Vec<usize>,
-    /// What nodes did not do as it began, though nothing kept them from it.
-    pub broken: Vec<Broken>,
-    /// How it is ended, the last first.
-    pub undo: Vec<Undo>,
-    /// How much of what nodes said met the trouble of their links, once these work again.
-    pub met: Option<u64>,
+    /// Pairs of nodes that cannot reach each other.
+    pub partitioned: Vec<(usize, usize)>,
+    /// Nodes that are allowed to exit because of the fault.
+    pub may_exit: Vec<usize>,
+    /// Nodes that must exit, because anything they acknowledged from now on could be lost.
+    pub must_exit: Vec<usize>,
+    /// Violations during the injection: operations that a node should have completed but did not.
+    pub violations: Vec<Violation>,
+    /// Steps that revert the fault, executed in reverse order.
+    pub undo: Vec<UndoStep>,
+    /// Number of packets or chunks that hit the link fault. Set when the links are restored.
+    pub link_hits: Option<u64>,
 }
 
-/// What is to be done at the end, besides starting what was killed.
-pub enum Undo {
-    /// Links work again.
-    Links,
-    /// System calls work again.
-    Tracer(Child),
-    /// A node starts anew to be as before.
+/// Step that reverts a fault. Killed nodes are restarted without one.
+pub enum UndoStep {
+    /// Restores all links.
+    HealLinks,
+    /// Detaches strace, so that system calls succeed again.
+    DetachTracer(Child),
+    /// Restarts a node to return it to a clean state.
     Restart(usize),
-    /// A node's clock is right again, at once.
-    Clock(usize),
-    /// A disk, by its place in the cluster's list, has room.
-    Room(usize),
-    /// A disk answers again.
+    /// Resets a node's clock offset in a single jump.
+    ResetClock(usize),
+    /// Frees the space on the disk with this index in the cluster's list.
+    FreeSpace(usize),
+    /// Unfreezes a disk.
     Thaw(usize),
-    /// A removed node is replaced.
+    /// Joins a replacement for a removed node.
     Join(usize),
-    /// The old host keys are forgotten.
-    Keys(HostKeys),
+    /// Deletes the old host keys.
+    FinishKeyRotation(HostKeyRotation),
 }
 
-/// Begins it. Whatever comes of that, `begun` is to be ended.
+/// Injects a fault. The caller must revert `fault` afterwards, even if this fails.
 ///
 /// # Errors
-/// What the system said.
-pub fn begin(nemesis: Nemesis, cluster: &Cluster, dice: &mut Dice, begun: &mut Begun) -> Result<(), HarnessError> {
+/// Fails if the harness cannot inject the fault.
+pub fn inject(
+    nemesis: Nemesis,
+    cluster: &Cluster,
+    rng: &mut SimRng,
+    fault: &mut ActiveFault,
+) -> Result<(), HarnessError> {
     let count = cluster.nodes.len();
-    let any = usize::try_from(dice.below(count as u64)).unwrap_or(0);
-    let leader = || cluster.leader().unwrap_or(any);
+    let random_node = usize::try_from(rng.below(count as u64)).unwrap_or(0);
+    let leader = || cluster.leader().unwrap_or(random_node);
     match nemesis {
-        Nemesis::KillLeader => *begun = kill(cluster, vec![leader()]),
-        Nemesis::KillNode => *begun = kill(cluster, vec![any]),
-        Nemesis::KillMinority => *begun = kill(cluster, links::minority(count, leader())),
-        Nemesis::KillAll => *begun = kill(cluster, (0..count).collect()),
-        Nemesis::PauseLeader => *begun = pause(cluster, leader()),
-        Nemesis::PauseNode => *begun = pause(cluster, any),
+        Nemesis::KillLeader => *fault = kill(cluster, vec![leader()]),
+        Nemesis::KillNode => *fault = kill(cluster, vec![random_node]),
+        Nemesis::KillMinority => *fault = kill(cluster, links::minority(count, leader())),
+        Nemesis::KillAll => *fault = kill(cluster, (0..count).collect()),
+        Nemesis::PauseLeader => *fault = pause(cluster, leader()),
+        Nemesis::PauseNode => *fault = pause(cluster, random_node),
         Nemesis::PartitionLeader | Nemesis::PartitionHalves | Nemesis::PartitionOneWay => {
-            links::begin_at_leader(nemesis, cluster, leader(), begun)?;
+            links::partition_leader(nemesis, cluster, leader(), fault)?;
         }
         Nemesis::PartitionRing | Nemesis::Loss | Nemesis::SlowLinks | Nemesis::LateLinks => {
-            links::begin(nemesis, cluster, dice, begun)?;
+            links::degrade_links(nemesis, cluster, rng, fault)?;
         }
-        Nemesis::RollingRestart => rolling_restart(cluster, begun)?,
-        Nemesis::FailedFsync => syscall_faults::failed_fsync(cluster, leader(), begun)?,
-        Nemesis::Eio => syscall_faults::eio(cluster, any, dice, begun)?,
-        Nemesis::EioFiles => syscall_faults::eio_files(cluster, dice, begun)?,
-        Nemesis::StalledStorage => stalled_storage(cluster, begun)?,
-        Nemesis::FullDisk => full_disk(cluster, any, dice, begun)?,
-        Nemesis::ClockJump => clock_jump(cluster, any, dice, begun)?,
-        Nemesis::Membership => *begun = membership(cluster, any, dice).unwrap_or_else(refused),
-        Nemesis::Certificate => *begun = certificate(cluster, any, dice).unwrap_or_else(refused),
+        Nemesis::RollingRestart => rolling_restart(cluster, fault)?,
+        Nemesis::FailedFsync => syscall_faults::failed_fsync(cluster, leader(), fault)?,
+        Nemesis::Eio => syscall_faults::eio(cluster, random_node, rng, fault)?,
+        Nemesis::EioFiles => syscall_faults::eio_files(cluster, rng, fault)?,
+        Nemesis::StalledStorage => stalled_storage(cluster, fault)?,
+        Nemesis::FullDisk => full_disk(cluster, random_node, rng, fault)?,
+        Nemesis::ClockJump => clock_jump(cluster, random_node, rng, fault)?,
+        Nemesis::Membership => *fault = remove_member(cluster, random_node, rng).unwrap_or_else(failed_injection),
+        Nemesis::Certificate => *fault = rotate_keys(cluster, random_node, rng).unwrap_or_else(failed_injection),
         Nemesis::Nothing => {}
     }
     Ok(())
 }
 
-/// What a node does not do, though it has all that it needs, is no fault of the harness.
-fn not_done(error: impl ToString) -> Broken {
-    Broken::new("back-again", error)
+/// Reports an operation that a node should have completed as a violation rather than a harness error.
+fn availability_violation(error: impl ToString) -> Violation {
+    Violation::new("back-again", error)
 }
 
-/// A fault that nodes did not let begin.
-fn refused(error: HarnessError) -> Begun {
-    Begun {
-        broken: vec![not_done(error)],
-        ..Begun::default()
+/// Returns the state of a fault that could not be injected because the cluster failed a request.
+fn failed_injection(error: HarnessError) -> ActiveFault {
+    ActiveFault {
+        violations: vec![availability_violation(error)],
+        ..ActiveFault::default()
     }
 }
 
-fn kill(cluster: &Cluster, nodes: Vec<usize>) -> Begun {
-    nodes.iter().for_each(|at| cluster.nodes[*at].kill());
-    Begun {
-        struck: nodes.clone(),
+fn kill(cluster: &Cluster, nodes: Vec<usize>) -> ActiveFault {
+    nodes.iter().for_each(|index| cluster.nodes[*index].kill());
+    ActiveFault {
+        affected: nodes.clone(),
         down: nodes,
-        ..Begun::default()
+        ..ActiveFault::default()
     }
 }
 
-fn pause(cluster: &Cluster, at: usize) -> Begun {
-    cluster.nodes[at].signal(Signal::STOP);
-    Begun {
-        struck: vec![at],
-        down: vec![at],
-        ..Begun::default()
+fn pause(cluster: &Cluster, index: usize) -> ActiveFault {
+    cluster.nodes[index].signal(Signal::STOP);
+    ActiveFault {
+        affected: vec![index],
+        down: vec![index],
+        ..ActiveFault::default()
     }
 }
 
-fn rolling_restart(cluster: &Cluster, begun: &mut Begun) -> Result<(), HarnessError> {
-    for (at, node) in cluster.nodes.iter().enumerate() {
-        begun.struck.push(at);
-        begun.down.push(at);
-        begun.broken.extend(node.stop().err().map(not_done));
-        cluster.spawn(at, &[])?;
-        begun.broken.extend(cluster.wait_ready(at).err().map(not_done));
+fn rolling_restart(cluster: &Cluster, fault: &mut ActiveFault) -> Result<(), HarnessError> {
+    for (index, node) in cluster.nodes.iter().enumerate() {
+        fault.affected.push(index);
+        fault.down.push(index);
+        fault.violations.extend(node.stop().err().map(availability_violation));
+        cluster.spawn(index, &[])?;
+        fault
+            .violations
+            .extend(cluster.wait_ready(index).err().map(availability_violation));
         std::thread::sleep(Duration::from_millis(500));
     }
     Ok(())
 }
 
-/// A node's clock jumps by an hour: in the running process, or while it does not run. It serves, by the others' time; its
-/// journal has that clock.
-fn clock_jump(cluster: &Cluster, at: usize, dice: &mut Dice, begun: &mut Begun) -> Result<(), HarnessError> {
-    let jump = if dice.below(2) == 0 { 3_600 } else { -3_600 };
-    let restarts = dice.below(2) == 0;
-    let (node, clocks) = (&cluster.nodes[at], cluster.clocks.as_ref());
-    let clocks = clocks.ok_or("the nodes have no clocks of their own")?;
-    begun.struck = vec![at];
-    begun.undo = vec![Undo::Clock(at)];
+/// Shifts a node's clock by an hour, either while it runs or across a restart. The node must keep serving by the other
+/// nodes' time, while its journal shows the shifted clock.
+fn clock_jump(cluster: &Cluster, index: usize, rng: &mut SimRng, fault: &mut ActiveFault) -> Result<(), HarnessError> {
+    let jump = if rng.below(2) == 0 { 3_600 } else { -3_600 };
+    let restarts = rng.below(2) == 0;
+    let (node, clocks) = (&cluster.nodes[index], cluster.clocks.as_ref());
+    let clocks = clocks.ok_or("the cluster was started without fake clocks")?;
+    fault.affected = vec![index];
+    fault.undo = vec![UndoStep::ResetClock(index)];
     if restarts {
         node.kill();
     }
-    clocks.set(&node.name, jump)?;
+    clocks.set_offset(&node.name, jump)?;
     if restarts {
-        cluster.spawn(at, &[])?;
-        begun.restarted = vec![at];
-        begun.broken.extend(cluster.wait_ready(at).err().map(not_done));
+        cluster.spawn(index, &[])?;
+        fault.restarted = vec![index];
+        fault
+            .violations
+            .extend(cluster.wait_ready(index).err().map(availability_violation));
     }
-    if begun.broken.is_empty() {
-        clocks::wait_seen(&node.data, jump)?;
+    if fault.violations.is_empty() {
+        clocks::wait_for_offset(&node.data, jump)?;
     }
     Ok(())
 }
 
-/// The first disk is the storage's. What writes there waits; nothing else does.
-fn stalled_storage(cluster: &Cluster, begun: &mut Begun) -> Result<(), HarnessError> {
-    let storage = cluster.disks.first().ok_or("the storage has no disk of its own")?;
-    begun.undo = vec![Undo::Thaw(0)];
+/// Freezes the first disk, which is the storage's. Only writers to the storage may block.
+fn stalled_storage(cluster: &Cluster, fault: &mut ActiveFault) -> Result<(), HarnessError> {
+    let storage = cluster.disks.first().ok_or("the storage has no dedicated disk")?;
+    fault.undo = vec![UndoStep::Thaw(0)];
     storage.freeze()
 }
 
-/// The first disk is the storage's. A node on a full disk serves; now and then it is also started there.
-fn full_disk(cluster: &Cluster, any: usize, dice: &mut Dice, begun: &mut Begun) -> Result<(), HarnessError> {
-    let storage = dice.below(3) == 0;
-    let disk = if storage { 0 } else { any + 1 };
-    let full = cluster.disks.get(disk).ok_or("the nodes have no disks of their own")?;
-    begun.undo = vec![Undo::Room(disk)];
+/// Fills the storage's disk (the first one) or a node's disk. A node must keep serving on a full disk, and is sometimes
+/// restarted on it.
+fn full_disk(
+    cluster: &Cluster,
+    random_node: usize,
+    rng: &mut SimRng,
+    fault: &mut ActiveFault,
+) -> Result<(), HarnessError> {
+    let storage = rng.below(3) == 0;
+    let disk = if storage { 0 } else { random_node + 1 };
+    let full = cluster.disks.get(disk).ok_or("the nodes have no dedicated disks")?;
+    fault.undo = vec![UndoStep::FreeSpace(disk)];
     full.fill()?;
     if !storage {
-        begun.struck = vec![any];
-        if dice.below(2) == 0 {
-            begun.down = vec![any];
-            cluster.nodes[any].kill();
-            cluster.spawn(any, &[])?;
+        fault.affected = vec![random_node];
+        if rng.below(2) == 0 {
+            fault.down = vec![random_node];
+            cluster.nodes[random_node].kill();
+            cluster.spawn(random_node, &[])?;
         }
     }
     Ok(())
 }
 
-/// Which node lives on this disk and does not see that it is full, if one does not. One that has ended sees nothing any
-/// more, and is told as such.
-fn unseen(cluster: &Cluster, disk: usize) -> Option<String> {
+/// Returns an error message if a node that uses `disk` does not see it as full. Nodes that have exited are skipped;
+/// they are reported separately.
+fn full_disk_not_visible(cluster: &Cluster, disk: usize) -> Option<String> {
     let full = cluster.disks.get(disk)?;
-    let lives_there = |at: usize| disk == 0 || disk == at + 1;
-    let mut nodes = cluster.nodes.iter().enumerate().filter(|(at, _)| lives_there(*at));
-    let sees = |node: &Node| node.has_ended() || node.pid().is_none_or(|pid| full.is_filled_for(pid));
-    let (_, node) = nodes.find(|(_, node)| !sees(node))?;
+    let uses_disk = |index: usize| disk == 0 || disk == index + 1;
+    let mut nodes = cluster.nodes.iter().enumerate().filter(|(index, _)| uses_disk(*index));
+    let sees_full_disk = |node: &Node| node.has_exited() || node.pid().is_none_or(|pid| full.is_filled_for(pid));
+    let (_, node) = nodes.find(|(_, node)| !sees_full_disk(node))?;
     Some(format!("{} did not see the full disk", node.name))
 }
 
-fn membership(cluster: &Cluster, any: usize, dice: &mut Dice) -> Result<Begun, HarnessError> {
-    let through = other_than(cluster, any, dice);
-    changes::remove(cluster, any, through)?;
-    Ok(Begun {
-        struck: vec![any],
-        down: vec![any],
-        may_end: vec![any],
-        undo: vec![Undo::Join(any)],
-        ..Begun::default()
+fn remove_member(cluster: &Cluster, random_node: usize, rng: &mut SimRng) -> Result<ActiveFault, HarnessError> {
+    let via = random_other_node(cluster, random_node, rng);
+    changes::remove(cluster, random_node, via)?;
+    Ok(ActiveFault {
+        affected: vec![random_node],
+        down: vec![random_node],
+        may_exit: vec![random_node],
+        undo: vec![UndoStep::Join(random_node)],
+        ..ActiveFault::default()
     })
 }
 
-fn certificate(cluster: &Cluster, any: usize, dice: &mut Dice) -> Result<Begun, HarnessError> {
-    let keys = HostKeys::show_new(cluster, any, dice)?;
-    Ok(Begun {
-        undo: vec![Undo::Keys(keys)],
-        ..Begun::default()
+fn rotate_keys(cluster: &Cluster, random_node: usize, rng: &mut SimRng) -> Result<ActiveFault, HarnessError> {
+    let rotation = HostKeyRotation::start(cluster, random_node, rng)?;
+    Ok(ActiveFault {
+        undo: vec![UndoStep::FinishKeyRotation(rotation)],
+        ..ActiveFault::default()
     })
 }
 
-fn other_than(cluster: &Cluster, at: usize, dice: &mut Dice) -> usize {
+fn random_other_node(cluster: &Cluster, index: usize, rng: &mut SimRng) -> usize {
     let count = cluster.nodes.len();
-    let step = 1 + usize::try_from(dice.below(count.saturating_sub(1) as u64)).unwrap_or(0);
-    (at + step) % count
+    let step = 1 + usize::try_from(rng.below(count.saturating_sub(1) as u64)).unwrap_or(0);
+    (index + step) % count
 }
 
-impl Begun {
-    /// Ends it: every node runs again, every link works. `broken` gets what nodes did not do though they could, those
-    /// that ended by themselves and may not, and those that must and did not. Each step is tried, whatever came of the
-    /// others.
+impl ActiveFault {
+    /// Reverts the fault, so that every node is running and every link works. Attempts every step even if an earlier
+    /// one fails.
+    ///
+    /// Appends to `violations` the operations that nodes failed to complete, unexpected exits, and required exits that
+    /// did not happen.
     ///
     /// # Errors
-    /// What the system said first.
-    pub fn end(&mut self, cluster: &Cluster, dice: &mut Dice, broken: &mut Vec<Broken>) -> Result<(), HarnessError> {
-        broken.append(&mut self.broken);
-        broken.extend(self.ended(cluster));
-        broken.extend(self.going_on(cluster));
-        let disk = |at: usize| {
-            cluster
-                .disks
-                .get(at)
-                .ok_or_else(|| harness_error!("there is no such disk"))
-        };
-        let mut done: Vec<Result<(), HarnessError>> = Vec::new();
+    /// Returns the first error of the harness itself.
+    pub fn revert(
+        &mut self,
+        cluster: &Cluster,
+        rng: &mut SimRng,
+        violations: &mut Vec<Violation>,
+    ) -> Result<(), HarnessError> {
+        violations.append(&mut self.violations);
+        violations.extend(self.unexpected_exits(cluster));
+        violations.extend(self.missing_exits(cluster));
+        let disk = |index: usize| cluster.disks.get(index).ok_or_else(|| harness_error!("no such disk"));
+        let mut results: Vec<Result<(), HarnessError>> = Vec::new();
         for undo in self.undo.drain(..).rev() {
-            done.push(match undo {
-                Undo::Links => cluster.net.heal().map(|met| self.met = Some(met)),
-                Undo::Tracer(tracer) => {
-                    syscall_faults::release(tracer);
+            results.push(match undo {
+                UndoStep::HealLinks => cluster.net.heal().map(|link_hits| self.link_hits = Some(link_hits)),
+                UndoStep::DetachTracer(tracer) => {
+                    syscall_faults::detach(tracer);
                     Ok(())
                 }
-                Undo::Restart(at) => {
-                    cluster.nodes[at].kill();
+                UndoStep::Restart(index) => {
+                    cluster.nodes[index].kill();
                     Ok(())
                 }
-                Undo::Clock(at) => {
+                UndoStep::ResetClock(index) => {
                     let clocks = cluster.clocks.as_ref();
-                    clocks.map_or(Ok(()), |clocks| clocks.set(&cluster.nodes[at].name, 0))
+                    clocks.map_or(Ok(()), |clocks| clocks.set_offset(&cluster.nodes[index].name, 0))
                 }
-                Undo::Room(at) => {
-                    let unseen = unseen(cluster, at);
-                    disk(at)
+                UndoStep::FreeSpace(index) => {
+                    let not_visible = full_disk_not_visible(cluster, index);
+                    disk(index)
                         .and_then(Disk::free)
-                        .and(unseen.map_or(Ok(()), |message| Err(message.into())))
+                        .and(not_visible.map_or(Ok(()), |message| Err(message.into())))
                 }
-                Undo::Thaw(at) => disk(at).and_then(Disk::thaw),
-                Undo::Join(at) => {
-                    let joined = changes::join_anew(cluster, at, other_than(cluster, at, dice));
-                    broken.extend(joined.err().map(not_done));
+                UndoStep::Thaw(index) => disk(index).and_then(Disk::thaw),
+                UndoStep::Join(index) => {
+                    let joined = changes::join_replacement(cluster, index, random_other_node(cluster, index, rng));
+                    violations.extend(joined.err().map(availability_violation));
                     Ok(())
                 }
-                Undo::Keys(keys) => {
-                    broken.extend(keys.forget_old(cluster).err().map(not_done));
+                UndoStep::FinishKeyRotation(rotation) => {
+                    violations.extend(rotation.finish(cluster).err().map(availability_violation));
                     Ok(())
                 }
             });
         }
-        for (at, node) in cluster.nodes.iter().enumerate() {
+        for (index, node) in cluster.nodes.iter().enumerate() {
             node.signal(Signal::CONT);
-            if node.pid().is_none() || node.has_ended() {
+            if node.pid().is_none() || node.has_exited() {
                 node.kill();
-                done.push(cluster.spawn(at, &[]));
+                results.push(cluster.spawn(index, &[]));
             }
         }
-        done.into_iter().collect()
+        results.into_iter().collect()
     }
 
-    /// The nodes that ended by themselves and may not.
-    pub fn ended(&self, cluster: &Cluster) -> Vec<Broken> {
+    /// Returns a violation for each node that exited although the fault does not allow it.
+    pub fn unexpected_exits(&self, cluster: &Cluster) -> Vec<Violation> {
         let nodes = cluster.nodes.iter().enumerate();
-        let ended = nodes.filter(|(at, node)| node.has_ended() && !self.may_end.contains(at));
-        ended.map(|(_, node)| ended_by_itself(node)).collect()
+        let exited = nodes.filter(|(index, node)| node.has_exited() && !self.may_exit.contains(index));
+        exited.map(|(_, node)| exit_violation(node)).collect()
     }
 
-    fn going_on(&self, cluster: &Cluster) -> Vec<Broken> {
-        let until = Instant::now() + ENDS_MAX;
-        let goes_on = |node: &&Node| {
-            while !node.has_ended() && Instant::now() < until {
-                std::thread::sleep(PROBE_EVERY);
+    fn missing_exits(&self, cluster: &Cluster) -> Vec<Violation> {
+        let deadline = Instant::now() + EXIT_TIMEOUT;
+        let still_running = |node: &&Node| {
+            while !node.has_exited() && Instant::now() < deadline {
+                std::thread::sleep(PROBE_INTERVAL);
             }
-            !node.has_ended()
+            !node.has_exited()
         };
-        let nodes = self.must_end.iter().map(|at| &cluster.nodes[*at]);
-        let told = |node: &Node| format!("{} goes on, and could not sync its log", node.name);
+        let nodes = self.must_exit.iter().map(|index| &cluster.nodes[*index]);
+        let message = |node: &Node| format!("{} is still running after failing to sync its log", node.name);
         nodes
-            .filter(goes_on)
-            .map(|node| Broken::new("acknowledged", told(node)))
+            .filter(still_running)
+            .map(|node| Violation::new("acknowledged", message(node)))
             .collect()
     }
 }
 
-fn ended_by_itself(node: &Node) -> Broken {
-    let said = std::fs::read_to_string(&node.log).unwrap_or_default();
-    let last = said.lines().last().unwrap_or_default();
-    let status = node.status().map(|status| status.to_string()).unwrap_or_default();
-    let what = format!("{} ended by itself ({status}): {last}", node.name);
-    Broken::new("goes-on", what)
+fn exit_violation(node: &Node) -> Violation {
+    let log = std::fs::read_to_string(&node.log).unwrap_or_default();
+    let last_line = log.lines().last().unwrap_or_default();
+    let status = node.exit_status().map(|status| status.to_string()).unwrap_or_default();
+    let message = format!("{} exited unexpectedly ({status}): {last_line}", node.name);
+    Violation::new("goes-on", message)
 }
 
 #[cfg(test)]
@@ -470,32 +488,32 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_nemesis_has_its_own_name_and_is_in_the_list() {
-        let names: std::collections::BTreeSet<String> = Nemesis::ALL.iter().map(|one| one.name()).collect();
+    fn every_nemesis_is_listed_with_unique_name() {
+        let names: std::collections::BTreeSet<String> = Nemesis::ALL.iter().map(|nemesis| nemesis.name()).collect();
         assert_eq!(names.len(), Nemesis::ALL.len());
         assert_eq!(<Nemesis as clap::ValueEnum>::value_variants().len(), Nemesis::ALL.len());
     }
 
     #[test]
-    fn each_step_of_the_end_is_tried_whatever_came_of_the_others_and_the_first_error_is_told() {
-        let mut begun = Begun {
-            undo: vec![Undo::Links, Undo::Thaw(1), Undo::Room(2)],
-            ..Begun::default()
+    fn revert_attempts_every_step_and_returns_first_error() {
+        let mut fault = ActiveFault {
+            undo: vec![UndoStep::HealLinks, UndoStep::Thaw(1), UndoStep::FreeSpace(2)],
+            ..ActiveFault::default()
         };
-        let ended = begun.end(&Cluster::default(), &mut Dice::new(1), &mut Vec::new());
-        assert_eq!(ended, Err(harness_error!("there is no such disk")));
-        assert_eq!(begun.met, Some(0), "the links work again");
+        let result = fault.revert(&Cluster::default(), &mut SimRng::new(1), &mut Vec::new());
+        assert_eq!(result, Err(harness_error!("no such disk")));
+        assert_eq!(fault.link_hits, Some(0), "the links were not restored");
     }
 
     #[test]
-    fn what_began_in_part_only_is_known_to_its_end() {
+    fn partial_injection_records_undo_steps() {
         let mut cluster = Cluster::default();
         cluster.nodes.push(Node::default());
-        // Writes that fail, and reads.
+        // These seeds cover both failing writes and failing reads.
         for seed in 0..8 {
-            let mut begun = Begun::default();
-            assert!(begin(Nemesis::Eio, &cluster, &mut Dice::new(seed), &mut begun).is_err());
-            assert!(matches!(begun.undo[..], [Undo::Restart(0)]), "seed {seed}");
+            let mut fault = ActiveFault::default();
+            assert!(inject(Nemesis::Eio, &cluster, &mut SimRng::new(seed), &mut fault).is_err());
+            assert!(matches!(fault.undo[..], [UndoStep::Restart(0)]), "seed {seed}");
         }
     }
 }

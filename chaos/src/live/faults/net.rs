@@ -1,7 +1,5 @@
-//! The network of a run, of one of two kinds: namespaces where root allows them, else loopback addresses behind proxies.
-//! Clients reach every node always; what is troubled are the links between nodes.
-//!
-//! What is troubled when is left to `nemesis`.
+//! The network of a run: network namespaces if available (they require root), otherwise loopback addresses behind
+//! proxies. Faults affect only the links between nodes; clients can always reach every node.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::process::{Command, Stdio};
@@ -9,162 +7,162 @@ use std::process::{Command, Stdio};
 use argosy_cluster::harness_error;
 use argosy_cluster::sim::HarnessError;
 
-use super::netns::Spaces;
+use super::netns::Namespaces;
 use super::proxy::Loopback;
 use crate::live::limits::PEER_PORT;
 
-/// What is wrong with a link, in one direction.
+/// Fault on one direction of a link.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Trouble {
-    /// Nothing comes through.
+pub enum LinkFault {
+    /// Blocks all traffic.
     Cut,
-    /// So many of a hundred packets are lost.
+    /// Drops this percentage of packets.
     Loss(u64),
-    /// So many bytes a second come through.
-    Slow(u64),
-    /// All comes so many milliseconds late.
-    Late(u64),
+    /// Limits the bandwidth to this many bytes per second.
+    Throttle(u64),
+    /// Delays all traffic by this many milliseconds.
+    Delay(u64),
 }
 
-/// The network of a run; taken down when dropped.
-pub enum Net {
-    /// A namespace and an address a node.
-    Spaces(Spaces),
-    /// Loopback addresses, and a proxy before each node.
+/// Network of a run, torn down when dropped.
+pub enum Network {
+    /// One namespace and one address per node.
+    Namespaces(Namespaces),
+    /// Loopback addresses, with a proxy in front of each node.
     Loopback(Loopback),
 }
 
-/// Runs a command to its end.
+/// Runs a command to completion and returns its stdout.
 ///
 /// # Errors
-/// What it said, if it failed.
-pub fn run(words: &[&str]) -> Result<String, HarnessError> {
-    let (program, arguments) = words.split_first().ok_or("no command")?;
-    let done = Command::new(program)
+/// Returns its exit status and stderr if it fails.
+pub fn run_command(args: &[&str]) -> Result<String, HarnessError> {
+    let (program, arguments) = args.split_first().ok_or("no command")?;
+    let output = Command::new(program)
         .args(arguments)
         .stdin(Stdio::null())
         .output()
         .map_err(|error| harness_error!("{program}: {error}"))?;
-    if done.status.success() {
-        return Ok(String::from_utf8_lossy(&done.stdout).into_owned());
+    if output.status.success() {
+        return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
     }
-    let said = String::from_utf8_lossy(&done.stderr);
+    let stderr = String::from_utf8_lossy(&output.stderr);
     Err(harness_error!(
         "`{}`: {}: {}",
-        words.join(" "),
-        done.status,
-        said.trim()
+        args.join(" "),
+        output.status,
+        stderr.trim()
     ))
 }
 
-/// A command that the kernel ends with the harness, whatever happens to that, and that no terminal can stop: a process
-/// that touches the terminal from the background is stopped, and all of its group with it.
-pub fn apart(words: &[&str]) -> Command {
+/// Builds a command that the kernel kills when the harness dies, and that runs in its own session. Without that, a
+/// background process that touches the terminal would be stopped together with its process group.
+pub fn isolated_command(args: &[&str]) -> Command {
     let mut command = Command::new("setpriv");
-    command.args(["--pdeathsig", "KILL", "--", "setsid"]).args(words);
+    command.args(["--pdeathsig", "KILL", "--", "setsid"]).args(args);
     command
 }
 
-impl Default for Net {
+impl Default for Network {
     fn default() -> Self {
         Self::Loopback(Loopback::default())
     }
 }
 
-impl Net {
-    /// Namespaces where they are allowed, unless `loopback` asks for the other kind.
+impl Network {
+    /// Creates the network, using namespaces if they are available and `loopback` is `false`.
     ///
     /// # Errors
-    /// Neither can be had.
+    /// Currently never fails: without namespaces it falls back to loopback addresses.
     pub fn new(loopback: bool) -> Result<Self, HarnessError> {
         if loopback {
             return Ok(Self::default());
         }
-        match Spaces::new() {
-            Ok(spaces) => Ok(Self::Spaces(spaces)),
+        match Namespaces::new() {
+            Ok(namespaces) => Ok(Self::Namespaces(namespaces)),
             Err(error) => {
-                println!("  no network namespaces ({error}): loopback addresses behind proxies instead");
+                println!("  network namespaces are unavailable ({error}); using loopback addresses behind proxies");
                 Ok(Self::default())
             }
         }
     }
 
-    /// The address of node `at`, counted from 0: for its services and its admin API.
-    pub fn address(&self, at: usize) -> Ipv4Addr {
+    /// Returns the address of the services and admin API of node `index` (zero-based).
+    pub fn address(&self, index: usize) -> Ipv4Addr {
         match self {
-            Self::Spaces(spaces) => spaces.address(at),
-            Self::Loopback(loopback) => loopback.address(at),
+            Self::Namespaces(namespaces) => namespaces.address(index),
+            Self::Loopback(loopback) => loopback.address(index),
         }
     }
 
-    /// Where other nodes reach node `at`.
-    pub fn peer(&self, at: usize) -> SocketAddr {
+    /// Returns the address at which other nodes reach node `index`.
+    pub fn peer_address(&self, index: usize) -> SocketAddr {
         match self {
-            Self::Spaces(spaces) => (spaces.address(at), PEER_PORT).into(),
-            Self::Loopback(loopback) => loopback.outside(at),
+            Self::Namespaces(namespaces) => (namespaces.address(index), PEER_PORT).into(),
+            Self::Loopback(loopback) => loopback.proxy_address(index),
         }
     }
 
-    /// A place for one more node.
+    /// Sets up networking for another node.
     ///
     /// # Errors
-    /// What the system said.
-    pub fn add(&mut self, at: usize) -> Result<(), HarnessError> {
+    /// Fails if the namespace cannot be created.
+    pub fn add_node(&mut self, index: usize) -> Result<(), HarnessError> {
         match self {
-            Self::Spaces(spaces) => spaces.add(at),
+            Self::Namespaces(namespaces) => namespaces.add_node(index),
             Self::Loopback(_) => Ok(()),
         }
     }
 
-    /// The beginning of a command that runs where node `at` lives.
-    pub fn inside(&self, at: usize) -> Command {
+    /// Returns a command prefix that runs a program in the network environment of node `index`.
+    pub fn node_command(&self, index: usize) -> Command {
         match self {
-            Self::Spaces(spaces) => {
+            Self::Namespaces(namespaces) => {
                 let mut command = Command::new("ip");
-                command.args(["netns", "exec", &spaces.namespace(at)]);
+                command.args(["netns", "exec", &namespaces.namespace(index)]);
                 command.args(["setpriv", "--pdeathsig", "KILL", "--", "setsid"]);
                 command
             }
             Self::Loopback(loopback) => {
-                let mut command = apart(&["env"]);
-                command.arg(format!("ARGOSY_PEER_LISTEN={}", loopback.inside(at)));
+                let mut command = isolated_command(&["env"]);
+                command.arg(format!("ARGOSY_PEER_LISTEN={}", loopback.listen_address(index)));
                 command
             }
         }
     }
 
-    /// Node `at` runs as this process from now on.
+    /// Registers `pid` as the process of node `index`.
     ///
     /// # Errors
-    /// The way to it cannot be opened.
-    pub fn started(&self, at: usize, pid: u32) -> Result<(), HarnessError> {
+    /// Fails if the node's proxy cannot be started.
+    pub fn register_process(&self, index: usize, pid: u32) -> Result<(), HarnessError> {
         match self {
-            Self::Spaces(_) => Ok(()),
-            Self::Loopback(loopback) => loopback.started(at, pid),
+            Self::Namespaces(_) => Ok(()),
+            Self::Loopback(loopback) => loopback.register_process(index, pid),
         }
     }
 
-    /// From now on what node `from` sends to node `to` has this trouble.
+    /// Applies a fault to the traffic from node `from` to node `to`.
     ///
     /// # Errors
-    /// What the system said.
-    pub fn trouble(&self, from: usize, to: usize, trouble: Trouble) -> Result<(), HarnessError> {
+    /// Fails if the packet filter cannot apply the fault.
+    pub fn set_link_fault(&self, from: usize, to: usize, fault: LinkFault) -> Result<(), HarnessError> {
         match self {
-            Self::Spaces(spaces) => spaces.trouble(from, to, trouble),
+            Self::Namespaces(namespaces) => namespaces.set_link_fault(from, to, fault),
             Self::Loopback(loopback) => {
-                loopback.trouble(from, to, trouble);
+                loopback.set_link_fault(from, to, fault);
                 Ok(())
             }
         }
     }
 
-    /// All links work again. Gives how often something has met a trouble since.
+    /// Restores all links and returns the number of packets or chunks that hit a fault since the last call.
     ///
     /// # Errors
-    /// What the system said.
+    /// Fails if the packet filter rules cannot be read or flushed.
     pub fn heal(&self) -> Result<u64, HarnessError> {
         match self {
-            Self::Spaces(spaces) => spaces.heal(),
+            Self::Namespaces(namespaces) => namespaces.heal(),
             Self::Loopback(loopback) => Ok(loopback.heal()),
         }
     }

@@ -1,5 +1,5 @@
-//! A bridge, and one network namespace with an address for each node. Links are troubled with nftables in the receiver's
-//! namespace. Clients sit on the bridge.
+//! A bridge with one network namespace and address per node. Link faults are nftables rules in the receiver's
+//! namespace. Clients connect from the bridge.
 
 use std::net::Ipv4Addr;
 
@@ -7,150 +7,153 @@ use argosy_cluster::harness_error;
 use argosy_cluster::sim::HarnessError;
 use serde_json::Value;
 
-use super::net::{Trouble, run};
+use super::net::{LinkFault, run_command};
 
-/// How much a slow link lets through at once before it counts, in bytes.
+/// Burst size of a throttled link, in bytes.
 const SLOW_BURST_BYTES: u64 = 32 * 1024;
 
-/// The namespaces of a run; taken down when dropped.
-pub struct Spaces {
+/// Network namespaces of a run, deleted when dropped.
+pub struct Namespaces {
     bridge: String,
     prefix: String,
     nodes: Vec<usize>,
-    third: u8,
+    third_octet: u8,
 }
 
-impl Spaces {
-    /// A bridge, and the host's address on it.
+impl Namespaces {
+    /// Creates the bridge and assigns the host an address on it.
     ///
     /// # Errors
-    /// Without root, or without network namespaces.
+    /// Fails without root or without support for network namespaces.
     pub fn new() -> Result<Self, HarnessError> {
-        sweep();
+        remove_leftovers();
         let number = std::process::id() % 10_000;
         let net = Self {
             bridge: format!("argb{number}"),
             prefix: format!("arg{number}n"),
             nodes: Vec::new(),
-            third: u8::try_from(number % 250).unwrap_or(1),
+            third_octet: u8::try_from(number % 250).unwrap_or(1),
         };
-        run(&["ip", "link", "add", "name", &net.bridge, "type", "bridge"])?;
-        let address = format!("10.87.{}.254/24", net.third);
-        run(&["ip", "address", "add", &address, "dev", &net.bridge])?;
-        run(&["ip", "link", "set", &net.bridge, "up"])?;
+        run_command(&["ip", "link", "add", "name", &net.bridge, "type", "bridge"])?;
+        let address = format!("10.87.{}.254/24", net.third_octet);
+        run_command(&["ip", "address", "add", &address, "dev", &net.bridge])?;
+        run_command(&["ip", "link", "set", &net.bridge, "up"])?;
         Ok(net)
     }
 
-    /// The address of node `at`, counted from 0.
-    pub fn address(&self, at: usize) -> Ipv4Addr {
-        Ipv4Addr::new(10, 87, self.third, u8::try_from(at + 1).unwrap_or(1))
+    /// Returns the address of node `index` (zero-based).
+    pub fn address(&self, index: usize) -> Ipv4Addr {
+        Ipv4Addr::new(10, 87, self.third_octet, u8::try_from(index + 1).unwrap_or(1))
     }
 
-    /// The bridge that all are on.
+    /// Returns the name of the bridge.
     pub fn bridge(&self) -> &str {
         &self.bridge
     }
 
-    /// The namespace of node `at`.
-    pub fn namespace(&self, at: usize) -> String {
-        format!("{}{at}", self.prefix)
+    /// Returns the name of the namespace of node `index`.
+    pub fn namespace(&self, index: usize) -> String {
+        format!("{}{index}", self.prefix)
     }
 
-    /// A namespace for one more node.
+    /// Creates the namespace for another node.
     ///
     /// # Errors
-    /// What the system said.
-    pub fn add(&mut self, at: usize) -> Result<(), HarnessError> {
-        let (space, outside) = (self.namespace(at), format!("{}{at}v", self.prefix));
-        run(&["ip", "netns", "add", &space])?;
-        self.nodes.push(at);
-        run(&[
-            "ip", "link", "add", &outside, "type", "veth", "peer", "name", "eth0", "netns", &space,
+    /// Fails if `ip` or `nft` fails.
+    pub fn add_node(&mut self, index: usize) -> Result<(), HarnessError> {
+        let (namespace, host_veth) = (self.namespace(index), format!("{}{index}v", self.prefix));
+        run_command(&["ip", "netns", "add", &namespace])?;
+        self.nodes.push(index);
+        run_command(&[
+            "ip", "link", "add", &host_veth, "type", "veth", "peer", "name", "eth0", "netns", &namespace,
         ])?;
-        run(&["ip", "link", "set", &outside, "master", &self.bridge, "up"])?;
-        let address = format!("{}/24", self.address(at));
-        for words in [
+        run_command(&["ip", "link", "set", &host_veth, "master", &self.bridge, "up"])?;
+        let address = format!("{}/24", self.address(index));
+        for args in [
             &["address", "add", &address, "dev", "eth0"][..],
             &["link", "set", "eth0", "up"],
             &["link", "set", "lo", "up"],
         ] {
-            run(&[&["ip", "-n", &space], words].concat())?;
+            run_command(&[&["ip", "-n", &namespace], args].concat())?;
         }
-        self.rule(at, "add table inet chaos")?;
-        self.rule(at, "add chain inet chaos in { type filter hook input priority 0; }")
+        self.run_nft(index, "add table inet chaos")?;
+        self.run_nft(index, "add chain inet chaos in { type filter hook input priority 0; }")
     }
 
-    fn rule(&self, at: usize, rule: &str) -> Result<(), HarnessError> {
-        run(&["ip", "netns", "exec", &self.namespace(at), "nft", rule]).map(drop)
+    fn run_nft(&self, index: usize, rule: &str) -> Result<(), HarnessError> {
+        run_command(&["ip", "netns", "exec", &self.namespace(index), "nft", rule]).map(drop)
     }
 
-    /// From now on what node `from` sends to node `to` has this trouble, and what meets it is counted.
+    /// Applies a fault to the traffic from node `from` to node `to`, and counts the packets that hit it.
     ///
     /// # Errors
-    /// What the system said.
-    pub fn trouble(&self, from: usize, to: usize, trouble: Trouble) -> Result<(), HarnessError> {
-        let what = match trouble {
-            Trouble::Cut => "counter drop".to_owned(),
-            Trouble::Loss(percent) => format!("numgen random mod 100 < {percent} counter drop"),
-            // Whether more comes than may is up to the load: all is counted.
-            Trouble::Slow(bytes) => {
+    /// Fails if `nft` fails, or for a delay, which the packet filter does not support.
+    pub fn set_link_fault(&self, from: usize, to: usize, fault: LinkFault) -> Result<(), HarnessError> {
+        let action = match fault {
+            LinkFault::Cut => "counter drop".to_owned(),
+            LinkFault::Loss(percent) => format!("numgen random mod 100 < {percent} counter drop"),
+            // Count every packet, because it depends on the load whether the rate limit is ever exceeded.
+            LinkFault::Throttle(bytes) => {
                 format!("counter limit rate over {bytes} bytes/second burst {SLOW_BURST_BYTES} bytes drop")
             }
-            Trouble::Late(_) => return Err(harness_error!("the packet filter holds nothing back: use --loopback")),
+            LinkFault::Delay(_) => {
+                return Err(harness_error!("the packet filter cannot delay packets: use --loopback"));
+            }
         };
         let from = self.address(from);
-        self.rule(to, &format!("add rule inet chaos in ip saddr {from} {what}"))
+        self.run_nft(to, &format!("add rule inet chaos in ip saddr {from} {action}"))
     }
 
-    /// All links work: those to each node are tried, whatever came of the others. Gives how many packets have met a trouble
-    /// since.
+    /// Restores the links to every node, continuing after errors. Returns the number of packets that hit a fault since
+    /// the last call.
     ///
     /// # Errors
-    /// What the system said first.
+    /// Returns the first error from `nft`.
     pub fn heal(&self) -> Result<u64, HarnessError> {
-        let healed: Vec<_> = self.nodes.iter().map(|at| self.heal_at(*at)).collect();
+        let healed: Vec<_> = self.nodes.iter().map(|index| self.heal_node(*index)).collect();
         healed.into_iter().sum()
     }
 
-    fn heal_at(&self, at: usize) -> Result<u64, HarnessError> {
-        let (space, list) = (self.namespace(at), "list chain inet chaos in");
-        let listed = run(&["ip", "netns", "exec", &space, "nft", "-j", list]);
-        self.rule(at, "flush chain inet chaos in")?;
-        packets(&listed?)
+    fn heal_node(&self, index: usize) -> Result<u64, HarnessError> {
+        let (namespace, list) = (self.namespace(index), "list chain inet chaos in");
+        let listing = run_command(&["ip", "netns", "exec", &namespace, "nft", "-j", list]);
+        self.run_nft(index, "flush chain inet chaos in")?;
+        count_packets(&listing?)
     }
 }
 
-/// How many packets the rules of a chain have counted, as `nft -j` lists it.
-fn packets(listed: &str) -> Result<u64, HarnessError> {
-    let listed: Value = serde_json::from_str(listed).map_err(|error| harness_error!("`nft -j`: {error}"))?;
-    let all = listed["nftables"].as_array().into_iter().flatten();
-    let statements = all.filter_map(|one| one["rule"]["expr"].as_array()).flatten();
-    Ok(statements.filter_map(|one| one["counter"]["packets"].as_u64()).sum())
+/// Sums the packet counters in the `nft -j` listing of a chain.
+fn count_packets(listing: &str) -> Result<u64, HarnessError> {
+    let listing: Value = serde_json::from_str(listing).map_err(|error| harness_error!("`nft -j`: {error}"))?;
+    let objects = listing["nftables"].as_array().into_iter().flatten();
+    let statements = objects.filter_map(|item| item["rule"]["expr"].as_array()).flatten();
+    Ok(statements.filter_map(|item| item["counter"]["packets"].as_u64()).sum())
 }
 
-impl Drop for Spaces {
+impl Drop for Namespaces {
     fn drop(&mut self) {
-        for at in &self.nodes {
-            let space = self.namespace(*at);
-            // The kernel takes a namespace down some time after it is deleted, and the next run wants the link's name.
-            drop(run(&["ip", "link", "delete", &format!("{space}v")]));
-            drop(run(&["ip", "netns", "delete", &space]));
+        for index in &self.nodes {
+            let namespace = self.namespace(*index);
+            // Delete the link explicitly: the kernel destroys a namespace asynchronously, and the next run reuses the
+            // link's name.
+            drop(run_command(&["ip", "link", "delete", &format!("{namespace}v")]));
+            drop(run_command(&["ip", "netns", "delete", &namespace]));
         }
-        drop(run(&["ip", "link", "delete", &self.bridge]));
+        drop(run_command(&["ip", "link", "delete", &self.bridge]));
     }
 }
 
-/// The number in `argNnM`, and in `argbN`.
-fn number_of(name: &str) -> Option<u32> {
+/// Parses the harness number N from a namespace name `argNnM` or a bridge name `argbN`.
+fn harness_number(name: &str) -> Option<u32> {
     let rest = name.strip_prefix("argb").or_else(|| name.strip_prefix("arg"))?;
     let digits: String = rest.chars().take_while(char::is_ascii_digit).collect();
-    let behind = rest.get(digits.len()..)?;
-    (behind.is_empty() || behind.starts_with('n'))
+    let suffix = rest.get(digits.len()..)?;
+    (suffix.is_empty() || suffix.starts_with('n'))
         .then(|| digits.parse().ok())
         .flatten()
 }
 
-/// The process ids of all other harnesses that run.
+/// Returns the process IDs of all other running harnesses.
 pub fn other_harnesses() -> Vec<u32> {
     let mut others = Vec::new();
     for entry in std::fs::read_dir("/proc").into_iter().flatten().flatten() {
@@ -162,23 +165,24 @@ pub fn other_harnesses() -> Vec<u32> {
     others
 }
 
-/// Takes down what killed harnesses left.
-fn sweep() {
-    let mut live = other_harnesses();
-    live.push(std::process::id());
-    let left = |name: &&str| number_of(name).is_some_and(|number| !live.iter().any(|pid| pid % 10_000 == number));
-    let spaces = run(&["ip", "netns", "list"]).unwrap_or_default();
-    for space in spaces
+/// Deletes the namespaces and bridges that killed harnesses left behind.
+fn remove_leftovers() {
+    let mut running = other_harnesses();
+    running.push(std::process::id());
+    let is_leftover =
+        |name: &&str| harness_number(name).is_some_and(|number| !running.iter().any(|pid| pid % 10_000 == number));
+    let namespaces = run_command(&["ip", "netns", "list"]).unwrap_or_default();
+    for namespace in namespaces
         .lines()
         .filter_map(|line| line.split_whitespace().next())
-        .filter(left)
+        .filter(is_leftover)
     {
-        drop(run(&["ip", "netns", "delete", space]));
+        drop(run_command(&["ip", "netns", "delete", namespace]));
     }
-    let links = run(&["ip", "-o", "link", "show", "type", "bridge"]).unwrap_or_default();
+    let links = run_command(&["ip", "-o", "link", "show", "type", "bridge"]).unwrap_or_default();
     let names = links.lines().filter_map(|line| line.split_whitespace().nth(1));
-    for bridge in names.map(|name| name.trim_end_matches(':')).filter(left) {
-        drop(run(&["ip", "link", "delete", bridge]));
+    for bridge in names.map(|name| name.trim_end_matches(':')).filter(is_leftover) {
+        drop(run_command(&["ip", "link", "delete", bridge]));
     }
 }
 
@@ -189,7 +193,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_names_of_our_own_are_swept() {
+    fn recognizes_only_harness_names() {
         for (name, expected) in [
             ("arg123n0", Some(123)),
             ("argb77", Some(77)),
@@ -199,12 +203,12 @@ mod tests {
             ("arg12x", None),
             ("br0", None),
         ] {
-            assert_eq!(number_of(name), expected, "{name}");
+            assert_eq!(harness_number(name), expected, "{name}");
         }
     }
 
     #[test]
-    fn what_met_the_rules_of_a_chain_is_read_from_its_list() {
+    fn sums_packet_counters_of_chain() {
         let rule = |from: &str, count: u64| {
             let saddr = json!({"payload": {"protocol": "ip", "field": "saddr"}});
             let expr = json!([
@@ -214,17 +218,17 @@ mod tests {
             ]);
             json!({"rule": {"family": "inet", "table": "chaos", "chain": "in", "handle": 2, "expr": expr}})
         };
-        let of = |rules: &[Value]| {
-            let mut all = vec![
+        let count_in = |rules: &[Value]| {
+            let mut objects = vec![
                 json!({"metainfo": {"json_schema_version": 1}}),
                 json!({"chain": {"family": "inet", "table": "chaos", "name": "in", "handle": 1}}),
             ];
-            all.extend_from_slice(rules);
-            packets(&json!({"nftables": all}).to_string())
+            objects.extend_from_slice(rules);
+            count_packets(&json!({"nftables": objects}).to_string())
         };
-        assert_eq!(of(&[]), Ok(0));
-        assert_eq!(of(&[rule("10.87.1.1", 0)]), Ok(0));
-        assert_eq!(of(&[rule("10.87.1.1", 3), rule("10.87.1.2", 4)]), Ok(7));
-        assert!(packets("").is_err());
+        assert_eq!(count_in(&[]), Ok(0));
+        assert_eq!(count_in(&[rule("10.87.1.1", 0)]), Ok(0));
+        assert_eq!(count_in(&[rule("10.87.1.1", 3), rule("10.87.1.2", 4)]), Ok(7));
+        assert!(count_packets("").is_err());
     }
 }

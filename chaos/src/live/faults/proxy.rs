@@ -1,9 +1,10 @@
-//! Where namespaces are not allowed: every node lives on a loopback address, and other nodes reach it through a proxy of
-//! ours, whose address stands in the membership.
+//! Fallback network for hosts without namespaces. Every node listens on a loopback address, and other nodes reach it
+//! through a proxy, whose address is the one in the cluster membership.
 //!
-//! All nodes dial from one address, so the dialler is found by its socket: `/proc` tells which process holds it. What a
-//! proxy can't do as a network does: a connection to a node that is cut off is accepted and then silent; a lost packet
-//! is a pause, now and then a broken connection; packets don't overtake one another.
+//! All nodes connect from the same address, so the proxy identifies the connecting node by looking up the socket's
+//! owner in `/proc`. A proxy differs from a real network in three ways: a connection to a partitioned node is accepted
+//! and then stays silent; a lost packet is a delay or occasionally a broken connection; and packets are never
+//! reordered.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{Read, Write};
@@ -13,143 +14,144 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use argosy_cluster::harness_error;
-use argosy_cluster::sim::{Dice, HarnessError};
+use argosy_cluster::sim::{HarnessError, SimRng};
 use parking_lot::{Mutex, MutexGuard};
 
-use super::net::Trouble;
-use crate::live::limits::{CONNECT_MAX, PEER_PORT, PROXY_LOOK_EVERY, PROXY_PIECE_BYTES, RESEND_AFTER};
+use super::net::LinkFault;
+use crate::live::limits::{CONNECT_TIMEOUT, PEER_PORT, PROXY_CHUNK_BYTES, PROXY_POLL_INTERVAL, RETRANSMIT_DELAY};
 
-/// Of a hundred lost packets, so many end the connection.
-const BROKEN_OF_HUNDRED: u64 = 3;
+/// Percentage of lost packets that break the connection.
+const DISCONNECT_PERCENT: u64 = 3;
 
-/// The loopback addresses of a run, and the proxies.
+/// Loopback addresses and proxies of a run.
 #[derive(Default)]
 pub struct Loopback {
     links: Arc<Links>,
-    open: Mutex<BTreeSet<usize>>,
+    proxied_nodes: Mutex<BTreeSet<usize>>,
 }
 
 #[derive(Default)]
 struct Links {
-    troubles: Mutex<BTreeMap<(usize, usize), Trouble>>,
-    /// How often something has met one of them.
-    met: AtomicU64,
+    faults: Mutex<BTreeMap<(usize, usize), LinkFault>>,
+    /// Number of times that traffic hit a link fault.
+    hits: AtomicU64,
     processes: Mutex<BTreeMap<usize, u32>>,
-    over: AtomicBool,
+    stopped: AtomicBool,
 }
 
 fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock()
 }
 
-/// Runs of several harnesses at once do not meet.
-fn place(second: u8, at: usize) -> Ipv4Addr {
-    let third = u8::try_from(std::process::id() % 250).unwrap_or(1);
-    Ipv4Addr::new(127, second, third, u8::try_from(at + 1).unwrap_or(1))
+/// Returns a loopback address for a node. The third octet derives from the process ID, to keep concurrent harnesses
+/// apart.
+fn loopback_address(second_octet: u8, index: usize) -> Ipv4Addr {
+    let third_octet = u8::try_from(std::process::id() % 250).unwrap_or(1);
+    Ipv4Addr::new(127, second_octet, third_octet, u8::try_from(index + 1).unwrap_or(1))
 }
 
 impl Loopback {
-    /// The address of node `at` itself.
-    pub fn address(&self, at: usize) -> Ipv4Addr {
-        place(87, at)
+    /// Returns the address of node `index` itself.
+    pub fn address(&self, index: usize) -> Ipv4Addr {
+        loopback_address(87, index)
     }
 
-    /// Where node `at` listens for others.
-    pub fn inside(&self, at: usize) -> SocketAddr {
-        (self.address(at), PEER_PORT).into()
+    /// Returns the address on which node `index` listens for peers.
+    pub fn listen_address(&self, index: usize) -> SocketAddr {
+        (self.address(index), PEER_PORT).into()
     }
 
-    /// Where others reach it: its proxy.
-    pub fn outside(&self, at: usize) -> SocketAddr {
-        (place(88, at), PEER_PORT).into()
+    /// Returns the address of the node's proxy, which its peers connect to.
+    pub fn proxy_address(&self, index: usize) -> SocketAddr {
+        (loopback_address(88, index), PEER_PORT).into()
     }
 
-    /// Node `at` runs as this process; its proxy is open from now on.
+    /// Registers `pid` as the process of node `index` and starts the node's proxy unless it is already running.
     ///
     /// # Errors
-    /// The proxy's address cannot be had.
-    pub fn started(&self, at: usize, pid: u32) -> Result<(), HarnessError> {
-        locked(&self.links.processes).insert(at, pid);
-        if !locked(&self.open).insert(at) {
+    /// Fails if the proxy's address cannot be bound.
+    pub fn register_process(&self, index: usize, pid: u32) -> Result<(), HarnessError> {
+        locked(&self.links.processes).insert(index, pid);
+        if !locked(&self.proxied_nodes).insert(index) {
             return Ok(());
         }
-        let (outside, inside) = (self.outside(at), self.inside(at));
-        let told = |error: std::io::Error| harness_error!("the proxy at {outside}: {error}");
-        let listener = TcpListener::bind(outside).map_err(told)?;
+        let (proxy_addr, node_addr) = (self.proxy_address(index), self.listen_address(index));
+        let bind_error = |error: std::io::Error| harness_error!("failed to bind the proxy to {proxy_addr}: {error}");
+        let listener = TcpListener::bind(proxy_addr).map_err(bind_error)?;
         let links = self.links.clone();
         std::thread::spawn(move || {
             for (number, stream) in (0_u64..).zip(listener.incoming()) {
-                if links.over.load(Ordering::Relaxed) {
+                if links.stopped.load(Ordering::Relaxed) {
                     return;
                 }
                 if let Ok(stream) = stream {
                     let links = links.clone();
-                    std::thread::spawn(move || links.carry(stream, (at, inside), number));
+                    std::thread::spawn(move || links.proxy_connection(stream, (index, node_addr), number));
                 }
             }
         });
         Ok(())
     }
 
-    /// From now on what node `from` sends to node `to` has this trouble.
-    pub fn trouble(&self, from: usize, to: usize, trouble: Trouble) {
-        locked(&self.links.troubles).insert((from, to), trouble);
+    /// Applies a fault to the traffic from node `from` to node `to`.
+    pub fn set_link_fault(&self, from: usize, to: usize, fault: LinkFault) {
+        locked(&self.links.faults).insert((from, to), fault);
     }
 
-    /// All links work. Gives how often something has met a trouble since.
+    /// Restores all links and returns the number of times that traffic hit a fault since the last call.
     pub fn heal(&self) -> u64 {
-        locked(&self.links.troubles).clear();
-        self.links.met.swap(0, Ordering::Relaxed)
+        locked(&self.links.faults).clear();
+        self.links.hits.swap(0, Ordering::Relaxed)
     }
 }
 
 impl Drop for Loopback {
     fn drop(&mut self) {
-        self.links.over.store(true, Ordering::Relaxed);
+        self.links.stopped.store(true, Ordering::Relaxed);
         self.heal();
-        for at in locked(&self.open).iter() {
-            // Wakes the proxy, so that it sees that it is over.
-            drop(TcpStream::connect_timeout(&self.outside(*at), CONNECT_MAX));
+        for index in locked(&self.proxied_nodes).iter() {
+            // Wake the accept loop so that it sees the stop flag.
+            drop(TcpStream::connect_timeout(&self.proxy_address(*index), CONNECT_TIMEOUT));
         }
     }
 }
 
 impl Links {
-    fn trouble(&self, way: (usize, usize)) -> Option<Trouble> {
-        locked(&self.troubles).get(&way).copied()
+    fn fault(&self, link: (usize, usize)) -> Option<LinkFault> {
+        locked(&self.faults).get(&link).copied()
     }
 
-    /// One connection to node `to`, until it ends.
-    fn carry(self: &Arc<Self>, dialler: TcpStream, (to, inside): (usize, SocketAddr), number: u64) {
-        let from = self.holder_of(&dialler).unwrap_or(to);
-        if !self.comes_through((from, to), 0, &mut Dice::new(number)) {
+    /// Proxies one connection to node `to` until it closes.
+    fn proxy_connection(self: &Arc<Self>, client: TcpStream, (to, node_addr): (usize, SocketAddr), number: u64) {
+        let from = self.source_node(&client).unwrap_or(to);
+        if !self.apply_fault((from, to), 0, &mut SimRng::new(number)) {
             return;
         }
-        // A node that is down refuses: so does its proxy, by closing.
-        let Ok(node) = TcpStream::connect_timeout(&inside, CONNECT_MAX) else {
+        // If the node is down and refuses the connection, the proxy closes the client's connection.
+        let Ok(node) = TcpStream::connect_timeout(&node_addr, CONNECT_TIMEOUT) else {
             return;
         };
-        let (Ok(there), Ok(back)) = (dialler.try_clone(), node.try_clone()) else {
+        let (Ok(client_reader), Ok(node_reader)) = (client.try_clone(), node.try_clone()) else {
             return;
         };
-        drop((dialler.set_nodelay(true), node.set_nodelay(true)));
+        drop((client.set_nodelay(true), node.set_nodelay(true)));
         let links = self.clone();
-        let upwards = std::thread::spawn(move || links.pump(there, node, (from, to), Dice::new(number * 2)));
-        self.pump(back, dialler, (to, from), Dice::new(number * 2 + 1));
-        drop(upwards.join());
+        let upstream = std::thread::spawn(move || links.pump(client_reader, node, (from, to), SimRng::new(number * 2)));
+        self.pump(node_reader, client, (to, from), SimRng::new(number * 2 + 1));
+        drop(upstream.join());
     }
 
-    /// Carries bytes one way until the end.
-    fn pump(&self, mut from: TcpStream, mut to: TcpStream, way: (usize, usize), mut dice: Dice) {
-        let mut piece = vec![0; PROXY_PIECE_BYTES];
+    /// Forwards bytes in one direction until the connection closes.
+    fn pump(&self, mut from: TcpStream, mut to: TcpStream, link: (usize, usize), mut rng: SimRng) {
+        let mut chunk = vec![0; PROXY_CHUNK_BYTES];
         loop {
-            let read = from.read(&mut piece).unwrap_or(0);
-            // The end of a connection too is heard only where something comes through.
-            if !self.comes_through(way, read, &mut dice) {
+            let read = from.read(&mut chunk).unwrap_or(0);
+            // EOF is subject to the link fault too.
+            if !self.apply_fault(link, read, &mut rng) {
                 drop((from.shutdown(Shutdown::Both), to.shutdown(Shutdown::Both)));
                 return;
             }
-            let sent = piece.get(..read).filter(|bytes| !bytes.is_empty());
+            let sent = chunk.get(..read).filter(|bytes| !bytes.is_empty());
             if sent.is_none_or(|bytes| to.write_all(bytes).is_err()) {
                 drop((from.shutdown(Shutdown::Read), to.shutdown(Shutdown::Write)));
                 return;
@@ -157,42 +159,43 @@ impl Links {
         }
     }
 
-    /// Waits as the trouble of this way wants it for so many bytes; false where the connection breaks of it.
-    fn comes_through(&self, way: (usize, usize), bytes: usize, dice: &mut Dice) -> bool {
-        if way.0 == way.1 {
+    /// Blocks for as long as the link's fault delays a chunk of `bytes` bytes. Returns `false` if the fault breaks the
+    /// connection.
+    fn apply_fault(&self, link: (usize, usize), bytes: usize, rng: &mut SimRng) -> bool {
+        if link.0 == link.1 {
             return true;
         }
-        if self.trouble(way).is_some() {
-            self.met.fetch_add(1, Ordering::Relaxed);
+        if self.fault(link).is_some() {
+            self.hits.fetch_add(1, Ordering::Relaxed);
         }
-        while self.trouble(way) == Some(Trouble::Cut) {
-            std::thread::sleep(PROXY_LOOK_EVERY);
+        while self.fault(link) == Some(LinkFault::Cut) {
+            std::thread::sleep(PROXY_POLL_INTERVAL);
         }
-        match self.trouble(way) {
-            Some(Trouble::Loss(percent)) => {
-                // A packet that is sent again may be lost again; each time it waits twice as long.
-                let mut wait = RESEND_AFTER;
-                while bytes > 0 && dice.below(100) < percent {
-                    if dice.below(100) < BROKEN_OF_HUNDRED {
+        match self.fault(link) {
+            Some(LinkFault::Loss(percent)) => {
+                // A retransmitted packet can be lost again, and the timeout doubles each time.
+                let mut wait = RETRANSMIT_DELAY;
+                while bytes > 0 && rng.below(100) < percent {
+                    if rng.below(100) < DISCONNECT_PERCENT {
                         return false;
                     }
                     std::thread::sleep(wait);
                     wait *= 2;
                 }
             }
-            Some(Trouble::Slow(rate)) => {
+            Some(LinkFault::Throttle(rate)) => {
                 let seconds = bytes as f64 / rate.max(1) as f64;
                 std::thread::sleep(Duration::from_secs_f64(seconds));
             }
-            // What comes meanwhile waits with the next piece.
-            Some(Trouble::Late(millis)) => std::thread::sleep(Duration::from_millis(millis)),
-            Some(Trouble::Cut) | None => {}
+            // Data that arrives during the delay waits with the next chunk.
+            Some(LinkFault::Delay(millis)) => std::thread::sleep(Duration::from_millis(millis)),
+            Some(LinkFault::Cut) | None => {}
         }
         true
     }
 
-    /// The node whose process holds the other end of this connection; none for a process that is no node.
-    fn holder_of(&self, stream: &TcpStream) -> Option<usize> {
+    /// Returns the node whose process owns the other end of the connection, or `None` if that process is not a node.
+    fn source_node(&self, stream: &TcpStream) -> Option<usize> {
         let (SocketAddr::V4(theirs), SocketAddr::V4(ours)) = (stream.peer_addr().ok()?, stream.local_addr().ok()?)
         else {
             return None;
@@ -200,24 +203,29 @@ impl Links {
         let table = std::fs::read_to_string("/proc/net/tcp").ok()?;
         let socket = format!("socket:[{}]", inode(&table, theirs, ours)?);
         let processes = locked(&self.processes).clone();
-        let holds = |pid: u32| {
+        let owns_socket = |pid: u32| {
             let handles = std::fs::read_dir(format!("/proc/{pid}/fd"))
                 .into_iter()
                 .flatten()
                 .flatten();
-            let mut named = handles.filter_map(|handle| std::fs::read_link(handle.path()).ok());
-            named.any(|name| name.to_str() == Some(&socket))
+            let mut targets = handles.filter_map(|handle| std::fs::read_link(handle.path()).ok());
+            targets.any(|name| name.to_str() == Some(&socket))
         };
-        processes.into_iter().find(|(_, pid)| holds(*pid)).map(|(at, _)| at)
+        processes
+            .into_iter()
+            .find(|(_, pid)| owns_socket(*pid))
+            .map(|(index, _)| index)
     }
 }
 
-/// The inode of the socket with these two ends, out of `/proc/net/tcp`.
+/// Looks up the inode of the socket with the given endpoints in the contents of `/proc/net/tcp`.
 fn inode(table: &str, local: SocketAddrV4, remote: SocketAddrV4) -> Option<u64> {
-    let shown = |end: SocketAddrV4| format!("{:08X}:{:04X}", u32::from_le_bytes(end.ip().octets()), end.port());
-    let (local, remote) = (shown(local), shown(remote));
+    let format_addr =
+        |addr: SocketAddrV4| format!("{:08X}:{:04X}", u32::from_le_bytes(addr.ip().octets()), addr.port());
+    let (local, remote) = (format_addr(local), format_addr(remote));
     let mut lines = table.lines().map(|line| line.split_whitespace().collect::<Vec<_>>());
-    let line = lines.find(|words| words.get(1) == Some(&local.as_str()) && words.get(2) == Some(&remote.as_str()))?;
+    let line =
+        lines.find(|fields| fields.get(1) == Some(&local.as_str()) && fields.get(2) == Some(&remote.as_str()))?;
     line.get(9)?.parse().ok()
 }
 
@@ -226,10 +234,10 @@ mod tests {
     use super::*;
     use std::time::Instant;
 
-    /// A node that sends back what it gets, and a way to it through its proxy; this process dials as node 1.
-    fn echo(at: usize) -> (Loopback, TcpStream) {
+    /// Starts an echo server as node `index` and connects to it through its proxy. This process acts as node 1.
+    fn echo(index: usize) -> (Loopback, TcpStream) {
         let loopback = Loopback::default();
-        let listener = TcpListener::bind(loopback.inside(at)).unwrap();
+        let listener = TcpListener::bind(loopback.listen_address(index)).unwrap();
         std::thread::spawn(move || {
             for stream in listener.incoming().flatten() {
                 let (mut from, mut to) = (stream.try_clone().unwrap(), stream);
@@ -237,13 +245,13 @@ mod tests {
             }
         });
         locked(&loopback.links.processes).insert(1, std::process::id());
-        loopback.started(at, 0).unwrap();
-        let stream = TcpStream::connect(loopback.outside(at)).unwrap();
+        loopback.register_process(index, 0).unwrap();
+        let stream = TcpStream::connect(loopback.proxy_address(index)).unwrap();
         (loopback, stream)
     }
 
-    fn answer(stream: &mut TcpStream, within: Duration) -> Option<Vec<u8>> {
-        stream.set_read_timeout(Some(within)).unwrap();
+    fn read_echo(stream: &mut TcpStream, timeout: Duration) -> Option<Vec<u8>> {
+        stream.set_read_timeout(Some(timeout)).unwrap();
         let mut bytes = vec![0; 5];
         stream.read_exact(&mut bytes).ok().map(|()| bytes)
     }
@@ -252,70 +260,70 @@ mod tests {
     const LONG: Duration = Duration::from_secs(60);
 
     #[test]
-    fn a_cut_holds_back_what_is_sent_one_way_until_it_is_healed() {
-        for (at, way) in [(20, (1, 20)), (21, (21, 1))] {
-            let (loopback, mut stream) = echo(at);
+    fn cut_blocks_one_direction_until_healed() {
+        for (index, link) in [(20, (1, 20)), (21, (21, 1))] {
+            let (loopback, mut stream) = echo(index);
             stream.write_all(b"first").unwrap();
-            assert_eq!(answer(&mut stream, LONG).unwrap(), b"first");
-            loopback.trouble(way.0, way.1, Trouble::Cut);
+            assert_eq!(read_echo(&mut stream, LONG).unwrap(), b"first");
+            loopback.set_link_fault(link.0, link.1, LinkFault::Cut);
             stream.write_all(b"other").unwrap();
             let sent = Instant::now();
-            while loopback.links.met.load(Ordering::Relaxed) == 0 {
-                assert!(sent.elapsed() < LONG, "{way:?}: it does not come to the cut");
-                std::thread::sleep(PROXY_LOOK_EVERY);
+            while loopback.links.hits.load(Ordering::Relaxed) == 0 {
+                assert!(sent.elapsed() < LONG, "{link:?}: the data never reached the cut link");
+                std::thread::sleep(PROXY_POLL_INTERVAL);
             }
-            assert_eq!(answer(&mut stream, SHORT), None, "{way:?}");
-            assert_ne!(loopback.heal(), 0, "{way:?}");
-            assert_eq!(answer(&mut stream, LONG).unwrap(), b"other", "{way:?}");
+            assert_eq!(read_echo(&mut stream, SHORT), None, "{link:?}");
+            assert_ne!(loopback.heal(), 0, "{link:?}");
+            assert_eq!(read_echo(&mut stream, LONG).unwrap(), b"other", "{link:?}");
         }
     }
 
     #[test]
-    fn the_link_of_another_node_troubles_nobody_here() {
+    fn fault_on_other_link_has_no_effect() {
         let (loopback, mut stream) = echo(22);
-        loopback.trouble(2, 22, Trouble::Cut);
-        loopback.trouble(22, 2, Trouble::Cut);
+        loopback.set_link_fault(2, 22, LinkFault::Cut);
+        loopback.set_link_fault(22, 2, LinkFault::Cut);
         stream.write_all(b"first").unwrap();
-        assert_eq!(answer(&mut stream, LONG).unwrap(), b"first");
+        assert_eq!(read_echo(&mut stream, LONG).unwrap(), b"first");
         assert_eq!(loopback.heal(), 0);
     }
 
     #[test]
-    fn a_slow_link_takes_its_time() {
+    fn throttled_link_limits_bandwidth() {
         let (loopback, mut stream) = echo(23);
-        loopback.trouble(1, 23, Trouble::Slow(10));
-        let begun = Instant::now();
+        loopback.set_link_fault(1, 23, LinkFault::Throttle(10));
+        let start = Instant::now();
         stream.write_all(b"first").unwrap();
-        assert_eq!(answer(&mut stream, LONG).unwrap(), b"first");
-        assert!(begun.elapsed() >= Duration::from_millis(500), "{:?}", begun.elapsed());
+        assert_eq!(read_echo(&mut stream, LONG).unwrap(), b"first");
+        assert!(start.elapsed() >= Duration::from_millis(500), "{:?}", start.elapsed());
     }
 
     #[test]
-    fn what_is_lost_on_a_link_comes_as_late_as_a_packet_that_is_sent_again() {
+    fn lost_packet_arrives_after_retransmit_delay() {
         let (loopback, mut stream) = echo(25);
-        loopback.trouble(1, 25, Trouble::Loss(40));
-        let begun = Instant::now();
-        // The dice of the first connection take the third.
+        loopback.set_link_fault(1, 25, LinkFault::Loss(40));
+        let start = Instant::now();
+        // With the first connection's RNG seed, the third chunk is lost.
         for _ in 0..3 {
             stream.write_all(b"first").unwrap();
-            assert_eq!(answer(&mut stream, LONG).unwrap(), b"first");
+            assert_eq!(read_echo(&mut stream, LONG).unwrap(), b"first");
         }
-        assert!(begun.elapsed() >= RESEND_AFTER, "{:?}", begun.elapsed());
+        assert!(start.elapsed() >= RETRANSMIT_DELAY, "{:?}", start.elapsed());
     }
 
     #[test]
-    fn a_late_link_holds_each_answer_back_both_ways() {
+    fn delay_applies_in_both_directions() {
         let (loopback, mut stream) = echo(24);
-        loopback.trouble(1, 24, Trouble::Late(150));
-        loopback.trouble(24, 1, Trouble::Late(150));
-        let begun = Instant::now();
+        loopback.set_link_fault(1, 24, LinkFault::Delay(150));
+        loopback.set_link_fault(24, 1, LinkFault::Delay(150));
+        let start = Instant::now();
         stream.write_all(b"first").unwrap();
-        assert_eq!(answer(&mut stream, LONG).unwrap(), b"first");
-        assert!(begun.elapsed() >= Duration::from_millis(300), "{:?}", begun.elapsed());
+        assert_eq!(read_echo(&mut stream, LONG).unwrap(), b"first");
+        assert!(start.elapsed() >= Duration::from_millis(300), "{:?}", start.elapsed());
     }
 
     #[test]
-    fn a_socket_is_found_in_the_table_of_the_kernel() {
+    fn finds_socket_inode_in_proc_net_tcp() {
         let table = "  sl  local_address rem_address   st tx_queue rx_queue tr tm->when retrnsmt   uid  timeout inode\n   \
                      0: 0100007F:9C40 0201587F:1CE9 01 00000000:00000000 00:00000000 00000000     0        0 4711 1 0 20 4 \
                      30 10 -1\n";

@@ -1,6 +1,4 @@
-//! The machines of a run with a cluster on them, made as an administrator makes it, and the load's way in.
-//!
-//! What is done to them is left to `run`.
+//! Sets up a cluster on virtual machines the way an administrator would, and creates the workload's account.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -10,143 +8,144 @@ use argosy_cluster::harness_error;
 use argosy_cluster::sim::HarnessError;
 use serde_json::{Value, json};
 
-use super::guest::{self, Image};
-use super::limits::{BOOT_MAX, FORGETS, LOOK_MAX};
-use super::machine::{Machine, Make, Place};
-use super::run::{Asked, Planted};
-use crate::live::api::Api;
-use crate::live::cluster::{ACCOUNT, make_key};
-use crate::live::faults::netns::Spaces;
+use super::guest::{self, BootImage};
+use super::limits::{BOOT_TIMEOUT, FORGETFUL_FLUSH_LAG, REQUEST_TIMEOUT};
+use super::machine::{Machine, MachineConfig, NodeSetup};
+use super::run::{PowerCutBug, PowerCutConfig};
+use crate::live::api::AdminClient;
+use crate::live::cluster::{ACCOUNT, generate_key};
+use crate::live::faults::netns::Namespaces;
 use crate::live::limits::ADMIN_PORT;
-use crate::live::workload::files::Files;
+use crate::live::workload::files::FileWorkload;
 
-/// Some machines, each with a node and a storage of its own.
-pub struct Bench {
-    /// All machines.
+/// A set of virtual machines, each with one node and a private storage.
+pub struct VmCluster {
+    /// The virtual machines.
     pub machines: Vec<Machine>,
-    /// The admin API of each.
-    pub apis: Vec<Api>,
-    /// The files of each: no two share a storage.
-    pub files: Vec<Files>,
+    /// Admin API client for each machine.
+    pub apis: Vec<AdminClient>,
+    /// File workload for each machine. Machines do not share a storage.
+    pub files: Vec<FileWorkload>,
     token: String,
-    // Behind the machines: their links end first.
-    spaces: Spaces,
+    // Declared after `machines`, so that their network links are dropped first.
+    namespaces: Namespaces,
 }
 
-impl Bench {
-    /// Makes them, and waits until all are ready.
+impl VmCluster {
+    /// Creates and boots the machines, and waits until all nodes are ready.
     ///
     /// # Errors
-    /// The step that failed.
-    pub fn start(asked: &Asked) -> Result<Self, HarnessError> {
-        let image = guest::image(&asked.program, asked.kernel.as_deref(), &asked.folder)?;
-        let mut bench = Self {
+    /// Fails if any setup step fails.
+    pub fn start(config: &PowerCutConfig) -> Result<Self, HarnessError> {
+        let image = guest::build_image(&config.program, config.kernel.as_deref(), &config.folder)?;
+        let mut cluster = Self {
             machines: Vec::new(),
             apis: Vec::new(),
             files: Vec::new(),
             token: String::new(),
-            spaces: Spaces::new()?,
+            namespaces: Namespaces::new()?,
         };
-        let key = asked.folder.join("key");
-        make_key(&key)?;
-        for at in 0..asked.nodes {
-            bench.add(at, asked, &image)?;
+        let key = config.folder.join("key");
+        generate_key(&key)?;
+        for index in 0..config.nodes {
+            cluster.add(index, config, &image)?;
         }
-        bench.wait_voters()?;
-        let durability = match asked.planted {
-            Some(Planted::RelaxedStorage) => "relaxed",
+        cluster.wait_voters()?;
+        let durability = match config.injected_bug {
+            Some(PowerCutBug::RelaxedStorage) => "relaxed",
             _ => "strict",
         };
         let storage = json!({"root": "/disk/files", "reserve": 0, "durability": durability});
-        bench.put("/api/v1/storages/files", &storage)?;
+        cluster.put("/api/v1/storages/files", &storage)?;
         let account = json!({
             "enabled": true,
             "keys": [{"key": public_key(&key)?}],
             "home": {"storage": "files", "folder": format!("/{ACCOUNT}")},
         });
-        bench.put(&format!("/api/v1/accounts/{ACCOUNT}?wait=enforced"), &account)?;
-        for machine in &bench.machines {
-            let files = Files::new(vec![machine.address], asked.folder.clone(), key.clone());
-            bench.files.push(files);
+        cluster.put(&format!("/api/v1/accounts/{ACCOUNT}?wait=enforced"), &account)?;
+        for machine in &cluster.machines {
+            let files = FileWorkload::new(vec![machine.address], config.folder.clone(), key.clone());
+            cluster.files.push(files);
         }
-        Ok(bench)
+        Ok(cluster)
     }
 
-    fn add(&mut self, at: usize, asked: &Asked, image: &Image) -> Result<(), HarnessError> {
-        let make = match at {
-            0 => Make::Init,
-            _ => Make::Join(self.join_token()?),
+    fn add(&mut self, index: usize, config: &PowerCutConfig, image: &BootImage) -> Result<(), HarnessError> {
+        let setup = match index {
+            0 => NodeSetup::Init,
+            _ => NodeSetup::Join(self.join_token()?),
         };
-        let forgets = (asked.planted == Some(Planted::ForgetfulDisk)).then_some(FORGETS);
-        let place = Place {
-            name: &format!("n{}", at + 1),
-            address: self.spaces.address(at),
-            bridge: self.spaces.bridge(),
-            folder: &asked.folder,
-            accelerator: &asked.accelerator,
+        let flush_lag = (config.injected_bug == Some(PowerCutBug::ForgetfulDisk)).then_some(FORGETFUL_FLUSH_LAG);
+        let machine_config = MachineConfig {
+            name: &format!("n{}", index + 1),
+            address: self.namespaces.address(index),
+            bridge: self.namespaces.bridge(),
+            folder: &config.folder,
+            accelerator: &config.accelerator,
         };
-        let mut machine = Machine::new(&place, image, forgets)?;
-        machine.power_on(&make, false)?;
+        let mut machine = Machine::new(&machine_config, image, flush_lag)?;
+        machine.power_on(&setup, false)?;
         self.machines.push(machine);
-        self.eventually(at, "makes its node", |bench| {
-            let said = bench.machines[at].said();
-            said.contains("GUEST made")
+        self.wait_until(index, "create its node", |cluster| {
+            let output = cluster.machines[index].console_output();
+            output
+                .contains("GUEST made")
                 .then_some(())
-                .ok_or_else(|| last_lines(&said).into())
+                .ok_or_else(|| last_lines(&output).into())
         })?;
-        let said = self.machines[at].said();
-        if at == 0 {
-            let token = said.lines().find_map(|line| line.trim().strip_prefix("token: "));
+        let output = self.machines[index].console_output();
+        if index == 0 {
+            let token = output.lines().find_map(|line| line.trim().strip_prefix("token: "));
             self.token = token.ok_or("`argosy init` printed no token")?.trim().to_owned();
-            let authority = authority(&said).ok_or("the first machine told no authority")?;
-            let file = asked.folder.join("ca.crt");
-            std::fs::write(&file, authority).map_err(|error| harness_error!("{}: {error}", file.display()))?;
+            let ca_pem = extract_ca_certificate(&output).ok_or("the first machine printed no CA certificate")?;
+            let file = config.folder.join("ca.crt");
+            std::fs::write(&file, ca_pem).map_err(|error| harness_error!("{}: {error}", file.display()))?;
         }
-        let address = SocketAddr::from((self.machines[at].address, ADMIN_PORT));
-        let api = Api::new(address, &asked.folder.join("ca.crt"), &self.token)?;
+        let address = SocketAddr::from((self.machines[index].address, ADMIN_PORT));
+        let api = AdminClient::new(address, &config.folder.join("ca.crt"), &self.token)?;
         self.apis.push(api);
-        self.wait_ready(at).map(drop)
+        self.wait_ready(index).map(drop)
     }
 
-    /// Waits until node `at` says that it is ready; answers how long that took.
+    /// Waits until node `index` reports ready, and returns the time that took.
     ///
     /// # Errors
-    /// It does not, in time.
-    pub fn wait_ready(&mut self, at: usize) -> Result<Duration, HarnessError> {
-        self.eventually(at, "is ready", |bench| {
-            bench.apis[at].get("/health/ready", LOOK_MAX).map(drop)
+    /// Fails if the node exits or is not ready in time.
+    pub fn wait_ready(&mut self, index: usize) -> Result<Duration, HarnessError> {
+        self.wait_until(index, "become ready", |cluster| {
+            cluster.apis[index].get("/health/ready", REQUEST_TIMEOUT).map(drop)
         })
     }
 
     fn wait_voters(&mut self) -> Result<(), HarnessError> {
         let count = self.machines.len();
-        let waited = self.eventually(0, "has all voters", |bench| {
-            let status = bench.apis[0].get("/api/v1/status", LOOK_MAX)?.to_string();
+        let result = self.wait_until(0, "report all voters", |cluster| {
+            let status = cluster.apis[0].get("/api/v1/status", REQUEST_TIMEOUT)?.to_string();
             let voters = status.matches("\"voter\":true").count();
             (voters == count).then_some(()).ok_or(status.into())
         });
-        waited.map(drop)
+        result.map(drop)
     }
 
-    fn eventually(
+    fn wait_until(
         &mut self,
-        at: usize,
-        what: &str,
-        mut done: impl FnMut(&Self) -> Result<(), HarnessError>,
+        index: usize,
+        goal: &str,
+        mut condition: impl FnMut(&Self) -> Result<(), HarnessError>,
     ) -> Result<Duration, HarnessError> {
-        let begun = Instant::now();
+        let started = Instant::now();
         loop {
-            let error = match done(self) {
-                Ok(()) => return Ok(begun.elapsed()),
+            let error = match condition(self) {
+                Ok(()) => return Ok(started.elapsed()),
                 Err(error) => error,
             };
-            let machine = &mut self.machines[at];
-            let said = machine.said();
-            let dead = machine.has_ended() || gave_up(&said);
-            if dead || begun.elapsed() > BOOT_MAX {
-                let tail = last_lines(&said);
+            let machine = &mut self.machines[index];
+            let output = machine.console_output();
+            let failed = machine.has_exited() || guest_failed(&output);
+            if failed || started.elapsed() > BOOT_TIMEOUT {
+                let tail = last_lines(&output);
                 return Err(harness_error!(
-                    "{} {what}: not so: {error}; it said:\n{tail}",
+                    "{} failed to {goal}: {error}; console output:\n{tail}",
                     machine.name
                 ));
             }
@@ -155,52 +154,52 @@ impl Bench {
     }
 
     fn join_token(&self) -> Result<String, HarnessError> {
-        let asked = self.apis[0].ask("POST", "/api/v1/join-tokens", &[], None, LOOK_MAX);
-        let answer = asked.map_err(HarnessError::new)?;
-        let token = answer.body["token"].as_str();
+        let result = self.apis[0].request("POST", "/api/v1/join-tokens", &[], None, REQUEST_TIMEOUT);
+        let response = result.map_err(HarnessError::new)?;
+        let token = response.body["token"].as_str();
         token
             .map(str::to_owned)
-            .ok_or(harness_error!("no join token: {}", answer.body))
+            .ok_or(harness_error!("no join token in the response: {}", response.body))
     }
 
     fn put(&self, path: &str, spec: &Value) -> Result<(), HarnessError> {
         let body = json!({ "spec": spec });
-        let asked = self.apis[0].ask("PUT", path, &[], Some(&body), LOOK_MAX);
-        let answer = asked.map_err(HarnessError::new)?;
-        match answer.status {
+        let result = self.apis[0].request("PUT", path, &[], Some(&body), REQUEST_TIMEOUT);
+        let response = result.map_err(HarnessError::new)?;
+        match response.status {
             200..300 => Ok(()),
-            status => Err(harness_error!("PUT {path}: {status} {}", answer.body)),
+            status => Err(harness_error!("PUT {path}: {status} {}", response.body)),
         }
     }
 }
 
-/// What was said since the power came on last.
-pub fn since_power_on(said: &str) -> &str {
-    said.rfind("GUEST up").map_or("", |at| &said[at..])
+/// Returns the console output since the last boot.
+pub fn since_power_on(output: &str) -> &str {
+    output.rfind("GUEST up").map_or("", |offset| &output[offset..])
 }
 
-/// Whether nothing more is to be waited for.
-fn gave_up(said: &str) -> bool {
-    let now = since_power_on(said);
-    now.contains("GUEST cannot mount") || now.contains("GUEST node ended")
+/// Returns `true` if, since the last boot, the guest failed to mount its disk or the node exited.
+fn guest_failed(output: &str) -> bool {
+    let current_boot = since_power_on(output);
+    current_boot.contains("GUEST cannot mount") || current_boot.contains("GUEST node ended")
 }
 
-fn last_lines(said: &str) -> String {
-    let lines: Vec<&str> = said.lines().rev().take(12).collect();
+fn last_lines(output: &str) -> String {
+    let lines: Vec<&str> = output.lines().rev().take(12).collect();
     lines.into_iter().rev().collect::<Vec<_>>().join("\n")
 }
 
-/// The certificate between the words of the guest's script.
-fn authority(said: &str) -> Option<String> {
-    let (_, behind) = said.split_once("GUEST authority")?;
-    let (between, _) = behind.split_once("GUEST made")?;
-    Some(between.replace('\r', "").trim().to_owned() + "\n")
+/// Extracts the CA certificate that the guest script prints between two marker lines.
+fn extract_ca_certificate(output: &str) -> Option<String> {
+    let (_, rest) = output.split_once("GUEST authority")?;
+    let (pem, _) = rest.split_once("GUEST made")?;
+    Some(pem.replace('\r', "").trim().to_owned() + "\n")
 }
 
 fn public_key(key: &Path) -> Result<String, HarnessError> {
     let file: PathBuf = key.with_extension("pub");
-    let read = std::fs::read_to_string(&file).map_err(|error| harness_error!("{}: {error}", file.display()))?;
-    Ok(read.trim().to_owned())
+    let contents = std::fs::read_to_string(&file).map_err(|error| harness_error!("{}: {error}", file.display()))?;
+    Ok(contents.trim().to_owned())
 }
 
 #[cfg(test)]
@@ -208,16 +207,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_authority_is_found_in_what_a_serial_line_makes_of_it() {
-        let said = "token: x\r\nGUEST authority\r\n-----BEGIN\r\nabc\r\n-----END\r\nGUEST made\r\n";
-        assert_eq!(authority(said).unwrap(), "-----BEGIN\nabc\n-----END\n");
-        assert_eq!(authority("GUEST made"), None);
+    fn extracts_ca_certificate_from_console_output() {
+        let output = "token: x\r\nGUEST authority\r\n-----BEGIN\r\nabc\r\n-----END\r\nGUEST made\r\n";
+        assert_eq!(extract_ca_certificate(output).unwrap(), "-----BEGIN\nabc\n-----END\n");
+        assert_eq!(extract_ca_certificate("GUEST made"), None);
     }
 
     #[test]
-    fn only_what_was_said_since_the_last_start_is_held_against_a_machine() {
-        assert!(gave_up("GUEST up after 5 s\nGUEST node ended with 1"));
-        assert!(!gave_up(
+    fn ignores_failures_before_last_boot() {
+        assert!(guest_failed("GUEST up after 5 s\nGUEST node ended with 1"));
+        assert!(!guest_failed(
             "GUEST up after 5 s\nGUEST node ended with 1\nGUEST up after 5 s\n"
         ));
     }

@@ -1,6 +1,4 @@
-//! A virtual machine: QEMU, a disk that may forget, an address on the run's network.
-//!
-//! When it is cut is left to `run`.
+//! A QEMU virtual machine with a lossy disk and an address on the test network.
 
 use std::os::unix::fs::PermissionsExt;
 use std::os::unix::net::UnixListener;
@@ -12,35 +10,35 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use argosy_cluster::harness_error;
-use argosy_cluster::sim::{Dice, HarnessError};
+use argosy_cluster::sim::{HarnessError, SimRng};
 use parking_lot::{Mutex, MutexGuard};
 
-use super::disk::{Disk, Loss, Lost};
-use super::guest::Image;
-use super::limits::{DISK_BYTES, DISK_OPENED_MAX, MEMORY_MIB};
+use super::disk::{Disk, LossMode, LossStats};
+use super::guest::BootImage;
+use super::limits::{DISK_BYTES, DISK_CONNECT_TIMEOUT, MEMORY_MIB};
 use super::nbd;
-use crate::live::faults::net::{apart, run};
+use crate::live::faults::net::{isolated_command, run_command};
 
-/// What a machine does with a disk on which no node lives.
+/// How the guest creates its node if the disk does not contain one yet.
 #[derive(Debug, Clone)]
-pub enum Make {
-    /// Begins a cluster.
+pub enum NodeSetup {
+    /// Initializes a new cluster.
     Init,
-    /// Joins one, with this token.
+    /// Joins an existing cluster with the given join token.
     Join(String),
 }
 
-/// A machine, running or without power.
+/// A virtual machine, either running or powered off.
 pub struct Machine {
-    /// `n1` and so on.
+    /// Node name, such as `n1`.
     pub name: String,
-    /// Its address.
+    /// IP address of the guest.
     pub address: std::net::Ipv4Addr,
-    /// What it and its node said.
+    /// Path of the serial console log, which includes the node's output.
     pub log: PathBuf,
-    image: Image,
+    image: BootImage,
     tap: String,
-    link: PathBuf,
+    link_script: PathBuf,
     accelerator: String,
     folder: PathBuf,
     disk: Arc<Mutex<Disk>>,
@@ -49,99 +47,104 @@ pub struct Machine {
 
 struct Running {
     qemu: Child,
-    over: Arc<AtomicBool>,
-    served: JoinHandle<()>,
+    stop: Arc<AtomicBool>,
+    nbd_thread: JoinHandle<()>,
 }
 
-/// Where a machine lives and what it starts from.
-pub struct Place<'a> {
-    /// `n1` and so on.
+/// Configuration of a virtual machine.
+pub struct MachineConfig<'a> {
+    /// Node name, such as `n1`.
     pub name: &'a str,
-    /// Its address.
+    /// IP address of the guest.
     pub address: std::net::Ipv4Addr,
-    /// The bridge that it is on.
+    /// Name of the network bridge to attach to.
     pub bridge: &'a str,
-    /// For its log, its disk's socket.
+    /// Directory for the console log and the NBD socket.
     pub folder: &'a Path,
-    /// QEMU's accelerator: `tcg`, or `kvm` where the machine has it.
+    /// QEMU accelerator: `tcg`, or `kvm` if the host supports it.
     pub accelerator: &'a str,
 }
 
 impl Machine {
-    /// A machine without power, with an empty file system on its disk.
+    /// Creates a powered-off machine with an empty ext4 file system on its disk.
     ///
     /// # Errors
-    /// The step that failed.
-    pub fn new(place: &Place<'_>, image: &Image, forgets: Option<Duration>) -> Result<Self, HarnessError> {
-        let fresh = place.folder.join(format!("{}.fresh", place.name));
-        let path = fresh.display().to_string();
-        let file = std::fs::File::create(&fresh).map_err(|error| harness_error!("{path}: {error}"))?;
+    /// Fails if the disk or the network script cannot be created.
+    pub fn new(
+        config: &MachineConfig<'_>,
+        image: &BootImage,
+        flush_lag: Option<Duration>,
+    ) -> Result<Self, HarnessError> {
+        let disk_image = config.folder.join(format!("{}.fresh", config.name));
+        let path = disk_image.display().to_string();
+        let file = std::fs::File::create(&disk_image).map_err(|error| harness_error!("{path}: {error}"))?;
         file.set_len(DISK_BYTES)
             .map_err(|error| harness_error!("{path}: {error}"))?;
-        run(&["mkfs.ext4", "-q", "-F", "-E", "nodiscard,lazy_itable_init=1", &path])?;
-        let disk = Disk::load(&fresh, forgets)?;
-        std::fs::remove_file(&fresh).map_err(|error| harness_error!("{path}: {error}"))?;
-        // QEMU makes its link itself, so that nothing is left of it: this puts it on the bridge.
-        let link = place.folder.join("link-up");
-        let script = format!("#!/bin/sh\nexec ip link set \"$1\" master {} up\n", place.bridge);
-        std::fs::write(&link, script)
-            .and_then(|()| std::fs::set_permissions(&link, std::fs::Permissions::from_mode(0o755)))
-            .map_err(|error| harness_error!("{}: {error}", link.display()))?;
+        run_command(&["mkfs.ext4", "-q", "-F", "-E", "nodiscard,lazy_itable_init=1", &path])?;
+        let disk = Disk::load(&disk_image, flush_lag)?;
+        std::fs::remove_file(&disk_image).map_err(|error| harness_error!("{path}: {error}"))?;
+        // QEMU creates the tap device itself, so the device disappears when QEMU exits. This script attaches it to the
+        // bridge.
+        let link_script = config.folder.join("link-up");
+        let script = format!("#!/bin/sh\nexec ip link set \"$1\" master {} up\n", config.bridge);
+        std::fs::write(&link_script, script)
+            .and_then(|()| std::fs::set_permissions(&link_script, std::fs::Permissions::from_mode(0o755)))
+            .map_err(|error| harness_error!("{}: {error}", link_script.display()))?;
         Ok(Self {
-            name: place.name.to_owned(),
-            address: place.address,
-            log: place.folder.join(format!("{}.log", place.name)),
+            name: config.name.to_owned(),
+            address: config.address,
+            log: config.folder.join(format!("{}.log", config.name)),
             image: image.clone(),
-            tap: format!("{}{}", place.bridge, place.name),
-            link,
-            accelerator: place.accelerator.to_owned(),
-            folder: place.folder.to_owned(),
+            tap: format!("{}{}", config.bridge, config.name),
+            link_script,
+            accelerator: config.accelerator.to_owned(),
+            folder: config.folder.to_owned(),
             disk: Arc::new(Mutex::new(disk)),
             running: None,
         })
     }
 
-    /// Its disk.
+    /// Locks and returns the disk.
     pub fn disk(&self) -> MutexGuard<'_, Disk> {
         self.disk.lock()
     }
 
-    /// What it said so far.
-    pub fn said(&self) -> String {
+    /// Returns the console output so far.
+    pub fn console_output(&self) -> String {
         String::from_utf8_lossy(&std::fs::read(&self.log).unwrap_or_default()).into_owned()
     }
 
-    /// Turns the power on. With `eager` its kernel writes soon what nobody synced.
+    /// Boots the machine. With `eager`, the guest kernel writes back dirty pages quickly.
     ///
     /// # Errors
-    /// The step that failed.
-    pub fn power_on(&mut self, make: &Make, eager: bool) -> Result<(), HarnessError> {
+    /// Fails if the NBD socket cannot be bound or QEMU cannot be started.
+    pub fn power_on(&mut self, setup: &NodeSetup, eager: bool) -> Result<(), HarnessError> {
         let socket = self.folder.join(format!("{}.disk", self.name));
         drop(std::fs::remove_file(&socket));
         let listener = UnixListener::bind(&socket).map_err(|error| harness_error!("{}: {error}", socket.display()))?;
-        let told = |error: std::io::Error| harness_error!("{}: {error}", self.name);
-        listener.set_nonblocking(true).map_err(told)?;
-        let qemu = self.qemu(&socket, make, eager).spawn().map_err(told)?;
-        let over = Arc::new(AtomicBool::new(false));
-        let (disk, ended) = (self.disk.clone(), over.clone());
-        let served = std::thread::spawn(move || serve(&listener, &disk, &ended));
-        self.running = Some(Running { qemu, over, served });
+        let with_context = |error: std::io::Error| harness_error!("{}: {error}", self.name);
+        listener.set_nonblocking(true).map_err(with_context)?;
+        let qemu = self.qemu_command(&socket, setup, eager).spawn().map_err(with_context)?;
+        let stop = Arc::new(AtomicBool::new(false));
+        let (disk, thread_stop) = (self.disk.clone(), stop.clone());
+        let nbd_thread = std::thread::spawn(move || serve(&listener, &disk, &thread_stop));
+        self.running = Some(Running { qemu, stop, nbd_thread });
         Ok(())
     }
 
-    fn qemu(&self, socket: &Path, make: &Make, eager: bool) -> Command {
-        let (verb, token) = match make {
-            Make::Init => ("init", ""),
-            Make::Join(token) => ("join", token.as_str()),
+    fn qemu_command(&self, socket: &Path, setup: &NodeSetup, eager: bool) -> Command {
+        let (subcommand, token) = match setup {
+            NodeSetup::Init => ("init", ""),
+            NodeSetup::Join(token) => ("join", token.as_str()),
         };
-        let words = format!(
-            "console=ttyS0 quiet panic=-1 rdinit=/init NODE={} ADDRESS={} VERB={verb} TOKEN={token} EAGER={}",
+        let kernel_args = format!(
+            "console=ttyS0 quiet panic=-1 rdinit=/init NODE={} ADDRESS={} VERB={subcommand} TOKEN={token} EAGER={}",
             self.name,
             self.address,
             u8::from(eager),
         );
-        let last = self.address.octets()[3];
-        let mut qemu = apart(&["qemu-system-x86_64", "-nodefaults", "-no-user-config"]);
+        let last_octet = self.address.octets()[3];
+        let mut qemu = isolated_command(&["qemu-system-x86_64", "-nodefaults", "-no-user-config"]);
         qemu.args([
             "-display",
             "none",
@@ -157,10 +160,10 @@ impl Machine {
         qemu.arg("-kernel")
             .arg(&self.image.kernel)
             .arg("-initrd")
-            .arg(&self.image.first);
-        qemu.args(["-append", &words]);
-        let log = format!("file,id=said,append=on,path={}", self.log.display());
-        qemu.args(["-chardev", &log, "-serial", "chardev:said"]);
+            .arg(&self.image.initramfs);
+        qemu.args(["-append", &kernel_args]);
+        let log = format!("file,id=console,append=on,path={}", self.log.display());
+        qemu.args(["-chardev", &log, "-serial", "chardev:console"]);
         let disk = format!(
             "driver=nbd,node-name=disk,server.type=unix,server.path={},cache.direct=on,cache.no-flush=off",
             socket.display()
@@ -170,34 +173,34 @@ impl Machine {
         let net = format!(
             "tap,id=net,ifname={},script={},downscript=no",
             self.tap,
-            self.link.display()
+            self.link_script.display()
         );
         qemu.args(["-netdev", &net]);
-        let card = format!("virtio-net-pci,netdev=net,romfile=,mac=52:54:00:87:00:{last:02x}");
-        qemu.args(["-device", &card, "-device", "virtio-rng-pci"]);
+        let nic = format!("virtio-net-pci,netdev=net,romfile=,mac=52:54:00:87:00:{last_octet:02x}");
+        qemu.args(["-device", &nic, "-device", "virtio-rng-pci"]);
         qemu.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::inherit());
         qemu
     }
 
-    /// Whether QEMU ended by itself.
-    pub fn has_ended(&mut self) -> bool {
+    /// Returns `true` if QEMU is no longer running.
+    pub fn has_exited(&mut self) -> bool {
         let running = self.running.as_mut();
         running.is_none_or(|running| !matches!(running.qemu.try_wait(), Ok(None)))
     }
 
-    /// Takes the power away, and nothing more: SIGKILL. All requests that QEMU sent before are served.
+    /// Cuts the power by killing QEMU with SIGKILL. Disk requests that QEMU has already sent are still processed.
     pub fn power_off(&mut self) {
         if let Some(mut running) = self.running.take() {
             drop(running.qemu.kill());
             drop(running.qemu.wait());
-            running.over.store(true, Ordering::Relaxed);
-            drop(running.served.join());
+            running.stop.store(true, Ordering::Relaxed);
+            drop(running.nbd_thread.join());
         }
     }
 
-    /// Decides what is on the disk after the power is gone.
-    pub fn lose(&self, loss: Loss, dice: &mut Dice) -> Lost {
-        self.disk().cut(loss, dice)
+    /// Decides which unflushed writes survive the power cut.
+    pub fn apply_loss(&self, loss_mode: LossMode, rng: &mut SimRng) -> LossStats {
+        self.disk().cut(loss_mode, rng)
     }
 }
 
@@ -207,14 +210,14 @@ impl Drop for Machine {
     }
 }
 
-/// Serves the disk to the one client that comes, until that ends.
-fn serve(listener: &UnixListener, disk: &Mutex<Disk>, over: &AtomicBool) {
-    let until = Instant::now() + DISK_OPENED_MAX;
-    while Instant::now() < until && !over.load(Ordering::Relaxed) {
+/// Accepts one NBD connection and serves the disk until it closes.
+fn serve(listener: &UnixListener, disk: &Mutex<Disk>, stop: &AtomicBool) {
+    let deadline = Instant::now() + DISK_CONNECT_TIMEOUT;
+    while Instant::now() < deadline && !stop.load(Ordering::Relaxed) {
         match listener.accept() {
             Ok((mut stream, _)) => {
                 if stream.set_nonblocking(false).is_ok() {
-                    // A killed client breaks off: that is the point.
+                    // An error is expected here, because killing QEMU breaks the connection.
                     drop(nbd::serve(&mut stream, disk));
                 }
                 return;

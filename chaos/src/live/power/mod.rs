@@ -1,13 +1,15 @@
-//! Power cuts: the real node in virtual machines whose disks keep by chance what nobody flushed. Under load the power
-//! goes, for all machines at once; they start again from their disks, and what was acknowledged must be there.
+//! Power-cut tests. Real nodes run in virtual machines whose disks randomly keep or drop unflushed writes. All machines
+//! lose power at once while under load. They then reboot from their disks, and all acknowledged data must still be
+//! present.
 //!
-//! A killed process loses nothing that it wrote: only a lost page cache and a disk's lost cache show a missing sync.
+//! Killing a process loses none of its writes. A missing sync only shows when the page cache and the disk cache are
+//! lost.
 //!
-//! * `disk`, `nbd`: the disk, and how QEMU reaches it.
-//! * `guest`, `machine`: what is started, and how.
-//! * `cluster`, `workload`: the cluster on the machines, and who uploads.
-//! * `run`, `verify`: load and cuts, and what is judged after each.
-//! * `report`: for a person to read.
+//! * `disk`, `nbd`: the virtual disk and the NBD server that exposes it to QEMU.
+//! * `guest`, `machine`: the boot image and the QEMU process.
+//! * `cluster`, `workload`: cluster setup and the upload workload.
+//! * `run`, `verify`: the loop of load and power cuts, and the checks after each cut.
+//! * `report`: the HTML report.
 
 mod cluster;
 mod disk;
@@ -20,5 +22,5 @@ mod run;
 mod verify;
 mod workload;
 
-pub use disk::{Loss, Lost};
-pub use run::{Asked, Cut, Planted, Verdict, run};
+pub use disk::{LossMode, LossStats};
+pub use run::{PowerCut, PowerCutBug, PowerCutConfig, PowerCutReport, run};

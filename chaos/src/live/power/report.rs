@@ -1,71 +1,77 @@
-//! The report of a seed's power cuts that a person can read: one HTML file without scripts.
+//! Renders the power-cut report for one seed as a single HTML file without scripts.
 
 use argosy_cluster::harness_error;
 use argosy_cluster::sim::HarnessError;
 
-use super::run::{Asked, Verdict};
+use super::run::{PowerCutConfig, PowerCutReport};
 use crate::html;
-use crate::timeline::{Story, told};
+use crate::timeline::{Timeline, render_violations};
 
-/// Writes `report.html` into the run's folder.
+/// Writes `report.html` to the run's directory.
 ///
 /// # Errors
-/// A folder that cannot be written.
-pub fn write(asked: &Asked, verdict: &Verdict) -> Result<(), HarnessError> {
-    let file = asked.folder.join("report.html");
-    std::fs::write(&file, page(asked, verdict)).map_err(|error| harness_error!("{}: {error}", file.display()))
+/// Fails if the file cannot be written.
+pub fn write(config: &PowerCutConfig, report: &PowerCutReport) -> Result<(), HarnessError> {
+    let file = config.folder.join("report.html");
+    std::fs::write(&file, page(config, report)).map_err(|error| harness_error!("{}: {error}", file.display()))
 }
 
-fn page(asked: &Asked, verdict: &Verdict) -> String {
-    let (word, class) = (verdict.word().told(), verdict.word().class());
-    let title = format!("power cuts, seed {}", asked.seed);
+fn page(config: &PowerCutConfig, report: &PowerCutReport) -> String {
+    let (label, class) = (report.verdict().as_str(), report.verdict().css_class());
+    let title = format!("power cuts, seed {}", config.seed);
     let mut text = format!(
-        "<h1>{title}: \
-         <span class={class}>promises {word}</span></h1>\n<p>{} virtual machines; {}.</p>\n",
-        asked.nodes,
-        verdict.summary()
+        "<h1>{title}: <span class={class}>invariants {label}</span></h1>\n<p>{} virtual machines; {}.</p>\n",
+        config.nodes,
+        report.summary()
     );
-    text += &told(&verdict.operations, &verdict.broken, "broken", "");
-    text += &told(&verdict.operations, &verdict.doubtful, "doubtful", "Not judged: ");
-    let story = story(verdict);
-    text += &story.time_line();
-    text += "<h2>Cuts</h2><table><tr><th>cut<th>at<th>not flushed<th>kernel<th>not flushed, in KiB<th>sectors \
-             kept<th>sectors lost<th>uploads<th>changes<th>ready after\n";
-    for cut in &verdict.cuts {
-        let pending: u64 = cut.lost.iter().map(|lost| lost.pending_bytes).sum();
-        let kept: usize = cut.lost.iter().map(|lost| lost.kept).sum();
-        let lost: usize = cut.lost.iter().map(|lost| lost.lost).sum();
+    text += &render_violations(&report.operations, &report.violations, "broken", "");
+    text += &render_violations(&report.operations, &report.inconclusive, "doubtful", "Inconclusive: ");
+    let timeline = build_timeline(report);
+    text += &timeline.render_chart();
+    text += "<h2>Power cuts</h2><table><tr><th>cut<th>time<th>loss mode<th>writeback<th>unflushed KiB<th>sectors \
+            kept<th>sectors lost<th>uploads<th>changes<th>ready after\n";
+    for cut in &report.cuts {
+        let pending: u64 = cut.loss_stats.iter().map(|stats| stats.pending_bytes).sum();
+        let surviving: usize = cut.loss_stats.iter().map(|stats| stats.surviving_sectors).sum();
+        let lost: usize = cut.loss_stats.iter().map(|lost| lost.lost_sectors).sum();
         text += &format!(
-            "<tr><td>{}{}<td>{:.1} s<td>{}<td>{}<td>{}<td>{kept}<td>{lost}<td>{}<td>{}<td>{:.1} s\n",
+            "<tr><td>{}{}<td>{:.1} s<td>{}<td>{}<td>{}<td>{surviving}<td>{lost}<td>{}<td>{}<td>{:.1} s\n",
             cut.number,
-            if cut.again { ", and again" } else { "" },
+            if cut.cut_during_startup {
+                ", repeated during startup"
+            } else {
+                ""
+            },
             cut.at.as_secs_f64(),
-            cut.loss.name(),
+            cut.loss_mode.name(),
             if cut.eager { "eager" } else { "lazy" },
             pending / 1024,
             cut.uploads,
             cut.changes,
-            cut.ready.as_secs_f64(),
+            cut.ready_after.as_secs_f64(),
         );
     }
     text += "</table>\n";
-    html::page(&format!("{title}: {word}"), &(text + &story.outcomes()))
+    html::page(&format!("{title}: {label}"), &(text + &timeline.render_outcomes()))
 }
 
-/// Who led is not looked at: most runs have one machine.
-fn story(verdict: &Verdict) -> Story<'_> {
-    let cuts = verdict.cuts.iter();
+/// Builds the timeline. Leader changes are not tracked, because most runs have a single machine.
+fn build_timeline(report: &PowerCutReport) -> Timeline<'_> {
+    let cuts = report.cuts.iter();
     let faults = cuts.clone().map(|cut| {
-        let what = format!("cut {}, {}", cut.number, cut.loss.name());
-        (cut.at, cut.back, what)
+        let label = format!("cut {}, {}", cut.number, cut.loss_mode.name());
+        (cut.at, cut.recovered_at, label)
     });
-    let answered = verdict.operations.iter().map(|one| one.completed);
-    Story {
-        // Without the making of the machines, before any load.
-        lasted: answered.chain(cuts.map(|cut| cut.back)).max().unwrap_or_default(),
+    let completion_times = report.operations.iter().map(|operation| operation.completed);
+    Timeline {
+        // Excludes the setup of the machines before the load starts.
+        duration: completion_times
+            .chain(cuts.map(|cut| cut.recovered_at))
+            .max()
+            .unwrap_or_default(),
         faults: faults.collect(),
         leaders: Vec::new(),
-        operations: &verdict.operations,
+        operations: &report.operations,
     }
 }
 
@@ -75,12 +81,12 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::live::power::{Cut, Loss};
+    use crate::live::power::{LossMode, PowerCut};
     use crate::oracle::{Action, Operation, Outcome};
 
     #[test]
-    fn cuts_and_operations_stand_on_one_time_line() {
-        let asked = Asked {
+    fn timeline_shows_cuts_and_operations() {
+        let config = PowerCutConfig {
             seed: 1,
             cuts: 1,
             nodes: 1,
@@ -88,20 +94,20 @@ mod tests {
             kernel: None,
             accelerator: String::new(),
             folder: PathBuf::new(),
-            planted: None,
+            injected_bug: None,
         };
-        let cut = Cut {
+        let cut = PowerCut {
             number: 1,
             at: Duration::from_secs(10),
-            back: Duration::from_secs(50),
-            loss: Loss::All,
+            recovered_at: Duration::from_secs(50),
+            loss_mode: LossMode::All,
             eager: false,
-            lost: Vec::new(),
-            again: false,
+            loss_stats: Vec::new(),
+            cut_during_startup: false,
             uploads: 0,
             changes: 1,
-            ready: Duration::from_secs(30),
-            broken: 0,
+            ready_after: Duration::from_secs(30),
+            violations: 0,
         };
         let written = Operation {
             number: 7,
@@ -114,17 +120,17 @@ mod tests {
             outcome: Outcome::Written { revision: 2 },
             tries: 1,
         };
-        let verdict = Verdict {
+        let report = PowerCutReport {
             cuts: vec![cut],
             operations: vec![written],
-            ..Verdict::default()
+            ..PowerCutReport::default()
         };
-        let page = page(&asked, &verdict);
+        let page = page(&config, &report);
         for text in [
             "<rect x=220.0 y=0 width=880.0",
             "<title>cut 1, all lost",
-            "<title>7 done, 100 ms",
-            "<td>done<td>1<td>0.10 s",
+            "<title>7 succeeded, 100 ms",
+            "<td>succeeded<td>1<td>0.10 s",
         ] {
             assert!(page.contains(text), "{text}: {page}");
         }

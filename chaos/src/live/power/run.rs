@@ -1,323 +1,341 @@
-//! One seed: load, power cuts one after the other, a look after each, the verdict.
+//! Runs one seed: repeatedly applies load, cuts the power, reboots and verifies the result.
 
 use std::path::PathBuf;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use argosy_cluster::sim::{Dice, HarnessError};
+use argosy_cluster::sim::{HarnessError, SimRng};
 
-use super::cluster::Bench;
-use super::disk::{Loss, Lost};
-use super::limits::{LOAD_MS_MIN, LOAD_MS_SPREAD, STARTING_MS_SPREAD, STRIKE_MAX};
-use super::machine::{Machine, Make};
-use super::verify::{self, Looked};
+use super::cluster::VmCluster;
+use super::disk::{LossMode, LossStats};
+use super::limits::{FLUSH_WAIT_TIMEOUT, LOAD_JITTER_MS, MAX_STARTUP_CUT_DELAY_MS, MIN_LOAD_MS};
+use super::machine::{Machine, NodeSetup};
+use super::verify::{self, CheckCounts};
 use super::{report, workload};
-use crate::Word;
-use crate::invariants::{Broken, Judged};
-use crate::live::workload::load::Desk;
+use crate::RunVerdict;
+use crate::invariants::{Findings, Violation};
+use crate::live::workload::load::LoadContext;
 use crate::oracle::Operation;
 
-/// Administrators in load, for each machine.
-const ADMINISTRATORS: u64 = 2;
-/// Partners in load, for each machine.
-const PARTNERS: u64 = 2;
+/// Number of concurrent admin API clients per machine.
+const ADMIN_CLIENTS: u64 = 2;
+/// Number of concurrent upload clients per machine.
+const UPLOAD_CLIENTS: u64 = 2;
 
-/// A bug of the harness, to see that it is caught.
+/// A bug to inject, to prove that the harness detects it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
-pub enum Planted {
-    /// The disk answers a flush before what was written is on it: as if the answer came before the sync.
+pub enum PowerCutBug {
+    /// The disk acknowledges flushes before the data is durable, as if the node replied before syncing.
     ForgetfulDisk,
-    /// The storage does not sync uploads, as its setting `relaxed` says; the partners count on them all the same.
+    /// The storage uses `relaxed` durability and does not sync uploads, but clients still expect them to be durable.
     RelaxedStorage,
 }
 
-/// What to run.
+/// Configuration of a power-cut run.
 #[derive(Debug, Clone)]
-pub struct Asked {
-    /// Derives when and how the power goes; machines take their own time all the same.
+pub struct PowerCutConfig {
+    /// Determines the timing and loss mode of each cut. The timing of the machines themselves is not deterministic.
     pub seed: u64,
-    /// How many cuts.
+    /// Number of power cuts.
     pub cuts: usize,
-    /// How many machines, all cut at once.
+    /// Number of machines. All of them lose power at the same time.
     pub nodes: usize,
-    /// The program under test.
+    /// Path of the binary under test.
     pub program: PathBuf,
-    /// The kernel; the newest in `/boot` by default.
+    /// Path of the guest kernel. Defaults to the newest one in `/boot`.
     pub kernel: Option<PathBuf>,
-    /// QEMU's accelerator.
+    /// QEMU accelerator.
     pub accelerator: String,
-    /// Where everything goes; the report too.
+    /// Directory for all working files and the report.
     pub folder: PathBuf,
-    /// A bug to be caught.
-    pub planted: Option<Planted>,
+    /// Bug to inject, if any.
+    pub injected_bug: Option<PowerCutBug>,
 }
 
-/// One cut.
+/// Record of one power cut.
 #[derive(Debug, Clone)]
-pub struct Cut {
-    /// From 1 on.
+pub struct PowerCut {
+    /// Sequence number, starting at 1.
     pub number: usize,
-    /// When, since the load began first.
+    /// Time of the cut, relative to the start of the first load phase.
     pub at: Duration,
-    /// When all nodes were ready again, by the same clock; as `at` where they were not.
-    pub back: Duration,
-    /// What became of writes that were not flushed.
-    pub loss: Loss,
-    /// Whether the kernel wrote soon what nobody had synced.
+    /// Time at which all nodes were ready again, on the same clock. Equals `at` if they did not recover.
+    pub recovered_at: Duration,
+    /// How unflushed writes were treated.
+    pub loss_mode: LossMode,
+    /// Whether the guest kernel wrote back dirty pages quickly.
     pub eager: bool,
-    /// What each disk lost.
-    pub lost: Vec<Lost>,
-    /// Whether the power went once more while the nodes started.
-    pub again: bool,
-    /// Uploads that were acknowledged since the cut before.
+    /// Loss statistics of each disk.
+    pub loss_stats: Vec<LossStats>,
+    /// Whether the power was cut a second time during startup.
+    pub cut_during_startup: bool,
+    /// Number of uploads acknowledged since the previous cut.
     pub uploads: u64,
-    /// Changes that were acknowledged since the cut before.
+    /// Number of configuration changes acknowledged since the previous cut.
     pub changes: usize,
-    /// From power on until all nodes were ready.
-    pub ready: Duration,
-    /// How many promises were broken.
-    pub broken: usize,
+    /// Time from power-on until all nodes were ready.
+    pub ready_after: Duration,
+    /// Number of invariant violations.
+    pub violations: usize,
 }
 
-impl Cut {
-    /// In one line.
-    pub fn line(&self) -> String {
-        let sum = |of: fn(&Lost) -> usize| self.lost.iter().map(of).sum::<usize>();
-        let pending: u64 = self.lost.iter().map(|lost| lost.pending_bytes).sum();
+impl PowerCut {
+    /// Returns a one-line summary.
+    pub fn summary(&self) -> String {
+        let sum = |field: fn(&LossStats) -> usize| self.loss_stats.iter().map(field).sum::<usize>();
+        let pending: u64 = self.loss_stats.iter().map(|stats| stats.pending_bytes).sum();
         format!(
-            "cut {} at {:.1} s, {}, {}: {} KiB not flushed, {} sectors kept, {} lost; {} flushes, {} uploads and \
-             {} changes acknowledged before; {}ready after {:.1} s: {}",
+            "cut {} at {:.1} s, {}, {}: {} KiB unflushed, {} sectors kept, {} lost; {} flushes, {} uploads and \
+            {} changes acknowledged before the cut; {}ready after {:.1} s: {}",
             self.number,
             self.at.as_secs_f64(),
-            if self.eager { "eager kernel" } else { "lazy kernel" },
-            self.loss.name(),
+            if self.eager {
+                "eager writeback"
+            } else {
+                "lazy writeback"
+            },
+            self.loss_mode.name(),
             pending / 1024,
-            sum(|lost| lost.kept),
-            sum(|lost| lost.lost),
-            self.lost.iter().map(|lost| lost.flushes).sum::<u64>(),
+            sum(|stats| stats.surviving_sectors),
+            sum(|stats| stats.lost_sectors),
+            self.loss_stats.iter().map(|stats| stats.flushes).sum::<u64>(),
             self.uploads,
             self.changes,
-            if self.again { "cut again while starting, " } else { "" },
-            self.ready.as_secs_f64(),
-            match self.broken {
-                0 => "all there".to_owned(),
-                broken => format!("{broken} broken"),
+            if self.cut_during_startup {
+                "cut again during startup, "
+            } else {
+                ""
+            },
+            self.ready_after.as_secs_f64(),
+            match self.violations {
+                0 => "no violations".to_owned(),
+                violations => format!("{violations} violations"),
             },
         )
     }
 }
 
-/// What a seed showed.
+/// Result of a power-cut run.
 #[derive(Debug, Default)]
-pub struct Verdict {
-    /// Every cut.
-    pub cuts: Vec<Cut>,
-    /// Every operation of administrators.
+pub struct PowerCutReport {
+    /// All power cuts, in order.
+    pub cuts: Vec<PowerCut>,
+    /// All admin API operations.
     pub operations: Vec<Operation>,
-    /// Uploads acknowledged, and logins that broke off in the middle of their uploads.
+    /// Number of acknowledged uploads, and number of sessions that failed partway through their uploads.
     pub uploads: (u64, u64),
-    /// Changes that were acknowledged.
+    /// Number of acknowledged configuration changes.
     pub changes: usize,
-    /// What is broken.
-    pub broken: Vec<Broken>,
-    /// What could not be judged, and why.
-    pub doubtful: Vec<Broken>,
-    /// How long it took, with the making of the machines.
-    pub lasted: Duration,
+    /// Invariant violations.
+    pub violations: Vec<Violation>,
+    /// Inconclusive checks, with their reasons.
+    pub inconclusive: Vec<Violation>,
+    /// Total duration, including the setup of the machines.
+    pub duration: Duration,
 }
 
-impl Verdict {
-    /// How far the promises were kept.
-    pub fn word(&self) -> Word {
-        Word::of(&self.broken, &self.doubtful)
+impl PowerCutReport {
+    /// Returns the overall verdict.
+    pub fn verdict(&self) -> RunVerdict {
+        RunVerdict::from_findings(&self.violations, &self.inconclusive)
     }
 
-    /// The figures in one line.
+    /// Returns a one-line summary.
     pub fn summary(&self) -> String {
-        let mut ready: Vec<Duration> = self.cuts.iter().map(|cut| cut.ready).collect();
+        let mut ready: Vec<Duration> = self.cuts.iter().map(|cut| cut.ready_after).collect();
         ready.sort_unstable();
         format!(
-            "{} cuts; {} uploads acknowledged, {} logins broken off in the middle; {} operations, \
-             {} changes acknowledged; ready after {:.1} s (median); {} promises broken, {} not judged; {:.0} s",
+            "{} cuts; {} uploads acknowledged, {} sessions interrupted; {} operations, \
+            {} changes acknowledged; ready after {:.1} s (median); {} violations, {} inconclusive; {:.0} s",
             self.cuts.len(),
             self.uploads.0,
             self.uploads.1,
             self.operations.len(),
             self.changes,
             ready.get(ready.len() / 2).copied().unwrap_or_default().as_secs_f64(),
-            self.broken.len(),
-            self.doubtful.len(),
-            self.lasted.as_secs_f64(),
+            self.violations.len(),
+            self.inconclusive.len(),
+            self.duration.as_secs_f64(),
         )
     }
 }
 
-/// Runs it, and writes the report.
+/// Runs the power-cut test and writes the HTML report.
 ///
 /// # Errors
-/// What kept it from running; a broken promise is in the verdict.
-pub fn run(asked: &Asked) -> Result<Verdict, HarnessError> {
-    let begun = Instant::now();
-    let mut bench = Bench::start(asked)?;
+/// Fails if the test cannot be run. Invariant violations are not errors; they are part of the returned report.
+pub fn run(config: &PowerCutConfig) -> Result<PowerCutReport, HarnessError> {
+    let started = Instant::now();
+    let mut cluster = VmCluster::start(config)?;
     println!(
-        "  {} nodes are ready after {:.1} s",
-        asked.nodes,
-        begun.elapsed().as_secs_f64()
+        "  {} nodes ready after {:.1} s",
+        config.nodes,
+        started.elapsed().as_secs_f64()
     );
-    let desk = Desk::new(bench.apis.clone());
-    let mut dice = Dice::new(asked.seed);
-    let mut verdict = Verdict::default();
-    let mut after = After {
-        looked: Looked::new(),
+    let load = LoadContext::new(cluster.apis.clone());
+    let mut rng = SimRng::new(config.seed);
+    let mut run_report = PowerCutReport::default();
+    let mut state = RestartState {
+        check_counts: CheckCounts::new(),
         eager: false,
         last: false,
     };
-    for number in 1..=asked.cuts {
-        let before = (uploads(&bench).0, desk.history.acknowledged());
-        load_until_cut(asked, &mut bench, &desk, number, &mut dice);
-        let at = desk.begun.elapsed();
-        let mut cut = Cut {
+    for number in 1..=config.cuts {
+        let before = (upload_counts(&cluster).0, load.history.acknowledged());
+        load_until_cut(config, &mut cluster, &load, number, &mut rng);
+        let at = load.started.elapsed();
+        let mut cut = PowerCut {
             number,
             at,
-            back: at,
-            loss: Loss::of_turn(asked.seed.wrapping_add(number as u64)),
-            eager: after.eager,
-            lost: Vec::new(),
-            again: dice.below(4) == 0,
-            uploads: uploads(&bench).0 - before.0,
-            changes: desk.history.acknowledged() - before.1,
-            ready: Duration::ZERO,
-            broken: 0,
+            recovered_at: at,
+            loss_mode: LossMode::for_round(config.seed.wrapping_add(number as u64)),
+            eager: state.eager,
+            loss_stats: Vec::new(),
+            cut_during_startup: rng.below(4) == 0,
+            uploads: upload_counts(&cluster).0 - before.0,
+            changes: load.history.acknowledged() - before.1,
+            ready_after: Duration::ZERO,
+            violations: 0,
         };
-        after.eager = dice.below(3) != 0;
-        after.last = number == asked.cuts;
-        let found = start_again(&mut bench, &desk, &mut cut, &mut after, &mut dice)?;
-        cut.broken = found.broken.len();
-        println!("  {}", cut.line());
-        verdict.cuts.push(cut);
-        // Each look judges all operations so far.
-        (verdict.broken, verdict.doubtful) = (found.broken, found.doubtful);
-        if !verdict.broken.is_empty() {
-            keep_disks(asked, &mut bench)?;
+        state.eager = rng.below(3) != 0;
+        state.last = number == config.cuts;
+        let findings = restart_and_verify(&mut cluster, &load, &mut cut, &mut state, &mut rng)?;
+        cut.violations = findings.violations.len();
+        println!("  {}", cut.summary());
+        run_report.cuts.push(cut);
+        // Each verification covers all operations so far, so it replaces the previous result.
+        (run_report.violations, run_report.inconclusive) = (findings.violations, findings.inconclusive);
+        if !run_report.violations.is_empty() {
+            save_disks(config, &mut cluster)?;
             break;
         }
     }
-    verdict.operations = desk.history.operations();
-    verdict.changes = desk.history.acknowledged();
-    verdict.uploads = uploads(&bench);
-    verdict.lasted = begun.elapsed();
-    report::write(asked, &verdict)?;
-    Ok(verdict)
+    run_report.operations = load.history.operations();
+    run_report.changes = load.history.acknowledged();
+    run_report.uploads = upload_counts(&cluster);
+    run_report.duration = started.elapsed();
+    report::write(config, &run_report)?;
+    Ok(run_report)
 }
 
-/// Acknowledged, and logins that broke off, at all machines.
-fn uploads(bench: &Bench) -> (u64, u64) {
-    let each = bench.files.iter().map(|files| {
-        let shown = files.shown();
-        (shown.transfers.acknowledged, shown.transfers.failed)
+/// Returns the number of acknowledged uploads and of interrupted sessions, summed over all machines.
+fn upload_counts(cluster: &VmCluster) -> (u64, u64) {
+    let per_machine = cluster.files.iter().map(|files| {
+        let results = files.results();
+        (results.transfers.acknowledged, results.transfers.failed)
     });
-    each.fold((0, 0), |sum, one| (sum.0 + one.0, sum.1 + one.1))
+    per_machine.fold((0, 0), |sum, counts| (sum.0 + counts.0, sum.1 + counts.1))
 }
 
-/// Load on every machine for a while, then the power goes in the middle of it.
-fn load_until_cut(asked: &Asked, bench: &mut Bench, desk: &Desk, round: usize, dice: &mut Dice) {
-    desk.over.store(false, Ordering::Relaxed);
-    let lasts = Duration::from_millis(LOAD_MS_MIN + dice.below(LOAD_MS_SPREAD));
-    // Most moments are none in which a disk has much to lose: three cuts of four come in the middle of a flush.
-    let in_flush = dice.below(4) != 0;
-    let Bench { machines, files, .. } = bench;
+/// Applies load to every machine for a random time, then cuts the power while the load is still running.
+fn load_until_cut(
+    config: &PowerCutConfig,
+    cluster: &mut VmCluster,
+    load: &LoadContext,
+    round: usize,
+    rng: &mut SimRng,
+) {
+    load.stop.store(false, Ordering::Relaxed);
+    let duration = Duration::from_millis(MIN_LOAD_MS + rng.below(LOAD_JITTER_MS));
+    // At most times a disk has little unflushed data, so three out of four cuts are timed to interrupt a flush.
+    let in_flush = rng.below(4) != 0;
+    let VmCluster { machines, files, .. } = cluster;
     std::thread::scope(|scope| {
-        for (at, files) in files.iter().enumerate() {
-            let first = (round * 100 + at * 10) as u64;
-            for process in first..first + ADMINISTRATORS {
-                scope.spawn(move || desk.administer(process, asked.seed));
+        for (index, files) in files.iter().enumerate() {
+            let first = (round * 100 + index * 10) as u64;
+            for process in first..first + ADMIN_CLIENTS {
+                scope.spawn(move || load.run_admin_client(process, config.seed));
             }
-            for process in first..first + PARTNERS {
-                scope.spawn(move || workload::upload(files, desk, process, asked.seed));
+            for process in first..first + UPLOAD_CLIENTS {
+                scope.spawn(move || workload::upload(files, load, process, config.seed));
             }
         }
-        std::thread::sleep(lasts);
+        std::thread::sleep(duration);
         if in_flush {
             wait_for_flush(machines);
         }
         machines.iter_mut().for_each(Machine::power_off);
-        desk.over.store(true, Ordering::Relaxed);
+        load.stop.store(true, Ordering::Relaxed);
     });
 }
 
-/// Waits until some machine asks its disk to flush what it wrote.
+/// Waits until any machine issues a flush with pending writes.
 fn wait_for_flush(machines: &[Machine]) {
     machines.iter().for_each(|machine| machine.disk().arm());
-    let until = Instant::now() + STRIKE_MAX;
-    while Instant::now() < until && !machines.iter().any(|machine| machine.disk().is_struck()) {
+    let deadline = Instant::now() + FLUSH_WAIT_TIMEOUT;
+    while Instant::now() < deadline && !machines.iter().any(|machine| machine.disk().is_triggered()) {
         std::thread::sleep(Duration::from_millis(1));
     }
 }
 
-/// What is to be done after a cut.
-struct After {
-    looked: Looked,
-    /// Whether the kernel writes soon what nobody synced, from the next start on.
+/// State that controls the restart and verification after a power cut.
+struct RestartState {
+    check_counts: CheckCounts,
+    /// Whether the guest kernel writes back dirty pages quickly after the next boot.
     eager: bool,
-    /// No cut follows: every name is looked at.
+    /// Whether this is the last cut, after which all files are verified.
     last: bool,
 }
 
-/// Loses what was not flushed, starts all machines again and looks.
-fn start_again(
-    bench: &mut Bench,
-    desk: &Desk,
-    cut: &mut Cut,
-    after: &mut After,
-    dice: &mut Dice,
-) -> Result<Judged, HarnessError> {
-    cut.lost = lose(bench, cut.loss, dice);
-    if cut.again {
-        power_on(bench, after.eager)?;
-        std::thread::sleep(Duration::from_millis(dice.below(STARTING_MS_SPREAD)));
-        bench.machines.iter_mut().for_each(Machine::power_off);
-        cut.lost.extend(lose(bench, cut.loss, dice));
+/// Applies the write loss, reboots all machines and checks the invariants.
+fn restart_and_verify(
+    cluster: &mut VmCluster,
+    load: &LoadContext,
+    cut: &mut PowerCut,
+    state: &mut RestartState,
+    rng: &mut SimRng,
+) -> Result<Findings, HarnessError> {
+    cut.loss_stats = apply_loss(cluster, cut.loss_mode, rng);
+    if cut.cut_during_startup {
+        power_on(cluster, state.eager)?;
+        std::thread::sleep(Duration::from_millis(rng.below(MAX_STARTUP_CUT_DELAY_MS)));
+        cluster.machines.iter_mut().for_each(Machine::power_off);
+        cut.loss_stats.extend(apply_loss(cluster, cut.loss_mode, rng));
     }
-    power_on(bench, after.eager)?;
-    let begun = Instant::now();
-    for at in 0..bench.machines.len() {
-        if let Err(error) = bench.wait_ready(at) {
+    power_on(cluster, state.eager)?;
+    let started = Instant::now();
+    for index in 0..cluster.machines.len() {
+        if let Err(error) = cluster.wait_ready(index) {
             return match error.contains("GUEST cannot mount") {
-                // No promise is about a file system that is lost.
+                // No invariant covers a file system that can no longer be mounted.
                 true => Err(error),
-                false => Ok(not_back(error.to_string())),
+                false => Ok(recovery_failure(error.to_string())),
             };
         }
     }
-    (cut.ready, cut.back) = (begun.elapsed(), desk.begun.elapsed());
-    let looked = verify::after_cut(bench, desk, &mut after.looked, after.last);
-    Ok(looked.unwrap_or_else(|error| not_back(error.to_string())))
+    (cut.ready_after, cut.recovered_at) = (started.elapsed(), load.started.elapsed());
+    let result = verify::after_cut(cluster, load, &mut state.check_counts, state.last);
+    Ok(result.unwrap_or_else(|error| recovery_failure(error.to_string())))
 }
 
-/// A node that does not start, or does not answer.
-fn not_back(error: String) -> Judged {
-    Judged {
-        broken: vec![Broken::new("back-again", error)],
-        ..Judged::default()
+/// Returns the violation for a node that does not start or does not respond.
+fn recovery_failure(error: String) -> Findings {
+    Findings {
+        violations: vec![Violation::new("back-again", error)],
+        ..Findings::default()
     }
 }
 
-fn power_on(bench: &mut Bench, eager: bool) -> Result<(), HarnessError> {
-    let mut machines = bench.machines.iter_mut();
-    machines.try_for_each(|machine| machine.power_on(&Make::Init, eager))
+fn power_on(cluster: &mut VmCluster, eager: bool) -> Result<(), HarnessError> {
+    let mut machines = cluster.machines.iter_mut();
+    machines.try_for_each(|machine| machine.power_on(&NodeSetup::Init, eager))
 }
 
-fn lose(bench: &Bench, loss: Loss, dice: &mut Dice) -> Vec<Lost> {
-    bench.machines.iter().map(|machine| machine.lose(loss, dice)).collect()
+fn apply_loss(cluster: &VmCluster, loss_mode: LossMode, rng: &mut SimRng) -> Vec<LossStats> {
+    cluster
+        .machines
+        .iter()
+        .map(|machine| machine.apply_loss(loss_mode, rng))
+        .collect()
 }
 
-/// Stops the machines where a promise is broken, and keeps their disks for whoever looks for the reason.
-fn keep_disks(asked: &Asked, bench: &mut Bench) -> Result<(), HarnessError> {
-    for machine in &mut bench.machines {
+/// Stops the machines after a violation and saves their disk images for debugging.
+fn save_disks(config: &PowerCutConfig, cluster: &mut VmCluster) -> Result<(), HarnessError> {
+    for machine in &mut cluster.machines {
         machine.power_off();
-        let file = asked.folder.join(format!("{}.img", machine.name));
+        let file = config.folder.join(format!("{}.img", machine.name));
         machine.disk().save(&file)?;
-        println!("  the disk of {} as it is now: {}", machine.name, file.display());
+        println!("  saved the disk of {} to {}", machine.name, file.display());
     }
     Ok(())
 }

@@ -1,118 +1,128 @@
-//! What is looked at after each cut: every register and the history at every node, every name that is new, the log.
-//!
-//! Whether that is right is left to the invariants.
+//! Verification after each power cut: the registers and the history on every node, recent uploads, and the console log.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use argosy_cluster::harness_error;
-use argosy_cluster::sim::{Dice, HarnessError};
+use argosy_cluster::sim::{HarnessError, SimRng};
 
-use super::cluster::{Bench, since_power_on};
-use super::limits::{LOOKS_MAX, NAMES_PER_LOGIN, READS_MAX};
-use crate::invariants::{Broken, Judged, atomic_uploads, linearizable};
+use super::cluster::{VmCluster, since_power_on};
+use super::limits::{DOWNLOADS_PER_LOGIN, MAX_READ_ATTEMPTS, MAX_VERIFY_ATTEMPTS};
+use crate::invariants::{Findings, Violation, atomic_uploads, linearizable};
 use crate::live::cluster::ACCOUNT;
 use crate::live::records;
-use crate::live::workload::files::{Files, whole};
-use crate::live::workload::load::Desk;
+use crate::live::workload::files::{FileWorkload, verify_content};
+use crate::live::workload::load::LoadContext;
 use crate::oracle::{Action, Outcome};
 
-/// How often each name was looked at, by node.
-pub type Looked = BTreeMap<(usize, String), u32>;
+/// Number of times each file has been verified, keyed by node index and file name.
+pub type CheckCounts = BTreeMap<(usize, String), u32>;
 
-/// All that was acknowledged is there. With `all`, names that were looked at before are looked at once more.
+/// Checks that all acknowledged data is present. With `all`, also rechecks files that were verified earlier.
 ///
 /// # Errors
-/// What could not be seen, often as it was tried.
-pub fn after_cut(bench: &Bench, desk: &Desk, looked: &mut Looked, all: bool) -> Result<Judged, HarnessError> {
-    registers(bench, desk)?;
-    let mut judged = linearizable::check(&desk.history.operations());
-    let broken = &mut judged.broken;
-    broken.extend(histories(desk)?);
-    for (at, files) in bench.files.iter().enumerate() {
-        let names = names(files, at, looked, all);
-        broken.extend(names_at(files, &bench.machines[at].name, &names)?);
+/// Fails if some data cannot be read even after retries.
+pub fn after_cut(
+    cluster: &VmCluster,
+    load: &LoadContext,
+    check_counts: &mut CheckCounts,
+    all: bool,
+) -> Result<Findings, HarnessError> {
+    read_registers(cluster, load)?;
+    let mut findings = linearizable::check(&load.history.operations());
+    let violations = &mut findings.violations;
+    violations.extend(check_histories(load)?);
+    for (index, files) in cluster.files.iter().enumerate() {
+        let names = select_files(files, index, check_counts, all);
+        violations.extend(check_files(files, &cluster.machines[index].name, &names)?);
     }
-    for machine in &bench.machines {
-        let said = machine.said();
-        if let Some(line) = since_power_on(&said).lines().find(|line| line.contains("panicked at")) {
-            broken.push(Broken::new("goes-on", format!("{} panicked: {line}", machine.name)));
+    for machine in &cluster.machines {
+        let output = machine.console_output();
+        if let Some(line) = since_power_on(&output)
+            .lines()
+            .find(|line| line.contains("panicked at"))
+        {
+            violations.push(Violation::new("goes-on", format!("{} panicked: {line}", machine.name)));
         }
     }
-    Ok(judged)
+    Ok(findings)
 }
 
-/// Reads every register at every node.
-fn registers(bench: &Bench, desk: &Desk) -> Result<(), HarnessError> {
-    let mut dice = Dice::new(1);
-    for key in desk.keys() {
-        for (at, machine) in bench.machines.iter().enumerate() {
-            let mut looks = (0..READS_MAX).map(|_| desk.once(9_000 + at as u64, at, &key, Action::Read, &mut dice));
-            if !looks.any(|seen| matches!(seen, Outcome::Read(_))) {
-                return Err(harness_error!("{} does not answer what {key} is", machine.name));
+/// Reads every register on every node.
+fn read_registers(cluster: &VmCluster, load: &LoadContext) -> Result<(), HarnessError> {
+    let mut rng = SimRng::new(1);
+    for key in load.keys() {
+        for (index, machine) in cluster.machines.iter().enumerate() {
+            let mut attempts =
+                (0..MAX_READ_ATTEMPTS).map(|_| load.execute(9_000 + index as u64, index, &key, Action::Read, &mut rng));
+            if !attempts.any(|outcome| matches!(outcome, Outcome::Read(_))) {
+                return Err(harness_error!("failed to read {key} from {}", machine.name));
             }
         }
     }
     Ok(())
 }
 
-/// What the nodes' own histories say.
-fn histories(desk: &Desk) -> Result<Vec<Broken>, HarnessError> {
-    let mut last = HarnessError::default();
-    for _ in 0..LOOKS_MAX {
-        match records::judge(desk) {
-            Ok(broken) => return Ok(broken),
-            Err(error) => last = error,
+/// Checks the histories that the nodes recorded.
+fn check_histories(load: &LoadContext) -> Result<Vec<Violation>, HarnessError> {
+    let mut last_error = HarnessError::default();
+    for _ in 0..MAX_VERIFY_ATTEMPTS {
+        match records::check_histories(load) {
+            Ok(violations) => return Ok(violations),
+            Err(error) => last_error = error,
         }
     }
-    Err(last)
+    Err(last_error)
 }
 
-/// The names to look at: each twice, after the cut that it was near and after the next; in the end all.
-fn names(files: &Files, at: usize, looked: &mut Looked, all: bool) -> Vec<String> {
-    let tried: Vec<String> = files.shown().names.keys().cloned().collect();
-    let mut wanted = |name: &String| {
-        let looks = looked.entry((at, name.clone())).or_default();
-        *looks += 1;
-        all || *looks <= 2
+/// Selects the files to verify. Each file is verified after the first two cuts that follow its upload, and again at the
+/// end.
+fn select_files(files: &FileWorkload, index: usize, check_counts: &mut CheckCounts, all: bool) -> Vec<String> {
+    let attempted: Vec<String> = files.results().names.keys().cloned().collect();
+    let mut is_due = |name: &String| {
+        let count = check_counts.entry((index, name.clone())).or_default();
+        *count += 1;
+        all || *count <= 2
     };
-    tried.into_iter().filter(|name| wanted(name)).collect()
+    attempted.into_iter().filter(|name| is_due(name)).collect()
 }
 
-/// Reads names back from a node and judges them.
-fn names_at(files: &Files, node: &str, names: &[String]) -> Result<Vec<Broken>, HarnessError> {
+/// Downloads the given files from a node and checks them.
+fn check_files(files: &FileWorkload, node: &str, names: &[String]) -> Result<Vec<Violation>, HarnessError> {
     let folder = files.folder().join(format!("back-{node}"));
-    let told = |error: std::io::Error| harness_error!("{}: {error}", folder.display());
-    let mut stands = Vec::new();
-    for names in names.chunks(NAMES_PER_LOGIN) {
+    let with_context = |error: std::io::Error| harness_error!("{}: {error}", folder.display());
+    let mut stored_files = Vec::new();
+    for names in names.chunks(DOWNLOADS_PER_LOGIN) {
         drop(std::fs::remove_dir_all(&folder));
-        std::fs::create_dir_all(&folder).map_err(told)?;
-        // What is refused does not end the batch; a broken connection does.
+        std::fs::create_dir_all(&folder).map_err(with_context)?;
+        // The `-` prefix makes `sftp` continue after a failed command. A broken connection still aborts the batch.
         let gets = names
             .iter()
             .map(|name| format!("-get {name} {}/{name}\n", folder.display()));
         let batch: String = gets.collect();
-        let mut last = HarnessError::default();
-        let came = (0..LOOKS_MAX).any(|_| {
-            let done = files.clients().sftp(0, ACCOUNT, &batch);
-            done.map_err(|error| last = error).is_ok()
+        let mut last_error = HarnessError::default();
+        let downloaded = (0..MAX_VERIFY_ATTEMPTS).any(|_| {
+            let result = files.clients().sftp(0, ACCOUNT, &batch);
+            result.map_err(|error| last_error = error).is_ok()
         });
-        if !came {
-            return Err(harness_error!("files cannot be read back at {node}: {last}"));
+        if !downloaded {
+            return Err(harness_error!("failed to download files from {node}: {last_error}"));
         }
-        let shown = files.shown();
+        let results = files.results();
         let unique: BTreeSet<&String> = names.iter().collect();
         for name in unique {
-            let Some(tried) = shown.names.get(name) else { continue };
-            let found = std::fs::read(folder.join(name)).ok().map(|bytes| whole(&bytes));
-            stands.push(atomic_uploads::Stands {
+            let Some(state) = results.names.get(name) else { continue };
+            let found = std::fs::read(folder.join(name))
+                .ok()
+                .map(|bytes| verify_content(&bytes));
+            stored_files.push(atomic_uploads::FinalFileState {
                 name: format!("{name} at {node}"),
-                acknowledged: tried.acknowledged,
-                came: tried.came.map(|by| by.to_string()),
-                tried: tried.tried,
+                acknowledged: state.acknowledged,
+                origin: state.transfer.map(|transfer| transfer.to_string()),
+                attempted: state.attempted,
                 found,
             });
         }
     }
     drop(std::fs::remove_dir_all(&folder));
-    Ok(atomic_uploads::check(&[], &stands))
+    Ok(atomic_uploads::check(&[], &stored_files))
 }

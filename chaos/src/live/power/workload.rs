@@ -1,82 +1,82 @@
-//! A partner in load: several uploads in one login of OpenSSH's `sftp`, most of them small, since a login costs seconds
-//! in a machine that is emulated.
-//!
-//! What stands there in the end is left to `verify`.
+//! Upload workload for the power-cut tests. A login takes seconds on an emulated machine, so each OpenSSH `sftp`
+//! session sends several files, most of them small.
 
-use argosy_cluster::sim::Dice;
+use argosy_cluster::sim::SimRng;
 
-use super::limits::{SMALL_BYTES_MAX, UPLOADS_PER_LOGIN};
+use super::limits::{MAX_SMALL_UPLOAD_BYTES, UPLOADS_PER_LOGIN};
 use crate::live::cluster::ACCOUNT;
-use crate::live::limits::FILE_BYTES_MAX;
-use crate::live::workload::files::{Files, content};
-use crate::live::workload::load::Desk;
+use crate::live::limits::MAX_FILE_BYTES;
+use crate::live::workload::files::{FileWorkload, content};
+use crate::live::workload::load::LoadContext;
 
-/// One upload of a login.
+/// One upload in an `sftp` batch.
 struct Upload {
     name: String,
     number: u64,
-    /// What is sent.
-    from: String,
-    /// A file that the client makes once the upload is acknowledged.
-    told: String,
+    /// Path of the local source file.
+    source: String,
+    /// Path of a marker file that the client creates once the upload is acknowledged.
+    ack_marker: String,
 }
 
-/// Uploads to a node until the load ends. `process` is used once in a run: its names are its own.
-pub fn upload(files: &Files, desk: &Desk, process: u64, seed: u64) {
-    let mut dice = Dice::new(seed ^ (process << 40));
+/// Uploads to a node until the load stops. `process` must be unique within a run, because file names are derived from
+/// it.
+pub fn upload(files: &FileWorkload, load: &LoadContext, process: u64, seed: u64) {
+    let mut rng = SimRng::new(seed ^ (process << 40));
     let mut count = 0;
-    while !desk.is_over() {
+    while !load.is_stopped() {
         let uploads: Vec<Upload> = (0..UPLOADS_PER_LOGIN)
-            .filter_map(|at| prepare(files, process, at, &mut count, &mut dice))
+            .filter_map(|index| prepare(files, process, index, &mut count, &mut rng))
             .collect();
         let batch: String = uploads
             .iter()
-            .map(|one| format!("put {} {}\n!touch {}\n", one.from, one.name, one.told))
+            .map(|upload| format!("put {} {}\n!touch {}\n", upload.source, upload.name, upload.ack_marker))
             .collect();
-        // The first that fails ends the batch: what was told before counts all the same.
-        let done = files.clients().sftp(0, ACCOUNT, &batch);
-        let mut shown = files.shown();
-        for one in &uploads {
-            if std::fs::remove_file(&one.told).is_ok() {
-                shown.transfers.acknowledged += 1;
-                shown.names.entry(one.name.clone()).or_default().acknowledged = one.number;
+        // The first failure aborts the batch. Uploads acknowledged before it still count.
+        let result = files.clients().sftp(0, ACCOUNT, &batch);
+        let mut results = files.results();
+        for upload in &uploads {
+            if std::fs::remove_file(&upload.ack_marker).is_ok() {
+                results.transfers.acknowledged += 1;
+                results.names.entry(upload.name.clone()).or_default().acknowledged = upload.number;
             }
         }
-        if done.is_err() {
-            shown.transfers.failed += 1;
+        if result.is_err() {
+            results.transfers.failed += 1;
         }
     }
 }
 
-/// Writes the content down that is sent; every third replaces one that this partner sent before.
-fn prepare(files: &Files, process: u64, at: usize, count: &mut u64, dice: &mut Dice) -> Option<Upload> {
-    let large = dice.below(6) == 0;
-    // A content's length follows from its number: one is looked for.
+/// Writes the source file for an upload. About one upload in three reuses a name, to replace an earlier file of this
+/// client.
+fn prepare(files: &FileWorkload, process: u64, index: usize, count: &mut u64, rng: &mut SimRng) -> Option<Upload> {
+    let large = rng.below(6) == 0;
+    // The content number determines the length, so search for a number with a suitable length.
     let (number, bytes) = loop {
         *count += 1;
         let number = (process << 32) | *count;
-        if large || length(number) <= SMALL_BYTES_MAX {
+        if large || content_length(number) <= MAX_SMALL_UPLOAD_BYTES {
             break (number, content(number));
         }
     };
-    let name = match dice.below(3) {
-        0 => format!("again-{process}-{}", dice.below(2)),
+    let name = match rng.below(3) {
+        0 => format!("again-{process}-{}", rng.below(2)),
         _ => format!("file-{process}-{count}"),
     };
-    let from = files.folder().join(format!("up-{process}-{at}"));
-    std::fs::write(&from, bytes).ok()?;
-    files.shown().begin(&name, number);
+    let source = files.folder().join(format!("up-{process}-{index}"));
+    std::fs::write(&source, bytes).ok()?;
+    files.results().record_upload_start(&name, number);
     Some(Upload {
         name,
         number,
-        told: format!("{}.told", from.display()),
-        from: from.display().to_string(),
+        ack_marker: format!("{}.acked", source.display()),
+        source: source.display().to_string(),
     })
 }
 
-/// The length of content `number`, in bytes.
-fn length(number: u64) -> u64 {
-    32 + Dice::new(number).below(FILE_BYTES_MAX)
+/// Returns the length of content `number` in bytes.
+fn content_length(number: u64) -> u64 {
+    32 + SimRng::new(number).below(MAX_FILE_BYTES)
 }
 
 #[cfg(test)]
@@ -84,9 +84,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_length_of_a_content_is_known_from_its_number() {
+    fn content_length_matches_generated_content() {
         for number in [1, 7 << 32 | 1, 7 << 32 | 2, 7 << 32 | 3] {
-            assert_eq!(content(number).len() as u64, length(number));
+            assert_eq!(content(number).len() as u64, content_length(number));
         }
     }
 }

@@ -1,6 +1,4 @@
-//! The ways in which partners come, each with its real client: OpenSSH's `sftp` and `scp -O`, curl for all others.
-//!
-//! What is moved, and what that shows, is left to `files`; the steps of an upload in steps to `tus`.
+//! Drives a real client for each protocol: OpenSSH's `sftp` and `scp -O`, and curl for all others.
 
 use std::ffi::{OsStr, OsString};
 use std::io::Write;
@@ -11,47 +9,48 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use argosy_cluster::harness_error;
-use argosy_cluster::sim::{Dice, HarnessError};
+use argosy_cluster::sim::{HarnessError, SimRng};
 
 use super::tus;
-use crate::live::faults::net::apart;
+use crate::live::faults::net::isolated_command;
 use crate::live::limits::{
-    CLIENT_MAX, CONNECT_MAX, FTP_PORT, FTPS_IMPLICIT_PORT, FTPS_PORT, HTTP_PORT, HTTPS_PORT, SFTP_PORT,
+    CLIENT_TIMEOUT, CONNECT_TIMEOUT, FTP_PORT, FTPS_IMPLICIT_PORT, FTPS_PORT, HTTP_PORT, HTTPS_PORT, SFTP_PORT,
 };
 
-/// The password of the load's accounts, for the ways that know no keys.
+/// Password of the workload accounts, for protocols without key authentication.
 pub const PASSWORD: &str = "correct horse battery staple";
 
-/// How slow `sftp` is made, in Kbit/s.
-const SLOW_KBITS: &str = "400";
-/// How slow curl is made, in bytes a second: while it waits to keep its rate it sees nothing, so it may not wait long.
-const SLOW_BYTES: &str = "400K";
+/// Bandwidth limit for slow `sftp` transfers, in Kbit/s.
+const SLOW_SFTP_RATE: &str = "400";
+/// Bandwidth limit for slow curl transfers, in bytes per second. It must not be too low, because curl does not notice a
+/// closed connection while it sleeps to keep to the limit.
+const SLOW_CURL_RATE: &str = "400K";
 
-/// A way in.
+/// A file transfer protocol.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Way {
+pub enum Protocol {
     /// SFTP.
     Sftp,
-    /// The legacy form of SCP.
+    /// Legacy SCP.
     Scp,
-    /// FTP in clear.
+    /// Plain FTP.
     Ftp,
-    /// FTP with AUTH TLS.
+    /// Explicit FTPS (`AUTH TLS`).
     Ftps,
-    /// FTP that begins with TLS.
+    /// Implicit FTPS.
     FtpsImplicit,
-    /// The file API over HTTP in clear.
+    /// The file API over plain HTTP.
     Http,
     /// The file API over HTTPS.
     Https,
     /// WebDAV over HTTPS.
     WebDav,
-    /// Up in steps through two nodes, down by the file API.
+    /// Resumable tus uploads across two nodes. Downloads use the file API.
     Tus,
 }
 
-impl Way {
-    /// All.
+impl Protocol {
+    /// All protocols.
     pub const ALL: [Self; 9] = [
         Self::Sftp,
         Self::Scp,
@@ -64,8 +63,8 @@ impl Way {
         Self::Tus,
     ];
 
-    /// One for each port.
-    pub const PORTS: [Self; 6] = [
+    /// One protocol for each listener port.
+    pub const ONE_PER_PORT: [Self; 6] = [
         Self::Sftp,
         Self::Ftp,
         Self::Ftps,
@@ -74,8 +73,8 @@ impl Way {
         Self::Https,
     ];
 
-    /// How it is told.
-    pub fn word(self) -> &'static str {
+    /// Returns the display name.
+    pub fn name(self) -> &'static str {
         match self {
             Self::Sftp => "SFTP",
             Self::Scp => "SCP",
@@ -89,7 +88,7 @@ impl Way {
         }
     }
 
-    /// The port on every node.
+    /// Returns the port, which is the same on every node.
     fn port(self) -> u16 {
         match self {
             Self::Sftp | Self::Scp => SFTP_PORT,
@@ -101,8 +100,8 @@ impl Way {
         }
     }
 
-    /// Where curl finds files: the scheme, and what stands before a name.
-    fn place(self) -> (&'static str, &'static str) {
+    /// Returns the URL scheme and the path prefix for curl.
+    fn scheme_and_prefix(self) -> (&'static str, &'static str) {
         match self {
             Self::Http => ("http", "/api/files/v1/tree/"),
             Self::Https | Self::Tus => ("https", "/api/files/v1/tree/"),
@@ -112,14 +111,14 @@ impl Way {
         }
     }
 
-    /// Any of them.
-    pub fn any(dice: &mut Dice) -> Self {
-        let at = usize::try_from(dice.below(Self::ALL.len() as u64)).unwrap_or(0);
-        Self::ALL[at]
+    /// Picks a random protocol.
+    pub fn random(rng: &mut SimRng) -> Self {
+        let index = usize::try_from(rng.below(Self::ALL.len() as u64)).unwrap_or(0);
+        Self::ALL[index]
     }
 }
 
-/// The clients of all partners. Clones are the same.
+/// Runs file transfer clients against the nodes. Cheap to clone.
 #[derive(Clone)]
 pub struct Clients {
     addresses: Arc<Vec<Ipv4Addr>>,
@@ -138,7 +137,7 @@ const SSH_OPTIONS: [&str; 8] = [
 ];
 
 impl Clients {
-    /// Clients of the nodes at these addresses; `key` lets in over SSH.
+    /// Creates clients for the nodes at `addresses`. `key` is the private key for SSH logins.
     pub fn new(addresses: Vec<Ipv4Addr>, key: PathBuf) -> Self {
         Self {
             addresses: Arc::new(addresses),
@@ -146,127 +145,153 @@ impl Clients {
         }
     }
 
-    /// How many nodes there are.
-    pub fn nodes(&self) -> usize {
+    /// Returns the number of nodes.
+    pub fn node_count(&self) -> usize {
         self.addresses.len()
     }
 
-    /// Uploads `from` to `name` at a node.
+    /// Uploads `from` to `name` on a node.
     ///
     /// # Errors
-    /// What the client said.
-    pub fn put(&self, way: Way, node: usize, account: &str, from: &Path, name: &str) -> Result<(), HarnessError> {
-        match way {
-            Way::Sftp => self.sftp(node, account, &format!("put {} {name}\n", from.display())),
-            Way::Scp => self.scp([from.into(), self.remote(node, account, name)]),
-            Way::Tus => {
+    /// Returns the client's error output if the upload fails.
+    pub fn put(
+        &self,
+        protocol: Protocol,
+        node: usize,
+        account: &str,
+        from: &Path,
+        name: &str,
+    ) -> Result<(), HarnessError> {
+        match protocol {
+            Protocol::Sftp => self.sftp(node, account, &format!("put {} {name}\n", from.display())),
+            Protocol::Scp => self.scp([from.into(), self.remote(node, account, name)]),
+            Protocol::Tus => {
                 let clients = self;
                 tus::Upload { clients, account, from }.put(node, name)
             }
-            _ => self.curl_file(way, node, account, name, &["-T".as_ref(), from.as_ref()]),
+            _ => self.curl_file(protocol, node, account, name, &["-T".as_ref(), from.as_ref()]),
         }
     }
 
-    /// Begins to upload `from` to `name` at a node, so slowly that it takes minutes.
+    /// Starts a rate-limited upload of `from` to `name` that takes minutes to finish.
     ///
     /// # Errors
-    /// What the system said.
-    pub fn put_slowly(
+    /// Fails if the client cannot be spawned.
+    pub fn spawn_slow_put(
         &self,
-        way: Way,
+        protocol: Protocol,
         node: usize,
         account: &str,
         from: &Path,
         name: &str,
     ) -> Result<Child, HarnessError> {
-        if way == Way::Sftp {
+        if protocol == Protocol::Sftp {
             let batch = format!("put {} \"{name}\"\n", from.display());
-            return self.spawn_sftp(node, account, &batch, &["-l", SLOW_KBITS]);
+            return self.spawn_sftp(node, account, &batch, &["-l", SLOW_SFTP_RATE]);
         }
-        // Over HTTP/2 curl sends on after it was refused, and the node throws some of it away.
-        let words = [
+        // Over HTTP/2, curl keeps sending after the request is rejected, and the node discards some of that data.
+        let args = [
             "--http1.1".as_ref(),
             "-T".as_ref(),
             from.as_ref(),
             "--limit-rate".as_ref(),
-            SLOW_BYTES.as_ref(),
+            SLOW_CURL_RATE.as_ref(),
         ];
-        self.spawn_curl(way, node, account, &format!("{}{name}", way.place().1), &words)
+        self.spawn_curl(
+            protocol,
+            node,
+            account,
+            &format!("{}{name}", protocol.scheme_and_prefix().1),
+            &args,
+        )
     }
 
-    /// Begins to download `name` from a node by SFTP, so slowly that it takes minutes.
+    /// Starts a rate-limited SFTP download of `name` that takes minutes to finish.
     ///
     /// # Errors
-    /// What the system said.
-    pub fn get_slowly(&self, node: usize, account: &str, name: &str, to: &Path) -> Result<Child, HarnessError> {
+    /// Fails if the client cannot be spawned.
+    pub fn spawn_slow_get(&self, node: usize, account: &str, name: &str, to: &Path) -> Result<Child, HarnessError> {
         let batch = format!("get {name} {}\n", to.display());
-        self.spawn_sftp(node, account, &batch, &["-l", SLOW_KBITS])
+        self.spawn_sftp(node, account, &batch, &["-l", SLOW_SFTP_RATE])
     }
 
     /// Downloads `name` from a node.
     ///
     /// # Errors
-    /// What the client said.
-    pub fn get(&self, way: Way, node: usize, account: &str, name: &str, to: &Path) -> Result<(), HarnessError> {
-        match way {
-            Way::Sftp => self.sftp(node, account, &format!("get {name} {}\n", to.display())),
-            Way::Scp => self.scp([self.remote(node, account, name), to.into()]),
-            _ => self.curl_file(way, node, account, name, &["-o".as_ref(), to.as_ref()]),
+    /// Returns the client's error output if the download fails.
+    pub fn get(
+        &self,
+        protocol: Protocol,
+        node: usize,
+        account: &str,
+        name: &str,
+        to: &Path,
+    ) -> Result<(), HarnessError> {
+        match protocol {
+            Protocol::Sftp => self.sftp(node, account, &format!("get {name} {}\n", to.display())),
+            Protocol::Scp => self.scp([self.remote(node, account, name), to.into()]),
+            _ => self.curl_file(protocol, node, account, name, &["-o".as_ref(), to.as_ref()]),
         }
     }
 
-    /// Whether the port takes a connection.
-    pub fn is_open(&self, way: Way, node: usize) -> bool {
-        let address = (self.addresses[node], way.port()).into();
-        TcpStream::connect_timeout(&address, CONNECT_MAX).is_ok()
+    /// Returns `true` if the protocol's port accepts connections.
+    pub fn is_open(&self, protocol: Protocol, node: usize) -> bool {
+        let address = (self.addresses[node], protocol.port()).into();
+        TcpStream::connect_timeout(&address, CONNECT_TIMEOUT).is_ok()
     }
 
-    /// Signs in at a node, and out.
+    /// Logs in to a node and out again.
     ///
     /// # Errors
-    /// What the client said.
-    pub fn come_in(&self, way: Way, node: usize, account: &str) -> Result<(), HarnessError> {
-        match way {
-            Way::Sftp => self.sftp(node, account, "pwd\n"),
-            // What is there is enough: SCP signs in as SFTP does, and an exec request is seen to be answered.
-            Way::Scp => {
+    /// Returns the client's error output if the login fails.
+    pub fn log_in(&self, protocol: Protocol, node: usize, account: &str) -> Result<(), HarnessError> {
+        match protocol {
+            Protocol::Sftp => self.sftp(node, account, "pwd\n"),
+            // Plain `ssh` is enough: SCP authenticates like SFTP, and this shows that exec requests get a response.
+            Protocol::Scp => {
                 let mut command = self.ssh("ssh");
                 command.args(["-p", &SFTP_PORT.to_string()]);
                 command.arg(format!("{account}@{}", self.addresses[node])).arg("true");
-                let said = finish(spawn(command, "")?);
-                // Anything but a transfer is refused, once it is clear who asks.
-                match said {
-                    Err(said) if said.contains("scp") => Ok(()),
+                let result = wait_for_exit(spawn(command, "")?);
+                // After successful authentication, the server rejects any command that is not a transfer.
+                match result {
+                    Err(error) if error.contains("scp") => Ok(()),
                     other => other,
                 }
             }
-            Way::Ftp | Way::Ftps | Way::FtpsImplicit => {
-                self.curl_file(way, node, account, "", &["--list-only".as_ref()])
+            Protocol::Ftp | Protocol::Ftps | Protocol::FtpsImplicit => {
+                self.curl_file(protocol, node, account, "", &["--list-only".as_ref()])
             }
-            Way::Http | Way::Https | Way::Tus => self.curl_file(way, node, account, "", &[]),
-            Way::WebDav => {
-                let words = ["-X", "PROPFIND", "-H", "Depth: 0"].map(OsStr::new);
-                self.curl_file(way, node, account, "", &words)
+            Protocol::Http | Protocol::Https | Protocol::Tus => self.curl_file(protocol, node, account, "", &[]),
+            Protocol::WebDav => {
+                let args = ["-X", "PROPFIND", "-H", "Depth: 0"].map(OsStr::new);
+                self.curl_file(protocol, node, account, "", &args)
             }
         }
     }
 
-    /// Runs `sftp` with this batch on a node.
+    /// Runs an `sftp` batch against a node.
     ///
     /// # Errors
-    /// What it said.
+    /// Returns the error output of `sftp` if it fails.
     pub fn sftp(&self, node: usize, account: &str, batch: &str) -> Result<(), HarnessError> {
-        finish(self.spawn_sftp(node, account, batch, &[])?)
+        wait_for_exit(self.spawn_sftp(node, account, batch, &[])?)
     }
 
-    /// Starts `sftp` with this batch, and with more options.
+    /// Spawns `sftp` with a batch and additional arguments.
     ///
     /// # Errors
-    /// What the system said.
-    pub fn spawn_sftp(&self, node: usize, account: &str, batch: &str, more: &[&str]) -> Result<Child, HarnessError> {
+    /// Fails if `sftp` cannot be spawned.
+    pub fn spawn_sftp(
+        &self,
+        node: usize,
+        account: &str,
+        batch: &str,
+        extra_args: &[&str],
+    ) -> Result<Child, HarnessError> {
         let mut command = self.ssh("sftp");
-        // Not `-q`: a refusal would be told as a connection that was closed.
-        command.args(["-b", "-", "-P", &SFTP_PORT.to_string()]).args(more);
+        // No `-q`, because it makes a rejected login look like a closed connection.
+        command.args(["-b", "-", "-P", &SFTP_PORT.to_string()]).args(extra_args);
         command.arg(format!("{account}@{}", self.addresses[node]));
         spawn(command, batch)
     }
@@ -275,7 +300,7 @@ impl Clients {
         let mut command = self.ssh("scp");
         command.args(["-O", "-P", &SFTP_PORT.to_string()]);
         command.args(from_and_to);
-        finish(spawn(command, "")?)
+        wait_for_exit(spawn(command, "")?)
     }
 
     fn remote(&self, node: usize, account: &str, name: &str) -> OsString {
@@ -283,7 +308,7 @@ impl Clients {
     }
 
     fn ssh(&self, program: &str) -> Command {
-        let mut command = apart(&[program, "-F", "none"]);
+        let mut command = isolated_command(&[program, "-F", "none"]);
         for option in SSH_OPTIONS {
             command.args(["-o", option]);
         }
@@ -293,84 +318,98 @@ impl Clients {
 
     fn curl_file(
         &self,
-        way: Way,
+        protocol: Protocol,
         node: usize,
         account: &str,
         name: &str,
-        words: &[&OsStr],
+        args: &[&OsStr],
     ) -> Result<(), HarnessError> {
-        self.curl(way, node, account, &format!("{}{name}", way.place().1), words)
+        self.curl(
+            protocol,
+            node,
+            account,
+            &format!("{}{name}", protocol.scheme_and_prefix().1),
+            args,
+        )
     }
 
-    /// Runs curl with these words for a path of a node.
+    /// Runs curl with `args` against a path on a node.
     ///
     /// # Errors
-    /// What it said; an answer that says no, too.
-    pub fn curl(&self, way: Way, node: usize, account: &str, path: &str, words: &[&OsStr]) -> Result<(), HarnessError> {
-        finish(self.spawn_curl(way, node, account, path, words)?)
-    }
-
-    /// Starts curl in the same way.
-    ///
-    /// # Errors
-    /// What the system said.
-    pub fn spawn_curl(
+    /// Returns the error output of curl if it fails or the server responds with an error.
+    pub fn curl(
         &self,
-        way: Way,
+        protocol: Protocol,
         node: usize,
         account: &str,
         path: &str,
-        words: &[&OsStr],
+        args: &[&OsStr],
+    ) -> Result<(), HarnessError> {
+        wait_for_exit(self.spawn_curl(protocol, node, account, path, args)?)
+    }
+
+    /// Like [`Self::curl`], but does not wait for curl to exit.
+    ///
+    /// # Errors
+    /// Fails if curl cannot be spawned.
+    pub fn spawn_curl(
+        &self,
+        protocol: Protocol,
+        node: usize,
+        account: &str,
+        path: &str,
+        args: &[&OsStr],
     ) -> Result<Child, HarnessError> {
-        let mut command = apart(&["curl", "-q", "-sS", "--fail", "--connect-timeout", "3"]);
-        // A peer that is silent is given up as the others give it up.
+        let mut command = isolated_command(&["curl", "-q", "-sS", "--fail", "--connect-timeout", "3"]);
+        // Time out on an unresponsive server, as the SSH clients do.
         command.args(["--speed-limit", "1", "--speed-time", "8", "--ftp-method", "nocwd"]);
-        // Whose certificate it is, is not what is looked at here.
+        // Certificate validation is not under test.
         command.arg("-k");
-        match way {
-            Way::Ftps => drop(command.arg("--ssl-reqd")),
-            // Both versions come; and over HTTP/2 curl hides the answer to a body that is refused.
-            Way::Tus => drop(command.arg("--http1.1")),
+        match protocol {
+            Protocol::Ftps => drop(command.arg("--ssl-reqd")),
+            // Ensures that both HTTP versions are exercised. Also, over HTTP/2 curl hides the response to a rejected
+            // request body.
+            Protocol::Tus => drop(command.arg("--http1.1")),
             _ => {}
         }
-        command.args(words).arg("--user").arg(format!("{account}:{PASSWORD}"));
-        let (scheme, port) = (way.place().0, way.port());
+        command.args(args).arg("--user").arg(format!("{account}:{PASSWORD}"));
+        let (scheme, port) = (protocol.scheme_and_prefix().0, protocol.port());
         command.arg(format!("{scheme}://{}:{port}{path}", self.addresses[node]));
         spawn(command, "")
     }
 }
 
 fn spawn(mut command: Command, input: &str) -> Result<Child, HarnessError> {
-    let told = |error: std::io::Error| harness_error!("a client: {error}");
+    let with_context = |error: std::io::Error| harness_error!("failed to spawn the client: {error}");
     command
         .stdin(Stdio::piped())
         .stdout(Stdio::null())
         .stderr(Stdio::piped());
-    let mut child = command.spawn().map_err(told)?;
+    let mut child = command.spawn().map_err(with_context)?;
     if let Some(mut stdin) = child.stdin.take() {
-        // One that has ended already says itself why.
+        // If the client has already exited, its own error output gives the reason.
         drop(stdin.write_all(input.as_bytes()));
     }
     Ok(child)
 }
 
-fn finish(mut child: Child) -> Result<(), HarnessError> {
-    let until = Instant::now() + CLIENT_MAX;
+fn wait_for_exit(mut child: Child) -> Result<(), HarnessError> {
+    let deadline = Instant::now() + CLIENT_TIMEOUT;
     loop {
         match child.try_wait() {
             Ok(Some(status)) if status.success() => return Ok(()),
             Ok(Some(status)) => {
-                let mut said = String::new();
-                if let Some(mut err) = child.stderr.take() {
-                    drop(std::io::Read::read_to_string(&mut err, &mut said));
+                let mut stderr = String::new();
+                if let Some(mut pipe) = child.stderr.take() {
+                    drop(std::io::Read::read_to_string(&mut pipe, &mut stderr));
                 }
-                return Err(harness_error!("{status}: {}", said.trim()));
+                return Err(harness_error!("{status}: {}", stderr.trim()));
             }
-            Ok(None) if Instant::now() < until => std::thread::sleep(Duration::from_millis(5)),
+            Ok(None) if Instant::now() < deadline => std::thread::sleep(Duration::from_millis(5)),
             _ => {
                 drop(child.kill());
                 drop(child.wait());
-                return Err(harness_error!("it ran for {CLIENT_MAX:?}"));
+                return Err(harness_error!("client timed out after {CLIENT_TIMEOUT:?}"));
             }
         }
     }
@@ -381,10 +420,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_port_that_partners_use_must_be_back_after_a_fault() {
-        for way in Way::ALL {
-            let probed = Way::PORTS.iter().any(|one| one.port() == way.port());
-            assert!(probed, "{}", way.word());
+    fn recovery_probes_cover_every_port() {
+        for protocol in Protocol::ALL {
+            let probed = Protocol::ONE_PER_PORT
+                .iter()
+                .any(|probe| probe.port() == protocol.port());
+            assert!(probed, "{}", protocol.name());
         }
     }
 }

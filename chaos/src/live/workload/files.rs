@@ -1,6 +1,5 @@
-//! Partners in load: they upload files that say what they are, download them elsewhere, by another way, and compare.
-//!
-//! What the outcome means is left to the invariants.
+//! File transfer workload. Clients upload self-describing files, download them through a random node and protocol, and
+//! compare the content.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::Ipv4Addr;
@@ -9,165 +8,184 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use argosy_cluster::harness_error;
-use argosy_cluster::sim::{Dice, HarnessError};
+use argosy_cluster::sim::{HarnessError, SimRng};
 use parking_lot::{Mutex, MutexGuard};
 
-use super::clients::{Clients, Way};
-use super::load::Desk;
+use super::clients::{Clients, Protocol};
+use super::load::LoadContext;
 use crate::live::cluster::ACCOUNT;
-use crate::live::limits::{FILE_BYTES_MAX, LOOKED_AT_MAX, SAID_MAX};
-use crate::timeline::seconds;
+use crate::live::limits::{MAX_FILE_BYTES, MAX_POLLED_FILES, MAX_RECORDED_ERRORS};
+use crate::timeline::format_seconds;
 
-/// A try to come in, and what became of it.
+/// A login attempt and its outcome.
 #[derive(Debug, Clone)]
-pub struct Login {
-    /// The node.
+pub struct LoginAttempt {
+    /// Index of the node.
     pub node: usize,
-    /// When it began, since the start of the run.
+    /// Start time, relative to the start of the run.
     pub at: Duration,
-    /// Why it failed, if it did.
-    pub failed: Option<String>,
+    /// Error message, if the login failed.
+    pub error: Option<String>,
 }
 
-/// How one transfer was made: in which way, at which node, from when until when.
+/// Protocol, node, start time and end time of one transfer.
 #[derive(Debug, Clone, Copy)]
-pub struct By {
-    way: Way,
+pub struct TransferRecord {
+    way: Protocol,
     node: usize,
     from: Duration,
     to: Duration,
 }
 
-impl By {
-    /// Makes it, and looks at the clock before and after.
-    fn timed<T>(desk: &Desk, way: Way, node: usize, transfer: impl FnOnce() -> T) -> (Self, T) {
-        let from = desk.begun.elapsed();
-        let done = transfer();
-        let to = desk.begun.elapsed();
-        (Self { way, node, from, to }, done)
+impl TransferRecord {
+    /// Runs `transfer` and records its start and end times.
+    fn timed<T>(load: &LoadContext, protocol: Protocol, node: usize, transfer: impl FnOnce() -> T) -> (Self, T) {
+        let from = load.started.elapsed();
+        let result = transfer();
+        let to = load.started.elapsed();
+        (
+            Self {
+                way: protocol,
+                node,
+                from,
+                to,
+            },
+            result,
+        )
     }
 }
 
-impl std::fmt::Display for By {
+impl std::fmt::Display for TransferRecord {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let (way, node) = (self.way.word(), self.node + 1);
-        write!(f, "{way} at n{node}, {} to {}", seconds(self.from), seconds(self.to))
+        let (protocol, node) = (self.way.name(), self.node + 1);
+        write!(
+            f,
+            "{protocol} at n{node}, {} to {}",
+            format_seconds(self.from),
+            format_seconds(self.to)
+        )
     }
 }
 
-/// How transfers went.
+/// Counts of transfer outcomes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Transfers {
-    /// Uploads that were acknowledged.
+pub struct TransferCounts {
+    /// Number of acknowledged uploads.
     pub acknowledged: u64,
-    /// Uploads that failed.
+    /// Number of failed uploads.
     pub failed: u64,
-    /// Downloads that were whole.
-    pub whole: u64,
-    /// Downloads that failed, of what had been acknowledged just before.
-    pub unread: u64,
+    /// Number of downloads with the expected content.
+    pub verified: u64,
+    /// Number of failed downloads of a file whose upload had just been acknowledged.
+    pub failed_downloads: u64,
 }
 
-/// What was uploaded to one name.
+/// Upload state of one file name.
 #[derive(Debug, Clone, Default)]
-pub struct Name {
-    /// The number of the last content that was acknowledged; 0: none.
+pub struct UploadState {
+    /// Number of the last acknowledged content, or 0 if there is none.
     pub acknowledged: u64,
-    /// How that content came, where it was written down.
-    pub came: Option<By>,
-    /// The newest number that was tried.
-    pub tried: u64,
+    /// The transfer that uploaded that content, if recorded.
+    pub transfer: Option<TransferRecord>,
+    /// Number of the last content whose upload was attempted.
+    pub attempted: u64,
 }
 
-/// What the files show.
+/// Observations of the file workload.
 #[derive(Debug, Default)]
-pub struct Shown {
-    /// Every name that was tried.
-    pub names: BTreeMap<String, Name>,
-    /// Those that were tried last, the newest first.
+pub struct FileResults {
+    /// State of every file name for which an upload was attempted.
+    pub names: BTreeMap<String, UploadState>,
+    /// Names of the most recent upload attempts, newest first.
     newest: VecDeque<String>,
-    /// How transfers went.
-    pub transfers: Transfers,
-    /// What the clients of those that failed said, the first ones.
-    pub said: Vec<String>,
-    /// Logins, in the order in which they ended.
-    pub logins: Vec<Login>,
-    /// Files that were not whole: what was seen.
+    /// Counts of transfer outcomes.
+    pub transfers: TransferCounts,
+    /// Client error messages of the first few failed transfers.
+    pub errors: Vec<String>,
+    /// Login attempts, in order of completion.
+    pub logins: Vec<LoginAttempt>,
+    /// Descriptions of incomplete or corrupt files.
     pub torn: Vec<String>,
 }
 
-impl Shown {
-    /// An upload of content `number` to `name` begins.
-    pub fn begin(&mut self, name: &str, number: u64) {
-        self.names.entry(name.to_owned()).or_default().tried = number;
-        self.newest.retain(|one| one != name);
+impl FileResults {
+    /// Records the start of an upload of content `number` to `name`.
+    pub fn record_upload_start(&mut self, name: &str, number: u64) {
+        self.names.entry(name.to_owned()).or_default().attempted = number;
+        self.newest.retain(|other| other != name);
         self.newest.push_front(name.to_owned());
-        self.newest.truncate(LOOKED_AT_MAX);
+        self.newest.truncate(MAX_POLLED_FILES);
     }
 
-    /// An upload of content `number` to `name` has ended.
-    pub fn put(&mut self, name: &str, number: u64, by: By, done: &Result<(), HarnessError>) {
-        match done {
+    /// Records the result of an upload of content `number` to `name`.
+    pub fn record_upload(
+        &mut self,
+        name: &str,
+        number: u64,
+        record: TransferRecord,
+        result: &Result<(), HarnessError>,
+    ) {
+        match result {
             Ok(()) => {
                 self.transfers.acknowledged += 1;
                 let name = self.names.entry(name.to_owned()).or_default();
-                (name.acknowledged, name.came) = (number, Some(by));
+                (name.acknowledged, name.transfer) = (number, Some(record));
             }
-            Err(said) => {
+            Err(error) => {
                 self.transfers.failed += 1;
-                self.say(format!("{name}, up by {by}: {said}"));
+                self.record_error(format!("{name}, upload via {record}: {error}"));
             }
         }
     }
 
-    /// A download of what had been acknowledged has failed.
-    pub fn unread(&mut self, name: &str, by: By, said: &str) {
-        self.transfers.unread += 1;
-        self.say(format!("{name}, down by {by}: {said}"));
+    /// Records a failed download of an acknowledged file.
+    pub fn record_failed_download(&mut self, name: &str, record: TransferRecord, error: &str) {
+        self.transfers.failed_downloads += 1;
+        self.record_error(format!("{name}, download via {record}: {error}"));
     }
 
-    fn say(&mut self, what: String) {
-        if self.said.len() < SAID_MAX {
-            self.said.push(what);
+    fn record_error(&mut self, message: String) {
+        if self.errors.len() < MAX_RECORDED_ERRORS {
+            self.errors.push(message);
         }
     }
 }
 
-/// All files of a run. Clones are the same.
+/// The file workload of a run. Clones share the same results.
 #[derive(Clone)]
-pub struct Files {
-    shown: Arc<Mutex<Shown>>,
+pub struct FileWorkload {
+    results: Arc<Mutex<FileResults>>,
     clients: Clients,
     folder: PathBuf,
 }
 
-/// The bytes of content `number`: its number and length, then noise that follows from the number.
+/// Generates content `number`: a header with the number and the length, then pseudo-random bytes seeded by the number.
 pub fn content(number: u64) -> Vec<u8> {
-    let mut dice = Dice::new(number);
-    let length = usize::try_from(32 + dice.below(FILE_BYTES_MAX)).unwrap_or(32);
+    let mut rng = SimRng::new(number);
+    let length = usize::try_from(32 + rng.below(MAX_FILE_BYTES)).unwrap_or(32);
     let mut bytes = format!("{number:015} {length:015}\n").into_bytes();
     while bytes.len() < length {
-        bytes.extend_from_slice(&dice.roll().to_be_bytes());
+        bytes.extend_from_slice(&rng.next_u64().to_be_bytes());
     }
     bytes.truncate(length);
     bytes
 }
 
-/// Which content these bytes are, whole.
+/// Checks that `bytes` are a complete generated content, and returns its number.
 ///
 /// # Errors
-/// How they are not.
-pub fn whole(bytes: &[u8]) -> Result<u64, HarnessError> {
-    let head = bytes.get(..15).and_then(|head| std::str::from_utf8(head).ok());
-    let number = head.and_then(|head| head.parse().ok());
-    let number: u64 = number.ok_or_else(|| harness_error!("{} bytes without a head", bytes.len()))?;
+/// Returns a description of the mismatch.
+pub fn verify_content(bytes: &[u8]) -> Result<u64, HarnessError> {
+    let header = bytes.get(..15).and_then(|header| std::str::from_utf8(header).ok());
+    let number = header.and_then(|header| header.parse().ok());
+    let number: u64 = number.ok_or_else(|| harness_error!("{} bytes without a valid header", bytes.len()))?;
     let expected = content(number);
     match expected == bytes {
         true => Ok(number),
         false => {
-            let differs = expected.iter().zip(bytes).position(|(one, other)| one != other);
+            let first_difference = expected.iter().zip(bytes).position(|(left, right)| left != right);
             Err(harness_error!(
-                "content {number} has {} bytes instead of {}, the first other byte at {differs:?}",
+                "content {number} has {} bytes (expected {}), first difference at {first_difference:?}",
                 bytes.len(),
                 expected.len()
             ))
@@ -175,112 +193,125 @@ pub fn whole(bytes: &[u8]) -> Result<u64, HarnessError> {
     }
 }
 
-impl Files {
-    /// Load for the nodes at these addresses. `folder` is for local copies, `key` lets in.
+impl FileWorkload {
+    /// Creates a workload for the nodes at `addresses`. `folder` stores local copies, and `key` is the private key for
+    /// SSH logins.
     pub fn new(addresses: Vec<Ipv4Addr>, folder: PathBuf, key: PathBuf) -> Self {
         Self {
-            shown: Arc::default(),
+            results: Arc::default(),
             clients: Clients::new(addresses, key),
             folder,
         }
     }
 
-    /// Where local copies lie.
+    /// Returns the directory for local copies.
     pub fn folder(&self) -> &Path {
         &self.folder
     }
 
-    /// What was shown so far.
-    pub fn shown(&self) -> MutexGuard<'_, Shown> {
-        self.shown.lock()
+    /// Locks and returns the results so far.
+    pub fn results(&self) -> MutexGuard<'_, FileResults> {
+        self.results.lock()
     }
 
-    /// The partners' clients.
+    /// Returns the protocol clients.
     pub fn clients(&self) -> &Clients {
         &self.clients
     }
 
-    /// One partner, until the load ends: uploads at one node, then downloads at another and compares.
-    pub fn transfer(&self, desk: &Desk, process: u64, seed: u64) {
-        let mut dice = Dice::new(seed ^ (process << 40));
-        let nodes = self.clients.nodes() as u64;
-        let (up, down) = (
+    /// Runs one client until the load stops. Each round uploads to a random node, downloads from a random node and
+    /// compares.
+    pub fn run_transfers(&self, load: &LoadContext, process: u64, seed: u64) {
+        let mut rng = SimRng::new(seed ^ (process << 40));
+        let nodes = self.clients.node_count() as u64;
+        let (upload_path, download_path) = (
             self.folder.join(format!("up-{process}")),
             self.folder.join(format!("down-{process}")),
         );
         for count in 1_u64.. {
-            if desk.is_over() {
+            if load.is_stopped() {
                 return;
             }
             let number = (process << 32) | count;
-            // Every third file replaces one that is there already.
+            // Every third upload overwrites the same file.
             let name = match count % 3 {
                 0 => format!("again-{process}"),
                 _ => format!("file-{process}-{count}"),
             };
-            if std::fs::write(&up, content(number)).is_err() {
+            if std::fs::write(&upload_path, content(number)).is_err() {
                 continue;
             }
-            let node = usize::try_from(dice.below(nodes)).unwrap_or(0);
-            self.shown().begin(&name, number);
-            let way = Way::any(&mut dice);
-            let (sent, put) = By::timed(desk, way, node, || self.clients.put(way, node, ACCOUNT, &up, &name));
-            self.shown().put(&name, number, sent, &put);
-            let node = usize::try_from(dice.below(nodes)).unwrap_or(0);
-            let way = Way::any(&mut dice);
-            let (back, got) = By::timed(desk, way, node, || self.clients.get(way, node, ACCOUNT, &name, &down));
-            match got {
-                // Nothing says what stands there.
-                _ if put.is_err() => {}
-                Ok(()) => self.compare(&down, &format!("{name}, up by {sent}, down by {back}"), number),
-                Err(said) => self.shown().unread(&name, back, &said.to_string()),
+            let node = usize::try_from(rng.below(nodes)).unwrap_or(0);
+            self.results().record_upload_start(&name, number);
+            let protocol = Protocol::random(&mut rng);
+            let (upload, upload_result) = TransferRecord::timed(load, protocol, node, || {
+                self.clients.put(protocol, node, ACCOUNT, &upload_path, &name)
+            });
+            self.results().record_upload(&name, number, upload, &upload_result);
+            let node = usize::try_from(rng.below(nodes)).unwrap_or(0);
+            let protocol = Protocol::random(&mut rng);
+            let (download, download_result) = TransferRecord::timed(load, protocol, node, || {
+                self.clients.get(protocol, node, ACCOUNT, &name, &download_path)
+            });
+            match download_result {
+                // After a failed upload, the stored content is unknown.
+                _ if upload_result.is_err() => {}
+                Ok(()) => self.compare(
+                    &download_path,
+                    &format!("{name}, upload via {upload}, download via {download}"),
+                    number,
+                ),
+                Err(error) => self
+                    .results()
+                    .record_failed_download(&name, download, &error.to_string()),
             }
-            drop(std::fs::remove_file(&down));
-            std::thread::sleep(Duration::from_millis(50 + dice.below(200)));
+            drop(std::fs::remove_file(&download_path));
+            std::thread::sleep(Duration::from_millis(50 + rng.below(200)));
         }
     }
 
     fn compare(&self, copy: &Path, name: &str, number: u64) {
         let bytes = std::fs::read(copy).unwrap_or_default();
-        let mut shown = self.shown();
-        match whole(&bytes) {
-            Ok(found) if found == number => shown.transfers.whole += 1,
-            Ok(found) => shown
+        let mut results = self.results();
+        match verify_content(&bytes) {
+            Ok(found) if found == number => results.transfers.verified += 1,
+            Ok(found) => results
                 .torn
-                .push(format!("{name}: content {found} was read after {number}")),
-            Err(wrong) => shown.torn.push(format!("{name}: {wrong}")),
+                .push(format!("{name}: read content {found} after uploading content {number}")),
+            Err(error) => results.torn.push(format!("{name}: {error}")),
         }
     }
 
-    /// Comes in at one node after the other, until the load ends.
-    pub fn come_in(&self, desk: &Desk) {
-        for turn in 0.. {
-            if desk.is_over() {
+    /// Logs in to each node in turn until the load stops.
+    pub fn run_logins(&self, load: &LoadContext) {
+        for attempt in 0.. {
+            if load.is_stopped() {
                 return;
             }
-            let (node, way) = (turn % self.clients.nodes(), turn / self.clients.nodes());
-            let way = Way::ALL[way % Way::ALL.len()];
-            let at = desk.begun.elapsed();
-            let failed = self.clients.come_in(way, node, ACCOUNT).err();
-            let failed = failed.map(|said| format!("{}: {said}", way.word()));
-            self.shown().logins.push(Login { node, at, failed });
+            let (node, protocol) = (attempt % self.clients.node_count(), attempt / self.clients.node_count());
+            let protocol = Protocol::ALL[protocol % Protocol::ALL.len()];
+            let at = load.started.elapsed();
+            let error = self.clients.log_in(protocol, node, ACCOUNT).err();
+            let error = error.map(|error| format!("{}: {error}", protocol.name()));
+            self.results().logins.push(LoginAttempt { node, at, error });
             std::thread::sleep(Duration::from_millis(150));
         }
     }
 
-    /// Looks at names in the storage itself while they are uploaded, until the load ends: whole files only.
-    pub fn look(&self, desk: &Desk, home: &Path) {
-        while !desk.is_over() {
-            let names = self.shown().newest.clone();
+    /// Reads recently uploaded files directly from the storage until the load stops, and records any that are
+    /// incomplete.
+    pub fn watch_storage(&self, load: &LoadContext, home: &Path) {
+        while !load.is_stopped() {
+            let names = self.results().newest.clone();
             for name in &names {
-                // A name that is not there is no half file.
+                // A missing file is not a partial file.
                 let Ok(bytes) = std::fs::read(home.join(name)) else {
                     continue;
                 };
-                if let Err(wrong) = whole(&bytes) {
-                    let at = seconds(desk.begun.elapsed());
-                    let what = format!("{name} in the storage at {at}: {wrong}");
-                    self.shown().torn.push(what);
+                if let Err(error) = verify_content(&bytes) {
+                    let at = format_seconds(load.started.elapsed());
+                    let message = format!("{name} in the storage at {at}: {error}");
+                    self.results().torn.push(message);
                 }
             }
             std::thread::sleep(Duration::from_millis(100));
@@ -293,46 +324,46 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_names_that_were_tried_last_are_looked_at_whatever_they_are() {
-        let mut shown = Shown::default();
+    fn tracks_most_recently_attempted_names() {
+        let mut results = FileResults::default();
         for number in 1..=200 {
             let name = match number % 3 {
                 0 => "again-1".to_owned(),
                 _ => format!("file-1-{number}"),
             };
-            shown.begin(&name, number);
+            results.record_upload_start(&name, number);
         }
-        let newest: Vec<&str> = shown.newest.iter().map(String::as_str).collect();
+        let newest: Vec<&str> = results.newest.iter().map(String::as_str).collect();
         assert_eq!(newest[..3], ["file-1-200", "file-1-199", "again-1"]);
-        assert_eq!(newest.len(), LOOKED_AT_MAX);
-        assert_eq!(shown.names["again-1"].tried, 198);
+        assert_eq!(newest.len(), MAX_POLLED_FILES);
+        assert_eq!(results.names["again-1"].attempted, 198);
     }
 
     #[test]
-    fn an_upload_that_nobody_can_read_back_counts_as_a_transfer_that_failed() {
-        let by = |way, node| By {
-            way,
+    fn failed_download_counts_as_failed_transfer() {
+        let record = |protocol, node| TransferRecord {
+            way: protocol,
             node,
             from: Duration::from_secs(1),
             to: Duration::from_secs(2),
         };
-        let mut shown = Shown::default();
-        shown.put("a", 1, by(Way::Sftp, 0), &Ok(()));
-        shown.unread("a", by(Way::Ftp, 1), "550");
-        shown.put("b", 2, by(Way::Scp, 2), &Err(harness_error!("refused")));
-        let expected = Transfers {
+        let mut results = FileResults::default();
+        results.record_upload("a", 1, record(Protocol::Sftp, 0), &Ok(()));
+        results.record_failed_download("a", record(Protocol::Ftp, 1), "550");
+        results.record_upload("b", 2, record(Protocol::Scp, 2), &Err(harness_error!("refused")));
+        let expected = TransferCounts {
             acknowledged: 1,
             failed: 1,
-            whole: 0,
-            unread: 1,
+            verified: 0,
+            failed_downloads: 1,
         };
-        assert_eq!(shown.transfers, expected);
-        let said = [
-            "a, down by FTP at n2, 1.00 s to 2.00 s: 550",
-            "b, up by SCP at n3, 1.00 s to 2.00 s: refused",
+        assert_eq!(results.transfers, expected);
+        let expected_errors = [
+            "a, download via FTP at n2, 1.00 s to 2.00 s: 550",
+            "b, upload via SCP at n3, 1.00 s to 2.00 s: refused",
         ];
-        assert_eq!(shown.said, said);
-        let came = shown.names["a"].came.map(|by| by.to_string());
-        assert_eq!(came.as_deref(), Some("SFTP at n1, 1.00 s to 2.00 s"));
+        assert_eq!(results.errors, expected_errors);
+        let transfer = results.names["a"].transfer.map(|record| record.to_string());
+        assert_eq!(transfer.as_deref(), Some("SFTP at n1, 1.00 s to 2.00 s"));
     }
 }

@@ -1,43 +1,45 @@
-//! Administrators in load: each reads and writes small objects through any node, and writes down what it was told.
+//! Admin API workload. Each client reads and writes small objects through random nodes and records the outcomes.
 //!
-//! Registers are written again and again. A mark is written once, bears the number of its operation in its name, and
-//! is often asked for twice with one request id through two nodes, as by a client that lost the answer: the nodes'
-//! histories then show whether it was done once. Reading them is left to `records`.
+//! A *register* is written repeatedly. A *marker* is written once and has its operation number in its name. Markers are
+//! often sent a second time with the same request ID through a random node, like a retry after a lost response. The
+//! nodes' histories, which `records` reads, then show whether the write was applied exactly once.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use argosy_cluster::sim::Dice;
+use argosy_cluster::sim::SimRng;
 use serde_json::{Value, json};
 
-use crate::live::api::{Answer, Api, NoAnswer};
-use crate::live::limits::{ANSWER_MAX, HURRIED_ANSWER_MAX, HURRIED_MAX, OPERATIONS_PER_KEY, TRIES_MAX};
-use crate::live::records::{mark_name, register_name};
-use crate::oracle::{Action, History, Operation, Outcome, Seen, Slots};
+use crate::live::api::{AdminClient, ApiResponse, RequestError};
+use crate::live::limits::{
+    BURST_RESPONSE_TIMEOUT, MAX_BURST_DURATION, MAX_WRITE_ATTEMPTS, OPERATIONS_PER_KEY, RESPONSE_TIMEOUT,
+};
+use crate::live::records::{marker_name, register_name};
+use crate::oracle::{Action, History, Operation, Outcome, RegisterPool, RegisterValue};
 
-/// What all load shares.
+/// State shared by all workload threads.
 #[derive(Clone)]
-pub struct Desk {
-    /// Where all is written down.
+pub struct LoadContext {
+    /// History of all operations.
     pub history: History,
-    /// When the run began.
-    pub begun: Instant,
-    /// The load ends.
-    pub over: Arc<AtomicBool>,
-    /// The nodes.
-    pub apis: Arc<Vec<Api>>,
-    slots: Slots,
+    /// Start time of the run.
+    pub started: Instant,
+    /// Set to stop the load.
+    pub stop: Arc<AtomicBool>,
+    /// Admin API client for each node.
+    pub apis: Arc<Vec<AdminClient>>,
+    registers: RegisterPool,
 }
 
-/// A write as it is sent, each time the same.
-struct Request {
+/// A write request, which is identical on every retry.
+struct WriteRequest {
     path: String,
     headers: Vec<(&'static str, String)>,
     body: Value,
 }
 
-impl Request {
+impl WriteRequest {
     fn new(number: u64, key: &str, expected: Option<u64>) -> Self {
         let id = format!("{:032x}", (0xc4a05_u128 << 64) | u128::from(number));
         let mut headers = vec![("idempotency-key", id)];
@@ -53,112 +55,113 @@ impl Request {
         }
     }
 
-    fn send(&self, api: &Api, within: Duration) -> Result<Answer, NoAnswer> {
+    fn send(&self, api: &AdminClient, timeout: Duration) -> Result<ApiResponse, RequestError> {
         let headers: Vec<_> = self
             .headers
             .iter()
             .map(|(name, value)| (*name, value.as_str()))
             .collect();
-        api.ask("PUT", &self.path, &headers, Some(&self.body), within)
+        api.request("PUT", &self.path, &headers, Some(&self.body), timeout)
     }
 }
 
-impl Desk {
-    /// A desk for the nodes behind these APIs.
-    pub fn new(apis: Vec<Api>) -> Self {
+impl LoadContext {
+    /// Creates a context for the nodes behind `apis`.
+    pub fn new(apis: Vec<AdminClient>) -> Self {
         Self {
             history: History::default(),
-            begun: Instant::now(),
-            over: Arc::default(),
+            started: Instant::now(),
+            stop: Arc::default(),
             apis: Arc::new(apis),
-            slots: Slots::new(OPERATIONS_PER_KEY),
+            registers: RegisterPool::new(OPERATIONS_PER_KEY),
         }
     }
 
-    /// Whether the load ends.
-    pub fn is_over(&self) -> bool {
-        self.over.load(Ordering::Relaxed)
+    /// Returns `true` if the load should stop.
+    pub fn is_stopped(&self) -> bool {
+        self.stop.load(Ordering::Relaxed)
     }
 
-    /// The names of all registers that were used.
+    /// Returns the names of all registers used so far.
     pub fn keys(&self) -> Vec<String> {
-        self.slots.used().into_iter().map(register_name).collect()
+        self.registers.used().into_iter().map(register_name).collect()
     }
 
-    fn any_node(&self, dice: &mut Dice) -> usize {
-        usize::try_from(dice.below(self.apis.len() as u64)).unwrap_or(0)
+    fn random_node(&self, rng: &mut SimRng) -> usize {
+        usize::try_from(rng.below(self.apis.len() as u64)).unwrap_or(0)
     }
 
-    /// One administrator, until the load ends.
-    pub fn administer(&self, process: u64, seed: u64) {
-        let mut dice = Dice::new(seed ^ (process << 32));
-        while !self.is_over() {
-            let taken = self.slots.take(&mut dice);
-            let action = match dice.below(12) {
+    /// Runs one admin API client until the load stops.
+    pub fn run_admin_client(&self, process: u64, seed: u64) {
+        let mut rng = SimRng::new(seed ^ (process << 32));
+        while !self.is_stopped() {
+            let selected = self.registers.pick(&mut rng);
+            let action = match rng.below(12) {
                 0..4 => Some(Action::Read),
                 4..7 => Some(Action::Write { expected: None }),
                 7..10 => Some(Action::Write {
-                    expected: Some(taken.seen),
+                    expected: Some(selected.last_revision),
                 }),
                 _ => None,
             };
-            let node = self.any_node(&mut dice);
+            let node = self.random_node(&mut rng);
             match action {
-                None => self.mark(process, node, &mut dice),
+                None => self.write_marker(process, node, &mut rng),
                 Some(action) => {
-                    let key = register_name(taken.register);
-                    match self.once(process, node, &key, action, &mut dice) {
-                        Outcome::Read(Some(Seen { revision, .. })) | Outcome::Written { revision } => {
-                            self.slots.saw(taken.register, revision);
+                    let key = register_name(selected.register);
+                    match self.execute(process, node, &key, action, &mut rng) {
+                        Outcome::Read(Some(RegisterValue { revision, .. })) | Outcome::Written { revision } => {
+                            self.registers.observe(selected.register, revision);
                         }
                         _ => {}
                     }
                 }
             }
-            std::thread::sleep(Duration::from_millis(10 + dice.below(60)));
+            std::thread::sleep(Duration::from_millis(10 + rng.below(60)));
         }
     }
 
-    /// Writes what nobody writes again.
-    fn mark(&self, process: u64, node: usize, dice: &mut Dice) {
-        let number = self.history.number();
-        let key = mark_name(number);
-        let outcome = self.numbered(number, (process, node), &key, Action::Write { expected: None }, dice);
-        if matches!(outcome, Outcome::Written { .. }) && dice.below(2) == 0 {
-            // The answer is known already; what this one does is seen in the nodes' histories.
-            drop(Request::new(number, &key, None).send(&self.apis[self.any_node(dice)], ANSWER_MAX));
+    /// Writes a marker, an object that is never written again.
+    fn write_marker(&self, process: u64, node: usize, rng: &mut SimRng) {
+        let number = self.history.next_number();
+        let key = marker_name(number);
+        let outcome = self.execute_numbered(number, (process, node), &key, Action::Write { expected: None }, rng);
+        if matches!(outcome, Outcome::Written { .. }) && rng.below(2) == 0 {
+            // The outcome is already known. The effect of this duplicate is checked in the nodes' histories.
+            drop(WriteRequest::new(number, &key, None).send(&self.apis[self.random_node(rng)], RESPONSE_TIMEOUT));
         }
     }
 
-    /// One administrator who writes marks without a pause until a fault has `struck`, and takes each answer at its word:
-    /// what was refused is not asked for again. So changes are in flight when the fault strikes, and whoever is told
-    /// "refused" while his change stands there is seen.
-    pub fn hurry(&self, process: u64, seed: u64, struck: &AtomicBool) {
-        let mut dice = Dice::new(seed ^ (process << 32));
-        let until = Instant::now() + HURRIED_MAX;
-        while !struck.load(Ordering::Relaxed) && Instant::now() < until {
-            let (number, node) = (self.history.number(), self.any_node(&mut dice));
-            let (key, invoked) = (mark_name(number), self.begun.elapsed());
-            let asked = Request::new(number, &key, None).send(&self.apis[node], HURRIED_ANSWER_MAX);
-            let outcome = match asked {
-                Ok(answer) => match answer.status {
+    /// Writes markers in quick succession until `fault_injected` is set, without retrying rejected requests.
+    ///
+    /// This keeps changes in flight when the fault hits, and exposes any change that is reported as failed although it
+    /// was applied.
+    pub fn run_write_burst(&self, process: u64, seed: u64, fault_injected: &AtomicBool) {
+        let mut rng = SimRng::new(seed ^ (process << 32));
+        let deadline = Instant::now() + MAX_BURST_DURATION;
+        while !fault_injected.load(Ordering::Relaxed) && Instant::now() < deadline {
+            let (number, node) = (self.history.next_number(), self.random_node(&mut rng));
+            let (key, invoked) = (marker_name(number), self.started.elapsed());
+            let result = WriteRequest::new(number, &key, None).send(&self.apis[node], BURST_RESPONSE_TIMEOUT);
+            let outcome = match result {
+                Ok(response) => match response.status {
                     200..300 => Outcome::Written {
-                        revision: answer.body["revision"].as_u64().unwrap_or(0),
+                        revision: response.body["revision"].as_u64().unwrap_or(0),
                     },
-                    504 => Outcome::Unknown(format!("504 {}", answer.body["detail"])),
-                    status => Outcome::Failed(format!("{status} {}", answer.body["detail"])),
+                    504 => Outcome::Unknown(format!("504 {}", response.body["detail"])),
+                    status => Outcome::Failed(format!("{status} {}", response.body["detail"])),
                 },
-                Err(NoAnswer::NotSent(reason)) => Outcome::Failed(reason),
-                Err(NoAnswer::Broken(reason)) => Outcome::Unknown(reason),
+                Err(RequestError::NotSent(reason)) => Outcome::Failed(reason),
+                Err(RequestError::NoResponse(reason)) => Outcome::Unknown(reason),
             };
-            self.history.ended(Operation {
+            self.history.record_completion(Operation {
                 number,
                 process,
                 node: format!("n{}", node + 1),
                 key,
                 action: Action::Write { expected: None },
                 invoked,
-                completed: self.begun.elapsed(),
+                completed: self.started.elapsed(),
                 outcome,
                 tries: 1,
             });
@@ -166,32 +169,32 @@ impl Desk {
         }
     }
 
-    /// One operation, written down.
-    pub fn once(&self, process: u64, node: usize, key: &str, action: Action, dice: &mut Dice) -> Outcome {
-        self.numbered(self.history.number(), (process, node), key, action, dice)
+    /// Executes and records one operation.
+    pub fn execute(&self, process: u64, node: usize, key: &str, action: Action, rng: &mut SimRng) -> Outcome {
+        self.execute_numbered(self.history.next_number(), (process, node), key, action, rng)
     }
 
-    fn numbered(
+    fn execute_numbered(
         &self,
         number: u64,
         (process, node): (u64, usize),
         key: &str,
         action: Action,
-        dice: &mut Dice,
+        rng: &mut SimRng,
     ) -> Outcome {
-        let invoked = self.begun.elapsed();
+        let invoked = self.started.elapsed();
         let (node, outcome, tries) = match action {
             Action::Read => (node, self.read(node, key), 1),
-            Action::Write { expected } => self.write(node, &Request::new(number, key, expected), dice),
+            Action::Write { expected } => self.write(node, &WriteRequest::new(number, key, expected), rng),
         };
-        self.history.ended(Operation {
+        self.history.record_completion(Operation {
             number,
             process,
             node: format!("n{}", node + 1),
             key: key.to_owned(),
             action,
             invoked,
-            completed: self.begun.elapsed(),
+            completed: self.started.elapsed(),
             outcome: outcome.clone(),
             tries,
         });
@@ -200,57 +203,58 @@ impl Desk {
 
     fn read(&self, node: usize, key: &str) -> Outcome {
         let path = format!("/api/v1/groups/{key}");
-        let answer = match self.apis[node].ask("GET", &path, &[], None, ANSWER_MAX) {
-            Ok(answer) => answer,
+        let response = match self.apis[node].request("GET", &path, &[], None, RESPONSE_TIMEOUT) {
+            Ok(response) => response,
             Err(error) => return Outcome::Failed(error.to_string()),
         };
-        match answer.status {
+        match response.status {
             404 => Outcome::Read(None),
-            200 => match seen_in(&answer) {
-                Some(seen) => Outcome::Read(Some(seen)),
-                None => Outcome::Failed(format!("not understood: {}", answer.body)),
+            200 => match parse_register(&response) {
+                Some(value) => Outcome::Read(Some(value)),
+                None => Outcome::Failed(format!("unexpected response: {}", response.body)),
             },
-            status => Outcome::Failed(format!("{status} {}", answer.body["type"])),
+            status => Outcome::Failed(format!("{status} {}", response.body["type"])),
         }
     }
 
-    /// Asks until it knows, with one request id. Once an answer was unknown, no later refusal makes that undone.
-    fn write(&self, node: usize, request: &Request, dice: &mut Dice) -> (usize, Outcome, u32) {
-        let (mut unknown, mut refused, mut via) = (None, String::new(), node);
-        for tries in 1..=TRIES_MAX {
-            match request.send(&self.apis[via], ANSWER_MAX) {
-                Ok(answer) => match answer.status {
+    /// Retries with the same request ID until the outcome is known. After an attempt with an unknown outcome, a later
+    /// retryable error does not prove that the write failed.
+    fn write(&self, node: usize, request: &WriteRequest, rng: &mut SimRng) -> (usize, Outcome, u32) {
+        let (mut unknown, mut last_error, mut via) = (None, String::new(), node);
+        for tries in 1..=MAX_WRITE_ATTEMPTS {
+            match request.send(&self.apis[via], RESPONSE_TIMEOUT) {
+                Ok(response) => match response.status {
                     200..300 => {
-                        let revision = answer.body["revision"].as_u64().unwrap_or(0);
+                        let revision = response.body["revision"].as_u64().unwrap_or(0);
                         return (via, Outcome::Written { revision }, tries);
                     }
-                    412 => return (via, Outcome::Stale { stands: None }, tries),
-                    // Refused for good, whatever an earlier try was told: then it may not stand there.
-                    422 => return (via, Outcome::Failed(format!("422 {}", answer.body)), tries),
-                    503 => refused = format!("503 {}", answer.body["detail"]),
-                    504 => drop(unknown.get_or_insert(format!("504 {}", answer.body["detail"]))),
-                    status => refused = format!("{status} {}", answer.body),
+                    412 => return (via, Outcome::Stale { current: None }, tries),
+                    // A permanent rejection. Whatever earlier attempts returned, the write must not have been applied.
+                    422 => return (via, Outcome::Failed(format!("422 {}", response.body)), tries),
+                    503 => last_error = format!("503 {}", response.body["detail"]),
+                    504 => drop(unknown.get_or_insert(format!("504 {}", response.body["detail"]))),
+                    status => last_error = format!("{status} {}", response.body),
                 },
-                Err(NoAnswer::NotSent(reason)) => refused = reason,
-                Err(NoAnswer::Broken(reason)) => drop(unknown.get_or_insert(reason)),
+                Err(RequestError::NotSent(reason)) => last_error = reason,
+                Err(RequestError::NoResponse(reason)) => drop(unknown.get_or_insert(reason)),
             }
-            std::thread::sleep(Duration::from_millis(50 + dice.below(150)));
-            via = self.any_node(dice);
-            if self.is_over() {
+            std::thread::sleep(Duration::from_millis(50 + rng.below(150)));
+            via = self.random_node(rng);
+            if self.is_stopped() {
                 break;
             }
         }
         let outcome = match unknown {
             Some(reason) => Outcome::Unknown(reason),
-            None => Outcome::Failed(refused),
+            None => Outcome::Failed(last_error),
         };
-        (via, outcome, TRIES_MAX)
+        (via, outcome, MAX_WRITE_ATTEMPTS)
     }
 }
 
-fn seen_in(answer: &Answer) -> Option<Seen> {
-    Some(Seen {
-        value: answer.body["spec"]["description"].as_str()?.parse().ok()?,
-        revision: answer.body["revision"].as_u64()?,
+fn parse_register(response: &ApiResponse) -> Option<RegisterValue> {
+    Some(RegisterValue {
+        value: response.body["spec"]["description"].as_str()?.parse().ok()?,
+        revision: response.body["revision"].as_u64()?,
     })
 }

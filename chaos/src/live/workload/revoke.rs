@@ -1,6 +1,5 @@
-//! An account is disabled while it moves bytes on every node, in several ways; later it tries to come in anew.
-//!
-//! What is in time is left to the invariant.
+//! Revocation workload. An account is disabled while it transfers data on every node over several protocols, and later
+//! tries to log in again.
 
 use std::fs::File;
 use std::path::PathBuf;
@@ -11,138 +10,157 @@ use argosy_cluster::harness_error;
 use argosy_cluster::sim::HarnessError;
 use serde_json::json;
 
-use super::clients::Way;
-use super::files::Files;
-use crate::invariants::revoked::{End, Login, Session};
+use super::clients::Protocol;
+use super::files::FileWorkload;
+use crate::invariants::revoked::{LoginOutcome, RevokedLogin, RevokedSession};
 use crate::live::cluster::Cluster;
-use crate::live::limits::{CLIENT_MAX, PROBE_EVERY};
+use crate::live::limits::{CLIENT_TIMEOUT, PROBE_INTERVAL};
 use crate::live::resource_usage;
 
-/// The ways in which it uploads. It downloads by SFTP alone: curl would read on what has come before its connection ended.
-const WAYS: [Way; 3] = [Way::Sftp, Way::Ftps, Way::Https];
-/// The ways in which it comes anew: by its key, and by its password. Few: what fails by password makes the next wait.
-const WAYS_ANEW: [Way; 2] = [Way::Sftp, Way::Https];
-/// How OpenSSH and curl say that nobody was let in.
-const REFUSALS: [&str; 2] = ["Permission denied", "returned error: 401"];
-/// The name of what it downloads.
+/// Upload protocols. Downloads use only SFTP, because curl would keep reading buffered data after its connection is
+/// closed.
+const UPLOAD_PROTOCOLS: [Protocol; 3] = [Protocol::Sftp, Protocol::Ftps, Protocol::Https];
+/// Protocols for the later logins, one with a key and one with a password. The list is short because each failed
+/// password login delays the next.
+const RELOGIN_PROTOCOLS: [Protocol; 2] = [Protocol::Sftp, Protocol::Https];
+/// Messages with which OpenSSH and curl report a rejected login.
+const REJECTION_MESSAGES: [&str; 2] = ["Permission denied", "returned error: 401"];
+/// Name of the file to download.
 const DOWNLOAD: &str = "for-download";
-/// What each session moves, in bytes: it outlives the change by far.
-const BYTES: u64 = 64 * 1024 * 1024;
-/// How long is looked for the end of its sessions.
-const LOOK_MAX: Duration = Duration::from_secs(5);
+/// Size of each transfer in bytes, large enough to last well beyond the revocation.
+const TRANSFER_BYTES: u64 = 64 * 1024 * 1024;
+/// Maximum time to wait for the account's sessions to close.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// An account with an open upload on each node in each way, and a download.
-pub struct Leaver {
+/// An account that is about to be disabled. On each node it has one running upload per protocol and one running
+/// download.
+pub struct RevocationTarget {
     name: &'static str,
-    open: Vec<Open>,
+    transfers: Vec<RunningTransfer>,
 }
 
-struct Open {
+struct RunningTransfer {
     node: usize,
-    way: Way,
-    /// Where the copy grows, if it is a download.
-    copy: Option<PathBuf>,
+    way: Protocol,
+    /// Local destination, if this is a download.
+    download_path: Option<PathBuf>,
     client: Child,
 }
 
-impl Leaver {
-    /// Makes the account, and lets it begin.
+impl RevocationTarget {
+    /// Creates the account and starts its transfers.
     ///
     /// # Errors
-    /// The account could not be made, or did not come in.
-    pub fn come(cluster: &Cluster, files: &Files, name: &'static str) -> Result<Self, HarnessError> {
-        cluster.account(name)?;
-        let (big, home) = (files.folder().join("big"), cluster.folder.join("files").join(name));
+    /// Fails if the account cannot be created or a transfer does not start.
+    pub fn start(cluster: &Cluster, files: &FileWorkload, name: &'static str) -> Result<Self, HarnessError> {
+        cluster.create_account(name)?;
+        let (source, home) = (files.folder().join("big"), cluster.folder.join("files").join(name));
         std::fs::create_dir_all(&home).map_err(|error| harness_error!("{}: {error}", home.display()))?;
-        for file in [&big, &home.join(DOWNLOAD)] {
-            let made = File::create(file).and_then(|file| file.set_len(BYTES));
-            made.map_err(|error| harness_error!("{}: {error}", file.display()))?;
+        for file in [&source, &home.join(DOWNLOAD)] {
+            let result = File::create(file).and_then(|file| file.set_len(TRANSFER_BYTES));
+            result.map_err(|error| harness_error!("{}: {error}", file.display()))?;
         }
-        let mut leaver = Self { name, open: Vec::new() };
+        let mut target = Self {
+            name,
+            transfers: Vec::new(),
+        };
         for node in 0..cluster.nodes.len() {
-            for way in WAYS {
-                let to = upload(name, node, way);
-                let client = files.clients().put_slowly(way, node, name, &big, &to)?;
-                leaver.open.push(Open {
+            for protocol in UPLOAD_PROTOCOLS {
+                let to = upload_name(name, node, protocol);
+                let client = files.clients().spawn_slow_put(protocol, node, name, &source, &to)?;
+                target.transfers.push(RunningTransfer {
                     node,
-                    way,
-                    copy: None,
+                    way: protocol,
+                    download_path: None,
                     client,
                 });
             }
-            let copy = files.folder().join(format!("{name}-{node}-copy"));
-            let client = files.clients().get_slowly(node, name, DOWNLOAD, &copy)?;
-            leaver.open.push(Open {
+            let download_path = files.folder().join(format!("{name}-{node}-copy"));
+            let client = files.clients().spawn_slow_get(node, name, DOWNLOAD, &download_path)?;
+            target.transfers.push(RunningTransfer {
                 node,
-                way: Way::Sftp,
-                copy: Some(copy),
+                way: Protocol::Sftp,
+                download_path: Some(download_path),
                 client,
             });
         }
-        leaver.wait_begun(cluster)?;
-        Ok(leaver)
+        target.wait_started(cluster)?;
+        Ok(target)
     }
 
-    /// Waits until the storage has bytes of each upload, each copy has some, and all go on.
-    fn wait_begun(&mut self, cluster: &Cluster) -> Result<(), HarnessError> {
-        let until = Instant::now() + CLIENT_MAX;
+    /// Waits until every transfer has moved some bytes and is still running.
+    fn wait_started(&mut self, cluster: &Cluster) -> Result<(), HarnessError> {
+        let deadline = Instant::now() + CLIENT_TIMEOUT;
         loop {
-            let mut waits = None;
-            for open in &mut self.open {
-                let what = if open.copy.is_none() { "upload" } else { "download" };
-                let which = format!("the slow {what} by {} at n{}", open.way.word(), open.node + 1);
-                if let Ok(Some(status)) = open.client.try_wait() {
-                    return Err(harness_error!("{which} ended early: {status}"));
-                }
-                let has_begun = match &open.copy {
-                    None => resource_usage::has_begun(cluster, &upload(self.name, open.node, open.way)),
-                    Some(copy) => std::fs::metadata(copy).is_ok_and(|found| found.len() > 0),
+            let mut pending = None;
+            for transfer in &mut self.transfers {
+                let direction = if transfer.download_path.is_none() {
+                    "upload"
+                } else {
+                    "download"
                 };
-                if !has_begun {
-                    waits = Some(which);
+                let description = format!(
+                    "the slow {direction} via {} at n{}",
+                    transfer.way.name(),
+                    transfer.node + 1
+                );
+                if let Ok(Some(status)) = transfer.client.try_wait() {
+                    return Err(harness_error!("{description} exited early: {status}"));
+                }
+                let has_started = match &transfer.download_path {
+                    None => resource_usage::upload_has_started(
+                        cluster,
+                        &upload_name(self.name, transfer.node, transfer.way),
+                    ),
+                    Some(download_path) => std::fs::metadata(download_path).is_ok_and(|metadata| metadata.len() > 0),
+                };
+                if !has_started {
+                    pending = Some(description);
                 }
             }
-            match waits {
+            match pending {
                 None => return Ok(()),
-                Some(which) if Instant::now() > until => return Err(harness_error!("{which} does not begin")),
-                Some(_) => std::thread::sleep(PROBE_EVERY),
+                Some(description) if Instant::now() > deadline => {
+                    return Err(harness_error!("{description} did not start in time"));
+                }
+                Some(_) => std::thread::sleep(PROBE_INTERVAL),
             }
         }
     }
 
-    /// Disables the account at node `through`, and sees for how long each session goes on. `reached` says of a node
-    /// whether the leader reaches it.
+    /// Disables the account through node `via`, and measures how long each session stays open. `is_reachable` returns
+    /// whether the leader can reach a node.
     ///
     /// # Errors
-    /// The account could not be disabled.
+    /// Fails if the account cannot be disabled.
     pub fn disable(
         mut self,
         cluster: &Cluster,
-        through: usize,
-        reached: impl Fn(usize) -> bool,
-    ) -> Result<Vec<Session>, HarnessError> {
+        via: usize,
+        is_reachable: impl Fn(usize) -> bool,
+    ) -> Result<Vec<RevokedSession>, HarnessError> {
         let path = format!("/api/v1/accounts/{}", self.name);
-        // It keeps its keys and its home: nothing else may be what closes its sessions.
+        // Leave the keys and the home unchanged, so that only disabling the account can close its sessions.
         let disabled = json!({"spec": {"enabled": false}});
-        cluster.change(through, "PATCH", &path, Some(&disabled))?;
-        let answered = Instant::now();
+        cluster.change(via, "PATCH", &path, Some(&disabled))?;
+        let acknowledged_at = Instant::now();
         let mut sessions = Vec::new();
-        while !self.open.is_empty() {
-            let over = answered.elapsed() > LOOK_MAX;
-            self.open.retain_mut(|open| {
-                let ended = open.has_ended();
-                if ended || over {
-                    open.end();
-                    sessions.push(Session {
-                        node: cluster.nodes[open.node].name.clone(),
-                        way: open.way.word(),
-                        up: open.copy.is_none(),
-                        moved_until: answered.elapsed(),
-                        ended,
-                        reachable: reached(open.node),
+        while !self.transfers.is_empty() {
+            let timed_out = acknowledged_at.elapsed() > CLOSE_TIMEOUT;
+            self.transfers.retain_mut(|transfer| {
+                let closed = transfer.is_closed();
+                if closed || timed_out {
+                    transfer.kill();
+                    sessions.push(RevokedSession {
+                        node: cluster.nodes[transfer.node].name.clone(),
+                        protocol: transfer.way.name(),
+                        is_upload: transfer.download_path.is_none(),
+                        open_for: acknowledged_at.elapsed(),
+                        ended: closed,
+                        reachable: is_reachable(transfer.node),
                     });
                 }
-                !ended && !over
+                !closed && !timed_out
             });
             std::thread::sleep(Duration::from_millis(2));
         }
@@ -150,59 +168,59 @@ impl Leaver {
     }
 }
 
-impl Drop for Leaver {
+impl Drop for RevocationTarget {
     fn drop(&mut self) {
-        self.open.iter_mut().for_each(Open::end);
+        self.transfers.iter_mut().for_each(RunningTransfer::kill);
     }
 }
 
-impl Open {
-    fn has_ended(&mut self) -> bool {
-        // `sftp` itself may sleep for seconds to keep its rate.
-        !matches!(self.client.try_wait(), Ok(None)) || self.way == Way::Sftp && connection_ended(self.client.id())
+impl RunningTransfer {
+    fn is_closed(&mut self) -> bool {
+        // Also check the `ssh` child process, because `sftp` may sleep for seconds to keep to its rate limit.
+        !matches!(self.client.try_wait(), Ok(None)) || self.way == Protocol::Sftp && ssh_child_exited(self.client.id())
     }
 
-    fn end(&mut self) {
+    fn kill(&mut self) {
         drop(self.client.kill());
         drop(self.client.wait());
     }
 }
 
-/// An account that was disabled tries to come in anew, at every node at once.
-pub fn come_anew(cluster: &Cluster, files: &Files, name: &str) -> Vec<Login> {
+/// Tries to log in with a disabled account on all nodes concurrently.
+pub fn try_relogin(cluster: &Cluster, files: &FileWorkload, name: &str) -> Vec<RevokedLogin> {
     let clients = files.clients();
     std::thread::scope(|scope| {
-        let mut tries = Vec::new();
-        for (at, node) in cluster.nodes.iter().enumerate() {
-            for way in WAYS_ANEW {
-                tries.push(scope.spawn(move || Login {
+        let mut attempts = Vec::new();
+        for (index, node) in cluster.nodes.iter().enumerate() {
+            for protocol in RELOGIN_PROTOCOLS {
+                attempts.push(scope.spawn(move || RevokedLogin {
                     node: node.name.clone(),
-                    way: way.word(),
-                    end: end_of(clients.come_in(way, at, name)),
+                    protocol: protocol.name(),
+                    outcome: classify_login(clients.log_in(protocol, index, name)),
                 }));
             }
         }
-        // A thread that panicked has said so.
-        tries.into_iter().filter_map(|login| login.join().ok()).collect()
+        // A thread that panicked has already printed its message.
+        attempts.into_iter().filter_map(|login| login.join().ok()).collect()
     })
 }
 
-fn end_of(login: Result<(), HarnessError>) -> End {
+fn classify_login(login: Result<(), HarnessError>) -> LoginOutcome {
     match login {
-        Ok(()) => End::LetIn,
-        Err(said) if REFUSALS.iter().any(|refusal| said.contains(refusal)) => End::Refused,
-        Err(said) => End::Unclear(said.to_string()),
+        Ok(()) => LoginOutcome::Accepted,
+        Err(error) if REJECTION_MESSAGES.iter().any(|rejection| error.contains(rejection)) => LoginOutcome::Rejected,
+        Err(error) => LoginOutcome::OtherError(error.to_string()),
     }
 }
 
-/// The name of what an account uploads at a node in this way; no other account has it.
-fn upload(account: &str, node: usize, way: Way) -> String {
-    format!("{account}-{node}-{}", way.word())
+/// Returns a file name that is unique to the account, node and protocol.
+fn upload_name(account: &str, node: usize, protocol: Protocol) -> String {
+    format!("{account}-{node}-{}", protocol.name())
 }
 
-/// Whether the `ssh` below this `sftp` has ended.
-fn connection_ended(sftp: u32) -> bool {
-    let children = std::fs::read_to_string(format!("/proc/{sftp}/task/{sftp}/children")).unwrap_or_default();
+/// Returns `true` if the `ssh` child of the given `sftp` process has exited.
+fn ssh_child_exited(sftp_pid: u32) -> bool {
+    let children = std::fs::read_to_string(format!("/proc/{sftp_pid}/task/{sftp_pid}/children")).unwrap_or_default();
     children.split_whitespace().all(|child| {
         let stat = std::fs::read_to_string(format!("/proc/{child}/stat")).unwrap_or_default();
         stat.is_empty() || stat.contains(") Z ")
@@ -214,20 +232,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_clients_say_of_a_refusal_is_one() {
-        let end = |said: &str| end_of(Err(said.into()));
-        for refusal in [
+    fn only_authentication_errors_count_as_rejections() {
+        let classify = |error: &str| classify_login(Err(error.into()));
+        for rejection in [
             "exit status: 255: leaver@10.87.1.1: Permission denied (publickey,password).",
             "exit status: 22: curl: (22) The requested URL returned error: 401",
         ] {
-            assert_eq!(end(refusal), End::Refused);
+            assert_eq!(classify(rejection), LoginOutcome::Rejected);
         }
         for other in [
             "exit status: 255: ssh: connect to host 10.87.1.1 port 7422: Connection refused",
             "exit status: 22: curl: (22) The requested URL returned error: 503",
         ] {
-            assert_eq!(end(other), End::Unclear(other.to_owned()));
+            assert_eq!(classify(other), LoginOutcome::OtherError(other.to_owned()));
         }
-        assert_eq!(end_of(Ok(())), End::LetIn);
+        assert_eq!(classify_login(Ok(())), LoginOutcome::Accepted);
     }
 }

@@ -1,7 +1,5 @@
-//! An upload in steps, by tus 1.0, as a partner behind a balancer makes it: begun at one node, gone on with at another
-//! from where the first one came to.
-//!
-//! Signing in and all other ways are left to `clients`.
+//! A tus 1.0 resumable upload as seen behind a load balancer: started on one node and resumed on another from the
+//! stored offset.
 
 use std::ffi::OsStr;
 use std::io::{Read, Seek, SeekFrom};
@@ -12,95 +10,97 @@ use argosy_cluster::sim::HarnessError;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 
-use super::clients::{Clients, Way};
-use crate::live::limits::{LOCKED_PAUSE, LOCKED_TRIES_MAX};
+use super::clients::{Clients, Protocol};
+use crate::live::limits::{LOCKED_RETRY_DELAY, MAX_LOCKED_ATTEMPTS};
 
-/// Where uploads are begun.
+/// Endpoint that creates uploads.
 const UPLOADS: &str = "/api/files/v1/uploads";
 const VERSION: &str = "Tus-Resumable: 1.0.0";
-const BYTES: &str = "Content-Type: application/offset+octet-stream";
+const CONTENT_TYPE: &str = "Content-Type: application/offset+octet-stream";
 
-/// One upload: whose, and what is sent.
+/// Parameters of one tus upload.
 pub struct Upload<'a> {
-    /// The client.
+    /// Runs the curl requests.
     pub clients: &'a Clients,
-    /// The account.
+    /// Account name.
     pub account: &'a str,
-    /// The file that is sent.
+    /// Path of the local source file.
     pub from: &'a Path,
 }
 
 impl Upload<'_> {
-    /// Uploads to `name`: a half at this node, whatever comes of it, and the rest at the next one.
+    /// Uploads to `name`. Sends the first half to `node`, ignoring any error, and the rest to the next node.
     ///
     /// # Errors
-    /// What the client said.
+    /// Returns the client's error output if the upload fails.
     pub fn put(&self, node: usize, name: &str) -> Result<(), HarnessError> {
-        let told = |error: std::io::Error| harness_error!("{}: {error}", self.from.display());
-        let length = std::fs::metadata(self.from).map_err(told)?.len();
-        let place = self.begin(node, name, length)?;
-        // A node that is killed meanwhile has some of it; the next one says how much.
-        drop(self.send(node, &place, 0, length / 2));
-        let next = (node + 1) % self.clients.nodes();
-        let head = self.patiently(next, &place, &["--head"])?;
-        let offset = field(&head, "upload-offset").and_then(|offset| offset.parse().ok());
-        let offset: u64 = offset.ok_or("the answer says no offset")?;
-        self.send(next, &place, offset, length.saturating_sub(offset))
+        let with_context = |error: std::io::Error| harness_error!("{}: {error}", self.from.display());
+        let length = std::fs::metadata(self.from).map_err(with_context)?.len();
+        let location = self.create(node, name, length)?;
+        // If the node is killed during this request, it may store only part of the data. The next node reports the
+        // offset.
+        drop(self.send(node, &location, 0, length / 2));
+        let next = (node + 1) % self.clients.node_count();
+        let headers = self.request_with_retry(next, &location, &["--head"])?;
+        let offset = header_value(&headers, "upload-offset").and_then(|offset| offset.parse().ok());
+        let offset: u64 = offset.ok_or("response has no Upload-Offset header")?;
+        self.send(next, &location, offset, length.saturating_sub(offset))
     }
 
-    fn begin(&self, node: usize, name: &str, length: u64) -> Result<String, HarnessError> {
+    fn create(&self, node: usize, name: &str, length: u64) -> Result<String, HarnessError> {
         let path = STANDARD.encode(format!("/{name}"));
         let metadata = format!("Upload-Metadata: path {path},overwrite");
         let length = format!("Upload-Length: {length}");
-        let head = self.ask(node, UPLOADS, &["-X", "POST", "-H", &metadata, "-H", &length])?;
-        field(&head, "location").ok_or_else(|| harness_error!("the answer says no place"))
+        let headers = self.request(node, UPLOADS, &["-X", "POST", "-H", &metadata, "-H", &length])?;
+        header_value(&headers, "location").ok_or_else(|| harness_error!("response has no Location header"))
     }
 
-    /// Sends so many bytes from `offset` on.
-    fn send(&self, node: usize, place: &str, offset: u64, length: u64) -> Result<(), HarnessError> {
-        let piece = self.beside("piece");
-        let told = |error: std::io::Error| harness_error!("{}: {error}", piece.display());
-        let mut from = std::fs::File::open(self.from).map_err(told)?;
-        from.seek(SeekFrom::Start(offset)).map_err(told)?;
-        let mut to = std::fs::File::create(&piece).map_err(told)?;
-        std::io::copy(&mut from.take(length), &mut to).map_err(told)?;
-        let (offset, source) = (format!("Upload-Offset: {offset}"), piece.display().to_string());
-        let words = ["-X", "PATCH", "-H", BYTES, "-H", &offset, "-T", &source];
-        self.patiently(node, place, &words).map(drop)
+    /// Sends `length` bytes starting at `offset`.
+    fn send(&self, node: usize, location: &str, offset: u64, length: u64) -> Result<(), HarnessError> {
+        let chunk = self.sibling_path("chunk");
+        let with_context = |error: std::io::Error| harness_error!("{}: {error}", chunk.display());
+        let mut from = std::fs::File::open(self.from).map_err(with_context)?;
+        from.seek(SeekFrom::Start(offset)).map_err(with_context)?;
+        let mut to = std::fs::File::create(&chunk).map_err(with_context)?;
+        std::io::copy(&mut from.take(length), &mut to).map_err(with_context)?;
+        let (offset, source) = (format!("Upload-Offset: {offset}"), chunk.display().to_string());
+        let args = ["-X", "PATCH", "-H", CONTENT_TYPE, "-H", &offset, "-T", &source];
+        self.request_with_retry(node, location, &args).map(drop)
     }
 
-    /// Asks again while another node holds the upload: it lets go a moment after it has answered or died.
-    fn patiently(&self, node: usize, place: &str, words: &[&str]) -> Result<String, HarnessError> {
+    /// Retries while another node has the upload locked. The lock is released shortly after that node responds or dies.
+    fn request_with_retry(&self, node: usize, location: &str, args: &[&str]) -> Result<String, HarnessError> {
         let mut tries = 1;
         loop {
-            match self.ask(node, place, words) {
-                Err(said) if said.contains("423") && tries < LOCKED_TRIES_MAX => tries += 1,
+            match self.request(node, location, args) {
+                Err(error) if error.contains("423") && tries < MAX_LOCKED_ATTEMPTS => tries += 1,
                 other => return other,
             }
-            std::thread::sleep(LOCKED_PAUSE);
+            std::thread::sleep(LOCKED_RETRY_DELAY);
         }
     }
 
-    /// One request; the head of its answer.
-    fn ask(&self, node: usize, place: &str, words: &[&str]) -> Result<String, HarnessError> {
-        let file = self.beside("head");
-        let mut all: Vec<&OsStr> = ["-o", "/dev/null", "-H", VERSION, "-D"].map(OsStr::new).into();
-        all.push(file.as_os_str());
-        all.extend(words.iter().map(OsStr::new));
-        self.clients.curl(Way::Tus, node, self.account, place, &all)?;
+    /// Sends one request and returns the response headers.
+    fn request(&self, node: usize, location: &str, args: &[&str]) -> Result<String, HarnessError> {
+        let file = self.sibling_path("head");
+        let mut curl_args: Vec<&OsStr> = ["-o", "/dev/null", "-H", VERSION, "-D"].map(OsStr::new).into();
+        curl_args.push(file.as_os_str());
+        curl_args.extend(args.iter().map(OsStr::new));
+        self.clients
+            .curl(Protocol::Tus, node, self.account, location, &curl_args)?;
         std::fs::read_to_string(&file).map_err(|error| harness_error!("{}: {error}", file.display()))
     }
 
-    fn beside(&self, end: &str) -> PathBuf {
-        self.from.with_extension(end)
+    fn sibling_path(&self, extension: &str) -> PathBuf {
+        self.from.with_extension(extension)
     }
 }
 
-/// A field of the last head that came: one that only told to go on stands before it.
-fn field(heads: &str, name: &str) -> Option<String> {
-    let fields = heads.lines().rev().filter_map(|line| line.split_once(':'));
-    let mut found = fields.filter(|(found, _)| found.eq_ignore_ascii_case(name));
-    found.next().map(|(_, value)| value.trim().to_owned())
+/// Returns the last value of a response header. The dump may start with an interim `100 Continue` response.
+fn header_value(headers: &str, name: &str) -> Option<String> {
+    let fields = headers.lines().rev().filter_map(|line| line.split_once(':'));
+    let mut matches = fields.filter(|(matches, _)| matches.eq_ignore_ascii_case(name));
+    matches.next().map(|(_, value)| value.trim().to_owned())
 }
 
 #[cfg(test)]
@@ -108,10 +108,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_field_is_found_whatever_its_letters_are() {
-        let heads = "HTTP/1.1 100 Continue\r\n\r\nHTTP/1.1 200 OK\r\nUpload-Offset: 12\r\nlocation: /a:b\r\n\r\n";
-        assert_eq!(field(heads, "upload-offset").as_deref(), Some("12"));
-        assert_eq!(field(heads, "location").as_deref(), Some("/a:b"));
-        assert_eq!(field(heads, "upload-length"), None);
+    fn header_lookup_is_case_insensitive() {
+        let headers = "HTTP/1.1 100 Continue\r\n\r\nHTTP/1.1 200 OK\r\nUpload-Offset: 12\r\nlocation: /a:b\r\n\r\n";
+        assert_eq!(header_value(headers, "upload-offset").as_deref(), Some("12"));
+        assert_eq!(header_value(headers, "location").as_deref(), Some("/a:b"));
+        assert_eq!(header_value(headers, "upload-length"), None);
     }
 }

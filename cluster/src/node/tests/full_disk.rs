@@ -1,4 +1,4 @@
-//! A file system without any free block under a running node.
+//! Tests on a file system that has no free blocks.
 
 use std::io::Write;
 use std::path::Path;
@@ -6,29 +6,29 @@ use std::process::Command;
 use std::sync::atomic::AtomicBool;
 
 use super::*;
-use crate::envelope::wire::StateHeadV1;
-use crate::raft::{AppliedStore, DiskReserve, Fatal, RowChange};
+use crate::envelope::wire::StateHeaderV1;
+use crate::raft::{AppliedStore, DiskReserve, FatalLatch, RowChange};
 use crate::store::SledStore;
 
-/// A small file system in memory, gone at the end.
-struct Small(tempfile::TempDir);
+/// A size-limited tmpfs that is unmounted on drop.
+struct Tmpfs(tempfile::TempDir);
 
-impl Small {
+impl Tmpfs {
     fn mount() -> Self {
-        Self::of(1_536)
+        Self::with_size(1_536)
     }
 
-    fn of(mebibytes: u32) -> Self {
-        let folder = tempfile::tempdir().unwrap();
+    fn with_size(mebibytes: u32) -> Self {
+        let dir = tempfile::tempdir().unwrap();
         let mounted = Command::new("mount")
             .args(["-t", "tmpfs", "-o", &format!("size={mebibytes}m"), "argosy-test"])
-            .arg(folder.path())
+            .arg(dir.path())
             .status();
-        assert!(mounted.unwrap().success(), "mounting needs root");
-        Self(folder)
+        assert!(mounted.unwrap().success(), "failed to mount a tmpfs (requires root)");
+        Self(dir)
     }
 
-    /// Takes every block that is left.
+    /// Consumes all free blocks.
     fn fill(&self) {
         let mut filler = std::fs::File::create(self.0.path().join("filler")).unwrap();
         for size in [1 << 20, 4_096, 1] {
@@ -36,7 +36,7 @@ impl Small {
         }
     }
 
-    fn make_room(&self) {
+    fn free_space(&self) {
         std::fs::remove_file(self.0.path().join("filler")).unwrap();
     }
 
@@ -45,21 +45,21 @@ impl Small {
     }
 }
 
-impl Drop for Small {
+impl Drop for Tmpfs {
     fn drop(&mut self) {
         let _ = Command::new("umount").arg("-l").arg(self.0.path()).status();
     }
 }
 
-fn machine(small: &Small) -> Machine {
+fn init_machine(tmpfs: &Tmpfs) -> Machine {
     let machine = Machine {
-        folder: small.path().join("node"),
+        folder: tmpfs.path().join("node"),
         address: free_address(),
         number: 1,
         running: None,
     };
     let options = InitOptions {
-        folder: machine.folder.clone(),
+        dir: machine.folder.clone(),
         name: "node-1".into(),
         peer_address: machine.address,
         passphrase: None,
@@ -68,40 +68,40 @@ fn machine(small: &Small) -> Machine {
     machine
 }
 
-async fn until_low(node: &Cluster<Map>, expected: bool) {
+async fn wait_for_low_space(node: &Cluster<Map>, expected: bool) {
     let started = Instant::now();
-    while node.status().standing.low_space != expected {
-        assert!(started.elapsed() < SOON);
+    while node.status().health.low_space != expected {
+        assert!(started.elapsed() < TIMEOUT);
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs root to mount a tmpfs"]
-async fn consensus_outlives_a_full_disk_and_changes_are_refused_until_there_is_room() {
-    let small = Small::mount();
-    let mut machine = machine(&small);
+async fn full_disk_rejects_changes_but_consensus_continues() {
+    let tmpfs = Tmpfs::mount();
+    let mut machine = init_machine(&tmpfs);
     let node = machine.start().await;
     put(&node, "a", "1").await;
     for round in 0..3 {
-        small.fill();
-        until_low(&node, true).await;
-        let refused = node
-            .propose(request(), Put("a".into(), "2".into()), SOON)
+        tmpfs.fill();
+        wait_for_low_space(&node, true).await;
+        let rejected = node
+            .propose(new_request_id(), Put("a".into(), "2".into()), TIMEOUT)
             .await
             .unwrap_err();
-        let ProposeError::Unavailable { reason } = &refused else {
-            panic!("{refused:?}")
+        let ProposeError::Unavailable { reason } = &rejected else {
+            panic!("{rejected:?}")
         };
         assert!(reason.contains("nearly full"), "{reason}");
-        // The log itself takes entries on a file system without a free block.
+        // The log still accepts entries although the file system has no free blocks.
         for _ in 0..50 {
             node.create_join_token(Duration::from_secs(60)).await.unwrap();
         }
         assert_eq!(node.status().role, "leader");
-        small.make_room();
-        until_low(&node, false).await;
-        // Enough for the log to begin its next file.
+        tmpfs.free_space();
+        wait_for_low_space(&node, false).await;
+        // Write enough for the log to start a new file.
         for n in 0..40 {
             put(&node, "big", &format!("{}", (round + n) % 10).repeat(1 << 20)).await;
         }
@@ -111,74 +111,74 @@ async fn consensus_outlives_a_full_disk_and_changes_are_refused_until_there_is_r
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs root to mount a tmpfs"]
-async fn a_node_that_starts_on_a_full_disk_takes_part() {
-    let small = Small::mount();
-    let mut machine = machine(&small);
+async fn node_starts_and_participates_on_full_disk() {
+    let tmpfs = Tmpfs::mount();
+    let mut machine = init_machine(&tmpfs);
     let node = machine.start().await;
     put(&node, "a", "1").await;
-    small.fill();
+    tmpfs.fill();
     machine.stop().await;
     let node = machine.start().await;
-    until_low(&node, true).await;
+    wait_for_low_space(&node, true).await;
     let started = Instant::now();
     while let Err(error) = node.create_join_token(Duration::from_secs(60)).await {
-        assert!(started.elapsed() < SOON, "{error}");
+        assert!(started.elapsed() < TIMEOUT, "{error}");
     }
-    small.make_room();
-    until_low(&node, false).await;
+    tmpfs.free_space();
+    wait_for_low_space(&node, false).await;
     put(&node, "a", "3").await;
     machine.stop().await;
 }
 
 #[test]
 #[ignore = "needs root to mount a tmpfs"]
-fn a_store_whose_write_found_no_room_ends_without_waiting_for_it() {
-    let small = Small::mount();
-    let (store, _) = SledStore::open(small.path(), None, |_| false, Fatal::default()).unwrap();
-    small.fill();
+fn store_drop_does_not_hang_after_enospc() {
+    let tmpfs = Tmpfs::mount();
+    let (store, _) = SledStore::open(tmpfs.path(), None, |_| false, FatalLatch::default()).unwrap();
+    tmpfs.fill();
     let row = |n: u8| RowChange {
         key: Arc::from([n].as_slice()),
         value: Some(Arc::from(vec![n; 1 << 20])),
     };
     store.apply((0..16).map(row).collect());
-    store.close(&StateHeadV1::default()).unwrap_err();
-    assert!(store.begin().is_err());
-    let (ended, end) = std::sync::mpsc::channel();
+    store.close(&StateHeaderV1::default()).unwrap_err();
+    assert!(store.start_replacement().is_err());
+    let (done_tx, done_rx) = std::sync::mpsc::channel();
     std::thread::spawn(move || {
         drop(store);
-        ended.send(()).unwrap();
+        done_tx.send(()).unwrap();
     });
-    end.recv_timeout(SOON).unwrap();
+    done_rx.recv_timeout(TIMEOUT).unwrap();
 }
 
 #[test]
 #[ignore = "needs root to mount a tmpfs"]
-fn another_state_that_finds_no_room_is_given_up_without_waiting_for_it() {
-    let small = Small::mount();
-    let (store, _) = SledStore::open(small.path(), None, |_| false, Fatal::default()).unwrap();
-    let mut other = store.begin().unwrap();
-    small.fill();
-    let (ended, end) = std::sync::mpsc::channel();
+fn replacement_drop_does_not_hang_after_enospc() {
+    let tmpfs = Tmpfs::mount();
+    let (store, _) = SledStore::open(tmpfs.path(), None, |_| false, FatalLatch::default()).unwrap();
+    let mut replacement = store.start_replacement().unwrap();
+    tmpfs.fill();
+    let (done_tx, done_rx) = std::sync::mpsc::channel();
     std::thread::spawn(move || {
-        let refused = (0..16_u8).any(|n| other.put(&[n], &vec![n; 1 << 20]).is_err());
-        drop(other);
+        let failed = (0..16_u8).any(|n| replacement.put(&[n], &vec![n; 1 << 20]).is_err());
+        drop(replacement);
         drop(store);
-        ended.send(refused).unwrap();
+        done_tx.send(failed).unwrap();
     });
-    assert!(end.recv_timeout(SOON).unwrap());
+    assert!(done_rx.recv_timeout(TIMEOUT).unwrap());
 }
 
 #[test]
 #[ignore = "needs root to mount a tmpfs"]
-fn state_that_is_rebuilt_on_a_full_disk_gets_the_room_of_the_copy_that_a_killed_node_left() {
-    let small = Small::mount();
-    let left = small.path().join("state");
-    std::fs::create_dir(&left).unwrap();
-    std::fs::write(left.join("db"), vec![1; 256 << 20]).unwrap();
-    small.fill();
-    let (store, found) = SledStore::open(small.path(), None, |_| false, Fatal::default()).unwrap();
-    assert!(found.is_none());
-    let mut rebuilt = store.begin().unwrap();
+fn rebuild_on_full_disk_reclaims_quarantined_state() {
+    let tmpfs = Tmpfs::mount();
+    let old_state = tmpfs.path().join("state");
+    std::fs::create_dir(&old_state).unwrap();
+    std::fs::write(old_state.join("db"), vec![1; 256 << 20]).unwrap();
+    tmpfs.fill();
+    let (store, recovered) = SledStore::open(tmpfs.path(), None, |_| false, FatalLatch::default()).unwrap();
+    assert!(recovered.is_none());
+    let mut rebuilt = store.start_replacement().unwrap();
     for n in 0..8_192_u32 {
         rebuilt.put(&n.to_be_bytes(), &[7; 4_096]).unwrap();
     }
@@ -187,28 +187,28 @@ fn state_that_is_rebuilt_on_a_full_disk_gets_the_room_of_the_copy_that_a_killed_
 
 #[test]
 #[ignore = "needs root to mount a tmpfs"]
-fn who_looks_for_room_for_a_state_takes_none_from_whoever_writes_meanwhile() {
-    let small = Small::of(256);
-    let (left, spare, other) = (
-        small.path().join("state"),
-        small.path().join("spare"),
-        small.path().join("other"),
+fn space_probe_does_not_starve_concurrent_writers() {
+    let tmpfs = Tmpfs::with_size(256);
+    let (old_state, spare, other) = (
+        tmpfs.path().join("state"),
+        tmpfs.path().join("spare"),
+        tmpfs.path().join("other"),
     );
-    std::fs::create_dir(&left).unwrap();
-    std::fs::write(left.join("db"), vec![1; 64 << 20]).unwrap();
+    std::fs::create_dir(&old_state).unwrap();
+    std::fs::write(old_state.join("db"), vec![1; 64 << 20]).unwrap();
     std::fs::write(&spare, vec![1; 32 << 20]).unwrap();
-    small.fill();
+    tmpfs.fill();
     std::fs::remove_file(&spare).unwrap();
-    let ended = AtomicBool::new(false);
+    let done = AtomicBool::new(false);
     let (opened, written) = std::thread::scope(|threads| {
         let writer = threads.spawn(|| {
-            while !ended.load(Ordering::SeqCst) {
+            while !done.load(Ordering::SeqCst) {
                 std::fs::write(&other, [1; 4_096])?;
             }
             std::io::Result::Ok(())
         });
-        let opened = SledStore::open(small.path(), None, |_| false, Fatal::default());
-        ended.store(true, Ordering::SeqCst);
+        let opened = SledStore::open(tmpfs.path(), None, |_| false, FatalLatch::default());
+        done.store(true, Ordering::SeqCst);
         (opened, writer.join())
     });
     opened.unwrap();
@@ -217,24 +217,24 @@ fn who_looks_for_room_for_a_state_takes_none_from_whoever_writes_meanwhile() {
 
 #[test]
 #[ignore = "needs root to mount a tmpfs"]
-fn the_reserve_is_given_up_for_the_next_log_file_and_made_again() {
-    let small = Small::mount();
-    let log = small.path().join("log");
+fn reserve_is_released_for_next_log_file_and_recreated() {
+    let tmpfs = Tmpfs::mount();
+    let log = tmpfs.path().join("log");
     std::fs::create_dir(&log).unwrap();
     std::fs::write(log.join("r-1.wal"), b"entries").unwrap();
     std::fs::write(log.join("r-2.part"), b"").unwrap();
-    let room = DiskReserve::new(log.clone(), small.path().join("reserve"));
-    assert!(!room.look().unwrap());
-    small.fill();
+    let reserve = DiskReserve::new(log.clone(), tmpfs.path().join("reserve"));
+    assert!(!reserve.check_space().unwrap());
+    tmpfs.fill();
     std::fs::rename(log.join("r-2.part"), log.join("r-2.wal")).unwrap();
-    assert!(room.look().unwrap());
-    assert!(!small.path().join("reserve").exists());
+    assert!(reserve.check_space().unwrap());
+    assert!(!tmpfs.path().join("reserve").exists());
     let mut next = std::fs::OpenOptions::new()
         .append(true)
         .open(log.join("r-2.wal"))
         .unwrap();
     next.write_all(&vec![1; 16 << 20]).unwrap();
-    small.make_room();
-    assert!(!room.look().unwrap());
-    assert!(small.path().join("reserve").exists());
+    tmpfs.free_space();
+    assert!(!reserve.check_space().unwrap());
+    assert!(tmpfs.path().join("reserve").exists());
 }

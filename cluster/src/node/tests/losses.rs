@@ -1,230 +1,251 @@
-//! Nodes that are killed, cut off or away for long.
+//! Tests with nodes that crash, are unreachable or stay offline for a long time.
 
 use futures_util::future::join_all;
 
 use super::*;
-use crate::node::find_leader::Search;
+use crate::node::find_leader::LeaderSearch;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn writes_go_on_when_the_leader_is_killed_and_it_catches_up() {
-    let mut place = Place::of_three().await;
-    put(place.machines[0].node(), "a", "1").await;
-    let mut tries = 0;
+async fn writes_continue_after_leader_crash_and_it_catches_up() {
+    let mut cluster = TestCluster::three_nodes().await;
+    put(cluster.machines[0].node(), "a", "1").await;
+    let mut attempts = 0;
     let (leader, survivor) = loop {
-        let (leader, survivor) = (place.leader(), place.follower());
-        place.machines[leader].kill();
+        let (leader, survivor) = (cluster.leader_index(), cluster.follower_index());
+        cluster.machines[leader].kill();
         let started = Instant::now();
-        put(place.machines[survivor].node(), "a", "2").await;
-        let took = started.elapsed();
-        if took < Duration::from_secs(3) {
+        put(cluster.machines[survivor].node(), "a", "2").await;
+        let elapsed = started.elapsed();
+        if elapsed < Duration::from_secs(3) {
             break (leader, survivor);
         }
-        // Once is enough: a busy machine may hold up any of them.
-        tries += 1;
-        assert!(tries < 5, "{took:?}");
-        place.machines[leader].start().await;
-        place.until("all are back", |status| status.quorum).await;
+        // One fast attempt is enough, since a busy machine can delay any of them.
+        attempts += 1;
+        assert!(attempts < 5, "{elapsed:?}");
+        cluster.machines[leader].start().await;
+        cluster
+            .wait_until("all nodes see a quorum", |status| status.quorum)
+            .await;
     };
     for n in 0..50 {
-        put(place.machines[survivor].node(), &format!("k{n}"), "v").await;
+        put(cluster.machines[survivor].node(), &format!("k{n}"), "v").await;
     }
-    place.machines[leader].start().await;
-    place.until_value("k49", "v").await;
-    place
-        .until("one cluster", |status| status.quorum && status.members.len() == 3)
+    cluster.machines[leader].start().await;
+    cluster.wait_for_value("k49", "v").await;
+    cluster
+        .wait_until("one cluster", |status| status.quorum && status.members.len() == 3)
         .await;
-    put(place.machines[leader].node(), "a", "3").await;
-    place.until_value("a", "3").await;
+    put(cluster.machines[leader].node(), "a", "3").await;
+    cluster.wait_for_value("a", "3").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn without_a_quorum_writes_are_refused_quickly_and_reads_answer() {
-    let mut place = Place::of_three().await;
-    put(place.machines[0].node(), "a", "1").await;
-    place.until_value("a", "1").await;
-    let (leader, follower) = (place.leader(), place.follower());
+async fn quorum_loss_fails_writes_fast_and_allows_local_reads() {
+    let mut cluster = TestCluster::three_nodes().await;
+    put(cluster.machines[0].node(), "a", "1").await;
+    cluster.wait_for_value("a", "1").await;
+    let (leader, follower) = (cluster.leader_index(), cluster.follower_index());
     let third = 3 - leader - follower;
-    place.machines[leader].kill();
-    place.machines[third].kill();
-    let node = place.machines[follower].node();
-    // Until the dead leader's connection is seen to be closed, a proposal may have reached it: unknown, not refused.
+    cluster.machines[leader].kill();
+    cluster.machines[third].kill();
+    let node = cluster.machines[follower].node();
+    // Wait until the connection to the dead leader is known to be closed. Before that, a proposal may have reached it,
+    // and the outcome would be unknown rather than rejected.
     let dead = NodeId(leader as u64 + 1);
     while !node.node().client.is_down(dead, Lane::Peer) {
         let _ = node.call(dead, "x", Bytes::new(), Duration::from_millis(20)).await;
     }
-    // The quickest counts: a busy machine may hold up any of them.
-    let mut quickest = Duration::MAX;
+    // Use the fastest attempt, since a busy machine can delay any of them.
+    let mut fastest = Duration::MAX;
     for _ in 0..20 {
         let started = Instant::now();
-        let refused = node.propose(request(), Put("a".into(), "2".into()), SOON).await;
-        quickest = quickest.min(started.elapsed());
-        assert!(matches!(refused, Err(ProposeError::Unavailable { .. })), "{refused:?}");
-        if quickest < Duration::from_secs(1) {
+        let rejected = node
+            .propose(new_request_id(), Put("a".into(), "2".into()), TIMEOUT)
+            .await;
+        fastest = fastest.min(started.elapsed());
+        assert!(
+            matches!(rejected, Err(ProposeError::Unavailable { .. })),
+            "{rejected:?}"
+        );
+        if fastest < Duration::from_secs(1) {
             break;
         }
     }
-    assert!(quickest < Duration::from_secs(1), "{quickest:?}");
+    assert!(fastest < Duration::from_secs(1), "{fastest:?}");
     assert_eq!(node.view().get("a").unwrap(), "1");
-    assert!(node.linearize(SOON).await.is_err());
-    place.until("the quorum is gone", |status| !status.quorum).await;
-    // One comes back: two of three are a quorum again.
-    place.machines[leader].start().await;
-    place.until("a quorum of two", |status| status.quorum).await;
-    put(place.machines[follower].node(), "a", "3").await;
-    place.until_value("a", "3").await;
+    assert!(node.linearize(TIMEOUT).await.is_err());
+    cluster.wait_until("the quorum is lost", |status| !status.quorum).await;
+    // Restarting one node restores the quorum.
+    cluster.machines[leader].start().await;
+    cluster.wait_until("a quorum of two", |status| status.quorum).await;
+    put(cluster.machines[follower].node(), "a", "3").await;
+    cluster.wait_for_value("a", "3").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_quorum_is_seen_while_connections_for_proposals_are_still_being_made() {
-    let place = Place::of_three().await;
-    let (leader, follower) = (place.leader(), place.follower());
-    let node = place.machines[follower].node().node().clone();
-    let others = (0..3).filter(|at| *at != follower).map(|at| NodeId(at as u64 + 1));
-    let _held = join_all(others.map(|other| node.client.hold(other, Lane::Peer))).await;
-    let mut search = Search {
+async fn finds_quorum_while_proposal_connections_are_pending() {
+    let cluster = TestCluster::three_nodes().await;
+    let (leader, follower) = (cluster.leader_index(), cluster.follower_index());
+    let node = cluster.machines[follower].node().node().clone();
+    let others = (0..3)
+        .filter(|index| *index != follower)
+        .map(|index| NodeId(index as u64 + 1));
+    let _guards = join_all(others.map(|other| node.client.block_calls(other, Lane::Peer))).await;
+    let mut search = LeaderSearch {
         hint: None,
         avoid: Some(NodeId(leader as u64 + 1)),
     };
-    let until = tokio::time::Instant::now() + SOON;
-    while let Err(reason) = node.find_leader(&mut search, until).await {
-        assert!(tokio::time::Instant::now() < until, "{reason}");
+    let deadline = tokio::time::Instant::now() + TIMEOUT;
+    while let Err(reason) = node.find_leader(&mut search, deadline).await {
+        assert!(tokio::time::Instant::now() < deadline, "{reason}");
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_alone_refuses_before_it_appends() {
-    let mut place = Place::of_three().await;
-    let leader = place.leader();
-    for at in (0..3).filter(|at| *at != leader) {
-        place.machines[at].kill();
+async fn isolated_leader_rejects_before_appending() {
+    let mut cluster = TestCluster::three_nodes().await;
+    let leader = cluster.leader_index();
+    for index in (0..3).filter(|index| *index != leader) {
+        cluster.machines[index].kill();
     }
-    let node = place.machines[leader].node();
-    // Long before one election timeout has passed.
-    while node.node().check_quorum_here().is_ok() {
+    let node = cluster.machines[leader].node();
+    // The leader notices the quorum loss long before an election timeout elapses.
+    while node.node().check_leader_quorum().is_ok() {
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
     let last = node.status().last_log;
-    // As above.
-    let mut quickest = Duration::MAX;
+    // Use the fastest attempt, since a busy machine can delay any of them.
+    let mut fastest = Duration::MAX;
     for _ in 0..20 {
         let started = Instant::now();
-        let refused = node.propose(request(), Put("a".into(), "2".into()), SOON).await;
-        assert!(matches!(refused, Err(ProposeError::Unavailable { .. })), "{refused:?}");
+        let rejected = node
+            .propose(new_request_id(), Put("a".into(), "2".into()), TIMEOUT)
+            .await;
+        assert!(
+            matches!(rejected, Err(ProposeError::Unavailable { .. })),
+            "{rejected:?}"
+        );
         assert_eq!(node.status().last_log, last);
-        assert!(node.linearize(SOON).await.is_err());
-        quickest = quickest.min(started.elapsed());
-        if quickest < Duration::from_secs(1) {
+        assert!(node.linearize(TIMEOUT).await.is_err());
+        fastest = fastest.min(started.elapsed());
+        if fastest < Duration::from_secs(1) {
             break;
         }
     }
-    assert!(quickest < Duration::from_secs(1), "{quickest:?}");
+    assert!(fastest < Duration::from_secs(1), "{fastest:?}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_was_away_for_long_catches_up_by_a_snapshot() {
-    let mut place = Place::of_three().await;
-    let follower = place.follower();
-    place.machines[follower].stop().await;
-    let leader = place.leader();
-    for n in 0..SNAPSHOT_EVERY * 4 {
-        put(place.machines[leader].node(), &format!("k{}", n % 50), &n.to_string()).await;
+async fn lagging_node_catches_up_from_snapshot() {
+    let mut cluster = TestCluster::three_nodes().await;
+    let follower = cluster.follower_index();
+    cluster.machines[follower].stop().await;
+    let leader = cluster.leader_index();
+    for n in 0..SNAPSHOT_INTERVAL * 4 {
+        put(cluster.machines[leader].node(), &format!("k{}", n % 50), &n.to_string()).await;
     }
-    place.machines[follower].start().await;
-    place.until_value("k49", &(SNAPSHOT_EVERY * 4 - 1).to_string()).await;
-    place
-        .until("one state", |status| {
-            status.quorum && status.applied >= SNAPSHOT_EVERY * 4
+    cluster.machines[follower].start().await;
+    cluster
+        .wait_for_value("k49", &(SNAPSHOT_INTERVAL * 4 - 1).to_string())
+        .await;
+    cluster
+        .wait_until("one state", |status| {
+            status.quorum && status.applied >= SNAPSHOT_INTERVAL * 4
         })
         .await;
-    let hashes: Vec<_> = place.running().map(|node| node.status().state_hash).collect();
-    assert!(hashes.windows(2).all(|two| two[0] == two[1]), "{hashes:?}");
-    // And a machine that joins now begins with one.
-    place.grow().await;
-    place.until_value("k49", &(SNAPSHOT_EVERY * 4 - 1).to_string()).await;
+    let hashes: Vec<_> = cluster.running().map(|node| node.status().state_hash).collect();
+    assert!(hashes.windows(2).all(|pair| pair[0] == pair[1]), "{hashes:?}");
+    // A node that joins now also starts from a snapshot.
+    cluster.add_node().await;
+    cluster
+        .wait_for_value("k49", &(SNAPSHOT_INTERVAL * 4 - 1).to_string())
+        .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_machine_joins_though_the_disk_has_damaged_the_snapshot_for_it() {
-    let mut place = Place::founded().await;
-    for n in 0..SNAPSHOT_EVERY * 3 + 50 {
-        put(place.machines[0].node(), &format!("k{}", n % 50), &n.to_string()).await;
+async fn join_succeeds_despite_corrupt_snapshot() {
+    let mut cluster = TestCluster::single_node().await;
+    for n in 0..SNAPSHOT_INTERVAL * 3 + 50 {
+        put(cluster.machines[0].node(), &format!("k{}", n % 50), &n.to_string()).await;
     }
-    let snapshots = std::fs::read_dir(place.machines[0].folder.join("snapshots")).unwrap();
+    let snapshots = std::fs::read_dir(cluster.machines[0].folder.join("snapshots")).unwrap();
     let newest = snapshots.map(|file| file.unwrap().path()).max().unwrap();
     let mut bytes = std::fs::read(&newest).unwrap();
     bytes[30] ^= 1;
     std::fs::write(&newest, bytes).unwrap();
-    place.grow().await;
-    place.until_value("k49", &(SNAPSHOT_EVERY * 3 + 49).to_string()).await;
+    cluster.add_node().await;
+    cluster
+        .wait_for_value("k49", &(SNAPSHOT_INTERVAL * 3 + 49).to_string())
+        .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn large_commands_reach_a_node_that_was_away() {
-    let mut place = Place::of_three().await;
-    let follower = place.follower();
-    place.machines[follower].kill();
-    let leader = place.leader();
+async fn large_commands_replicate_to_restarted_node() {
+    let mut cluster = TestCluster::three_nodes().await;
+    let follower = cluster.follower_index();
+    cluster.machines[follower].kill();
+    let leader = cluster.leader_index();
     let large = "x".repeat(2 * 1024 * 1024);
     for n in 0..6 {
-        put(place.machines[leader].node(), &format!("k{n}"), &large).await;
+        put(cluster.machines[leader].node(), &format!("k{n}"), &large).await;
     }
-    place.machines[follower].start().await;
-    place.until_value("k5", &large).await;
+    cluster.machines[follower].start().await;
+    cluster.wait_for_value("k5", &large).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_missed_who_is_a_member_now_finds_the_leader() {
-    let mut place = Place::of_three().await;
-    // Node 4 joins and leads while node 3 is away; node 3 has never heard of it.
-    place.machines[2].stop().await;
-    place.grow().await;
-    place
-        .until("four voters", |status| {
+async fn node_with_stale_membership_finds_leader() {
+    let mut cluster = TestCluster::three_nodes().await;
+    // Node 4 joins and becomes the leader while node 3 is offline, so node 3 does not know it.
+    cluster.machines[2].stop().await;
+    cluster.add_node().await;
+    cluster
+        .wait_until("four voters", |status| {
             status.members.values().filter(|member| member.voter).count() == 4
         })
         .await;
-    place.led_by(NodeId(4)).await;
-    put(place.machines[0].node(), "a", "1").await;
-    place.machines[2].start().await;
-    place.until_value("a", "1").await;
-    place.led_by(NodeId(4)).await;
-    place.until("node 4 leads all", |status| status.quorum).await;
+    cluster.make_leader(NodeId(4)).await;
+    put(cluster.machines[0].node(), "a", "1").await;
+    cluster.machines[2].start().await;
+    cluster.wait_for_value("a", "1").await;
+    cluster.make_leader(NodeId(4)).await;
+    cluster.wait_until("node 4 leads all", |status| status.quorum).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_asks_a_node_that_was_off_while_all_others_were_replaced_is_told_what_to_do() {
-    let mut place = Place::of_three().await;
-    place.machines[2].stop().await;
+async fn call_to_node_that_knows_no_current_member_suggests_rejoin() {
+    let mut cluster = TestCluster::three_nodes().await;
+    cluster.machines[2].stop().await;
     for _ in 0..2 {
-        place.grow().await;
+        cluster.add_node().await;
     }
-    place
-        .until("five voters", |status| {
+    cluster
+        .wait_until("five voters", |status| {
             status.members.values().filter(|member| member.voter).count() == 5
         })
         .await;
-    let asking = place.machines[3].node().clone();
-    for gone in [0, 1] {
-        let id = NodeId(place.machines[gone].number);
-        asking.remove_node(id).await.unwrap();
-        place.machines[gone].kill();
+    let caller = cluster.machines[3].node().clone();
+    for index in [0, 1] {
+        let id = NodeId(cluster.machines[index].number);
+        caller.remove_node(id).await.unwrap();
+        cluster.machines[index].kill();
     }
-    place.machines[2].start().await;
+    cluster.machines[2].start().await;
     let started = Instant::now();
     loop {
-        match asking.call(NodeId(3), "x", Bytes::new(), SOON).await {
-            Err(PeerError::Unreachable(why)) if why.contains("join it anew") => break,
-            other => assert!(started.elapsed() < SOON, "{other:?}"),
+        match caller.call(NodeId(3), "x", Bytes::new(), TIMEOUT).await {
+            Err(PeerError::Unreachable(reason)) if reason.contains("remove it and rejoin it") => break,
+            other => assert!(started.elapsed() < TIMEOUT, "{other:?}"),
         }
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_part_of_the_node_that_panics_stops_the_node() {
-    let place = Place::founded().await;
-    let node = place.machines[0].node();
-    node.node().keep("is tested", async { panic!("as planned") });
+async fn background_task_panic_stops_node() {
+    let cluster = TestCluster::single_node().await;
+    let node = cluster.machines[0].node();
+    node.node().spawn_critical("test task", async { panic!("as planned") });
     let reason = node.failed().await;
-    assert!(reason.contains("is tested has ended by a fault"), "{reason}");
+    assert!(reason.contains("\"test task\" terminated unexpectedly"), "{reason}");
 }

@@ -1,4 +1,4 @@
-//! Real nodes over real TCP on 127.0.0.1, each with its folder and its consensus runtime.
+//! Tests with real nodes over TCP on 127.0.0.1. Each node has its own data directory and consensus runtime.
 
 mod full_disk;
 mod losses;
@@ -20,10 +20,10 @@ use super::*;
 use crate::transport::Lane;
 use crate::{Applied, ApplyContext, Change, CodecError, StoredRow};
 
-const SOON: Duration = Duration::from_secs(60);
-const SNAPSHOT_EVERY: u64 = 100;
+const TIMEOUT: Duration = Duration::from_secs(60);
+const SNAPSHOT_INTERVAL: u64 = 100;
 
-/// A map from names to values; the outcome is the value before.
+/// Key-value state machine. The outcome of a command is the previous value.
 #[derive(Default)]
 struct Map(BTreeMap<String, String>);
 
@@ -35,7 +35,7 @@ impl StateMachine for Map {
     type Outcome = Option<String>;
     type View = BTreeMap<String, String>;
 
-    const FEATURE_LEVEL_MAX: u32 = 1;
+    const MAX_FEATURE_LEVEL: u32 = 1;
 
     fn encode_command(command: &Put) -> Vec<u8> {
         format!("{}={}", command.0, command.1).into_bytes()
@@ -82,10 +82,11 @@ impl StateMachine for Map {
     }
 }
 
-/// Answers with its own name and who asked; never on `wait`.
-struct Named(u64);
+/// Peer service that responds with its node number, the request and the caller's ID. It never responds on the `wait`
+/// route.
+struct EchoService(u64);
 
-impl PeerService for Named {
+impl PeerService for EchoService {
     fn call<'a>(
         &'a self,
         from: NodeId,
@@ -94,7 +95,7 @@ impl PeerService for Named {
     ) -> Pin<Box<dyn Future<Output = Result<Bytes, PeerServiceError>> + Send + 'a>> {
         Box::pin(async move {
             match route {
-                "fail" => return Err("as asked".into()),
+                "fail" => return Err("requested failure".into()),
                 "wait" => std::future::pending().await,
                 _ => {}
             }
@@ -108,7 +109,7 @@ impl PeerService for Named {
     }
 }
 
-/// A node's folder and address, running or not.
+/// The data directory and address of a node, which may be running or stopped.
 struct Machine {
     folder: PathBuf,
     address: SocketAddr,
@@ -116,19 +117,20 @@ struct Machine {
     running: Option<Cluster<Map>>,
 }
 
-struct Place {
+struct TestCluster {
     folder: tempfile::TempDir,
     machines: Vec<Machine>,
-    made: u64,
+    machines_created: u64,
 }
 
-/// An address that nobody has and that stays so while no node listens there: the system gives none of these ports to who
-/// asks for any, and other tests, also those in a process of their own, begin elsewhere.
+/// Returns an unused address that stays free while no node listens on it.
+///
+/// The ports are below the ephemeral range, and each test process starts at a different offset.
 fn free_address() -> SocketAddr {
-    static ASKED: AtomicU16 = AtomicU16::new(0);
+    static NEXT_OFFSET: AtomicU16 = AtomicU16::new(0);
     let first = (std::process::id() % 300) as u16 * 20;
-    let from_there = std::iter::repeat_with(|| 20_000 + (first + ASKED.fetch_add(1, Ordering::Relaxed)) % 6_000);
-    let addresses = from_there.map(|port| SocketAddr::from((Ipv4Addr::LOCALHOST, port)));
+    let ports = std::iter::repeat_with(|| 20_000 + (first + NEXT_OFFSET.fetch_add(1, Ordering::Relaxed)) % 6_000);
+    let addresses = ports.map(|port| SocketAddr::from((Ipv4Addr::LOCALHOST, port)));
     let is_free = |address: &SocketAddr| TcpListener::bind(address).is_ok();
     addresses.take(6_000).find(is_free).unwrap()
 }
@@ -136,18 +138,18 @@ fn free_address() -> SocketAddr {
 impl Machine {
     async fn start(&mut self) -> Cluster<Map> {
         let options = StartOptions {
-            folder: self.folder.clone(),
+            dir: self.folder.clone(),
             peer_listen: self.address,
             heartbeat: Duration::from_millis(100),
-            snapshot_every: SNAPSHOT_EVERY,
+            snapshot_interval: SNAPSHOT_INTERVAL,
             passphrase: None,
         };
-        // The threads of a node that was killed let go of its port and its files in their own time.
+        // Retry, because the threads of a killed node release its port and files asynchronously.
         let started = Instant::now();
         loop {
-            match Cluster::start(options.clone(), Arc::new(Named(self.number))).await {
+            match Cluster::start(options.clone(), Arc::new(EchoService(self.number))).await {
                 Ok(cluster) => return self.running.insert(cluster).clone(),
-                Err(error) => assert!(started.elapsed() < SOON, "{error}"),
+                Err(error) => assert!(started.elapsed() < TIMEOUT, "{error}"),
             }
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
@@ -157,7 +159,7 @@ impl Machine {
         self.running.take().unwrap().stop().await;
     }
 
-    /// As kill -9 does: nothing is handed over or marked.
+    /// Simulates `kill -9`, with no leadership transfer and no clean-shutdown marker.
     fn kill(&mut self) {
         drop(self.running.take().unwrap());
     }
@@ -167,43 +169,43 @@ impl Machine {
     }
 }
 
-impl Place {
-    /// A cluster of one.
-    async fn founded() -> Self {
-        let mut place = Self {
+impl TestCluster {
+    /// Starts a single-node cluster.
+    async fn single_node() -> Self {
+        let mut cluster = Self {
             folder: tempfile::tempdir().unwrap(),
             machines: Vec::new(),
-            made: 0,
+            machines_created: 0,
         };
-        let machine = place.machine();
+        let machine = cluster.add_machine();
         let options = InitOptions {
-            folder: machine.folder.clone(),
+            dir: machine.folder.clone(),
             name: "node-1".into(),
             peer_address: machine.address,
             passphrase: None,
         };
         Cluster::<Map>::init(&options).unwrap();
-        place.machines[0].start().await;
-        place
+        cluster.machines[0].start().await;
+        cluster
     }
 
-    /// A cluster of three voters.
-    async fn of_three() -> Self {
-        let mut place = Self::founded().await;
+    /// Starts a cluster of three voters.
+    async fn three_nodes() -> Self {
+        let mut cluster = Self::single_node().await;
         for _ in 0..2 {
-            place.grow().await;
+            cluster.add_node().await;
         }
-        place
-            .until("three voters with a quorum", |status| {
+        cluster
+            .wait_until("three voters with a quorum", |status| {
                 status.members.len() == 3 && status.members.values().all(|member| member.voter) && status.quorum
             })
             .await;
-        place
+        cluster
     }
 
-    fn machine(&mut self) -> &mut Machine {
-        self.made += 1;
-        let number = self.made;
+    fn add_machine(&mut self) -> &mut Machine {
+        self.machines_created += 1;
+        let number = self.machines_created;
         self.machines.push(Machine {
             folder: self.folder.path().join(format!("node-{number}")),
             address: free_address(),
@@ -213,8 +215,8 @@ impl Place {
         self.machines.last_mut().unwrap()
     }
 
-    /// One more machine joins and starts.
-    async fn grow(&mut self) {
+    /// Joins a new machine to the cluster and starts it.
+    async fn add_node(&mut self) {
         let token = self.machines[0]
             .node()
             .create_join_token(Duration::from_secs(60))
@@ -227,9 +229,9 @@ impl Place {
     }
 
     async fn join(&mut self, token: &str) -> Result<NodeId, NodeError> {
-        let machine = self.machine();
+        let machine = self.add_machine();
         let options = JoinOptions {
-            folder: machine.folder.clone(),
+            dir: machine.folder.clone(),
             name: format!("node-{}", machine.number),
             peer_address: machine.address,
             token: token.to_owned(),
@@ -242,54 +244,60 @@ impl Place {
         self.machines.iter().filter_map(|machine| machine.running.as_ref())
     }
 
-    /// Waits until all running nodes see it so.
-    async fn until(&self, what: &str, seen: impl Fn(&ClusterStatus) -> bool) {
+    /// Waits until `condition` holds for the status of every running node.
+    async fn wait_until(&self, description: &str, condition: impl Fn(&ClusterStatus) -> bool) {
         let started = Instant::now();
-        while !self.running().all(|node| seen(&node.status())) {
-            let all: Vec<_> = self.running().map(Cluster::status).collect();
-            assert!(started.elapsed() < 2 * SOON, "{what}: {all:#?}");
+        while !self.running().all(|node| condition(&node.status())) {
+            let statuses: Vec<_> = self.running().map(Cluster::status).collect();
+            assert!(started.elapsed() < 2 * TIMEOUT, "{description}: {statuses:#?}");
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     }
 
-    /// Hands the leadership to `to` until all running nodes follow it: on a busy machine an election may come in between.
-    async fn led_by(&self, to: NodeId) {
+    /// Transfers leadership to `to` until all running nodes follow it. Retries because an election can intervene on a
+    /// busy machine.
+    async fn make_leader(&self, to: NodeId) {
         let started = Instant::now();
         while !self.running().all(|node| node.status().leader == Some(to)) {
-            let asked = self.running().next().unwrap();
-            let handed_over = asked.transfer_leadership(Some(to)).await;
-            assert!(started.elapsed() < 2 * SOON, "node {to} does not lead: {handed_over:?}");
+            let node = self.running().next().unwrap();
+            let result = node.transfer_leadership(Some(to)).await;
+            assert!(
+                started.elapsed() < 2 * TIMEOUT,
+                "node {to} did not become the leader: {result:?}"
+            );
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     }
 
-    /// Waits until all running nodes have this value.
-    async fn until_value(&self, key: &str, value: &str) {
-        self.until(&format!("{key}={value}"), |_| {
+    /// Waits until `key` has `value` on all running nodes.
+    async fn wait_for_value(&self, key: &str, value: &str) {
+        self.wait_until(&format!("{key}={value}"), |_| {
             self.running()
                 .all(|node| node.view().get(key).is_some_and(|found| found == value))
         })
         .await;
     }
 
-    fn leader(&self) -> usize {
+    fn leader_index(&self) -> usize {
         let leader = self.running().find_map(|node| node.status().leader).unwrap();
         leader.0 as usize - 1
     }
 
-    fn follower(&self) -> usize {
-        let leader = self.leader();
+    fn follower_index(&self) -> usize {
+        let leader = self.leader_index();
         (0..self.machines.len())
-            .find(|at| *at != leader && self.machines[*at].running.is_some())
+            .find(|index| *index != leader && self.machines[*index].running.is_some())
             .unwrap()
     }
 }
 
-fn request() -> RequestId {
+fn new_request_id() -> RequestId {
     RequestId(crate::identity::random().unwrap())
 }
 
 async fn put(node: &Cluster<Map>, key: &str, value: &str) -> Committed<Option<String>> {
-    let committed = node.propose(request(), Put(key.into(), value.into()), SOON).await;
+    let committed = node
+        .propose(new_request_id(), Put(key.into(), value.into()), TIMEOUT)
+        .await;
     committed.unwrap_or_else(|error| panic!("{error}: {:#?}", node.status()))
 }

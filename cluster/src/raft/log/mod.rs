@@ -1,8 +1,9 @@
-//! The log and the vote on disk, in `raft-log`: fsynced before anything is answered, appends that arrive together
-//! sharing one fsync.
+//! Stores the Raft log and vote on disk using the `raft-log` crate.
 //!
-//! After a failed write or fsync this node must stop: the kernel may have dropped the data and say "fine" the next
-//! time. The adapter raises [`Fatal`]; ending the process is left to `node`.
+//! Data is fsynced before it is acknowledged, and appends that arrive together share one fsync.
+//!
+//! The node must stop after a failed write or fsync, because the kernel may have dropped the data and report success
+//! the next time. This module raises the [`FatalLatch`], and `node` exits the process.
 
 use std::fmt::{Debug, Display};
 use std::io;
@@ -24,18 +25,18 @@ use raft_log::{RaftLog, Types};
 
 use super::convert;
 use super::disk_reserve::DiskReserve;
-use super::fatal::Fatal;
+use super::fatal::FatalLatch;
 use super::types::{LogEntry, LogId, RaftVote, TypeConfig};
 use crate::envelope::{Blob, LogIdV1, VoteV1};
 use crate::limits::{
-    APPEND_BYTES_MAX, LOG_CACHE_BYTES, LOG_CACHE_ENTRIES, LOG_CHUNK_BYTES, LOG_COMMIT_WAIT, LOG_PREPARE_EVERY,
-    LOG_SYNC_WAIT,
+    LOG_CACHE_BYTES, LOG_CACHE_ENTRIES, LOG_CHUNK_BYTES, LOG_COMMIT_WAIT, LOG_PREALLOCATE_INTERVAL_BYTES,
+    LOG_SYNC_WAIT, MAX_APPEND_BYTES,
 };
 
-/// About what `raft-log` adds to an entry, in bytes.
+/// Approximate number of bytes that `raft-log` adds to each entry.
 const ENTRY_OVERHEAD: usize = 64;
 
-/// `raft-log`'s types: our stored forms.
+/// Type configuration for `raft-log`, using the versioned storage types.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
 struct Wal;
 
@@ -43,7 +44,7 @@ impl Types for Wal {
     type LogId = LogIdV1;
     type LogPayload = Blob;
     type Vote = VoteV1;
-    type Callback = Flushed;
+    type Callback = FlushCallback;
     type UserData = ();
 
     fn log_index(log_id: &LogIdV1) -> u64 {
@@ -99,89 +100,94 @@ impl Encode for Blob {
 impl Decode for Blob {
     fn decode<R: io::Read>(input: R) -> Result<Self, io::Error> {
         let mut bytes = Vec::<u8>::decode(input)?;
-        // It grew by doubling, and stays in memory as long as its file of the log is the newest.
+        // The vector grew by doubling, and it stays in memory for as long as its log file is the newest one.
         bytes.shrink_to_fit();
         Ok(Self(Bytes::from(bytes)))
     }
 }
 
-/// What runs after a write or fsync. Dropped without having run (the writer has died), it reports an error: nobody
-/// waits for ever, and nothing counts as written.
-struct Flushed {
-    then: Option<Box<dyn FnOnce(io::Result<()>) + Send>>,
-    alarm: Arc<Alarm>,
+/// Callback that runs after a write or fsync.
+///
+/// If it is dropped without having run (the writer thread died), it reports an error, so that no caller waits forever
+/// and nothing is treated as written.
+struct FlushCallback {
+    on_flushed: Option<Box<dyn FnOnce(io::Result<()>) + Send>>,
+    reporter: Arc<FailureReporter>,
 }
 
-impl Flushed {
+impl FlushCallback {
     fn finish(&mut self, result: io::Result<()>) {
-        let Some(then) = self.then.take() else { return };
+        let Some(on_flushed) = self.on_flushed.take() else {
+            return;
+        };
         let result = match result {
-            Ok(()) if self.alarm.fail_next.load(Ordering::SeqCst) => Err(io::Error::from_raw_os_error(5)),
+            Ok(()) if self.reporter.fail_fsync.load(Ordering::SeqCst) => Err(io::Error::from_raw_os_error(5)),
             other => other,
         };
         if let Err(error) = &result {
-            self.alarm.raise("fsync", error);
+            self.reporter.raise("fsync", error);
         }
-        then(result);
+        on_flushed(result);
     }
 }
 
-impl raft_log::Callback for Flushed {
+impl raft_log::Callback for FlushCallback {
     fn send(mut self, result: Result<(), io::Error>) {
         self.finish(result);
     }
 }
 
-impl Drop for Flushed {
+impl Drop for FlushCallback {
     fn drop(&mut self) {
-        self.finish(Err(io::Error::other("the thread that writes the log has ended")));
+        self.finish(Err(io::Error::other("the log writer thread has exited")));
     }
 }
 
-/// Turns an error of the log into the reason why the node stops.
-struct Alarm {
-    fatal: Fatal,
+/// Reports log errors as fatal errors of the node.
+struct FailureReporter {
+    fatal: FatalLatch,
     folder: PathBuf,
-    fail_next: AtomicBool,
+    fail_fsync: AtomicBool,
 }
 
-impl Alarm {
-    fn raise(&self, tried: &str, error: &dyn Display) {
+impl FailureReporter {
+    fn raise(&self, operation: &str, error: &dyn Display) {
         self.fatal.raise(format!(
-            "cannot {tried} the Raft log in {}: {error}. What was not yet on disk was not acknowledged. This node stops \
-             at once, because a disk that failed once may lose data silently: check it (journalctl -k, smartctl, free \
-             space), then start the node again, or remove it from the cluster and join a new one",
+            "cannot {operation} the Raft log in {}: {error}. Data not yet on disk was not acknowledged. This \
+                 node stops immediately, because a disk that has failed once may lose data silently: check it \
+                 (journalctl -k, smartctl, free space), then restart the node, or remove it from the cluster and \
+                 join a new one",
             self.folder.display()
         ));
     }
 
-    fn watch<T>(&self, tried: &str, result: io::Result<T>) -> io::Result<T> {
-        result.inspect_err(|error| self.raise(tried, error))
+    fn check<T>(&self, operation: &str, result: io::Result<T>) -> io::Result<T> {
+        result.inspect_err(|error| self.raise(operation, error))
     }
 }
 
-/// Gives the log index after which an older snapshot needs the log, if there is such a snapshot.
-type NeededAfter = Arc<dyn Fn() -> Option<u64> + Send + Sync>;
+/// Returns the last index of the fallback (older) snapshot, if there is one. That snapshot needs the entries after it.
+type RetainAfterFn = Arc<dyn Fn() -> Option<u64> + Send + Sync>;
 
-/// The log on disk. Clones are handles to the same; the last one to go closes it.
+/// The on-disk Raft log. Clones share the same log, which is closed when the last clone is dropped.
 #[derive(Clone)]
 pub struct DiskLog {
     log: Arc<Mutex<RaftLog<Wal>>>,
-    alarm: Arc<Alarm>,
-    room: Arc<DiskReserve>,
-    /// Bytes appended since the room was last looked after.
+    reporter: Arc<FailureReporter>,
+    reserve: Arc<DiskReserve>,
+    /// Bytes appended since preallocation was last checked.
     appended: Arc<AtomicUsize>,
-    /// A commit index waits to be written with the next entries, or a moment later without.
-    commit_waits: Arc<AtomicBool>,
-    needed_after: Option<NeededAfter>,
+    /// True while a commit index is waiting to be written, either with the next entries or after a short delay.
+    commit_pending: Arc<AtomicBool>,
+    retain_after: Option<RetainAfterFn>,
 }
 
-/// Counts fsyncs of a [`DiskLog`] without keeping it open.
+/// Provides the fsync statistics of a [`DiskLog`] without keeping it open.
 #[derive(Clone)]
 pub struct LogStats(Weak<Mutex<RaftLog<Wal>>>);
 
 impl LogStats {
-    /// How many fsyncs since the start, and the seconds that they took in all.
+    /// Returns the number of fsyncs since startup and their total duration in seconds.
     pub fn fsyncs(&self) -> (u64, f64) {
         self.0.upgrade().map_or((0, 0.0), |log| {
             let metrics = lock(&log).stat().flush_metrics;
@@ -195,8 +201,8 @@ fn lock(log: &Mutex<RaftLog<Wal>>) -> MutexGuard<'_, RaftLog<Wal>> {
 }
 
 impl DiskLog {
-    /// Opens or makes the log in `folder`; locks the folder until the last handle is gone.
-    pub fn open(folder: &Path, room: Arc<DiskReserve>, fatal: Fatal) -> io::Result<Self> {
+    /// Opens or creates the log in `folder`. The directory stays locked until the last handle is dropped.
+    pub fn open(folder: &Path, reserve: Arc<DiskReserve>, fatal: FatalLatch) -> io::Result<Self> {
         std::fs::create_dir_all(folder)?;
         let mut config = raft_log::Config::new(folder.display());
         config.wal.chunk_max_size = Some(LOG_CHUNK_BYTES);
@@ -204,84 +210,91 @@ impl DiskLog {
         config.log_cache_capacity = Some(LOG_CACHE_BYTES);
         config.log_cache_max_items = Some(LOG_CACHE_ENTRIES);
         let log = RaftLog::open(Arc::new(config))?;
-        room.prepare();
+        reserve.preallocate();
         Ok(Self {
-            room,
+            reserve,
             appended: Arc::default(),
-            commit_waits: Arc::default(),
-            needed_after: None,
+            commit_pending: Arc::default(),
+            retain_after: None,
             log: Arc::new(Mutex::new(log)),
-            alarm: Arc::new(Alarm {
+            reporter: Arc::new(FailureReporter {
                 fatal,
                 folder: folder.to_owned(),
-                fail_next: AtomicBool::new(false),
+                fail_fsync: AtomicBool::new(false),
             }),
         })
     }
 
-    /// Keeps the entries after the index that `needed_after` gives, though consensus itself needs them no more: with
-    /// them an older snapshot can stand in for the newest one.
-    pub fn keep_after(mut self, needed_after: impl Fn() -> Option<u64> + Send + Sync + 'static) -> Self {
-        self.needed_after = Some(Arc::new(needed_after));
+    /// Retains the entries after the index that `retain_after` returns, even if Raft no longer needs them. They allow
+    /// recovery from an older snapshot if the newest one is corrupt.
+    pub fn with_retention(mut self, retain_after: impl Fn() -> Option<u64> + Send + Sync + 'static) -> Self {
+        self.retain_after = Some(Arc::new(retain_after));
         self
     }
 
-    /// Counts fsyncs.
+    /// Returns a handle to the fsync statistics.
     pub fn stats(&self) -> LogStats {
         LogStats(Arc::downgrade(&self.log))
     }
 
-    /// The last index that was purged, if any: what came before is only in snapshots.
+    /// Returns the last purged index, if any. Entries up to that index exist only in snapshots.
     pub fn purged(&self) -> Option<u64> {
         lock(&self.log).log_state().purged().map(|id| id.index)
     }
 
-    /// Whether this node has ever voted or followed anybody.
+    /// Returns `true` if this node has ever voted or followed a leader.
     pub fn has_vote(&self) -> bool {
         lock(&self.log).log_state().vote().is_some()
     }
 
-    /// Makes each fsync from now on fail, as a broken disk does.
+    /// Makes every subsequent fsync fail, to simulate a broken disk.
     #[cfg(test)]
     pub fn break_disk(&self) {
-        self.alarm.fail_next.store(true, Ordering::SeqCst);
+        self.reporter.fail_fsync.store(true, Ordering::SeqCst);
     }
 
-    /// Runs one step and asks for an fsync, after which `then` runs.
+    /// Runs `write` and requests an fsync. Calls `on_flushed` when the fsync completes.
     fn write_and_sync(
         &self,
-        tried: &str,
-        step: impl FnOnce(&mut RaftLog<Wal>) -> io::Result<()>,
-        then: impl FnOnce(io::Result<()>) + Send + 'static,
+        operation: &str,
+        write: impl FnOnce(&mut RaftLog<Wal>) -> io::Result<()>,
+        on_flushed: impl FnOnce(io::Result<()>) + Send + 'static,
     ) -> io::Result<()> {
-        let flushed = Flushed {
-            then: Some(Box::new(then)),
-            alarm: self.alarm.clone(),
+        let flush_callback = FlushCallback {
+            on_flushed: Some(Box::new(on_flushed)),
+            reporter: self.reporter.clone(),
         };
         let mut log = lock(&self.log);
-        // Told before `flushed` goes, which knows no reason: the first one stays.
-        self.alarm.watch(tried, step(&mut log))?;
-        self.alarm.watch(tried, log.flush(true, Some(flushed)))
+        // Report the error before `flush_callback` is dropped. The drop reports only a generic error, and the latch
+        // retains the first reason.
+        self.reporter.check(operation, write(&mut log))?;
+        self.reporter.check(operation, log.flush(true, Some(flush_callback)))
     }
 
-    /// A commit index goes to the file with the next entries. Where none come, nobody waits for it: it is what a node
-    /// starts from that finds no other.
-    fn write_commit_soon<RT: AsyncRuntime>(&self) {
-        if self.commit_waits.swap(true, Ordering::SeqCst) {
+    /// Schedules a delayed flush of the commit index, in case no append flushes it first.
+    ///
+    /// No caller waits for this write. The stored commit index is only the starting point for a node that restarts and
+    /// cannot reach a peer.
+    fn schedule_commit_flush<RT: AsyncRuntime>(&self) {
+        if self.commit_pending.swap(true, Ordering::SeqCst) {
             return;
         }
-        let (log, waits, alarm) = (Arc::downgrade(&self.log), self.commit_waits.clone(), self.alarm.clone());
+        let (log, pending, reporter) = (
+            Arc::downgrade(&self.log),
+            self.commit_pending.clone(),
+            self.reporter.clone(),
+        );
         drop(TypeConfig::<RT>::spawn(async move {
             TypeConfig::<RT>::sleep(LOG_COMMIT_WAIT).await;
-            waits.store(false, Ordering::SeqCst);
+            pending.store(false, Ordering::SeqCst);
             if let Some(log) = log.upgrade() {
                 let written = lock(&log).flush(false, None);
-                drop(alarm.watch("write the commit index to", written));
+                drop(reporter.check("write the commit index to", written));
             }
         }));
     }
 
-    fn entries(&self, range: impl RangeBounds<u64>, bytes_max: usize) -> io::Result<Vec<LogEntry>> {
+    fn entries(&self, range: impl RangeBounds<u64>, max_bytes: usize) -> io::Result<Vec<LogEntry>> {
         let log = lock(&self.log);
         let end_of_log = log.log_state().last().map_or(0, |last| last.index.saturating_add(1));
         let from = match range.start_bound() {
@@ -301,13 +314,13 @@ impl DiskLog {
         let mut entries = Vec::new();
         let mut bytes = 0_usize;
         for entry in log.read(from, to) {
-            let (log_id, envelope) = self.alarm.watch("read", entry)?;
+            let (log_id, envelope) = self.reporter.check("read", entry)?;
             bytes = bytes.saturating_add(envelope.0.len());
-            if bytes > bytes_max && !entries.is_empty() {
+            if bytes > max_bytes && !entries.is_empty() {
                 break;
             }
-            let entry = convert::entry_in(&log_id, envelope).map_err(|error| {
-                self.alarm
+            let entry = convert::entry_from_wire(&log_id, envelope).map_err(|error| {
+                self.reporter
                     .fatal
                     .raise(format!("cannot read log entry {}: {error}", log_id.index));
                 io::Error::new(io::ErrorKind::InvalidData, error)
@@ -327,11 +340,11 @@ impl<RT: AsyncRuntime> RaftLogReader<TypeConfig<RT>> for DiskLog {
     }
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<LogEntry>, io::Error> {
-        self.entries(start..end, APPEND_BYTES_MAX)
+        self.entries(start..end, MAX_APPEND_BYTES)
     }
 
     async fn read_vote(&mut self) -> Result<Option<RaftVote>, io::Error> {
-        Ok(lock(&self.log).log_state().vote().map(convert::vote_in))
+        Ok(lock(&self.log).log_state().vote().map(convert::vote_from_wire))
     }
 }
 
@@ -342,8 +355,8 @@ impl<RT: AsyncRuntime> RaftLogStorage<TypeConfig<RT>> for DiskLog {
         let log = lock(&self.log);
         let state = log.log_state();
         Ok(LogState {
-            last_purged_log_id: state.purged().map(convert::log_id_in),
-            last_log_id: state.last().map(convert::log_id_in),
+            last_purged_log_id: state.purged().map(convert::log_id_from_wire),
+            last_log_id: state.last().map(convert::log_id_from_wire),
         })
     }
 
@@ -352,38 +365,38 @@ impl<RT: AsyncRuntime> RaftLogStorage<TypeConfig<RT>> for DiskLog {
     }
 
     async fn save_vote(&mut self, vote: &RaftVote) -> Result<(), io::Error> {
-        let vote = convert::vote_out(vote);
-        let (done, synced) = TypeConfig::<RT>::oneshot::<io::Result<()>>();
+        let vote = convert::vote_to_wire(vote);
+        let (sender, synced) = TypeConfig::<RT>::oneshot::<io::Result<()>>();
         self.write_and_sync(
             "save the vote in",
             |log| log.save_vote(vote).map(drop),
             move |result| {
-                drop(done.send(result));
+                drop(sender.send(result));
             },
         )?;
         synced
             .await
-            .map_err(|_| io::Error::other("the thread that writes the log has ended"))?
+            .map_err(|_| io::Error::other("the log writer thread has exited"))?
     }
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), io::Error> {
-        let Some(committed) = committed.as_ref().map(convert::log_id_out) else {
+        let Some(committed) = committed.as_ref().map(convert::log_id_to_wire) else {
             return Ok(());
         };
         let mut log = lock(&self.log);
         let state = log.log_state();
-        let moves_on = state.committed().is_none_or(|before| *before < committed);
-        if moves_on && state.last().is_some_and(|last| committed <= *last) {
-            self.alarm
-                .watch("write the commit index to", log.commit(committed).map(drop))?;
+        let advances = state.committed().is_none_or(|previous| *previous < committed);
+        if advances && state.last().is_some_and(|last| committed <= *last) {
+            self.reporter
+                .check("write the commit index to", log.commit(committed).map(drop))?;
             drop(log);
-            self.write_commit_soon::<RT>();
+            self.schedule_commit_flush::<RT>();
         }
         Ok(())
     }
 
     async fn read_committed(&mut self) -> Result<Option<LogId>, io::Error> {
-        Ok(lock(&self.log).log_state().committed().map(convert::log_id_in))
+        Ok(lock(&self.log).log_state().committed().map(convert::log_id_from_wire))
     }
 
     async fn append<I>(&mut self, entries: I, callback: IOFlushed<TypeConfig<RT>>) -> Result<(), io::Error>
@@ -393,8 +406,8 @@ impl<RT: AsyncRuntime> RaftLogStorage<TypeConfig<RT>> for DiskLog {
     {
         let mut bytes = 0;
         let entries = entries.into_iter().map(|entry| {
-            let log_id = convert::log_id_out(&entry.log_id());
-            let envelope = convert::envelope_out(&entry.payload);
+            let log_id = convert::log_id_to_wire(&entry.log_id());
+            let envelope = convert::payload_to_wire(&entry.payload);
             bytes += ENTRY_OVERHEAD + envelope.0.len();
             (log_id, envelope)
         });
@@ -403,9 +416,9 @@ impl<RT: AsyncRuntime> RaftLogStorage<TypeConfig<RT>> for DiskLog {
             |log| log.append(entries).map(drop),
             move |result| callback.io_completed(result),
         );
-        if self.appended.fetch_add(bytes, Ordering::Relaxed) + bytes >= LOG_PREPARE_EVERY {
+        if self.appended.fetch_add(bytes, Ordering::Relaxed) + bytes >= LOG_PREALLOCATE_INTERVAL_BYTES {
             self.appended.store(0, Ordering::Relaxed);
-            self.room.prepare();
+            self.reserve.preallocate();
         }
         appended
     }
@@ -422,33 +435,35 @@ impl<RT: AsyncRuntime> RaftLogStorage<TypeConfig<RT>> for DiskLog {
             return Ok(());
         }
         let written = log.truncate(next).and_then(|_| log.flush(false, None));
-        self.alarm.watch("truncate", written)
+        self.reporter.check("truncate", written)
     }
 
     async fn purge(&mut self, log_id: LogId) -> Result<(), io::Error> {
-        let upto = convert::log_id_out(&log_id);
-        let needed_after = self.needed_after.as_ref().and_then(|needed_after| needed_after());
+        let upto = convert::log_id_to_wire(&log_id);
+        let retain_after = self.retain_after.as_ref().and_then(|retain_after| retain_after());
         let purge = |log: &mut RaftLog<Wal>| {
-            let end = end_of_purge(log, upto, needed_after)?;
+            let end = last_entry_to_purge(log, upto, retain_after)?;
             log.purge(end).map(drop)
         };
         self.write_and_sync("purge", purge, |_| ())
     }
 }
 
-/// The last entry that goes when consensus needs none up to `upto`. Those after `needed_after` stay if the log has them
-/// all; behind a gap, as a snapshot from the leader leaves it, they are of no use.
-fn end_of_purge(log: &RaftLog<Wal>, upto: LogIdV1, needed_after: Option<u64>) -> io::Result<LogIdV1> {
+/// Returns the last entry to purge when Raft no longer needs the entries up to `upto`.
+///
+/// Entries after `retain_after` are retained if the log has all of them. They are useless after a gap, such as the one
+/// left by a snapshot from the leader.
+fn last_entry_to_purge(log: &RaftLog<Wal>, upto: LogIdV1, retain_after: Option<u64>) -> io::Result<LogIdV1> {
     let (purged, last) = (log.log_state().purged().copied(), log.log_state().last().copied());
     let has_all = |after: u64| {
         purged.is_none_or(|purged| purged.index <= after) && last.is_some_and(|last| last.index >= upto.index)
     };
-    let Some(after) = needed_after.filter(|after| *after < upto.index && has_all(*after)) else {
+    let Some(after) = retain_after.filter(|after| *after < upto.index && has_all(*after)) else {
         return Ok(upto);
     };
     match log.read(after, after + 1).next() {
         Some(entry) => entry.map(|(log_id, _)| log_id),
-        // Purged up to there already.
+        // The log is already purged up to that index.
         None => Ok(purged.unwrap_or(upto)),
     }
 }

@@ -1,4 +1,4 @@
-//! openraft's own suite over the real stores and over those of the simulation, and a disk that fails.
+//! Runs openraft's storage test suite against the disk and simulation stores, and tests disk failures.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,20 +13,20 @@ use openraft_rt_tokio::TokioRuntime;
 use super::DiskLog;
 use crate::envelope::Blob;
 use crate::raft::memory_log::MemoryLog;
-use crate::raft::state::machine::{Machine, Recovered};
+use crate::raft::state::machine::{Machine, RecoveredState};
 use crate::raft::types::{LeaderId, LogEntry, LogId, RaftVote, TypeConfig};
-use crate::raft::{DiskReserve, Fatal, on_disk};
-use crate::sim::{Disk, Ledger, MemoryStore};
+use crate::raft::{DiskReserve, FatalLatch, on_disk};
+use crate::sim::{Ledger, MemoryStore, SimDisk};
 use crate::store;
 
 type Config = TypeConfig<TokioRuntime>;
 
-struct OnDisk;
+struct DiskStoreBuilder;
 
-impl StoreBuilder<Config, DiskLog, Machine<Ledger>, tempfile::TempDir> for OnDisk {
+impl StoreBuilder<Config, DiskLog, Machine<Ledger>, tempfile::TempDir> for DiskStoreBuilder {
     async fn build(&self) -> Result<(tempfile::TempDir, DiskLog, Machine<Ledger>), StorageError<Config>> {
         let folder = tempfile::tempdir().unwrap();
-        let fatal = Fatal::default();
+        let fatal = FatalLatch::default();
         let storage = store::open(folder.path(), on_disk::<Ledger>, &fatal).unwrap();
         let state = storage.state;
         let machine = Machine::new(state.recovered, state.applied, state.snapshots, fatal).unwrap();
@@ -34,18 +34,18 @@ impl StoreBuilder<Config, DiskLog, Machine<Ledger>, tempfile::TempDir> for OnDis
     }
 }
 
-struct InMemory;
+struct MemoryStoreBuilder;
 
-impl StoreBuilder<Config, MemoryLog, Machine<Ledger>, ()> for InMemory {
+impl StoreBuilder<Config, MemoryLog, Machine<Ledger>, ()> for MemoryStoreBuilder {
     async fn build(&self) -> Result<((), MemoryLog, Machine<Ledger>), StorageError<Config>> {
-        // On real time, where no simulated disk can take any.
-        let disk = Disk::new(Duration::ZERO, false);
+        // The suite runs in real time, so the simulated disk must have no latency.
+        let disk = SimDisk::new(Duration::ZERO, false);
         let snapshots = Arc::new(disk.snapshots);
         let machine = Machine::new(
-            Recovered::default(),
+            RecoveredState::default(),
             Arc::new(MemoryStore::new(on_disk::<Ledger>)),
             snapshots,
-            Fatal::default(),
+            FatalLatch::default(),
         )
         .unwrap();
         Ok(((), disk.log, machine))
@@ -53,13 +53,13 @@ impl StoreBuilder<Config, MemoryLog, Machine<Ledger>, ()> for InMemory {
 }
 
 #[test]
-fn the_stores_on_disk_pass_openrafts_suite() {
-    Config::run(Suite::test_all(OnDisk)).unwrap();
+fn disk_stores_pass_openraft_suite() {
+    Config::run(Suite::test_all(DiskStoreBuilder)).unwrap();
 }
 
 #[test]
-fn the_stores_in_memory_pass_openrafts_suite() {
-    Config::run(Suite::test_all(InMemory)).unwrap();
+fn memory_stores_pass_openraft_suite() {
+    Config::run(Suite::test_all(MemoryStoreBuilder)).unwrap();
 }
 
 fn entry(index: u64) -> LogEntry {
@@ -70,14 +70,14 @@ fn entry(index: u64) -> LogEntry {
     )
 }
 
-fn open(folder: &std::path::Path) -> (DiskLog, Fatal) {
-    let fatal = Fatal::default();
-    let room = Arc::new(DiskReserve::new(folder.to_owned(), folder.join("reserve")));
-    (DiskLog::open(folder, room, fatal.clone()).unwrap(), fatal)
+fn open(folder: &std::path::Path) -> (DiskLog, FatalLatch) {
+    let fatal = FatalLatch::default();
+    let reserve = Arc::new(DiskReserve::new(folder.to_owned(), folder.join("reserve")));
+    (DiskLog::open(folder, reserve, fatal.clone()).unwrap(), fatal)
 }
 
 #[test]
-fn a_failed_fsync_of_an_append_stops_the_node_and_acknowledges_nothing() {
+fn append_fsync_failure_is_fatal_and_not_acknowledged() {
     Config::run(async {
         let folder = tempfile::tempdir().unwrap();
         let (mut log, fatal) = open(folder.path());
@@ -94,29 +94,29 @@ fn a_failed_fsync_of_an_append_stops_the_node_and_acknowledges_nothing() {
         );
         let reason = fatal.raised().await;
         for part in ["fsync", &folder.path().display().to_string(), "os error 5", "check it"] {
-            assert!(reason.contains(part), "{part:?} is missing in {reason:?}");
+            assert!(reason.contains(part), "{part:?} not found in {reason:?}");
         }
     });
 }
 
 #[test]
-fn an_append_that_fails_before_its_fsync_stops_the_node_with_its_own_reason() {
+fn append_failure_before_fsync_reports_its_own_cause() {
     Config::run(async {
         let folder = tempfile::tempdir().unwrap();
         let (mut log, fatal) = open(folder.path());
-        // The log takes entries without gaps only.
-        for (index, taken) in [(0, true), (2, false)] {
+        // The log rejects an entry that would leave a gap.
+        for (index, accepted) in [(0, true), (2, false)] {
             let appended = RaftLogStorageExt::<Config>::blocking_append(&mut log, [entry(index)]).await;
-            assert_eq!(appended.is_ok(), taken, "entry {index}");
+            assert_eq!(appended.is_ok(), accepted, "entry {index}");
         }
         let reason = fatal.reason().unwrap();
         assert!(reason.contains("cannot append to the Raft log"), "{reason}");
-        assert!(!reason.contains("the thread that writes the log has ended"), "{reason}");
+        assert!(!reason.contains("the log writer thread has exited"), "{reason}");
     });
 }
 
 #[test]
-fn a_failed_fsync_of_a_vote_stops_the_node() {
+fn vote_fsync_failure_is_fatal() {
     Config::run(async {
         let folder = tempfile::tempdir().unwrap();
         let (mut log, fatal) = open(folder.path());
@@ -128,18 +128,18 @@ fn a_failed_fsync_of_a_vote_stops_the_node() {
 }
 
 #[test]
-fn appends_that_arrive_together_share_an_fsync() {
+fn concurrent_appends_share_fsync() {
     Config::run(async {
         let folder = tempfile::tempdir().unwrap();
         let (mut log, _fatal) = open(folder.path());
-        let mut waiting = Vec::new();
+        let mut pending = Vec::new();
         for index in 0..200 {
-            let (done, synced) = Config::oneshot();
-            let appended = RaftLogStorage::<Config>::append(&mut log, [entry(index)], IOFlushed::signal(done));
+            let (sender, synced) = Config::oneshot();
+            let appended = RaftLogStorage::<Config>::append(&mut log, [entry(index)], IOFlushed::signal(sender));
             appended.await.unwrap();
-            waiting.push(synced);
+            pending.push(synced);
         }
-        for synced in waiting {
+        for synced in pending {
             synced.await.unwrap().unwrap();
         }
         let (fsyncs, seconds) = log.stats().fsyncs();
@@ -149,7 +149,7 @@ fn appends_that_arrive_together_share_an_fsync() {
 }
 
 #[test]
-fn what_was_synced_is_there_after_a_restart() {
+fn synced_entries_survive_restart() {
     Config::run(async {
         let folder = tempfile::tempdir().unwrap();
         let (mut log, _) = open(folder.path());
@@ -161,14 +161,14 @@ fn what_was_synced_is_there_after_a_restart() {
         let state = RaftLogStorage::<Config>::get_log_state(&mut log).await.unwrap();
         assert_eq!(state.last_log_id.unwrap().index, 9);
         assert_eq!(log.entries(3..7, usize::MAX).unwrap().len(), 4);
-        #[expect(clippy::reversed_empty_ranges, reason = "that is the test")]
+        #[expect(clippy::reversed_empty_ranges, reason = "the test covers a reversed range")]
         let inverted = log.entries(7..3, usize::MAX).unwrap();
         assert_eq!(inverted.len(), 0);
     });
 }
 
 #[test]
-fn one_message_to_a_follower_is_bounded_in_bytes_and_never_empty() {
+fn limited_read_respects_byte_limit_but_is_never_empty() {
     Config::run(async {
         let folder = tempfile::tempdir().unwrap();
         let (mut log, _) = open(folder.path());

@@ -1,81 +1,81 @@
-//! Where applied state is kept between starts, and where the rows are whose values are not in memory.
+//! Interface to the store that persists the applied state across restarts and holds the disk-only row values.
 //!
-//! What the rows mean is left to `replica`; how they stand on disk, to `store`.
+//! The `replica` module defines the meaning of the rows, and `store` defines their on-disk format.
 
 use std::io;
 use std::sync::Arc;
 
 use super::replica::{RowChange, Rows, row_hash};
-use crate::envelope::wire::StateHeadV1;
+use crate::envelope::wire::StateHeaderV1;
 
-/// Whether the value of the row with this stored key is kept on disk only. In memory stands its [stub](stub) instead.
-pub type OnDisk = fn(&[u8]) -> bool;
+/// Returns `true` if the value for a stored key is kept on disk only. Memory then holds its [stub](stub) instead.
+pub type OnDiskPredicate = fn(&[u8]) -> bool;
 
-/// Values that do not change while this lives, whatever is applied meanwhile.
-pub trait Values: Send + Sync {
-    /// The value at `key`.
+/// Point-in-time view of the stored values, unaffected by changes that are applied later.
+pub trait ValueSnapshot: Send + Sync {
+    /// Returns the value for `key`.
     fn get(&self, key: &[u8]) -> io::Result<Option<Arc<[u8]>>>;
 }
 
-/// Where applied state is kept. It may lose anything when the node crashes: the log and the snapshots rebuild it.
+/// Store for the applied state. It may lose any data in a crash, because the log and snapshots can rebuild it.
 pub trait AppliedStore: Send + Sync + 'static {
-    /// Takes changes. They may reach the disk some time later; reads see them at once.
+    /// Applies `changes`. They are visible to reads immediately but may reach the disk later.
     fn apply(&self, changes: Vec<RowChange>);
-    /// Begins to take another state, beside the one in use.
-    fn begin(&self) -> io::Result<Box<dyn Replacement>>;
-    /// The value at `key` now.
+    /// Starts writing a replacement state alongside the current one.
+    fn start_replacement(&self) -> io::Result<Box<dyn StateReplacement>>;
+    /// Returns the current value for `key`.
     fn value(&self, key: &[u8]) -> io::Result<Option<Arc<[u8]>>>;
-    /// All values as they are now.
-    fn freeze(&self) -> Arc<dyn Values>;
-    /// Everything is applied: writes what is not written yet and marks a clean stop.
-    fn close(&self, head: &StateHeadV1) -> io::Result<()>;
+    /// Returns a point-in-time view of all values.
+    fn freeze(&self) -> Arc<dyn ValueSnapshot>;
+    /// Flushes pending changes and records a clean shutdown. Called after the last entry has been applied.
+    fn close(&self, head: &StateHeaderV1) -> io::Result<()>;
 }
 
-/// A state that is being taken, row by row.
-pub trait Replacement: Send {
-    /// The next row, in key order.
+/// A replacement state that is being written row by row.
+pub trait StateReplacement: Send {
+    /// Adds the next row. Rows must be added in key order.
     fn put(&mut self, key: &[u8], value: &[u8]) -> io::Result<()>;
-    /// Puts it in place of the one in use.
+    /// Replaces the current state with this one.
     fn finish(self: Box<Self>) -> io::Result<()>;
 }
 
-/// A whole state that does not change: what a snapshot is made of.
+/// An immutable copy of the complete state, from which a snapshot is written.
 #[derive(Clone)]
 pub struct StateSnapshot {
-    /// Where in the log it stands.
-    pub head: StateHeadV1,
-    /// Its rows, with stubs for the values that are on disk.
+    /// State header, including the log position.
+    pub head: StateHeaderV1,
+    /// All rows, with stubs in place of disk-only values.
     pub rows: Rows,
-    /// The values of those.
-    pub values: Arc<dyn Values>,
-    /// Which those are.
-    pub on_disk: OnDisk,
+    /// Source of the disk-only values.
+    pub values: Arc<dyn ValueSnapshot>,
+    /// Identifies the keys that have disk-only values.
+    pub on_disk: OnDiskPredicate,
 }
 
 impl StateSnapshot {
-    /// Goes through all rows in key order, with one value at a time in memory.
-    pub fn each(&self, mut row: impl FnMut(&[u8], &[u8]) -> io::Result<()>) -> io::Result<()> {
+    /// Calls `visit` for every row in key order, loading one disk-only value at a time.
+    pub fn for_each_row(&self, mut visit: impl FnMut(&[u8], &[u8]) -> io::Result<()>) -> io::Result<()> {
         for (key, value) in &self.rows {
             if !(self.on_disk)(key) {
-                row(key, value)?;
+                visit(key, value)?;
                 continue;
             }
-            let found = self.values.get(key)?;
-            let found = found.filter(|found| **value == stub(key, found));
-            let found = found.ok_or_else(|| io::Error::other("a row that was kept on disk is gone or damaged"))?;
-            row(key, &found)?;
+            let stored = self.values.get(key)?;
+            let stored = stored.filter(|stored| **value == stub(key, stored));
+            let stored = stored.ok_or_else(|| io::Error::other("a disk-only row is missing or corrupt"))?;
+            visit(key, &stored)?;
         }
         Ok(())
     }
 }
 
-/// What stands in memory for a value that is on disk: its part of the state hash.
+/// Returns the in-memory placeholder for a disk-only value: the row's contribution to the state hash.
 pub fn stub(key: &[u8], value: &[u8]) -> [u8; 16] {
     row_hash(key, value).to_be_bytes()
 }
 
-/// What stands in memory for a row.
-pub fn in_memory(on_disk: OnDisk, key: &[u8], value: &[u8]) -> Arc<[u8]> {
+/// Returns the in-memory form of a row's value: a stub if it is disk-only, otherwise the value itself.
+pub fn in_memory_value(on_disk: OnDiskPredicate, key: &[u8], value: &[u8]) -> Arc<[u8]> {
     if on_disk(key) {
         Arc::from(stub(key, value).as_slice())
     } else {

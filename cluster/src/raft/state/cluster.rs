@@ -1,42 +1,42 @@
-//! Applies the cluster's own commands: founding, join tokens, admission, data key, feature level. Pure.
+//! Applies cluster commands: bootstrap, join tokens, node admission, data key and feature level. Performs no I/O.
 
-use super::replica::Writer;
+use super::replica::RowWriter;
 use super::rows::{self, NodeRowV1, TokenRowV1, TokenUseV1};
-use crate::envelope::{AdmitNode, ApplyResult, ClusterCommand, Refusal};
-use crate::limits::JOIN_TOKENS_MAX;
+use crate::envelope::{AdmitNode, ApplyResult, ClusterCommand, CommandRejection};
+use crate::limits::MAX_JOIN_TOKENS;
 use crate::{CodecError, StateMachine};
 
-/// Applies one command. A feature level beyond `feature_level_max` is an error: this build cannot go on.
+/// Applies one command. Fails if it sets a feature level above `max_feature_level`, which this build cannot run.
 pub(in crate::raft) fn apply<M: StateMachine>(
-    writer: &mut Writer<'_, M>,
+    writer: &mut RowWriter<'_, M>,
     revision: u64,
     command: &ClusterCommand,
-    feature_level_max: u32,
+    max_feature_level: u32,
 ) -> Result<ApplyResult, CodecError> {
     let mut settings = writer.settings()?;
-    let refused = |refusal| Ok(ApplyResult::Refused(refusal));
+    let reject = |reason| Ok(ApplyResult::Rejected(reason));
     match command {
-        ClusterCommand::Found {
+        ClusterCommand::Bootstrap {
             name,
             node,
             feature_level,
             data_key_id,
         } => {
             if settings.next_node != 0 {
-                return refused(Refusal::AlreadyFounded);
+                return reject(CommandRejection::AlreadyBootstrapped);
             }
-            check_level(*feature_level, feature_level_max)?;
+            check_level(*feature_level, max_feature_level)?;
             settings.feature_level = *feature_level;
             settings.data_key_id = *data_key_id;
             settings.next_node = node + 1;
-            keep_node(writer, *node, name);
+            register_node(writer, *node, name);
         }
         ClusterCommand::IssueJoinToken {
             token,
             secret_hash,
             expires_ms,
         } => {
-            make_room_for_token(writer)?;
+            evict_token_if_full(writer)?;
             let row = TokenRowV1 {
                 secret_hash: *secret_hash,
                 expires_ms: *expires_ms,
@@ -49,18 +49,20 @@ pub(in crate::raft) fn apply<M: StateMachine>(
             return Ok(ApplyResult::Done { revision });
         }
         ClusterCommand::AdmitNode(admit) => return admit_node(writer, admit),
-        ClusterCommand::SetDataKey { key_id } if *key_id < settings.data_key_id => return refused(Refusal::GoesBack),
+        ClusterCommand::SetDataKey { key_id } if *key_id < settings.data_key_id => {
+            return reject(CommandRejection::StaleValue);
+        }
         ClusterCommand::SetDataKey { key_id } => settings.data_key_id = *key_id,
         ClusterCommand::SetFeatureLevel { level } if *level < settings.feature_level => {
-            return refused(Refusal::GoesBack);
+            return reject(CommandRejection::StaleValue);
         }
         ClusterCommand::SetFeatureLevel { level } => {
-            check_level(*level, feature_level_max)?;
+            check_level(*level, max_feature_level)?;
             settings.feature_level = *level;
         }
         ClusterCommand::ForgetNode { node } => {
             let Some(row) = rows::get::<NodeRowV1>(writer.rows(), &rows::node_key(*node))? else {
-                return refused(Refusal::NodeUnknown);
+                return reject(CommandRejection::NodeUnknown);
             };
             writer.remove(rows::node_key(*node));
             writer.remove(rows::name_key(&row.name));
@@ -71,45 +73,45 @@ pub(in crate::raft) fn apply<M: StateMachine>(
     Ok(ApplyResult::Done { revision })
 }
 
-/// Whether a build that supports `level_max` can go on where `level` is agreed.
-pub(in crate::raft) fn check_level(level: u32, level_max: u32) -> Result<(), CodecError> {
-    if level <= level_max {
+/// Checks that a build that supports up to `max_level` can run in a cluster at `level`.
+pub(in crate::raft) fn check_level(level: u32, max_level: u32) -> Result<(), CodecError> {
+    if level <= max_level {
         return Ok(());
     }
     Err(CodecError {
-        what: "feature level",
+        item: "feature level",
         reason: format!(
-            "the cluster has agreed on level {level} and this build supports {level_max}: install the release that \
-             the other nodes run and start this node again"
+            "the cluster is at level {level}, but this build supports at most {max_level}; install the \
+                 release that the other nodes run and restart this node"
         ),
     })
 }
 
-fn keep_node<M: StateMachine>(writer: &mut Writer<'_, M>, node: u64, name: &str) {
+fn register_node<M: StateMachine>(writer: &mut RowWriter<'_, M>, node: u64, name: &str) {
     writer.put(rows::node_key(node), &NodeRowV1 { name: name.to_owned() });
     writer.put_raw(rows::name_key(name), node.to_be_bytes().as_slice().into());
 }
 
-fn admit_node<M: StateMachine>(writer: &mut Writer<'_, M>, admit: &AdmitNode) -> Result<ApplyResult, CodecError> {
+fn admit_node<M: StateMachine>(writer: &mut RowWriter<'_, M>, admit: &AdmitNode) -> Result<ApplyResult, CodecError> {
     let token_key = rows::token_key(&admit.token);
     let token: Option<TokenRowV1> = rows::get(writer.rows(), &token_key)?;
     let Some(mut token) = token.filter(|token| token.secret_hash == admit.secret_hash) else {
-        return Ok(ApplyResult::Refused(Refusal::TokenUnknown));
+        return Ok(ApplyResult::Rejected(CommandRejection::TokenUnknown));
     };
     if let Some(used) = &token.used {
-        let same = used.request_hash == admit.request_hash;
-        let still_there = writer.rows().contains_key(&*rows::node_key(used.node));
-        return Ok(if same && still_there {
+        let same_request = used.request_hash == admit.request_hash;
+        let node_exists = writer.rows().contains_key(&*rows::node_key(used.node));
+        return Ok(if same_request && node_exists {
             ApplyResult::Admitted { node: used.node }
         } else {
-            ApplyResult::Refused(Refusal::TokenUsed)
+            ApplyResult::Rejected(CommandRejection::TokenUsed)
         });
     }
     if admit.now_ms >= token.expires_ms {
-        return Ok(ApplyResult::Refused(Refusal::TokenExpired));
+        return Ok(ApplyResult::Rejected(CommandRejection::TokenExpired));
     }
     if writer.rows().contains_key(&*rows::name_key(&admit.name)) {
-        return Ok(ApplyResult::Refused(Refusal::NameTaken));
+        return Ok(ApplyResult::Rejected(CommandRejection::NameTaken));
     }
     let mut settings = writer.settings()?;
     let node = settings.next_node.max(1);
@@ -120,24 +122,26 @@ fn admit_node<M: StateMachine>(writer: &mut Writer<'_, M>, admit: &AdmitNode) ->
     });
     writer.put(rows::settings_key(), &settings);
     writer.put(token_key, &token);
-    keep_node(writer, node, &admit.name);
+    register_node(writer, node, &admit.name);
     Ok(ApplyResult::Admitted { node })
 }
 
-/// Keeps the number of tokens under its bound: the one that ends first goes.
-fn make_room_for_token<M: StateMachine>(writer: &mut Writer<'_, M>) -> Result<(), CodecError> {
-    let mut first: Option<(u64, Vec<u8>)> = None;
+/// Evicts the token that expires first if the number of tokens has reached the limit.
+fn evict_token_if_full<M: StateMachine>(writer: &mut RowWriter<'_, M>) -> Result<(), CodecError> {
+    let mut earliest: Option<(u64, Vec<u8>)> = None;
     let mut count = 0;
     for (key, _) in rows::tokens(writer.rows()) {
         count += 1;
         if let Some(row) = rows::get::<TokenRowV1>(writer.rows(), key)?
-            && first.as_ref().is_none_or(|(ends, _)| row.expires_ms < *ends)
+            && earliest
+                .as_ref()
+                .is_none_or(|(expires_ms, _)| row.expires_ms < *expires_ms)
         {
-            first = Some((row.expires_ms, key.to_vec()));
+            earliest = Some((row.expires_ms, key.to_vec()));
         }
     }
-    if count >= JOIN_TOKENS_MAX
-        && let Some((_, key)) = first
+    if count >= MAX_JOIN_TOKENS
+        && let Some((_, key)) = earliest
     {
         writer.remove(key);
     }

@@ -1,6 +1,7 @@
-//! openraft's state machine round a [`Replica`]: apply in order, store, publish, then answer.
+//! Implements openraft's state machine on top of a [`Replica`].
 //!
-//! What an entry means is in `replica`; where state and snapshots are kept is left to `store`.
+//! Entries are applied in order, stored, published and then acknowledged. The `replica` module defines the effect of an
+//! entry, and `store` persists the state and snapshots.
 
 use std::io;
 use std::sync::Arc;
@@ -13,63 +14,63 @@ use openraft::storage::{ApplyResponder, EntryResponder, RaftStateMachine};
 use openraft::{AsyncRuntime, RaftSnapshotBuilder};
 use parking_lot::{Mutex, MutexGuard};
 
-use super::applied_store::{AppliedStore, Replacement, StateSnapshot};
+use super::applied_store::{AppliedStore, StateReplacement, StateSnapshot};
 use super::repair::RepairError;
-use super::repair_buffer::Aside;
+use super::repair_buffer::RepairBuffer;
 use super::replica::{Replica, RowChange, Rows, on_disk};
-use super::state_check::{Checkpoints, Hash};
-use crate::envelope::wire::StateHeadV1;
+use super::state_check::{Checkpoints, StateHash};
+use crate::envelope::wire::StateHeaderV1;
 use crate::envelope::{ApplyResult, Blob};
-use crate::limits::APPLY_CHUNK_MAX;
+use crate::limits::MAX_APPLY_BATCH;
 use crate::raft::convert;
-use crate::raft::fatal::Fatal;
-use crate::raft::index_watch::Signal;
-use crate::raft::snapshot::{SnapshotData, SnapshotReader, Snapshots};
-use crate::raft::snapshot_policy::Pace;
+use crate::raft::fatal::FatalLatch;
+use crate::raft::index_watch::IndexWatch;
+use crate::raft::snapshot::{SnapshotData, SnapshotReader, SnapshotStore};
+use crate::raft::snapshot_policy::SnapshotSchedule;
 use crate::raft::types::{LogId, RaftSnapshot, SnapshotMeta, StoredMembership, TypeConfig};
 use crate::store::format;
 use crate::{CodecError, StateMachine};
 
-/// State found at start.
+/// State recovered at startup.
 #[derive(Debug, Clone, Default)]
-pub struct Recovered {
-    /// Where in the log it stands.
-    pub head: StateHeadV1,
-    /// Its rows, with stubs for the values that are on disk.
+pub struct RecoveredState {
+    /// State header, including the log position.
+    pub head: StateHeaderV1,
+    /// All rows, with stubs in place of disk-only values.
     pub rows: Rows,
 }
 
-/// The state as the rest of the node sees it: swapped in one step, read without waiting.
-pub(in crate::raft) struct Published<M: StateMachine> {
+/// The state as published to the rest of the node. It is swapped atomically and read without waiting.
+pub(in crate::raft) struct PublishedState<M: StateMachine> {
     view: ArcSwap<M::View>,
-    picture: ArcSwap<PublishedRows>,
+    rows: ArcSwap<PublishedRows>,
     checkpoints: Mutex<Checkpoints>,
-    revision: Signal,
+    revision: IndexWatch,
 }
 
-/// The rows behind a view.
+/// The rows that a published view was built from.
 pub(in crate::raft) struct PublishedRows {
-    /// The last applied index; 0 before the first.
+    /// Last applied index, or 0 if no entry has been applied.
     pub(in crate::raft) revision: u64,
-    /// The term of that entry.
+    /// Term of the last applied entry.
     pub(in crate::raft) term: u64,
-    pub(in crate::raft) hash: Hash,
+    pub(in crate::raft) hash: StateHash,
     pub(in crate::raft) rows: Rows,
 }
 
-impl<M: StateMachine> Published<M> {
+impl<M: StateMachine> PublishedState<M> {
     fn new(replica: &Replica<M>) -> Self {
         Self {
             view: ArcSwap::new(Arc::new(replica.view())),
-            picture: ArcSwap::new(Arc::new(picture_of(replica))),
+            rows: ArcSwap::new(Arc::new(published_rows(replica))),
             checkpoints: Mutex::default(),
-            revision: Signal::new(replica.revision()),
+            revision: IndexWatch::new(replica.revision()),
         }
     }
 
     fn publish(&self, replica: &Replica<M>) {
         self.view.store(Arc::new(replica.view()));
-        self.picture.store(Arc::new(picture_of(replica)));
+        self.rows.store(Arc::new(published_rows(replica)));
         self.revision.set(replica.revision());
     }
 
@@ -77,27 +78,27 @@ impl<M: StateMachine> Published<M> {
         self.view.load_full()
     }
 
-    pub(in crate::raft) fn picture(&self) -> Arc<PublishedRows> {
-        self.picture.load_full()
+    pub(in crate::raft) fn rows(&self) -> Arc<PublishedRows> {
+        self.rows.load_full()
     }
 
-    /// State hashes: at indexes that all nodes come by, and where the state stands.
-    pub(in crate::raft) fn hashes(&self) -> (Vec<(u64, Hash)>, (u64, Hash)) {
-        let picture = self.picture();
-        let now = (picture.revision, picture.hash);
-        (self.checkpoints().all(), now)
+    /// Returns the state hashes at the retained checkpoints and at the last applied index.
+    pub(in crate::raft) fn hashes(&self) -> (Vec<(u64, StateHash)>, (u64, StateHash)) {
+        let current = self.rows();
+        let latest = (current.revision, current.hash);
+        (self.checkpoints().all(), latest)
     }
 
     fn checkpoints(&self) -> MutexGuard<'_, Checkpoints> {
         self.checkpoints.lock()
     }
 
-    pub(in crate::raft) fn revision(&self) -> &Signal {
+    pub(in crate::raft) fn revision(&self) -> &IndexWatch {
         &self.revision
     }
 }
 
-fn picture_of<M: StateMachine>(replica: &Replica<M>) -> PublishedRows {
+fn published_rows<M: StateMachine>(replica: &Replica<M>) -> PublishedRows {
     PublishedRows {
         revision: replica.revision(),
         term: replica.position().0.map_or(0, |last| last.leader_id.term),
@@ -109,38 +110,38 @@ fn picture_of<M: StateMachine>(replica: &Replica<M>) -> PublishedRows {
 /// The state machine that openraft drives.
 pub(in crate::raft) struct Machine<M: StateMachine> {
     replica: Mutex<Replica<M>>,
-    published: Arc<Published<M>>,
+    published: Arc<PublishedState<M>>,
     applied: Arc<dyn AppliedStore>,
-    snapshots: Arc<dyn Snapshots>,
-    fatal: Fatal,
-    /// While this node is being mended: what it was told to apply meanwhile.
-    aside: Option<Aside>,
-    /// The last index that consensus has given to apply. A mended state may be ahead of it.
-    given: u64,
-    /// When the next snapshot is due.
-    pace: Arc<Pace>,
+    snapshots: Arc<dyn SnapshotStore>,
+    fatal: FatalLatch,
+    /// Entries that Raft delivered during a repair. `None` unless a repair is in progress.
+    repair_buffer: Option<RepairBuffer>,
+    /// Last index that Raft delivered for applying. A repaired state may be ahead of it.
+    last_delivered: u64,
+    /// Decides when the next snapshot is due.
+    snapshot_schedule: Arc<SnapshotSchedule>,
 }
 
-/// What has been applied and not yet stored, published and answered.
-struct Chunk<RT: AsyncRuntime> {
+/// Entries that have been applied but not yet stored, published and acknowledged.
+struct ApplyBatch<RT: AsyncRuntime> {
     changes: Vec<RowChange>,
-    answers: Vec<(ApplyResponder<TypeConfig<RT>>, ApplyResult)>,
+    responses: Vec<(ApplyResponder<TypeConfig<RT>>, ApplyResult)>,
     entries: usize,
 }
 
 impl<M: StateMachine> Machine<M> {
     pub(in crate::raft) fn new(
-        recovered: Recovered,
+        recovered: RecoveredState,
         applied: Arc<dyn AppliedStore>,
-        snapshots: Arc<dyn Snapshots>,
-        fatal: Fatal,
+        snapshots: Arc<dyn SnapshotStore>,
+        fatal: FatalLatch,
     ) -> Result<Self, CodecError> {
         let replica = Replica::restore(&recovered.head, recovered.rows)?;
         Ok(Self {
-            published: Arc::new(Published::new(&replica)),
-            aside: None,
-            given: replica.revision(),
-            pace: Arc::default(),
+            published: Arc::new(PublishedState::new(&replica)),
+            repair_buffer: None,
+            last_delivered: replica.revision(),
+            snapshot_schedule: Arc::default(),
             replica: Mutex::new(replica),
             applied,
             snapshots,
@@ -148,7 +149,7 @@ impl<M: StateMachine> Machine<M> {
         })
     }
 
-    pub(in crate::raft) fn published(&self) -> Arc<Published<M>> {
+    pub(in crate::raft) fn published(&self) -> Arc<PublishedState<M>> {
         self.published.clone()
     }
 
@@ -156,29 +157,30 @@ impl<M: StateMachine> Machine<M> {
         self.replica.get_mut()
     }
 
-    /// Stores, publishes, answers: in this order, so that whoever has an answer can read its effect here.
-    fn finish<RT: AsyncRuntime>(&mut self, chunk: &mut Chunk<RT>) {
-        if chunk.entries == 0 {
+    /// Stores, publishes and acknowledges a batch. This order ensures that a caller can read its own write on this
+    /// node.
+    fn flush_batch<RT: AsyncRuntime>(&mut self, batch: &mut ApplyBatch<RT>) {
+        if batch.entries == 0 {
             return;
         }
-        self.applied.apply(std::mem::take(&mut chunk.changes));
+        self.applied.apply(std::mem::take(&mut batch.changes));
         let published = self.published.clone();
         published.publish(self.replica());
-        chunk.entries = 0;
-        for (responder, answer) in chunk.answers.drain(..) {
-            responder.send(answer);
+        batch.entries = 0;
+        for (responder, result) in batch.responses.drain(..) {
+            responder.send(result);
         }
     }
 
-    /// Ends in good order: everything that was applied is stored.
+    /// Persists all applied state for a clean shutdown.
     pub(in crate::raft) fn close(&mut self) {
         let head = self.replica().head();
         if let Err(error) = self.applied.close(&head) {
-            tracing::warn!(%error, "the applied state is not stored; the next start rebuilds it from snapshot and log");
+            tracing::warn!(%error, "failed to persist the applied state; it will be rebuilt from the snapshot and log at the next start");
         }
     }
 
-    /// The state as it is now, whatever is applied later.
+    /// Returns an immutable copy of the current state.
     pub(in crate::raft) fn freeze(&mut self) -> StateSnapshot {
         let values = self.applied.freeze();
         let replica = self.replica();
@@ -190,61 +192,70 @@ impl<M: StateMachine> Machine<M> {
         }
     }
 
-    /// The state was replaced as a whole: publishes it.
-    fn put_in_place(&mut self) {
+    /// Publishes the state after it was replaced entirely, and clears the checkpoints of the old state.
+    fn publish_replacement(&mut self) {
         let published = self.published.clone();
-        published.checkpoints().forget();
+        published.checkpoints().clear();
         published.publish(self.replica());
     }
 
-    /// From now on nothing is applied: the state is wrong. Gives it, the first time, so that it can be kept.
-    pub(in crate::raft) fn step_aside(&mut self) -> Option<StateSnapshot> {
-        if self.aside.is_some() {
+    /// Stops applying entries because the state has diverged. The first call returns that state so that it can be
+    /// quarantined.
+    pub(in crate::raft) fn start_repair(&mut self) -> Option<StateSnapshot> {
+        if self.repair_buffer.is_some() {
             return None;
         }
-        self.aside = Some(Aside::default());
+        self.repair_buffer = Some(RepairBuffer::default());
         Some(self.freeze())
     }
 
-    /// Forgets what was remembered so far. Gives the index from which on all is remembered: a state that contains it
-    /// can be used.
-    pub(in crate::raft) fn remember_from_here(&mut self) -> u64 {
-        if let Some(aside) = &mut self.aside {
-            *aside = Aside::default();
+    /// Clears the repair buffer and returns the index after which all entries are buffered. Any state that includes
+    /// this index can be used for the repair.
+    pub(in crate::raft) fn reset_repair_buffer(&mut self) -> u64 {
+        if let Some(repair_buffer) = &mut self.repair_buffer {
+            *repair_buffer = RepairBuffer::default();
         }
-        self.given.max(self.replica().revision())
+        self.last_delivered.max(self.replica().revision())
     }
 
-    /// Puts a state that is right in place, and applies what came meanwhile.
-    pub(in crate::raft) fn mend(&mut self, taken: Taken<M>, data: &SnapshotData) -> Result<(), RepairError> {
-        let Taken { head, mut right, rows } = taken;
-        let Some(aside) = &mut self.aside else {
+    /// Installs a correct state and applies the entries that were buffered in the meantime.
+    pub(in crate::raft) fn finish_repair(
+        &mut self,
+        loaded: LoadedState<M>,
+        data: &SnapshotData,
+    ) -> Result<(), RepairError> {
+        let LoadedState {
+            head,
+            mut replica,
+            rows,
+        } = loaded;
+        let Some(repair_buffer) = &mut self.repair_buffer else {
             return Err(RepairError::NotRepairing);
         };
-        let entries = aside.after(right.revision(), self.given)?;
+        let entries = repair_buffer.take_after(replica.revision(), self.last_delivered)?;
         let mut changes = Vec::new();
         for entry in &entries {
             let index = entry.log_id.index;
-            if let Err(error) = right.apply(entry, &mut changes) {
-                return Err(cannot_apply(&self.fatal, index, &error).into());
+            if let Err(error) = replica.apply(entry, &mut changes) {
+                return Err(raise_apply_error(&self.fatal, index, &error).into());
             }
         }
         self.snapshots.adopt(&head, data)?;
         rows.finish()?;
         self.applied.apply(changes);
-        self.aside = None;
-        *self.replica() = right;
-        self.put_in_place();
+        self.repair_buffer = None;
+        *self.replica() = replica;
+        self.publish_replacement();
         Ok(())
     }
 
-    /// The next snapshot that consensus asks for is written, however little has changed since the last.
+    /// Ensures that the next snapshot Raft requests is written, regardless of how little has changed.
     #[cfg(any(test, feature = "sim"))]
-    pub(in crate::raft) fn hurry_snapshot(&mut self) {
-        self.pace.hurry();
+    pub(in crate::raft) fn force_next_snapshot(&mut self) {
+        self.snapshot_schedule.force_next();
     }
 
-    /// Plants a difference: a row that no command has written.
+    /// Makes the state diverge by inserting a row that no command wrote.
     #[cfg(test)]
     pub(in crate::raft) fn corrupt(&mut self, key: &[u8], value: &[u8]) -> Result<(), CodecError> {
         let (head, mut rows) = (self.replica().head(), self.replica().rows());
@@ -256,31 +267,32 @@ impl<M: StateMachine> Machine<M> {
     }
 }
 
-/// A whole state that was read and is not in place yet.
-pub(in crate::raft) struct Taken<M> {
-    head: StateHeadV1,
-    right: Replica<M>,
-    rows: Box<dyn Replacement>,
+/// A complete state that was loaded from a snapshot but is not yet installed.
+pub(in crate::raft) struct LoadedState<M> {
+    head: StateHeaderV1,
+    replica: Replica<M>,
+    rows: Box<dyn StateReplacement>,
 }
 
-impl<M: StateMachine> Taken<M> {
-    /// Reads a snapshot into the store, beside the state in use.
+impl<M: StateMachine> LoadedState<M> {
+    /// Loads a snapshot into the store, alongside the current state.
     pub(in crate::raft) fn read(data: &SnapshotData, applied: &dyn AppliedStore) -> io::Result<Self> {
-        let mut other = applied.begin()?;
+        let mut replacement = applied.start_replacement()?;
         let reader = SnapshotReader::new(data.clone());
-        let (head, rows) = format::read(reader, on_disk::<M>, |key, value| other.put(key, value))?;
-        let right = Replica::restore(&head, rows).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
+        let (head, rows) = format::read(reader, on_disk::<M>, |key, value| replacement.put(key, value))?;
+        let replica =
+            Replica::restore(&head, rows).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
         Ok(Self {
             head,
-            right,
-            rows: other,
+            replica,
+            rows: replacement,
         })
     }
 }
 
 impl<RT: AsyncRuntime, M: StateMachine> RaftStateMachine<TypeConfig<RT>> for Machine<M> {
     type SnapshotData = SnapshotData;
-    type SnapshotBuilder = Builder;
+    type SnapshotBuilder = MachineSnapshotBuilder;
 
     async fn applied_state(&mut self) -> Result<(Option<LogId>, StoredMembership), io::Error> {
         Ok(self.replica().position())
@@ -290,87 +302,88 @@ impl<RT: AsyncRuntime, M: StateMachine> RaftStateMachine<TypeConfig<RT>> for Mac
     where
         Strm: Stream<Item = Result<EntryResponder<TypeConfig<RT>>, io::Error>> + Unpin + Send,
     {
-        let mut chunk = Chunk {
+        let mut batch = ApplyBatch {
             changes: Vec::new(),
-            answers: Vec::new(),
+            responses: Vec::new(),
             entries: 0,
         };
         while let Some((entry, responder)) = entries.try_next().await? {
             let index = entry.log_id.index;
-            self.given = index;
+            self.last_delivered = index;
             if let EntryPayload::Normal(Blob(bytes)) = &entry.payload {
-                // Whether it is applied now or not: the log has it until the next snapshot.
-                self.pace.came(bytes.len());
+                // Count the entry even if it is not applied now, because it stays in the log until the next snapshot.
+                self.snapshot_schedule.record_entry(bytes.len());
             }
             if self.replica().contains(index) {
-                // A mended state contains it already.
+                // A repaired state already includes this entry.
                 continue;
             }
-            if let Some(aside) = &mut self.aside {
-                aside.remember(entry);
+            if let Some(repair_buffer) = &mut self.repair_buffer {
+                repair_buffer.push(entry);
                 continue;
             }
-            let answer = match self.replica().apply(&entry, &mut chunk.changes) {
-                Ok(answer) => answer,
-                Err(error) => return Err(cannot_apply(&self.fatal, index, &error)),
+            let result = match self.replica().apply(&entry, &mut batch.changes) {
+                Ok(result) => result,
+                Err(error) => return Err(raise_apply_error(&self.fatal, index, &error)),
             };
             let published = self.published.clone();
-            published.checkpoints().passed(index, || self.replica().hash());
-            chunk.entries += 1;
-            chunk.answers.extend(responder.map(|responder| (responder, answer)));
-            if chunk.entries >= APPLY_CHUNK_MAX {
-                self.finish(&mut chunk);
+            published.checkpoints().record(index, || self.replica().hash());
+            batch.entries += 1;
+            batch.responses.extend(responder.map(|responder| (responder, result)));
+            if batch.entries >= MAX_APPLY_BATCH {
+                self.flush_batch(&mut batch);
             }
         }
-        self.finish(&mut chunk);
+        self.flush_batch(&mut batch);
         Ok(())
     }
 
-    /// None while the state is wrong or ahead of what consensus knows, soon after an attempt that failed, and before one
-    /// is due.
-    async fn try_create_snapshot_builder(&mut self, force: bool) -> Option<Builder> {
+    /// Returns `None` during a repair, while the state is ahead of the entries that Raft has delivered, shortly after a
+    /// failed attempt, or if no snapshot is due.
+    async fn try_create_snapshot_builder(&mut self, force: bool) -> Option<MachineSnapshotBuilder> {
         let (revision, rows) = (self.replica().revision(), self.replica().rows().len());
-        let too_early = self.pace.has_failed(revision) || !(force || self.pace.is_due(revision, rows));
-        if self.aside.is_some() || revision > self.given || too_early {
+        let too_early = self.snapshot_schedule.is_backing_off(revision)
+            || !(force || self.snapshot_schedule.is_due(revision, rows));
+        if self.repair_buffer.is_some() || revision > self.last_delivered || too_early {
             return None;
         }
         Some(<Self as RaftStateMachine<TypeConfig<RT>>>::get_snapshot_builder(self).await)
     }
 
-    async fn get_snapshot_builder(&mut self) -> Builder {
-        self.pace.begun();
-        Builder {
+    async fn get_snapshot_builder(&mut self) -> MachineSnapshotBuilder {
+        self.snapshot_schedule.record_start();
+        MachineSnapshotBuilder {
             state: Some(self.freeze()),
             snapshots: self.snapshots.clone(),
-            pace: self.pace.clone(),
+            snapshot_schedule: self.snapshot_schedule.clone(),
         }
     }
 
     async fn install_snapshot(&mut self, _meta: &SnapshotMeta, snapshot: SnapshotData) -> Result<(), io::Error> {
         let (source, applied) = (snapshot.clone(), self.applied.clone());
-        let read = move || Taken::<M>::read(&source, &*applied);
-        // On a thread of its own: heartbeats do not wait until a large state is read.
-        let reading: BoxFuture<'static, _> = match &snapshot {
+        let read = move || LoadedState::<M>::read(&source, &*applied);
+        // Load on a blocking thread so that reading a large state does not delay heartbeats.
+        let load: BoxFuture<'static, _> = match &snapshot {
             SnapshotData::File { .. } => Box::pin(async { RT::spawn_blocking(read).await.flatten() }),
             SnapshotData::Memory(_) => Box::pin(std::future::ready(read())),
         };
-        let taken = reading.await.inspect_err(|error| {
+        let loaded = load.await.inspect_err(|error| {
             self.fatal
-                .raise(format!("cannot use the snapshot that the leader sent: {error}"));
+                .raise(format!("failed to load the snapshot from the leader: {error}"));
         })?;
-        self.snapshots.adopt(&taken.head, &snapshot)?;
-        taken.rows.finish()?;
-        let before = std::mem::replace(self.replica(), taken.right).revision();
-        self.aside = None;
-        self.given = self.replica().revision();
-        self.pace.begun();
-        self.pace.written(self.given);
+        self.snapshots.adopt(&loaded.head, &snapshot)?;
+        loaded.rows.finish()?;
+        let previous_revision = std::mem::replace(self.replica(), loaded.replica).revision();
+        self.repair_buffer = None;
+        self.last_delivered = self.replica().revision();
+        self.snapshot_schedule.record_start();
+        self.snapshot_schedule.record_success(self.last_delivered);
         tracing::info!(
-            from = before,
-            to = self.given,
-            "the state has jumped to the leader's snapshot"
+            from = previous_revision,
+            to = self.last_delivered,
+            "installed a snapshot from the leader"
         );
-        self.put_in_place();
+        self.publish_replacement();
         Ok(())
     }
 
@@ -378,59 +391,62 @@ impl<RT: AsyncRuntime, M: StateMachine> RaftStateMachine<TypeConfig<RT>> for Mac
         let Some((head, data)) = self.snapshots.newest()? else {
             return Ok(None);
         };
-        if data.is_damaged() && self.aside.is_none() {
+        if data.is_damaged() && self.repair_buffer.is_none() {
             let state = self.freeze();
-            let now = state.head.clone();
+            let new_head = state.head.clone();
             match self.snapshots.write(state).await {
-                Ok(written) => return snapshot_of(&now, written).map(Some),
-                Err(error) => tracing::error!(%error, "no snapshot could be written in place of the damaged one"),
+                Ok(written) => return to_raft_snapshot(&new_head, written).map(Some),
+                Err(error) => tracing::error!(%error, "failed to write a replacement for the corrupt snapshot"),
             }
         }
-        snapshot_of(&head, data).map(Some)
+        to_raft_snapshot(&head, data).map(Some)
     }
 }
 
-fn cannot_apply(fatal: &Fatal, index: u64, error: &CodecError) -> io::Error {
+fn raise_apply_error(fatal: &FatalLatch, index: u64, error: &CodecError) -> io::Error {
     let reason = format!("cannot apply log entry {index}: {error}");
     fatal.raise(reason.clone());
     io::Error::new(io::ErrorKind::InvalidData, reason)
 }
 
-/// Builds a snapshot from a picture of the state, while apply goes on.
-pub(in crate::raft) struct Builder {
+/// Builds a snapshot from an immutable copy of the state while entries continue to be applied.
+pub(in crate::raft) struct MachineSnapshotBuilder {
     state: Option<StateSnapshot>,
-    snapshots: Arc<dyn Snapshots>,
-    pace: Arc<Pace>,
+    snapshots: Arc<dyn SnapshotStore>,
+    snapshot_schedule: Arc<SnapshotSchedule>,
 }
 
-impl<RT: AsyncRuntime> RaftSnapshotBuilder<TypeConfig<RT>> for Builder {
+impl<RT: AsyncRuntime> RaftSnapshotBuilder<TypeConfig<RT>> for MachineSnapshotBuilder {
     type SnapshotData = SnapshotData;
 
     async fn build_snapshot(&mut self) -> Result<RaftSnapshot<SnapshotData>, io::Error> {
         let state = self.state.take();
-        let state = state.ok_or_else(|| io::Error::other("a builder builds one snapshot"))?;
+        let state = state.ok_or_else(|| io::Error::other("the snapshot builder was already used"))?;
         let head = state.head.clone();
         let revision = head.last.map_or(0, |last| last.index);
         match self.snapshots.write(state).await {
             Ok(data) => {
-                self.pace.written(revision);
-                snapshot_of(&head, data)
+                self.snapshot_schedule.record_success(revision);
+                to_raft_snapshot(&head, data)
             }
-            // No reason to stop (a full disk, most likely): the log is kept that much longer.
+            // This is not fatal (the disk is probably full). The log is just retained for longer.
             Err(error) => {
-                tracing::error!(%error, "no snapshot could be written; the log grows until one can");
-                self.pace.failed(revision);
-                let none = SnapshotData::Memory(bytes::Bytes::new());
-                snapshot_of(&StateHeadV1::default(), none)
+                tracing::error!(%error, "failed to write a snapshot; the log will grow until a snapshot succeeds");
+                self.snapshot_schedule.record_failure(revision);
+                let empty = SnapshotData::Memory(bytes::Bytes::new());
+                to_raft_snapshot(&StateHeaderV1::default(), empty)
             }
         }
     }
 }
 
-/// openraft's snapshot of a head and bytes.
-pub(in crate::raft) fn snapshot_of(head: &StateHeadV1, data: SnapshotData) -> io::Result<RaftSnapshot<SnapshotData>> {
+/// Builds an openraft snapshot from a state header and the snapshot data.
+pub(in crate::raft) fn to_raft_snapshot(
+    head: &StateHeaderV1,
+    data: SnapshotData,
+) -> io::Result<RaftSnapshot<SnapshotData>> {
     let (last_log_id, last_membership) =
-        convert::head_in(head).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
+        convert::head_from_wire(head).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
     Ok(RaftSnapshot {
         meta: SnapshotMeta {
             last_log_id,
@@ -449,28 +465,28 @@ mod tests {
     use openraft_rt_tokio::TokioRuntime;
 
     use super::*;
-    use crate::limits::SNAPSHOT_LOG_BYTES_MAX;
+    use crate::limits::MAX_LOG_BYTES_SINCE_SNAPSHOT;
     use crate::raft::types::{LeaderId, LogEntry};
-    use crate::sim::{Disk, Ledger, MemoryStore};
+    use crate::sim::{Ledger, MemoryStore, SimDisk};
 
     type Config = TypeConfig<TokioRuntime>;
 
     #[test]
-    fn what_comes_while_the_state_is_mended_counts_as_log_for_the_next_snapshot() {
+    fn entries_buffered_during_repair_count_toward_snapshot() {
         Config::run(async {
             let applied = Arc::new(MemoryStore::new(on_disk::<Ledger>));
-            let snapshots = Arc::new(Disk::new(Duration::ZERO, false).snapshots);
+            let snapshots = Arc::new(SimDisk::new(Duration::ZERO, false).snapshots);
             let mut machine =
-                Machine::<Ledger>::new(Recovered::default(), applied, snapshots, Fatal::default()).unwrap();
-            machine.pace.written(1);
-            assert!(machine.step_aside().is_some());
-            let large = Blob(vec![0; SNAPSHOT_LOG_BYTES_MAX as usize].into());
+                Machine::<Ledger>::new(RecoveredState::default(), applied, snapshots, FatalLatch::default()).unwrap();
+            machine.snapshot_schedule.record_success(1);
+            assert!(machine.start_repair().is_some());
+            let large = Blob(vec![0; MAX_LOG_BYTES_SINCE_SNAPSHOT as usize].into());
             let leader = LeaderId { term: 1, node_id: 1 };
             let entry = LogEntry::new(LogId::new(leader, 2), EntryPayload::Normal(large));
-            assert!(!machine.pace.is_due(2, usize::MAX));
-            let given = futures_util::stream::iter([Ok((entry, None))]);
-            RaftStateMachine::<Config>::apply(&mut machine, given).await.unwrap();
-            assert!(machine.pace.is_due(2, usize::MAX));
+            assert!(!machine.snapshot_schedule.is_due(2, usize::MAX));
+            let entries = futures_util::stream::iter([Ok((entry, None))]);
+            RaftStateMachine::<Config>::apply(&mut machine, entries).await.unwrap();
+            assert!(machine.snapshot_schedule.is_due(2, usize::MAX));
         });
     }
 }

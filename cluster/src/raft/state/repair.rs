@@ -1,7 +1,7 @@
-//! Compares this node's state with the other members', and mends this node when it is the wrong one: it steps aside,
-//! keeps its copy, and takes the state of a member that is right.
+//! Compares this node's state with that of the other members and repairs it if it has diverged.
 //!
-//! The verdict is in `state_check`; what the state machine does meanwhile, in `machine`.
+//! A diverged node stops applying entries, quarantines its state and fetches the state of a member in the majority. The
+//! comparison is in `state_check`, and the state machine's part of the repair is in `machine`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -11,10 +11,10 @@ use futures_util::future::{BoxFuture, join_all};
 use openraft::AsyncRuntime;
 use openraft::type_config::TypeConfigExt;
 
-use super::machine::{Machine, Taken};
-use super::state_check::{Minority, Verdict, judge};
-use crate::envelope::wire::{Framed, MendAskV1, MendHeadV1, MendReplyV1, StateReportV1};
-use crate::limits::{MEND_WAIT_MAX, MENDS_MAX, SNAPSHOT_SEND_MAX};
+use super::machine::{LoadedState, Machine};
+use super::state_check::{Divergence, StateVerdict, evaluate_reports};
+use crate::envelope::wire::{Framed, RepairHeaderV1, RepairReplyV1, RepairRequestV1, StateReportV1};
+use crate::limits::{MAX_REPAIRS, REPAIR_CATCH_UP_TIMEOUT, SNAPSHOT_SEND_TIMEOUT};
 use crate::raft::core::Core;
 use crate::raft::network::{Peer, Rpc};
 use crate::raft::snapshot::SnapshotData;
@@ -34,20 +34,20 @@ pub enum RepairError {
     Codec(#[from] crate::CodecError),
     #[error(transparent)]
     Send(#[from] crate::raft::network::CallError),
-    #[error("the state that differs could not be kept: {0}")]
+    #[error("failed to quarantine the diverged state: {0}")]
     Quarantine(#[source] std::io::Error),
-    #[error("no member that is right has sent its state")]
+    #[error("no member of the majority sent its state")]
     NoSource,
-    #[error("this node does not know that state at log index {0}")]
+    #[error("this node has no matching state hash at log index {0}")]
     UnknownState(u64),
     #[error("this node has not applied log index {0} yet")]
     NotApplied(u64),
     #[error("node {0} is not a member")]
     NotMember(crate::NodeId),
-    #[error("this node is not being mended")]
+    #[error("no repair is in progress on this node")]
     NotRepairing,
-    #[error("not all entries from {index} to {given} were remembered meanwhile")]
-    MissingEntries { index: u64, given: u64 },
+    #[error("entries between {index} and {last_delivered} are missing from the repair buffer")]
+    MissingEntries { index: u64, last_delivered: u64 },
 }
 
 /// The state machine task is no longer running.
@@ -55,306 +55,320 @@ pub enum RepairError {
 #[error(transparent)]
 pub struct MachineStoppedError(Box<dyn std::error::Error + Send + Sync>);
 
-/// What a node knows of how its state and its disk stand, besides consensus.
+/// State consistency and disk health of a node, tracked outside of Raft.
 #[derive(Debug, Default)]
-pub(in crate::raft) struct Standing {
-    /// The last verdict.
-    pub(in crate::raft) verdict: Verdict,
-    /// This node is being mended.
-    pub(in crate::raft) aside: bool,
-    /// How often it was mended since the start.
-    pub(in crate::raft) mends: u32,
-    /// The disk of this node is nearly full.
+pub(in crate::raft) struct LocalHealth {
+    /// Result of the last state comparison.
+    pub(in crate::raft) verdict: StateVerdict,
+    /// True while this node is being repaired.
+    pub(in crate::raft) repairing: bool,
+    /// Number of repairs since startup.
+    pub(in crate::raft) repairs: u32,
+    /// True if this node's disk is nearly full.
     pub(in crate::raft) low_space: bool,
-    /// The other members that said so of theirs when they were last heard.
-    pub(in crate::raft) others_low: BTreeSet<NodeId>,
+    /// Peers that reported a nearly full disk in the last state check.
+    pub(in crate::raft) low_space_peers: BTreeSet<NodeId>,
 }
 
-impl Standing {
-    /// Nothing speaks against changes.
-    pub(in crate::raft) fn is_well(&self) -> bool {
-        self.verdict == Verdict::Agreed && !self.aside && !self.low_space && self.others_low.is_empty()
+impl LocalHealth {
+    /// Returns `true` if no condition could block changes.
+    pub(in crate::raft) fn is_healthy(&self) -> bool {
+        self.verdict == StateVerdict::Agreed && !self.repairing && !self.low_space && self.low_space_peers.is_empty()
     }
 
-    /// Why no change may be made through this node as the leader, if so.
-    pub(in crate::raft) fn refusal(&self, metrics: &Metrics) -> Option<String> {
+    /// Returns the reason why this node, as the leader, must reject changes, if there is one.
+    pub(in crate::raft) fn rejection_reason(&self, metrics: &Metrics) -> Option<String> {
         match &self.verdict {
-            Verdict::Agreed if self.aside => {
-                return Some("the state of this leader is being mended: another node is to lead".to_owned());
+            StateVerdict::Agreed if self.repairing => {
+                return Some("the leader's state is being repaired; another node must take over".to_owned());
             }
-            Verdict::Agreed => {}
-            Verdict::Minority(minority) => {
+            StateVerdict::Agreed => {}
+            StateVerdict::Minority(minority) => {
                 return Some(format!(
-                    "the state of this leader differs from the majority's (at log index {}): another node is to lead",
+                    "the leader's state differs from the majority's at log index {}; another node must take over",
                     minority.index
                 ));
             }
-            Verdict::NoMajority { index } => return Some(no_majority(*index)),
+            StateVerdict::NoMajority { index } => return Some(no_majority_message(*index)),
         }
         if self.low_space {
-            return Some("the data folder of the leader is nearly full: make room on its file system".to_owned());
+            return Some("the leader's data directory is nearly full; free up space on its file system".to_owned());
         }
-        let roomy = metrics.voters.difference(&self.others_low).count();
-        (roomy < metrics.voters.len() / 2 + 1).then(|| {
+        let voters_with_space = metrics.voters.difference(&self.low_space_peers).count();
+        (voters_with_space < metrics.voters.len() / 2 + 1).then(|| {
             format!(
-                "the data folders of {} of {} voters are nearly full: make room on their file systems",
-                metrics.voters.len() - roomy,
+                "the data directories of {} of {} voters are nearly full; free up space on their file systems",
+                metrics.voters.len() - voters_with_space,
                 metrics.voters.len()
             )
         })
     }
 }
 
-/// What to say when nobody knows which state is right.
-pub(in crate::raft) fn no_majority(index: u64) -> String {
+/// Returns the error message for diverged states without a majority.
+pub(in crate::raft) fn no_majority_message(index: u64) -> String {
     format!(
-        "the nodes' states differ at log index {index} and no majority has the same: changes stop, nothing is wiped. \
-         Compare the nodes (state_hash in the status), remove those that are wrong and join them anew with an empty \
-         folder, or make a new cluster and apply an export to it"
+        "node states differ at log index {index} and no majority agrees; changes are blocked and nothing is \
+             wiped. Compare state_hash in the status of each node, then remove the diverged nodes and rejoin them \
+             with an empty data directory, or create a new cluster and apply an export to it"
     )
 }
 
 impl<RT: AsyncRuntime, M: StateMachine> Core<RT, M> {
-    /// Compares states for as long as this node runs.
-    pub(in crate::raft) async fn watch_state(self) {
-        let (watched, every) = (Arc::downgrade(&self.inner), self.inner.config.compare_every);
+    /// Compares states periodically until this node stops.
+    pub(in crate::raft) async fn run_state_checks(self) {
+        let (weak, interval) = (Arc::downgrade(&self.inner), self.inner.config.state_check_interval);
         drop(self);
         loop {
-            TypeConfig::<RT>::sleep(every).await;
-            // Between two looks nothing is held, so that a stopped node lets go of its files at once.
-            let Some(inner) = watched.upgrade() else { return };
+            TypeConfig::<RT>::sleep(interval).await;
+            // Hold only a weak reference between checks, so that a stopped node releases its files immediately.
+            let Some(inner) = weak.upgrade() else { return };
             let core = Self { inner };
             let metrics = core.metrics();
             if metrics.role == Role::Stopped || core.is_stopping() {
                 return;
             }
             if core.inner.fatal.reason().is_none() {
-                core.compare(&metrics).await;
+                core.compare_states(&metrics).await;
             }
         }
     }
 
-    /// What this node tells others of its state.
+    /// Returns the state report that this node sends to its peers.
     pub(in crate::raft) fn report(&self) -> StateReportV1 {
-        let (checkpoints, now) = self.inner.published.hashes();
-        let standing = self.standing();
+        let (checkpoints, latest) = self.inner.published.hashes();
+        let health = self.health();
         StateReportV1 {
             checkpoints,
-            now: Some(now),
-            aside: standing.aside,
-            low_space: standing.low_space,
+            current: Some(latest),
+            repairing: health.repairing,
+            low_space: health.low_space,
         }
     }
 
-    async fn compare(&self, metrics: &Metrics) {
-        let me = self.inner.config.node;
-        let others = metrics.members.iter().filter(|(id, _)| **id != me);
-        let asked = others.map(|(id, record)| async move {
+    async fn compare_states(&self, metrics: &Metrics) {
+        let local_id = self.inner.config.node;
+        let peers = metrics.members.iter().filter(|(id, _)| **id != local_id);
+        let requests = peers.map(|(id, record)| async move {
             let peer = Peer {
                 id: *id,
                 record: record.clone(),
             };
-            let within = self.inner.config.election_max();
-            let answer = self.inner.reach.call(peer, Rpc::Report, Bytes::new(), within).await;
-            Some((*id, StateReportV1::decode(&answer.ok()?).ok()?))
+            let timeout = self.inner.config.max_election_timeout();
+            let response = self
+                .inner
+                .peer_transport
+                .call(peer, Rpc::Report, Bytes::new(), timeout)
+                .await;
+            Some((*id, StateReportV1::decode(&response.ok()?).ok()?))
         });
-        let mut reports: BTreeMap<_, _> = join_all(asked).await.into_iter().flatten().collect();
-        let others_aside: BTreeSet<NodeId> = reports.iter().filter(|(_, r)| r.aside).map(|(id, _)| *id).collect();
-        let others_low = reports.iter().filter(|(_, r)| r.low_space).map(|(id, _)| *id).collect();
-        let roomy = reports
+        let mut reports: BTreeMap<_, _> = join_all(requests).await.into_iter().flatten().collect();
+        let repairing_peers: BTreeSet<NodeId> =
+            reports.iter().filter(|(_, r)| r.repairing).map(|(id, _)| *id).collect();
+        let low_space_peers = reports.iter().filter(|(_, r)| r.low_space).map(|(id, _)| *id).collect();
+        let voter_with_space = reports
             .iter()
             .find(|(id, r)| !r.low_space && metrics.voters.contains(id));
-        let roomy = roomy.map(|(id, _)| *id);
-        reports.insert(me, self.report());
-        let verdict = judge(me, &metrics.voters, &reports);
+        let voter_with_space = voter_with_space.map(|(id, _)| *id);
+        reports.insert(local_id, self.report());
+        let verdict = evaluate_reports(local_id, &metrics.voters, &reports);
         let low_space = {
-            let mut standing = self.standing();
-            standing.others_low = others_low;
-            let before = std::mem::replace(&mut standing.verdict, verdict.clone());
-            report_change(&before, &verdict);
-            standing.low_space
+            let mut health = self.health();
+            health.low_space_peers = low_space_peers;
+            let previous = std::mem::replace(&mut health.verdict, verdict.clone());
+            log_verdict_change(&previous, &verdict);
+            health.low_space
         };
-        let leads = metrics.role == Role::Leader;
+        let is_leader = metrics.role == Role::Leader;
         match verdict {
-            // The leadership goes where there is room.
-            Verdict::Agreed if leads && low_space && roomy.is_some() => drop(self.transfer_leadership(roomy).await),
-            Verdict::Agreed | Verdict::NoMajority { .. } => {}
-            Verdict::Minority(minority) if leads => {
-                let heir = minority.right.iter().find(|id| metrics.voters.contains(id));
-                drop(self.transfer_leadership(heir.copied()).await);
+            // Transfer leadership to a voter that has enough disk space.
+            StateVerdict::Agreed if is_leader && low_space && voter_with_space.is_some() => {
+                drop(self.transfer_leadership(voter_with_space).await)
             }
-            Verdict::Minority(minority) => {
-                // One at a time: the others wait until this one is right again. Two that began at one moment: the
-                // first of them.
-                let first = match self.standing().aside {
-                    true => others_aside.iter().all(|other| *other > me),
-                    false => others_aside.is_empty() && minority.wrong.first() == Some(&me),
+            StateVerdict::Agreed | StateVerdict::NoMajority { .. } => {}
+            StateVerdict::Minority(minority) if is_leader => {
+                let successor = minority.agreeing.iter().find(|id| metrics.voters.contains(id));
+                drop(self.transfer_leadership(successor.copied()).await);
+            }
+            StateVerdict::Minority(minority) => {
+                // Repair one node at a time. The others wait until it has finished. If two nodes started at the same
+                // time, the one with the lower ID continues.
+                let should_repair = match self.health().repairing {
+                    true => repairing_peers.iter().all(|other| *other > local_id),
+                    false => repairing_peers.is_empty() && minority.diverged.first() == Some(&local_id),
                 };
-                if first {
-                    self.mend(&minority, metrics).await;
+                if should_repair {
+                    self.repair(&minority, metrics).await;
                 }
             }
         }
     }
 
-    /// Takes the state of a member that is right. A failed attempt is repeated at the next look; until then this node
-    /// stays aside.
-    async fn mend(&self, minority: &Minority, metrics: &Metrics) {
-        let mends = {
-            let mut standing = self.standing();
-            let was_aside = std::mem::replace(&mut standing.aside, true);
-            standing.mends += u32::from(!was_aside);
-            standing.mends
+    /// Fetches the state of a member in the majority. A failed attempt is retried at the next state check, and the node
+    /// stays in repair mode until then.
+    async fn repair(&self, minority: &Divergence, metrics: &Metrics) {
+        let repairs = {
+            let mut health = self.health();
+            let was_repairing = std::mem::replace(&mut health.repairing, true);
+            health.repairs += u32::from(!was_repairing);
+            health.repairs
         };
-        if mends > MENDS_MAX {
+        if repairs > MAX_REPAIRS {
             self.inner.fatal.raise(format!(
-                "the state of this node has differed from the majority's {mends} times since its start, each time after \
-                 it was mended: this build or this machine's memory is at fault. Install the release that the other \
-                 nodes run, check the memory, then start the node again"
+                "the state of this node has diverged from the majority's {repairs} times since startup \
+                     despite repairs, which indicates a faulty build or faulty memory. Install the release that \
+                     the other nodes run, check the memory and restart the node"
             ));
             return;
         }
-        if let Err(reason) = self.try_mend(minority, metrics).await {
-            tracing::warn!(%reason, "this node was not mended yet; trying again");
+        if let Err(reason) = self.try_repair(minority, metrics).await {
+            tracing::warn!(%reason, "failed to repair the state of this node; retrying");
         }
     }
 
-    async fn try_mend(&self, minority: &Minority, metrics: &Metrics) -> Result<(), RepairError> {
-        let bad = self.on_machine(|machine| machine.step_aside()).await?;
-        if let Some(bad) = bad {
-            let kept = self.inner.snapshots.set_aside(bad).await;
-            kept.map_err(RepairError::Quarantine)?;
+    async fn try_repair(&self, minority: &Divergence, metrics: &Metrics) -> Result<(), RepairError> {
+        let diverged = self.with_machine(|machine| machine.start_repair()).await?;
+        if let Some(diverged) = diverged {
+            let quarantined = self.inner.snapshots.quarantine(diverged).await;
+            quarantined.map_err(RepairError::Quarantine)?;
         }
-        for right in &minority.right {
-            let Some(record) = metrics.members.get(right) else {
+        for source in &minority.agreeing {
+            let Some(record) = metrics.members.get(source) else {
                 continue;
             };
-            let applied = self.on_machine(|machine| machine.remember_from_here()).await?;
-            let ask = MendAskV1 {
+            let applied = self.with_machine(|machine| machine.reset_repair_buffer()).await?;
+            let request = RepairRequestV1 {
                 node: self.inner.config.node,
                 index: minority.index,
                 hash: minority.hash,
                 applied,
             };
             let peer = Peer {
-                id: *right,
+                id: *source,
                 record: record.clone(),
             };
-            let asking = self.inner.reach.call(peer, Rpc::Mend, ask.encode(), SNAPSHOT_SEND_MAX);
-            let reply = asking.await.map_err(|error| error.to_string());
-            let reply = reply.and_then(|reply| MendReplyV1::decode(&reply).map_err(|error| error.to_string()));
+            let call = self
+                .inner
+                .peer_transport
+                .call(peer, Rpc::Repair, request.encode(), SNAPSHOT_SEND_TIMEOUT);
+            let reply = call.await.map_err(|error| error.to_string());
+            let reply = reply.and_then(|reply| RepairReplyV1::decode(&reply).map_err(|error| error.to_string()));
             match reply {
-                Ok(MendReplyV1::Sent) if !self.standing().aside => return Ok(()),
-                Ok(MendReplyV1::Sent) => tracing::warn!(from = %right, "the state that was sent could not be used"),
-                Ok(MendReplyV1::Refused(reason)) | Err(reason) => {
-                    tracing::warn!(from = %right, reason, "a member did not send its state");
+                Ok(RepairReplyV1::Sent) if !self.health().repairing => return Ok(()),
+                Ok(RepairReplyV1::Sent) => {
+                    tracing::warn!(from = %source, "failed to install the state received from a member")
+                }
+                Ok(RepairReplyV1::Rejected(reason)) | Err(reason) => {
+                    tracing::warn!(from = %source, reason, "failed to fetch the state from a member");
                 }
             }
         }
         Err(RepairError::NoSource)
     }
 
-    /// A member whose state differs asks for this node's.
-    pub(in crate::raft) async fn give_state(&self, ask: MendAskV1) -> MendReplyV1 {
-        match self.try_give_state(&ask).await {
-            Ok(()) => MendReplyV1::Sent,
-            Err(reason) => MendReplyV1::Refused(reason.to_string()),
+    /// Handles a repair request from a diverged member by sending it this node's state.
+    pub(in crate::raft) async fn send_state(&self, request: RepairRequestV1) -> RepairReplyV1 {
+        match self.try_send_state(&request).await {
+            Ok(()) => RepairReplyV1::Sent,
+            Err(reason) => RepairReplyV1::Rejected(reason.to_string()),
         }
     }
 
-    async fn try_give_state(&self, ask: &MendAskV1) -> Result<(), RepairError> {
-        let (checkpoints, now) = self.inner.published.hashes();
-        let right = checkpoints
+    async fn try_send_state(&self, request: &RepairRequestV1) -> Result<(), RepairError> {
+        let (checkpoints, latest) = self.inner.published.hashes();
+        let hash_matches = checkpoints
             .iter()
-            .chain([&now])
-            .any(|known| *known == (ask.index, ask.hash));
-        if !right {
-            return Err(RepairError::UnknownState(ask.index));
+            .chain([&latest])
+            .any(|checkpoint| *checkpoint == (request.index, request.hash));
+        if !hash_matches {
+            return Err(RepairError::UnknownState(request.index));
         }
-        if !self.wait_applied(ask.applied, MEND_WAIT_MAX).await {
-            return Err(RepairError::NotApplied(ask.applied));
+        if !self.wait_applied(request.applied, REPAIR_CATCH_UP_TIMEOUT).await {
+            return Err(RepairError::NotApplied(request.applied));
         }
         let metrics = self.metrics();
-        let record = metrics.members.get(&ask.node).cloned();
+        let record = metrics.members.get(&request.node).cloned();
         let peer = Peer {
-            id: ask.node,
-            record: record.ok_or(RepairError::NotMember(ask.node))?,
+            id: request.node,
+            record: record.ok_or(RepairError::NotMember(request.node))?,
         };
-        let state = self.on_machine(|machine| machine.freeze()).await?;
+        let state = self.with_machine(|machine| machine.freeze()).await?;
         let data = self.inner.snapshots.write(state).await?;
-        let head = MendHeadV1 {}.encode();
+        let head = RepairHeaderV1 {}.encode();
         let sent = self
             .inner
-            .reach
-            .send_snapshot(peer, head, data, SNAPSHOT_SEND_MAX)
+            .peer_transport
+            .send_snapshot(peer, head, data, SNAPSHOT_SEND_TIMEOUT)
             .await;
         sent.map(drop).map_err(RepairError::Send)
     }
 
-    /// The state of a member that is right has come whole.
-    pub(in crate::raft) async fn take_state(&self, data: SnapshotData) -> Result<(), CoreError> {
-        let refused = |reason: String| CoreError::Message { reason };
-        if !self.standing().aside {
-            return Err(refused("this node did not ask for a state".to_owned()));
+    /// Installs the fully received state of a member in the majority.
+    pub(in crate::raft) async fn install_repair_state(&self, data: SnapshotData) -> Result<(), CoreError> {
+        let reject = |reason: String| CoreError::Message { reason };
+        if !self.health().repairing {
+            return Err(reject("this node did not request a repair".to_owned()));
         }
         let (source, applied) = (data.clone(), self.applied_store());
-        let read = move || Taken::<M>::read(&source, &*applied).map_err(|error| error.to_string());
-        let taken = match &data {
+        let read = move || LoadedState::<M>::read(&source, &*applied).map_err(|error| error.to_string());
+        let loaded = match &data {
             SnapshotData::File { .. } => RT::spawn_blocking(read)
                 .await
                 .unwrap_or_else(|error| Err(error.to_string())),
             SnapshotData::Memory(_) => read(),
         };
-        let taken = taken.map_err(refused)?;
-        let mended = self.on_machine(move |machine| machine.mend(taken, &data)).await;
-        mended
+        let loaded = loaded.map_err(reject)?;
+        let result = self
+            .with_machine(move |machine| machine.finish_repair(loaded, &data))
+            .await;
+        result
             .map_err(RepairError::from)
             .flatten()
-            .map_err(|error| refused(error.to_string()))?;
-        self.standing().aside = false;
-        tracing::info!("this node has the majority's state again");
+            .map_err(|error| reject(error.to_string()))?;
+        self.health().repairing = false;
+        tracing::info!("repair complete; the state of this node matches the majority's again");
         Ok(())
     }
 
-    /// Plants a difference in the state of this node.
+    /// Makes the state of this node diverge by inserting a row.
     #[cfg(test)]
     pub async fn corrupt(&self, key: Vec<u8>, value: Vec<u8>) -> Result<(), RepairError> {
-        let corrupting = self.on_machine(move |machine| machine.corrupt(&key, &value));
-        Ok(corrupting.await??)
+        let result = self.with_machine(move |machine| machine.corrupt(&key, &value));
+        Ok(result.await??)
     }
 
-    pub(in crate::raft) fn on_machine<T: Send + 'static>(
+    pub(in crate::raft) fn with_machine<T: Send + 'static>(
         &self,
-        step: impl FnOnce(&mut Machine<M>) -> T + Send + 'static,
+        action: impl FnOnce(&mut Machine<M>) -> T + Send + 'static,
     ) -> BoxFuture<'static, Result<T, MachineStoppedError>> {
         let raft = self.inner.raft.clone();
         Box::pin(async move {
-            let running = raft.with_state_machine(move |machine: &mut Machine<M>| {
-                let done = step(machine);
-                Box::pin(async move { done })
+            let call = raft.with_state_machine(move |machine: &mut Machine<M>| {
+                let output = action(machine);
+                Box::pin(async move { output })
             });
-            running.await.map_err(|error| MachineStoppedError(error.into()))
+            call.await.map_err(|error| MachineStoppedError(error.into()))
         })
     }
 
-    pub(in crate::raft) fn standing(&self) -> parking_lot::MutexGuard<'_, Standing> {
-        self.inner.standing.lock()
+    pub(in crate::raft) fn health(&self) -> parking_lot::MutexGuard<'_, LocalHealth> {
+        self.inner.health.lock()
     }
 }
 
-/// Says once what has changed for the worse or for the better.
-fn report_change(before: &Verdict, now: &Verdict) {
-    match now {
-        Verdict::NoMajority { index } if !matches!(before, Verdict::NoMajority { .. }) => {
-            tracing::error!("{}", no_majority(*index));
+/// Logs a change of the verdict once.
+fn log_verdict_change(previous: &StateVerdict, current: &StateVerdict) {
+    match current {
+        StateVerdict::NoMajority { index } if !matches!(previous, StateVerdict::NoMajority { .. }) => {
+            tracing::error!("{}", no_majority_message(*index));
         }
-        Verdict::Minority(minority) if !matches!(before, Verdict::Minority(_)) => tracing::error!(
+        StateVerdict::Minority(minority) if !matches!(previous, StateVerdict::Minority(_)) => tracing::error!(
             index = minority.index,
-            right = ?minority.right,
-            "the state of this node differs from the majority's: it steps aside and takes theirs; the copy that \
-             differs is kept in the folder of snapshots"
+            majority = ?minority.agreeing,
+            "the state of this node differs from the majority's; replacing it with the majority's state and \
+                 saving the diverged copy in the snapshot directory"
         ),
-        Verdict::Agreed if *before != Verdict::Agreed => tracing::info!("the nodes' states agree again"),
+        StateVerdict::Agreed if *previous != StateVerdict::Agreed => tracing::info!("node states agree again"),
         _ => {}
     }
 }

@@ -1,5 +1,7 @@
-//! The rows that the cluster keeps for itself next to the machine's: settings, members' names, join tokens, request
-//! ids. Here are their keys and stored forms; who writes them is in `replica` and `cluster`.
+//! Keys and stored formats of the cluster metadata rows: settings, node names, join tokens and request IDs.
+//!
+//! These rows are stored next to those of the application state machine. The `replica` and `cluster` modules write
+//! them.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +12,7 @@ use crate::envelope::Blob;
 use crate::envelope::wire::{Framed, framed};
 use crate::{CodecError, NodeId};
 
-/// The prefix of the machine's own rows.
+/// Key prefix of the application state machine's rows.
 pub const MACHINE: u8 = b'm';
 const SETTINGS: u8 = b's';
 const NODE: u8 = b'n';
@@ -18,18 +20,18 @@ const NAME: u8 = b'u';
 const TOKEN: u8 = b't';
 const REQUEST: u8 = b'r';
 
-/// The cluster's settings.
+/// Cluster-wide settings.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(in crate::raft) struct SettingsRowV1 {
-    /// 0 until the cluster is founded.
+    /// Feature level of the cluster, or 0 before bootstrap.
     pub feature_level: u32,
-    /// The newest data key.
+    /// ID of the newest data key.
     pub data_key_id: u32,
-    /// The id that the next joiner gets.
+    /// ID to assign to the next node that joins.
     pub next_node: u64,
 }
 
-/// A node that was admitted.
+/// An admitted node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(in crate::raft) struct NodeRowV1 {
     pub name: String,
@@ -43,15 +45,15 @@ pub(in crate::raft) struct TokenRowV1 {
     pub used: Option<TokenUseV1>,
 }
 
-/// Who used a join token.
+/// The node and the request that used a join token.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(in crate::raft) struct TokenUseV1 {
     pub node: u64,
     pub request_hash: [u8; 32],
 }
 
-/// A request that was applied, at the revision that its key has: new ones stand at the end, which is cheap to store,
-/// and the first ones are the oldest.
+/// An applied request, keyed by its revision. New rows therefore sort last, which is cheap to store, and the first rows
+/// are the oldest.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(in crate::raft) struct RequestRowV1 {
     pub request: [u8; 16],
@@ -93,7 +95,7 @@ pub(in crate::raft) fn token_key(token: &[u8; 16]) -> Vec<u8> {
     key(TOKEN, token)
 }
 
-/// Whether the row with this stored key is a request id.
+/// Returns `true` if the stored key belongs to a request ID row.
 pub fn is_request_row(key: &[u8]) -> bool {
     key.first() == Some(&REQUEST)
 }
@@ -102,7 +104,7 @@ pub(in crate::raft) fn request_key(revision: u64) -> Vec<u8> {
     key(REQUEST, &revision.to_be_bytes())
 }
 
-/// Reads the cluster's own rows in one picture of the state.
+/// Read access to the cluster metadata rows at one revision.
 #[derive(Clone)]
 pub struct ClusterRows(Rows);
 
@@ -111,29 +113,29 @@ impl ClusterRows {
         Self(rows)
     }
 
-    /// The agreed feature level; 0 before the cluster is founded.
+    /// Returns the feature level of the cluster, or 0 before bootstrap.
     pub fn feature_level(&self) -> u32 {
         self.settings().map_or(0, |settings| settings.feature_level)
     }
 
-    /// The newest data key; 0 before the cluster is founded.
+    /// Returns the ID of the newest data key, or 0 before bootstrap.
     pub fn data_key_id(&self) -> u32 {
         self.settings().map_or(0, |settings| settings.data_key_id)
     }
 
-    /// How many request ids are remembered.
+    /// Returns the number of retained request IDs.
     #[cfg(test)]
-    pub fn request_ids(&self) -> u64 {
+    pub fn request_id_count(&self) -> u64 {
         range(&self.0, REQUEST).count() as u64
     }
 
-    /// The name of an admitted node that was not forgotten.
+    /// Returns the name of an admitted node, unless the node was removed.
     pub fn node_name(&self, node: u64) -> Option<String> {
         let row: NodeRowV1 = self.get(&node_key(node)).ok()??;
         Some(row.name)
     }
 
-    /// All admitted nodes that were not forgotten, and their names.
+    /// Returns the IDs and names of all admitted nodes that were not removed.
     pub fn nodes(&self) -> BTreeMap<NodeId, String> {
         let named = range(&self.0, NODE).filter_map(|(key, _)| {
             let node = u64::from_be_bytes(key.get(1..)?.try_into().ok()?);
@@ -142,13 +144,14 @@ impl ClusterRows {
         named.collect()
     }
 
-    /// Whether this id was given out and its node has been removed for good. A row that cannot be read says nothing.
+    /// Returns `true` if this ID was assigned and its node was permanently removed. An unreadable row does not count as
+    /// a removal.
     pub fn was_removed(&self, node: NodeId) -> bool {
-        let given_out = self.settings().is_some_and(|settings| node.0 < settings.next_node);
-        given_out && matches!(self.get::<NodeRowV1>(&node_key(node.0)), Ok(None))
+        let assigned = self.settings().is_some_and(|settings| node.0 < settings.next_node);
+        assigned && matches!(self.get::<NodeRowV1>(&node_key(node.0)), Ok(None))
     }
 
-    /// Whether a join token was issued with this secret; it may have been used or have ended.
+    /// Returns `true` if a join token was issued with this secret, even if it has since been used or has expired.
     pub fn join_token_is_known(&self, token: &[u8; 16], secret_hash: &[u8; 32]) -> bool {
         let row: Option<TokenRowV1> = self.get(&token_key(token)).ok().flatten();
         row.is_some_and(|row| row.secret_hash == *secret_hash)
@@ -163,24 +166,24 @@ impl ClusterRows {
     }
 }
 
-/// The row at `key`, opened.
+/// Returns the decoded row for `key`.
 pub(in crate::raft) fn get<T: Framed>(rows: &Rows, key: &[u8]) -> Result<Option<T>, CodecError> {
     rows.get(key)
         .map(|value| T::decode(&bytes::Bytes::copy_from_slice(value)))
         .transpose()
 }
 
-/// All tokens, in key order.
+/// Returns all join token rows in key order.
 pub(in crate::raft) fn tokens(rows: &Rows) -> impl Iterator<Item = (&[u8], &[u8])> {
     range(rows, TOKEN)
 }
 
-/// The revisions at which requests were applied, the oldest first.
+/// Returns the revisions at which requests were applied, oldest first.
 pub(in crate::raft) fn request_revisions(rows: &Rows) -> impl Iterator<Item = u64> {
     range(rows, REQUEST).filter_map(|(key, _)| Some(u64::from_be_bytes(key.get(1..)?.try_into().ok()?)))
 }
 
-/// The requests that were applied, and at which revision each.
+/// Returns a map from the ID of each applied request to its revision.
 pub(in crate::raft) fn requests(rows: &Rows) -> Result<BTreeMap<[u8; 16], u64>, CodecError> {
     request_revisions(rows)
         .filter_map(|revision| {

@@ -1,146 +1,166 @@
-//! Whether all members have the same state: what each tells of its own, and the verdict that follows. Pure.
+//! Detects state divergence from the members' state reports. Performs no I/O.
 //!
-//! A node tells its state hash at log indexes that all nodes come by, and at the one where it stands. At one index all
-//! must have the same. Asking the others, and what is done about a difference, is left to `repair`.
+//! Each node reports its state hash at checkpoints (log indexes that are the same on all nodes) and at its last applied
+//! index. All nodes must have the same hash at the same index. The `repair` module collects the reports and acts on the
+//! verdict.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use crate::NodeId;
 use crate::envelope::wire::StateReportV1;
-use crate::limits::{CHECKPOINT_EVERY, CHECKPOINTS_KEPT};
+use crate::limits::{CHECKPOINT_INTERVAL, RETAINED_CHECKPOINTS};
 
 /// A state hash.
-pub type Hash = [u8; 16];
+pub type StateHash = [u8; 16];
 
-/// This node's state hashes at the last indexes that all nodes come by.
+/// This node's state hashes at the most recent checkpoints.
 #[derive(Debug, Default)]
-pub struct Checkpoints(VecDeque<(u64, Hash)>);
+pub struct Checkpoints(VecDeque<(u64, StateHash)>);
 
 impl Checkpoints {
-    /// The entry at `index` was applied and led to `hash`.
-    pub fn passed(&mut self, index: u64, hash: impl FnOnce() -> Hash) {
-        if !index.is_multiple_of(CHECKPOINT_EVERY) {
+    /// Records the state hash after the entry at `index` was applied, if `index` is a checkpoint.
+    pub fn record(&mut self, index: u64, hash: impl FnOnce() -> StateHash) {
+        if !index.is_multiple_of(CHECKPOINT_INTERVAL) {
             return;
         }
-        if self.0.len() >= CHECKPOINTS_KEPT {
+        if self.0.len() >= RETAINED_CHECKPOINTS {
             self.0.pop_front();
         }
         self.0.push_back((index, hash()));
     }
 
-    /// Another state was put in place: what was said of the old one says nothing of the new one.
-    pub fn forget(&mut self) {
+    /// Discards all checkpoints. Called when the state is replaced, because the old hashes do not describe the new
+    /// state.
+    pub fn clear(&mut self) {
         self.0.clear();
     }
 
-    /// All of them, oldest first.
-    pub fn all(&self) -> Vec<(u64, Hash)> {
+    /// Returns all checkpoints, oldest first.
+    pub fn all(&self) -> Vec<(u64, StateHash)> {
         self.0.iter().copied().collect()
     }
 }
 
-/// What the reports of the members say.
+/// Result of comparing the members' state reports.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub enum Verdict {
-    /// No difference, or this node is with the majority.
+pub enum StateVerdict {
+    /// No divergence was found, or this node agrees with the majority.
     #[default]
     Agreed,
-    /// A majority of the voters has another state than this node.
-    Minority(Minority),
-    /// There is a difference and no majority of equal states: a person must look.
+    /// A majority of the voters has a different state from this node.
+    Minority(Divergence),
+    /// States have diverged and no majority agrees. An operator must intervene.
     NoMajority {
-        /// Where in the log it was found.
+        /// Log index at which the divergence was found.
         index: u64,
     },
 }
 
-/// This node is wrong, as a majority sees it.
+/// Details of this node's divergence from the majority.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Minority {
-    /// Where in the log it was found.
+pub struct Divergence {
+    /// Log index at which the divergence was found.
     pub index: u64,
-    /// The majority's state hash there.
-    pub hash: Hash,
-    /// The voters that have it.
-    pub right: BTreeSet<NodeId>,
-    /// All members known to have another, this node included.
-    pub wrong: BTreeSet<NodeId>,
+    /// The majority's state hash at `index`.
+    pub hash: StateHash,
+    /// Members that have the majority's hash.
+    pub agreeing: BTreeSet<NodeId>,
+    /// All members known to have a different hash, including this node.
+    pub diverged: BTreeSet<NodeId>,
 }
 
-/// Judges from the reports of all who answered, `me` included.
+/// Computes the verdict for `local_id` from the reports of all members that responded, including its own.
 ///
-/// The newest index at which a majority of the voters has one hash decides, unless a difference is known at a newer
-/// index. A node that is aside is wrong until it is mended, however far behind its state is by then.
-pub fn judge(me: NodeId, voters: &BTreeSet<NodeId>, reports: &BTreeMap<NodeId, StateReportV1>) -> Verdict {
-    if reports.get(&me).is_some_and(|mine| mine.aside)
-        && let Some(minority) = wrong_alone(me, voters, reports)
+/// The newest index at which a majority of the voters agrees decides, unless a divergence is known at a newer index. A
+/// node under repair counts as diverged until the repair completes, no matter how far its state has fallen behind.
+pub fn evaluate_reports(
+    local_id: NodeId,
+    voters: &BTreeSet<NodeId>,
+    reports: &BTreeMap<NodeId, StateReportV1>,
+) -> StateVerdict {
+    if reports
+        .get(&local_id)
+        .is_some_and(|local_report| local_report.repairing)
+        && let Some(minority) = divergence_during_repair(local_id, voters, reports)
     {
-        return Verdict::Minority(minority);
+        return StateVerdict::Minority(minority);
     }
-    let mut by_index: BTreeMap<u64, BTreeMap<NodeId, Hash>> = BTreeMap::new();
+    let mut by_index: BTreeMap<u64, BTreeMap<NodeId, StateHash>> = BTreeMap::new();
     for (node, report) in reports {
-        for (index, hash) in report.checkpoints.iter().chain(&report.now) {
+        for (index, hash) in report.checkpoints.iter().chain(&report.current) {
             by_index.entry(*index).or_default().insert(*node, *hash);
         }
     }
     let majority = voters.len() / 2 + 1;
-    let mut differs_at = None;
+    let mut diverged_at = None;
     for (index, hashes) in by_index.iter().rev() {
-        let Some(mine) = hashes.get(&me) else { continue };
-        let mut tally: BTreeMap<Hash, BTreeSet<NodeId>> = BTreeMap::new();
+        let Some(local_hash) = hashes.get(&local_id) else {
+            continue;
+        };
+        let mut nodes_by_hash: BTreeMap<StateHash, BTreeSet<NodeId>> = BTreeMap::new();
         for (node, hash) in hashes {
-            tally.entry(*hash).or_default().insert(*node);
+            nodes_by_hash.entry(*hash).or_default().insert(*node);
         }
-        let decides = |nodes: &BTreeSet<NodeId>| nodes.intersection(voters).count() >= majority;
-        let Some((hash, right)) = tally.iter().find(|(_, nodes)| decides(nodes)) else {
-            if tally.len() > 1 && differs_at.is_none() {
-                differs_at = Some(*index);
+        let is_majority = |nodes: &BTreeSet<NodeId>| nodes.intersection(voters).count() >= majority;
+        let Some((hash, agreeing)) = nodes_by_hash.iter().find(|(_, nodes)| is_majority(nodes)) else {
+            if nodes_by_hash.len() > 1 && diverged_at.is_none() {
+                diverged_at = Some(*index);
             }
             continue;
         };
-        if differs_at.is_some() {
+        if diverged_at.is_some() {
             break;
         }
-        if hash == mine {
-            return Verdict::Agreed;
+        if hash == local_hash {
+            return StateVerdict::Agreed;
         }
-        let wrong = hashes.keys().filter(|node| !right.contains(node));
-        return Verdict::Minority(Minority {
+        let diverged = hashes.keys().filter(|node| !agreeing.contains(node));
+        return StateVerdict::Minority(Divergence {
             index: *index,
             hash: *hash,
-            wrong: wrong.copied().collect(),
-            right: right.clone(),
+            diverged: diverged.copied().collect(),
+            agreeing: agreeing.clone(),
         });
     }
-    differs_at.map_or(Verdict::Agreed, |index| Verdict::NoMajority { index })
+    diverged_at.map_or(StateVerdict::Agreed, |index| StateVerdict::NoMajority { index })
 }
 
-/// Against the newest state that a majority of the voters has without this node. Checkpoints come before where a node
-/// stands just now, which the others have forgotten a moment later.
-fn wrong_alone(me: NodeId, voters: &BTreeSet<NodeId>, reports: &BTreeMap<NodeId, StateReportV1>) -> Option<Minority> {
-    let others = || reports.iter().filter(|(node, report)| **node != me && !report.aside);
-    let newest_of = |states: BTreeMap<(u64, Hash), BTreeSet<NodeId>>| {
+/// Returns this node's divergence from the newest state that a majority of the voters shares without it.
+///
+/// Prefers checkpoints to last applied indexes, because the peers forget the hash at their last applied index as soon
+/// as they apply another entry.
+fn divergence_during_repair(
+    local_id: NodeId,
+    voters: &BTreeSet<NodeId>,
+    reports: &BTreeMap<NodeId, StateReportV1>,
+) -> Option<Divergence> {
+    let peers = || {
+        reports
+            .iter()
+            .filter(|(node, report)| **node != local_id && !report.repairing)
+    };
+    let newest_majority = |states: BTreeMap<(u64, StateHash), BTreeSet<NodeId>>| {
         let majority = voters.len() / 2 + 1;
-        let decides = |nodes: &BTreeSet<NodeId>| nodes.intersection(voters).count() >= majority;
-        let newest = states.into_iter().rev().find(|(_, nodes)| decides(nodes));
-        newest.map(|((index, hash), right)| Minority {
+        let is_majority = |nodes: &BTreeSet<NodeId>| nodes.intersection(voters).count() >= majority;
+        let newest = states.into_iter().rev().find(|(_, nodes)| is_majority(nodes));
+        newest.map(|((index, hash), agreeing)| Divergence {
             index,
             hash,
-            right,
-            wrong: BTreeSet::from([me]),
+            agreeing,
+            diverged: BTreeSet::from([local_id]),
         })
     };
-    let mut kept: BTreeMap<(u64, Hash), BTreeSet<NodeId>> = BTreeMap::new();
-    let mut now = kept.clone();
-    for (node, report) in others() {
+    let mut checkpoints: BTreeMap<(u64, StateHash), BTreeSet<NodeId>> = BTreeMap::new();
+    let mut latest = checkpoints.clone();
+    for (node, report) in peers() {
         for state in &report.checkpoints {
-            kept.entry(*state).or_default().insert(*node);
+            checkpoints.entry(*state).or_default().insert(*node);
         }
-        if let Some(state) = &report.now {
-            now.entry(*state).or_default().insert(*node);
+        if let Some(state) = &report.current {
+            latest.entry(*state).or_default().insert(*node);
         }
     }
-    newest_of(kept).or_else(|| newest_of(now))
+    newest_majority(checkpoints).or_else(|| newest_majority(latest))
 }
 
 #[cfg(test)]
@@ -154,75 +174,80 @@ mod tests {
         }
     }
 
-    /// Node 1 judges; the reports are those of nodes 1, 2, 3 and so on, an empty one where a node does not answer.
+    /// Checks the verdict for node 1. `reports` are those of nodes 1, 2, 3 and so on. An empty report stands for a node
+    /// that did not respond.
     fn check(voters: u64, reports: &[&[(u64, u8)]], expected: &str) {
         let voters = (1..=voters).map(NodeId).collect();
         let reports = reports
             .iter()
             .enumerate()
-            .map(|(place, checkpoints)| (NodeId(place as u64 + 1), report(checkpoints)))
+            .map(|(position, checkpoints)| (NodeId(position as u64 + 1), report(checkpoints)))
             .collect();
-        let found = match judge(NodeId(1), &voters, &reports) {
-            Verdict::Agreed => "agreed".to_owned(),
-            Verdict::Minority(minority) => {
+        let actual = match evaluate_reports(NodeId(1), &voters, &reports) {
+            StateVerdict::Agreed => "agreed".to_owned(),
+            StateVerdict::Minority(minority) => {
                 let ids = |nodes: BTreeSet<NodeId>| nodes.iter().map(|id| id.to_string()).collect::<Vec<_>>().join(" ");
                 format!(
-                    "wrong {} at {}, right {}",
-                    ids(minority.wrong),
+                    "diverged {} at {}, agreeing {}",
+                    ids(minority.diverged),
                     minority.index,
-                    ids(minority.right)
+                    ids(minority.agreeing)
                 )
             }
-            Verdict::NoMajority { index } => format!("no majority at {index}"),
+            StateVerdict::NoMajority { index } => format!("no majority at {index}"),
         };
-        assert_eq!(found, expected, "{reports:?}");
+        assert_eq!(actual, expected, "{reports:?}");
     }
 
     #[test]
-    fn a_node_is_wrong_when_a_majority_of_all_voters_has_another_state() {
+    fn node_diverges_when_voter_majority_disagrees() {
         check(1, &[&[(1, 7)]], "agreed");
         check(3, &[&[(1, 7)], &[], &[]], "agreed");
         check(3, &[&[(1, 7)], &[(1, 7)], &[(1, 7)]], "agreed");
         check(3, &[&[(1, 7)], &[(1, 7)], &[(1, 8)]], "agreed");
-        check(3, &[&[(1, 8)], &[(1, 7)], &[(1, 7)]], "wrong 1 at 1, right 2 3");
+        check(3, &[&[(1, 8)], &[(1, 7)], &[(1, 7)]], "diverged 1 at 1, agreeing 2 3");
         check(
             5,
             &[&[(1, 8)], &[(1, 7)], &[(1, 7)], &[(1, 7)], &[(1, 9)]],
-            "wrong 1 5 at 1, right 2 3 4",
+            "diverged 1 5 at 1, agreeing 2 3 4",
         );
-        // A learner's hash does not count, and a learner can be wrong.
+        // A learner's hash does not count toward the majority, and a learner can diverge.
         check(2, &[&[(1, 7)], &[(1, 7)], &[(1, 8)], &[(1, 8)]], "agreed");
     }
 
     #[test]
-    fn a_node_that_is_aside_is_wrong_also_where_nobody_knows_its_state_any_more() {
+    fn repairing_node_stays_diverged_without_shared_index() {
         let voters = (1..=3).map(NodeId).collect();
-        let mut mine = report(&[(32, 9)]);
-        mine.aside = true;
-        let mut others = report(&[(64, 7), (96, 8)]);
-        others.now = Some((101, [3; 16]));
-        let mut reports = BTreeMap::from([(NodeId(1), mine), (NodeId(2), others.clone()), (NodeId(3), others)]);
-        let expected = Minority {
+        let mut local_report = report(&[(32, 9)]);
+        local_report.repairing = true;
+        let mut peer_report = report(&[(64, 7), (96, 8)]);
+        peer_report.current = Some((101, [3; 16]));
+        let mut reports = BTreeMap::from([
+            (NodeId(1), local_report),
+            (NodeId(2), peer_report.clone()),
+            (NodeId(3), peer_report),
+        ]);
+        let expected = Divergence {
             index: 96,
             hash: [8; 16],
-            right: BTreeSet::from([NodeId(2), NodeId(3)]),
-            wrong: BTreeSet::from([NodeId(1)]),
+            agreeing: BTreeSet::from([NodeId(2), NodeId(3)]),
+            diverged: BTreeSet::from([NodeId(1)]),
         };
-        let judged = |reports: &_| judge(NodeId(1), &voters, reports);
-        assert_eq!(judged(&reports), Verdict::Minority(expected.clone()));
+        let evaluate = |reports: &_| evaluate_reports(NodeId(1), &voters, reports);
+        assert_eq!(evaluate(&reports), StateVerdict::Minority(expected.clone()));
         for id in [2, 3] {
             reports.get_mut(&NodeId(id)).unwrap().checkpoints.clear();
         }
-        let now = Minority {
+        let latest = Divergence {
             index: 101,
             hash: [3; 16],
             ..expected
         };
-        assert_eq!(judged(&reports), Verdict::Minority(now));
+        assert_eq!(evaluate(&reports), StateVerdict::Minority(latest));
     }
 
     #[test]
-    fn a_difference_without_a_majority_is_nobodys_to_mend() {
+    fn divergence_without_majority_is_not_repairable() {
         check(2, &[&[(1, 7)], &[(1, 8)]], "no majority at 1");
         check(3, &[&[(1, 7)], &[(1, 8)], &[]], "no majority at 1");
         check(3, &[&[(1, 7)], &[(1, 8)], &[(1, 9)]], "no majority at 1");
@@ -234,8 +259,8 @@ mod tests {
     }
 
     #[test]
-    fn the_newest_index_that_decides_counts() {
-        // The third lags; it was right when it was last heard.
+    fn newest_index_with_majority_decides() {
+        // Node 3 lags but agreed at the last index that it reported.
         check(3, &[&[(1, 7), (2, 8)], &[(1, 7), (2, 8)], &[(1, 7)]], "agreed");
         check(
             3,
@@ -246,20 +271,20 @@ mod tests {
         check(
             3,
             &[&[(1, 9), (3, 9)], &[(1, 7), (2, 8)], &[(1, 7), (2, 8)]],
-            "wrong 1 at 1, right 2 3",
+            "diverged 1 at 1, agreeing 2 3",
         );
     }
 
     #[test]
-    fn checkpoints_are_kept_at_the_same_indexes_everywhere_and_bounded() {
+    fn checkpoints_use_fixed_indexes_and_are_limited() {
         let mut checkpoints = Checkpoints::default();
-        for index in 1..=CHECKPOINT_EVERY * (CHECKPOINTS_KEPT as u64 + 5) {
-            checkpoints.passed(index, || [1; 16]);
+        for index in 1..=CHECKPOINT_INTERVAL * (RETAINED_CHECKPOINTS as u64 + 5) {
+            checkpoints.record(index, || [1; 16]);
         }
         let all = checkpoints.all();
-        assert_eq!(all.len(), CHECKPOINTS_KEPT);
-        assert!(all.iter().all(|(index, _)| index % CHECKPOINT_EVERY == 0));
-        checkpoints.forget();
+        assert_eq!(all.len(), RETAINED_CHECKPOINTS);
+        assert!(all.iter().all(|(index, _)| index % CHECKPOINT_INTERVAL == 0));
+        checkpoints.clear();
         assert!(checkpoints.all().is_empty());
     }
 }

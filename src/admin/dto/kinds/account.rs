@@ -1,8 +1,8 @@
 //! Parses the credentials of an account: its password, SSH keys and tokens.
 
 use argosy_auth::ssh_algorithms::DSA;
-use argosy_auth::{parse_users_key, password_policy};
-use argosy_model::catalog::limits::{FORMER_PASSWORDS_MAX, KEYS_MAX, TEXT_BYTES_MAX, TOKENS_MAX};
+use argosy_auth::{parse_user_key, password_policy};
+use argosy_model::catalog::limits::{MAX_KEYS, MAX_PASSWORD_HISTORY, MAX_TEXT_BYTES, MAX_TOKENS};
 use argosy_model::catalog::{Account, AccountToken, AuthorizedKey, PasswordState, TokenRights, TokenScope};
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
@@ -29,10 +29,10 @@ pub(in crate::dto) struct Input {
     #[schemars(extend("writeOnly" = true, "x-flag" = false))]
     password_state: Option<PasswordHistory>,
     /// Authorized SSH public keys.
-    #[schemars(length(max = KEYS_MAX), extend("default" = [], "x-flag" = false, "x-verbatim" = true))]
+    #[schemars(length(max = MAX_KEYS), extend("default" = [], "x-flag" = false, "x-verbatim" = true))]
     keys: Vec<ShortForm<KeyInput>>,
     /// The tokens to keep; the others are deleted. Omit it to keep all. Only the account itself creates tokens.
-    #[schemars(extend("maxItems" = TOKENS_MAX, "x-flag" = false))]
+    #[schemars(extend("maxItems" = MAX_TOKENS, "x-flag" = false))]
     tokens: Update<Vec<ShortForm<TokenInput>>>,
 }
 
@@ -50,7 +50,7 @@ struct PasswordHistory {
     changed_at: Option<UnixMillis>,
     /// Hashes of previous passwords, newest first.
     #[serde(default)]
-    #[schemars(length(max = FORMER_PASSWORDS_MAX))]
+    #[schemars(length(max = MAX_PASSWORD_HISTORY))]
     former: Vec<String>,
 }
 
@@ -58,7 +58,7 @@ struct PasswordHistory {
 struct KeyInput {
     /// One line of an `authorized_keys` file, without options.
     key: String,
-    /// The default is the comment in the line.
+    /// A comment on the key. The default is the comment in the line.
     #[schemars(extend("default" = ""))]
     comment: Option<String>,
     /// The key is rejected after this time.
@@ -79,7 +79,7 @@ struct TokenInput {
 #[derive(Serialize, Deserialize, JsonSchema)]
 struct TokenFields {
     name: Name,
-    /// What the token may do, within the account's permissions.
+    /// The operations that the token allows, within the account's permissions.
     #[serde(default)]
     scope: TokenRights,
     /// The token works only in this folder.
@@ -134,7 +134,7 @@ impl Extension for Account {
             .map(|current| current.password_state.clone())
             .unwrap_or_default();
         if account.password.as_ref() != previous {
-            state = state.renewed(previous, context.now, context.view.settings().passwords.history_count);
+            state = state.after_change(previous, context.now, context.view.settings().passwords.history_count);
             state.changed_at = state.changed_at.filter(|_| account.password.is_some());
         }
         if let Some(history) = input.password_state {
@@ -194,29 +194,30 @@ impl Extension for Account {
 /// request can be repeated; this function then returns true.
 fn is_current_password(password: &str, current: Option<&Account>, request: &Request<'_>) -> Result<bool, Problem> {
     let policy = request.context.view.settings().passwords;
-    let complaints = password_policy::complaints(&policy, password, request.key.name.as_str());
-    if !complaints.is_empty() {
-        return Err(request.invalid("password", complaints.join("; it ")));
+    let violations = password_policy::violations(&policy, password, request.key.name.as_str());
+    if !violations.is_empty() {
+        return Err(request.invalid("password", violations.join("; it ")));
     }
     let Some(current) = current.filter(|_| policy.history_count > 0) else {
         return Ok(false);
     };
-    for hash in password_policy::earlier(&policy, current) {
+    for hash in password_policy::recent_hashes(&policy, current) {
         request.context.count_expensive()?;
-        if password_policy::is_hashed_as(password, hash) {
+        if password_policy::matches_hash(password, hash) {
             let is_current = Some(hash) == current.password.as_ref();
             return is_current
                 .then_some(true)
-                .ok_or_else(|| request.invalid("password", password_policy::used_before(&policy)));
+                .ok_or_else(|| request.invalid("password", password_policy::reuse_violation(&policy)));
         }
     }
     Ok(false)
 }
 
 fn import_history(history: PasswordHistory, state: &mut PasswordState, request: &Request<'_>) -> Result<(), Problem> {
-    request.require_owner("password_state", "the hashes of former passwords")?;
+    request.require_owner("password_state", "the hashes of previous passwords")?;
     let parse = |(index, hash): (usize, &String)| {
-        crypto::password_hash(hash).map_err(|error| request.invalid(&format!("password_state.former[{index}]"), error))
+        crypto::import_password_hash(hash)
+            .map_err(|error| request.invalid(&format!("password_state.former[{index}]"), error))
     };
     state.former = history.former.iter().enumerate().map(parse).collect::<Result<_, _>>()?;
     state.changed_at = history.changed_at;
@@ -235,11 +236,11 @@ fn parse_keys(
             ShortForm::Short(line) => (line, None, None),
             ShortForm::Full(item) => (item.key, item.comment, item.expires_at),
         };
-        let (key, comment_in_line) = parse_users_key(&line, accepts_dsa(&line, current, request))
+        let (key, comment_in_line) = parse_user_key(&line, accepts_dsa(&line, current, request))
             .map_err(|error| invalid(".key", &format!("is not acceptable: {error}")))?;
         let comment = comment.unwrap_or(comment_in_line);
-        if comment.len() > TEXT_BYTES_MAX {
-            let reason = format!("has {} bytes, over the limit of {TEXT_BYTES_MAX}", comment.len());
+        if comment.len() > MAX_TEXT_BYTES {
+            let reason = format!("has {} bytes, over the limit of {MAX_TEXT_BYTES}", comment.len());
             return Err(invalid(".comment", &reason));
         }
         if comment.contains(char::is_control) {
@@ -271,7 +272,7 @@ fn accepts_dsa(line: &str, current: Option<&Account>, request: &Request<'_>) -> 
     };
     let has = |key: &str| current.is_some_and(|account| account.keys.iter().any(|known| known.key == key));
     line.trim_start().starts_with(DSA)
-        && (context.legacy_dsa || by_service() || parse_users_key(line, true).is_ok_and(|(key, _)| has(&key)))
+        && (context.legacy_dsa || by_service() || parse_user_key(line, true).is_ok_and(|(key, _)| has(&key)))
 }
 
 fn parse_tokens(
@@ -282,7 +283,7 @@ fn parse_tokens(
     let current = current.map(|account| &*account.tokens).unwrap_or_default();
     let input = match input {
         Update::Keep => {
-            request.kept = true;
+            request.uses_current = true;
             return Ok(current.to_vec());
         }
         Update::Clear => Vec::new(),
@@ -292,7 +293,7 @@ fn parse_tokens(
     for (index, item) in input.into_iter().enumerate() {
         let field = format!("tokens[{index}]");
         let existing = |name: &str| {
-            let reason = "is no token of this account; only the account itself creates one";
+            let reason = "is not a token of this account; only the account itself can create tokens";
             let found = current.iter().find(|token| token.name.as_str() == name);
             found.cloned().ok_or_else(|| request.invalid(&field, reason))
         };
@@ -316,9 +317,9 @@ fn parse_tokens(
             },
         };
         if tokens.iter().any(|earlier| earlier.name == token.name) {
-            return Err(request.invalid("tokens", format!("names the token `{}` twice", token.name)));
+            return Err(request.invalid("tokens", format!("lists the token `{}` twice", token.name)));
         }
-        request.kept |= current.contains(&token);
+        request.uses_current |= current.contains(&token);
         tokens.push(token);
     }
     Ok(tokens)

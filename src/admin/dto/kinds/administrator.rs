@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::dto::credentials::{Plaintext, Update};
 use crate::dto::{Credential, Export, Extension, Request};
-use crate::limits::PASSWORD_BYTES_MIN;
+use crate::limits::MIN_PASSWORD_BYTES;
 use crate::problem::Problem;
 
 #[derive(Default, Deserialize, JsonSchema)]
@@ -32,7 +32,7 @@ impl Extension for Administrator {
         let spec: Self = request.parse()?;
         let current = request.context.view.administrators.get(&request.key.name);
         let current = current.and_then(|object| object.spec.password.as_ref());
-        let password = request.password(input.password, input.password_hash, PASSWORD_BYTES_MIN)?;
+        let password = request.password(input.password, input.password_hash, MIN_PASSWORD_BYTES)?;
         let password = request.password_hash(password, current)?;
         Ok(Self { password, ..spec })
     }

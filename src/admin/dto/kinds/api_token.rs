@@ -30,7 +30,7 @@ impl Extension for ApiToken {
         let secret_hash = match (input.secret_hash, current.filter(|_| !input.rotate)) {
             (Some(TokenHash(hash)), _) => hash,
             (None, Some(current)) => {
-                request.kept = true;
+                request.uses_current = true;
                 current.spec.secret_hash
             }
             (None, None) => sha256(request.secret.insert(new_token().map_err(internal)?).as_bytes()),

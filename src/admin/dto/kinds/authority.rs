@@ -1,16 +1,16 @@
 //! Parses and verifies the keys, certificates and CRLs of a certificate authority.
 
 use argosy_auth::parse_public_key;
-use argosy_model::catalog::limits::AUTHORITY_KEYS_MAX;
+use argosy_model::catalog::limits::MAX_AUTHORITY_KEYS;
 use argosy_model::catalog::{Authority, AuthorityKind};
 use argosy_model::clock::UnixMillis;
-use argosy_model::x509::{Certificate, Facts, KeyKind, RevocationFacts, RevocationList, is_signed_by};
+use argosy_model::x509::{Certificate, CertificateMetadata, CrlMetadata, KeyKind, RevocationList, verify_signature};
 use argosy_net::tls;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::certificates::limits::REVOCATIONS_BYTES_MAX;
-use crate::certificates::{chain, pem, strong};
+use crate::certificates::limits::MAX_TOTAL_CRL_BYTES;
+use crate::certificates::{chain, check_key_strength, pem};
 use crate::dto::{Extension, Request};
 use crate::problem::Problem;
 
@@ -18,10 +18,10 @@ use crate::problem::Problem;
 #[serde(default)]
 pub(in crate::dto) struct Pem {
     /// TLS: the CA's certificates in PEM format; several during a key rotation.
-    #[schemars(length(max = AUTHORITY_KEYS_MAX), extend("x-verbatim" = true, "x-flag" = false))]
+    #[schemars(length(max = MAX_AUTHORITY_KEYS), extend("x-verbatim" = true, "x-flag" = false))]
     certificates: Vec<String>,
     /// TLS: certificate revocation lists in PEM format or as DER in base64, at most one per issuer.
-    #[schemars(length(max = AUTHORITY_KEYS_MAX), extend("x-verbatim" = true, "x-flag" = false))]
+    #[schemars(length(max = MAX_AUTHORITY_KEYS), extend("x-verbatim" = true, "x-flag" = false))]
     crls: Vec<String>,
 }
 
@@ -30,9 +30,9 @@ pub(in crate::dto) struct Output {
     #[serde(flatten)]
     pem: Pem,
     /// A summary of each certificate.
-    certificate_facts: Vec<CertificateSummary>,
+    certificate_summaries: Vec<CertificateSummary>,
     /// A summary of each CRL.
-    revocation_facts: Vec<CrlSummary>,
+    crl_summaries: Vec<CrlSummary>,
 }
 
 #[derive(Serialize, JsonSchema)]
@@ -67,7 +67,7 @@ impl Extension for Authority {
         }
         for (field, values) in [("certificates", &input.certificates), ("crls", &input.crls)] {
             if !values.is_empty() {
-                return Err(request.invalid(field, "is not for the kind `ssh-user`"));
+                return Err(request.invalid(field, "is not allowed for the kind `ssh-user`"));
             }
         }
         if authority.keys.is_empty() {
@@ -84,29 +84,31 @@ impl Extension for Authority {
     }
 
     fn output(&self) -> Output {
-        let certificate = |facts: &Facts| CertificateSummary {
-            subject: facts.subject.clone(),
-            fingerprint: hex::encode(facts.fingerprint),
-            not_after: facts.not_after,
+        let certificate = |metadata: &CertificateMetadata| CertificateSummary {
+            subject: metadata.subject.clone(),
+            fingerprint: hex::encode(metadata.fingerprint),
+            not_after: metadata.not_after,
         };
-        let crl = |facts: &RevocationFacts| CrlSummary {
-            issuer: facts.issuer.clone(),
-            number: facts.number.as_ref().map(hex::encode),
-            this_update: facts.this_update,
-            next_update: facts.next_update,
-            revoked: facts.serials.len(),
+        let crl = |metadata: &CrlMetadata| CrlSummary {
+            issuer: metadata.issuer.clone(),
+            number: metadata.number.as_ref().map(hex::encode),
+            this_update: metadata.this_update,
+            next_update: metadata.next_update,
+            revoked: metadata.serials.len(),
         };
         let (certificates, crls) = (self.certificates.iter(), self.crls.iter());
         Output {
-            certificate_facts: certificates
+            certificate_summaries: certificates
                 .clone()
-                .filter_map(Certificate::facts)
+                .filter_map(Certificate::metadata)
                 .map(certificate)
                 .collect(),
-            revocation_facts: crls.clone().filter_map(RevocationList::facts).map(crl).collect(),
+            crl_summaries: crls.clone().filter_map(RevocationList::metadata).map(crl).collect(),
             pem: Pem {
-                certificates: certificates.map(|one| pem::write("CERTIFICATE", one.der())).collect(),
-                crls: crls.map(|crl| pem::write("X509 CRL", crl.der())).collect(),
+                certificates: certificates
+                    .map(|certificate| pem::encode("CERTIFICATE", certificate.der()))
+                    .collect(),
+                crls: crls.map(|crl| pem::encode("X509 CRL", crl.der())).collect(),
             },
         }
     }
@@ -120,7 +122,7 @@ fn parse_certificates(
     let mut certificates = Vec::new();
     for (index, text) in texts.iter().enumerate() {
         let field = format!("certificates[{index}]");
-        for certificate in pem::certificates(text).map_err(|error| request.invalid(&field, error))? {
+        for certificate in pem::parse_certificates(text).map_err(|error| request.invalid(&field, error))? {
             if !current.is_some_and(|current| current.certificates.contains(&certificate)) {
                 check_ca(&certificate, &field, request)?;
             }
@@ -130,9 +132,9 @@ fn parse_certificates(
         }
     }
     let reason = match certificates.len() {
-        0 => "is empty; give the authority's certificate in PEM form".to_owned(),
-        1..=AUTHORITY_KEYS_MAX => return Ok(certificates),
-        count => format!("has {count} certificates, over the limit of {AUTHORITY_KEYS_MAX}"),
+        0 => "is empty; provide the CA certificate in PEM format".to_owned(),
+        1..=MAX_AUTHORITY_KEYS => return Ok(certificates),
+        count => format!("has {count} certificates, over the limit of {MAX_AUTHORITY_KEYS}"),
     };
     Err(request.invalid("certificates", reason))
 }
@@ -140,23 +142,24 @@ fn parse_certificates(
 /// Checks that a certificate is a CA's, has a strong key, and is valid now unless expired ones are accepted.
 fn check_ca(certificate: &Certificate, field: &str, request: &Request<'_>) -> Result<(), Problem> {
     let invalid = |reason: String| request.invalid(field, reason);
-    let facts = certificate
-        .facts()
+    let metadata = certificate
+        .metadata()
         .ok_or_else(|| invalid("cannot be read".to_owned()))?;
-    let subject = &facts.subject;
-    if !facts.is_ca {
+    let subject = &metadata.subject;
+    if !metadata.is_ca {
         return Err(invalid(format!(
-            "is not a CA certificate ({subject}): it may not sign others"
+            "is not a CA certificate ({subject}), so it cannot sign other certificates"
         )));
     }
     if let Some(now) = request.context.valid_at {
-        chain::in_force(facts, now).map_err(|error| invalid(format!("cannot be trusted: {subject} {error}")))?;
+        chain::check_validity(metadata, now)
+            .map_err(|error| invalid(format!("cannot be trusted: {subject} {error}")))?;
     }
-    if let kind @ KeyKind::Rsa(_) = KeyKind::of(&facts.spki) {
-        strong(kind).map_err(|error| invalid(format!("cannot be trusted: its key {error}")))?;
+    if let kind @ KeyKind::Rsa(_) = KeyKind::from_spki(&metadata.spki) {
+        check_key_strength(kind).map_err(|error| invalid(format!("cannot be trusted: its key {error}")))?;
     }
     // A certificate that rustls rejects would break every handshake of the service.
-    tls::takes_authority(certificate).map_err(|error| request.invalid(field, error))
+    tls::check_ca_certificate(certificate).map_err(|error| request.invalid(field, error))
 }
 
 fn parse_crls(
@@ -169,24 +172,25 @@ fn parse_crls(
     let mut crls: Vec<RevocationList> = Vec::new();
     for (index, text) in texts.iter().enumerate() {
         let field = format!("crls[{index}]");
-        let crl = pem::revocation_list(text).map_err(|error| request.invalid(&field, error))?;
+        let crl = pem::parse_crl(text).map_err(|error| request.invalid(&field, error))?;
         check_crl(&crl, &authority.certificates, current, fresh_at).map_err(|error| request.invalid(&field, error))?;
-        let mut earlier = crls.iter().filter_map(RevocationList::facts);
-        if let Some(facts) = crl
-            .facts()
-            .filter(|facts| earlier.any(|other| other.issuer_der == facts.issuer_der))
+        let mut earlier = crls.iter().filter_map(RevocationList::metadata);
+        if let Some(metadata) = crl
+            .metadata()
+            .filter(|metadata| earlier.any(|other| other.issuer_der == metadata.issuer_der))
         {
             let reason = format!(
-                "has two lists of {}; give only the newest, or use one authority per key if each key has its own list",
-                facts.issuer
+                "has two CRLs from {}; provide only the newest, or use one authority per key if each key has \
+                     its own CRL",
+                metadata.issuer
             );
             return Err(request.invalid("crls", reason));
         }
         crls.push(crl);
     }
     let bytes: usize = crls.iter().map(|crl| crl.der().len()).sum();
-    if bytes > REVOCATIONS_BYTES_MAX {
-        let reason = format!("has {bytes} bytes in all, over the limit of {REVOCATIONS_BYTES_MAX}");
+    if bytes > MAX_TOTAL_CRL_BYTES {
+        let reason = format!("has {bytes} bytes in total, over the limit of {MAX_TOTAL_CRL_BYTES}");
         return Err(request.invalid("crls", reason));
     }
     Ok(crls)
@@ -198,12 +202,12 @@ fn parse_crls(
 pub enum CrlError {
     #[error("cannot be read")]
     Unreadable,
-    #[error("is of {issuer}, which is none of the authority's certificates")]
+    #[error("was issued by {issuer}, which is not one of the authority's certificates")]
     UnknownIssuer { issuer: String },
     #[error("is not signed by {issuer}, which it names as its issuer")]
     BadSignature { issuer: String },
     #[error(
-        "is older than the current one (issued at {}, the current one at {}); it would take revocations back",
+        "is older than the current one (issued at {}, the current one at {}); it would undo revocations",
         issued.to_rfc3339(),
         current.to_rfc3339()
     )]
@@ -222,31 +226,34 @@ pub fn check_crl(
     current: Option<&Authority>,
     fresh_at: Option<UnixMillis>,
 ) -> Result<(), CrlError> {
-    let facts = crl.facts().ok_or(CrlError::Unreadable)?;
-    let issuer = facts.issuer.clone();
-    let signers = certificates.iter().filter_map(Certificate::facts);
+    let metadata = crl.metadata().ok_or(CrlError::Unreadable)?;
+    let issuer = metadata.issuer.clone();
+    let signers = certificates.iter().filter_map(Certificate::metadata);
     let mut signers = signers
-        .filter(|signer| signer.subject_der == facts.issuer_der)
+        .filter(|signer| signer.subject_der == metadata.issuer_der)
         .peekable();
     if signers.peek().is_none() {
         return Err(CrlError::UnknownIssuer { issuer });
     }
-    if !signers.any(|signer| is_signed_by(crl.der(), &signer.spki).is_ok()) {
+    if !signers.any(|signer| verify_signature(crl.der(), &signer.spki).is_ok()) {
         return Err(CrlError::BadSignature { issuer });
     }
     let stored = current.map_or(&[][..], |current| &current.crls);
     if stored.contains(crl) {
         return Ok(());
     }
-    let mut stored = stored.iter().filter_map(RevocationList::facts);
-    if let Some(stored) = stored.find(|stored| stored.issuer_der == facts.issuer_der)
-        && stored.is_newer_than(facts)
+    let mut stored = stored.iter().filter_map(RevocationList::metadata);
+    if let Some(stored) = stored.find(|stored| stored.issuer_der == metadata.issuer_der)
+        && stored.is_newer_than(metadata)
     {
-        let (issued, current) = (facts.this_update, stored.this_update);
+        let (issued, current) = (metadata.this_update, stored.this_update);
         return Err(CrlError::Older { issued, current });
     }
-    if let Some(due) = facts.next_update.filter(|due| fresh_at.is_some_and(|now| *due < now)) {
+    if let Some(due) = metadata
+        .next_update
+        .filter(|due| fresh_at.is_some_and(|now| *due < now))
+    {
         return Err(CrlError::Stale { due });
     }
-    tls::takes_list(certificates, crl).map_err(|error| CrlError::Unusable(error.into()))
+    tls::check_crl(certificates, crl).map_err(|error| CrlError::Unusable(error.into()))
 }

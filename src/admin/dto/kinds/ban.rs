@@ -6,7 +6,7 @@ use argosy_model::catalog::{Ban, BanTarget};
 
 use crate::dto::{CustomFilter, Export, Extension, NoFields, Request};
 use crate::problem::Problem;
-use crate::request::list_query::Takes;
+use crate::request::list_query::FilterType;
 
 impl Extension for Ban {
     type Input = NoFields;
@@ -14,7 +14,7 @@ impl Extension for Ban {
     const QUICK: bool = true;
     const FILTERS: &'static [CustomFilter<Self>] = &[(
         "address",
-        Takes::Text,
+        FilterType::Text,
         |ban, address| matches!((&ban.target, address.parse::<IpAddr>()), (BanTarget::Network(net), Ok(ip)) if net.contains(&ip)),
     )];
 

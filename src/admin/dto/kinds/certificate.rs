@@ -8,9 +8,10 @@
 //! ```
 //!
 //! After `request`, responses contain the `csr`. Once a CA has signed it, `{"chain": "PEM"}` alone completes the
-//! certificate; services present the previous one until then. A chain alone can also renew the current key's.
+//! certificate; services present the previous one until then. A chain alone can also renew the certificate for the
+//! current key.
 
-use argosy_model::catalog::{Certificate, CertificateKey, Issued, Requested};
+use argosy_model::catalog::{Certificate, CertificateKey, IssuedCertificate, SigningRequest};
 use argosy_model::clock::UnixMillis;
 use argosy_model::x509::{self, KeyKind};
 use base64::Engine;
@@ -19,13 +20,13 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
-use crate::certificates::issue::{self, NewKey, Wanted};
-use crate::certificates::limits::{PKCS12_TEXT_BYTES_MAX, SELF_SIGNED_DAYS, SELF_SIGNED_DAYS_MAX};
-use crate::certificates::{self, Pair, chain, pem, pkcs12};
+use crate::certificates::issue::{self, CertificateSubject, GeneratedKey};
+use crate::certificates::limits::{DEFAULT_SELF_SIGNED_DAYS, MAX_PKCS12_BASE64_BYTES, MAX_SELF_SIGNED_DAYS};
+use crate::certificates::{self, TlsKeyPair, chain, pem, pkcs12};
 use crate::dto::credentials::{Plaintext, internal};
 use crate::dto::{Credential, CustomFilter, Export, Extension, Request};
 use crate::problem::Problem;
-use crate::request::list_query::Takes;
+use crate::request::list_query::FilterType;
 
 #[derive(Default, Deserialize, JsonSchema)]
 #[serde(default)]
@@ -36,7 +37,7 @@ pub(in crate::dto) struct Input {
     /// The private key in PEM format.
     private: Option<Plaintext>,
     /// A PKCS#12 file in base64.
-    #[schemars(length(max = PKCS12_TEXT_BYTES_MAX))]
+    #[schemars(length(max = MAX_PKCS12_BASE64_BYTES))]
     pkcs12: Option<Plaintext>,
     /// The password of the PKCS#12 file.
     pkcs12_password: Option<Plaintext>,
@@ -47,15 +48,15 @@ pub(in crate::dto) struct Input {
     self_signed: Option<SelfSigned>,
     /// Generate a key and a certificate signing request.
     #[schemars(extend("writeOnly" = true))]
-    request: Option<Wanted>,
+    request: Option<CertificateSubject>,
 }
 
 #[derive(Deserialize, JsonSchema)]
 struct SelfSigned {
     #[serde(flatten)]
-    subject: Wanted,
+    subject: CertificateSubject,
     /// Days of validity. The default is 365.
-    #[schemars(range(min = 1, max = SELF_SIGNED_DAYS_MAX))]
+    #[schemars(range(min = 1, max = MAX_SELF_SIGNED_DAYS))]
     days: Option<u32>,
 }
 
@@ -84,12 +85,14 @@ impl Extension for Certificate {
     type Input = Input;
     type Output = Output;
     const FILTERS: &'static [CustomFilter<Self>] = &[
-        ("issued", Takes::Flag, |certificate, issued| {
+        ("issued", FilterType::Bool, |certificate, issued| {
             certificate.issued.is_some() == (issued == "true")
         }),
-        ("dns", Takes::Text, |certificate, name| {
+        ("dns", FilterType::Text, |certificate, name| {
             let name = format!("dns:{}", name.to_ascii_lowercase());
-            certificate.facts().is_some_and(|facts| facts.names.contains(&name))
+            certificate
+                .metadata()
+                .is_some_and(|metadata| metadata.names.contains(&name))
         }),
     ];
 
@@ -101,13 +104,13 @@ impl Extension for Certificate {
             .get(&request.key.name)
             .map(|object| &object.spec);
         let issued = current.and_then(|current| current.issued.as_ref());
-        let chain = input.chain.as_deref().map(pem::certificates).transpose();
+        let chain = input.chain.as_deref().map(pem::parse_certificates).transpose();
         let mut chain = chain.map_err(|error| request.invalid("chain", error))?;
         if input.private.is_none() && chain.as_ref() == issued.map(|issued| &issued.chain) {
             // The chain from a response, sent back unchanged.
             chain = None;
         }
-        let private = input.private.map(|text| certificates::import_private(&text.0));
+        let private = input.private.map(|text| certificates::import_private_key(&text.0));
         let private = private.transpose().map_err(|error| request.invalid("private", error))?;
         let forms = [
             ("chain", chain.is_some() || private.is_some()),
@@ -115,7 +118,7 @@ impl Extension for Certificate {
             ("self_signed", input.self_signed.is_some()),
             ("request", input.request.is_some()),
         ];
-        match forms.iter().filter(|(_, given)| *given).collect::<Vec<_>>()[..] {
+        match forms.iter().filter(|(_, is_present)| *is_present).collect::<Vec<_>>()[..] {
             [] => {}
             [_] => context.count_expensive()?,
             [_, (second, _), ..] => {
@@ -135,16 +138,16 @@ impl Extension for Certificate {
         }
         if let Some(SelfSigned { subject, days }) = input.self_signed {
             let (key, pair) = generate_key(&subject, "self_signed", algorithm, current, request)?;
-            let leaf = key.self_signed(&subject, days.unwrap_or(SELF_SIGNED_DAYS), context.now);
+            let leaf = key.self_signed(&subject, days.unwrap_or(DEFAULT_SELF_SIGNED_DAYS), context.now);
             let leaf = leaf.map_err(|error| request.invalid("self_signed", error))?;
             return with_new_key(vec![leaf], &pair, "self_signed", request);
         }
-        request.kept = private.is_none();
+        request.uses_current = private.is_none();
         if let Some(subject) = input.request {
             let (key, pair) = generate_key(&subject, "request", algorithm, current, request)?;
-            let requested = Requested {
+            let requested = SigningRequest {
                 request: key
-                    .request(&subject)
+                    .signing_request(&subject)
                     .map_err(|error| request.invalid("request", error))?,
                 key: seal(&pair, request)?,
             };
@@ -159,7 +162,7 @@ impl Extension for Certificate {
             (Some(chain), None) => with_stored_key(chain, current, request),
             (None, Some(pair)) => match issued {
                 Some(issued) => with_new_key(issued.chain.clone(), &pair, "private", request),
-                None => Err(request.invalid("private", "needs its certificates; give them as `chain`")),
+                None => Err(request.invalid("private", "requires a certificate chain; provide it as `chain`")),
             },
             (None, None) => current.cloned().ok_or_else(|| {
                 let reason = "is empty: give `chain` and `private`, `pkcs12`, `self_signed` or `request`";
@@ -169,49 +172,53 @@ impl Extension for Certificate {
     }
 
     fn output(&self) -> Output {
-        let (issued, requested, facts) = (self.issued.as_ref(), self.requested.as_ref(), self.facts());
+        let (issued, requested, metadata) = (self.issued.as_ref(), self.requested.as_ref(), self.metadata());
         let key = issued
             .map(|issued| &issued.key)
             .or(requested.map(|requested| &requested.key));
         Output {
             issued: issued.is_some(),
-            chain: issued.map(|issued| pem::write_chain(&issued.chain)),
-            csr: requested.map(|requested| pem::write("CERTIFICATE REQUEST", &requested.request)),
-            algorithm: key.map(|key| KeyKind::of(&key.public).word()),
-            subject: facts.map(|facts| facts.subject.clone()),
-            issuer: facts.map(|facts| facts.issuer.clone()),
-            serial: facts.map(|facts| hex::encode(&facts.serial)),
-            names: facts.map(|facts| facts.names.clone()).unwrap_or_default(),
-            not_before: facts.map(|facts| facts.not_before),
+            chain: issued.map(|issued| pem::encode_chain(&issued.chain)),
+            csr: requested.map(|requested| pem::encode("CERTIFICATE REQUEST", &requested.request)),
+            algorithm: key.map(|key| KeyKind::from_spki(&key.public).name()),
+            subject: metadata.map(|metadata| metadata.subject.clone()),
+            issuer: metadata.map(|metadata| metadata.issuer.clone()),
+            serial: metadata.map(|metadata| hex::encode(&metadata.serial)),
+            names: metadata.map(|metadata| metadata.names.clone()).unwrap_or_default(),
+            not_before: metadata.map(|metadata| metadata.not_before),
             not_after: self.not_after(),
-            fingerprint: facts.map(|facts| hex::encode(facts.fingerprint)),
+            fingerprint: metadata.map(|metadata| hex::encode(metadata.fingerprint)),
         }
     }
 
     fn export(&self, export: &mut Export) {
         if self.issued.is_none() {
-            return export.omit_object("it has not been signed yet, and the key of its request is never shown");
+            return export
+                .omit_object("it has not been signed yet, and the key of its signing request is never exported");
         }
-        let note = "its private key, which is never shown: before this is applied elsewhere, import the certificate \
-                    there with its key (argosy certificate import)";
+        let note = "its private key, which is never exported; before applying this to another cluster, import the \
+             certificate there with its key (argosy certificate import)";
         export.omitted.push(note.to_owned());
     }
 
     fn credentials(&self) -> Option<Vec<Credential<'_>>> {
         let issued = self.issued.as_ref().map(|issued| &*issued.key.public);
         let requested = self.requested.as_ref().map(|requested| &*requested.key.public);
-        Some(vec![("private", issued), ("private of the request", requested)])
+        Some(vec![
+            ("private", issued),
+            ("private key of the signing request", requested),
+        ])
     }
 }
 
 /// Checks the subject in the field `field`, and generates a key for it.
 fn generate_key(
-    subject: &Wanted,
+    subject: &CertificateSubject,
     field: &str,
     algorithm: Option<&str>,
     current: Option<&Certificate>,
     request: &Request<'_>,
-) -> Result<(NewKey, Pair), Problem> {
+) -> Result<(GeneratedKey, TlsKeyPair), Problem> {
     let is_name = |name: &String| {
         name.bytes()
             .all(|byte| byte.is_ascii_alphanumeric() || b".-*:_".contains(&byte))
@@ -238,7 +245,7 @@ fn generate_key(
 /// Builds a certificate from a chain and its key, which came from the field `field`.
 fn with_new_key(
     chain: Vec<x509::Certificate>,
-    pair: &Pair,
+    pair: &TlsKeyPair,
     field: &str,
     request: &Request<'_>,
 ) -> Result<Certificate, Problem> {
@@ -246,7 +253,7 @@ fn with_new_key(
     chain::check(&chain, &pair.public, now).map_err(|error| request.invalid(field, error))?;
     let key = seal(pair, request)?;
     Ok(Certificate {
-        issued: Some(Issued { chain, key }),
+        issued: Some(IssuedCertificate { chain, key }),
         requested: None,
         created_at: now,
     })
@@ -260,30 +267,30 @@ fn with_stored_key(
 ) -> Result<Certificate, Problem> {
     let no_key = || {
         let reason = format!(
-            "has no key here, and an export never contains one; give its key as `private`, or import both first \
-             (argosy certificate import {} --chain FILE --private FILE)",
+            "has no key on this cluster, and an export never contains one; provide the key as `private`, or \
+                 import both first (argosy certificate import {} --chain FILE --private FILE)",
             request.key.name
         );
         request.invalid("chain", reason)
     };
     let mut certificate = current.cloned().ok_or_else(no_key)?;
-    let leaf_key = chain.first().and_then(|leaf| leaf.facts()).map(|leaf| &leaf.spki);
+    let leaf_key = chain.first().and_then(|leaf| leaf.metadata()).map(|leaf| &leaf.spki);
     let is_first = certificate.issued.is_none();
-    let answered = certificate
+    let fulfilled = certificate
         .requested
         .take_if(|requested| is_first || leaf_key == Some(&requested.key.public));
-    let (key, hint) = match (answered, certificate.issued.take()) {
+    let (key, hint) = match (fulfilled, certificate.issued.take()) {
         (Some(requested), _) => (requested.key, " (the key is that of the request)"),
-        (None, Some(issued)) => (issued.key, "; to keep the certificate that is here, leave this one out"),
+        (None, Some(issued)) => (issued.key, "; to keep the existing certificate, omit this one"),
         (None, None) => return Err(no_key()),
     };
     chain::check(&chain, &key.public, request.context.now)
         .map_err(|error| request.invalid("chain", format!("{error}{hint}")))?;
-    certificate.issued = Some(Issued { chain, key });
+    certificate.issued = Some(IssuedCertificate { chain, key });
     Ok(certificate)
 }
 
-fn seal(pair: &Pair, request: &Request<'_>) -> Result<CertificateKey, Problem> {
+fn seal(pair: &TlsKeyPair, request: &Request<'_>) -> Result<CertificateKey, Problem> {
     Ok(CertificateKey {
         public: pair.public.clone(),
         private: request.context.seal(request.key, &pair.private)?,

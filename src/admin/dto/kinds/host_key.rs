@@ -37,16 +37,16 @@ impl Extension for HostKey {
     fn build(input: Input, request: &mut Request<'_>) -> Result<Self, Problem> {
         let context = request.context;
         let current = context.view.host_keys.get(&request.key.name).map(|object| &object.spec);
-        let algorithm = HostKeyAlgorithm::from_word(input.algorithm.as_deref().unwrap_or("ed25519"));
+        let algorithm = HostKeyAlgorithm::from_name(input.algorithm.as_deref().unwrap_or("ed25519"));
         let is_unchanged = |current: &&Self| match &input.algorithm {
             _ if input.private.is_some() => false,
             Some(name) if *name != current.algorithm => {
-                algorithm.is_some() && algorithm == HostKeyAlgorithm::from_word(&current.algorithm)
+                algorithm.is_some() && algorithm == HostKeyAlgorithm::from_name(&current.algorithm)
             }
             _ => true,
         };
         let mut key = if let Some(current) = current.filter(is_unchanged) {
-            request.kept = true;
+            request.uses_current = true;
             current.clone()
         } else {
             context.count_expensive()?;
@@ -54,7 +54,7 @@ impl Extension for HostKey {
                 (Some(pem), _) => crypto::import_host_key(&pem.0).map_err(|error| request.invalid("private", error))?,
                 (None, Some(algorithm)) => crypto::generate_host_key(algorithm).map_err(internal)?,
                 (None, None) => {
-                    let known = HostKeyAlgorithm::WORDS.join("`, `");
+                    let known = HostKeyAlgorithm::NAMES.join("`, `");
                     return Err(request.invalid("algorithm", format!("must be one of `{known}`")));
                 }
             };
@@ -68,7 +68,7 @@ impl Extension for HostKey {
             }
         };
         match input.certificate {
-            Update::Keep => request.kept |= key.certificate.is_some(),
+            Update::Keep => request.uses_current |= key.certificate.is_some(),
             Update::Clear => key.certificate = None,
             // The current certificate is accepted again even if it has expired.
             Update::Set(line) if key.certificate.as_ref() == Some(&line) => {}
@@ -97,7 +97,7 @@ impl Extension for HostKey {
             let note = "certificate: it is valid only for this key pair; sign the new one";
             export.omitted.push(note.to_owned());
         }
-        if HostKeyAlgorithm::from_word(&self.algorithm).is_none() {
+        if HostKeyAlgorithm::from_name(&self.algorithm).is_none() {
             export.remove("algorithm");
         }
     }

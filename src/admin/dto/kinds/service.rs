@@ -18,7 +18,7 @@ impl Extension for Service {
         let stored = &request.context.view.certificates;
         let issued = service.tls.certificates.iter();
         let issued = issued.filter_map(|name| stored.get(name.name())?.spec.issued.as_ref());
-        let keys: Vec<_> = issued.map(|issued| KeyKind::of(&issued.key.public)).collect();
+        let keys: Vec<_> = issued.map(|issued| KeyKind::from_spki(&issued.key.public)).collect();
         argosy_net::tls::algorithms::provider(&service.tls, &keys)
             .map_err(|error| request.invalid(&format!("tls.{}", error.field), error.reason))?;
         Ok(service)

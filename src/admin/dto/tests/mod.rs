@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use super::*;
 use crate::crypto::{HostKeyAlgorithm, generate_host_key};
-use crate::testing::Node;
+use crate::testing::TestNode;
 
 fn key(kind: Kind, name: &str) -> ObjectKey {
     ObjectKey {
@@ -17,7 +17,7 @@ fn key(kind: Kind, name: &str) -> ObjectKey {
     }
 }
 
-fn build_one(node: &Node, kind: Kind, name: &str, spec: Value) -> Result<Built, Problem> {
+fn build_one(node: &TestNode, kind: Kind, name: &str, spec: Value) -> Result<ParsedSpec, Problem> {
     let view = node.cluster.view();
     let context = ParseContext::new(&view, &*node.cluster, UnixMillis(0));
     build(&key(kind, name), spec, "spec", &context)
@@ -28,9 +28,9 @@ fn public_key() -> String {
 }
 
 #[test]
-fn a_secret_that_is_left_out_is_expected_to_be_as_it_is_also_where_there_is_none() {
-    let node = Node::new();
-    for (kind, spec, kept) in [
+fn omitted_secret_depends_on_current_object() {
+    let node = TestNode::new();
+    for (kind, spec, uses_current) in [
         (Kind::Account, json!({}), true),
         (Kind::Account, json!({ "password": null }), true),
         (Kind::Account, json!({ "password": null, "tokens": [] }), false),
@@ -38,13 +38,13 @@ fn a_secret_that_is_left_out_is_expected_to_be_as_it_is_also_where_there_is_none
         (Kind::Administrator, json!({ "role": "owner", "password": null }), false),
     ] {
         let built = build_one(&node, kind, "a", spec.clone()).unwrap();
-        assert_eq!(built.kept, kept, "{spec}");
+        assert_eq!(built.uses_current, uses_current, "{spec}");
     }
 }
 
 #[test]
-fn what_comes_in_goes_out_and_can_come_in_again() {
-    let node = Node::new();
+fn specs_round_trip() {
+    let node = TestNode::new();
     let key_line = public_key();
     let rows = [
         (Kind::Account, "a", json!({})),
@@ -130,10 +130,10 @@ fn what_comes_in_goes_out_and_can_come_in_again() {
     ];
     for (kind, name, spec) in rows {
         let built = build_one(&node, kind, name, spec.clone()).unwrap();
-        let shown = show_spec(&built.spec);
-        contains(&shown, &spec, kind.as_str());
-        let again = build_one(&node, kind, name, shown.clone()).unwrap();
-        assert_eq!(show_spec(&again.spec), shown, "{kind}");
+        let output = output_json(&built.spec);
+        assert_contains(&output, &spec, kind.as_str());
+        let rebuilt = build_one(&node, kind, name, output.clone()).unwrap();
+        assert_eq!(output_json(&rebuilt.spec), output, "{kind}");
         let exported = export(&built.spec, false).spec.unwrap();
         assert_eq!(
             build_one(&node, kind, name, exported).unwrap().spec,
@@ -143,42 +143,46 @@ fn what_comes_in_goes_out_and_can_come_in_again() {
     }
 }
 
-fn show_spec(spec: &Spec) -> Value {
+fn output_json(spec: &Spec) -> Value {
     spec_to_json(spec)
 }
 
-/// Whether `shown` says everything that `given` says.
-fn contains(shown: &Value, given: &Value, at: &str) {
-    match (shown, given) {
-        (Value::Object(shown), Value::Object(given)) => {
-            for (name, given) in given {
-                contains(shown.get(name).unwrap_or(&Value::Null), given, &format!("{at}.{name}"));
+/// Asserts that `output` contains every value in `input`.
+fn assert_contains(output: &Value, input: &Value, path: &str) {
+    match (output, input) {
+        (Value::Object(output), Value::Object(input)) => {
+            for (name, input) in input {
+                assert_contains(
+                    output.get(name).unwrap_or(&Value::Null),
+                    input,
+                    &format!("{path}.{name}"),
+                );
             }
         }
-        (Value::Array(shown), Value::Array(given)) => {
-            assert_eq!(shown.len(), given.len(), "{at}");
-            for (shown, given) in shown.iter().zip(given) {
-                contains(shown, given, at);
+        (Value::Array(output), Value::Array(input)) => {
+            assert_eq!(output.len(), input.len(), "{path}");
+            for (output, input) in output.iter().zip(input) {
+                assert_contains(output, input, path);
             }
         }
-        _ => assert_eq!(shown, given, "{at}"),
+        _ => assert_eq!(output, input, "{path}"),
     }
 }
 
 #[test]
-fn what_is_bad_is_refused_with_the_field_and_a_reason() {
-    let node = Node::new();
-    let check = |kind: Kind, spec: Value, field: &str, word: &str| {
+fn invalid_spec_reports_field_and_reason() {
+    let node = TestNode::new();
+    let check = |kind: Kind, spec: Value, field: &str, fragment: &str| {
         let Err(problem) = build_one(&node, kind, "cluster", spec.clone()) else {
-            panic!("{} {spec} was taken", kind.as_str());
+            panic!("{} {spec} was accepted", kind.as_str());
         };
         assert_eq!(problem.kind.status().as_u16(), 422, "{spec}");
         assert_eq!(problem.fields["field"], field, "{spec}: {}", problem.detail);
-        assert!(problem.detail.contains(word), "{spec}: {}", problem.detail);
+        assert!(problem.detail.contains(fragment), "{spec}: {}", problem.detail);
         assert!(!problem.detail.contains("planted"), "{}", problem.detail);
     };
     let line = public_key();
-    let account = |spec: Value, field: &str, word: &str| check(Kind::Account, spec, field, word);
+    let account = |spec: Value, field: &str, fragment: &str| check(Kind::Account, spec, field, fragment);
     account(json!([]), "spec", "must be an object, not a list");
     account(json!({ "shell": "/bin/sh" }), "spec.shell", "not a known field");
     account(json!({ "enabled": "yes" }), "spec.enabled", "boolean");
@@ -187,7 +191,7 @@ fn what_is_bad_is_refused_with_the_field_and_a_reason() {
     account(
         json!({ "password": "planted" }),
         "spec.password",
-        "has 7 characters, at least 8 are needed",
+        "has 7 characters, but at least 8 are required",
     );
     account(
         json!({ "password": "p".repeat(1025) }),
@@ -209,7 +213,7 @@ fn what_is_bad_is_refused_with_the_field_and_a_reason() {
     account(
         json!({ "keys": ["ssh-ed25519 planted"] }),
         "spec.keys[0].key",
-        "could not be read",
+        "failed to parse the key",
     );
     account(
         json!({ "keys": [{ "key": 7 }] }),
@@ -301,12 +305,12 @@ fn what_is_bad_is_refused_with_the_field_and_a_reason() {
     account(
         json!({ "allowed_networks": ["10.0.0.0/33"] }),
         "spec.allowed_networks[0]",
-        "neither a network",
+        "an IP address or a network",
     );
     account(
         json!({ "allowed_networks": ["10.0.0.1/8"] }),
         "spec.allowed_networks[0]",
-        "10.0.0.0/8 may be meant",
+        "did you mean 10.0.0.0/8?",
     );
     account(
         json!({ "allowed_networks": [8] }),
@@ -324,7 +328,7 @@ fn what_is_bad_is_refused_with_the_field_and_a_reason() {
         Kind::ApiToken,
         json!({ "administrator": "a/b" }),
         "spec.administrator",
-        "separates",
+        "separator",
     );
     check(
         Kind::ApiToken,
@@ -333,7 +337,7 @@ fn what_is_bad_is_refused_with_the_field_and_a_reason() {
         "not a known field",
     );
 
-    let service = |spec: Value, field: &str, word: &str| check(Kind::Service, spec, field, word);
+    let service = |spec: Value, field: &str, fragment: &str| check(Kind::Service, spec, field, fragment);
     service(json!({ "host_keys": ["k"] }), "spec.port", "is missing");
     service(json!({ "port": 0, "host_keys": ["k"] }), "spec.port", "from 1 to 65535");
     service(
@@ -375,7 +379,7 @@ fn what_is_bad_is_refused_with_the_field_and_a_reason() {
     service(
         json!({ "port": 22, "host_keys": ["k"], "nodes": { "a/b": {} } }),
         "spec.nodes",
-        "separates",
+        "separator",
     );
     service(
         json!({ "port": 22, "host_keys": ["k"], "nodes": { "a": { "x": 1 } } }),
@@ -402,10 +406,10 @@ fn what_is_bad_is_refused_with_the_field_and_a_reason() {
         "must be a string",
     );
 
-    let storage = |root: &str, word: &str| check(Kind::Storage, json!({ "root": root }), "spec.root", word);
+    let storage = |root: &str, fragment: &str| check(Kind::Storage, json!({ "root": root }), "spec.root", fragment);
     storage("srv/files", "absolute");
     storage("/srv/../etc", "`..`");
-    storage("/", "whole machine");
+    storage("/", "entire file system");
     storage("/srv\n", "control");
     storage(&format!("/{}", "x".repeat(5000)), "limit");
     check(Kind::Storage, json!({}), "spec.root", "is missing");
@@ -439,38 +443,43 @@ fn what_is_bad_is_refused_with_the_field_and_a_reason() {
 }
 
 #[test]
-fn settings_have_one_name() {
-    let problem = build_one(&Node::new(), Kind::Settings, "other", json!({}))
+fn settings_must_be_named_cluster() {
+    let problem = build_one(&TestNode::new(), Kind::Settings, "other", json!({}))
         .err()
         .unwrap();
     assert!(problem.detail.contains("must be `cluster`"), "{}", problem.detail);
 }
 
 #[test]
-fn too_many_passwords_in_one_change_are_refused_before_they_cost_anything() {
-    let node = Node::new();
+fn rejects_too_many_passwords_before_hashing() {
+    let node = TestNode::new();
     let view = node.cluster.view();
     let context = ParseContext::new(&view, &*node.cluster, UnixMillis(0));
-    context.hashes.set(limits::HASHES_MAX);
+    context.hashes.set(limits::MAX_HASHES_PER_CHANGE);
     let spec = json!({ "password": "long enough" });
     let problem = build(&key(Kind::Account, "a"), spec, "spec", &context).err().unwrap();
     assert_eq!(problem.kind, ProblemKind::TooLarge);
 }
 
 #[test]
-fn a_key_line_brings_its_comment_and_a_short_form() {
+fn key_line_yields_comment_and_fingerprint() {
     let line = public_key();
     let spec = json!({ "keys": [format!("{line} alice@laptop")] });
-    let built = build_one(&Node::new(), Kind::Account, "a", spec).unwrap();
-    let shown = show_spec(&built.spec);
-    assert_eq!(shown["keys"][0]["comment"], "alice@laptop");
-    assert_eq!(shown["keys"][0]["key"], line.as_str());
-    assert!(shown["keys"][0]["fingerprint"].as_str().unwrap().starts_with("SHA256:"));
+    let built = build_one(&TestNode::new(), Kind::Account, "a", spec).unwrap();
+    let output = output_json(&built.spec);
+    assert_eq!(output["keys"][0]["comment"], "alice@laptop");
+    assert_eq!(output["keys"][0]["key"], line.as_str());
+    assert!(
+        output["keys"][0]["fingerprint"]
+            .as_str()
+            .unwrap()
+            .starts_with("SHA256:")
+    );
 }
 
 #[test]
-fn responses_have_the_fields_of_the_output_schema() {
-    let node = Node::new();
+fn responses_match_output_schema() {
+    let node = TestNode::new();
     for (kind, sample) in [
         (Kind::Account, json!({})),
         (Kind::Administrator, json!({ "role": "owner" })),
@@ -488,16 +497,16 @@ fn responses_have_the_fields_of_the_output_schema() {
         (Kind::Settings, json!({})),
         (Kind::Storage, json!({ "root": "/srv" })),
     ] {
-        let shown = show_spec(&build_one(&node, kind, "cluster", sample).unwrap().spec);
+        let output = output_json(&build_one(&node, kind, "cluster", sample).unwrap().spec);
         // A ban has either a network or an account.
         let described = properties(output_schema(kind)).filter(|(name, _)| *name != "network");
         let described: Vec<_> = described.map(|(name, _)| name).collect();
         assert_eq!(
-            shown.as_object().unwrap().keys().collect::<Vec<_>>(),
+            output.as_object().unwrap().keys().collect::<Vec<_>>(),
             described,
             "{kind}"
         );
-        assert!(!shown.to_string().contains(Secret::MARKER), "{shown}");
+        assert!(!output.to_string().contains(Secret::MARKER), "{output}");
     }
 }
 
@@ -516,8 +525,8 @@ fn every_declared_default_is_valid_input() {
 }
 
 #[test]
-fn an_export_omits_defaults_including_those_that_depend_on_other_fields() {
-    let node = Node::new();
+fn export_omits_static_and_derived_defaults() {
+    let node = TestNode::new();
     for (kind, minimal) in [
         (Kind::Account, json!({})),
         (
@@ -539,15 +548,15 @@ fn an_export_omits_defaults_including_those_that_depend_on_other_fields() {
 }
 
 #[test]
-fn a_storage_root_is_normalized() {
+fn normalizes_storage_root() {
     for root in ["/srv/files", "/srv/files//", "//srv///files"] {
-        let built = build_one(&Node::new(), Kind::Storage, "s", json!({ "root": root })).unwrap();
-        assert_eq!(show_spec(&built.spec)["root"], "/srv/files", "{root}");
+        let built = build_one(&TestNode::new(), Kind::Storage, "s", json!({ "root": root })).unwrap();
+        assert_eq!(output_json(&built.spec)["root"], "/srv/files", "{root}");
     }
 }
 
 #[test]
-fn crls_are_fetched_only_over_http_and_https() {
+fn crl_url_must_be_http_or_https() {
     let check = |url: &str| {
         let mut spec = json!({ "revocation_source": { "url": url } });
         validate::check(input_schema(Kind::Authority), &mut spec, "spec")

@@ -4,7 +4,7 @@ use argosy_model::catalog::Account;
 use serde_json::{Value, json};
 
 use super::*;
-use crate::testing::Node;
+use crate::testing::TestNode;
 
 fn key(name: &str) -> ObjectKey {
     ObjectKey {
@@ -14,8 +14,8 @@ fn key(name: &str) -> ObjectKey {
 }
 
 #[test]
-fn a_password_of_an_account_keeps_the_rules_and_a_refusal_names_all_that_it_breaks() {
-    let node = Node::new();
+fn enforces_password_policy_and_lists_all_violations() {
+    let node = TestNode::new();
     let build_in = |view: &View, spec: Value| {
         let context = ParseContext::new(view, &*node.cluster, UnixMillis(5));
         build(&key("alice"), spec, "spec", &context).map(|built| built.spec)
@@ -25,11 +25,11 @@ fn a_password_of_an_account_keeps_the_rules_and_a_refusal_names_all_that_it_brea
         match spec {
             Spec::Account(spec) => {
                 view.accounts
-                    .insert(Name::parse(name).unwrap(), Arc::new(object_of(name, spec)));
+                    .insert(Name::parse(name).unwrap(), Arc::new(new_object(name, spec)));
             }
             Spec::Settings(spec) => {
                 view.settings
-                    .insert(Name::parse(name).unwrap(), Arc::new(object_of(name, spec)));
+                    .insert(Name::parse(name).unwrap(), Arc::new(new_object(name, spec)));
             }
             other => panic!("{other:?}"),
         }
@@ -38,11 +38,11 @@ fn a_password_of_an_account_keeps_the_rules_and_a_refusal_names_all_that_it_brea
     let settings = json!({"passwords": {"min_length": 12, "min_entropy": 40, "history_count": 1}});
     let settings = Kind::Settings.deserialize_spec(settings).unwrap();
     let mut view = object("cluster", settings);
-    let refused = build_in(&view, json!({"password": "password1"})).unwrap_err();
+    let rejected = build_in(&view, json!({"password": "password1"})).unwrap_err();
     for word in ["9 characters", "at least 12", "bits of entropy", "at least 40"] {
-        assert!(refused.detail.contains(word), "{word}: {}", refused.detail);
+        assert!(rejected.detail.contains(word), "{word}: {}", rejected.detail);
     }
-    assert!(!refused.detail.contains("password1"), "{}", refused.detail);
+    assert!(!rejected.detail.contains("password1"), "{}", rejected.detail);
 
     let mut set = |password: &str, must_change: bool| -> Result<Account, Problem> {
         let built = build_in(
@@ -56,18 +56,18 @@ fn a_password_of_an_account_keeps_the_rules_and_a_refusal_names_all_that_it_brea
     let first = set("a first long phrase", true).unwrap();
     assert_eq!(first.password_state.changed_at, Some(UnixMillis(5)));
     assert!(first.password_state.must_change && first.password_state.former.is_empty());
-    // The same document again changes nothing.
+    // Applying the same document again changes nothing.
     assert_eq!(set("a first long phrase", true).unwrap(), first);
     let second = set("the second, longer phrase", false).unwrap();
     assert_eq!(second.password_state.former, vec![first.password.clone().unwrap()]);
-    let again = set("a first long phrase", false).unwrap_err();
-    assert!(again.detail.contains("one of the last 1"), "{}", again.detail);
+    let reused = set("a first long phrase", false).unwrap_err();
+    assert!(reused.detail.contains("and the previous 1"), "{}", reused.detail);
     let third = set("and yet another phrase", false).unwrap();
     assert_eq!(third.password_state.former, vec![second.password.unwrap()]);
     set("a first long phrase", false).unwrap();
 }
 
-fn object_of<T>(name: &str, spec: T) -> Object<T> {
+fn new_object<T>(name: &str, spec: T) -> Object<T> {
     Object {
         name: Name::parse(name).unwrap(),
         spec,

@@ -1,6 +1,6 @@
 //! The SSH, FTP and HTTP sections of a service.
 
-use argosy_auth::ssh_algorithms::{self, List};
+use argosy_auth::ssh_algorithms::{self, AlgorithmList};
 use argosy_model::catalog::Service;
 
 use super::*;
@@ -9,12 +9,12 @@ use super::*;
 fn service(kind: &str, section: &str, value: &Value) -> Result<Service, Problem> {
     let tls = json!({ "certificates": ["c"] });
     let spec = json!({ "kind": kind, "port": 1, "host_keys": ["k"], "tls": tls, section: value });
-    let built = build_one(&Node::new(), Kind::Service, "s", spec)?;
+    let built = build_one(&TestNode::new(), Kind::Service, "s", spec)?;
     Ok(Service::from_spec(&built.spec).unwrap().clone())
 }
 
 #[test]
-fn a_response_can_be_sent_back() {
+fn service_sections_round_trip() {
     let compatible =
         json!({"policy": "compatible", "ciphers": ["aes256-ctr"], "legacy_dsa": true, "rekey_size": "2MB"});
     for (kind, section, value) in [
@@ -48,23 +48,23 @@ fn a_response_can_be_sent_back() {
         ("http", "http", json!({"portal_name": "é".repeat(100)})),
     ] {
         let built = service(kind, section, &value).unwrap();
-        let shown = &show_spec(&built.clone().into())[section];
-        contains(shown, &value, section);
-        assert_eq!(service(kind, section, shown).unwrap(), built);
+        let output = &output_json(&built.clone().into())[section];
+        assert_contains(output, &value, section);
+        assert_eq!(service(kind, section, output).unwrap(), built);
     }
     assert_eq!(service("sftp", "ssh", &Value::Null), service("sftp", "ssh", &json!({})));
 }
 
 #[test]
-fn an_empty_algorithm_list_means_the_algorithms_of_the_policy() {
+fn empty_algorithm_list_uses_policy_defaults() {
     for policy in ["modern", "standard", "compatible"] {
         let ssh = json!({"policy": policy, "key_exchanges": [], "ciphers": [], "macs": [], "host_key_algorithms": [],
             "signature_algorithms": []});
         let built = service("sftp", "ssh", &ssh).unwrap();
         assert_eq!(built, service("sftp", "ssh", &json!({"policy": policy})).unwrap());
-        for list in List::ALL {
+        for list in AlgorithmList::ALL {
             assert!(
-                !ssh_algorithms::chosen(&built.ssh, list).is_empty(),
+                !ssh_algorithms::enabled_algorithms(&built.ssh, list).is_empty(),
                 "{policy}: {list:?}"
             );
         }
@@ -72,15 +72,15 @@ fn an_empty_algorithm_list_means_the_algorithms_of_the_policy() {
 }
 
 #[test]
-fn a_portal_name_is_trimmed() {
-    for (given, name) in [("  ", ""), (" Smith & Sons ", "Smith & Sons")] {
-        let built = service("https", "http", &json!({ "portal_name": given })).unwrap();
+fn trims_portal_name() {
+    for (input, name) in [("  ", ""), (" Smith & Sons ", "Smith & Sons")] {
+        let built = service("https", "http", &json!({ "portal_name": input })).unwrap();
         assert_eq!(built.http.portal_name, name);
     }
 }
 
 #[test]
-fn a_rejection_names_the_field_and_the_reason() {
+fn invalid_section_reports_field_and_reason() {
     let check = |kind: &str, section: &str, value: Value, field: &str, reason: &str| {
         let problem = service(kind, section, &value).unwrap_err();
         assert_eq!(problem.fields["field"], format!("spec.{section}{field}"), "{value}");
@@ -121,11 +121,7 @@ fn a_rejection_names_the_field_and_the_reason() {
         );
     }
     for address in ["300.1.1.1", "a b"] {
-        ftp(
-            json!({"passive_address": address}),
-            ".passive_address",
-            "name of a host",
-        );
+        ftp(json!({"passive_address": address}), ".passive_address", "a host name");
     }
     ftp(
         json!({"passive_networks": [{"clients": "10.0.0.0/8"}]}),

@@ -1,6 +1,6 @@
-//! Who holds many IPv6 networks has no fresh tries in each: failed logins count for the wider networks around too.
+//! Counts failed logins per IPv6 prefix, so that an attacker with many /64 networks does not get a new limit for each.
 //!
-//! Counting them is left to the tables that count addresses; what a ban of a wider network keeps out, to `bans`.
+//! The counts are stored with the address counters. `bans` defines what a prefix ban blocks.
 
 use std::net::IpAddr;
 
@@ -9,57 +9,62 @@ use argosy_model::clock::UnixMillis;
 use ipnet::Ipv6Net;
 use serde::{Deserialize, Serialize};
 
-use crate::limits::WIDER_NETWORKS;
-use crate::lockout::backoff::is_translated;
+use crate::limits::WIDE_PREFIXES;
+use crate::lockout::backoff::is_nat64;
 
-/// A wider network during one span of time. Each span counts by itself: in a network of many customers somebody always
-/// mistypes, and a count that only a pause ends would grow for days, up to a ban that nobody has earned.
+/// An IPv6 prefix during one fixed time window.
+///
+/// Each window has its own count. A prefix with many customers always has some failed logins, so a count that resets
+/// only after a pause would grow for days and cause an unjustified ban.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct Wider {
-    /// The network.
+pub struct PrefixWindow {
+    /// The IPv6 prefix.
     pub network: Ipv6Net,
-    /// Which span, counted from 1970.
+    /// The index of the time window, counted from the Unix epoch.
     pub span: i64,
 }
 
-impl Wider {
-    /// Those around `from` at `now`, the narrowest first; none around an IPv4 address, translated or not.
-    pub(super) fn around(from: IpAddr, settings: &Settings, now: UnixMillis) -> Vec<Self> {
-        let networks = WIDER_NETWORKS.iter();
-        let wider = networks.filter_map(|(bits, _)| Self::of(from, *bits, settings, now));
-        wider.collect()
+impl PrefixWindow {
+    /// Returns the prefixes wider than /64 that contain `client_ip` at `now`, longest first. Returns none for IPv4 and
+    /// NAT64 addresses.
+    pub(super) fn enclosing(client_ip: IpAddr, settings: &Settings, now: UnixMillis) -> Vec<Self> {
+        let networks = WIDE_PREFIXES.iter();
+        let prefixes = networks.filter_map(|(prefix_len, _)| Self::new(client_ip, *prefix_len, settings, now));
+        prefixes.collect()
     }
 
-    /// The /64 of `from` itself: how much of what the wider networks count came from it. It is banned by another count.
-    pub(super) fn within(from: IpAddr, settings: &Settings, now: UnixMillis) -> Option<Self> {
-        Self::of(from, 64, settings, now)
+    /// Returns the /64 of `client_ip`. Its count only tracks how much it has contributed to the wider prefixes; the
+    /// address counter decides whether it is banned.
+    pub(super) fn subnet(client_ip: IpAddr, settings: &Settings, now: UnixMillis) -> Option<Self> {
+        Self::new(client_ip, 64, settings, now)
     }
 
-    fn of(from: IpAddr, bits: u8, settings: &Settings, now: UnixMillis) -> Option<Self> {
-        let IpAddr::V6(address) = from.to_canonical() else {
+    fn new(client_ip: IpAddr, prefix_len: u8, settings: &Settings, now: UnixMillis) -> Option<Self> {
+        let IpAddr::V6(address) = client_ip.to_canonical() else {
             return None;
         };
-        if is_translated(address) {
+        if is_nat64(address) {
             return None;
         }
-        let network = Ipv6Net::new(address, bits).ok()?.trunc();
-        let span = now.0.div_euclid(i64::from(span_seconds(settings)) * 1000);
-        Some(Self { network, span })
+        let network = Ipv6Net::new(address, prefix_len).ok()?.trunc();
+        let window = now.0.div_euclid(i64::from(window_seconds(settings)) * 1000);
+        Some(Self { network, span: window })
     }
 
-    /// The failed logins that ban it; 0: none do.
-    pub(super) fn failures_max(self, settings: &Settings) -> u32 {
-        let mut known = WIDER_NETWORKS.iter();
-        let times = known.find(|(bits, _)| *bits == self.network.prefix_len());
-        let times = times.map_or(0, |(_, times)| *times);
-        settings.throttle.max_failures_per_address.saturating_mul(times)
+    /// Returns the number of failed logins at which this prefix is banned, or 0 if it is never banned.
+    pub(super) fn max_failures(self, settings: &Settings) -> u32 {
+        let mut entries = WIDE_PREFIXES.iter();
+        let multiplier = entries.find(|(prefix_len, _)| *prefix_len == self.network.prefix_len());
+        let multiplier = multiplier.map_or(0, |(_, multiplier)| *multiplier);
+        settings.throttle.max_failures_per_address.saturating_mul(multiplier)
     }
 }
 
-/// How long a span is: no longer than a ban lasts, so that within one no address comes back from its ban to add more.
-pub(super) fn span_seconds(settings: &Settings) -> u32 {
-    let span = settings.throttle.ban_duration.min(settings.failure_window);
-    u32::try_from(span.0.as_secs()).unwrap_or(u32::MAX).max(1)
+/// Returns the window length in seconds. It never exceeds the ban duration, so a banned address cannot return and
+/// contribute again in the same window.
+pub(super) fn window_seconds(settings: &Settings) -> u32 {
+    let window = settings.throttle.ban_duration.min(settings.failure_window);
+    u32::try_from(window.0.as_secs()).unwrap_or(u32::MAX).max(1)
 }
 
 #[cfg(test)]
@@ -69,37 +74,38 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_ipv6_address_counts_for_the_networks_around_it_and_an_ipv4_one_for_none() {
+    fn only_native_ipv6_has_enclosing_prefixes() {
         let settings = Settings::default();
-        for (from, expected) in [
+        for (client_ip, expected) in [
             ("2001:db8:1:2345::9", vec!["2001:db8:1:2300::/56", "2001:db8:1::/48"]),
             ("192.0.2.1", vec![]),
             ("::ffff:192.0.2.1", vec![]),
             ("64:ff9b::192.0.2.1", vec![]),
         ] {
-            let wider = Wider::around(from.parse().unwrap(), &settings, UnixMillis(0));
-            let networks: Vec<_> = wider.iter().map(|wider| wider.network.to_string()).collect();
-            assert_eq!(networks, expected, "{from}");
+            let prefixes = PrefixWindow::enclosing(client_ip.parse().unwrap(), &settings, UnixMillis(0));
+            let networks: Vec<_> = prefixes.iter().map(|prefix| prefix.network.to_string()).collect();
+            assert_eq!(networks, expected, "{client_ip}");
         }
     }
 
     #[test]
-    fn each_span_counts_by_itself() {
+    fn window_index_advances_with_time() {
         let settings = Settings::default();
-        let from = "2001:db8::1".parse().unwrap();
-        let spans = [0, 899_999, 900_000].map(|at| Wider::around(from, &settings, UnixMillis(at))[0].span);
-        assert_eq!(spans, [0, 0, 1]);
+        let client_ip = "2001:db8::1".parse().unwrap();
+        let windows = [0, 899_999, 900_000]
+            .map(|millis| PrefixWindow::enclosing(client_ip, &settings, UnixMillis(millis))[0].span);
+        assert_eq!(windows, [0, 0, 1]);
     }
 
     #[test]
-    fn a_span_is_no_longer_than_a_ban_or_the_memory() {
-        for (ban, memory, expected) in [(900, 900, 900), (60, 900, 60), (900, 30, 30), (0, 900, 1)] {
+    fn window_is_capped_by_ban_duration_and_failure_window() {
+        for (ban, window, expected) in [(900, 900, 900), (60, 900, 60), (900, 30, 30), (0, 900, 1)] {
             let mut settings = Settings {
-                failure_window: TimeSpan::secs(memory),
+                failure_window: TimeSpan::secs(window),
                 ..Settings::default()
             };
             settings.throttle.ban_duration = TimeSpan::secs(ban);
-            assert_eq!(span_seconds(&settings), expected, "{ban} s, {memory} s");
+            assert_eq!(window_seconds(&settings), expected, "{ban} s, {window} s");
         }
     }
 }

@@ -1,7 +1,9 @@
-//! Failed logins, counted by address and by account over all nodes: they delay the next try, and too many ban.
+//! Cluster-wide counting of failed logins per address and per account. Failures delay the next attempt, and too many
+//! cause a ban.
 //!
-//! Each node counts its own and tells the leader at each failure, whose sum decides (`totals`); how the question gets
-//! there and how a ban is made is the node's matter. Without a leader each node takes its share of the limit.
+//! Each node counts its own failures and reports every one to the leader, which sums them and decides on bans (see
+//! `totals`). The server implements the transport and creates the bans. Without a leader, each node enforces its share
+//! of the limit.
 
 mod ipv6_prefix;
 mod totals;
@@ -17,355 +19,399 @@ use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::backoff::{Failures, Whose, bounded};
-use super::bans::{Bans, Kept, LatestBans};
-use crate::bounded_map::Table;
-use crate::limits::{KNOWN_MAX, KNOWN_SECONDS, TALLY_WAIT};
+use super::backoff::{FailureCounters, FailureKey, truncate_username};
+use super::bans::{BanEntry, BanIndex, BanIndexCache};
+use crate::bounded_map::BoundedMap;
+use crate::limits::{FAILURE_REPORT_TIMEOUT, MAX_RECENT_LOGINS, RECENT_LOGIN_TTL_SECONDS};
 
-pub use ipv6_prefix::Wider;
-pub use totals::{FailureReport, Ledger, Tallied, Totals};
+pub use ipv6_prefix::PrefixWindow;
+pub use totals::{FailureAggregator, FailureCount, FailureReport, FailureTotals};
 
-/// How this node stands to its leader.
+/// This node's view of the cluster's leadership.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Standing {
-    /// There is a leader with a quorum: it counts.
-    pub is_led: bool,
-    /// Nodes among which a limit is shared when there is none.
+pub struct LeaderStatus {
+    /// Whether there is a leader with a quorum to sum the failures.
+    pub has_leader: bool,
+    /// The number of voters that share a limit while there is no leader.
     pub voters: u32,
 }
 
-impl Standing {
-    /// What this node allows of `limit`: all of it where the leader counts, else its share.
+impl LeaderStatus {
+    /// Returns this node's share of `limit`. With a leader, that is the full limit.
     fn share(self, limit: u32) -> u32 {
-        if self.is_led {
+        if self.has_leader {
             return limit;
         }
         (limit / self.voters.max(1)).max(1)
     }
 }
 
-/// The leader, seen from any node.
-pub trait Leader: Send + Sync + 'static {
-    /// Whether there is one; cheap.
-    fn standing(&self) -> Standing;
+/// A node's interface for reporting failed logins to the leader.
+pub trait FailureReporter: Send + Sync + 'static {
+    /// Returns the current leader status. Must be cheap.
+    fn leader_status(&self) -> LeaderStatus;
 
-    /// Tells it what this node has counted. Where that led to a ban, the answer comes once this node's view has it.
-    fn report(&self, report: FailureReport) -> BoxFuture<'static, Result<Totals, LeaderError>>;
+    /// Sends this node's counts to the leader and returns the totals. If the report causes a ban, the future resolves
+    /// only after the ban is in this node's view.
+    fn report(&self, report: FailureReport) -> BoxFuture<'static, Result<FailureTotals, LeaderError>>;
 }
 
-/// A node on its own: nobody counts but itself.
+/// The reporter for a standalone node, which never has a leader.
 #[derive(Debug)]
-pub struct Alone;
+pub struct Standalone;
 
-impl Leader for Alone {
-    fn standing(&self) -> Standing {
-        Standing {
-            is_led: false,
+impl FailureReporter for Standalone {
+    fn leader_status(&self) -> LeaderStatus {
+        LeaderStatus {
+            has_leader: false,
             voters: 1,
         }
     }
 
-    fn report(&self, _report: FailureReport) -> BoxFuture<'static, Result<Totals, LeaderError>> {
+    fn report(&self, _report: FailureReport) -> BoxFuture<'static, Result<FailureTotals, LeaderError>> {
         Box::pin(async { Err(LeaderError::NoLeader) })
     }
 }
 
-/// What keeps a try out.
+/// The reason why a login attempt is blocked, and the stage at which it is rejected.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Lockout {
-    /// Before anything is looked at; the address knows it by now.
-    AtOnce(String),
-    /// After the proof was looked at, as if it were wrong, so that nobody learns that the account exists.
-    AfterTheProof(String),
+    /// Reject before checking the credential. The client already knows that its address is blocked.
+    Immediate(String),
+    /// Reject after checking the credential, as if it were wrong, to avoid revealing that the account exists.
+    AfterVerification(String),
 }
 
-/// What a try is proved by.
+/// The type of credential in a login attempt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Proof {
+pub(crate) enum AuthMethod {
     Password,
     Key,
 }
 
-/// An account that signed in from an address.
+/// A recent successful login to one account from one address.
 #[derive(Debug, Clone, Copy)]
-struct Known {
-    last: Instant,
-    /// Since when it has forgiven the address nothing more.
-    forgave: Instant,
+struct RecentLogin {
+    last_login: Instant,
+    /// When a login to this account last earned a decrement of the address's failure count.
+    credited_at: Instant,
 }
 
-/// Counts failed logins of this node.
+/// Counts this node's failed logins and decides on delays and lockouts.
 pub(crate) struct Throttle {
     views: ViewSource,
     clock: Clock,
-    /// When counting began.
-    life: UnixMillis,
-    leader: Arc<dyn Leader>,
-    failures: Failures,
-    /// Where each account signed in from.
-    known: Mutex<Table<(String, IpAddr), Known>>,
-    bans: LatestBans,
+    /// When this node started counting.
+    started_at: UnixMillis,
+    leader: Arc<dyn FailureReporter>,
+    failures: FailureCounters,
+    /// Recent successful logins, by account and address.
+    recent_logins: Mutex<BoundedMap<(String, IpAddr), RecentLogin>>,
+    bans: BanIndexCache,
 }
 
 impl Throttle {
-    pub(crate) fn new(views: ViewSource, clock: Clock, leader: Arc<dyn Leader>) -> Self {
+    pub(crate) fn new(views: ViewSource, clock: Clock, leader: Arc<dyn FailureReporter>) -> Self {
         Self {
             views,
-            life: clock.now(),
+            started_at: clock.now(),
             clock,
             leader,
-            failures: Failures::default(),
-            known: Mutex::new(Table::new(KNOWN_MAX)),
-            bans: LatestBans::default(),
+            failures: FailureCounters::default(),
+            recent_logins: Mutex::new(BoundedMap::new(MAX_RECENT_LOGINS)),
+            bans: BanIndexCache::default(),
         }
     }
 
-    /// Who is kept out in `view`; made once per change of the bans.
-    pub(crate) fn bans(&self, view: &Arc<View>) -> Arc<Bans> {
-        self.bans.of(view)
+    /// Returns the ban index for `view`. It is rebuilt only when the bans change.
+    pub(crate) fn bans(&self, view: &Arc<View>) -> Arc<BanIndex> {
+        self.bans.get(view)
     }
 
-    /// How long the next try has to wait.
-    pub(crate) fn delay(&self, claimed: &str, from: IpAddr) -> Duration {
+    /// Returns the delay for the next login attempt.
+    pub(crate) fn delay(&self, username: &str, client_ip: IpAddr) -> Duration {
         let view = (self.views)();
         let settings = view.settings();
-        if is_allowed(&settings, from) {
+        if is_allowlisted(&settings, client_ip) {
             return Duration::ZERO;
         }
-        let mut concerned = vec![Whose::address(from)];
-        // Where the account signed in from of late nobody waits for what others guess elsewhere.
-        if !self.is_known(claimed, from) {
-            concerned.push(claim(&view, claimed, from));
+        let mut keys = vec![FailureKey::address(client_ip)];
+        // Failures from other addresses do not delay an address from which the account recently logged in.
+        if !self.has_recent_login(username, client_ip) {
+            keys.push(account_key(&view, username, client_ip));
         }
-        self.failures.delay_of(&concerned, &settings, Instant::now())
+        self.failures.max_delay(&keys, &settings, Instant::now())
     }
 
-    /// What keeps a try out, if anything does.
-    pub(crate) fn keeps_out(&self, claimed: &str, from: IpAddr, proof: Proof) -> Option<Lockout> {
+    /// Returns the lockout that blocks this login attempt, if any.
+    pub(crate) fn lockout(&self, username: &str, client_ip: IpAddr, method: AuthMethod) -> Option<Lockout> {
         let view = (self.views)();
-        let (index, now) = (self.bans.of(&view), self.clock.now());
-        if let Some(kept) = index.address(from, now) {
-            return Some(Lockout::AtOnce(format!("{from} is {kept}")));
+        let (index, now) = (self.bans.get(&view), self.clock.now());
+        if let Some(ban) = index.address_ban(client_ip, now) {
+            return Some(Lockout::Immediate(format!("{client_ip} is {ban}")));
         }
-        // The neighbours of who guesses keep their keys, their sessions, and passwords where they signed in from of late.
-        if proof == Proof::Password
-            && let Some(kept) = index.passwords(from, now)
-            && !self.is_known(claimed, from)
+        // Other clients in a banned prefix can still use keys and existing sessions. They can also use passwords from
+        // addresses with a recent login.
+        if method == AuthMethod::Password
+            && let Some(ban) = index.password_ban(client_ip, now)
+            && !self.has_recent_login(username, client_ip)
         {
-            return Some(Lockout::AtOnce(format!("passwords from {from} are {kept}")));
+            return Some(Lockout::Immediate(format!(
+                "password logins from {client_ip} are {ban}"
+            )));
         }
-        if let Some(kept) = self.account_ban(&index, claimed, from, proof) {
-            return Some(Lockout::AfterTheProof(format!("the account is {kept}")));
+        if let Some(ban) = self.account_ban(&index, username, client_ip, method) {
+            return Some(Lockout::AfterVerification(format!("the account is {ban}")));
         }
-        self.over_share(&view.settings(), claimed, from, proof)
+        self.local_lockout(&view.settings(), username, client_ip, method)
     }
 
-    /// A ban for failed logins holds for passwords alone, and not where the account signed in from of late: whoever
-    /// guesses at an account must not shut its owner out.
-    fn account_ban(&self, index: &Bans, claimed: &str, from: IpAddr, proof: Proof) -> Option<Kept> {
-        let kept = index.account(claimed, self.clock.now())?;
-        let passes = kept.automatic && (proof == Proof::Key || self.is_known(claimed, from));
-        (!passes).then(|| kept.clone())
+    /// Returns the account ban that applies to this attempt.
+    ///
+    /// An automatic ban blocks only passwords, and not from addresses with a recent login, so that an attacker cannot
+    /// lock out the account's owner.
+    fn account_ban(&self, index: &BanIndex, username: &str, client_ip: IpAddr, method: AuthMethod) -> Option<BanEntry> {
+        let ban = index.account_ban(username, self.clock.now())?;
+        let is_exempt = ban.automatic && (method == AuthMethod::Key || self.has_recent_login(username, client_ip));
+        (!is_exempt).then(|| ban.clone())
     }
 
-    /// Without a leader this node's own count decides, by its share of the limit.
-    fn over_share(&self, settings: &Settings, claimed: &str, from: IpAddr, proof: Proof) -> Option<Lockout> {
-        if proof == Proof::Key || is_allowed(settings, from) {
+    /// While there is no leader, checks this node's counts against its share of each limit.
+    fn local_lockout(
+        &self,
+        settings: &Settings,
+        username: &str,
+        client_ip: IpAddr,
+        method: AuthMethod,
+    ) -> Option<Lockout> {
+        if method == AuthMethod::Key || is_allowlisted(settings, client_ip) {
             return None;
         }
         let throttle = &settings.throttle;
         let now = Instant::now();
-        let address = self.failures.seen(&Whose::address(from), settings, now);
-        let account = self.failures.seen(&Whose::account(claimed), settings, now);
-        let wider = Wider::around(from, settings, self.clock.now()).into_iter();
-        let wider = wider.map(|wider| (wider, self.failures.seen(&Whose::Wider(wider), settings, now)));
-        let wider: Vec<_> = wider.filter(|(_, failures)| *failures > 0).collect();
-        let has_failed = address > 0 || account > 0 || !wider.is_empty();
-        let standing = has_failed.then(|| self.leader.standing())?;
-        if standing.is_led {
+        let address_failures = self.failures.unsettled(&FailureKey::address(client_ip), settings, now);
+        let account_failures = self.failures.unsettled(&FailureKey::account(username), settings, now);
+        let prefixes = PrefixWindow::enclosing(client_ip, settings, self.clock.now()).into_iter();
+        let entry = prefixes.map(|entry| {
+            (
+                entry,
+                self.failures.unsettled(&FailureKey::Prefix(entry), settings, now),
+            )
+        });
+        let failed_prefixes: Vec<_> = entry.filter(|(_, failures)| *failures > 0).collect();
+        let has_failed = address_failures > 0 || account_failures > 0 || !failed_prefixes.is_empty();
+        let status = has_failed.then(|| self.leader.leader_status())?;
+        if status.has_leader {
             return None;
         }
-        let over = |failures: u32, limit: u32| limit > 0 && failures >= standing.share(limit);
-        if over(address, throttle.max_failures_per_address) {
-            let text = format!("{address} failed logins from {from}, and no leader to count: this node's share");
-            return Some(Lockout::AtOnce(text));
+        let exceeds_share = |failures: u32, limit: u32| limit > 0 && failures >= status.share(limit);
+        if exceeds_share(address_failures, throttle.max_failures_per_address) {
+            let text = format!(
+                "{address_failures} failed logins from {client_ip}: this node's limit while there is no leader"
+            );
+            return Some(Lockout::Immediate(text));
         }
-        let mut wider = wider.into_iter();
-        if let Some((wider, failures)) = wider.find(|(wider, failures)| over(*failures, wider.failures_max(settings)))
-            && !self.is_known(claimed, from)
+        let mut prefixes = failed_prefixes.into_iter();
+        if let Some((prefix, failures)) =
+            prefixes.find(|(prefix, failures)| exceeds_share(*failures, prefix.max_failures(settings)))
+            && !self.has_recent_login(username, client_ip)
         {
-            let network = wider.network;
-            let text = format!("{failures} failed logins from {network}, and no leader to count: this node's share");
-            return Some(Lockout::AtOnce(text));
+            let network = prefix.network;
+            let text = format!("{failures} failed logins from {network}: this node's limit while there is no leader");
+            return Some(Lockout::Immediate(text));
         }
-        if over(account, throttle.max_failures_per_account) && !self.is_known(claimed, from) {
-            let text = format!("{account} failed logins to the account, and no leader to count: this node's share");
-            return Some(Lockout::AfterTheProof(text));
+        if exceeds_share(account_failures, throttle.max_failures_per_account)
+            && !self.has_recent_login(username, client_ip)
+        {
+            let text =
+                format!("{account_failures} failed logins to the account: this node's limit while there is no leader");
+            return Some(Lockout::AfterVerification(text));
         }
         None
     }
 
-    /// A try failed: counts it, and waits for the leader's count for a bounded time, so that the next try, through
-    /// whatever node, meets what this one has earned.
-    pub(crate) async fn failed(&self, claimed: &str, from: IpAddr) {
+    /// Records a failed login and reports it to the leader. Waits a limited time for the totals, so that the resulting
+    /// delay or ban applies to the next attempt on any node.
+    pub(crate) async fn record_failure(&self, username: &str, client_ip: IpAddr) {
         let view = (self.views)();
         let settings = view.settings();
-        if is_allowed(&settings, from) {
+        if is_allowlisted(&settings, client_ip) {
             return;
         }
         let now = Instant::now();
-        let address = Whose::address(from);
-        let account = claim(&view, claimed, from);
-        let of_account = Tallied {
-            whose: bounded(claimed),
+        let address = FailureKey::address(client_ip);
+        let account = account_key(&view, username, client_ip);
+        let account_count = FailureCount {
+            key: truncate_username(username),
             failures: self.failures.record(account.clone(), &settings, now),
         };
         let (inside, outside) = match account {
-            Whose::Outside(_) => (None, Some(of_account)),
+            FailureKey::OutsideNetworks(_) => (None, Some(account_count)),
             _ => {
-                let own = Whose::account_from(claimed, from);
-                self.failures.record(own, &settings, now);
-                (Some(of_account), None)
+                let pair_key = FailureKey::account_and_address(username, client_ip);
+                self.failures.record(pair_key, &settings, now);
+                (Some(account_count), None)
             }
         };
         let report = FailureReport {
-            life: self.life,
-            address: Some(Tallied {
-                whose: from,
+            started_at: self.started_at,
+            address: Some(FailureCount {
+                key: client_ip,
                 failures: self.failures.record(address.clone(), &settings, now),
             }),
             account: inside,
             outside,
             settled: self.failures.settled(&account),
-            wider: self.count_wider(&view, from, now),
-            started_anew: false,
+            prefixes: self.record_prefix_failures(&view, client_ip, now),
+            login_succeeded: false,
         };
-        // A task of its own: a client that hangs up before its answer does not take the leader's count with it.
-        let counting = tokio::spawn(tokio::time::timeout(TALLY_WAIT, self.leader.report(report)));
-        let totals = match counting.await {
+        // Run in a separate task, so that the report is sent even if the client disconnects before the response.
+        let task = tokio::spawn(tokio::time::timeout(FAILURE_REPORT_TIMEOUT, self.leader.report(report)));
+        let totals = match task.await {
             Ok(Ok(Ok(totals))) => totals,
-            Ok(Ok(Err(reason))) => return tracing::debug!(%reason, "a failed login is counted on this node alone"),
-            Ok(Err(_)) | Err(_) => return tracing::debug!("the leader did not count a failed login in time"),
+            Ok(Ok(Err(reason))) => {
+                return tracing::debug!(%reason, "failed to report a failed login to the leader; counting it locally");
+            }
+            Ok(Err(_)) | Err(_) => return tracing::debug!("timed out reporting a failed login to the leader"),
         };
-        self.learn(address, totals.address, totals.address_banned);
-        // Not forgotten where it is banned for them: the next try would be answered at once, and tell that there is such an
-        // account.
+        self.apply_total(address, totals.address, totals.address_banned);
+        // Keep the count after an account ban. Resetting it would remove the delay from the next attempt and reveal
+        // that the account exists.
         if totals.account_banned {
             self.failures.settle(&account);
         }
         self.failures
-            .learn(account, totals.account_delaying.max(totals.account));
-        for told in totals.wider {
-            self.failures.learn(Whose::Wider(told.whose), told.failures);
+            .set_cluster_total(account, totals.account_delaying.max(totals.account));
+        for count in totals.prefixes {
+            self.failures
+                .set_cluster_total(FailureKey::Prefix(count.key), count.failures);
         }
-        if let Some(wider) = totals.wider_banned {
-            self.failures.forget(&Whose::Wider(wider));
+        if let Some(prefix) = totals.banned_prefix {
+            self.failures.reset(&FailureKey::Prefix(prefix));
         }
     }
 
-    /// Counts a failure for the wider networks around `from`. Not where a ban holds already: tries that were under way
-    /// as it began are who guessed once more, and no reason to ban the neighbours. No login that holds takes one back, or
-    /// an account of one's own, used from each network in turn, would pay for all guesses. So each /64 adds no more than
-    /// would ban it had no login held: else who mistypes and signs in by turns would ban the neighbours alone.
-    fn count_wider(&self, view: &View, from: IpAddr, now: Instant) -> Vec<Tallied<Wider>> {
-        let (index, settings, at) = (self.bans.of(view), view.settings(), self.clock.now());
-        if index.address(from, at).is_some() || index.passwords(from, at).is_some() {
+    /// Records a failure for the IPv6 prefixes that contain `client_ip`, and returns their counts.
+    ///
+    /// Nothing is recorded if a ban already applies. Attempts that were in flight when the ban started come from the
+    /// same attacker and must not get its neighbours banned.
+    ///
+    /// Successful logins never reduce these counts, or an attacker could offset all guesses by logging in to their own
+    /// account from each network. Instead, each /64 contributes at most the per-address limit. Without that cap, one
+    /// user who alternates between typos and successful logins could get the entire prefix banned.
+    fn record_prefix_failures(&self, view: &View, client_ip: IpAddr, now: Instant) -> Vec<FailureCount<PrefixWindow>> {
+        let (index, settings, timestamp) = (self.bans.get(view), view.settings(), self.clock.now());
+        if index.address_ban(client_ip, timestamp).is_some() || index.password_ban(client_ip, timestamp).is_some() {
             return Vec::new();
         }
-        let Some(own) = Wider::within(from, &settings, at) else {
+        let Some(own_network) = PrefixWindow::subnet(client_ip, &settings, timestamp) else {
             return Vec::new();
         };
-        let most = self.leader.standing().share(settings.throttle.max_failures_per_address);
-        if self.failures.everywhere(&Whose::Wider(own), &settings, now) >= most {
+        let limit = self
+            .leader
+            .leader_status()
+            .share(settings.throttle.max_failures_per_address);
+        if self
+            .failures
+            .cluster_total(&FailureKey::Prefix(own_network), &settings, now)
+            >= limit
+        {
             return Vec::new();
         }
-        let wider = std::iter::once(own).chain(Wider::around(from, &settings, at));
-        let counted = wider.map(|whose| Tallied {
-            whose,
-            failures: self.failures.record(Whose::Wider(whose), &settings, now),
+        let prefixes = std::iter::once(own_network).chain(PrefixWindow::enclosing(client_ip, &settings, timestamp));
+        let counts = prefixes.map(|prefix| FailureCount {
+            key: prefix,
+            failures: self.failures.record(FailureKey::Prefix(prefix), &settings, now),
         });
-        counted.collect()
+        counts.collect()
     }
 
-    fn learn(&self, whose: Whose, total: u32, banned: bool) {
+    fn apply_total(&self, key: FailureKey, total: u32, banned: bool) {
         if banned {
-            // The ban stands for what was counted; once it is lifted, counting begins anew.
-            self.failures.forget(&whose);
+            // The ban accounts for these failures. Counting restarts from zero after it is lifted.
+            self.failures.reset(&key);
         } else {
-            self.failures.learn(whose, total);
+            self.failures.set_cluster_total(key, total);
         }
     }
 
-    /// A try held.
-    pub(crate) fn held(&self, claimed: &str, from: IpAddr) {
-        let forgives = self.remember(claimed, from, Instant::now());
-        let left = self.failures.forgive(claimed, from, forgives);
-        let Some(failures) = left.filter(|_| self.leader.standing().is_led) else {
+    /// Records a successful login.
+    pub(crate) fn record_success(&self, username: &str, client_ip: IpAddr) {
+        let credit_address = self.record_recent_login(username, client_ip, Instant::now());
+        let remaining = self.failures.record_success(username, client_ip, credit_address);
+        let Some(failures) = remaining.filter(|_| self.leader.leader_status().has_leader) else {
             return;
         };
         let report = FailureReport {
-            life: self.life,
+            started_at: self.started_at,
             address: None,
-            account: Some(Tallied {
-                whose: claimed.to_owned(),
+            account: Some(FailureCount {
+                key: username.to_owned(),
                 failures,
             }),
             outside: None,
-            settled: self.failures.settled(&Whose::account(claimed)),
-            wider: Vec::new(),
-            started_anew: true,
+            settled: self.failures.settled(&FailureKey::account(username)),
+            prefixes: Vec::new(),
+            login_succeeded: true,
         };
-        // Nobody waits for it: at worst the account's owner has fewer tries left for a while.
-        tokio::spawn(tokio::time::timeout(TALLY_WAIT, self.leader.report(report)));
+        // Do not wait for the result. If the report is lost, the account's owner just has fewer attempts left for a
+        // while.
+        tokio::spawn(tokio::time::timeout(FAILURE_REPORT_TIMEOUT, self.leader.report(report)));
     }
 
-    /// Keeps in mind where an account signed in from. Whether it forgives the address a failure for that: once within
-    /// the memory, so that those who work behind one address keep it usable, and nobody gains more than by waiting.
-    fn remember(&self, claimed: &str, from: IpAddr, now: Instant) -> bool {
-        let Whose::Address(network) = Whose::address(from) else {
+    /// Records a successful login from `client_ip`. Returns `true` if it should decrement the address's failure count.
+    ///
+    /// This happens once per account and failure window. It keeps an address that many users share usable, and gives an
+    /// attacker no more than waiting would.
+    fn record_recent_login(&self, username: &str, client_ip: IpAddr, now: Instant) -> bool {
+        let FailureKey::Address(network) = FailureKey::address(client_ip) else {
             return false;
         };
-        let memory = (self.views)().settings().failure_window.0;
-        let whose = (claimed.to_owned(), network);
-        let mut known = self.known.lock();
-        let forgave = known.get(&whose).map(|known| known.forgave);
-        let forgave = forgave.filter(|at| now.duration_since(*at) < memory);
-        let latest = Known {
-            last: now,
-            forgave: forgave.unwrap_or(now),
+        let window = (self.views)().settings().failure_window.0;
+        let key = (username.to_owned(), network);
+        let mut recent_logins = self.recent_logins.lock();
+        let credited_at = recent_logins.get(&key).map(|login| login.credited_at);
+        let credited_at = credited_at.filter(|credited_at| now.duration_since(*credited_at) < window);
+        let latest = RecentLogin {
+            last_login: now,
+            credited_at: credited_at.unwrap_or(now),
         };
-        known.put(whose, latest);
-        forgave.is_none()
+        recent_logins.insert(key, latest);
+        credited_at.is_none()
     }
 
-    fn is_known(&self, claimed: &str, from: IpAddr) -> bool {
-        let Whose::Address(network) = Whose::address(from) else {
+    fn has_recent_login(&self, username: &str, client_ip: IpAddr) -> bool {
+        let FailureKey::Address(network) = FailureKey::address(client_ip) else {
             return false;
         };
-        let known = self.known.lock();
-        known
-            .get(&(claimed.to_owned(), network))
-            .is_some_and(|known| known.last.elapsed() < Duration::from_secs(KNOWN_SECONDS))
+        let recent_logins = self.recent_logins.lock();
+        recent_logins
+            .get(&(username.to_owned(), network))
+            .is_some_and(|login| login.last_login.elapsed() < Duration::from_secs(RECENT_LOGIN_TTL_SECONDS))
     }
 }
 
-fn is_allowed(settings: &Settings, from: IpAddr) -> bool {
-    let from = from.to_canonical();
-    settings.throttle.allow.iter().any(|network| network.contains(&from))
+fn is_allowlisted(settings: &Settings, client_ip: IpAddr) -> bool {
+    let client_ip = client_ip.to_canonical();
+    settings
+        .throttle
+        .allow
+        .iter()
+        .any(|network| network.contains(&client_ip))
 }
 
-/// As whose a failure to sign in as `claimed` counts besides the address's. From where the account, if there is one, may
-/// not be used at all it does not count as the account's.
-fn claim(view: &View, claimed: &str, from: IpAddr) -> Whose {
-    let from = from.to_canonical();
-    let is_open = view.account(claimed).is_none_or(|account| {
-        let sources = &account.spec.allowed_networks;
-        sources.is_empty() || sources.iter().any(|network| network.contains(&from))
+/// Returns the account-level counter key for a failed login. Failures from outside the account's allowed networks are
+/// counted separately.
+fn account_key(view: &View, username: &str, client_ip: IpAddr) -> FailureKey {
+    let client_ip = client_ip.to_canonical();
+    let is_allowed = view.account(username).is_none_or(|account| {
+        let networks = &account.spec.allowed_networks;
+        networks.is_empty() || networks.iter().any(|network| network.contains(&client_ip))
     });
-    if is_open {
-        Whose::account(claimed)
+    if is_allowed {
+        FailureKey::account(username)
     } else {
-        Whose::outside(claimed)
+        FailureKey::outside(username)
     }
 }
 

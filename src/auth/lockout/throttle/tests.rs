@@ -5,113 +5,113 @@ use futures_util::FutureExt;
 
 use super::*;
 
-const HERE: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(192, 0, 2, 1));
-const THERE: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(198, 51, 100, 1));
+const CLIENT_IP: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(192, 0, 2, 1));
+const OTHER_IP: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(198, 51, 100, 1));
 
-/// A leader in the same process; it makes bans by writing them into the view.
+/// An in-process leader that creates bans by writing them to the view.
 struct Cluster {
     view: Mutex<Arc<View>>,
-    ledger: Mutex<Ledger>,
-    standing: Mutex<Standing>,
+    aggregator: Mutex<FailureAggregator>,
+    status: Mutex<LeaderStatus>,
 }
 
 struct Member(Arc<Cluster>, u64);
 
-impl Leader for Member {
-    fn standing(&self) -> Standing {
-        *self.0.standing.lock()
+impl FailureReporter for Member {
+    fn leader_status(&self) -> LeaderStatus {
+        *self.0.status.lock()
     }
 
-    fn report(&self, report: FailureReport) -> BoxFuture<'static, Result<Totals, LeaderError>> {
+    fn report(&self, report: FailureReport) -> BoxFuture<'static, Result<FailureTotals, LeaderError>> {
         let (cluster, node) = (self.0.clone(), self.1);
         Box::pin(async move {
-            if !cluster.standing.lock().is_led {
+            if !cluster.status.lock().has_leader {
                 return Err(LeaderError::NoLeader);
             }
-            let ledger = cluster.ledger.lock();
+            let aggregator = cluster.aggregator.lock();
             let mut latest = cluster.view.lock();
             let mut view = View::clone(&latest);
-            let mut totals = ledger.enter(node, &report, &view.settings(), Instant::now());
-            let due = ledger.due(&latest, &report, &totals, UnixMillis(0));
-            for (name, ban) in &due {
+            let mut totals = aggregator.record(node, &report, &view.settings(), Instant::now());
+            let new_bans = aggregator.required_bans(&latest, &report, &totals, UnixMillis(0));
+            for (name, ban) in &new_bans {
                 view.bans.insert(name.clone(), object(name.as_str(), ban.clone()));
             }
-            ledger.settle(&due, &report, &mut totals);
+            aggregator.settle(&new_bans, &report, &mut totals);
             *latest = Arc::new(view);
             Ok(totals)
         })
     }
 }
 
-/// Three nodes with the account `alice`, which may come from anywhere, and `bob`, from 198.51.100.0/24 alone.
+/// Creates three nodes and two accounts: `alice`, allowed from anywhere, and `bob`, allowed only from 198.51.100.0/24.
 fn cluster(per_address: u32, per_account: u32) -> (Arc<Cluster>, Vec<Throttle>) {
     let mut view = View::default();
     let mut settings = Settings::default();
     settings.throttle.max_failures_per_address = per_address;
     settings.throttle.max_failures_per_account = per_account;
     settings.throttle.allow = vec!["203.0.113.0/24".parse().unwrap(), "2001:db8:1:ee::/64".parse().unwrap()];
-    let put = |view: &mut View, name: &str, sources: Vec<ipnet::IpNet>| {
+    let add_account = |view: &mut View, name: &str, networks: Vec<ipnet::IpNet>| {
         let account = Account {
             enabled: true,
-            allowed_networks: sources.into_iter().map(Into::into).collect(),
+            allowed_networks: networks.into_iter().map(Into::into).collect(),
             ..Account::default()
         };
         view.accounts.insert(Name::parse(name).unwrap(), object(name, account));
     };
-    put(&mut view, "alice", Vec::new());
-    put(&mut view, "bob", vec!["198.51.100.0/24".parse().unwrap()]);
+    add_account(&mut view, "alice", Vec::new());
+    add_account(&mut view, "bob", vec!["198.51.100.0/24".parse().unwrap()]);
     view.settings
         .insert(Name::parse("cluster").unwrap(), object("cluster", settings));
     let cluster = Arc::new(Cluster {
         view: Mutex::new(Arc::new(view)),
-        ledger: Mutex::default(),
-        standing: Mutex::new(Standing {
-            is_led: true,
+        aggregator: Mutex::default(),
+        status: Mutex::new(LeaderStatus {
+            has_leader: true,
             voters: 3,
         }),
     });
-    let nodes = (1..=3).map(|node| started(&cluster, node, 0));
+    let nodes = (1..=3).map(|node| start_node(&cluster, node, 0));
     (cluster.clone(), nodes.collect())
 }
 
-/// A node of it that started at this moment.
-fn started(cluster: &Arc<Cluster>, node: u64, at: i64) -> Throttle {
+/// Creates a node with the given start time.
+fn start_node(cluster: &Arc<Cluster>, node: u64, started_at: i64) -> Throttle {
     let views: ViewSource = {
         let cluster = cluster.clone();
         Arc::new(move || cluster.view.lock().clone())
     };
     let member = Member(cluster.clone(), node);
-    Throttle::new(views, Clock::fixed(UnixMillis(at)), Arc::new(member))
+    Throttle::new(views, Clock::fixed(UnixMillis(started_at)), Arc::new(member))
 }
 
-/// Fails at the nodes in turn until kept out; how often it could.
-async fn tries(nodes: &[&Throttle], claimed: &str, from: IpAddr) -> u32 {
-    let mut tries = 0;
-    while tries < 100 {
-        let node = nodes[tries as usize % nodes.len()];
-        if node.keeps_out(claimed, from, Proof::Password).is_some() {
+/// Fails logins on the nodes round-robin until blocked, and returns the number of attempts.
+async fn fail_until_blocked(nodes: &[&Throttle], username: &str, client_ip: IpAddr) -> u32 {
+    let mut attempts = 0;
+    while attempts < 100 {
+        let node = nodes[attempts as usize % nodes.len()];
+        if node.lockout(username, client_ip, AuthMethod::Password).is_some() {
             break;
         }
-        node.failed(claimed, from).await;
-        tries += 1;
+        node.record_failure(username, client_ip).await;
+        attempts += 1;
     }
-    tries
+    attempts
 }
 
-/// Guesses at the nodes in turn, each at another account and from another /64 of 2001:db8:1::/48, `step` after the one
-/// before, until kept out; how often it could.
-async fn sprays(nodes: &[Throttle], step: u16) -> u16 {
-    let mut tries = 0;
-    while tries < 200 {
-        let node = &nodes[usize::from(tries) % nodes.len()];
-        let (claimed, from) = (format!("account-{tries}"), neighbour(tries * step));
-        if node.keeps_out(&claimed, from, Proof::Password).is_some() {
+/// Fails logins on the nodes round-robin until blocked, and returns the number of attempts. Each attempt uses a new
+/// account and a new /64 of 2001:db8:1::/48, `step` networks after the previous one.
+async fn spray_until_blocked(nodes: &[Throttle], step: u16) -> u16 {
+    let mut attempts = 0;
+    while attempts < 200 {
+        let node = &nodes[usize::from(attempts) % nodes.len()];
+        let (username, client_ip) = (format!("account-{attempts}"), neighbour(attempts * step));
+        if node.lockout(&username, client_ip, AuthMethod::Password).is_some() {
             break;
         }
-        node.failed(&claimed, from).await;
-        tries += 1;
+        node.record_failure(&username, client_ip).await;
+        attempts += 1;
     }
-    tries
+    attempts
 }
 
 fn neighbour(network: u16) -> IpAddr {
@@ -123,31 +123,31 @@ fn bans(cluster: &Cluster) -> Vec<String> {
     view.bans.keys().map(|name| name.as_str().to_owned()).collect()
 }
 
-/// One whose answer takes a moment.
-struct Remote(Member);
+/// A reporter that yields once before it responds.
+struct SlowReporter(Member);
 
-impl Leader for Remote {
-    fn standing(&self) -> Standing {
-        self.0.standing()
+impl FailureReporter for SlowReporter {
+    fn leader_status(&self) -> LeaderStatus {
+        self.0.leader_status()
     }
 
-    fn report(&self, report: FailureReport) -> BoxFuture<'static, Result<Totals, LeaderError>> {
-        let counted = self.0.report(report);
+    fn report(&self, report: FailureReport) -> BoxFuture<'static, Result<FailureTotals, LeaderError>> {
+        let response = self.0.report(report);
         Box::pin(async move {
             tokio::task::yield_now().await;
-            counted.await
+            response.await
         })
     }
 }
 
 #[tokio::test]
-async fn who_hangs_up_before_the_answer_has_guessed_all_the_same() {
+async fn reports_failure_if_client_disconnects() {
     let (one, _) = cluster(3, 0);
-    let (views, leader) = (one.clone(), Remote(Member(one.clone(), 1)));
+    let (views, leader) = (one.clone(), SlowReporter(Member(one.clone(), 1)));
     let views: ViewSource = Arc::new(move || views.view.lock().clone());
     let node = Throttle::new(views, Clock::fixed(UnixMillis(0)), Arc::new(leader));
     for _ in 0..3 {
-        assert!(node.failed("alice", HERE).now_or_never().is_none());
+        assert!(node.record_failure("alice", CLIENT_IP).now_or_never().is_none());
     }
     let banned = async {
         while bans(&one).is_empty() {
@@ -155,177 +155,194 @@ async fn who_hangs_up_before_the_answer_has_guessed_all_the_same() {
         }
     };
     let banned = tokio::time::timeout(Duration::from_secs(60), banned).await;
-    banned.expect("the leader has not counted");
+    banned.expect("the failures did not reach the leader");
 }
 
 #[tokio::test]
-async fn an_attack_over_three_nodes_gets_no_more_tries_than_on_one() {
+async fn limit_is_shared_across_nodes() {
     let (one, nodes) = cluster(10, 0);
-    assert_eq!(tries(&[&nodes[0]], "alice", HERE).await, 10);
+    assert_eq!(fail_until_blocked(&[&nodes[0]], "alice", CLIENT_IP).await, 10);
     assert_eq!(bans(&one), ["auto-address-192.0.2.1"]);
     let (three, nodes) = cluster(10, 0);
     let all: Vec<_> = nodes.iter().collect();
-    assert_eq!(tries(&all, "alice", HERE).await, 10);
+    assert_eq!(fail_until_blocked(&all, "alice", CLIENT_IP).await, 10);
     assert_eq!(bans(&three), ["auto-address-192.0.2.1"]);
-    assert_eq!(nodes[2].keeps_out("bob", THERE, Proof::Password), None);
+    assert_eq!(nodes[2].lockout("bob", OTHER_IP, AuthMethod::Password), None);
     assert!(matches!(
-        nodes[1].keeps_out("bob", HERE, Proof::Key),
-        Some(Lockout::AtOnce(_))
+        nodes[1].lockout("bob", CLIENT_IP, AuthMethod::Key),
+        Some(Lockout::Immediate(_))
     ));
 }
 
 #[tokio::test]
-async fn who_guesses_from_ever_new_ipv6_networks_is_banned_with_the_network_around_them() {
+async fn rotating_ipv6_networks_bans_enclosing_prefix() {
     for (step, expected, ban) in [
         (1, 40, "auto-network-2001:db8:1::-56"),
         (256, 160, "auto-network-2001:db8:1::-48"),
     ] {
         let (cluster, nodes) = cluster(10, 0);
-        assert_eq!(sprays(&nodes, step).await, expected, "{ban}");
+        assert_eq!(spray_until_blocked(&nodes, step).await, expected, "{ban}");
         assert_eq!(bans(&cluster), [ban]);
         let mut view = View::clone(&cluster.view.lock());
         view.bans.clear();
         *cluster.view.lock() = Arc::new(view);
-        assert_eq!(sprays(&nodes, step).await, expected, "{ban}, after it was lifted");
+        assert_eq!(
+            spray_until_blocked(&nodes, step).await,
+            expected,
+            "{ban}, after it was lifted"
+        );
     }
 }
 
 #[tokio::test]
-async fn the_neighbours_of_who_guesses_keep_their_keys_and_where_they_signed_in_from() {
+async fn prefix_ban_exempts_keys_and_recent_logins() {
     let (_cluster, nodes) = cluster(10, 0);
-    nodes[0].held("alice", neighbour(0xaa));
-    assert_eq!(sprays(&nodes, 1).await, 40);
-    for (claimed, network, proof, is_out) in [
-        ("alice", 0xaa, Proof::Password, false),
-        ("bob", 0xaa, Proof::Password, true),
-        ("bob", 0xaa, Proof::Key, false),
-        ("bob", 0xee, Proof::Password, false),
-        ("bob", 0x100, Proof::Password, false),
+    nodes[0].record_success("alice", neighbour(0xaa));
+    assert_eq!(spray_until_blocked(&nodes, 1).await, 40);
+    for (username, network, method, is_blocked) in [
+        ("alice", 0xaa, AuthMethod::Password, false),
+        ("bob", 0xaa, AuthMethod::Password, true),
+        ("bob", 0xaa, AuthMethod::Key, false),
+        ("bob", 0xee, AuthMethod::Password, false),
+        ("bob", 0x100, AuthMethod::Password, false),
     ] {
-        let kept_out = nodes[0].keeps_out(claimed, neighbour(network), proof);
-        assert_eq!(kept_out.is_some(), is_out, "{claimed} from {network:x}: {kept_out:?}");
+        let lockout = nodes[0].lockout(username, neighbour(network), method);
+        assert_eq!(
+            lockout.is_some(),
+            is_blocked,
+            "{username} from {network:x}: {lockout:?}"
+        );
     }
 }
 
 #[tokio::test]
-async fn guesses_from_one_ipv6_network_never_ban_its_neighbours() {
+async fn single_ipv6_network_cannot_trigger_prefix_ban() {
     let (cluster, nodes) = cluster(10, 0);
     let all: Vec<_> = nodes.iter().collect();
-    assert_eq!(tries(&all, "alice", neighbour(0)).await, 10);
-    // Those that were under way as the ban began.
+    assert_eq!(fail_until_blocked(&all, "alice", neighbour(0)).await, 10);
+    // Simulate attempts that were in flight when the ban started.
     for _ in 0..200 {
-        nodes[0].failed("alice", neighbour(0)).await;
+        nodes[0].record_failure("alice", neighbour(0)).await;
     }
-    nodes[0].failed("alice", neighbour(1)).await;
+    nodes[0].record_failure("alice", neighbour(1)).await;
     assert_eq!(bans(&cluster), ["auto-address-2001:db8:1::"]);
 }
 
 #[tokio::test]
-async fn who_guesses_by_ipv4_through_a_translator_is_banned_alone() {
+async fn nat64_client_is_banned_individually() {
     let (cluster, nodes) = cluster(10, 0);
     let all: Vec<_> = nodes.iter().collect();
-    let [guesser, other] = ["64:ff9b::192.0.2.1", "64:ff9b::192.0.2.2"].map(|from| from.parse().unwrap());
-    assert_eq!(tries(&all, "alice", guesser).await, 10);
+    let [attacker, other] = ["64:ff9b::192.0.2.1", "64:ff9b::192.0.2.2"].map(|client_ip| client_ip.parse().unwrap());
+    assert_eq!(fail_until_blocked(&all, "alice", attacker).await, 10);
     assert_eq!(bans(&cluster), ["auto-address-64:ff9b::c000:201"]);
-    assert_eq!(nodes[0].keeps_out("alice", other, Proof::Password), None);
+    assert_eq!(nodes[0].lockout("alice", other, AuthMethod::Password), None);
 }
 
 #[tokio::test]
-async fn who_mistypes_and_signs_in_by_turns_does_not_ban_the_neighbours() {
-    for is_led in [true, false] {
+async fn alternating_typos_and_logins_do_not_ban_prefix() {
+    for has_leader in [true, false] {
         let (cluster, nodes) = cluster(10, 0);
-        cluster.standing.lock().is_led = is_led;
-        for turn in 0..120 {
-            let node = &nodes[turn % nodes.len()];
-            node.failed("alice", neighbour(0)).await;
-            node.held("alice", neighbour(0));
+        cluster.status.lock().has_leader = has_leader;
+        for round in 0..120 {
+            let node = &nodes[round % nodes.len()];
+            node.record_failure("alice", neighbour(0)).await;
+            node.record_success("alice", neighbour(0));
         }
-        assert!(bans(&cluster).is_empty(), "led: {is_led}");
+        assert!(bans(&cluster).is_empty(), "has_leader: {has_leader}");
         for node in &nodes {
             assert_eq!(
-                node.keeps_out("bob", neighbour(1), Proof::Password),
+                node.lockout("bob", neighbour(1), AuthMethod::Password),
                 None,
-                "led: {is_led}"
+                "has_leader: {has_leader}"
             );
         }
     }
 }
 
 #[tokio::test]
-async fn without_a_leader_each_node_allows_its_share_to_wider_networks_too() {
+async fn prefix_limit_is_split_without_leader() {
     let (cluster, nodes) = cluster(10, 0);
-    cluster.standing.lock().is_led = false;
-    assert_eq!(sprays(&nodes, 1).await, 39, "13 on each of 3 nodes");
+    cluster.status.lock().has_leader = false;
+    assert_eq!(spray_until_blocked(&nodes, 1).await, 39, "13 on each of 3 nodes");
 }
 
 #[tokio::test]
-async fn the_leader_lists_all_bans_once_and_not_at_each_failed_login() {
+async fn leader_reuses_ban_index() {
     let (cluster, nodes) = cluster(10, 0);
-    let listed = async || {
-        nodes[0].failed("alice", HERE).await;
-        cluster.ledger.lock().bans.0.known().unwrap()
+    let fail_and_get_index = async || {
+        nodes[0].record_failure("alice", CLIENT_IP).await;
+        cluster.aggregator.lock().bans.0.peek().unwrap()
     };
-    let first = listed().await;
-    assert!(Arc::ptr_eq(&first, &listed().await));
+    let first = fail_and_get_index().await;
+    assert!(Arc::ptr_eq(&first, &fail_and_get_index().await));
 }
 
 #[tokio::test]
-async fn logins_to_an_account_of_ones_own_pay_for_no_guess_at_others() {
+async fn own_logins_do_not_offset_guesses_at_other_accounts() {
     let (cluster, nodes) = cluster(5, 0);
     for _ in 0..5 {
-        nodes[0].held("mallory", HERE);
-        nodes[0].failed("alice", HERE).await;
+        nodes[0].record_success("mallory", CLIENT_IP);
+        nodes[0].record_failure("alice", CLIENT_IP).await;
     }
     assert_eq!(bans(&cluster), ["auto-address-192.0.2.1"]);
 }
 
 #[test]
-fn an_account_forgives_its_address_a_failure_once_within_the_memory() {
+fn login_credits_address_once_per_window() {
     let (_, nodes) = cluster(5, 0);
     let start = Instant::now();
-    let forgives = |after| nodes[0].remember("alice", HERE, start + Duration::from_secs(after));
-    let all = [0, 600, 899, 900, 1500, 1800].map(forgives);
+    let credits = |after| nodes[0].record_recent_login("alice", CLIENT_IP, start + Duration::from_secs(after));
+    let all = [0, 600, 899, 900, 1500, 1800].map(credits);
     assert_eq!(all, [true, false, false, true, false, true]);
 }
 
 #[tokio::test]
-async fn a_lifted_ban_leaves_nothing_counted() {
+async fn lifting_ban_resets_count() {
     let (cluster, nodes) = cluster(5, 0);
     let all: Vec<_> = nodes.iter().collect();
-    assert_eq!(tries(&all, "alice", HERE).await, 5);
+    assert_eq!(fail_until_blocked(&all, "alice", CLIENT_IP).await, 5);
     let mut view = View::clone(&cluster.view.lock());
     view.bans.clear();
     *cluster.view.lock() = Arc::new(view);
-    assert_eq!(tries(&all, "alice", HERE).await, 5);
+    assert_eq!(fail_until_blocked(&all, "alice", CLIENT_IP).await, 5);
 }
 
 #[tokio::test]
-async fn an_account_whose_ban_was_lifted_has_all_its_tries_whoever_leads_by_then() {
+async fn lifted_account_ban_resets_count_across_leader_change() {
     let (cluster, nodes) = cluster(0, 4);
-    assert_eq!(tries(&[&nodes[0]], "alice", HERE).await, 4);
+    assert_eq!(fail_until_blocked(&[&nodes[0]], "alice", CLIENT_IP).await, 4);
     let mut view = View::clone(&cluster.view.lock());
     view.bans.clear();
     *cluster.view.lock() = Arc::new(view);
-    cluster.standing.lock().is_led = false;
-    assert_eq!(nodes[0].keeps_out("alice", THERE, Proof::Password), None);
-    cluster.standing.lock().is_led = true;
-    *cluster.ledger.lock() = Ledger::default();
-    assert_eq!(tries(&[&nodes[0]], "alice", HERE).await, 4);
+    cluster.status.lock().has_leader = false;
+    assert_eq!(nodes[0].lockout("alice", OTHER_IP, AuthMethod::Password), None);
+    cluster.status.lock().has_leader = true;
+    *cluster.aggregator.lock() = FailureAggregator::default();
+    assert_eq!(fail_until_blocked(&[&nodes[0]], "alice", CLIENT_IP).await, 4);
 }
 
 #[tokio::test]
-async fn a_ban_of_an_account_for_guesses_does_not_shut_its_owner_out() {
+async fn automatic_account_ban_does_not_lock_out_owner() {
     let (cluster, nodes) = cluster(0, 4);
-    nodes[0].held("alice", THERE);
+    nodes[0].record_success("alice", OTHER_IP);
     let all: Vec<_> = nodes.iter().collect();
-    assert_eq!(tries(&all, "alice", HERE).await, 4);
+    assert_eq!(fail_until_blocked(&all, "alice", CLIENT_IP).await, 4);
     assert_eq!(bans(&cluster), ["auto-account-alice"]);
-    let out = |node: usize, from, proof| nodes[node].keeps_out("alice", from, proof).is_some();
-    assert!(out(1, HERE, Proof::Password), "whoever guesses");
-    assert!(!out(1, HERE, Proof::Key), "a key is no guess");
-    assert!(!out(0, THERE, Proof::Password), "where alice signed in from");
-    assert!(out(1, THERE, Proof::Password), "a node at which she did not");
-    // An administrator's ban holds for all of it.
+    let blocked = |node: usize, client_ip, method| nodes[node].lockout("alice", client_ip, method).is_some();
+    assert!(
+        blocked(1, CLIENT_IP, AuthMethod::Password),
+        "the attacker must be blocked"
+    );
+    assert!(!blocked(1, CLIENT_IP, AuthMethod::Key), "keys must not be blocked");
+    assert!(
+        !blocked(0, OTHER_IP, AuthMethod::Password),
+        "an address with a recent login must not be blocked"
+    );
+    assert!(
+        blocked(1, OTHER_IP, AuthMethod::Password),
+        "a recent login must not exempt the address on other nodes"
+    );
+    // A manual ban has no exemptions.
     let mut view = View::clone(&cluster.view.lock());
     let ban = argosy_model::catalog::Ban {
         target: argosy_model::catalog::BanTarget::Account(Name::parse("alice").unwrap()),
@@ -335,157 +352,168 @@ async fn a_ban_of_an_account_for_guesses_does_not_shut_its_owner_out() {
     };
     view.bans.insert(Name::parse("abuse").unwrap(), object("abuse", ban));
     *cluster.view.lock() = Arc::new(view);
-    let out = |node: usize, from, proof| nodes[node].keeps_out("alice", from, proof).is_some();
-    assert!(out(0, THERE, Proof::Password) && out(0, THERE, Proof::Key));
+    let blocked = |node: usize, client_ip, method| nodes[node].lockout("alice", client_ip, method).is_some();
+    assert!(blocked(0, OTHER_IP, AuthMethod::Password) && blocked(0, OTHER_IP, AuthMethod::Key));
 }
 
 #[tokio::test]
-async fn guesses_from_where_an_account_may_not_be_used_and_at_nobody_ban_no_account() {
+async fn disallowed_networks_and_unknown_names_ban_no_account() {
     let (cluster, nodes) = cluster(0, 4);
     let all: Vec<_> = nodes.iter().collect();
-    for claimed in ["bob", "nobody"] {
-        assert_eq!(tries(&all, claimed, HERE).await, 100, "{claimed}");
+    for username in ["bob", "nobody"] {
+        assert_eq!(fail_until_blocked(&all, username, CLIENT_IP).await, 100, "{username}");
     }
     assert!(bans(&cluster).is_empty());
-    assert_eq!(tries(&all, "bob", THERE).await, 4);
+    assert_eq!(fail_until_blocked(&all, "bob", OTHER_IP).await, 4);
 }
 
 #[tokio::test]
-async fn the_delay_does_not_tell_that_an_account_exists_which_may_be_used_from_elsewhere_alone() {
+async fn delay_does_not_reveal_network_restricted_account() {
     let (_cluster, nodes) = cluster(0, 0);
-    let stranger = |host: u8| IpAddr::from([192, 0, 2, host]);
-    for claimed in ["bob", "nobody"] {
+    let attacker = |host: u8| IpAddr::from([192, 0, 2, host]);
+    for username in ["bob", "nobody"] {
         for (node, host) in [(0, 1), (0, 2), (1, 3)] {
-            nodes[node].failed(claimed, stranger(host)).await;
+            nodes[node].record_failure(username, attacker(host)).await;
         }
-        let delays = [0, 1].map(|node| nodes[node].delay(claimed, stranger(9)).as_millis());
-        assert_eq!(delays, [1000, 2000], "{claimed}");
+        let delays = [0, 1].map(|node| nodes[node].delay(username, attacker(9)).as_millis());
+        assert_eq!(delays, [1000, 2000], "{username}");
     }
-    assert_eq!(nodes[1].delay("bob", THERE), Duration::ZERO, "its owner does not wait");
+    assert_eq!(
+        nodes[1].delay("bob", OTHER_IP),
+        Duration::ZERO,
+        "the owner must not be delayed"
+    );
 }
 
 #[tokio::test]
-async fn the_delay_does_not_tell_that_an_account_exists_and_is_banned() {
+async fn delay_does_not_reveal_banned_account() {
     let (cluster, nodes) = cluster(0, 4);
-    let stranger = |host: u8| IpAddr::from([192, 0, 2, host]);
-    let mut seen = Vec::new();
-    for claimed in ["alice", "nobody"] {
+    let attacker = |host: u8| IpAddr::from([192, 0, 2, host]);
+    let mut observed = Vec::new();
+    for username in ["alice", "nobody"] {
         let mut delays = Vec::new();
         for guess in 0..9_u8 {
             let node = usize::from(guess % 2);
-            nodes[node].failed(claimed, stranger(guess)).await;
-            delays.push(nodes[node].delay(claimed, stranger(99)).as_millis());
+            nodes[node].record_failure(username, attacker(guess)).await;
+            delays.push(nodes[node].delay(username, attacker(99)).as_millis());
         }
-        seen.push(delays);
+        observed.push(delays);
     }
     assert_eq!(bans(&cluster), ["auto-account-alice"]);
-    assert_eq!(seen[0], seen[1]);
-    assert_eq!(seen[1][..5], [500, 1000, 2000, 4000, 8000]);
+    assert_eq!(observed[0], observed[1]);
+    assert_eq!(observed[1][..5], [500, 1000, 2000, 4000, 8000]);
 }
 
 #[tokio::test]
-async fn the_logins_of_an_accounts_owner_pay_for_no_guess_from_elsewhere() {
+async fn owner_logins_do_not_offset_guesses_from_other_addresses() {
     let (cluster, nodes) = cluster(0, 5);
-    let stranger = |host: u8| IpAddr::from([192, 0, 2, host]);
+    let attacker = |host: u8| IpAddr::from([192, 0, 2, host]);
     for host in 1..=3 {
-        nodes[0].failed("nobody", stranger(host)).await;
-        nodes[0].failed("alice", stranger(host)).await;
-        nodes[0].failed("alice", THERE).await;
-        nodes[0].held("alice", THERE);
+        nodes[0].record_failure("nobody", attacker(host)).await;
+        nodes[0].record_failure("alice", attacker(host)).await;
+        nodes[0].record_failure("alice", OTHER_IP).await;
+        nodes[0].record_success("alice", OTHER_IP);
         for _ in 0..100 {
             tokio::task::yield_now().await;
         }
     }
-    for claimed in ["alice", "nobody"] {
-        let delay = nodes[0].delay(claimed, stranger(9));
-        assert_eq!(delay, Duration::from_secs(2), "{claimed}");
+    for username in ["alice", "nobody"] {
+        let delay = nodes[0].delay(username, attacker(9));
+        assert_eq!(delay, Duration::from_secs(2), "{username}");
     }
     assert_eq!(
-        nodes[0].delay("alice", THERE),
+        nodes[0].delay("alice", OTHER_IP),
         Duration::ZERO,
-        "its owner does not wait"
+        "the owner must not be delayed"
     );
-    assert_eq!(tries(&[&nodes[0]], "alice", stranger(9)).await, 2);
+    assert_eq!(fail_until_blocked(&[&nodes[0]], "alice", attacker(9)).await, 2);
     assert_eq!(bans(&cluster), ["auto-account-alice"]);
 }
 
 #[tokio::test]
-async fn an_allowed_network_is_never_delayed_or_banned() {
+async fn allowlisted_network_is_never_delayed_or_banned() {
     let (cluster, nodes) = cluster(3, 3);
     let office: IpAddr = "203.0.113.9".parse().unwrap();
     let all: Vec<_> = nodes.iter().collect();
-    assert_eq!(tries(&all, "alice", office).await, 100);
+    assert_eq!(fail_until_blocked(&all, "alice", office).await, 100);
     assert_eq!(nodes[0].delay("alice", office), Duration::ZERO);
     assert!(bans(&cluster).is_empty());
 }
 
 #[tokio::test]
-async fn without_a_leader_each_node_allows_its_share() {
+async fn address_limit_is_split_without_leader() {
     let (cluster, nodes) = cluster(10, 0);
-    cluster.standing.lock().is_led = false;
+    cluster.status.lock().has_leader = false;
     let all: Vec<_> = nodes.iter().collect();
-    assert_eq!(tries(&all, "alice", HERE).await, 9, "3 on each of 3 nodes");
-    // With a leader again, its count goes on from what each node has counted.
-    cluster.standing.lock().is_led = true;
-    assert_eq!(tries(&all, "alice", HERE).await, 3);
+    assert_eq!(
+        fail_until_blocked(&all, "alice", CLIENT_IP).await,
+        9,
+        "3 on each of 3 nodes"
+    );
+    // Once there is a leader again, its total includes the failures that each node counted locally.
+    cluster.status.lock().has_leader = true;
+    assert_eq!(fail_until_blocked(&all, "alice", CLIENT_IP).await, 3);
     assert_eq!(bans(&cluster), ["auto-address-192.0.2.1"]);
 }
 
 #[tokio::test]
-async fn a_node_that_starts_again_gives_no_further_tries() {
+async fn node_restart_does_not_reset_count() {
     let (cluster, mut nodes) = cluster(10, 0);
     for start in 1..=3 {
         for _ in 0..2 {
-            nodes[0].failed("alice", HERE).await;
+            nodes[0].record_failure("alice", CLIENT_IP).await;
         }
-        nodes[0] = started(&cluster, 1, start);
+        nodes[0] = start_node(&cluster, 1, start);
     }
-    assert_eq!(tries(&[&nodes[0]], "alice", HERE).await, 4);
+    assert_eq!(fail_until_blocked(&[&nodes[0]], "alice", CLIENT_IP).await, 4);
     assert_eq!(bans(&cluster), ["auto-address-192.0.2.1"]);
 }
 
 #[tokio::test]
-async fn a_login_that_holds_clears_the_account_at_the_leader_too() {
+async fn success_clears_account_count_on_leader() {
     let (cluster, nodes) = cluster(0, 4);
     for _ in 0..3 {
-        nodes[0].failed("alice", HERE).await;
+        nodes[0].record_failure("alice", CLIENT_IP).await;
     }
-    nodes[0].held("alice", HERE);
+    nodes[0].record_success("alice", CLIENT_IP);
     for _ in 0..100 {
         tokio::task::yield_now().await;
     }
-    assert_eq!(tries(&[&nodes[1]], "alice", THERE).await, 4);
+    assert_eq!(fail_until_blocked(&[&nodes[1]], "alice", OTHER_IP).await, 4);
     assert_eq!(bans(&cluster), ["auto-account-alice"]);
 }
 
 #[test]
-fn the_ledger_adds_up_nodes_keeps_to_the_memory_and_bears_reports_that_overtake() {
-    let (ledger, settings) = (Ledger::default(), Settings::default());
+fn aggregator_handles_reordering_restarts_and_expiry() {
+    let (aggregator, settings) = (FailureAggregator::default(), Settings::default());
     let start = Instant::now();
-    let report = |life, failures, started_anew| FailureReport {
-        life: UnixMillis(life),
-        address: Some(Tallied { whose: HERE, failures }),
+    let report = |started_at, failures, login_succeeded| FailureReport {
+        started_at: UnixMillis(started_at),
+        address: Some(FailureCount {
+            key: CLIENT_IP,
+            failures,
+        }),
         account: None,
         outside: None,
         settled: 0,
-        wider: Vec::new(),
-        started_anew,
+        prefixes: Vec::new(),
+        login_succeeded,
     };
-    let memory = settings.failure_window.0;
-    for (node, life, failures, anew, after, expected) in [
+    let window = settings.failure_window.0;
+    for (node, started_at, failures, login_succeeded, after, expected) in [
         (1, 7, 3, false, 0, 3),
         (2, 7, 2, false, 0, 5),
         (1, 7, 2, false, 0, 5),
         (1, 7, 4, false, 0, 6),
-        // The node starts again, twice; then a login holds.
+        // The node restarts twice, then a login succeeds.
         (1, 8, 1, false, 0, 7),
         (1, 8, 2, false, 0, 8),
         (1, 9, 1, false, 0, 9),
         (1, 9, 1, true, 0, 3),
         (3, 7, 1, false, 1, 1),
     ] {
-        let now = start + memory * after;
-        let totals = ledger.enter(node, &report(life, failures, anew), &settings, now);
+        let now = start + window * after;
+        let totals = aggregator.record(node, &report(started_at, failures, login_succeeded), &settings, now);
         assert_eq!(totals.address, expected, "node {node}: {failures}");
     }
 }

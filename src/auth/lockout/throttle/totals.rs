@@ -1,6 +1,6 @@
-//! The leader's sum of failed logins over all nodes, and the bans that it asks for.
+//! The leader's totals of failed logins across all nodes, and the bans that follow from them.
 //!
-//! Pure but for its table: carrying reports and making bans is left to the node.
+//! This module does no I/O. The server transports the reports and creates the bans.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -13,122 +13,129 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use super::ipv6_prefix::{Wider, span_seconds};
-use crate::bounded_map::Table;
-use crate::limits::FAILURES_MAX;
-use crate::lockout::backoff::{Whose, is_translated};
-use crate::lockout::bans::{LatestBans, is_wider};
+use super::ipv6_prefix::{PrefixWindow, window_seconds};
+use crate::bounded_map::BoundedMap;
+use crate::limits::MAX_FAILURE_COUNTERS;
+use crate::lockout::backoff::{FailureKey, is_nat64};
+use crate::lockout::bans::{BanIndexCache, is_wide_prefix};
 
-/// What one node has counted of somebody.
+/// The number of failed logins for one address, account or prefix.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Tallied<T> {
-    /// Of whom.
-    pub whose: T,
-    /// How many within the memory.
+pub struct FailureCount<T> {
+    /// The address, account or prefix.
+    pub key: T,
+    /// The number of failures within the failure window.
     pub failures: u32,
 }
 
-/// What a node tells the leader at a failed login: its own counts as they are now, so that a leader that is new
-/// knows them again at the next one.
+/// The message that a node sends to the leader after a failed login.
+///
+/// It contains the node's current counts, not increments, so a new leader recovers them from the next report.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FailureReport {
-    /// When the node started: its counts begin anew with each start.
-    pub life: UnixMillis,
-    /// Of the address.
-    pub address: Option<Tallied<IpAddr>>,
-    /// Of the account that was claimed.
-    pub account: Option<Tallied<String>>,
-    /// Instead, where the account may not be used from the address: these are counted apart, and ban no account. Nodes
-    /// of older releases tell none.
+    /// The node's start time. Its counts reset on every restart.
+    pub started_at: UnixMillis,
+    /// The count for the client address.
+    pub address: Option<FailureCount<IpAddr>>,
+    /// The count for the username.
+    pub account: Option<FailureCount<String>>,
+    /// Replaces `account` if the client is outside the account's allowed networks. These failures are counted
+    /// separately and never ban the account. Older releases omit this field.
     #[serde(default)]
-    pub outside: Option<Tallied<String>>,
-    /// Of the account's, as many as a ban was made for: no leader makes another one for them. Nodes of older releases tell
-    /// none.
+    pub outside: Option<FailureCount<String>>,
+    /// The number of the account's failures that have already caused a ban, so that no leader bans it again for them.
+    /// Older releases omit this field.
     #[serde(default)]
     pub settled: u32,
-    /// Of the address's own /64 and of the wider networks around it, the narrowest first. Nodes of older releases tell
-    /// none.
+    /// The counts for the client's /64 and its enclosing IPv6 prefixes, longest first. Older releases omit this field.
     #[serde(default)]
-    pub wider: Vec<Tallied<Wider>>,
-    /// A login held: the counts went down, and those from before the node's start are forgiven too.
-    pub started_anew: bool,
+    pub prefixes: Vec<FailureCount<PrefixWindow>>,
+    /// Whether this report follows a successful login. If so, the counts have decreased, and failures from before the
+    /// node's last restart are dropped too.
+    pub login_succeeded: bool,
 }
 
-/// What the leader counts on all nodes.
+/// The leader's response to a report: the counts summed across all nodes.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Totals {
-    /// Failed logins of the address.
+pub struct FailureTotals {
+    /// Failed logins from the address.
     pub address: u32,
-    /// Failed logins to the account, or those from outside of where it may be used.
+    /// Failed logins to the account, or those from outside its allowed networks if the report counted these.
     pub account: u32,
-    /// The same with those that a ban was made for: they go on to delay, as those to a name do that does not exist and is
-    /// never banned. Leaders of older releases tell none.
+    /// Like `account`, but includes failures that have already caused a ban. They still add to the delay, so that it
+    /// matches the delay for a nonexistent account, which is never banned. Older releases omit this field.
     #[serde(default)]
     pub account_delaying: u32,
-    /// The address is banned for it.
+    /// Whether the report caused a ban of the address.
     pub address_banned: bool,
-    /// The account is.
+    /// Whether the report caused a ban of the account.
     pub account_banned: bool,
-    /// Failed logins of what the report's `wider` names.
+    /// Failed logins for each of the report's `prefixes`.
     #[serde(default)]
-    pub wider: Vec<Tallied<Wider>>,
-    /// The one of them that is banned for it.
+    pub prefixes: Vec<FailureCount<PrefixWindow>>,
+    /// The prefix that was banned because of the report, if any.
     #[serde(default)]
-    pub wider_banned: Option<Wider>,
-    /// The catalog's revision that has the ban.
+    pub banned_prefix: Option<PrefixWindow>,
+    /// The catalog revision that contains the ban.
     pub revision: Option<u64>,
 }
 
-/// What one node last told.
+/// The counts last reported by one node for one key.
 #[derive(Debug, Clone, Copy)]
-struct Told {
-    life: UnixMillis,
+struct NodeCount {
+    started_at: UnixMillis,
     failures: u32,
-    /// Of these, as many as a ban was made for.
+    /// The part of `failures` that has already caused a ban.
     settled: u32,
-    /// What was open when the node started anew.
-    earlier: u32,
-    at: Instant,
+    /// Unsettled failures from before the node's last restart.
+    carried_over: u32,
+    reported_at: Instant,
 }
 
-impl Told {
-    /// What a node has counted that was not heard before.
-    fn first(life: UnixMillis, (failures, settled): (u32, u32), at: Instant) -> Self {
+impl NodeCount {
+    /// Creates a count from a single report.
+    fn new(started_at: UnixMillis, (failures, settled): (u32, u32), reported_at: Instant) -> Self {
         Self {
-            life,
+            started_at,
             failures,
             settled,
-            earlier: 0,
-            at,
+            carried_over: 0,
+            reported_at,
         }
     }
 
-    fn open(self) -> u32 {
-        let own = self.failures.saturating_sub(self.settled);
-        self.earlier.saturating_add(own)
+    fn unsettled(self) -> u32 {
+        let current = self.failures.saturating_sub(self.settled);
+        self.carried_over.saturating_add(current)
     }
 
-    /// With those that a ban was made for.
-    fn all(self) -> u32 {
-        self.earlier.saturating_add(self.failures)
+    /// Returns all failures, including those that have already caused a ban.
+    fn total(self) -> u32 {
+        self.carried_over.saturating_add(self.failures)
     }
 
-    /// With what the same node tells once a login held: fewer. For what is left of those that a ban was made for no
-    /// second one is.
-    fn forgiven(self, next: Self) -> Self {
-        let settled = if next.life == self.life { self.settled } else { 0 };
+    /// Applies the lower count that the node reports after a successful login. Remaining settled failures stay settled,
+    /// so they cannot cause a second ban.
+    fn merge_success(self, next: Self) -> Self {
+        let settled = if next.started_at == self.started_at {
+            self.settled
+        } else {
+            0
+        };
         Self {
             settled: settled.max(next.settled).min(next.failures),
             ..next
         }
     }
 
-    /// With what the same node tells next. Reports may overtake one another: an older one does not take back what a
-    /// newer one told. Fewer than were settled by a ban come from a node that counts anew.
-    fn then(self, next: Self) -> Self {
-        if next.life != self.life {
-            let earlier = self.open();
-            return Self { earlier, ..next };
+    /// Applies the node's next failure report.
+    ///
+    /// Reports can arrive out of order, so an older report never lowers the count. A count below the settled count
+    /// means that the node has reset its counter.
+    fn merge_failure(self, next: Self) -> Self {
+        if next.started_at != self.started_at {
+            let carried_over = self.unsettled();
+            return Self { carried_over, ..next };
         }
         let (failures, settled) = if next.failures < self.settled {
             (next.failures, next.settled)
@@ -138,113 +145,122 @@ impl Told {
         Self {
             failures,
             settled,
-            at: next.at,
+            reported_at: next.reported_at,
             ..self
         }
     }
 }
 
-/// What all nodes have counted.
+/// The leader's record of the failed logins that each node has reported.
 #[derive(Debug)]
-pub struct Ledger {
-    table: Mutex<Table<Whose, BTreeMap<u64, Told>>>,
-    /// Who is banned already: looked at whenever a stranger guesses.
-    pub(super) bans: LatestBans,
+pub struct FailureAggregator {
+    table: Mutex<BoundedMap<FailureKey, BTreeMap<u64, NodeCount>>>,
+    /// The existing bans. The index is cached because every failed login needs it.
+    pub(super) bans: BanIndexCache,
 }
 
-impl Default for Ledger {
+impl Default for FailureAggregator {
     fn default() -> Self {
         Self {
-            table: Mutex::new(Table::new(FAILURES_MAX)),
-            bans: LatestBans::default(),
+            table: Mutex::new(BoundedMap::new(MAX_FAILURE_COUNTERS)),
+            bans: BanIndexCache::default(),
         }
     }
 }
 
-impl Ledger {
-    /// Takes in the report of the node `from`; gives the sums.
-    pub fn enter(&self, from: u64, report: &FailureReport, settings: &Settings, now: Instant) -> Totals {
-        let memory = settings.failure_window.0;
+impl FailureAggregator {
+    /// Records a report from the node `node_id` and returns the totals.
+    pub fn record(&self, node_id: u64, report: &FailureReport, settings: &Settings, now: Instant) -> FailureTotals {
+        let window = settings.failure_window.0;
         let mut table = self.table.lock();
-        let mut sum = |whose: Whose, failures: u32, settled: u32| {
-            let mut told = table.remove(&whose).unwrap_or_default();
-            told.retain(|_, told| now.duration_since(told.at) < memory);
-            let first = Told::first(report.life, (failures, settled), now);
-            let next = match told.get(&from) {
-                Some(before) if report.started_anew => before.forgiven(first),
-                Some(before) => before.then(first),
-                None => first,
+        let mut sum = |key: FailureKey, failures: u32, settled: u32| {
+            let mut by_node = table.remove(&key).unwrap_or_default();
+            by_node.retain(|_, count| now.duration_since(count.reported_at) < window);
+            let reported = NodeCount::new(report.started_at, (failures, settled), now);
+            let next = match by_node.get(&node_id) {
+                Some(previous) if report.login_succeeded => previous.merge_success(reported),
+                Some(previous) => previous.merge_failure(reported),
+                None => reported,
             };
-            told.insert(from, next);
-            let (open, all) = told.values().fold((0_u32, 0_u32), |(open, all), told| {
-                (open.saturating_add(told.open()), all.saturating_add(told.all()))
+            by_node.insert(node_id, next);
+            let (unsettled, all) = by_node.values().fold((0_u32, 0_u32), |(unsettled, all), count| {
+                (
+                    unsettled.saturating_add(count.unsettled()),
+                    all.saturating_add(count.total()),
+                )
             });
-            table.put(whose, told);
-            (open, all)
+            table.insert(key, by_node);
+            (unsettled, all)
         };
         let account = report.account.as_ref();
-        let account = account.map(|told| (Whose::account(&told.whose), told.failures));
+        let account = account.map(|count| (FailureKey::account(&count.key), count.failures));
         let outside = report.outside.as_ref();
-        let outside = outside.map(|told| (Whose::outside(&told.whose), told.failures));
+        let outside = outside.map(|count| (FailureKey::outside(&count.key), count.failures));
         let account = account.or(outside);
-        let (account, account_delaying) =
-            account.map_or((0, 0), |(whose, failures)| sum(whose, failures, report.settled));
-        Totals {
+        let (account, account_delaying) = account.map_or((0, 0), |(key, failures)| sum(key, failures, report.settled));
+        FailureTotals {
             address: report
                 .address
                 .as_ref()
-                .map_or(0, |told| sum(Whose::address(told.whose), told.failures, 0).0),
+                .map_or(0, |count| sum(FailureKey::address(count.key), count.failures, 0).0),
             account,
             account_delaying,
-            wider: report
-                .wider
+            prefixes: report
+                .prefixes
                 .iter()
-                .map(|told| Tallied {
-                    whose: told.whose,
-                    failures: sum(Whose::Wider(told.whose), told.failures, 0).0,
+                .map(|count| FailureCount {
+                    key: count.key,
+                    failures: sum(FailureKey::Prefix(count.key), count.failures, 0).0,
                 })
                 .collect(),
-            ..Totals::default()
+            ..FailureTotals::default()
         }
     }
 
-    /// Bans were made for these, which `report` asked for: counting begins anew, and `totals` say so to its node.
-    pub fn settle(&self, bans: &[(Name, Ban)], report: &FailureReport, totals: &mut Totals) {
+    /// Records that `bans` were created because of `report`. Restarts counting for their targets and flags them in
+    /// `totals` for the reporting node.
+    pub fn settle(&self, bans: &[(Name, Ban)], report: &FailureReport, totals: &mut FailureTotals) {
         let mut table = self.table.lock();
         for (_, ban) in bans {
-            let whose = match &ban.target {
+            let key = match &ban.target {
                 BanTarget::Network(network) => {
-                    let mut told = report.wider.iter().map(|told| told.whose);
-                    let wider = told.find(|wider| is_wider(network) && IpNet::V6(wider.network) == *network);
-                    if let Some(wider) = wider {
-                        totals.wider_banned = Some(wider);
-                        Whose::Wider(wider)
+                    let mut entry = report.prefixes.iter().map(|entry| entry.key);
+                    let prefix = entry.find(|prefix| is_wide_prefix(network) && IpNet::V6(prefix.network) == *network);
+                    if let Some(prefix) = prefix {
+                        totals.banned_prefix = Some(prefix);
+                        FailureKey::Prefix(prefix)
                     } else {
                         totals.address_banned = true;
-                        Whose::address(network.addr())
+                        FailureKey::address(network.addr())
                     }
                 }
                 BanTarget::Account(account) => {
                     totals.account_banned = true;
-                    Whose::account(account.as_str())
+                    FailureKey::account(account.as_str())
                 }
             };
-            if let Some(mut told) = table.remove(&whose) {
-                for told in told.values_mut() {
-                    told.settled = told.failures;
-                    told.earlier = 0;
+            if let Some(mut by_node) = table.remove(&key) {
+                for count in by_node.values_mut() {
+                    count.settled = count.failures;
+                    count.carried_over = 0;
                 }
-                table.put(whose, told);
+                table.insert(key, by_node);
             }
         }
     }
 
-    /// The bans that a report with these sums asks for, by name. Only accounts that exist are banned, and nobody who
-    /// is banned already.
-    pub fn due(&self, view: &View, report: &FailureReport, totals: &Totals, now: UnixMillis) -> Vec<(Name, Ban)> {
-        let (index, settings) = (self.bans.of(view), view.settings());
+    /// Returns the named bans that `report` and its `totals` require. Skips accounts that do not exist and targets that
+    /// are already banned.
+    pub fn required_bans(
+        &self,
+        view: &View,
+        report: &FailureReport,
+        totals: &FailureTotals,
+        now: UnixMillis,
+    ) -> Vec<(Name, Ban)> {
+        let (index, settings) = (self.bans.get(view), view.settings());
         let throttle = &settings.throttle;
-        let over = |total: u32, limit: u32| limit > 0 && total >= limit;
+        let is_over_limit = |total: u32, limit: u32| limit > 0 && total >= limit;
         let until = Some(UnixMillis(now.0.saturating_add(throttle.ban_duration.signed_millis())));
         let ban = |target, reason| Ban {
             target,
@@ -252,19 +268,19 @@ impl Ledger {
             until,
             automatic: true,
         };
-        let mut due = Vec::new();
-        if let Some(told) = &report.address
-            && index.address(told.whose, now).is_none()
-            && !super::is_allowed(&settings, told.whose)
-            && let Some((name, network, reason)) = network_over(told.whose, totals, &settings)
-            && (!is_wider(&network) || index.passwords(told.whose, now).is_none())
+        let mut bans = Vec::new();
+        if let Some(count) = &report.address
+            && index.address_ban(count.key, now).is_none()
+            && !super::is_allowlisted(&settings, count.key)
+            && let Some((name, network, reason)) = network_over_limit(count.key, totals, &settings)
+            && (!is_wide_prefix(&network) || index.password_ban(count.key, now).is_none())
         {
-            due.push((name, ban(BanTarget::Network(network), reason)));
+            bans.push((name, ban(BanTarget::Network(network), reason)));
         }
-        if let Some(told) = &report.account
-            && over(totals.account, throttle.max_failures_per_account)
-            && let Some(account) = view.account(&told.whose)
-            && index.account(&told.whose, now).is_none()
+        if let Some(count) = &report.account
+            && is_over_limit(totals.account, throttle.max_failures_per_account)
+            && let Some(account) = view.account(&count.key)
+            && index.account_ban(&count.key, now).is_none()
             && let Some(name) = account_ban_name(&account.name)
         {
             let reason = format!(
@@ -272,40 +288,43 @@ impl Ledger {
                 totals.account,
                 settings.failure_window.0.as_secs()
             );
-            due.push((name, ban(BanTarget::Account(account.name.clone()), reason)));
+            bans.push((name, ban(BanTarget::Account(account.name.clone()), reason)));
         }
-        due
+        bans
     }
 }
 
-/// The narrowest network around `from` that has failed too often, with its ban's name and reason. One at a time: if the
-/// next wider one has too, its next failure from elsewhere shows it.
-fn network_over(from: IpAddr, totals: &Totals, settings: &Settings) -> Option<(Name, IpNet, String)> {
-    let over = |total: u32, limit: u32| limit > 0 && total >= limit;
-    if over(totals.address, settings.throttle.max_failures_per_address) {
-        let Whose::Address(address) = Whose::address(from) else {
+/// Returns the ban name, network and reason for the narrowest network around `client_ip` that has reached its limit.
+///
+/// Only one network is banned at a time. If a wider prefix has also reached its limit, its next failure from another
+/// network triggers that ban.
+fn network_over_limit(client_ip: IpAddr, totals: &FailureTotals, settings: &Settings) -> Option<(Name, IpNet, String)> {
+    let is_over_limit = |total: u32, limit: u32| limit > 0 && total >= limit;
+    if is_over_limit(totals.address, settings.throttle.max_failures_per_address) {
+        let FailureKey::Address(address) = FailureKey::address(client_ip) else {
             return None;
         };
-        let bits = match address {
+        let prefix_len = match address {
             IpAddr::V4(_) => 32,
-            IpAddr::V6(address) if is_translated(address) => 128,
+            IpAddr::V6(address) if is_nat64(address) => 128,
             IpAddr::V6(_) => 64,
         };
-        let network = IpNet::new(address, bits).ok()?;
+        let network = IpNet::new(address, prefix_len).ok()?;
         let name = Name::parse(&format!("auto-address-{address}")).ok()?;
         let (failures, seconds) = (totals.address, settings.failure_window.0.as_secs());
         return Some((name, network, format!("{failures} failed logins within {seconds} s")));
     }
-    let mut wider = totals.wider.iter();
-    let told = wider.find(|told| over(told.failures, told.whose.failures_max(settings)))?;
-    let network = told.whose.network;
+    let mut prefixes = totals.prefixes.iter();
+    let count = prefixes.find(|count| is_over_limit(count.failures, count.key.max_failures(settings)))?;
+    let network = count.key.network;
     let name = Name::parse(&format!("auto-network-{}-{}", network.addr(), network.prefix_len())).ok()?;
-    let (failures, seconds) = (told.failures, span_seconds(settings));
-    let reason = format!("{failures} failed logins within {seconds} s from several of its networks: no passwords");
+    let (failures, seconds) = (count.failures, window_seconds(settings));
+    let reason =
+        format!("{failures} failed logins within {seconds} s from several subnets; password logins are blocked");
     Some((name, IpNet::V6(network), reason))
 }
 
-/// A name that every account's ban can have: a long account name is cut and told apart by its digest.
+/// Returns the name for an account's automatic ban. Uses a digest of the account name if the result would be too long.
 fn account_ban_name(account: &Name) -> Option<Name> {
     let plain = format!("auto-account-{account}");
     Name::parse(&plain)

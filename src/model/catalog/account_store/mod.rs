@@ -1,13 +1,14 @@
-//! The accounts of a view, packed: there may be very many, and few are in use. Each is kept as the row in which it is
-//! stored, whose bytes the cluster has in memory anyhow, and is unpacked when somebody asks for it; those that were
-//! asked for last are kept unpacked.
+//! Compact storage for the accounts of a view.
+//!
+//! There can be very many accounts, of which few are in use. Each is therefore stored as its encoded row, whose bytes
+//! the cluster crate has in memory anyway, and is decoded on demand. Recently used accounts are cached in decoded form.
 
 use std::borrow::Borrow;
 use std::cmp::Ordering;
 use std::collections::BTreeSet;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::ops::Bound;
-use std::sync::atomic::{AtomicUsize, Ordering as Memory};
+use std::sync::atomic::{AtomicUsize, Ordering as AtomicOrdering};
 use std::sync::{Arc, OnceLock};
 
 use arc_swap::ArcSwapOption;
@@ -15,75 +16,75 @@ use imbl::OrdMap;
 use imbl::ordmap::DiffItem;
 use memchr::memmem::Finder;
 
-use super::limits::{ACCOUNTS_UNPACKED_MAX, ACCOUNTS_UNPACKED_WAYS};
+use super::limits::{ACCOUNT_CACHE_CAPACITY, ACCOUNT_CACHE_WAYS};
 use super::view::{Changed, ObjectStore};
 use super::{Account, Kind, Object, Spec, codec};
 use crate::ids::Name;
 
-/// All accounts, by name. Cloning is O(1).
+/// All accounts, indexed by name. Cloning is O(1).
 #[derive(Clone, Default)]
 pub struct Accounts {
-    /// With the revision of each.
-    rows: OrdMap<Packed, u64>,
-    /// Shared by the views that come from one another.
-    unpacked: Arc<Unpacked>,
+    /// Maps each encoded account to its revision.
+    rows: OrdMap<AccountRow, u64>,
+    /// Shared by all views that are derived from one another.
+    cache: Arc<AccountCache>,
 }
 
 impl Accounts {
-    /// The account `name`. Unpacked where it was not asked for lately: some microseconds.
+    /// Returns the account `name`. A cache miss costs a few microseconds for decoding.
     pub fn get(&self, name: &(impl Borrow<str> + ?Sized)) -> Option<Arc<Object<Account>>> {
-        let (packed, _) = self.rows.get_key_value(bytes(name))?;
-        self.unpacked.get(packed)
+        let (row, _) = self.rows.get_key_value(name_bytes(name))?;
+        self.cache.get(row)
     }
 
-    /// The revision of the last change of the account `name`.
+    /// Returns the revision of the last change to the account `name`.
     pub fn revision_of(&self, name: &Name) -> Option<u64> {
-        self.rows.get(bytes(name)).copied()
+        self.rows.get(name_bytes(name)).copied()
     }
 
-    /// Whether there is such an account.
+    /// Returns whether the account `name` exists.
     pub fn contains_key(&self, name: &Name) -> bool {
         self.revision_of(name).is_some()
     }
 
-    /// How many there are.
+    /// Returns the number of accounts.
     pub fn len(&self) -> usize {
         self.rows.len()
     }
 
-    /// Whether there is none.
+    /// Returns whether there are no accounts.
     pub fn is_empty(&self) -> bool {
         self.rows.is_empty()
     }
 
-    /// All, in the order of their names, each unpacked for the moment.
+    /// Iterates over all accounts in name order, decoding each without caching it.
     pub fn iter(&self) -> impl Iterator<Item = Arc<Object<Account>>> {
-        self.rows.keys().filter_map(Packed::unpack)
+        self.rows.keys().filter_map(AccountRow::decode)
     }
 
-    /// Of those that name the same groups and roles the first one, and none that names none.
-    pub(super) fn one_of_each_membership(&self) -> impl Iterator<Item = Arc<Object<Account>>> {
-        let mut known = BTreeSet::new();
-        let rows = self.rows.keys().filter(move |packed| {
-            let memberships = codec::memberships(&packed.0);
-            memberships.is_none_or(|bytes| known.insert(bytes))
+    /// Yields the first account for each distinct combination of groups and roles. Skips accounts that have neither.
+    pub(super) fn distinct_by_membership(&self) -> impl Iterator<Item = Arc<Object<Account>>> {
+        let mut visited = BTreeSet::new();
+        let rows = self.rows.keys().filter(move |row| {
+            let memberships = codec::memberships(&row.0);
+            memberships.is_none_or(|bytes| visited.insert(bytes))
         });
-        let members = |account: &Arc<Object<Account>>| {
+        let has_memberships = |account: &Arc<Object<Account>>| {
             let spec = &account.spec;
             !spec.groups.is_empty() || !spec.roles.is_empty()
         };
-        rows.filter_map(Packed::unpack).filter(members)
+        rows.filter_map(AccountRow::decode).filter(has_memberships)
     }
 
-    /// Removes the account `name`; whether there was one.
+    /// Removes the account `name`, and returns whether it existed.
     pub fn remove(&mut self, name: &(impl Borrow<str> + ?Sized)) -> bool {
-        self.rows.remove(bytes(name)).is_some()
+        self.rows.remove(name_bytes(name)).is_some()
     }
 
-    /// Packs an account.
+    /// Encodes and inserts an account.
     #[cfg(any(test, feature = "testing"))]
     pub fn insert(&mut self, name: Name, object: Arc<Object<Account>>) {
-        let object = Object::clone(&object).with(Spec::Account);
+        let object = Object::clone(&object).map_spec(Spec::Account);
         assert_eq!(name, object.name);
         self.store(&object, &codec::encode_row(&object, &codec::encode_spec(&object.spec)));
     }
@@ -91,8 +92,9 @@ impl Accounts {
 
 impl PartialEq for Accounts {
     fn eq(&self, other: &Self) -> bool {
-        let mut both = self.rows.iter().zip(&other.rows);
-        self.len() == other.len() && both.all(|((row, at), (other, other_at))| row.0 == other.0 && at == other_at)
+        let mut pairs = self.rows.iter().zip(&other.rows);
+        self.len() == other.len()
+            && pairs.all(|((row, revision), (other, other_revision))| row.0 == other.0 && revision == other_revision)
     }
 }
 
@@ -114,25 +116,25 @@ impl ObjectStore for Accounts {
     }
 
     fn names<'a>(&'a self, after: Option<&Name>) -> Box<dyn Iterator<Item = &'a str> + 'a> {
-        let from = after.map_or(Bound::Unbounded, |name| Bound::Excluded(bytes(name)));
+        let from = after.map_or(Bound::Unbounded, |name| Bound::Excluded(name_bytes(name)));
         let rows = self.rows.range::<_, [u8]>((from, Bound::Unbounded));
-        Box::new(rows.map(|(packed, _)| packed.name()))
+        Box::new(rows.map(|(row, _)| row.name()))
     }
 
     /// Searches the encoded rows, and decodes only those that match.
     fn mentioning<'a>(&'a self, text: &str) -> Box<dyn Iterator<Item = Object<Spec>> + 'a> {
         let finder = Finder::new(&serde_json::to_vec(text).unwrap_or_default()).into_owned();
-        let rows = self.rows.keys().filter(move |packed| finder.find(&packed.0).is_some());
-        Box::new(rows.filter_map(|packed| codec::decode_row(Kind::Account, &packed.0).ok()))
+        let rows = self.rows.keys().filter(move |row| finder.find(&row.0).is_some());
+        Box::new(rows.filter_map(|row| codec::decode_row(Kind::Account, &row.0).ok()))
     }
 
     fn row(&self, name: &str) -> Option<Arc<[u8]>> {
-        let (packed, _) = self.rows.get_key_value(name.as_bytes())?;
-        Some(packed.0.clone())
+        let (row, _) = self.rows.get_key_value(name.as_bytes())?;
+        Some(row.0.clone())
     }
 
     fn store(&mut self, object: &Object<Spec>, row: &Arc<[u8]>) {
-        self.rows.insert(Packed(row.clone()), object.revision);
+        self.rows.insert(AccountRow(row.clone()), object.revision);
     }
 
     fn delete(&mut self, name: &str) -> bool {
@@ -140,27 +142,26 @@ impl ObjectStore for Accounts {
     }
 
     fn changed(&self, next: &Self) -> Vec<Changed> {
-        let named = |packed: &Packed, revision| Some((Name::parse(packed.name()).ok()?, revision));
+        let to_changed = |row: &AccountRow, revision| Some((Name::parse(row.name()).ok()?, revision));
         self.rows
             .diff(&next.rows)
             .filter_map(|difference| match difference {
-                DiffItem::Add(packed, revision)
+                DiffItem::Add(row, revision)
                 | DiffItem::Update {
-                    new: (packed, revision),
-                    ..
-                } => named(packed, Some(*revision)),
-                DiffItem::Remove(packed, _) => named(packed, None),
+                    new: (row, revision), ..
+                } => to_changed(row, Some(*revision)),
+                DiffItem::Remove(row, _) => to_changed(row, None),
             })
             .collect()
     }
 }
 
-/// A row; compared by the name of its account alone.
+/// An encoded account, compared by name only.
 #[derive(Clone)]
-struct Packed(Arc<[u8]>);
+struct AccountRow(Arc<[u8]>);
 
-impl Packed {
-    /// The name in bytes; none are in a row that cannot be read, and no such row is taken.
+impl AccountRow {
+    /// Returns the account's name as bytes. It would be empty for an undecodable row, but such rows are never stored.
     fn key(&self) -> &[u8] {
         codec::row_name(&self.0).unwrap_or_default()
     }
@@ -169,91 +170,92 @@ impl Packed {
         std::str::from_utf8(self.key()).unwrap_or_default()
     }
 
-    /// Never `None`: each row was read once when it was stored, or was written by this build.
-    fn unpack(&self) -> Option<Arc<Object<Account>>> {
+    /// Decodes the account. Never returns `None`, because each row was either decoded when it was stored or encoded by
+    /// this build.
+    fn decode(&self) -> Option<Arc<Object<Account>>> {
         codec::decode_account(&self.0).ok().map(Arc::new)
     }
 }
 
-impl Borrow<[u8]> for Packed {
+impl Borrow<[u8]> for AccountRow {
     fn borrow(&self) -> &[u8] {
         self.key()
     }
 }
 
-impl PartialEq for Packed {
+impl PartialEq for AccountRow {
     fn eq(&self, other: &Self) -> bool {
         self.key() == other.key()
     }
 }
 
-impl Eq for Packed {}
+impl Eq for AccountRow {}
 
-impl PartialOrd for Packed {
+impl PartialOrd for AccountRow {
     fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
         Some(self.cmp(other))
     }
 }
 
-impl Ord for Packed {
+impl Ord for AccountRow {
     fn cmp(&self, other: &Self) -> Ordering {
         self.key().cmp(other.key())
     }
 }
 
-fn bytes(name: &(impl Borrow<str> + ?Sized)) -> &[u8] {
+fn name_bytes(name: &(impl Borrow<str> + ?Sized)) -> &[u8] {
     let text: &str = name.borrow();
     text.as_bytes()
 }
 
-/// Accounts that were asked for, in places by their names: some ways for each name, so that those in use do not push
-/// one another out.
+/// A set-associative cache of decoded accounts. Each name maps to several slots, so that accounts in use do not evict
+/// one another.
 #[derive(Default)]
-struct Unpacked {
-    places: OnceLock<Box<[ArcSwapOption<Known>]>>,
-    /// Which of a name's places is given up next.
-    turn: AtomicUsize,
+struct AccountCache {
+    slots: OnceLock<Box<[ArcSwapOption<CacheEntry>]>>,
+    /// Round-robin counter that selects the slot to evict within a set.
+    next_victim: AtomicUsize,
 }
 
-/// An account with the row that it is in: nothing else is ever taken for it.
-struct Known {
+/// A decoded account and its source row. The entry is a hit only for that exact row allocation.
+struct CacheEntry {
     row: Arc<[u8]>,
     object: Arc<Object<Account>>,
 }
 
-impl Unpacked {
-    fn get(&self, packed: &Packed) -> Option<Arc<Object<Account>>> {
-        let places = self.places_of(packed.key());
-        for place in places {
-            if let Some(known) = &*place.load()
-                && Arc::ptr_eq(&known.row, &packed.0)
+impl AccountCache {
+    fn get(&self, stored: &AccountRow) -> Option<Arc<Object<Account>>> {
+        let slots = self.slots_for(stored.key());
+        for slot in slots {
+            if let Some(entry) = &*slot.load()
+                && Arc::ptr_eq(&entry.row, &stored.0)
             {
-                return Some(known.object.clone());
+                return Some(entry.object.clone());
             }
         }
-        let object = packed.unpack()?;
-        let free = |place: &&ArcSwapOption<Known>| {
-            let known = place.load();
-            known.as_ref().is_none_or(|known| known.object.name == object.name)
+        let object = stored.decode()?;
+        let is_reusable = |slot: &&ArcSwapOption<CacheEntry>| {
+            let entry = slot.load();
+            entry.as_ref().is_none_or(|entry| entry.object.name == object.name)
         };
-        let next = self.turn.fetch_add(1, Memory::Relaxed) % ACCOUNTS_UNPACKED_WAYS;
-        if let Some(place) = places.iter().find(free).or(places.get(next)) {
-            place.store(Some(Arc::new(Known {
-                row: packed.0.clone(),
+        let victim = self.next_victim.fetch_add(1, AtomicOrdering::Relaxed) % ACCOUNT_CACHE_WAYS;
+        if let Some(slot) = slots.iter().find(is_reusable).or(slots.get(victim)) {
+            slot.store(Some(Arc::new(CacheEntry {
+                row: stored.0.clone(),
                 object: object.clone(),
             })));
         }
         Some(object)
     }
 
-    fn places_of(&self, name: &[u8]) -> &[ArcSwapOption<Known>] {
-        let places = self
-            .places
-            .get_or_init(|| (0..ACCOUNTS_UNPACKED_MAX).map(|_| ArcSwapOption::empty()).collect());
+    fn slots_for(&self, name: &[u8]) -> &[ArcSwapOption<CacheEntry>] {
+        let slots = self
+            .slots
+            .get_or_init(|| (0..ACCOUNT_CACHE_CAPACITY).map(|_| ArcSwapOption::empty()).collect());
         let mut hasher = DefaultHasher::new();
         name.hash(&mut hasher);
-        let set = hasher.finish() as usize % (ACCOUNTS_UNPACKED_MAX / ACCOUNTS_UNPACKED_WAYS);
-        &places[set * ACCOUNTS_UNPACKED_WAYS..][..ACCOUNTS_UNPACKED_WAYS]
+        let set = hasher.finish() as usize % (ACCOUNT_CACHE_CAPACITY / ACCOUNT_CACHE_WAYS);
+        &slots[set * ACCOUNT_CACHE_WAYS..][..ACCOUNT_CACHE_WAYS]
     }
 }
 

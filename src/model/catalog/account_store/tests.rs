@@ -30,17 +30,17 @@ fn object(name: Name, spec: Account, revision: u64) -> Object<Account> {
     }
 }
 
-/// Few, so that the same one is met again and again; one is inside others, one is as long as a name may be.
+/// Draws from a small set so that names recur. One name is a substring of others, and one has the maximum length.
 fn names() -> impl Strategy<Value = Name> {
-    let longest = "n".repeat(crate::ids::NAME_BYTES_MAX);
+    let longest = "n".repeat(crate::ids::MAX_NAME_BYTES);
     let texts = ["a", "aa", "files", "partners", "ü", &longest].map(name);
     prop::sample::select(texts.to_vec())
 }
 
 fn mounts(storages: impl Strategy<Value = Name>) -> impl Strategy<Value = Mount> {
     let path = prop::sample::select(vec!["/", "/files", "/a/partners"]);
-    (path.clone(), storages, path).prop_map(|(at, storage, folder)| Mount {
-        path: VirtualPath::parse(at.as_bytes()).unwrap(),
+    (path.clone(), storages, path).prop_map(|(mount_path, storage, folder)| Mount {
+        path: VirtualPath::parse(mount_path.as_bytes()).unwrap(),
         storage: storage.into(),
         folder: VirtualPath::parse(folder.as_bytes()).unwrap(),
         grants: None,
@@ -49,37 +49,37 @@ fn mounts(storages: impl Strategy<Value = Name>) -> impl Strategy<Value = Mount>
 
 fn accounts() -> impl Strategy<Value = Account> {
     let text = "[a-z]{0,200}";
-    let key = (text, text, option::of(-MAX_MILLIS..MAX_MILLIS)).prop_map(|(key, comment, end)| AuthorizedKey {
+    let key = (text, text, option::of(-MAX_MILLIS..MAX_MILLIS)).prop_map(|(key, comment, expiry)| AuthorizedKey {
         key,
         comment,
-        expires_at: end.map(UnixMillis),
+        expires_at: expiry.map(UnixMillis),
     });
     let rule = prop_oneof![
         text.prop_map(CertificateRule::Subject),
         any::<[u8; 32]>().prop_map(CertificateRule::Fingerprint),
     ];
-    let proofs = prop::sample::select(vec![
+    let required_auth = prop::sample::select(vec![
         RequiredAuth::Any,
         RequiredAuth::Password,
         RequiredAuth::Key,
         RequiredAuth::PasswordAndKey,
     ]);
-    let proven = (
+    let credentials = (
         option::of(text),
         vec(key, 0..3),
         vec(rule, 0..3),
         vec(text, 0..3),
-        proofs,
+        required_auth,
     );
     let inherited = (vec(names(), 0..3), vec(names(), 0..3));
     let homes = mounts(names()).prop_map(|mount| Mount {
         path: VirtualPath::parse(b"/").unwrap(),
         ..mount
     });
-    let seen = (option::of(homes), vec(mounts(names()), 0..2));
+    let mount_fields = (option::of(homes), vec(mounts(names()), 0..2));
     let rest = (any::<bool>(), option::of(-MAX_MILLIS..MAX_MILLIS), option::of(1_u32..9));
-    (proven, inherited, seen, rest).prop_map(
-        |((password, keys, certificates, principals, proofs), (groups, roles), (home, mounts), rest)| Account {
+    (credentials, inherited, mount_fields, rest).prop_map(
+        |((password, keys, certificates, principals, required_auth), (groups, roles), (home, mounts), rest)| Account {
             enabled: rest.0,
             expires_at: rest.1.map(UnixMillis),
             max_sessions: rest.2,
@@ -91,7 +91,7 @@ fn accounts() -> impl Strategy<Value = Account> {
             keys,
             certificates,
             principals,
-            required_auth: proofs,
+            required_auth,
             groups: groups.into_iter().map(Into::into).collect(),
             roles: roles.into_iter().map(Into::into).collect(),
             home,
@@ -101,7 +101,7 @@ fn accounts() -> impl Strategy<Value = Account> {
     )
 }
 
-/// One step: an account is put or deleted, or something that accounts refer to.
+/// A put or delete of an account, or of an object that accounts can refer to.
 #[derive(Debug, Clone)]
 enum Step {
     Put(Name, Box<Account>),
@@ -119,15 +119,15 @@ fn steps() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// What the packed accounts are held against: plain objects in plain maps.
+/// A reference model that stores decoded objects in ordinary maps.
 #[derive(Default)]
-struct Plain {
+struct ReferenceModel {
     accounts: BTreeMap<Name, Object<Account>>,
     others: BTreeSet<ObjectKey>,
 }
 
-impl Plain {
-    /// What an account refers to.
+impl ReferenceModel {
+    /// Returns the objects that `account` refers to.
     fn references(account: &Account) -> BTreeSet<ObjectKey> {
         let key = |kind: Kind| {
             move |name: &Name| ObjectKey {
@@ -137,10 +137,20 @@ impl Plain {
         };
         let mounts = account.home.iter().chain(&account.mounts);
         let storages = mounts.map(|mount| key(Kind::Storage)(&mount.storage));
-        let groups = account.groups.iter().map(|it| it.name()).map(key(Kind::Group));
+        let groups = account
+            .groups
+            .iter()
+            .map(|reference| reference.name())
+            .map(key(Kind::Group));
         storages
             .chain(groups)
-            .chain(account.roles.iter().map(|it| it.name()).map(key(Kind::Role)))
+            .chain(
+                account
+                    .roles
+                    .iter()
+                    .map(|reference| reference.name())
+                    .map(key(Kind::Role)),
+            )
             .collect()
     }
 
@@ -163,8 +173,8 @@ impl Plain {
                     kind: *kind,
                     name: name.clone(),
                 };
-                let mut refer = self.accounts.values().map(|account| Self::references(&account.spec));
-                if self.others.contains(&key) && refer.any(|references| references.contains(&key)) {
+                let mut all_references = self.accounts.values().map(|account| Self::references(&account.spec));
+                if self.others.contains(&key) && all_references.any(|references| references.contains(&key)) {
                     return Err("in use");
                 }
                 self.others.remove(&key);
@@ -203,27 +213,30 @@ fn transaction(step: &Step) -> Transaction {
     }
 }
 
-/// Holds all ways to read packed accounts against plain ones.
-fn same(view: &View, plain: &Plain) {
-    let packed = &view.accounts;
+/// Asserts that every accessor of the account store agrees with the reference model.
+fn assert_matches_model(view: &View, model: &ReferenceModel) {
+    let store = &view.accounts;
     assert_eq!(
-        (packed.len(), packed.is_empty()),
-        (plain.accounts.len(), plain.accounts.is_empty())
+        (store.len(), store.is_empty()),
+        (model.accounts.len(), model.accounts.is_empty())
     );
-    let all: Vec<_> = packed.iter().map(|object| Object::clone(&object)).collect();
-    assert_eq!(all, plain.accounts.values().cloned().collect::<Vec<_>>());
-    let names = plain.accounts.keys().map(Name::as_str);
-    assert_eq!(packed.names(None).collect::<Vec<_>>(), names.collect::<Vec<_>>());
-    for (name, object) in &plain.accounts {
-        // Twice: unpacked, and from those that are known.
+    let all: Vec<_> = store.iter().map(|object| Object::clone(&object)).collect();
+    assert_eq!(all, model.accounts.values().cloned().collect::<Vec<_>>());
+    let names = model.accounts.keys().map(Name::as_str);
+    assert_eq!(store.names(None).collect::<Vec<_>>(), names.collect::<Vec<_>>());
+    for (name, object) in &model.accounts {
+        // The first lookup decodes the row, and the second hits the cache.
         for _ in 0..2 {
-            assert_eq!(*packed.get(name).unwrap(), *object);
+            assert_eq!(*store.get(name).unwrap(), *object);
         }
-        assert_eq!(packed.revision_of(name), Some(object.revision));
-        assert_eq!(packed.object(name.as_str()), Some(object.clone().with(Spec::Account)));
-        let behind: Vec<_> = packed.names(Some(name)).collect();
-        let after = plain.accounts.keys().filter(|other| *other > name);
-        assert_eq!(behind, after.map(Name::as_str).collect::<Vec<_>>());
+        assert_eq!(store.revision_of(name), Some(object.revision));
+        assert_eq!(
+            store.object(name.as_str()),
+            Some(object.clone().map_spec(Spec::Account))
+        );
+        let actual: Vec<_> = store.names(Some(name)).collect();
+        let expected = model.accounts.keys().filter(|other| *other > name);
+        assert_eq!(actual, expected.map(Name::as_str).collect::<Vec<_>>());
     }
 }
 
@@ -231,10 +244,10 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
     #[test]
-    fn packed_accounts_are_those_that_were_put_and_their_references_hold(steps in vec(steps(), 1..60)) {
-        let (mut catalog, mut plain) = (Catalog::default(), Plain::default());
+    fn store_matches_reference_model(sequence in vec(steps(), 1..60)) {
+        let (mut catalog, mut model) = (Catalog::default(), ReferenceModel::default());
         let mut rows: BTreeMap<Vec<u8>, Arc<[u8]>> = BTreeMap::new();
-        for (step, revision) in steps.iter().zip(1..) {
+        for (step, revision) in sequence.iter().zip(1..) {
             let before = catalog.view(revision - 1);
             let command = Command {
                 actor: Actor::Root { node: "node-1".to_owned() },
@@ -243,18 +256,18 @@ proptest! {
                 transaction: transaction(step),
             };
             let applied = catalog.apply(ApplyContext { revision, feature_level: 1 }, &command.encode());
-            let found = match applied.outcome {
+            let result = match applied.outcome {
                 Outcome::Applied => Ok(()),
-                Outcome::Rejected(Rejection::Dangling { .. }) => Err("dangling"),
+                Outcome::Rejected(Rejection::MissingReference { .. }) => Err("dangling"),
                 Outcome::Rejected(Rejection::InUse { .. }) => Err("in use"),
                 Outcome::Rejected(other) => panic!("{other:?}"),
             };
-            prop_assert_eq!(found, plain.step(step, revision), "{:?}", step);
+            prop_assert_eq!(result, model.step(step, revision), "{:?}", step);
             let view = catalog.view(revision);
-            same(&view, &plain);
+            assert_matches_model(&view, &model);
             let changed = before.accounts.changed(&view.accounts);
             let expected = match step {
-                Step::Put(name, _) if found.is_ok() => vec![(name.clone(), Some(revision))],
+                Step::Put(name, _) if result.is_ok() => vec![(name.clone(), Some(revision))],
                 Step::Delete(Kind::Account, name) if before.accounts.contains_key(name) => vec![(name.clone(), None)],
                 _ => Vec::new(),
             };
@@ -266,55 +279,55 @@ proptest! {
                 };
             }
         }
-        let again = Catalog::restore(&mut rows.iter().map(|(key, value)| (&key[..], value))).unwrap();
-        prop_assert_eq!(again.view(0), catalog.view(0));
-        same(&again.view(0), &plain);
+        let restored = Catalog::restore(&mut rows.iter().map(|(key, value)| (&key[..], value))).unwrap();
+        prop_assert_eq!(restored.view(0), catalog.view(0));
+        assert_matches_model(&restored.view(0), &model);
     }
 
     #[test]
-    fn rows_say_who_may_be_named_and_who_inherits_the_same(one in accounts(), other in accounts(), asked in names()) {
-        let mut packed = Accounts::default();
-        for (text, spec) in [("one", &one), ("other", &other)] {
-            packed.insert(name(text), Arc::new(object(name(text), spec.clone(), 1)));
+    fn row_scans_find_references_and_distinct_memberships(first in accounts(), second in accounts(), target in names()) {
+        let mut store = Accounts::default();
+        for (text, spec) in [("one", &first), ("other", &second)] {
+            store.insert(name(text), Arc::new(object(name(text), spec.clone(), 1)));
         }
-        let naming: Vec<_> = packed.mentioning(asked.as_str()).map(|account| account.name.clone()).collect();
-        for (text, spec) in [("one", &one), ("other", &other)] {
-            let refers = Plain::references(spec).iter().any(|key| key.name == asked);
-            prop_assert!(!refers || naming.contains(&name(text)), "{text} names {asked}");
+        let mentioning: Vec<_> = store.mentioning(target.as_str()).map(|account| account.name.clone()).collect();
+        for (text, spec) in [("one", &first), ("other", &second)] {
+            let refers = ReferenceModel::references(spec).iter().any(|key| key.name == target);
+            prop_assert!(!refers || mentioning.contains(&name(text)), "{text} refers to {target} but was not found");
         }
         let memberships = |account: &Account| (account.groups.clone(), account.roles.clone());
         let none = memberships(&Account::default());
-        let mut expected: Vec<_> = vec![memberships(&one), memberships(&other)];
+        let mut expected: Vec<_> = vec![memberships(&first), memberships(&second)];
         expected.dedup();
         expected.retain(|memberships| *memberships != none);
-        let found: Vec<_> = packed.one_of_each_membership().map(|account| memberships(&account.spec)).collect();
+        let found: Vec<_> = store.distinct_by_membership().map(|account| memberships(&account.spec)).collect();
         prop_assert_eq!(found, expected);
     }
 }
 
 #[test]
-fn an_account_that_was_replaced_is_seen_as_it_is_and_in_an_older_view_as_it_was() {
-    let with = |max| Account {
+fn cache_distinguishes_versions_across_views() {
+    let with_limit = |max| Account {
         max_sessions: Some(max),
         ..Account::default()
     };
     let mut accounts = Accounts::default();
-    accounts.insert(name("alice"), Arc::new(object(name("alice"), with(1), 1)));
+    accounts.insert(name("alice"), Arc::new(object(name("alice"), with_limit(1), 1)));
     let before = accounts.clone();
-    let seen = |accounts: &Accounts| accounts.get("alice").unwrap().spec.max_sessions;
-    assert_eq!(seen(&accounts), Some(1));
-    accounts.insert(name("alice"), Arc::new(object(name("alice"), with(2), 2)));
+    let max_sessions = |accounts: &Accounts| accounts.get("alice").unwrap().spec.max_sessions;
+    assert_eq!(max_sessions(&accounts), Some(1));
+    accounts.insert(name("alice"), Arc::new(object(name("alice"), with_limit(2), 2)));
     for _ in 0..2 {
-        assert_eq!((seen(&accounts), seen(&before)), (Some(2), Some(1)));
+        assert_eq!((max_sessions(&accounts), max_sessions(&before)), (Some(2), Some(1)));
     }
     accounts.remove("alice");
-    assert_eq!((accounts.get("alice"), seen(&before)), (None, Some(1)));
+    assert_eq!((accounts.get("alice"), max_sessions(&before)), (None, Some(1)));
 }
 
 #[test]
-fn accounts_in_use_stay_unpacked_and_their_number_is_bounded() {
+fn cache_retains_used_accounts_and_is_bounded() {
     let mut accounts = Accounts::default();
-    for number in 0..ACCOUNTS_UNPACKED_MAX + 1_000 {
+    for number in 0..ACCOUNT_CACHE_CAPACITY + 1_000 {
         let name = name(&format!("partner-{number}"));
         accounts.insert(name.clone(), Arc::new(object(name, Account::default(), 1)));
     }
@@ -323,18 +336,18 @@ fn accounts_in_use_stay_unpacked_and_their_number_is_bounded() {
     for account in accounts.iter() {
         accounts.get(&account.name).unwrap();
     }
-    let places = accounts.unpacked.places.get().unwrap();
-    let known = places.iter().filter(|place| place.load().is_some()).count();
-    assert_eq!(places.len(), ACCOUNTS_UNPACKED_MAX);
-    assert!(known > ACCOUNTS_UNPACKED_MAX / 2, "{known}");
+    let slots = accounts.cache.slots.get().unwrap();
+    let occupied = slots.iter().filter(|slot| slot.load().is_some()).count();
+    assert_eq!(slots.len(), ACCOUNT_CACHE_CAPACITY);
+    assert!(occupied > ACCOUNT_CACHE_CAPACITY / 2, "{occupied}");
 }
 
 #[test]
-fn accounts_that_were_made_together_or_restored_stand_in_full_nodes() {
-    // The first key of each node but one is in the branches too.
+fn bulk_insert_and_restore_fill_btree_nodes() {
+    // Counts B-tree leaves: the first key of every leaf but one is also referenced from a branch node.
     #[track_caller]
-    fn check<'a>(keys: impl Iterator<Item = &'a Arc<[u8]>>, held_elsewhere: usize, count: usize) {
-        let nodes = 1 + keys.filter(|key| Arc::strong_count(key) > 1 + held_elsewhere).count();
+    fn check<'a>(keys: impl Iterator<Item = &'a Arc<[u8]>>, other_refs: usize, count: usize) {
+        let nodes = 1 + keys.filter(|key| Arc::strong_count(key) > 1 + other_refs).count();
         assert!(nodes * 14 < count, "{nodes} nodes for {count}");
     }
     let put = |number: u32| (name(&format!("partner-{number:04}")), Spec::Account(Account::default()));
@@ -360,11 +373,11 @@ fn accounts_that_were_made_together_or_restored_stand_in_full_nodes() {
         rows.insert(key.into(), value.unwrap());
     }
     check(rows.keys(), 0, 10_000);
-    // The rows hold each value too.
-    let made = catalog.view(1).accounts;
-    check(made.rows.keys().map(|packed| &packed.0), 1, 5_000);
-    drop((catalog, made));
-    let again = Catalog::restore(&mut rows.iter().map(|(key, value)| (&key[..], value))).unwrap();
-    let again = again.view(1).accounts;
-    check(again.rows.keys().map(|packed| &packed.0), 1, 5_000);
+    // `rows` holds one more reference to each value.
+    let created = catalog.view(1).accounts;
+    check(created.rows.keys().map(|row| &row.0), 1, 5_000);
+    drop((catalog, created));
+    let restored = Catalog::restore(&mut rows.iter().map(|(key, value)| (&key[..], value))).unwrap();
+    let restored = restored.view(1).accounts;
+    check(restored.rows.keys().map(|row| &row.0), 1, 5_000);
 }

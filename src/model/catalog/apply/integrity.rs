@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Touched;
-use crate::catalog::limits::{BANS_MAX, INHERITED_MAX};
+use crate::catalog::limits::{MAX_BANS, MAX_INHERITED};
 use crate::catalog::{
     AdminRole, AuthorityKind, Kind, ObjectKey, ObjectMap, Ref, Registered, Rejection, Spec, View, Violation, inherit,
 };
@@ -20,7 +20,7 @@ pub(super) fn check(next: &View, touched: &Touched) -> Result<(), Rejection> {
         };
         let mut references = put.object.spec.references().into_iter();
         if let Some(to) = references.find(|to| !next.contains(to.kind, &to.name)) {
-            return Err(Rejection::Dangling { from: key.clone(), to });
+            return Err(Rejection::MissingReference { from: key.clone(), to });
         }
     }
     for (key, put) in touched {
@@ -33,7 +33,7 @@ pub(super) fn check(next: &View, touched: &Touched) -> Result<(), Rejection> {
             return Err(Violation::SingletonName { kind: key.kind }.into());
         }
         if let Some(Spec::Account(account)) = put.as_ref().map(|put| &put.object.spec)
-            && !inherit::is_bounded(next, account)
+            && !inherit::is_within_limit(next, account)
         {
             return Err(Violation::InheritsTooMany { key: key.clone() }.into());
         }
@@ -50,11 +50,11 @@ pub(super) fn check(next: &View, touched: &Touched) -> Result<(), Rejection> {
         check_inheritance(&next.roles, |role| &role.roles)?;
         check_members(next)?;
     }
-    if next.bans.len() > BANS_MAX {
+    if next.bans.len() > MAX_BANS {
         return Err(Violation::TooManyBans.into());
     }
     let mut administrators = next.administrators.values().map(|object| &object.spec);
-    if touches(&[Kind::Administrator]) && !administrators.any(|one| one.enabled && one.role == AdminRole::Owner) {
+    if touches(&[Kind::Administrator]) && !administrators.any(|admin| admin.enabled && admin.role == AdminRole::Owner) {
         return Err(Violation::LastOwner.into());
     }
     Ok(())
@@ -91,7 +91,7 @@ fn check_inheritance<T: Registered>(objects: &ObjectMap<T>, parents: fn(&T) -> &
                     pending.push(parent);
                 }
             }
-            if inherited.len() > INHERITED_MAX {
+            if inherited.len() > MAX_INHERITED {
                 return Err(Violation::InheritsTooMany { key: key() });
             }
         }
@@ -101,11 +101,11 @@ fn check_inheritance<T: Registered>(objects: &ObjectMap<T>, parents: fn(&T) -> &
 
 /// Checks that a changed group or role takes no account over the inheritance limit, which would deny it everything.
 fn check_members(view: &View) -> Result<(), Violation> {
-    if view.groups.len() <= INHERITED_MAX && view.roles.len() <= INHERITED_MAX {
+    if view.groups.len() <= MAX_INHERITED && view.roles.len() <= MAX_INHERITED {
         return Ok(());
     }
-    let mut accounts = view.accounts.one_of_each_membership();
-    match accounts.find(|account| !inherit::is_bounded(view, &account.spec)) {
+    let mut accounts = view.accounts.distinct_by_membership();
+    match accounts.find(|account| !inherit::is_within_limit(view, &account.spec)) {
         Some(account) => Err(Violation::MemberInheritsTooMany {
             account: account.name.clone(),
         }),

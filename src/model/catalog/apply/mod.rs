@@ -11,10 +11,10 @@ use std::sync::Arc;
 use argosy_cluster::{Applied, ApplyContext, Change, CodecError, RestoreError, StateMachine, StoredRow, interlaced};
 
 use super::ephemeral::EphemeralKey;
-use super::history::{self, Kept, Record};
+use super::history::{self, HistoryRetention, Record};
 use super::{
-    Account, Actor, AdminRole, Ban, Command, Deleted, Denial, EncodedCommand, Expected, Kind, Object, ObjectKey,
-    Outcome, OwnCredential, Rejection, Spec, Transaction, View, Violation, codec, feature_level, limits,
+    Account, Actor, AdminRole, Ban, Command, Denial, EncodedCommand, Kind, Object, ObjectKey, Outcome, OwnCredential,
+    Precondition, Rejection, Spec, Tombstones, Transaction, View, Violation, codec, feature_level, limits,
 };
 use crate::clock::UnixMillis;
 use crate::ids::Name;
@@ -23,7 +23,7 @@ use crate::ids::Name;
 #[derive(Debug, Default)]
 pub struct Catalog {
     view: View,
-    history: Kept,
+    history: HistoryRetention,
     /// The rows of the objects whose store does not retain them. The history copies earlier versions from here.
     rows: BTreeMap<ObjectKey, Arc<[u8]>>,
 }
@@ -42,7 +42,7 @@ impl StateMachine for Catalog {
     type Outcome = Outcome;
     type View = View;
 
-    const FEATURE_LEVEL_MAX: u32 = feature_level::NEWEST;
+    const MAX_FEATURE_LEVEL: u32 = feature_level::NEWEST;
 
     fn encode_command(command: &EncodedCommand) -> Vec<u8> {
         command.to_bytes()
@@ -60,7 +60,7 @@ impl StateMachine for Catalog {
         codec::decode("outcome", bytes)
     }
 
-    fn kept_on_disk(key: &[u8]) -> bool {
+    fn is_disk_only(key: &[u8]) -> bool {
         key.starts_with(history::ROW_PREFIX)
     }
 
@@ -69,7 +69,7 @@ impl StateMachine for Catalog {
         for (key, row) in interlaced(rows) {
             if let Some((revision, index)) = history::parse_row_key(key) {
                 catalog.history.restore(revision, index);
-            } else if let Some(account) = codec::parse_seen_key(key) {
+            } else if let Some(account) = codec::parse_last_used_key(key) {
                 let day = codec::decode("day of last use", row)?;
                 catalog.view.seen.insert(account, day);
             } else if let Some(key) = codec::parse_ephemeral_key(key) {
@@ -79,15 +79,15 @@ impl StateMachine for Catalog {
                 let object = codec::decode_row(key.kind, row)?;
                 if object.name != key.name {
                     return Err(CodecError {
-                        what: "object row",
-                        reason: format!("the row of {key} holds another object"),
+                        item: "object row",
+                        reason: format!("the row of {key} contains a different object"),
                     });
                 }
                 catalog.view.objects_mut(key.kind).store(&object, row);
                 catalog.replace_row(&key, Some(row));
             }
         }
-        catalog.view.deleted = Deleted::after(catalog.history.newest());
+        catalog.view.deleted = Tombstones::starting_after(catalog.history.latest_revision());
         Ok(catalog)
     }
 
@@ -102,7 +102,7 @@ impl StateMachine for Catalog {
     fn view(&self, revision: u64) -> View {
         View {
             revision,
-            bans_told_after: self.history.share_whole_after(),
+            bans_told_after: self.history.bans_complete_after(),
             ..self.view.clone()
         }
     }
@@ -136,7 +136,7 @@ impl Catalog {
         for (key, _) in touched.iter().filter(|(_, put)| put.is_none()) {
             self.view.deleted.add(revision, key.clone());
             if key.kind == Kind::Account && self.view.seen.remove(&key.name).is_some() {
-                let key = codec::seen_key(&key.name);
+                let key = codec::last_used_key(&key.name);
                 changes.push(Change { key, value: None });
             }
         }
@@ -145,7 +145,7 @@ impl Catalog {
             value: codec::encode_ephemeral(&self.view.held, key).map(Into::into),
         }));
         changes.extend(self.record_history(revision, command, &before, touched));
-        changes.extend(self.record_usage(&command.transaction.seen));
+        changes.extend(self.record_usage(&command.transaction.last_used));
         Ok(changes)
     }
 
@@ -176,23 +176,25 @@ impl Catalog {
                 key,
             };
             let history = Change {
-                key: self.history.add(&record, record.share(command, &requested_deletes)),
+                key: self
+                    .history
+                    .add(&record, record.retention_class(command, &requested_deletes)),
                 value: Some(codec::encode_record(&record, previous_row.as_deref(), row.as_deref()).into()),
             };
             let key = codec::row_key(&record.key);
             changes.push([history, Change { key, value: row }]);
         }
-        interlaced(changes).flatten().chain(self.history.make_room()).collect()
+        interlaced(changes).flatten().chain(self.history.prune()).collect()
     }
 
     /// Records the day on which each account was last used.
-    fn record_usage(&mut self, seen: &[(Name, u32)]) -> Vec<Change> {
+    fn record_usage(&mut self, last_used: &[(Name, u32)]) -> Vec<Change> {
         let mut changes = Vec::new();
-        for (account, day) in seen {
+        for (account, day) in last_used {
             if self.view.accounts.contains_key(account) && self.view.seen.get(account) < Some(day) {
                 self.view.seen.insert(account.clone(), *day);
                 changes.push(Change {
-                    key: codec::seen_key(account),
+                    key: codec::last_used_key(account),
                     value: Some(codec::encode(day).into()),
                 });
             }
@@ -238,11 +240,11 @@ fn change_ephemeral(
     touched: &Touched,
 ) -> Result<BTreeSet<EphemeralKey>, Rejection> {
     let mut changed = BTreeSet::new();
-    for operation in &command.transaction.held {
-        changed.extend(next.held.change(operation, command.at)?);
+    for operation in &command.transaction.ephemeral_ops {
+        changed.extend(next.held.apply(operation, command.at)?);
     }
     if !changed.is_empty() {
-        changed.extend(next.held.forget(command.at, limits::FORGOTTEN_AT_ONCE));
+        changed.extend(next.held.purge_expired(command.at, limits::PURGE_BATCH_SIZE));
     }
     for (key, put) in touched {
         if key.kind == Kind::Account && put.is_none() {
@@ -253,7 +255,7 @@ fn change_ephemeral(
 }
 
 /// Returns the role that `actor` has in `view` at the time `at`.
-pub fn authority(view: &View, actor: &Actor, at: UnixMillis) -> Result<AdminRole, Denial> {
+pub fn actor_role(view: &View, actor: &Actor, at: UnixMillis) -> Result<AdminRole, Denial> {
     let (name, token, secret_hash) = match actor {
         Actor::Root { .. } => return Ok(AdminRole::Owner),
         Actor::Account { .. } => return Err(Denial::NotAdministrator),
@@ -280,21 +282,21 @@ pub fn authority(view: &View, actor: &Actor, at: UnixMillis) -> Result<AdminRole
             administrator: key.name,
         }),
         Some(stored) if stored.secret_hash != *secret_hash => Err(Denial::TokenRotated { token }),
-        Some(stored) if stored.expires_at.is_some_and(|end| end <= at) => Err(Denial::TokenExpired { token }),
+        Some(stored) if stored.expires_at.is_some_and(|expiry| expiry <= at) => Err(Denial::TokenExpired { token }),
         Some(_) => Ok(administrator.spec.role),
     }
 }
 
 fn authorize(view: &View, command: &Command) -> Result<(), Denial> {
     let transaction = &command.transaction;
-    if !transaction.seen.is_empty() && !matches!(command.actor, Actor::Root { .. }) {
+    if !transaction.last_used.is_empty() && !matches!(command.actor, Actor::Root { .. }) {
         return Err(Denial::UsageReportByNonNode);
     }
     if let Actor::Account { name } = &command.actor {
         return authorize_account(view, name, transaction, command.at);
     }
-    let role = authority(view, &command.actor, command.at)?;
-    if !transaction.held.is_empty() && role < AdminRole::Operator {
+    let role = actor_role(view, &command.actor, command.at)?;
+    if !transaction.ephemeral_ops.is_empty() && role < AdminRole::Operator {
         let actor = command.actor.to_string();
         return Err(Denial::EphemeralByViewer { actor });
     }
@@ -325,10 +327,13 @@ fn authorize_account(view: &View, name: &Name, transaction: &Transaction, at: Un
     if !before.enabled {
         return Err(Denial::ActorDisabled { key });
     }
-    if !transaction.held.is_empty() {
-        let alone = transaction.puts.is_empty() && transaction.deletes.is_empty();
-        let own = transaction.held.iter().all(|operation| operation.account() == name);
-        return (alone && own)
+    if !transaction.ephemeral_ops.is_empty() {
+        let only_ephemeral = transaction.puts.is_empty() && transaction.deletes.is_empty();
+        let all_own = transaction
+            .ephemeral_ops
+            .iter()
+            .all(|operation| operation.account() == name);
+        return (only_ephemeral && all_own)
             .then_some(())
             .ok_or(Denial::EphemeralOfOthers { account });
     }
@@ -346,7 +351,9 @@ fn authorize_account(view: &View, name: &Name, transaction: &Transaction, at: Un
         return Err(Denial::NotSelfService { account });
     }
     // A password that must be changed can be changed even if it is locked.
-    let must_change = before.password_state.is_over(view.settings().passwords.max_age, at);
+    let must_change = before
+        .password_state
+        .requires_change(view.settings().passwords.max_age, at);
     let password_changed = (&spec.password, &spec.password_state) != (&before.password, &before.password_state);
     for (credential, changed) in [
         (OwnCredential::Password, password_changed && !must_change),
@@ -357,7 +364,7 @@ fn authorize_account(view: &View, name: &Name, transaction: &Transaction, at: Un
             return Err(Denial::CredentialLocked { account, credential });
         }
     }
-    if spec.keys.len() > limits::KEYS_MAX || spec.tokens.len() > limits::TOKENS_MAX {
+    if spec.keys.len() > limits::MAX_KEYS || spec.tokens.len() > limits::MAX_TOKENS {
         return Err(Denial::TooManyCredentials { account });
     }
     Ok(())
@@ -365,23 +372,23 @@ fn authorize_account(view: &View, name: &Name, transaction: &Transaction, at: Un
 
 fn check_limits(transaction: &Transaction) -> Result<(), Violation> {
     let steps = transaction.puts.len() + transaction.deletes.len();
-    if steps > limits::STEPS_MAX {
+    if steps > limits::MAX_TRANSACTION_STEPS {
         return Err(Violation::TooManySteps { steps });
     }
-    if transaction.seen.len() > limits::SEEN_MAX {
+    if transaction.last_used.len() > limits::MAX_USAGE_REPORT_ACCOUNTS {
         return Err(Violation::UsageReportTooLarge);
     }
-    if transaction.held.len() > limits::HOLDINGS_MAX {
+    if transaction.ephemeral_ops.len() > limits::MAX_EPHEMERAL_OPS {
         return Err(Violation::TooManyEphemeralOps);
     }
     let puts = transaction.puts.iter().map(|(name, spec)| ObjectKey {
         kind: spec.kind(),
         name: name.clone(),
     });
-    let mut named = BTreeSet::new();
+    let mut keys = BTreeSet::new();
     match puts
         .chain(transaction.deletes.iter().cloned())
-        .find_map(|key| named.replace(key))
+        .find_map(|key| keys.replace(key))
     {
         Some(key) => Err(Violation::DuplicateKey { key }),
         None => Ok(()),
@@ -392,13 +399,13 @@ fn check_preconditions(view: &View, transaction: &Transaction) -> Result<(), Rej
     for (key, expected) in &transaction.expected {
         let current = view.revision_of(key);
         let is_met = match expected {
-            Expected::Absent => current.is_none(),
-            Expected::Present => current.is_some(),
-            Expected::Revision(revision) => current == Some(*revision),
+            Precondition::Absent => current.is_none(),
+            Precondition::Present => current.is_some(),
+            Precondition::Revision(revision) => current == Some(*revision),
         };
         if !is_met {
             let key = key.clone();
-            return Err(Rejection::Stale { key, current });
+            return Err(Rejection::PreconditionFailed { key, current });
         }
     }
     Ok(())

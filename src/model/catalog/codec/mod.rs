@@ -25,15 +25,15 @@ use crate::schema;
 const VERSION: u8 = 1;
 
 /// Key prefix of the rows that hold the day of an account's last use. The account's name follows.
-const SEEN_PREFIX: &str = "seen/";
+const LAST_USED_PREFIX: &str = "seen/";
 /// Key prefix of lock rows. The token follows in hexadecimal.
 const LOCK_PREFIX: &str = "lock/";
 /// Key prefix of the rows of revoked web sessions. The session ID follows in hexadecimal.
-const SIGNED_OUT_PREFIX: &str = "signed-out/";
+const REVOKED_SESSION_PREFIX: &str = "signed-out/";
 
-fn error(what: &'static str, reason: impl ToString) -> CodecError {
+fn error(subject: &'static str, reason: impl ToString) -> CodecError {
     let reason = reason.to_string();
-    CodecError { what, reason }
+    CodecError { item: subject, reason }
 }
 
 /// Encodes a value as the version byte followed by JSON.
@@ -45,11 +45,11 @@ pub(super) fn encode<T: Serialize>(value: &T) -> Vec<u8> {
 }
 
 /// Reverses [`encode`].
-pub(super) fn decode<'a, T: Deserialize<'a>>(what: &'static str, bytes: &'a [u8]) -> Result<T, CodecError> {
-    serde_json::from_slice(strip_version(what, bytes)?).map_err(|cause| error(what, cause))
+pub(super) fn decode<'a, T: Deserialize<'a>>(subject: &'static str, bytes: &'a [u8]) -> Result<T, CodecError> {
+    serde_json::from_slice(strip_version(subject, bytes)?).map_err(|cause| error(subject, cause))
 }
 
-fn strip_version<'a>(what: &'static str, bytes: &'a [u8]) -> Result<&'a [u8], CodecError> {
+fn strip_version<'a>(subject: &'static str, bytes: &'a [u8]) -> Result<&'a [u8], CodecError> {
     match bytes.split_first() {
         Some((&VERSION, rest)) => Ok(rest),
         Some((version, _)) => {
@@ -57,9 +57,9 @@ fn strip_version<'a>(what: &'static str, bytes: &'a [u8]) -> Result<&'a [u8], Co
                 "format version {version} was written by a newer release; this build reads up to {VERSION}: upgrade \
                  this node"
             );
-            Err(error(what, reason))
+            Err(error(subject, reason))
         }
-        None => Err(error(what, "the value is empty")),
+        None => Err(error(subject, "the value is empty")),
     }
 }
 
@@ -82,12 +82,12 @@ fn decode_spec(kind: Kind, json: &[u8]) -> Result<Spec, CodecError> {
 /// Returns the feature level that the cluster must have reached before `transaction` is proposed, because a node stops
 /// at a command that it cannot decode.
 pub fn feature_level(transaction: &Transaction) -> u32 {
-    let of_spec = |spec: &Spec| schema::feature_level(spec.kind().schema(), spec.to_value());
-    let fields = transaction.puts.iter().map(|(_, spec)| of_spec(spec));
-    let put = transaction.puts.iter().map(|(_, spec)| spec.kind());
+    let spec_level = |spec: &Spec| schema::feature_level(spec.kind().schema(), spec.to_value());
+    let fields = transaction.puts.iter().map(|(_, spec)| spec_level(spec));
+    let put_kinds = transaction.puts.iter().map(|(_, spec)| spec.kind());
     let expected = transaction.expected.iter().map(|(key, _)| key);
-    let named = transaction.deletes.iter().chain(expected).map(|key| key.kind);
-    let kinds = put.chain(named).map(|kind| kind.metadata().since);
+    let other_kinds = transaction.deletes.iter().chain(expected).map(|key| key.kind);
+    let kinds = put_kinds.chain(other_kinds).map(|kind| kind.metadata().since);
     fields.chain(kinds).max().unwrap_or_default()
 }
 
@@ -224,7 +224,7 @@ pub fn decode_row(kind: Kind, row: &[u8]) -> Result<Object<Spec>, CodecError> {
 
 /// Decodes the row of an account.
 pub(super) fn decode_account(row: &[u8]) -> Result<Object<Account>, CodecError> {
-    decode_row(Kind::Account, row)?.try_with(|spec| match spec {
+    decode_row(Kind::Account, row)?.try_map_spec(|spec| match spec {
         Spec::Account(account) => Ok(account),
         other => Err(error("account", format!("found a {}", other.kind()))),
     })
@@ -249,13 +249,13 @@ pub(super) fn memberships(row: &[u8]) -> Option<[Option<&str>; 2]> {
 }
 
 /// Returns the key of the row that holds the day on which `account` was last used.
-pub(super) fn seen_key(account: &Name) -> Vec<u8> {
-    format!("{SEEN_PREFIX}{account}").into_bytes()
+pub(super) fn last_used_key(account: &Name) -> Vec<u8> {
+    format!("{LAST_USED_PREFIX}{account}").into_bytes()
 }
 
-/// Reverses [`seen_key`]. Returns `None` for the keys of other rows.
-pub(super) fn parse_seen_key(key: &[u8]) -> Option<Name> {
-    let name = key.strip_prefix(SEEN_PREFIX.as_bytes())?;
+/// Reverses [`last_used_key`]. Returns `None` for the keys of other rows.
+pub(super) fn parse_last_used_key(key: &[u8]) -> Option<Name> {
+    let name = key.strip_prefix(LAST_USED_PREFIX.as_bytes())?;
     Name::parse(std::str::from_utf8(name).ok()?).ok()
 }
 
@@ -263,7 +263,7 @@ pub(super) fn parse_seen_key(key: &[u8]) -> Option<Name> {
 pub(super) fn ephemeral_key(key: EphemeralKey) -> Vec<u8> {
     match key {
         EphemeralKey::Lock(token) => format!("{LOCK_PREFIX}{token:032x}"),
-        EphemeralKey::SignedOut(session) => format!("{SIGNED_OUT_PREFIX}{session:032x}"),
+        EphemeralKey::RevokedSession(session) => format!("{REVOKED_SESSION_PREFIX}{session:032x}"),
     }
     .into_bytes()
 }
@@ -274,7 +274,7 @@ pub(super) fn parse_ephemeral_key(key: &[u8]) -> Option<EphemeralKey> {
     let number = |digits: &str| u128::from_str_radix(digits, 16).ok();
     match key.strip_prefix(LOCK_PREFIX) {
         Some(token) => number(token).map(EphemeralKey::Lock),
-        None => number(key.strip_prefix(SIGNED_OUT_PREFIX)?).map(EphemeralKey::SignedOut),
+        None => number(key.strip_prefix(REVOKED_SESSION_PREFIX)?).map(EphemeralKey::RevokedSession),
     }
 }
 
@@ -282,7 +282,7 @@ pub(super) fn parse_ephemeral_key(key: &[u8]) -> Option<EphemeralKey> {
 pub(super) fn encode_ephemeral(state: &EphemeralState, key: EphemeralKey) -> Option<Vec<u8>> {
     match key {
         EphemeralKey::Lock(token) => state.lock(token).map(|lock| encode(&**lock)),
-        EphemeralKey::SignedOut(session) => state.signed_out(session).map(encode),
+        EphemeralKey::RevokedSession(session) => state.revoked_session(session).map(encode),
     }
 }
 
@@ -290,7 +290,7 @@ pub(super) fn encode_ephemeral(state: &EphemeralState, key: EphemeralKey) -> Opt
 pub(super) fn restore_ephemeral(state: &mut EphemeralState, key: EphemeralKey, row: &[u8]) -> Result<(), CodecError> {
     match key {
         EphemeralKey::Lock(_) => state.insert(decode::<Lock>("lock", row)?.into()),
-        EphemeralKey::SignedOut(session) => state.sign_out(session, decode("revoked web session", row)?),
+        EphemeralKey::RevokedSession(session) => state.sign_out(session, decode("revoked web session", row)?),
     }
     Ok(())
 }
@@ -320,7 +320,7 @@ struct StoredVersion<'a> {
 }
 
 impl<'a> StoredVersion<'a> {
-    fn of_row(row: &'a [u8]) -> Option<Self> {
+    fn from_row(row: &'a [u8]) -> Option<Self> {
         let (header, spec) = split_row(row).ok()?;
         Some(Self {
             revision: header.revision,
@@ -339,8 +339,8 @@ pub(super) fn encode_record(record: &Record, before: Option<&[u8]>, after: Optio
         from: record.from,
         at: record.at,
         key: record.key.clone(),
-        before: before.and_then(StoredVersion::of_row),
-        after: after.and_then(StoredVersion::of_row),
+        before: before.and_then(StoredVersion::from_row),
+        after: after.and_then(StoredVersion::from_row),
     })
 }
 

@@ -8,7 +8,7 @@ use crate::path::VirtualPath;
 use crate::units::{ByteSize, TimeSpan};
 use crate::x509;
 
-/// One object of each kind, every field set.
+/// Returns at least one object of each kind, with every field set.
 pub fn one_of_each() -> Vec<Object<Spec>> {
     let name = |text: &str| Name::parse(text).unwrap();
     let path = |text: &str| VirtualPath::parse(text.as_bytes()).unwrap();
@@ -37,7 +37,7 @@ pub fn one_of_each() -> Vec<Object<Spec>> {
             storage: name("files").into(),
             folder: path("/shared"),
             grants: Some(vec![Grant {
-                reach: GrantScope::Below(path("/shared/in")),
+                scope: GrantScope::Below(path("/shared/in")),
                 allow: Operations::ALL,
                 deny: Operations::NONE.with(Operation::Delete),
             }]),
@@ -54,7 +54,7 @@ pub fn one_of_each() -> Vec<Object<Spec>> {
         groups: vec![name("partners").into()],
         roles: vec![name("reader").into()],
         grants: vec![Grant {
-            reach: GrantScope::Matching(Pattern::parse(Syntax::Regex, Scope::Path, "/in/[0-9]+").unwrap()),
+            scope: GrantScope::Matching(Pattern::parse(Syntax::Regex, Scope::Path, "/in/[0-9]+").unwrap()),
             allow: Operations::NONE.with(Operation::Write),
             deny: Operations::NONE,
         }],
@@ -198,22 +198,25 @@ pub fn one_of_each() -> Vec<Object<Spec>> {
                     interval: TimeSpan::hours(2),
                 }),
                 ..Authority::tls_client(
-                    vec![x509::Certificate::kept(b"ca")],
-                    vec![x509::RevocationList::kept(b"crl")],
+                    vec![x509::Certificate::from_stored(b"ca")],
+                    vec![x509::RevocationList::from_stored(b"crl")],
                 )
             }),
         ),
         (
             "web",
             Spec::Certificate(Certificate {
-                issued: Some(Issued {
-                    chain: vec![x509::Certificate::kept(b"own"), x509::Certificate::kept(b"above")],
+                issued: Some(IssuedCertificate {
+                    chain: vec![
+                        x509::Certificate::from_stored(b"own"),
+                        x509::Certificate::from_stored(b"above"),
+                    ],
                     key: CertificateKey {
                         public: b"spki".to_vec(),
                         private: Secret::new(vec![4, 5]),
                     },
                 }),
-                requested: Some(Requested {
+                requested: Some(SigningRequest {
                     request: b"csr".to_vec(),
                     key: CertificateKey {
                         public: b"other".to_vec(),
@@ -270,13 +273,13 @@ fn restrictions() -> Restrictions {
     }
 }
 
-/// One change of each sort.
-fn holdings() -> Vec<EphemeralOp> {
+/// Returns one operation of each variant.
+fn ephemeral_ops() -> Vec<EphemeralOp> {
     let account = Name::parse("alice").unwrap();
     let until = UnixMillis(9);
     let lock = Lock {
         token: u64::MAX.into(),
-        place: StoragePath {
+        location: StoragePath {
             storage: Name::parse("files").unwrap(),
             path: VirtualPath::parse(b"/a/\xff").unwrap(),
         },
@@ -287,7 +290,7 @@ fn holdings() -> Vec<EphemeralOp> {
         until,
     };
     vec![
-        EphemeralOp::Take(lock),
+        EphemeralOp::Acquire(lock),
         EphemeralOp::Renew {
             token: 2,
             account: account.clone(),
@@ -299,7 +302,7 @@ fn holdings() -> Vec<EphemeralOp> {
         },
         EphemeralOp::SignOut {
             session: 4,
-            ended: SignedOut { account, until },
+            revoked: RevokedSession { account, until },
         },
     ]
 }
@@ -311,9 +314,9 @@ fn command() -> Command {
         name: object.name.clone(),
     };
     let expected = vec![
-        (key(&objects[0]), Expected::Absent),
-        (key(&objects[1]), Expected::Present),
-        (key(&objects[2]), Expected::Revision(9)),
+        (key(&objects[0]), Precondition::Absent),
+        (key(&objects[1]), Precondition::Present),
+        (key(&objects[2]), Precondition::Revision(9)),
     ];
     Command {
         actor: Actor::Administrator {
@@ -326,8 +329,8 @@ fn command() -> Command {
         transaction: Transaction {
             expected,
             deletes: vec![key(&objects[3])],
-            seen: vec![(Name::parse("alice").unwrap(), 20_000)],
-            held: holdings(),
+            last_used: vec![(Name::parse("alice").unwrap(), 20_000)],
+            ephemeral_ops: ephemeral_ops(),
             puts: objects.into_iter().map(|object| (object.name, object.spec)).collect(),
         },
     }
@@ -372,7 +375,7 @@ fn default_values_are_not_stored() {
 /// Another release may order fields differently or write a default. Re-encoding would then give each release its own
 /// state hash.
 #[test]
-fn apply_stores_the_bytes_of_another_release_unchanged() {
+fn apply_stores_foreign_encoding_unchanged() {
     let foreign = r#"{"root":"/srv","durability":"strict"}"#;
     let head = r#"{"command":{"actor":{"root":{"node":"n"}},"at":"2027-01-01T00:00:00Z","transaction":{}}"#;
     let put = |spec: &str| {
@@ -392,21 +395,25 @@ fn apply_stores_the_bytes_of_another_release_unchanged() {
         rows.filter(|row| String::from_utf8_lossy(row).contains(foreign))
             .count()
     };
-    assert_eq!(occurrences(1, foreign), 2, "the object's row and the history");
+    assert_eq!(
+        occurrences(1, foreign),
+        2,
+        "expected the spec in the object row and the history row"
+    );
     assert_eq!(
         occurrences(2, r#"{"root":"/other"}"#),
         1,
-        "the previous version in the history"
+        "expected the spec as the previous version in the history row"
     );
     let newer = put(r#"{"root":"/srv","added_later":true}"#);
     assert!(
         Catalog::decode_command(newer.as_bytes()).is_err(),
-        "an unknown field was dropped"
+        "an unknown field was silently dropped"
     );
 }
 
 #[test]
-fn every_secret_is_found_and_can_be_replaced() {
+fn finds_and_replaces_all_secrets() {
     let mut found = Vec::new();
     for object in one_of_each() {
         let mut secrets = object.spec.secrets();
@@ -423,7 +430,7 @@ fn every_secret_is_found_and_can_be_replaced() {
 }
 
 #[test]
-fn the_export_order_has_every_kind_after_those_that_it_refers_to() {
+fn export_order_puts_referenced_kinds_first() {
     let order = Kind::export_order();
     let position = |kind: &Kind| order.iter().position(|other| other == kind).unwrap();
     assert_eq!(order.len(), Kind::ALL.len());
@@ -435,7 +442,7 @@ fn the_export_order_has_every_kind_after_those_that_it_refers_to() {
 }
 
 #[test]
-fn history_rows_and_days_come_back_as_they_were_and_sort_by_time() {
+fn history_and_usage_rows_round_trip_and_sort() {
     let objects = one_of_each();
     let record = Record {
         revision: 42,
@@ -454,15 +461,18 @@ fn history_rows_and_days_come_back_as_they_were_and_sort_by_time() {
     assert_eq!(history::parse_row_key(&history::row_key(42, 7)), Some((42, 7)));
     assert!(history::row_key(255, 9) < history::row_key(256, 0));
     let alice = Name::parse("alice").unwrap();
-    assert_eq!(parse_seen_key(&seen_key(&alice)), Some(alice));
+    assert_eq!(parse_last_used_key(&last_used_key(&alice)), Some(alice));
     assert_eq!(decode::<u32>("day", &encode(&20_000)).unwrap(), 20_000);
     for other in [&b"account/alice"[..], b"history/short", b"seen/"] {
-        assert_eq!((history::parse_row_key(other), parse_seen_key(other)), (None, None));
+        assert_eq!(
+            (history::parse_row_key(other), parse_last_used_key(other)),
+            (None, None)
+        );
     }
 }
 
 #[test]
-fn commands_and_outcomes_come_back_as_they_were() {
+fn commands_and_outcomes_round_trip() {
     assert_eq!(decode_command(&encode_command(&command())).unwrap(), command());
     let key = ObjectKey {
         kind: Kind::Service,
@@ -470,11 +480,11 @@ fn commands_and_outcomes_come_back_as_they_were() {
     };
     for outcome in [
         Outcome::Applied,
-        Outcome::Rejected(Rejection::Stale {
+        Outcome::Rejected(Rejection::PreconditionFailed {
             key: key.clone(),
             current: Some(3),
         }),
-        Outcome::Rejected(Rejection::Dangling {
+        Outcome::Rejected(Rejection::MissingReference {
             from: key.clone(),
             to: key.clone(),
         }),
@@ -491,15 +501,15 @@ fn commands_and_outcomes_come_back_as_they_were() {
 }
 
 #[test]
-fn a_pattern_that_this_release_would_compile_to_too_much_stays_readable() {
+fn stored_pattern_over_compile_limit_stays_readable() {
     let is_too_big = |source: &String| Pattern::parse(Syntax::Regex, Scope::FileName, source).is_err();
     let mut longer = (1..).map(|thousands| format!("a{{{thousands}000}}"));
     let source = longer.find(is_too_big).unwrap();
-    let kept = Pattern::kept(Syntax::Regex, Scope::FileName, &source).unwrap();
+    let stored = Pattern::from_stored(Syntax::Regex, Scope::FileName, &source).unwrap();
     let mut objects = one_of_each().into_iter();
     let mut object = objects.find(|object| object.spec.kind() == Kind::Account).unwrap();
     if let Spec::Account(account) = &mut object.spec {
-        account.restrictions.files_denied.push(kept);
+        account.restrictions.files_denied.push(stored);
     }
     assert_eq!(decode_row(Kind::Account, &row_of(&object)).unwrap(), object);
 }
@@ -533,7 +543,7 @@ fn pinned_default_values_are_unchanged() {
 
 /// Pins the stored names. Adding a field with a default keeps this test passing; renaming one does not.
 #[test]
-fn the_pinned_encoding_stays_readable_and_is_still_written() {
+fn pinned_encoding_is_unchanged() {
     let pinned: serde_json::Value = serde_json::from_str(include_str!("command.json")).unwrap();
     assert_eq!(
         decode::<serde_json::Value>("command", &encode_command(&command())).unwrap(),
@@ -545,14 +555,14 @@ fn the_pinned_encoding_stays_readable_and_is_still_written() {
 }
 
 #[test]
-fn a_newer_format_is_refused_with_advice() {
+fn rejects_newer_format_with_upgrade_hint() {
     let mut bytes = encode_command(&command());
     bytes[0] = 2;
     assert!(decode_command(&bytes).unwrap_err().reason.contains("upgrade this node"));
 }
 
 #[test]
-fn cut_or_longer_bytes_are_refused() {
+fn rejects_truncated_or_trailing_bytes() {
     let bytes = encode_command(&command());
     for length in 0..bytes.len() {
         assert!(

@@ -1,6 +1,5 @@
-//! What an account keeps up by itself: tokens for its programs; and which of its credentials it may not change.
-//!
-//! Whether a token lets in is left to `auth`, what may be done with it to `access`.
+//! Self-service credentials: the tokens that an account creates for its programs, and the credential types that an
+//! administrator can lock.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -10,49 +9,49 @@ use crate::clock::UnixMillis;
 use crate::ids::Name;
 use crate::path::VirtualPath;
 
-/// A secret that an account has made for one of its programs. It is made and deleted, never changed.
+/// A secret that an account has created for one of its programs. A token is immutable; it can only be deleted.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct AccountToken {
-    /// Names it among those of its account.
+    /// The token's name, unique within its account.
     pub name: Name,
     /// SHA-256 of the secret, which has 256 random bits.
     #[serde(with = "hex")]
     pub secret_hash: [u8; 32],
-    /// What may be done with it, as far as the account may do it.
+    /// Limits of the token. They apply in addition to the account's own permissions.
     pub scope: TokenScope,
-    /// When it was made.
+    /// Creation time.
     pub created_at: UnixMillis,
-    /// From then on it lets nobody in; `None`: without end.
+    /// The token is rejected from this time on. `None` if it never expires.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expires_at: Option<UnixMillis>,
 }
 
-/// What may be done with a token, and where.
+/// The operations and paths that a token is limited to.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct TokenScope {
-    /// What.
+    /// The permitted operations.
     pub rights: TokenRights,
-    /// At this path and at all below it.
+    /// The token is limited to this folder and everything below it.
     pub folder: VirtualPath,
 }
 
-/// What may be done with a token.
+/// The access level of a token.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum TokenRights {
-    /// Files are read and folders listed.
+    /// Read files and list folders.
     Read,
-    /// New files and folders are made; nothing is read, replaced or removed.
+    /// Create new files and folders, but not read, replace or delete anything.
     Upload,
-    /// All that the account may do.
+    /// Everything that the account is permitted to do.
     #[default]
     All,
 }
 
 impl TokenRights {
-    /// All, the narrowest first.
+    /// All access levels, most restrictive first.
     pub const ALL: [Self; 3] = [Self::Read, Self::Upload, Self::All];
 
     /// Returns the name used in the API and on pages.
@@ -64,7 +63,7 @@ impl TokenRights {
         }
     }
 
-    /// The operations.
+    /// Returns the operations that this access level permits.
     pub fn operations(self) -> Operations {
         match self {
             Self::Read => Operations::NONE.with(Operation::Read).with(Operation::List),
@@ -75,31 +74,31 @@ impl TokenRights {
 }
 
 impl TokenScope {
-    /// Whether it lets `operation` be done at `path`.
-    pub fn holds(&self, operation: Operation, path: &VirtualPath) -> bool {
+    /// Returns whether the scope permits `operation` on `path`.
+    pub fn allows(&self, operation: Operation, path: &VirtualPath) -> bool {
         self.rights.operations().contains(operation) && path.is_within(&self.folder)
     }
 
-    /// Whether `path` lies in it, or on the way to it.
-    pub fn meets(&self, path: &VirtualPath) -> bool {
+    /// Returns whether `path` is within the scope's folder or is one of its ancestors.
+    pub fn overlaps(&self, path: &VirtualPath) -> bool {
         path.is_within(&self.folder) || self.folder.is_within(path)
     }
 }
 
-/// What an account can change of what lets it in, unless it is forbidden.
+/// A type of credential that an account can change itself, unless it is locked.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum OwnCredential {
-    /// Its password. One that must be changed can be, all the same.
+    /// The password. If a password change is required, it is allowed even when the password is locked.
     Password,
-    /// Its SSH keys.
+    /// SSH public keys.
     Keys,
-    /// Its tokens.
+    /// Account tokens.
     Tokens,
 }
 
 impl OwnCredential {
-    /// All.
+    /// All credential types.
     pub const ALL: [Self; 3] = [Self::Password, Self::Keys, Self::Tokens];
 
     /// Returns the name used in the API and in messages.
@@ -117,13 +116,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_scope_holds_for_its_operations_at_its_folder_and_below() {
+    fn scope_limits_operations_and_paths() {
         let path = |text: &str| VirtualPath::parse(text.as_bytes()).unwrap();
         let scope = |rights| TokenScope {
             rights,
             folder: path("/in"),
         };
-        for (rights, operation, at, holds) in [
+        for (rights, operation, target, allowed) in [
             (TokenRights::Read, Operation::Read, "/in/a", true),
             (TokenRights::Read, Operation::List, "/in", true),
             (TokenRights::Read, Operation::Write, "/in/a", false),
@@ -135,10 +134,14 @@ mod tests {
             (TokenRights::All, Operation::Delete, "/in/a", true),
             (TokenRights::All, Operation::Delete, "/out", false),
         ] {
-            assert_eq!(scope(rights).holds(operation, &path(at)), holds, "{rights:?} {at}");
+            assert_eq!(
+                scope(rights).allows(operation, &path(target)),
+                allowed,
+                "{rights:?} {target}"
+            );
         }
-        for (at, meets) in [("/", true), ("/in", true), ("/in/a", true), ("/out", false)] {
-            assert_eq!(scope(TokenRights::All).meets(&path(at)), meets, "{at}");
+        for (target, overlaps) in [("/", true), ("/in", true), ("/in/a", true), ("/out", false)] {
+            assert_eq!(scope(TokenRights::All).overlaps(&path(target)), overlaps, "{target}");
         }
     }
 }

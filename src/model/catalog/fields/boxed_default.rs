@@ -6,13 +6,13 @@ use std::ops::{Deref, DerefMut};
 use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-/// A type that has a default to point at.
+/// A type whose default value is available as a `'static` reference.
 pub trait StaticDefault: Default + PartialEq + 'static {
-    /// The default.
+    /// Returns a reference to the default value.
     fn static_default() -> &'static Self;
 }
 
-/// A value of a [`StaticDefault`] type; reads as the value itself.
+/// A `T` that is boxed only when it differs from its default or is borrowed mutably. Dereferences to `T`.
 #[derive(Debug, Clone)]
 pub struct BoxedDefault<T>(Option<Box<T>>);
 

@@ -48,7 +48,7 @@ macro_rules! impl_der_serde {
 
         impl<'de> serde::Deserialize<'de> for $type {
             fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-                base64_bytes::deserialize(deserializer).map(|der| Self::kept(&der))
+                base64_bytes::deserialize(deserializer).map(|der| Self::from_stored(&der))
             }
         }
     };

@@ -1,4 +1,4 @@
-//! Mounts and grants, which accounts, groups and roles share.
+//! Mounts and grants, as used by accounts, groups and roles.
 
 use std::collections::BTreeSet;
 
@@ -7,7 +7,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
 use super::pattern::{PatternError, Scope, Syntax};
 use super::{Operations, Pattern, Ref};
-use crate::catalog::limits::GRANTS_MAX;
+use crate::catalog::limits::MAX_GRANTS;
 use crate::catalog::{FieldError, Storage};
 use crate::path::VirtualPath;
 
@@ -15,22 +15,23 @@ use crate::path::VirtualPath;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(try_from = "MountFields", into = "MountFields")]
 pub struct Mount {
-    /// Where the account sees the folder; `/` for the home folder.
+    /// The virtual path of the folder; `/` for the home folder.
     pub path: VirtualPath,
     /// The storage that holds the files.
     pub storage: Ref<Storage>,
     /// The folder within the storage.
     pub folder: VirtualPath,
-    /// Permissions below `path`. With `None` only other grants apply, and a home folder allows all that they do not deny.
+    /// Permissions below `path`. If `None`, only other grants apply, and a home folder allows everything that they do
+    /// not deny.
     pub grants: Option<Vec<Grant>>,
 }
 
-/// Allows or denies operations on a set of virtual paths. Deny wins over allow, and the default is deny.
+/// Allows or denies operations on a set of virtual paths. Deny overrides allow, and the default is deny.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(try_from = "GrantFields", into = "GrantFields")]
 pub struct Grant {
-    /// The paths that it applies to. A mount's grant never applies outside that mount.
-    pub reach: GrantScope,
+    /// The paths that the grant applies to. A mount's grant never applies outside that mount.
+    pub scope: GrantScope,
     /// Allowed operations.
     pub allow: Operations,
     /// Denied operations.
@@ -48,7 +49,7 @@ pub enum GrantScope {
 
 impl GrantScope {
     /// Returns whether the scope includes `path`.
-    pub fn holds_at(&self, path: &VirtualPath) -> bool {
+    pub fn contains(&self, path: &VirtualPath) -> bool {
         match self {
             Self::Below(ancestor) => path.is_within(ancestor),
             Self::Matching(pattern) => pattern.matches(path.as_bytes()),
@@ -56,7 +57,7 @@ impl GrantScope {
     }
 }
 
-/// Allows or denies operations. Deny wins over allow, and the default is deny.
+/// Allows or denies operations. Deny overrides allow, and the default is deny.
 #[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 #[schemars(extend("x-exclusive" = ["path", "glob", "regex"]))]
@@ -80,13 +81,13 @@ struct GrantFields {
 
 impl GrantFields {
     fn into_grant(self, default_path: &VirtualPath) -> Result<Grant, PatternError> {
-        let reach = match (self.glob, self.regex) {
-            (Some(glob), _) => GrantScope::Matching(Pattern::kept(Syntax::Glob, Scope::Path, &glob)?),
-            (_, Some(regex)) => GrantScope::Matching(Pattern::kept(Syntax::Regex, Scope::Path, &regex)?),
+        let scope = match (self.glob, self.regex) {
+            (Some(glob), _) => GrantScope::Matching(Pattern::from_stored(Syntax::Glob, Scope::Path, &glob)?),
+            (_, Some(regex)) => GrantScope::Matching(Pattern::from_stored(Syntax::Regex, Scope::Path, &regex)?),
             _ => GrantScope::Below(self.path.unwrap_or_else(|| default_path.clone())),
         };
         let (allow, deny) = (self.allow, self.deny);
-        Ok(Grant { reach, allow, deny })
+        Ok(Grant { scope, allow, deny })
     }
 }
 
@@ -99,13 +100,13 @@ impl TryFrom<GrantFields> for Grant {
 }
 
 impl From<Grant> for GrantFields {
-    fn from(Grant { reach, allow, deny }: Grant) -> Self {
+    fn from(Grant { scope, allow, deny }: Grant) -> Self {
         let mut fields = Self {
             allow,
             deny,
             ..Self::default()
         };
-        match reach {
+        match scope {
             GrantScope::Below(path) => fields.path = Some(path),
             GrantScope::Matching(pattern) => match pattern.syntax() {
                 Syntax::Glob => fields.glob = Some(pattern.source().to_owned()),
@@ -126,14 +127,14 @@ pub struct Home {
     folder: VirtualPath,
     /// Permissions within the folder.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(length(max = GRANTS_MAX))]
+    #[schemars(length(max = MAX_GRANTS))]
     grants: Option<Vec<GrantFields>>,
 }
 
 /// A folder of a storage, made visible at a virtual path.
 #[derive(Serialize, Deserialize, JsonSchema)]
 struct MountFields {
-    /// Where the account sees the folder.
+    /// The virtual path at which the account sees the folder.
     path: VirtualPath,
     #[serde(flatten)]
     folder: Home,
@@ -180,7 +181,7 @@ impl Home {
     }
 }
 
-/// Checks that each mount has a path of its own other than `/`, and that its grants stay within it.
+/// Checks that each mount has a unique path other than `/`, and that its grants stay within that path.
 pub fn validate_mounts(mounts: &[Mount]) -> Result<(), FieldError> {
     let mut paths = BTreeSet::new();
     for (index, mount) in mounts.iter().enumerate() {
@@ -191,7 +192,7 @@ pub fn validate_mounts(mounts: &[Mount]) -> Result<(), FieldError> {
         if !paths.insert(&mount.path) {
             return invalid("path", "is already used by another mount");
         }
-        let outside = |grant: &Grant| matches!(&grant.reach, GrantScope::Below(path) if !path.is_within(&mount.path));
+        let outside = |grant: &Grant| matches!(&grant.scope, GrantScope::Below(path) if !path.is_within(&mount.path));
         if let Some(grant) = mount.grants.iter().flatten().position(outside) {
             let reason = format!("is outside its mount at {}", mount.path);
             return invalid(&format!("grants[{grant}].path"), &reason);

@@ -15,13 +15,13 @@ use serde::{Deserialize, Serialize};
 #[serde(try_from = "String")]
 pub struct Network(pub IpNet);
 
-/// Text that is not a [`Network`].
+/// The error returned when parsing a [`Network`] fails.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("is neither a network such as 10.0.0.0/8 nor an address")]
+#[error("must be an IP address or a network such as 10.0.0.0/8")]
 pub struct NetworkError;
 
 impl Network {
-    /// Unwraps a list of networks.
+    /// Converts a list of networks to [`IpNet`] values.
     pub fn to_ip_nets(networks: &[Self]) -> Vec<IpNet> {
         networks.iter().map(|network| network.0).collect()
     }

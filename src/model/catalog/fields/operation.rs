@@ -5,30 +5,30 @@ use std::borrow::Cow;
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
-/// What can be done to a path. The order gives the bits of the stored form, so add new operations at the end.
+/// An operation on a path. The variant order determines the bits of the stored form, so add new operations at the end.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Operation {
-    /// Read a file's bytes.
+    /// Read a file's contents.
     Read,
-    /// See a folder's entries.
+    /// List a folder's entries.
     List,
-    /// Make a new file.
+    /// Create a new file.
     Write,
-    /// Replace a file, or write into an existing one.
+    /// Replace a file, or write to an existing one.
     Overwrite,
-    /// Write at an existing file's end.
+    /// Append to an existing file.
     Append,
-    /// Move from or to a path.
+    /// Rename from or to a path.
     Rename,
-    /// Remove a file or a link.
+    /// Delete a file or a link.
     Delete,
-    /// Make a folder.
+    /// Create a folder.
     MakeFolder,
     /// Remove a folder.
     RemoveFolder,
-    /// Change mode and times; the size of a file for who may overwrite it too.
+    /// Change the mode and timestamps. Changing a file's size also requires [`Self::Overwrite`].
     SetAttributes,
-    /// Make symbolic and hard links.
+    /// Create symbolic and hard links.
     Links,
 }
 
@@ -76,23 +76,23 @@ impl Operation {
 pub struct Operations(u16);
 
 impl Operations {
-    /// None.
+    /// The empty set.
     pub const NONE: Self = Self(0);
-    /// All.
+    /// The set of all operations.
     pub const ALL: Self = Self((1 << Operation::ALL.len()) - 1);
 
-    /// The set with `operation` in it.
+    /// Returns the set with `operation` added.
     #[must_use]
     pub fn with(self, operation: Operation) -> Self {
         Self(self.0 | 1 << operation as u16)
     }
 
-    /// Whether `operation` is in it.
+    /// Returns whether the set contains `operation`.
     pub fn contains(self, operation: Operation) -> bool {
         self.0 & (1 << operation as u16) != 0
     }
 
-    /// Those in it, in the order of [`Operation::ALL`].
+    /// Iterates over the set in the order of [`Operation::ALL`].
     pub fn iter(self) -> impl Iterator<Item = Operation> {
         Operation::ALL
             .into_iter()

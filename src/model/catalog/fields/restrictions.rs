@@ -9,7 +9,7 @@ use smart_default::SmartDefault;
 use super::pattern::{Scope, Syntax};
 use super::{Pattern, StaticDefault};
 use crate::catalog::FieldError;
-use crate::catalog::limits::{FILE_PATTERNS_MAX, HOURS_MAX};
+use crate::catalog::limits::{MAX_FILE_PATTERNS, MAX_HOUR_RANGES};
 use crate::units::ByteSize;
 
 const MINUTES_PER_DAY: u16 = 24 * 60;
@@ -22,14 +22,14 @@ pub struct Restrictions {
     pub max_upload_size: Option<ByteSize>,
     /// If not empty, only files whose name matches one of these globs may be transferred or created by a rename.
     #[serde(serialize_with = "serialize_patterns", deserialize_with = "deserialize_patterns")]
-    #[schemars(with = "Vec<FilePattern>", length(max = FILE_PATTERNS_MAX))]
+    #[schemars(with = "Vec<FilePattern>", length(max = MAX_FILE_PATTERNS))]
     pub files_allowed: Vec<Pattern>,
     /// Files whose name matches one of these globs are denied, even if they are also allowed.
     #[serde(serialize_with = "serialize_patterns", deserialize_with = "deserialize_patterns")]
-    #[schemars(with = "Vec<FilePattern>", length(max = FILE_PATTERNS_MAX))]
+    #[schemars(with = "Vec<FilePattern>", length(max = MAX_FILE_PATTERNS))]
     pub files_denied: Vec<Pattern>,
     /// If not empty, logins and sessions are allowed only during these hours.
-    #[schemars(length(max = HOURS_MAX))]
+    #[schemars(length(max = MAX_HOUR_RANGES))]
     pub hours: Vec<Hours>,
     /// Maximum upload rate of one session, per second.
     #[schemars(extend("x-min" = "1KiB"))]
@@ -70,7 +70,7 @@ impl Restrictions {
         }
         for (index, hours) in self.hours.iter().enumerate() {
             if hours.from_minute == hours.to_minute || hours.from_minute == MINUTES_PER_DAY || hours.to_minute == 0 {
-                let reason = "must be before 24:00, differ from `to`, and `to` must be after 00:00";
+                let reason = "must be before 24:00 and differ from `to`, which must be after 00:00";
                 return Err(FieldError::new(format!("restrictions.hours[{index}].from"), reason));
             }
         }
@@ -105,8 +105,10 @@ fn serialize_patterns<S: Serializer>(patterns: &[Pattern], serializer: S) -> Res
 
 fn deserialize_patterns<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<Pattern>, D::Error> {
     let compile = |pattern| match pattern {
-        FilePattern::Short(glob) | FilePattern::Glob { glob } => Pattern::kept(Syntax::Glob, Scope::FileName, &glob),
-        FilePattern::Regex { regex } => Pattern::kept(Syntax::Regex, Scope::FileName, &regex),
+        FilePattern::Short(glob) | FilePattern::Glob { glob } => {
+            Pattern::from_stored(Syntax::Glob, Scope::FileName, &glob)
+        }
+        FilePattern::Regex { regex } => Pattern::from_stored(Syntax::Regex, Scope::FileName, &regex),
     };
     let patterns = Vec::<FilePattern>::deserialize(deserializer)?.into_iter().map(compile);
     patterns.collect::<Result<_, _>>().map_err(de::Error::custom)

@@ -1,6 +1,6 @@
-//! The history: who changed what, when, from where, before and after; one row for each object of a change.
+//! The change history: one row per changed object, with the actor, time, source address, and old and new versions.
 //!
-//! Rows are written by apply and live in the store, not in memory; reading them is left to `admin`.
+//! Rows are written when a command is applied. They are stored on disk, not in memory, and `admin` reads them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -11,97 +11,101 @@ use super::{Actor, Authority, Command, Object, ObjectKey, Spec, limits};
 use crate::clock::UnixMillis;
 use crate::x509::RevocationList;
 
-/// One object's change.
+/// A change to one object.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Record {
-    /// The revision that the change made.
+    /// The revision that the change created.
     pub revision: u64,
-    /// Who: an administrator's name, `root@NODE` or an account's name.
+    /// The actor: an administrator's name, `root@NODE` or an account's name.
     pub actor: String,
-    /// From which address; `None`: on the machine itself.
+    /// The actor's IP address, or `None` if the change originated on the node itself.
     pub from: Option<IpAddr>,
-    /// When, by the proposer's clock.
+    /// The time of the change, according to the proposer's clock.
     pub at: UnixMillis,
-    /// Of what.
+    /// The changed object.
     pub key: ObjectKey,
-    /// What was there; `None`: nothing.
+    /// The previous version, or `None` if the object was created.
     pub before: Option<Object<Spec>>,
-    /// What is there since; `None`: nothing.
+    /// The new version, or `None` if the object was deleted.
     pub after: Option<Object<Spec>>,
 }
 
-/// Among which rows one is kept.
+/// The retention rule that applies to a history row.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Share {
-    /// Those that tell who changed what.
-    People,
-    /// Those that tell what the cluster did to bans by itself.
-    Bans,
-    /// Those that tell nothing but newer revocation lists.
-    Lists,
+pub(super) enum RetentionClass {
+    /// Any change that is in neither of the other classes.
+    Regular,
+    /// The cluster created or removed an automatic ban.
+    AutomaticBan,
+    /// A node fetched newer CRLs and changed nothing else.
+    CrlRefresh,
 }
 
 impl Record {
-    /// Returns the retention class of this row. `asked`: what the command was to remove.
-    pub(super) fn share(&self, command: &Command, asked: &BTreeSet<&ObjectKey>) -> Share {
-        if self.is_by_itself(asked) {
-            Share::Bans
-        } else if self.brings_lists(command) {
-            Share::Lists
+    /// Returns the retention class of this row. `requested_deletes` are the objects that `command` explicitly deletes.
+    pub(super) fn retention_class(
+        &self,
+        command: &Command,
+        requested_deletes: &BTreeSet<&ObjectKey>,
+    ) -> RetentionClass {
+        if self.is_automatic_ban_change(requested_deletes) {
+            RetentionClass::AutomaticBan
+        } else if self.is_crl_refresh(command) {
+            RetentionClass::CrlRefresh
         } else {
-            Share::People
+            RetentionClass::Regular
         }
     }
 
-    /// Whether this is no more than what a node does where it fetches revocation lists: each list stays, or one of the
-    /// same issuer is there instead. Whoever takes one away, or changes anything besides, is told among people.
-    fn brings_lists(&self, command: &Command) -> bool {
+    /// Returns whether this change is only a node's CRL refresh: each CRL is unchanged or replaced by one from the same
+    /// issuer. Removing a CRL or changing anything else makes it a regular change.
+    fn is_crl_refresh(&self, command: &Command) -> bool {
         let by_node = matches!(command.actor, Actor::Root { .. }) && command.from.is_none();
-        // A revision has one row of this kind at most.
-        let alone = command.transaction.puts.len() == 1;
+        // A revision has at most one row of this class.
+        let is_single_put = command.transaction.puts.len() == 1;
         let (Some(before), Some(after)) = (&self.before, &self.after) else {
             return false;
         };
         let (Spec::Authority(before), Spec::Authority(after)) = (&before.spec, &after.spec) else {
             return false;
         };
-        let but_for_lists = Authority {
+        let with_old_crls = Authority {
             crls: before.crls.clone(),
             ..after.clone()
         };
-        let is_followed = |list: &RevocationList| {
-            let issuer = list.issuer();
+        let has_successor = |crl: &RevocationList| {
+            let issuer = crl.issuer();
             issuer.is_some() && after.crls.iter().any(|newer| newer.issuer() == issuer)
         };
         by_node
-            && alone
+            && is_single_put
             && after.revocation_source.is_some()
-            && but_for_lists == *before
-            && before.crls.iter().all(is_followed)
+            && with_old_crls == *before
+            && before.crls.iter().all(has_successor)
     }
 
-    /// Whether the cluster did this by itself: it bans for failed logins, and removes such a ban at its end, or where
-    /// another needs its place. `asked`: what the change was to remove.
-    fn is_by_itself(&self, asked: &BTreeSet<&ObjectKey>) -> bool {
-        let automatic = |object: &Option<Object<Spec>>| match object.as_ref().map(|object| &object.spec) {
+    /// Returns whether the cluster made this change automatically. It creates bans after failed logins, and removes
+    /// them when they expire or are evicted to free a slot for another ban.
+    fn is_automatic_ban_change(&self, requested_deletes: &BTreeSet<&ObjectKey>) -> bool {
+        let automatic_ban_expiry = |object: &Option<Object<Spec>>| match object.as_ref().map(|object| &object.spec) {
             Some(Spec::Ban(ban)) => ban.automatic.then_some(ban.until),
             _ => None,
         };
         if self.after.is_some() {
-            return automatic(&self.after).is_some();
+            return automatic_ban_expiry(&self.after).is_some();
         }
-        let Some(until) = automatic(&self.before) else {
+        let Some(until) = automatic_ban_expiry(&self.before) else {
             return false;
         };
-        until.is_some_and(|end| end <= self.at) || !asked.contains(&self.key)
+        until.is_some_and(|expiry| expiry <= self.at) || !requested_deletes.contains(&self.key)
     }
 }
 
-/// What every history row's key begins with; then the revision and a counter, both big endian, so that keys sort by
-/// time.
+/// The prefix of every history row's key. It is followed by the revision and the row index, both big-endian, so that
+/// keys sort chronologically.
 pub const ROW_PREFIX: &[u8] = b"history/";
 
-/// The key of the `index`th row of a revision.
+/// Returns the key of the row with this index in `revision`.
 pub fn row_key(revision: u64, index: u32) -> Vec<u8> {
     let mut key = ROW_PREFIX.to_vec();
     key.extend_from_slice(&revision.to_be_bytes());
@@ -109,7 +113,7 @@ pub fn row_key(revision: u64, index: u32) -> Vec<u8> {
     key
 }
 
-/// Revision and counter of a history row's key; `None`: the key is another row's.
+/// Returns the revision and row index in `key`, or `None` if it is not the key of a history row.
 pub fn parse_row_key(key: &[u8]) -> Option<(u64, u32)> {
     let rest = key.strip_prefix(ROW_PREFIX)?;
     let (revision, index) = rest.split_first_chunk::<8>()?;
@@ -117,126 +121,132 @@ pub fn parse_row_key(key: &[u8]) -> Option<(u64, u32)> {
     Some((u64::from_be_bytes(*revision), u32::from_be_bytes(index)))
 }
 
-/// Counters from here on are of rows that tell what the cluster did to bans by itself.
-const BY_ITSELF: u32 = 1 << 31;
-/// The counter of the row that tells nothing but newer revocation lists; a revision has one at most.
-const LISTS: u32 = u32::MAX;
+/// The first row index of [`RetentionClass::AutomaticBan`] rows.
+const FIRST_BAN_INDEX: u32 = 1 << 31;
+/// The row index of a revision's only [`RetentionClass::CrlRefresh`] row.
+const CRL_REFRESH_INDEX: u32 = u32::MAX;
 
-/// Which rows are kept. What the cluster does to bans by itself has a share of its own: strangers bring it about, and
-/// must not push out who changed what. Nor must revocation lists that are fetched: they come every hour, each with a
-/// megabyte. Such a row takes the place of the one before it if nothing else was done to the authority in between.
+/// Tracks the stored history rows and decides which ones to delete.
+///
+/// Automatic bans have a separate limit, because unauthenticated clients can cause them and must not be able to evict
+/// regular changes. CRL refreshes must not evict those either: they can occur hourly, with a megabyte each. A refresh
+/// row replaces the previous one unless the CA had another change in between.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Kept {
-    /// How many rows each revision has, besides those of the share.
+pub(super) struct HistoryRetention {
+    /// The number of regular rows in each revision.
     revisions: BTreeMap<u64, u32>,
-    revisions_max: usize,
-    /// Revision and counter of each row of the share.
-    share: BTreeSet<(u64, u32)>,
-    share_max: usize,
-    /// Revisions that have a row which tells nothing but newer revocation lists.
-    lists: BTreeSet<u64>,
-    /// The row of that kind whose place was taken, until it is removed.
+    max_revisions: usize,
+    /// The revision and index of each automatic-ban row.
+    ban_rows: BTreeSet<(u64, u32)>,
+    max_ban_rows: usize,
+    /// The revisions that have a CRL refresh row.
+    crl_refreshes: BTreeSet<u64>,
+    /// The CRL refresh row that was superseded and has yet to be deleted.
     replaced: Option<(u64, u32)>,
 }
 
-impl Default for Kept {
+impl Default for HistoryRetention {
     fn default() -> Self {
-        Self::new(limits::HISTORY_REVISIONS_MAX, limits::HISTORY_BANS_MAX)
+        Self::new(limits::MAX_HISTORY_REVISIONS, limits::MAX_HISTORY_BANS)
     }
 }
 
-impl Kept {
-    fn new(revisions_max: usize, share_max: usize) -> Self {
+impl HistoryRetention {
+    fn new(max_revisions: usize, max_ban_rows: usize) -> Self {
         Self {
             revisions: BTreeMap::new(),
-            revisions_max,
-            share: BTreeSet::new(),
-            share_max,
-            lists: BTreeSet::new(),
+            max_revisions,
+            ban_rows: BTreeSet::new(),
+            max_ban_rows,
+            crl_refreshes: BTreeSet::new(),
             replaced: None,
         }
     }
 
-    /// Knows a row again that is stored.
+    /// Registers a row that was loaded from the store.
     pub(super) fn restore(&mut self, revision: u64, index: u32) {
-        if index == LISTS {
-            self.lists.insert(revision);
-        } else if index >= BY_ITSELF {
-            self.share.insert((revision, index));
+        if index == CRL_REFRESH_INDEX {
+            self.crl_refreshes.insert(revision);
+        } else if index >= FIRST_BAN_INDEX {
+            self.ban_rows.insert((revision, index));
         } else {
             *self.revisions.entry(revision).or_default() += 1;
         }
     }
 
     /// Registers a record of the newest revision, and returns the key of its row.
-    pub(super) fn add(&mut self, record: &Record, share: Share) -> Vec<u8> {
+    pub(super) fn add(&mut self, record: &Record, class: RetentionClass) -> Vec<u8> {
         let revision = record.revision;
-        let index = match share {
-            Share::People => {
+        let index = match class {
+            RetentionClass::Regular => {
                 let rows = self.revisions.entry(revision).or_default();
                 *rows += 1;
                 *rows - 1
             }
-            Share::Bans => {
-                let last = self.share.last().filter(|(last, _)| *last == revision);
-                let index = last.map_or(BY_ITSELF, |(_, last)| last + 1);
-                self.share.insert((revision, index));
+            RetentionClass::AutomaticBan => {
+                let last = self.ban_rows.last().filter(|(last, _)| *last == revision);
+                let index = last.map_or(FIRST_BAN_INDEX, |(_, last)| last + 1);
+                self.ban_rows.insert((revision, index));
                 index
             }
-            Share::Lists => {
-                // Where the authority's last change was of this kind, the row of that revision is this authority's.
+            RetentionClass::CrlRefresh => {
+                // If the CA's previous change was also a refresh, that revision's refresh row belongs to this CA.
                 let last = record.before.as_ref().map(|before| before.revision);
-                let last = last.filter(|last| self.lists.remove(last));
-                self.replaced = last.map(|last| (last, LISTS));
-                self.lists.insert(revision);
-                LISTS
+                let last = last.filter(|last| self.crl_refreshes.remove(last));
+                self.replaced = last.map(|last| (last, CRL_REFRESH_INDEX));
+                self.crl_refreshes.insert(revision);
+                CRL_REFRESH_INDEX
             }
         };
         row_key(revision, index)
     }
 
-    /// The removal of the rows that are one too many.
-    pub(super) fn make_room(&mut self) -> Vec<Change> {
-        let mut gone = Vec::from_iter(self.replaced.take());
-        let mut forgotten = 0;
-        while self.revisions.len() > self.revisions_max {
+    /// Returns the deletions of superseded rows and of rows that exceed the limits.
+    pub(super) fn prune(&mut self) -> Vec<Change> {
+        let mut pruned = Vec::from_iter(self.replaced.take());
+        let mut last_pruned_revision = 0;
+        while self.revisions.len() > self.max_revisions {
             let Some((oldest, rows)) = self.revisions.pop_first() else {
                 break;
             };
-            gone.extend((0..rows).map(|index| (oldest, index)));
-            forgotten = oldest;
+            pruned.extend((0..rows).map(|index| (oldest, index)));
+            last_pruned_revision = oldest;
         }
-        // The others go back no further than these: whoever reads takes the first row of all for the oldest change.
-        while let Some(&first) = self.lists.first()
-            && first <= forgotten
+        // The other classes must not reach further back than the regular rows, because readers treat the first row as
+        // the start of the history.
+        while let Some(&first) = self.crl_refreshes.first()
+            && first <= last_pruned_revision
         {
-            self.lists.pop_first();
-            gone.push((first, LISTS));
+            self.crl_refreshes.pop_first();
+            pruned.push((first, CRL_REFRESH_INDEX));
         }
-        while let Some(&first) = self.share.first()
-            && (first.0 <= forgotten || self.share.len() > self.share_max)
+        while let Some(&first) = self.ban_rows.first()
+            && (first.0 <= last_pruned_revision || self.ban_rows.len() > self.max_ban_rows)
         {
-            self.share.pop_first();
-            gone.push(first);
+            self.ban_rows.pop_first();
+            pruned.push(first);
         }
         let removal = |(revision, index)| Change {
             key: row_key(revision, index),
             value: None,
         };
-        gone.into_iter().map(removal).collect()
+        pruned.into_iter().map(removal).collect()
     }
 
-    /// The revision of the last change; 0: there was none.
-    pub(super) fn newest(&self) -> u64 {
-        let last = self.revisions.last_key_value().map(|(revision, _)| *revision);
-        let shared = self.share.last().map(|(revision, _)| *revision);
-        last.max(shared).max(self.lists.last().copied()).unwrap_or(0)
+    /// Returns the revision of the latest change, or 0 if there is none.
+    pub(super) fn latest_revision(&self) -> u64 {
+        let last_regular = self.revisions.last_key_value().map(|(revision, _)| *revision);
+        let last_ban = self.ban_rows.last().map(|(revision, _)| *revision);
+        last_regular
+            .max(last_ban)
+            .max(self.crl_refreshes.last().copied())
+            .unwrap_or(0)
     }
 
-    /// After this revision nothing is missing of the share.
-    pub(super) fn share_whole_after(&self) -> u64 {
-        let is_full = self.share.len() >= self.share_max;
-        let first = self.share.first().filter(|_| is_full);
+    /// Returns the revision after which no automatic-ban row has been dropped because of their limit.
+    pub(super) fn bans_complete_after(&self) -> u64 {
+        let is_full = self.ban_rows.len() >= self.max_ban_rows;
+        let first = self.ban_rows.first().filter(|_| is_full);
         first.map_or(0, |(revision, _)| *revision)
     }
 }

@@ -5,8 +5,8 @@ use super::*;
 use crate::catalog::{Group, Kind};
 use crate::ids::Name;
 
-const REVISIONS_MAX: usize = 5;
-const SHARE_MAX: usize = 7;
+const MAX_REVISIONS: usize = 5;
+const MAX_BAN_ROWS: usize = 7;
 
 fn record(revision: u64) -> Record {
     Record {
@@ -23,7 +23,7 @@ fn record(revision: u64) -> Record {
     }
 }
 
-/// A change of what was changed last at the revision `last`.
+/// Returns a record for an object whose previous change was at revision `last`.
 fn record_after(last: Option<u64>, revision: u64) -> Record {
     let before = last.map(|last| Object {
         name: Name::parse("b").unwrap(),
@@ -38,14 +38,14 @@ fn record_after(last: Option<u64>, revision: u64) -> Record {
     }
 }
 
-fn add(kept: &mut Kept, record: &Record, share: Share) -> Change {
+fn add(retention: &mut HistoryRetention, record: &Record, class: RetentionClass) -> Change {
     Change {
-        key: kept.add(record, share),
+        key: retention.add(record, class),
         value: Some([].into()),
     }
 }
 
-/// Writes and removes rows, each once.
+/// Applies `changes` to `stored`, and checks that no row is written or deleted twice.
 fn store(stored: &mut BTreeSet<(u64, u32)>, changes: Vec<Change>) -> Result<(), TestCaseError> {
     for Change { key, value } in changes {
         let row = parse_row_key(&key).unwrap();
@@ -60,74 +60,74 @@ fn store(stored: &mut BTreeSet<(u64, u32)>, changes: Vec<Change>) -> Result<(), 
 }
 
 proptest! {
-    /// Each step is a revision: objects that people changed, and bans that the cluster did something to.
+    /// Each step is a revision with a number of regular changes and a number of automatic ban changes.
     #[test]
-    fn what_people_changed_is_kept_up_to_its_bound_whatever_the_cluster_does_to_bans(
+    fn automatic_bans_never_evict_regular_rows(
         steps in vec((0..3_u32, 0..4_u32), 1..40),
     ) {
-        let mut kept = Kept::new(REVISIONS_MAX, SHARE_MAX);
+        let mut retention = HistoryRetention::new(MAX_REVISIONS, MAX_BAN_ROWS);
         let mut stored = BTreeSet::new();
-        let (mut of_people, mut of_bans) = (Vec::new(), Vec::new());
+        let (mut regular, mut ban_rows) = (Vec::new(), Vec::new());
         for (revision, (changed, banned)) in (1..).zip(steps) {
-            let mut changes: Vec<_> = (0..changed).map(|_| add(&mut kept, &record(revision), Share::People)).collect();
-            changes.extend((0..banned).map(|_| add(&mut kept, &record(revision), Share::Bans)));
-            changes.extend(kept.make_room());
+            let mut changes: Vec<_> = (0..changed).map(|_| add(&mut retention, &record(revision), RetentionClass::Regular)).collect();
+            changes.extend((0..banned).map(|_| add(&mut retention, &record(revision), RetentionClass::AutomaticBan)));
+            changes.extend(retention.prune());
             store(&mut stored, changes)?;
             if changed > 0 {
-                of_people.push((revision, changed));
+                regular.push((revision, changed));
             }
-            of_bans.extend((0..banned).map(|number| (revision, BY_ITSELF + number)));
+            ban_rows.extend((0..banned).map(|number| (revision, FIRST_BAN_INDEX + number)));
 
-            let (gone, left) = of_people.split_at(of_people.len().saturating_sub(REVISIONS_MAX));
-            let forgotten = gone.last().map_or(0, |(revision, _)| *revision);
-            let rows = left.iter().flat_map(|(revision, rows)| (0..*rows).map(move |index| (*revision, index)));
-            let newest = of_bans[of_bans.len().saturating_sub(SHARE_MAX)..].iter();
-            let newest = newest.filter(|(revision, _)| *revision > forgotten);
+            let (pruned, retained) = regular.split_at(regular.len().saturating_sub(MAX_REVISIONS));
+            let cutoff = pruned.last().map_or(0, |(revision, _)| *revision);
+            let rows = retained.iter().flat_map(|(revision, rows)| (0..*rows).map(move |index| (*revision, index)));
+            let newest = ban_rows[ban_rows.len().saturating_sub(MAX_BAN_ROWS)..].iter();
+            let newest = newest.filter(|(revision, _)| *revision > cutoff);
             let expected: BTreeSet<_> = rows.chain(newest.copied()).collect();
             prop_assert_eq!(&stored, &expected);
 
-            let whole_after = kept.share_whole_after().max(forgotten);
-            let mut promised = of_bans.iter().filter(|(revision, _)| *revision > whole_after);
-            prop_assert!(promised.all(|row| stored.contains(row)));
-            let mut again = Kept::new(REVISIONS_MAX, SHARE_MAX);
-            stored.iter().for_each(|(revision, index)| again.restore(*revision, *index));
-            prop_assert_eq!(&again, &kept);
+            let complete_after = retention.bans_complete_after().max(cutoff);
+            let mut guaranteed = ban_rows.iter().filter(|(revision, _)| *revision > complete_after);
+            prop_assert!(guaranteed.all(|row| stored.contains(row)));
+            let mut restored = HistoryRetention::new(MAX_REVISIONS, MAX_BAN_ROWS);
+            stored.iter().for_each(|(revision, index)| restored.restore(*revision, *index));
+            prop_assert_eq!(&restored, &retention);
         }
     }
 
-    /// Each step is a revision that changes one of three authorities: people do, or a newer list is fetched.
+    /// Each step is a revision that changes one of three CAs, with either a regular change or a CRL refresh.
     #[test]
-    fn of_lists_that_follow_one_another_the_last_is_told_and_none_pushes_out_what_people_changed(
+    fn crl_refreshes_collapse_and_never_evict_regular_rows(
         steps in vec((0..3_usize, any::<bool>()), 1..40),
     ) {
-        let mut kept = Kept::new(REVISIONS_MAX, SHARE_MAX);
+        let mut retention = HistoryRetention::new(MAX_REVISIONS, MAX_BAN_ROWS);
         let mut stored = BTreeSet::new();
         let mut changed = [None; 3];
-        for (revision, (which, is_list)) in (1..).zip(&steps) {
-            let share = if *is_list { Share::Lists } else { Share::People };
-            let mut changes = vec![add(&mut kept, &record_after(changed[*which], revision), share)];
-            changes.extend(kept.make_room());
+        for (revision, (ca, is_refresh)) in (1..).zip(&steps) {
+            let class = if *is_refresh { RetentionClass::CrlRefresh } else { RetentionClass::Regular };
+            let mut changes = vec![add(&mut retention, &record_after(changed[*ca], revision), class)];
+            changes.extend(retention.prune());
             store(&mut stored, changes)?;
-            changed[*which] = Some(revision);
+            changed[*ca] = Some(revision);
 
             let past: Vec<_> = (1..=revision).zip(&steps).collect();
-            let of_people = past.iter().filter(|(_, (_, is_list))| !is_list);
-            let of_people: Vec<u64> = of_people.map(|(revision, _)| *revision).collect();
-            let (gone, left) = of_people.split_at(of_people.len().saturating_sub(REVISIONS_MAX));
-            let forgotten = gone.last().copied().unwrap_or(0);
-            let is_last = |at: u64, which: usize| {
-                let mut later = past.iter().filter(|(revision, (other, _))| *revision > at && *other == which);
-                later.next().is_none_or(|(_, (_, is_list))| !is_list)
+            let regular = past.iter().filter(|(_, (_, is_refresh))| !is_refresh);
+            let regular: Vec<u64> = regular.map(|(revision, _)| *revision).collect();
+            let (pruned, retained) = regular.split_at(regular.len().saturating_sub(MAX_REVISIONS));
+            let cutoff = pruned.last().copied().unwrap_or(0);
+            let is_last = |rev: u64, ca: usize| {
+                let mut later = past.iter().filter(|(revision, (other, _))| *revision > rev && *other == ca);
+                later.next().is_none_or(|(_, (_, is_refresh))| !is_refresh)
             };
-            let lists = past.iter().filter(|(at, (which, is_list))| *is_list && *at > forgotten && is_last(*at, *which));
-            let lists = lists.map(|(revision, _)| (*revision, LISTS));
-            let expected: BTreeSet<_> = left.iter().map(|revision| (*revision, 0)).chain(lists).collect();
+            let refreshes = past.iter().filter(|(rev, (ca, is_refresh))| *is_refresh && *rev > cutoff && is_last(*rev, *ca));
+            let refreshes = refreshes.map(|(revision, _)| (*revision, CRL_REFRESH_INDEX));
+            let expected: BTreeSet<_> = retained.iter().map(|revision| (*revision, 0)).chain(refreshes).collect();
             prop_assert_eq!(&stored, &expected);
-            prop_assert_eq!(kept.newest(), revision);
+            prop_assert_eq!(retention.latest_revision(), revision);
 
-            let mut again = Kept::new(REVISIONS_MAX, SHARE_MAX);
-            stored.iter().for_each(|(revision, index)| again.restore(*revision, *index));
-            prop_assert_eq!(&again, &kept);
+            let mut restored = HistoryRetention::new(MAX_REVISIONS, MAX_BAN_ROWS);
+            stored.iter().for_each(|(revision, index)| restored.restore(*revision, *index));
+            prop_assert_eq!(&restored, &retention);
         }
     }
 }

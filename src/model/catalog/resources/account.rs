@@ -6,7 +6,7 @@ use smart_default::SmartDefault;
 
 use crate::catalog::fields::{Home, validate_mounts};
 use crate::catalog::limits::{
-    CONNECTIONS_MAX, GRANTS_MAX, KEYS_MAX, MEMBERSHIPS_MAX, MOUNTS_MAX, PRINCIPALS_MAX, SOURCES_MAX,
+    MAX_CONNECTION_LIMIT, MAX_GRANTS, MAX_KEYS, MAX_MEMBERSHIPS, MAX_MOUNTS, MAX_NETWORKS, MAX_PRINCIPALS,
 };
 use crate::catalog::{
     AccountToken, AdminRole, BoxedDefault, FieldError, Grant, Group, KindMetadata, Mount, Network, OwnCredential,
@@ -14,7 +14,7 @@ use crate::catalog::{
 };
 use crate::clock::UnixMillis;
 use crate::units::TimeSpan;
-use crate::x509::limits::NAME_BYTES_MAX;
+use crate::x509::limits::MAX_NAME_BYTES;
 use crate::x509::{self, ClientCertificate};
 
 /// A partner or user who transfers files.
@@ -28,7 +28,7 @@ pub struct Account {
     /// The account is treated as disabled after this time.
     #[schemars(extend("x-flag-alias" = "expires"))]
     pub expires_at: Option<UnixMillis>,
-    /// The credentials that a login needs.
+    /// The credentials required to log in.
     pub required_auth: RequiredAuth,
     /// `None` disables password logins.
     #[schemars(skip)]
@@ -40,16 +40,16 @@ pub struct Account {
     /// Authorized SSH public keys.
     pub keys: Vec<AuthorizedKey>,
     /// TLS client certificates that authenticate the account, if the service trusts their issuer.
-    #[schemars(length(max = KEYS_MAX))]
+    #[schemars(length(max = MAX_KEYS))]
     pub certificates: Vec<CertificateRule>,
-    /// Names in SSH certificates that authenticate the account. If empty, the account's own name does.
-    #[schemars(length(max = PRINCIPALS_MAX), inner(length(min = 1, max = 256)))]
+    /// SSH certificate principals that authenticate the account. If empty, the account name is used.
+    #[schemars(length(max = MAX_PRINCIPALS), inner(length(min = 1, max = 256)))]
     pub principals: Vec<String>,
     /// Groups that the account is a member of, in order of precedence.
-    #[schemars(length(max = MEMBERSHIPS_MAX), extend("uniqueItems" = true))]
+    #[schemars(length(max = MAX_MEMBERSHIPS), extend("uniqueItems" = true))]
     pub groups: Vec<Ref<Group>>,
-    /// Roles whose grants the account has.
-    #[schemars(length(max = MEMBERSHIPS_MAX), extend("uniqueItems" = true))]
+    /// Roles assigned to the account.
+    #[schemars(length(max = MAX_MEMBERSHIPS), extend("uniqueItems" = true))]
     pub roles: Vec<Ref<Role>>,
     /// The folder at `/`. Unless it has grants of its own, it allows everything that no other grant denies.
     #[serde(
@@ -59,16 +59,16 @@ pub struct Account {
     #[schemars(with = "Option<Home>", extend("x-flag-prefix" = "home"))]
     pub home: Option<Mount>,
     /// Additional mounts. They deny everything that no grant allows.
-    #[schemars(length(max = MOUNTS_MAX))]
+    #[schemars(length(max = MAX_MOUNTS))]
     pub mounts: Vec<Mount>,
     /// Grants that apply to every mount, including those of groups.
-    #[schemars(length(max = GRANTS_MAX))]
+    #[schemars(length(max = MAX_GRANTS))]
     pub grants: Vec<Grant>,
     /// If not empty, the account can log in only from these networks.
-    #[schemars(length(max = SOURCES_MAX))]
+    #[schemars(length(max = MAX_NETWORKS))]
     pub allowed_networks: Vec<Network>,
-    /// Maximum concurrent sessions on all nodes together. Without it, the account can use nine tenths of a service's.
-    #[schemars(range(min = 1, max = CONNECTIONS_MAX))]
+    /// Maximum concurrent sessions across all nodes. If unset, the account can use 90% of a service's session limit.
+    #[schemars(range(min = 1, max = MAX_CONNECTION_LIMIT))]
     pub max_sessions: Option<u32>,
     /// Restrictions on file names, file sizes, login hours and transfer rates.
     #[schemars(title = "Restrictions")]
@@ -147,7 +147,7 @@ Examples:
     }
 }
 
-/// The credentials that a login needs. An SSH or TLS certificate from a trusted CA counts as a key.
+/// The credentials required to log in. An SSH or TLS certificate from a trusted CA counts as a key.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum RequiredAuth {
@@ -168,7 +168,7 @@ pub enum RequiredAuth {
 #[serde(default, deny_unknown_fields)]
 pub struct PasswordState {
     /// The password must be changed at the next login.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    #[serde(skip_serializing_if = "std::ops::Running::not")]
     pub must_change: bool,
     /// When the password was set. If that is unknown, it never expires.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -184,14 +184,14 @@ impl PasswordState {
     }
 
     /// Returns whether the password must be changed at `now`.
-    pub fn is_over(&self, max_age: Option<TimeSpan>, now: UnixMillis) -> bool {
+    pub fn requires_change(&self, max_age: Option<TimeSpan>, now: UnixMillis) -> bool {
         let age = self.changed_at.map(|changed_at| now.0.saturating_sub(changed_at.0));
         self.must_change || age.zip(max_age).is_some_and(|(age, max)| age >= max.signed_millis())
     }
 
     /// Returns the state after `previous` is replaced at `now`, with at most `history_count` previous hashes.
     #[must_use]
-    pub fn renewed(&self, previous: Option<&PasswordHash>, now: UnixMillis, history_count: u32) -> Self {
+    pub fn after_change(&self, previous: Option<&PasswordHash>, now: UnixMillis, history_count: u32) -> Self {
         let former = previous.into_iter().chain(&self.former);
         Self {
             must_change: false,
@@ -219,10 +219,10 @@ pub struct AuthorizedKey {
 #[serde(rename_all = "snake_case")]
 pub enum CertificateRule {
     /// Certificates with this subject: `CN=alice,O=Example,C=DE`.
-    Subject(#[schemars(length(max = NAME_BYTES_MAX))] String),
+    Subject(#[schemars(length(max = MAX_NAME_BYTES))] String),
     /// Certificates with this subject alternative name: `email:alice@example.org`.
     #[serde(rename = "san")]
-    AlternativeName(#[schemars(length(max = NAME_BYTES_MAX))] String),
+    AlternativeName(#[schemars(length(max = MAX_NAME_BYTES))] String),
     /// The certificate with this SHA-256 fingerprint.
     Fingerprint(
         #[serde(serialize_with = "hex::serialize", deserialize_with = "deserialize_fingerprint")]
@@ -233,12 +233,12 @@ pub enum CertificateRule {
 
 fn deserialize_fingerprint<'de, D: Deserializer<'de>>(deserializer: D) -> Result<[u8; 32], D::Error> {
     x509::parse_fingerprint(&String::deserialize(deserializer)?)
-        .ok_or_else(|| de::Error::custom("expected a SHA-256 in 64 hexadecimal digits"))
+        .ok_or_else(|| de::Error::custom("expected a SHA-256 fingerprint of 64 hexadecimal digits"))
 }
 
 impl CertificateRule {
     /// Returns whether the rule matches `certificate`.
-    pub fn takes(&self, certificate: &ClientCertificate) -> bool {
+    pub fn matches(&self, certificate: &ClientCertificate) -> bool {
         match self {
             Self::Subject(subject) => *subject == certificate.subject,
             Self::AlternativeName(name) => certificate.names.contains(name),
@@ -246,14 +246,14 @@ impl CertificateRule {
         }
     }
 
-    /// Rewrites a name in the form in which names from certificates are printed.
+    /// Converts the subject or alternative name to the canonical form that names from certificates have.
     fn normalize(&mut self) -> Result<(), FieldError> {
         match self {
             Self::Subject(subject) => {
-                *subject = x509::name::canonical(subject).map_err(|error| FieldError::new("subject", error))?;
+                *subject = x509::name::normalize_dn(subject).map_err(|error| FieldError::new("subject", error))?;
             }
             Self::AlternativeName(name) => {
-                *name = x509::name::canonical_alternative(name).map_err(|error| FieldError::new("san", error))?;
+                *name = x509::name::normalize_alt_name(name).map_err(|error| FieldError::new("san", error))?;
             }
             Self::Fingerprint(_) => {}
         }

@@ -14,15 +14,15 @@ pub struct Administrator {
     #[serde(default = "enabled")]
     #[schemars(extend("x-filter" = true))]
     pub enabled: bool,
-    /// What the administrator may do.
+    /// The administrator's permission level.
     #[schemars(extend("x-filter" = true))]
     pub role: AdminRole,
-    /// For logging in to the console. Without it only tokens work.
+    /// The password for signing in to the console. If unset, the administrator can only use tokens.
     #[schemars(skip)]
     pub password: Option<PasswordHash>,
 }
 
-/// What an administrator may do. Each role includes the ones before it.
+/// The permission level of an administrator. Each role includes the ones before it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum AdminRole {

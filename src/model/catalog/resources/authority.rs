@@ -4,7 +4,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use smart_default::SmartDefault;
 
-use crate::catalog::limits::{AUTHORITY_KEYS_MAX, REVOKED_MAX, TEXT_BYTES_MAX};
+use crate::catalog::limits::{MAX_AUTHORITY_KEYS, MAX_REVOKED, MAX_TEXT_BYTES};
 use crate::catalog::{FieldError, KindMetadata, Resource};
 use crate::clock::UnixMillis;
 use crate::units::TimeSpan;
@@ -14,19 +14,19 @@ use crate::x509::{Certificate, RevocationList};
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Authority {
-    /// What the CA signs.
+    /// The type of certificate that the CA signs.
     pub kind: AuthorityKind,
     /// SSH: the CA's public keys as `algorithm base64`; several during a key rotation.
-    #[schemars(length(max = AUTHORITY_KEYS_MAX), extend("x-verbatim" = true))]
+    #[schemars(length(max = MAX_AUTHORITY_KEYS), extend("x-verbatim" = true))]
     pub keys: Vec<String>,
     /// SSH: serial numbers of revoked certificates.
-    #[schemars(length(max = REVOKED_MAX))]
+    #[schemars(length(max = MAX_REVOKED))]
     pub revoked_serials: Vec<u64>,
     /// SSH: key IDs of revoked certificates.
-    #[schemars(length(max = REVOKED_MAX), inner(length(min = 1, max = TEXT_BYTES_MAX)))]
+    #[schemars(length(max = MAX_REVOKED), inner(length(min = 1, max = MAX_TEXT_BYTES)))]
     pub revoked_ids: Vec<String>,
     /// SSH: fingerprints (`SHA256:...`) of revoked keys.
-    #[schemars(length(max = REVOKED_MAX), inner(length(max = TEXT_BYTES_MAX)))]
+    #[schemars(length(max = MAX_REVOKED), inner(length(max = MAX_TEXT_BYTES)))]
     pub revoked_keys: Vec<String>,
     /// TLS: the CA's certificates; several during a key rotation.
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -43,13 +43,13 @@ pub struct Authority {
     pub revocation_source: Option<RevocationSource>,
 }
 
-/// Where to fetch CRLs.
+/// A location from which CRLs are fetched periodically.
 #[derive(Debug, Clone, PartialEq, Eq, SmartDefault, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 #[schemars(extend("required" = ["url"]))]
 pub struct RevocationSource {
     /// An `http://` or `https://` URL. CRLs are signed, so plain HTTP is safe.
-    #[schemars(length(max = TEXT_BYTES_MAX), extend("format" = "http-url", "pattern" = "^https?://"))]
+    #[schemars(length(max = MAX_TEXT_BYTES), extend("format" = "http-url", "pattern" = "^https?://"))]
     pub url: String,
     /// Time between two fetches.
     #[default(TimeSpan::hours(1))]
@@ -57,7 +57,7 @@ pub struct RevocationSource {
     pub interval: TimeSpan,
 }
 
-/// What a CA signs.
+/// The type of certificate that a CA signs.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum AuthorityKind {
@@ -86,7 +86,7 @@ impl Resource for Authority {
             ("KIND", "spec.kind"),
             ("KEYS", "spec.keys"),
             ("CERTIFICATES", "spec.certificate_facts"),
-            ("LISTS", "spec.revocation_facts"),
+            ("CRLS", "spec.revocation_facts"),
             ("REVOKED SERIALS", "spec.revoked_serials"),
             ("REVOKED IDS", "spec.revoked_ids"),
             ("REVISION", "revision"),
@@ -102,7 +102,7 @@ Examples:
     };
 
     fn validate(&mut self) -> Result<(), FieldError> {
-        let foreign: &[(&str, bool)] = match self.kind {
+        let inapplicable: &[(&str, bool)] = match self.kind {
             AuthorityKind::SshUser => &[
                 ("allow_stale_crl", self.allow_stale_crl),
                 ("revocation_source", self.revocation_source.is_some()),
@@ -114,8 +114,8 @@ Examples:
                 ("revoked_keys", !self.revoked_keys.is_empty()),
             ],
         };
-        if let Some((field, _)) = foreign.iter().find(|(_, is_set)| *is_set) {
-            let reason = format!("is not for the kind `{}`", self.kind.as_str());
+        if let Some((field, _)) = inapplicable.iter().find(|(_, is_set)| *is_set) {
+            let reason = format!("does not apply to the kind `{}`", self.kind.as_str());
             return Err(FieldError::new(field, reason));
         }
         if let Some(index) = self.revoked_keys.iter().position(|key| !key.starts_with("SHA256:")) {
@@ -146,9 +146,9 @@ impl Authority {
     }
 
     /// Returns the issuer (in DER) and next update time of each CRL, unless stale CRLs are allowed.
-    pub fn lists_due(&self) -> impl Iterator<Item = (&[u8], UnixMillis)> {
+    pub fn crl_deadlines(&self) -> impl Iterator<Item = (&[u8], UnixMillis)> {
         let strict = (!self.allow_stale_crl).then_some(&self.crls);
-        let facts = strict.into_iter().flatten().filter_map(RevocationList::facts);
-        facts.filter_map(|list| Some((list.issuer_der.as_slice(), list.next_update?)))
+        let metadata = strict.into_iter().flatten().filter_map(RevocationList::metadata);
+        metadata.filter_map(|crl| Some((crl.issuer_der.as_slice(), crl.next_update?)))
     }
 }

@@ -4,7 +4,7 @@ use ipnet::IpNet;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::catalog::limits::{AUTOMATIC_BANS_MAX, TEXT_BYTES_MAX};
+use crate::catalog::limits::{MAX_AUTOMATIC_BANS, MAX_TEXT_BYTES};
 use crate::catalog::{AdminRole, FieldError, KindMetadata, Network, ObjectMap, Resource};
 use crate::clock::UnixMillis;
 use crate::ids::Name;
@@ -13,7 +13,7 @@ use crate::ids::Name;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(try_from = "BanFields", into = "BanFields")]
 pub struct Ban {
-    /// What is banned.
+    /// The banned network or account.
     pub target: BanTarget,
     /// Free-form reason.
     pub reason: String,
@@ -23,7 +23,7 @@ pub struct Ban {
     pub automatic: bool,
 }
 
-/// What is banned.
+/// The network or account that a ban applies to.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum BanTarget {
     /// Every address of a network.
@@ -45,9 +45,9 @@ struct BanFields {
     #[schemars(extend("x-filter" = true))]
     account: Option<Name>,
     /// Free-form reason.
-    #[schemars(length(max = TEXT_BYTES_MAX))]
+    #[schemars(length(max = MAX_TEXT_BYTES))]
     reason: String,
-    /// When the ban expires. Without it the ban lasts until it is deleted.
+    /// When the ban expires. If unset, the ban lasts until it is deleted.
     until: Option<UnixMillis>,
     /// Whether the cluster created the ban because of failed logins.
     #[schemars(extend("readOnly" = true, "x-filter" = true))]
@@ -109,13 +109,15 @@ impl Ban {
     /// Returns the automatic bans to evict because there are too many: those that expire first, except the ones that
     /// `revision` created.
     pub(crate) fn excess(bans: &ObjectMap<Self>, revision: u64) -> Vec<Name> {
-        if bans.len() <= AUTOMATIC_BANS_MAX {
+        if bans.len() <= MAX_AUTOMATIC_BANS {
             return Vec::new();
         }
-        let end = |ban: &Self| ban.until.map_or(i64::MAX, |until| until.0);
+        let expiry = |ban: &Self| ban.until.map_or(i64::MAX, |until| until.0);
         let automatic = bans.values().filter(|ban| ban.spec.automatic);
-        let mut automatic: Vec<_> = automatic.map(|ban| (end(&ban.spec), ban.revision, &ban.name)).collect();
-        let excess = automatic.len().saturating_sub(AUTOMATIC_BANS_MAX);
+        let mut automatic: Vec<_> = automatic
+            .map(|ban| (expiry(&ban.spec), ban.revision, &ban.name))
+            .collect();
+        let excess = automatic.len().saturating_sub(MAX_AUTOMATIC_BANS);
         automatic.sort_unstable();
         let older = automatic.into_iter().filter(|(_, created, _)| *created < revision);
         older.take(excess).map(|(.., name)| name.clone()).collect()

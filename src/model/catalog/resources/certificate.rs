@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use crate::catalog::fields::base64_bytes;
 use crate::catalog::{KindMetadata, Resource, Secret};
 use crate::clock::UnixMillis;
-use crate::x509::{self, Facts};
+use crate::x509::{self, CertificateMetadata};
 
 /// A TLS certificate with its key, a signing request, or both during a renewal.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -14,10 +14,10 @@ use crate::x509::{self, Facts};
 pub struct Certificate {
     /// The chain that services present. `None` until the first request has been signed.
     #[schemars(skip)]
-    pub issued: Option<Issued>,
+    pub issued: Option<IssuedCertificate>,
     /// The pending signing request.
     #[schemars(skip)]
-    pub requested: Option<Requested>,
+    pub requested: Option<SigningRequest>,
     /// When the key was generated or imported.
     #[schemars(extend("readOnly" = true))]
     pub created_at: UnixMillis,
@@ -26,7 +26,7 @@ pub struct Certificate {
 /// A certificate chain with its key.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Issued {
+pub struct IssuedCertificate {
     /// The leaf certificate first, each signed by the next. Never empty.
     pub chain: Vec<x509::Certificate>,
     /// The key of the leaf certificate.
@@ -36,7 +36,7 @@ pub struct Issued {
 /// A certificate signing request with its key.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Requested {
+pub struct SigningRequest {
     /// The request (PKCS#10) in DER.
     #[serde(with = "base64_bytes")]
     pub request: Vec<u8>,
@@ -78,14 +78,17 @@ Example:
 }
 
 impl Certificate {
-    /// Returns the contents of the leaf certificate, if one has been issued.
-    pub fn facts(&self) -> Option<&Facts> {
-        self.issued.as_ref()?.chain.first()?.facts()
+    /// Returns the metadata of the leaf certificate, if one has been issued.
+    pub fn metadata(&self) -> Option<&CertificateMetadata> {
+        self.issued.as_ref()?.chain.first()?.metadata()
     }
 
     /// Returns the earliest expiry time in the chain.
     pub fn not_after(&self) -> Option<UnixMillis> {
         let chain = &self.issued.as_ref()?.chain;
-        chain.iter().filter_map(|one| Some(one.facts()?.not_after)).min()
+        chain
+            .iter()
+            .filter_map(|certificate| Some(certificate.metadata()?.not_after))
+            .min()
     }
 }

@@ -4,7 +4,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::catalog::fields::validate_mounts;
-use crate::catalog::limits::{GRANTS_MAX, MEMBERSHIPS_MAX, MOUNTS_MAX, TEXT_BYTES_MAX};
+use crate::catalog::limits::{MAX_GRANTS, MAX_MEMBERSHIPS, MAX_MOUNTS, MAX_TEXT_BYTES};
 use crate::catalog::{AdminRole, FieldError, Grant, KindMetadata, Mount, Ref, Resource, Role};
 
 /// Mounts, grants and roles that the group's members inherit. Membership is stored in the member.
@@ -12,19 +12,19 @@ use crate::catalog::{AdminRole, FieldError, Grant, KindMetadata, Mount, Ref, Res
 #[serde(default, deny_unknown_fields)]
 pub struct Group {
     /// Free-form description.
-    #[schemars(length(max = TEXT_BYTES_MAX), extend("x-multiline" = true))]
+    #[schemars(length(max = MAX_TEXT_BYTES), extend("x-multiline" = true))]
     pub description: String,
     /// Groups that this group is a member of.
-    #[schemars(length(max = MEMBERSHIPS_MAX), extend("uniqueItems" = true))]
+    #[schemars(length(max = MAX_MEMBERSHIPS), extend("uniqueItems" = true))]
     pub groups: Vec<Ref<Group>>,
     /// Roles that the members have.
-    #[schemars(length(max = MEMBERSHIPS_MAX), extend("uniqueItems" = true))]
+    #[schemars(length(max = MAX_MEMBERSHIPS), extend("uniqueItems" = true))]
     pub roles: Vec<Ref<Role>>,
     /// Mounts that the members see, unless they have their own at the same path.
-    #[schemars(length(max = MOUNTS_MAX))]
+    #[schemars(length(max = MAX_MOUNTS))]
     pub mounts: Vec<Mount>,
     /// Grants that apply to every mount of a member.
-    #[schemars(length(max = GRANTS_MAX))]
+    #[schemars(length(max = MAX_GRANTS))]
     pub grants: Vec<Grant>,
 }
 

@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use super::resource::registry;
 use super::view::{Changed, ObjectStore};
-use super::{Accounts, Deleted, EphemeralState, FieldError, KindMetadata, Registered, Resource};
+use super::{Accounts, EphemeralState, FieldError, KindMetadata, Registered, Resource, Tombstones};
 use crate::ids::Name;
 
 registry! {

@@ -3,7 +3,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::catalog::limits::{GRANTS_MAX, MEMBERSHIPS_MAX, TEXT_BYTES_MAX};
+use crate::catalog::limits::{MAX_GRANTS, MAX_MEMBERSHIPS, MAX_TEXT_BYTES};
 use crate::catalog::{Grant, KindMetadata, Ref, Resource};
 
 /// A named set of grants that can be given to accounts and groups. It is unrelated to an administrator's role.
@@ -11,13 +11,13 @@ use crate::catalog::{Grant, KindMetadata, Ref, Resource};
 #[serde(default, deny_unknown_fields)]
 pub struct Role {
     /// Free-form description.
-    #[schemars(length(max = TEXT_BYTES_MAX), extend("x-multiline" = true))]
+    #[schemars(length(max = MAX_TEXT_BYTES), extend("x-multiline" = true))]
     pub description: String,
     /// Roles that this role includes.
-    #[schemars(length(max = MEMBERSHIPS_MAX), extend("uniqueItems" = true))]
+    #[schemars(length(max = MAX_MEMBERSHIPS), extend("uniqueItems" = true))]
     pub roles: Vec<Ref<Role>>,
     /// Grants that apply to every mount of an account with this role.
-    #[schemars(length(max = GRANTS_MAX))]
+    #[schemars(length(max = MAX_GRANTS))]
     pub grants: Vec<Grant>,
 }
 

@@ -9,7 +9,8 @@ use serde_json::{Value, json};
 use smart_default::SmartDefault;
 
 use crate::catalog::limits::{
-    ALGORITHMS_MAX, CONNECTIONS_MAX, MEMBERSHIPS_MAX, OVERRIDES_MAX, SERVICE_LIST_MAX, SOURCES_MAX, TEXT_BYTES_MAX,
+    MAX_ALGORITHMS, MAX_CONNECTION_LIMIT, MAX_MEMBERSHIPS, MAX_NETWORKS, MAX_OVERRIDES, MAX_SERVICE_MEMBERS,
+    MAX_TEXT_BYTES,
 };
 use crate::catalog::{
     Authority, Certificate, FieldError, Group, HostKey, KindMetadata, Network, Ref, Resource, Restrictions,
@@ -37,27 +38,27 @@ pub struct Service {
     #[schemars(length(max = 16))]
     pub host_keys: Vec<Ref<HostKey>>,
     /// Text to show before login.
-    #[schemars(length(max = TEXT_BYTES_MAX), extend("x-multiline" = true))]
+    #[schemars(length(max = MAX_TEXT_BYTES), extend("x-multiline" = true))]
     pub banner: String,
     /// Maximum concurrent sessions per node.
     #[default(2_000)]
-    #[schemars(range(min = 1, max = CONNECTIONS_MAX))]
+    #[schemars(range(min = 1, max = MAX_CONNECTION_LIMIT))]
     pub max_sessions: u32,
     /// Maximum unauthenticated connections per node.
     #[default(200)]
-    #[schemars(range(min = 1, max = CONNECTIONS_MAX))]
+    #[schemars(range(min = 1, max = MAX_CONNECTION_LIMIT))]
     pub max_unauthenticated: u32,
     /// Maximum unauthenticated connections per node from one address.
     #[default(20)]
-    #[schemars(range(min = 1, max = CONNECTIONS_MAX))]
+    #[schemars(range(min = 1, max = MAX_CONNECTION_LIMIT))]
     pub max_unauthenticated_per_address: u32,
     /// Maximum connections per node, authenticated or not.
     #[default(20_000)]
-    #[schemars(range(min = 1, max = CONNECTIONS_MAX))]
+    #[schemars(range(min = 1, max = MAX_CONNECTION_LIMIT))]
     pub max_connections: u32,
     /// Maximum connections per node from one address.
     #[default(1_000)]
-    #[schemars(range(min = 1, max = CONNECTIONS_MAX))]
+    #[schemars(range(min = 1, max = MAX_CONNECTION_LIMIT))]
     pub max_connections_per_address: u32,
     /// Time allowed for logging in.
     #[default(TimeSpan::mins(1))]
@@ -67,7 +68,7 @@ pub struct Service {
     #[default(6)]
     #[schemars(range(min = 1, max = 100))]
     pub max_login_attempts: u32,
-    /// Close a session after this time without traffic; 0 never does.
+    /// Close a session after this time without traffic; 0 disables the timeout.
     #[default(TimeSpan::mins(15))]
     #[schemars(extend("x-min" = "1s", "x-max" = "7d", "x-allow-zero" = true))]
     pub idle: TimeSpan,
@@ -80,23 +81,23 @@ pub struct Service {
     #[schemars(extend("x-max" = "7d"))]
     pub drain: TimeSpan,
     /// If not empty, only these networks may connect.
-    #[schemars(length(max = SOURCES_MAX))]
+    #[schemars(length(max = MAX_NETWORKS))]
     pub allowed_networks: Vec<Network>,
     /// Networks of load balancers. Their connections must start with a PROXY header, and others must not.
-    #[schemars(length(max = SOURCES_MAX))]
+    #[schemars(length(max = MAX_NETWORKS))]
     pub proxy_networks: Vec<Network>,
     /// Accounts that may use the service. If no account and no group is listed, all accounts may.
     // Plain names, so that an account can be deleted while it is listed here.
-    #[schemars(length(max = SERVICE_LIST_MAX), extend("uniqueItems" = true))]
+    #[schemars(length(max = MAX_SERVICE_MEMBERS), extend("uniqueItems" = true))]
     pub accounts: Vec<Name>,
     /// Groups whose members may use the service.
-    #[schemars(length(max = SERVICE_LIST_MAX), extend("uniqueItems" = true))]
+    #[schemars(length(max = MAX_SERVICE_MEMBERS), extend("uniqueItems" = true))]
     pub groups: Vec<Ref<Group>>,
     /// Restrictions for all users of the service, in addition to each account's own.
     #[schemars(title = "Restrictions")]
     pub restrictions: Restrictions,
     /// CAs whose SSH user certificates are accepted.
-    #[schemars(length(max = MEMBERSHIPS_MAX), extend("uniqueItems" = true))]
+    #[schemars(length(max = MAX_MEMBERSHIPS), extend("uniqueItems" = true))]
     pub user_authorities: Vec<Ref<Authority>>,
     /// SSH algorithms and rekeying.
     #[schemars(title = "SSH")]
@@ -111,7 +112,7 @@ pub struct Service {
     #[schemars(title = "HTTP")]
     pub http: HttpSettings,
     /// Overrides for individual nodes, by node name.
-    #[schemars(extend("maxProperties" = OVERRIDES_MAX))]
+    #[schemars(extend("maxProperties" = MAX_OVERRIDES))]
     pub nodes: BTreeMap<String, ServiceOverride>,
 }
 
@@ -147,9 +148,9 @@ Examples:
             return Err(FieldError::new("nodes", format!("has an invalid node name: {error}")));
         }
         let (field, reason) = if self.http.redirect_port.is_some() && self.kind != ServiceKind::Http {
-            ("http.redirect_port", "is only for services of the kind `http`")
+            ("http.redirect_port", "only applies to services of the kind `http`")
         } else if self.tls.client_certificates != ClientCertificates::Off && self.tls.authorities.is_empty() {
-            let reason = "is empty, but clients are asked for certificates; name an authority that signs them";
+            let reason = "is empty, but client certificates are enabled; add the CA that signs them";
             ("tls.authorities", reason)
         } else if self.kind.is_ssh() && self.host_keys.is_empty() {
             let reason = "is empty, but SSH needs a host key; create one with `argosy host-key create NAME`";
@@ -164,13 +165,13 @@ Examples:
     }
 
     fn keep_credentials(&mut self, current: Option<&Self>) -> Vec<&'static str> {
-        let earlier = self.clone();
+        let original = self.clone();
         if let Some(current) = current.filter(|current| current.kind == self.kind) {
             self.user_authorities.clone_from(&current.user_authorities);
             self.tls.authorities.clone_from(&current.tls.authorities);
             self.tls.client_certificates = current.tls.client_certificates;
         }
-        let trust_differs = *self != earlier;
+        let trust_differs = *self != original;
         self.enabled = current.is_some_and(|current| current.enabled);
         for (node, overrides) in &mut self.nodes {
             overrides.enabled = current.and_then(|current| current.nodes.get(node)?.enabled);
@@ -211,7 +212,11 @@ impl Service {
 
     /// Returns the address that `node` announces to `client` for passive data connections.
     pub fn passive_address_for(&self, node: &str, client: IpAddr) -> &PassiveAddress {
-        let by_network = self.ftp.passive_networks.iter().find(|of| of.clients.contains(&client));
+        let by_network = self
+            .ftp
+            .passive_networks
+            .iter()
+            .find(|network| network.clients.contains(&client));
         by_network
             .map(|network| &network.address)
             .or_else(|| self.nodes.get(node)?.passive_address.as_ref())
@@ -285,7 +290,7 @@ pub struct ServiceOverride {
     /// Whether the service is enabled on the node.
     pub enabled: Option<bool>,
     /// Networks of the node's load balancers.
-    #[schemars(length(max = SOURCES_MAX))]
+    #[schemars(length(max = MAX_NETWORKS))]
     pub proxy_networks: Option<Vec<Network>>,
     /// The address to announce for passive FTP data connections.
     pub passive_address: Option<PassiveAddress>,
@@ -299,19 +304,19 @@ pub struct SshSettings {
     #[schemars(extend("x-flag" = "ssh-policy"))]
     pub policy: SshPolicy,
     /// Key exchange methods, in order of preference.
-    #[schemars(length(max = ALGORITHMS_MAX), extend("x-comma" = true))]
+    #[schemars(length(max = MAX_ALGORITHMS), extend("x-comma" = true))]
     pub key_exchanges: Vec<String>,
     /// Ciphers, in order of preference.
-    #[schemars(length(max = ALGORITHMS_MAX), extend("x-comma" = true))]
+    #[schemars(length(max = MAX_ALGORITHMS), extend("x-comma" = true))]
     pub ciphers: Vec<String>,
     /// Message authentication codes, for ciphers that need one.
-    #[schemars(length(max = ALGORITHMS_MAX), extend("x-comma" = true))]
+    #[schemars(length(max = MAX_ALGORITHMS), extend("x-comma" = true))]
     pub macs: Vec<String>,
     /// Signature algorithms for host keys.
-    #[schemars(length(max = ALGORITHMS_MAX), extend("x-comma" = true))]
+    #[schemars(length(max = MAX_ALGORITHMS), extend("x-comma" = true))]
     pub host_key_algorithms: Vec<String>,
     /// Signature algorithms for user keys.
-    #[schemars(length(max = ALGORITHMS_MAX), extend("x-comma" = true))]
+    #[schemars(length(max = MAX_ALGORITHMS), extend("x-comma" = true))]
     pub signature_algorithms: Vec<String>,
     /// Accept DSA user keys, for partners that support nothing else.
     pub legacy_dsa: bool,
@@ -345,7 +350,7 @@ pub enum SshPolicy {
 #[serde(default, deny_unknown_fields)]
 pub struct TlsSettings {
     /// Certificates to present. One is selected by server name (SNI), and the first is the fallback.
-    #[schemars(length(max = MEMBERSHIPS_MAX), extend("uniqueItems" = true))]
+    #[schemars(length(max = MAX_MEMBERSHIPS), extend("uniqueItems" = true))]
     pub certificates: Vec<Ref<Certificate>>,
     /// The oldest accepted TLS version.
     #[default(TlsVersion::V12)]
@@ -356,15 +361,15 @@ pub struct TlsSettings {
     #[schemars(extend("x-flag" = "tls-max-version", "x-flag-alias" = "tls-max"))]
     pub max_version: TlsVersion,
     /// Cipher suites by IANA name, in order of preference.
-    #[schemars(length(max = ALGORITHMS_MAX), extend("x-comma" = true))]
+    #[schemars(length(max = MAX_ALGORITHMS), extend("x-comma" = true))]
     pub cipher_suites: Vec<String>,
     /// Key exchange groups by IANA name.
-    #[schemars(length(max = ALGORITHMS_MAX), extend("x-comma" = true, "x-flag" = "tls-group"))]
+    #[schemars(length(max = MAX_ALGORITHMS), extend("x-comma" = true, "x-flag" = "tls-group"))]
     pub groups: Vec<String>,
-    /// Whether clients are asked for certificates.
+    /// Whether to request client certificates.
     pub client_certificates: ClientCertificates,
     /// CAs whose client certificates are trusted.
-    #[schemars(length(max = MEMBERSHIPS_MAX))]
+    #[schemars(length(max = MAX_MEMBERSHIPS))]
     #[schemars(extend("uniqueItems" = true, "x-flag" = "tls-authority", "x-flag-alias" = "trust"))]
     pub authorities: Vec<Ref<Authority>>,
 }
@@ -380,7 +385,7 @@ pub enum TlsVersion {
     V13,
 }
 
-/// Whether clients are asked for certificates.
+/// Whether to request client certificates.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum ClientCertificates {
@@ -456,9 +461,9 @@ pub enum PassiveAddress {
     Name(String),
 }
 
-/// Text that is not a [`PassiveAddress`].
+/// The error returned when parsing a [`PassiveAddress`] fails.
 #[derive(Debug, thiserror::Error)]
-#[error("expected `connection`, an IPv4 address or the name of a host")]
+#[error("expected `connection`, an IPv4 address or a host name")]
 pub struct PassiveAddressError;
 
 impl TryFrom<String> for PassiveAddress {
@@ -511,7 +516,7 @@ pub enum DataPeer {
     /// Only the address of the control connection.
     #[default]
     SameAddress,
-    /// Its network: the same /24, or /64 for IPv6.
+    /// Any address in the same network as the control connection: /24 for IPv4, /64 for IPv6.
     SameNetwork,
     /// Any address that resumes the control connection's TLS session, or the same address with the client certificate
     /// that logged in. Without TLS, the same address.
@@ -558,7 +563,7 @@ pub struct HttpSettings {
     pub body_idle: TimeSpan,
     /// Maximum size of an uploaded body; with 0 only the account's limit applies.
     pub max_body_size: ByteSize,
-    /// Lifetime of a browser login.
+    /// Lifetime of a web session.
     #[default(TimeSpan::hours(12))]
     #[schemars(extend("x-min" = "1m", "x-max" = "30d"))]
     pub web_session: TimeSpan,

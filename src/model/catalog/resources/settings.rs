@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use smart_default::SmartDefault;
 
-use crate::catalog::limits::{FORMER_PASSWORDS_MAX, SOURCES_MAX};
+use crate::catalog::limits::{MAX_NETWORKS, MAX_PASSWORD_HISTORY};
 use crate::catalog::{FieldError, KindMetadata, Network, Resource};
 use crate::units::TimeSpan;
 
@@ -41,7 +41,7 @@ pub struct Settings {
     /// Password policy for accounts.
     #[schemars(title = "Passwords", extend("x-flag-prefix" = "password"))]
     pub passwords: PasswordRules,
-    /// When failed logins lead to a ban.
+    /// Thresholds for automatic bans after failed logins.
     #[schemars(title = "Bans for failed logins")]
     pub throttle: Throttle,
 }
@@ -61,11 +61,11 @@ pub struct PasswordRules {
     #[schemars(extend("x-min" = "1d", "x-max" = "3650d"))]
     pub max_age: Option<TimeSpan>,
     /// Number of previous passwords that cannot be reused.
-    #[schemars(range(max = FORMER_PASSWORDS_MAX))]
+    #[schemars(range(max = MAX_PASSWORD_HISTORY))]
     pub history_count: u32,
 }
 
-/// When failed logins, counted over all nodes, lead to a ban.
+/// Thresholds for automatic bans. Failed logins are counted across all nodes.
 #[derive(Debug, Clone, PartialEq, Eq, SmartDefault, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Throttle {
@@ -81,7 +81,7 @@ pub struct Throttle {
     #[schemars(extend("x-min" = "1s", "x-max" = "3650d"))]
     pub ban_duration: TimeSpan,
     /// Networks that are never delayed or banned.
-    #[schemars(length(max = SOURCES_MAX), extend("x-flag" = "throttle-allow"))]
+    #[schemars(length(max = MAX_NETWORKS), extend("x-flag" = "throttle-allow"))]
     pub allow: Vec<Network>,
 }
 

@@ -17,27 +17,27 @@ pub struct Storage {
     /// exists when nothing is mounted.
     #[schemars(length(max = 4096), extend("format" = "path", "pattern" = "^/"))]
     pub root: String,
-    /// What an acknowledged upload survives.
+    /// The failures that an acknowledged upload survives.
     pub durability: Durability,
     /// Keep interrupted uploads so that they can be resumed.
     #[default(true)]
     pub keep_partial_uploads: bool,
-    /// Reject uploads when less than this is free. With 0 they can fill the disk, which also blocks configuration
-    /// changes if a node's data is on it.
+    /// Reject uploads when the free space is below this. With 0, uploads can fill the disk, which also blocks
+    /// configuration changes if a node's data directory is on it.
     #[default(ByteSize(1 << 30))]
     pub reserve: ByteSize,
     /// The file system ignores case, as SMB and vfat do, so a rule for `/secret` also applies to `/SECRET`.
     pub case_insensitive: bool,
 }
 
-/// What an acknowledged upload survives.
+/// The failures that an acknowledged upload survives.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum Durability {
-    /// A power cut: every upload is synced before it is acknowledged.
+    /// Uploads survive a power failure: each one is synced before it is acknowledged.
     #[default]
     Strict,
-    /// A killed process, but not a power cut: uploads are not synced.
+    /// Uploads survive a process crash, but not a power failure: they are not synced.
     Relaxed,
 }
 
@@ -58,7 +58,10 @@ impl Resource for Storage {
         // Normalized, because running transfers are aborted when the root changes.
         let parts: Vec<_> = self.root.split('/').filter(|part| !part.is_empty()).collect();
         if parts.is_empty() {
-            return Err(FieldError::new("root", "is `/`, the whole machine; name a folder"));
+            return Err(FieldError::new(
+                "root",
+                "must not be `/`, which would expose the entire file system; specify a folder",
+            ));
         }
         self.root = format!("/{}", parts.join("/"));
         Ok(())
@@ -70,9 +73,9 @@ impl Storage {
     ///
     /// # Errors
     /// Fails if the folded path is too long.
-    pub fn spelled(&self, path: VirtualPath) -> Result<VirtualPath, PathError> {
+    pub fn normalize_case(&self, path: VirtualPath) -> Result<VirtualPath, PathError> {
         match self.case_insensitive {
-            true => VirtualPath::parse(path.folded().as_bytes()),
+            true => VirtualPath::parse(path.fold_case().as_bytes()),
             false => Ok(path),
         }
     }

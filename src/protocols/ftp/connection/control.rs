@@ -1,26 +1,26 @@
-//! The bytes of the control connection: read into lines, replies written, TLS put round it.
+//! I/O on the control connection: reading input, writing replies and upgrading to TLS.
 
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use argosy_net::{Stream, Unsecured, is_strangers_header};
+use argosy_net::{HandshakeError, Stream, is_untrusted_proxy_header};
 use rustix::io::Errno;
 use rustix::net::RecvFlags;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
 
-use crate::ftp::limits::{CONTROL_READ_BYTES, GOODBYE, REPLY_MAX, URGENT_READS_MAX};
-use crate::ftp::wire::{Framer, Reply};
+use crate::ftp::limits::{CONTROL_READ_BYTES, CONTROL_SHUTDOWN_TIMEOUT, MAX_URGENT_READS, REPLY_TIMEOUT};
+use crate::ftp::wire::{LineFramer, Reply};
 
 /// A failure to use or secure the control connection.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum ControlError {
-    #[error("the connection is gone")]
+    #[error("connection closed")]
     Closed,
-    #[error("the connection broke: {0}")]
+    #[error("connection failed: {0}")]
     Io(#[source] std::io::Error),
-    #[error("the client took no reply")]
+    #[error("timed out sending a reply")]
     ReplyTimeout,
     #[error("{0}")]
     Handshake(String),
@@ -32,28 +32,28 @@ pub(super) enum ControlError {
     ClientCertificate(#[from] argosy_auth::AuthError),
 }
 
-/// A control connection's bytes.
-pub(super) struct Control {
-    /// `None` while TLS begins, and once that or a reply failed.
+/// The byte stream of a control connection.
+pub(super) struct ControlStream {
+    /// `None` during the TLS handshake, and after a failed handshake or write.
     stream: Option<Stream>,
-    /// What is left of it once that failed.
-    unsecured: Option<Unsecured>,
-    pub(super) framer: Framer,
-    /// It ended for a stranger's PROXY header, and the listener has told of it.
-    pub(super) is_told: bool,
+    /// The remaining socket after a failed handshake.
+    failed_handshake: Option<HandshakeError>,
+    pub(super) framer: LineFramer,
+    /// An untrusted peer sent a PROXY header, and the listener has already recorded the rejection.
+    pub(super) rejection_recorded: bool,
 }
 
-impl Control {
+impl ControlStream {
     pub(super) fn new(stream: Stream) -> Self {
-        // Clients send the last byte of ABOR as urgent: it must stay where it is.
+        // Clients send the last byte of ABOR as TCP urgent data. It must stay in the normal stream.
         if let Err(error) = rustix::net::sockopt::set_socket_oobinline(stream.socket(), true) {
-            tracing::debug!(%error, "urgent bytes of a control connection are lost");
+            tracing::debug!(%error, "failed to set SO_OOBINLINE; urgent data on the control connection will be lost");
         }
         Self {
             stream: Some(stream),
-            unsecured: None,
-            framer: Framer::default(),
-            is_told: false,
+            failed_handshake: None,
+            framer: LineFramer::default(),
+            rejection_recorded: false,
         }
     }
 
@@ -61,21 +61,21 @@ impl Control {
         self.stream.as_ref()
     }
 
-    /// Takes in what comes; 0: the client has closed.
+    /// Reads input into the framer. Returns 0 if the client has closed the connection.
     pub(super) async fn read(&mut self) -> io::Result<usize> {
         let Some(stream) = &mut self.stream else { return Ok(0) };
-        let mut piece = [0; CONTROL_READ_BYTES];
-        let read = stream.read(&mut piece).await;
-        self.is_told |= read.as_ref().is_err_and(is_strangers_header);
+        let mut buffer = [0; CONTROL_READ_BYTES];
+        let read = stream.read(&mut buffer).await;
+        self.rejection_recorded |= read.as_ref().is_err_and(is_untrusted_proxy_header);
         let read = read?;
-        self.framer.put(&piece[..read]);
-        if (1..piece.len()).contains(&read) && stream.tls().is_none() {
-            // A read ends before an urgent byte, and the runtime takes a short read for the last one: the rest, with
-            // which ABOR comes, would wait for whatever follows it.
+        self.framer.push(&buffer[..read]);
+        if (1..buffer.len()).contains(&read) && stream.tls().is_none() {
+            // A read stops before an urgent byte, and tokio treats a short read as having drained the socket. Without
+            // these extra reads, the rest of ABOR would not be seen until more data arrives.
             let socket = stream.socket();
-            for _ in 0..URGENT_READS_MAX {
-                match rustix::net::recv(socket, &mut piece[..], RecvFlags::DONTWAIT) {
-                    Ok((more @ 1.., _)) => self.framer.put(&piece[..more]),
+            for _ in 0..MAX_URGENT_READS {
+                match rustix::net::recv(socket, &mut buffer[..], RecvFlags::DONTWAIT) {
+                    Ok((more @ 1.., _)) => self.framer.push(&buffer[..more]),
                     _ => break,
                 }
             }
@@ -83,8 +83,9 @@ impl Control {
         Ok(read)
     }
 
-    /// Whether something of the client is here, its end too: the runtime may not have heard of it yet.
-    pub(super) fn has_more(&self) -> bool {
+    /// Returns whether input or EOF is pending. Checks the socket directly, because the runtime may not have seen the
+    /// readiness event yet.
+    pub(super) fn has_pending_input(&self) -> bool {
         let Some(stream) = &self.stream else { return false };
         let flags = RecvFlags::DONTWAIT | RecvFlags::PEEK;
         !matches!(
@@ -96,63 +97,66 @@ impl Control {
     /// Sends a reply.
     ///
     /// # Errors
-    /// The client is gone or takes nothing; why, for the journal.
-    pub(super) async fn say(&mut self, reply: &Reply) -> Result<(), ControlError> {
+    /// Fails if the connection is closed or broken, or if the client does not read the reply in time.
+    pub(super) async fn send_reply(&mut self, reply: &Reply) -> Result<(), ControlError> {
         let Some(stream) = &mut self.stream else {
             return Err(ControlError::Closed);
         };
         let bytes = reply.to_bytes();
-        let saying = async {
+        let write = async {
             stream.write_all(&bytes).await?;
             stream.flush().await
         };
-        let reason = match timeout(REPLY_MAX, saying).await {
+        let error = match timeout(REPLY_TIMEOUT, write).await {
             Ok(Ok(())) => return Ok(()),
             Ok(Err(error)) => ControlError::Io(error),
             Err(_) => ControlError::ReplyTimeout,
         };
-        // Perhaps a part of the reply is out: the next one would be read as its rest.
+        // The reply may have been written partially, and the client would read the next one as its continuation.
         self.stream = None;
-        Err(reason)
+        Err(error)
     }
 
-    /// Puts TLS round it. What came in clear and was not looked at is forgotten.
+    /// Upgrades the connection to TLS, discarding any unprocessed plaintext input.
     ///
     /// # Errors
-    /// The handshake failed, or took longer than `deadline`; why, for the journal.
-    pub(super) async fn secure(
+    /// Fails if the handshake fails or takes longer than `deadline`.
+    pub(super) async fn upgrade_to_tls(
         &mut self,
         config: Arc<rustls::ServerConfig>,
         deadline: Duration,
-        mark: &[u8],
+        session_tag: &[u8],
     ) -> Result<(), ControlError> {
         self.framer.clear();
         let stream = self.stream.take().ok_or(ControlError::Closed)?;
-        match stream.secure_marked(config, deadline, mark).await {
+        match stream
+            .accept_tls_with_resumption_data(config, deadline, session_tag)
+            .await
+        {
             Ok(stream) => {
                 self.stream = Some(stream);
                 Ok(())
             }
-            Err(unsecured) => {
-                self.is_told = is_strangers_header(&unsecured.error);
-                let reason = ControlError::Handshake(unsecured.error.to_string());
-                self.unsecured = Some(unsecured);
-                Err(reason)
+            Err(failed_handshake) => {
+                self.rejection_recorded = is_untrusted_proxy_header(&failed_handshake.error);
+                let error = ControlError::Handshake(failed_handshake.error.to_string());
+                self.failed_handshake = Some(failed_handshake);
+                Err(error)
             }
         }
     }
 
-    /// Lets a client that got no TLS read why.
-    pub(super) async fn end_unsecured(&mut self) {
-        if let Some(unsecured) = self.unsecured.take() {
-            unsecured.end().await;
+    /// After a failed handshake, gives the client time to read the TLS alert before closing.
+    pub(super) async fn close_after_failed_handshake(&mut self) {
+        if let Some(failed_handshake) = self.failed_handshake.take() {
+            failed_handshake.close().await;
         }
     }
 
-    /// Ends it in order.
+    /// Shuts down the connection gracefully.
     pub(super) async fn close(&mut self) {
         if let Some(stream) = &mut self.stream {
-            let _ = timeout(GOODBYE, stream.shutdown()).await;
+            let _ = timeout(CONTROL_SHUTDOWN_TIMEOUT, stream.shutdown()).await;
         }
     }
 }

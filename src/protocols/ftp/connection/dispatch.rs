@@ -1,5 +1,5 @@
-//! Lines are answered in the order in which they came; while a job runs they wait, but for what may not wait: ABOR,
-//! STAT, NOOP.
+//! Command dispatch. Commands are processed in order and are queued while a job runs, except for ABOR, STAT and NOOP,
+//! which can be handled immediately.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddrV4};
@@ -11,365 +11,381 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout};
 
 use super::control::ControlError;
-use super::job::{Job, Kind, Outcome};
+use super::job::{Job, JobKind, JobOutcome};
 use super::{Connection, ConnectionEndError};
-use crate::ftp::data::passive::Expected;
-use crate::ftp::data::tls_accept::Candidates;
-use crate::ftp::data::{Opening, Privacy};
-use crate::ftp::limits::{BAD_LINES_MAX, LAST_WORD_MAX, LOOKUP_MAX, QUEUE_MAX};
-use crate::ftp::state::{DataChannelMode, PassiveForm, Step, Task, Transfer};
-use crate::ftp::transfer::{self, Ended, Received, Work};
-use crate::ftp::verbs::{self, Context, Done};
+use crate::ftp::data::passive::ExpectedPeer;
+use crate::ftp::data::tls_accept::TlsCandidates;
+use crate::ftp::data::{DataEndpoint, DataTls};
+use crate::ftp::limits::{DNS_LOOKUP_TIMEOUT, MAX_BAD_LINES, MAX_QUEUED_LINES, PENDING_INPUT_TIMEOUT};
+use crate::ftp::state::{Action, DataChannelMode, PassiveReplyFormat, Transfer, VfsTask};
+use crate::ftp::transfer::{self, ReceivedUpload, TransferContext, TransferOutcome};
+use crate::ftp::verbs::{self, CommandContext, TaskOutput};
 use crate::ftp::wire::{Command, Line, Reply, address, command};
 
 impl Connection {
-    /// Answers what waits, until a job runs.
-    pub(super) async fn answer_all(&mut self) -> Result<(), ConnectionEndError> {
+    /// Processes queued lines until the queue is empty or a job starts.
+    pub(super) async fn process_queued_lines(&mut self) -> Result<(), ConnectionEndError> {
         while self.job.is_none() {
-            let Some(line) = self.lines.pop_front() else {
+            let Some(line) = self.queued_lines.pop_front() else {
                 return Ok(());
             };
-            self.answer(line).await?;
+            self.process_line(line).await?;
         }
         Ok(())
     }
 
-    async fn answer(&mut self, line: Line) -> Result<(), ConnectionEndError> {
-        self.active_at = Instant::now();
-        let holds_nul = line == Line::Nul;
-        match self.state.line(line) {
-            Step::Reply(reply) => {
-                if self.state.door != DataChannelMode::Passive {
-                    // PORT, PROT or ABOR has closed it, and who came there.
-                    self.opening = None;
+    async fn process_line(&mut self, line: Line) -> Result<(), ConnectionEndError> {
+        self.last_activity = Instant::now();
+        let contains_nul = line == Line::ContainsNul;
+        match self.state.handle_line(line) {
+            Action::Reply(reply) => {
+                if self.state.data_mode != DataChannelMode::Passive {
+                    // PORT, PROT or ABOR may have cancelled passive mode. Release the port and any connection accepted
+                    // on it.
+                    self.data_endpoint = None;
                 }
-                self.bad_lines += u32::from(holds_nul || reply.code == 500);
-                self.say(&reply).await?;
-                if self.bad_lines > BAD_LINES_MAX {
-                    return Err(self.goodbye("too many lines that are no commands").await);
+                self.bad_lines += u32::from(contains_nul || reply.code == 500);
+                self.send_reply(&reply).await?;
+                if self.bad_lines > MAX_BAD_LINES {
+                    return Err(self.disconnect("too many invalid commands").await);
                 }
                 Ok(())
             }
-            Step::Quit(reply) => {
-                self.say(&reply).await?;
+            Action::Quit(reply) => {
+                self.send_reply(&reply).await?;
                 self.control.close().await;
                 Err(ConnectionEndError::Quit)
             }
-            Step::Secure(private) => self.begin_tls(private).await,
-            Step::Certify(user) => self.certify(user).await,
-            Step::Prove(user, password) => {
-                self.prove(user, password);
+            Action::StartTls(private) => self.start_tls(private).await,
+            Action::CertificateLogin(user) => self.try_certificate_login(user).await,
+            Action::PasswordLogin(user, password) => {
+                self.start_password_login(user, password);
                 Ok(())
             }
-            Step::Restart(reply) => self.restart(reply).await,
-            Step::OpenPassive(form) => self.open_passive(form).await,
-            Step::Task(task) => {
-                self.ask(task);
+            Action::Reinitialize(reply) => self.reinitialize(reply).await,
+            Action::OpenPassive(format) => self.open_passive(format).await,
+            Action::Task(task) => {
+                self.start_task(task);
                 Ok(())
             }
-            Step::Transfer(transfer) => self.transfer(transfer).await,
-            Step::Status => {
-                let reply = self.status();
-                self.say(&reply).await
+            Action::Transfer(transfer) => self.start_transfer(transfer).await,
+            Action::Status => {
+                let reply = self.status_reply();
+                self.send_reply(&reply).await
             }
         }
     }
 
-    /// Bytes came.
-    pub(super) async fn received(&mut self, read: io::Result<usize>) -> Result<(), ConnectionEndError> {
+    /// Handles the result of a read from the control connection.
+    pub(super) async fn on_read(&mut self, read: io::Result<usize>) -> Result<(), ConnectionEndError> {
         match read {
-            Ok(0) => self.gone = true,
+            Ok(0) => self.peer_closed = true,
             Ok(_) => {}
             Err(error) if self.job.is_none() => return Err(ControlError::Io(error).into()),
-            Err(_) => self.gone = true,
+            Err(_) => self.peer_closed = true,
         }
         loop {
             match self.control.framer.next_line() {
-                Ok(Some(line)) => self.arrived(line).await?,
+                Ok(Some(line)) => self.on_line(line).await?,
                 Ok(None) => break,
-                Err(_) => return Err(self.goodbye("a line has no end").await),
+                Err(_) => return Err(self.disconnect("command line too long").await),
             }
         }
         let is_transfer = self.job.as_ref().is_some_and(Job::is_transfer);
-        if self.gone && is_transfer && !self.quits {
-            // Nobody is there any more to whom it matters.
+        if self.peer_closed && is_transfer && !self.quit_received {
+            // The client has disconnected without QUIT, so abandon the transfer.
             return Err(ConnectionEndError::DisconnectedInTransfer);
         }
         Ok(())
     }
 
-    /// A line came; what may not wait is answered at once, if nothing before it waits.
-    async fn arrived(&mut self, line: Line) -> Result<(), ConnectionEndError> {
+    /// Queues a line, or handles it during the running job: ABOR if the job is abortable, NOOP and STAT if nothing is
+    /// queued before them.
+    async fn on_line(&mut self, line: Line) -> Result<(), ConnectionEndError> {
         let command = match &line {
-            Line::Whole(line) => command::parse(line).ok(),
+            Line::Valid(line) => command::parse(line).ok(),
             _ => None,
         };
         let Some(job) = &self.job else {
-            self.quits |= command == Some(Command::Quit);
-            self.lines.push_back(line);
+            self.quit_received |= command == Some(Command::Quit);
+            self.queued_lines.push_back(line);
             return Ok(());
         };
-        let first = self.lines.is_empty();
+        let queue_empty = self.queued_lines.is_empty();
         match command {
-            Some(Command::Abor) if job.may_end() => {
+            Some(Command::Abor) if job.is_abortable() => {
                 let is_transfer = job.is_transfer();
-                self.lines.push_back(line);
+                self.queued_lines.push_back(line);
                 if is_transfer {
-                    self.stop_job("the transfer was aborted").await;
+                    self.cancel_job("transfer aborted").await;
                 } else {
                     self.job = None;
-                    self.say(&Reply::new(426, "It was ended.")).await?;
+                    self.send_reply(&Reply::new(426, "Command aborted.")).await?;
                 }
                 Ok(())
             }
-            Some(Command::Noop) if first && job.is_long() => self.say(&Reply::new(200, "A command runs.")).await,
-            Some(Command::Stat(None)) if first && job.is_long() => {
-                let reply = self.status();
-                self.say(&reply).await
+            Some(Command::Noop) if queue_empty && job.is_long_running() => {
+                self.send_reply(&Reply::new(200, "NOOP ok; command in progress.")).await
+            }
+            Some(Command::Stat(None)) if queue_empty && job.is_long_running() => {
+                let reply = self.status_reply();
+                self.send_reply(&reply).await
             }
             command => {
-                self.quits |= command == Some(Command::Quit);
-                self.lines.push_back(line);
+                self.quit_received |= command == Some(Command::Quit);
+                self.queued_lines.push_back(line);
                 Ok(())
             }
         }
     }
 
-    fn status(&self) -> Reply {
+    fn status_reply(&self) -> Reply {
         let mut lines = vec![format!("Client: {}", self.peer).into_bytes()];
         if let Some(registered) = &self.registered {
             lines.push(format!("Account: {}", registered.session().account()).into_bytes());
         }
-        lines.extend(self.state.shown());
-        lines.extend(self.job.as_ref().and_then(Job::shown).map(String::into_bytes));
-        Reply::many(211, "The session:", lines, "End")
+        lines.extend(self.state.status_lines());
+        lines.extend(self.job.as_ref().and_then(Job::status_line).map(String::into_bytes));
+        Reply::multiline(211, "FTP server status:", lines, "End of status")
     }
 
-    /// What TLS data connections get; `None`: there is none to go by.
-    fn privacy(&self) -> Option<Privacy> {
+    /// Returns the TLS parameters for data connections, or `None` without a logged-in TLS control connection.
+    fn data_tls(&self) -> Option<DataTls> {
         let config = self.control.stream()?.tls_config()?.clone();
         let session = self.registered.as_ref()?.session();
-        let alone = matches!(session.principal.credential, Credential::ClientCertificate(_));
-        Some(Privacy {
+        let certificate_only = matches!(session.principal.credential, Credential::ClientCertificate(_));
+        Some(DataTls {
             config,
-            marks: self.marks.clone(),
-            peer: self.settings.spec.ftp.data_peer,
-            shown: self.certificate.as_ref().map(|certificate| certificate.fingerprint),
-            certified: alone.then_some(self.peer.ip()),
+            session_tags: self.session_tags.clone(),
+            peer_policy: self.settings.spec.ftp.data_peer,
+            client_fingerprint: self.certificate.as_ref().map(|certificate| certificate.fingerprint),
+            certificate_login_ip: certificate_only.then_some(self.peer.ip()),
         })
     }
 
-    /// A place at a passive port.
-    fn open(&self) -> Result<Opening, Reply> {
-        let own = self
+    /// Reserves a passive port for this session.
+    fn reserve_passive_port(&self) -> Result<DataEndpoint, Reply> {
+        let local_addr = self
             .control
             .stream()
             .and_then(|stream| stream.socket().local_addr().ok());
-        let own = own.ok_or_else(|| Reply::new(425, "The connection is gone."))?;
+        let local_addr = local_addr.ok_or_else(|| Reply::new(425, "Control connection closed."))?;
         let ftp = &self.settings.spec.ftp;
-        let expected = Expected {
+        let expected = ExpectedPeer {
             client: self.peer.ip(),
-            peer: if self.state.is_private() {
+            policy: if self.state.is_private() {
                 ftp.data_peer
             } else {
                 ftp.data_peer.without_tls()
             },
             balancers: self.balancers.clone(),
         };
-        let passive = &self.service.shared.passive;
-        let leased = passive.lease(own.ip().to_canonical(), ftp.passive_ports, expected);
+        let passive_ports = &self.service.shared.passive_ports;
+        let leased = passive_ports.lease(local_addr.ip().to_canonical(), ftp.passive_ports, expected);
         let lease = leased.map_err(|error| {
-            if let Some(unsaid) = passive.told.may_tell() {
-                tracing::warn!(service = %self.service.name, %error, unsaid, "no passive port");
+            if let Some(suppressed) = passive_ports.log_limiter.try_acquire() {
+                tracing::warn!(service = %self.service.name, %error, suppressed, "failed to allocate a passive port");
             }
-            Reply::new(425, "No port is free; try again later.")
+            Reply::new(425, "No passive port available; try again later.")
         })?;
-        Ok(match self.privacy().filter(|_| self.state.is_private()) {
-            Some(privacy) => Opening::Private(Box::new(Candidates::new(lease, privacy))),
-            None => Opening::Passive(lease),
+        Ok(match self.data_tls().filter(|_| self.state.is_private()) {
+            Some(data_tls) => DataEndpoint::PassiveTls(Box::new(TlsCandidates::new(lease, data_tls))),
+            None => DataEndpoint::Passive(lease),
         })
     }
 
-    async fn open_passive(&mut self, form: PassiveForm) -> Result<(), ConnectionEndError> {
-        self.opening = None;
-        match self.open() {
-            Ok(opening) => self.opening = Some(opening),
-            Err(reply) => return self.say(&reply).await,
+    async fn open_passive(&mut self, format: PassiveReplyFormat) -> Result<(), ConnectionEndError> {
+        self.data_endpoint = None;
+        match self.reserve_passive_port() {
+            Ok(endpoint) => self.data_endpoint = Some(endpoint),
+            Err(reply) => return self.send_reply(&reply).await,
         }
-        if form == PassiveForm::Extended {
-            let port = self.opening.as_ref().and_then(Opening::port).unwrap_or_default();
-            self.state.opened_passive();
+        if format == PassiveReplyFormat::Extended {
+            let port = self
+                .data_endpoint
+                .as_ref()
+                .and_then(DataEndpoint::port)
+                .unwrap_or_default();
+            self.state.on_passive_opened();
             return self
-                .say(&Reply::new(229, format!("Entering Extended Passive Mode (|||{port}|)")))
+                .send_reply(&Reply::new(229, format!("Entering Extended Passive Mode (|||{port}|)")))
                 .await;
         }
         let spec = &self.settings.spec;
         match spec.passive_address_for(&self.service.node.name, self.peer.ip()) {
-            PassiveAddress::Connection => self.told(v4(self.local)).await,
-            PassiveAddress::Address(address) => self.told(Ok(*address)).await,
+            PassiveAddress::Connection => self.send_pasv_reply(require_ipv4(self.local)).await,
+            PassiveAddress::Address(address) => self.send_pasv_reply(Ok(*address)).await,
             PassiveAddress::Name(name) => {
                 let name = name.clone();
-                self.job = Some(Job::new(
-                    Kind::Short,
-                    async move { Outcome::Address(look_up(&name).await) },
-                ));
+                self.job = Some(Job::new(JobKind::Short, async move {
+                    JobOutcome::PassiveAddress(resolve_ipv4(&name).await)
+                }));
                 Ok(())
             }
         }
     }
 
-    /// The client is told where to go.
-    async fn told(&mut self, address: Result<Ipv4Addr, Reply>) -> Result<(), ConnectionEndError> {
-        let reply = match (address, self.opening.as_ref().and_then(Opening::port)) {
+    /// Sends the reply to PASV with the address and port to connect to.
+    async fn send_pasv_reply(&mut self, address: Result<Ipv4Addr, Reply>) -> Result<(), ConnectionEndError> {
+        let reply = match (address, self.data_endpoint.as_ref().and_then(DataEndpoint::port)) {
             (Ok(address), Some(port)) => {
-                let shown = address::show_port(SocketAddrV4::new(address, port));
-                self.state.opened_passive();
-                Reply::new(227, format!("Entering Passive Mode ({shown})."))
+                let host_port = address::format_port(SocketAddrV4::new(address, port));
+                self.state.on_passive_opened();
+                Reply::new(227, format!("Entering Passive Mode ({host_port})."))
             }
             (Err(reply), _) => reply,
-            (Ok(_), None) => Reply::new(425, "No port is free; try again later."),
+            (Ok(_), None) => Reply::new(425, "No passive port available; try again later."),
         };
-        self.say(&reply).await
+        self.send_reply(&reply).await
     }
 
-    fn context(&self) -> Option<Context> {
+    fn context(&self) -> Option<CommandContext> {
         let registered = self.registered.as_ref()?;
-        Some(Context {
+        Some(CommandContext {
             vfs: self.service.node.vfs.clone(),
             session: registered.session().clone(),
             clock: self.service.node.clock.clone(),
         })
     }
 
-    fn ask(&mut self, task: Task) {
+    fn start_task(&mut self, task: VfsTask) {
         let Some(context) = self.context() else { return };
-        let is_question = matches!(task, Task::Hash(..) | Task::Xhash(..) | Task::List(_));
-        let kind = if is_question { Kind::Question } else { Kind::Short };
+        let is_query = matches!(task, VfsTask::Hash(..) | VfsTask::Xhash(..) | VfsTask::List(_));
+        let kind = if is_query { JobKind::Query } else { JobKind::Short };
         self.job = Some(Job::new(kind, async move {
-            Outcome::Task(verbs::perform(context, task).await)
+            JobOutcome::Task(verbs::run_task(context, task).await)
         }));
     }
 
-    async fn transfer(&mut self, transfer: Transfer) -> Result<(), ConnectionEndError> {
-        let own = self
+    async fn start_transfer(&mut self, transfer: Transfer) -> Result<(), ConnectionEndError> {
+        let local_addr = self
             .control
             .stream()
             .and_then(|stream| stream.socket().local_addr().ok());
-        let opening = match (transfer.door, self.opening.take(), own) {
-            (DataChannelMode::Passive, Some(opening), _) => opening,
-            (DataChannelMode::Active(to), _, Some(own)) => Opening::Active(to, own.ip()),
+        let endpoint = match (transfer.data_mode, self.data_endpoint.take(), local_addr) {
+            (DataChannelMode::Passive, Some(endpoint), _) => endpoint,
+            (DataChannelMode::Active(target), _, Some(local_addr)) => DataEndpoint::Active(target, local_addr.ip()),
             _ => {
                 return self
-                    .say(&Reply::new(425, "PASV, EPSV, PORT or EPRT comes first."))
+                    .send_reply(&Reply::new(425, "Use PASV, EPSV, PORT or EPRT first."))
                     .await;
             }
         };
         let Some(context) = self.context() else {
-            return self.say(&Reply::new(530, "Sign in first.")).await;
+            return self
+                .send_reply(&Reply::new(530, "Please log in with USER and PASS."))
+                .await;
         };
-        if self.drained_at.is_some() {
-            return self.end_drained().await;
+        if self.drain_deadline.is_some() {
+            return self.close_if_draining().await;
         }
-        let privacy = self.privacy().filter(|_| transfer.private);
-        if transfer.private && privacy.is_none() {
-            return self.say(&Reply::new(425, "There is no TLS to go by.")).await;
+        let data_tls = self.data_tls().filter(|_| transfer.private);
+        if transfer.private && data_tls.is_none() {
+            return self
+                .send_reply(&Reply::new(425, "TLS is not available for the data connection."))
+                .await;
         }
-        let gauge = match &opening {
-            Opening::Private(candidates) => candidates.gauge.clone(),
+        let progress = match &endpoint {
+            DataEndpoint::PassiveTls(candidates) => candidates.progress.clone(),
             _ => Arc::default(),
         };
-        let (say, said) = mpsc::channel(1);
-        let work = Work {
+        let (reply_tx, reply_rx) = mpsc::channel(1);
+        let transfer_context = TransferContext {
             context,
             transfer,
-            privacy,
-            gauge: gauge.clone(),
+            data_tls,
+            progress: progress.clone(),
             buffers: self.service.shared.buffers.clone(),
-            lingering: self.lingering.clone(),
-            lenient: self.settings.spec.ftp.allow_missing_close_notify,
-            say,
+            linger_slots: self.linger_slots.clone(),
+            allow_missing_close_notify: self.settings.spec.ftp.allow_missing_close_notify,
+            reply_tx,
         };
-        let job = Job::new(Kind::Transfer, async move {
-            Outcome::Transfer(transfer::run(work, opening).await)
+        let job = Job::new(JobKind::Transfer, async move {
+            JobOutcome::Transfer(transfer::run(transfer_context, endpoint).await)
         });
-        self.job = Some(job.watched(gauge, said));
+        self.job = Some(job.with_monitor(progress, reply_rx));
         Ok(())
     }
 
-    /// A job is done.
-    pub(super) async fn done(&mut self, outcome: Outcome) -> Result<(), ConnectionEndError> {
-        let unheard = self.job.as_mut().and_then(Job::unheard);
+    /// Handles the outcome of a finished job.
+    pub(super) async fn on_job_done(&mut self, outcome: JobOutcome) -> Result<(), ConnectionEndError> {
+        let pending_reply = self.job.as_mut().and_then(Job::take_pending_reply);
         self.job = None;
-        self.active_at = Instant::now();
-        if let Some(reply) = unheard {
-            self.say(&reply).await?;
+        self.last_activity = Instant::now();
+        if let Some(reply) = pending_reply {
+            self.send_reply(&reply).await?;
         }
         match outcome {
-            Outcome::Proven(user, proven) => self.proven(user, proven).await?,
-            Outcome::Address(address) => self.told(address).await?,
-            Outcome::Task(Done { reply, change }) => {
+            JobOutcome::Login(user, result) => self.finish_password_login(user, result).await?,
+            JobOutcome::PassiveAddress(address) => self.send_pasv_reply(address).await?,
+            JobOutcome::Task(TaskOutput { reply, change }) => {
                 if let Some(change) = change {
-                    self.state.done(change);
+                    self.state.apply(change);
                 }
-                self.say(&reply).await?;
+                self.send_reply(&reply).await?;
             }
-            Outcome::Transfer(Ended::Received(received)) => return self.publish(received).await,
-            Outcome::Transfer(Ended::Reply(reply)) | Outcome::Published(reply) => self.say(&reply).await?,
+            JobOutcome::Transfer(TransferOutcome::Received(received)) => return self.publish(received).await,
+            JobOutcome::Transfer(TransferOutcome::Reply(reply)) | JobOutcome::Published(reply) => {
+                self.send_reply(&reply).await?
+            }
         }
-        self.end_drained().await
+        self.close_if_draining().await
     }
 
-    /// Publishes an upload, unless its client aborts it, which it says just before it closes the data connection, or is
-    /// gone without having said that this was all: a process that was killed closes both its connections.
-    async fn publish(&mut self, received: Received) -> Result<(), ConnectionEndError> {
-        while !self.gone && self.lines.len() < QUEUE_MAX && self.control.has_more() {
-            let Ok(read) = timeout(LAST_WORD_MAX, self.control.read()).await else {
+    /// Publishes an upload unless the client has aborted it or appears to have crashed.
+    ///
+    /// An aborting client sends ABOR just before it closes the data connection, so pending control input is read first.
+    /// A killed client closes both connections, so the upload is not published if the control connection closed without
+    /// QUIT and no close_notify confirmed the end of the data.
+    async fn publish(&mut self, received: ReceivedUpload) -> Result<(), ConnectionEndError> {
+        while !self.peer_closed && self.queued_lines.len() < MAX_QUEUED_LINES && self.control.has_pending_input() {
+            let Ok(read) = timeout(PENDING_INPUT_TIMEOUT, self.control.read()).await else {
                 break;
             };
-            // A connection that is broken has ended, perhaps after a QUIT.
-            self.received(read.or(Ok(0))).await?;
+            // Treat a read error as EOF. The client may have sent QUIT before it.
+            self.on_read(read.or(Ok(0))).await?;
         }
-        let is_abor = |line: &Line| matches!(line, Line::Whole(line) if command::parse(line) == Ok(Command::Abor));
-        if self.lines.iter().any(is_abor) {
+        let is_abor = |line: &Line| matches!(line, Line::Valid(line) if command::parse(line) == Ok(Command::Abor));
+        if self.queued_lines.iter().any(is_abor) {
             drop(received);
-            self.say(&Reply::new(426, "The transfer was aborted.")).await?;
-            return self.end_drained().await;
+            self.send_reply(&Reply::new(426, "Transfer aborted.")).await?;
+            return self.close_if_draining().await;
         }
-        if !received.is_sure && self.gone && !self.quits {
+        if !received.got_close_notify && self.peer_closed && !self.quit_received {
             drop(received);
             return Err(ConnectionEndError::DisconnectedBeforePublish);
         }
         let Some(context) = self.context() else { return Ok(()) };
-        self.job = Some(Job::new(Kind::Publication, async move {
-            Outcome::Published(transfer::publish(received, &context.session).await)
+        self.job = Some(Job::new(JobKind::Publish, async move {
+            JobOutcome::Published(transfer::publish(received, &context.session).await)
         }));
-        // What came between the two jobs may be answered during this one.
-        for line in std::mem::take(&mut self.lines) {
-            self.arrived(line).await?;
+        // Lines that arrived between the two jobs may be eligible for an immediate reply during this one.
+        for line in std::mem::take(&mut self.queued_lines) {
+            self.on_line(line).await?;
         }
         Ok(())
     }
 }
 
-fn v4(address: IpAddr) -> Result<Ipv4Addr, Reply> {
+fn require_ipv4(address: IpAddr) -> Result<Ipv4Addr, Reply> {
     match address {
         IpAddr::V4(address) => Ok(address),
-        IpAddr::V6(_) => Err(Reply::new(425, "There is no IPv4 address to tell; use EPSV.")),
+        IpAddr::V6(_) => Err(Reply::new(425, "No IPv4 address available for PASV; use EPSV.")),
     }
 }
 
-async fn look_up(name: &str) -> Result<Ipv4Addr, Reply> {
-    let none = || Reply::new(425, "The address to connect to is not known just now; try EPSV.");
-    let found = timeout(LOOKUP_MAX, tokio::net::lookup_host((name, 0))).await;
-    let found = found.map_err(|_| none())?.map_err(|error| {
-        tracing::warn!(name, %error, "a passive address was not found");
-        none()
+async fn resolve_ipv4(name: &str) -> Result<Ipv4Addr, Reply> {
+    let unresolved = || Reply::new(425, "Cannot resolve the passive address; try EPSV.");
+    let addresses = timeout(DNS_LOOKUP_TIMEOUT, tokio::net::lookup_host((name, 0))).await;
+    let addresses = addresses.map_err(|_| unresolved())?.map_err(|error| {
+        tracing::warn!(name, %error, "failed to resolve the passive address");
+        unresolved()
     })?;
-    found
+    addresses
         .filter_map(|address| match address.ip() {
             IpAddr::V4(address) => Some(address),
             IpAddr::V6(_) => None,
         })
         .next()
-        .ok_or_else(none)
+        .ok_or_else(unresolved)
 }

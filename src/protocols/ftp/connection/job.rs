@@ -1,4 +1,4 @@
-//! What runs beside the control connection: one thing at a time.
+//! Asynchronous work that runs while the control connection keeps reading. A connection has at most one job.
 
 use std::net::Ipv4Addr;
 use std::pin::Pin;
@@ -11,166 +11,168 @@ use argosy_session::Principal;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
-use super::Next;
-use crate::ftp::data::stream::Gauge;
-use crate::ftp::limits::{RATE_SECONDS, WATCH_EVERY};
-use crate::ftp::transfer::Ended;
-use crate::ftp::verbs::Done;
+use super::ConnectionEvent;
+use crate::ftp::data::stream::TransferProgress;
+use crate::ftp::limits::{PROGRESS_CHECK_INTERVAL, RATE_WINDOW_SECONDS};
+use crate::ftp::transfer::TransferOutcome;
+use crate::ftp::verbs::TaskOutput;
 use crate::ftp::wire::Reply;
 
-/// What came of a job.
-pub(super) enum Outcome {
-    /// Of a sign-in: who was claimed, and who it is or why not.
-    Proven(String, Result<Principal, AuthError>),
-    /// Of the search for the address that PASV tells.
-    Address(Result<Ipv4Addr, Reply>),
-    /// Of a question to the Vfs.
-    Task(Done),
-    /// Of a transfer.
-    Transfer(Ended),
-    /// Of the end of an upload.
+/// Result of a job.
+pub(super) enum JobOutcome {
+    /// The user name and the result of password authentication.
+    Login(String, Result<Principal, AuthError>),
+    /// The resolved address for the PASV reply.
+    PassiveAddress(Result<Ipv4Addr, Reply>),
+    /// The result of a VFS operation.
+    Task(TaskOutput),
+    /// The result of a transfer.
+    Transfer(TransferOutcome),
+    /// The final reply after publishing an upload.
     Published(Reply),
 }
 
-/// What the client may do about a job.
+/// Determines which commands are handled while a job runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Kind {
-    /// Bytes move: ABOR ends it and it is answered.
+pub(super) enum JobKind {
+    /// A data transfer. ABOR cancels it.
     Transfer,
-    /// ABOR ends it.
-    Question,
-    /// An upload is synced and published: nothing ends it any more, and the client is answered meanwhile.
-    Publication,
-    /// It is waited for.
+    /// A possibly slow read-only operation, such as hashing a file. ABOR cancels it.
+    Query,
+    /// Syncing and publishing an upload. ABOR cannot cancel it, but NOOP and STAT get immediate replies.
+    Publish,
+    /// A quick operation. All commands wait for it.
     Short,
 }
 
-/// What runs.
+/// A running job.
 pub(super) struct Job {
-    work: Pin<Box<dyn Future<Output = Outcome> + Send>>,
-    kind: Kind,
-    said: Option<mpsc::Receiver<Reply>>,
-    watch: Option<Watch>,
+    future: Pin<Box<dyn Future<Output = JobOutcome> + Send>>,
+    kind: JobKind,
+    reply_rx: Option<mpsc::Receiver<Reply>>,
+    monitor: Option<StallMonitor>,
 }
 
-/// What is seen of a transfer from outside.
-struct Watch {
-    gauge: Arc<Gauge>,
-    looked_at: Instant,
-    /// When bytes were seen to move, or it was not the client who had to move.
-    moved_at: Instant,
+/// Progress tracking for detecting a stalled or slow transfer.
+struct StallMonitor {
+    progress: Arc<TransferProgress>,
+    last_check: Instant,
+    /// The last check at which bytes had moved or the transfer was not waiting for the client.
+    last_progress: Instant,
     bytes: u64,
-    /// Bytes and seconds in which the client had the next move, for the rate.
-    window: (u64, u32),
+    /// Bytes and seconds in the current rate window. Seconds spent waiting for the server itself are excluded.
+    rate_window: (u64, u32),
 }
 
 impl Job {
-    pub(super) fn new(kind: Kind, work: impl Future<Output = Outcome> + Send + 'static) -> Self {
+    pub(super) fn new(kind: JobKind, future: impl Future<Output = JobOutcome> + Send + 'static) -> Self {
         Self {
-            work: Box::pin(work),
+            future: Box::pin(future),
             kind,
-            said: None,
-            watch: None,
+            reply_rx: None,
+            monitor: None,
         }
     }
 
-    pub(super) fn watched(self, gauge: Arc<Gauge>, said: mpsc::Receiver<Reply>) -> Self {
+    pub(super) fn with_monitor(self, progress: Arc<TransferProgress>, reply_rx: mpsc::Receiver<Reply>) -> Self {
         let now = Instant::now();
         Self {
-            said: Some(said),
-            watch: Some(Watch {
-                gauge,
-                looked_at: now,
-                moved_at: now,
+            reply_rx: Some(reply_rx),
+            monitor: Some(StallMonitor {
+                progress,
+                last_check: now,
+                last_progress: now,
                 bytes: 0,
-                window: (0, 0),
+                rate_window: (0, 0),
             }),
             ..self
         }
     }
 
-    /// Whether bytes move.
     pub(super) fn is_transfer(&self) -> bool {
-        self.kind == Kind::Transfer
+        self.kind == JobKind::Transfer
     }
 
-    /// Whether ABOR ends it.
-    pub(super) fn may_end(&self) -> bool {
-        matches!(self.kind, Kind::Transfer | Kind::Question)
+    /// Returns whether ABOR cancels the job.
+    pub(super) fn is_abortable(&self) -> bool {
+        matches!(self.kind, JobKind::Transfer | JobKind::Query)
     }
 
-    /// Whether NOOP and STAT are answered before its end.
-    pub(super) fn is_long(&self) -> bool {
-        self.kind != Kind::Short
+    /// Returns whether NOOP and STAT get a reply while the job runs.
+    pub(super) fn is_long_running(&self) -> bool {
+        self.kind != JobKind::Short
     }
 
-    /// How far it is, for people.
-    pub(super) fn shown(&self) -> Option<String> {
-        if self.kind == Kind::Publication {
-            return Some("An upload is being stored".to_owned());
+    /// Returns the progress line for the STAT reply.
+    pub(super) fn status_line(&self) -> Option<String> {
+        if self.kind == JobKind::Publish {
+            return Some("Finalizing upload".to_owned());
         }
-        let watch = self.watch.as_ref()?;
-        Some(format!("A transfer runs: {} bytes so far", watch.gauge.bytes()))
+        let monitor = self.monitor.as_ref()?;
+        Some(format!(
+            "Transfer in progress: {} bytes transferred",
+            monitor.progress.bytes()
+        ))
     }
 
-    pub(super) fn look_at(&self) -> Instant {
-        match &self.watch {
-            Some(watch) => watch.looked_at + WATCH_EVERY,
+    pub(super) fn next_check(&self) -> Instant {
+        match &self.monitor {
+            Some(monitor) => monitor.last_check + PROGRESS_CHECK_INTERVAL,
             None => Instant::now() + Duration::from_secs(3600),
         }
     }
 
-    /// What it says before its end, all of it, and then its end.
-    pub(super) async fn next(&mut self) -> Next {
-        let said = &mut self.said;
-        let saying = async {
-            match said {
-                Some(said) => said.recv().await,
+    /// Waits for the job's next preliminary reply or for its outcome, preferring replies.
+    pub(super) async fn next_event(&mut self) -> ConnectionEvent {
+        let reply_rx = &mut self.reply_rx;
+        let next_reply = async {
+            match reply_rx {
+                Some(reply_rx) => reply_rx.recv().await,
                 None => None,
             }
         };
         tokio::select! {
             biased;
-            Some(reply) = saying => Next::Say(reply),
-            outcome = &mut self.work => {
-                Next::Done(outcome)
+            Some(reply) = next_reply => ConnectionEvent::JobReply(reply),
+            outcome = &mut self.future => {
+                ConnectionEvent::JobDone(outcome)
             }
         }
     }
 
-    /// What was said and not heard before the end.
-    pub(super) fn unheard(&mut self) -> Option<Reply> {
-        self.said.as_mut().and_then(|said| said.try_recv().ok())
+    /// Takes a preliminary reply that the job queued just before it finished.
+    pub(super) fn take_pending_reply(&mut self) -> Option<Reply> {
+        self.reply_rx.as_mut().and_then(|reply_rx| reply_rx.try_recv().ok())
     }
 
-    /// Why the transfer must end, if it moves nothing or too little.
-    pub(super) fn stalled(&mut self, settings: &FtpSettings, now: Instant) -> Option<String> {
-        let watch = self.watch.as_mut()?;
-        watch.looked_at = now;
-        let bytes = watch.gauge.bytes();
-        let moved = bytes - watch.bytes;
-        watch.bytes = bytes;
-        if moved > 0 || !watch.gauge.is_waiting() {
-            watch.moved_at = now;
+    /// Updates the progress statistics. Returns the reason to abort if the transfer is idle or too slow.
+    pub(super) fn check_stalled(&mut self, settings: &FtpSettings, now: Instant) -> Option<String> {
+        let monitor = self.monitor.as_mut()?;
+        monitor.last_check = now;
+        let bytes = monitor.progress.bytes();
+        let moved = bytes - monitor.bytes;
+        monitor.bytes = bytes;
+        if moved > 0 || !monitor.progress.is_waiting() {
+            monitor.last_progress = now;
         }
         let idle = settings.data_idle.0;
-        if !idle.is_zero() && watch.moved_at + idle <= now {
-            return Some(format!("nothing moved for {} seconds", idle.as_secs()));
+        if !idle.is_zero() && monitor.last_progress + idle <= now {
+            return Some(format!("no data transferred for {} seconds", idle.as_secs()));
         }
         if settings.minimum_rate.0 == 0 {
             return None;
         }
-        if watch.gauge.is_waiting() || moved > 0 {
-            watch.window = (watch.window.0 + moved, watch.window.1 + 1);
+        if monitor.progress.is_waiting() || moved > 0 {
+            monitor.rate_window = (monitor.rate_window.0 + moved, monitor.rate_window.1 + 1);
         }
-        if watch.window.1 < RATE_SECONDS {
+        if monitor.rate_window.1 < RATE_WINDOW_SECONDS {
             return None;
         }
-        let rate = watch.window.0 / u64::from(watch.window.1);
-        watch.window = (0, 0);
+        let rate = monitor.rate_window.0 / u64::from(monitor.rate_window.1);
+        monitor.rate_window = (0, 0);
         (rate < settings.minimum_rate.0).then(|| {
-            let least = settings.minimum_rate.0;
-            format!("the transfer moves {rate} bytes a second, fewer than the {least} that it must")
+            let min_rate = settings.minimum_rate.0;
+            format!("transfer rate of {rate} bytes/s is below the minimum of {min_rate} bytes/s")
         })
     }
 }
@@ -181,29 +183,29 @@ mod tests {
 
     use super::*;
 
-    /// A transfer in which in each second these bytes move, or (`None`) it is not the client's turn; the second in
-    /// which it is ended.
-    fn ended(settings: &FtpSettings, seconds: &[Option<usize>]) -> Option<usize> {
-        let (_say, said) = mpsc::channel(1);
-        let gauge = Arc::new(Gauge::default());
-        let job = Job::new(Kind::Transfer, std::future::pending());
-        let mut job = job.watched(gauge.clone(), said);
-        let begun = Instant::now();
+    /// Simulates a transfer and returns the index of the second in which it is aborted. Each element gives the bytes
+    /// moved in one second, or `None` if the transfer is not waiting for the client.
+    fn aborted_at(settings: &FtpSettings, seconds: &[Option<usize>]) -> Option<usize> {
+        let (_reply_tx, reply_rx) = mpsc::channel(1);
+        let progress = Arc::new(TransferProgress::default());
+        let job = Job::new(JobKind::Transfer, std::future::pending());
+        let mut job = job.with_monitor(progress.clone(), reply_rx);
+        let started = Instant::now();
         seconds.iter().enumerate().position(|(second, bytes)| {
             match bytes {
                 Some(bytes) => {
-                    gauge.note(Some(*bytes));
-                    gauge.note(None);
+                    progress.record(Some(*bytes));
+                    progress.record(None);
                 }
-                None => gauge.note(Some(0)),
+                None => progress.record(Some(0)),
             }
-            let now = begun + Duration::from_secs(second as u64 + 1);
-            job.stalled(settings, now).is_some()
+            let now = started + Duration::from_secs(second as u64 + 1);
+            job.check_stalled(settings, now).is_some()
         })
     }
 
     #[test]
-    fn a_transfer_that_stands_still_or_crawls_is_ended_but_not_one_that_waits_for_us() {
+    fn aborts_idle_or_slow_transfer_unless_server_is_slow() {
         let settings = FtpSettings {
             data_idle: TimeSpan::secs(10),
             minimum_rate: ByteSize(1_000),
@@ -213,12 +215,12 @@ mod tests {
             minimum_rate: ByteSize(0),
             ..settings.clone()
         };
-        assert_eq!(ended(&settings, &[Some(0); 60]), Some(9));
-        assert_eq!(ended(&settings, &[None; 60]), None);
-        assert_eq!(ended(&settings, &[Some(2_000); 60]), None);
-        assert_eq!(ended(&settings, &[Some(10); 60]), Some(29));
-        assert_eq!(ended(&any_rate, &[Some(1); 60]), None);
+        assert_eq!(aborted_at(&settings, &[Some(0); 60]), Some(9));
+        assert_eq!(aborted_at(&settings, &[None; 60]), None);
+        assert_eq!(aborted_at(&settings, &[Some(2_000); 60]), None);
+        assert_eq!(aborted_at(&settings, &[Some(10); 60]), Some(29));
+        assert_eq!(aborted_at(&any_rate, &[Some(1); 60]), None);
         let pauses = [[Some(1), Some(0), Some(0), None].as_slice(); 20].concat();
-        assert_eq!(ended(&any_rate, &pauses), None);
+        assert_eq!(aborted_at(&any_rate, &pauses), None);
     }
 }

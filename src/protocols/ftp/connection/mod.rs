@@ -1,12 +1,12 @@
-//! One control connection from its first byte to its last: lines in, replies out, one job at a time, and the end,
-//! which comes from the client, from a limit, or from whoever closes the session.
+//! Event loop of a control connection: reads commands, sends replies and runs one job at a time, until the client
+//! disconnects, a limit is reached or the session is closed.
 //!
-//! What a command means is left to `state`; what a job does, to `verbs`, `login` and `transfer`.
+//! `state` interprets the commands. `verbs`, `login` and `transfer` implement the jobs.
 
+mod auth;
 mod control;
 mod dispatch;
 mod job;
-mod sign_in;
 
 use std::collections::VecDeque;
 use std::net::{IpAddr, SocketAddr};
@@ -15,40 +15,40 @@ use std::time::Duration;
 
 use argosy_model::catalog::{Network, Object, Service, ServiceKind};
 use argosy_model::x509::ClientCertificate;
-use argosy_net::{Accepted, Drain, Permit, contains};
-use argosy_session::{CloseReason, Principal, Registered};
+use argosy_net::{AcceptedConnection, Drain, Permit, contains};
+use argosy_session::{CloseReason, Principal, RegisteredSession};
 use ipnet::IpNet;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep_until};
 
 use super::FtpService;
-use super::data::Opening;
-use super::data::tls_resumption::Marks;
-use super::limits::{LINGERING_MAX, QUEUE_MAX};
-use super::state::{Policy, State, Tls};
-use super::status::sentence;
+use super::data::DataEndpoint;
+use super::data::tls_resumption::SessionTags;
+use super::limits::{MAX_LINGERING_CONNECTIONS, MAX_QUEUED_LINES};
+use super::state::{SessionPolicy, SessionState, TlsMode};
+use super::status::to_sentence;
 use super::wire::{Line, Reply};
-use control::{Control, ControlError};
-use job::{Job, Outcome};
+use control::{ControlError, ControlStream};
+use job::{Job, JobOutcome};
 
-/// The reason why a control connection ends, for the journal.
+/// The reason why a control connection ended, as recorded in the journal.
 #[derive(Debug, thiserror::Error)]
 enum ConnectionEndError {
     #[error(transparent)]
     Control(#[from] ControlError),
     #[error("{0}")]
-    Goodbye(String),
+    ClosedByServer(String),
     #[error("{0}")]
     SessionClosed(CloseReason),
-    #[error("no TLS: {0}")]
+    #[error("TLS negotiation failed: {0}")]
     Tls(#[source] ControlError),
-    #[error("the client ended the connection")]
+    #[error("client closed the connection")]
     Disconnected,
-    #[error("the client ended the session")]
+    #[error("client sent QUIT")]
     Quit,
-    #[error("the client ended the connection in a transfer")]
+    #[error("client disconnected during a transfer")]
     DisconnectedInTransfer,
-    #[error("the client was gone at the end of an upload, which was not published")]
+    #[error("client disconnected at the end of an upload; the file was not published")]
     DisconnectedBeforePublish,
 }
 
@@ -57,97 +57,99 @@ struct Connection {
     service: Arc<FtpService>,
     settings: Arc<Object<Service>>,
     peer: SocketAddr,
-    /// The address that the client came to.
+    /// The address that the client connected to.
     local: IpAddr,
-    /// The networks of balancers, if the connection came with a PROXY header.
+    /// The trusted load balancer networks, if the connection came through a balancer with a PROXY header.
     balancers: Option<Arc<[IpNet]>>,
-    control: Control,
-    state: State,
-    /// Tells the TLS sessions of this connection from all others.
-    marks: Arc<Marks>,
-    lines: VecDeque<Line>,
+    control: ControlStream,
+    state: SessionState,
+    /// Distinguishes this connection's TLS sessions from all others.
+    session_tags: Arc<SessionTags>,
+    queued_lines: VecDeque<Line>,
     job: Option<Job>,
-    /// Places for data connections that their client has not ended yet.
-    lingering: Arc<Semaphore>,
-    /// The passive port that is open for the next transfer.
-    opening: Option<Opening>,
-    registered: Option<Registered>,
+    /// Limits the data connections that are waiting for the client to close them.
+    linger_slots: Arc<Semaphore>,
+    /// The passive port reserved for the next transfer.
+    data_endpoint: Option<DataEndpoint>,
+    registered: Option<RegisteredSession>,
     permit: Option<Permit>,
     drain: Drain,
-    /// Until then what runs may go on.
-    drained_at: Option<Instant>,
-    /// Somebody must have signed in by then.
-    grace_at: Instant,
-    active_at: Instant,
-    /// What the client has shown in the handshake of the control connection.
+    /// Set while the service is draining. A running job may continue until this time.
+    drain_deadline: Option<Instant>,
+    /// The client must have logged in by this time.
+    login_deadline: Instant,
+    last_activity: Instant,
+    /// The certificate that the client presented in the control connection's TLS handshake.
     certificate: Option<Arc<ClientCertificate>>,
-    /// What was proven so far, where that is not enough.
-    proven: Option<Principal>,
-    attempts: u32,
+    /// The result of certificate authentication, if a password is also required.
+    partial_auth: Option<Principal>,
+    failed_logins: u32,
     bad_lines: u32,
-    /// The client has sent QUIT, and may close when it likes.
-    quits: bool,
-    /// The client has closed its side.
-    gone: bool,
+    /// The client has sent QUIT, so it may disconnect at any time.
+    quit_received: bool,
+    /// The client has closed its side of the connection.
+    peer_closed: bool,
 }
 
-/// What happens next.
-enum Next {
-    /// The job is done.
-    Done(Outcome),
-    /// The job has something to say before it is done.
-    Say(Reply),
-    /// Bytes came; none: the client has closed.
+/// An event that wakes the connection loop.
+enum ConnectionEvent {
+    /// The job has finished.
+    JobDone(JobOutcome),
+    /// The job has produced a preliminary reply.
+    JobReply(Reply),
+    /// A read from the control connection has completed. Zero bytes means EOF.
     Read(std::io::Result<usize>),
     /// The session was closed.
-    Closed(CloseReason),
-    /// The service or the node ends; what runs has until then.
-    Drained(Instant),
-    /// A deadline may have passed, or something went on that nobody is told of.
+    SessionClosed(CloseReason),
+    /// The service or node is shutting down. A running job may continue until this deadline.
+    DrainStarted(Instant),
+    /// A deadline may have passed, or a data connection handshake has made progress.
     Tick,
 }
 
 /// Serves one connection.
-pub(super) async fn serve(service: Arc<FtpService>, settings: Arc<Object<Service>>, accepted: Accepted) {
+pub(super) async fn serve(service: Arc<FtpService>, settings: Arc<Object<Service>>, accepted: AcceptedConnection) {
     let peer = accepted.peer;
-    let refused = |reason: String| {
+    let record_rejection = |reason: String| {
         let journal = &service.node.journal;
-        service.refusals.tell(journal, &service.name, peer, &reason);
+        service
+            .rejection_log
+            .record_rejected_connection(journal, &service.name, peer, &reason);
     };
     let Some(mut connection) = Connection::new(&service, settings, accepted) else {
-        return refused("the random generator failed, or the connection is gone".to_owned());
+        return record_rejection("the random number generator failed or the connection is already closed".to_owned());
     };
     let reason = match connection.greet().await {
         Ok(()) => connection.run().await,
         Err(reason) => reason,
     };
-    // What runs ends before its session does.
+    // Cancel the job before its session ends.
     connection.job = None;
     match connection.registered.take() {
-        Some(registered) => service.node.ended(&registered, reason.to_string()),
-        None if connection.control.is_told => {}
-        None => refused(reason.to_string()),
+        Some(registered) => service.node.record_session_end(&registered, reason.to_string()),
+        None if connection.control.rejection_recorded => {}
+        None => record_rejection(reason.to_string()),
     }
-    // The place is the next one's while this one reads why it got no TLS.
+    // Release the connection slot now; it need not be held while the client reads the TLS alert.
     connection.permit = None;
-    connection.control.end_unsecured().await;
+    connection.control.close_after_failed_handshake().await;
 }
 
 impl Connection {
-    fn new(service: &Arc<FtpService>, settings: Arc<Object<Service>>, accepted: Accepted) -> Option<Self> {
+    fn new(service: &Arc<FtpService>, settings: Arc<Object<Service>>, accepted: AcceptedConnection) -> Option<Self> {
         let spec = &settings.spec;
         let networks = Network::to_ip_nets(spec.proxy_networks_on(&service.node.name));
-        let from = accepted.stream.socket().peer_addr().ok()?;
-        let balancers = contains(&networks, from.ip()).then(|| networks.into());
-        let policy = Policy {
+        let socket_peer = accepted.stream.socket().peer_addr().ok()?;
+        let balancers = contains(&networks, socket_peer.ip()).then(|| networks.into());
+        let policy = SessionPolicy {
             tls: match (spec.kind, &service.tls) {
-                (ServiceKind::FtpsImplicit, _) => Tls::Implicit,
-                (_, Some(source)) if spec.kind == ServiceKind::Ftps || source().is_ok() => Tls::Explicit,
-                _ => Tls::Absent,
+                (ServiceKind::FtpsImplicit, _) => TlsMode::Implicit,
+                (_, Some(source)) if spec.kind == ServiceKind::Ftps || source().is_ok() => TlsMode::Explicit,
+                _ => TlsMode::Disabled,
             },
             require_tls_control: spec.ftp.require_tls_control && spec.kind != ServiceKind::Ftp,
             require_tls_data: spec.ftp.require_tls_data && spec.kind != ServiceKind::Ftp,
-            active: spec.ftp.active,
+            allow_active: spec.ftp.active,
             peer: accepted.peer.ip(),
         };
         Some(Self {
@@ -155,89 +157,89 @@ impl Connection {
             peer: accepted.peer,
             local: accepted.local.ip().to_canonical(),
             balancers,
-            control: Control::new(accepted.stream),
-            state: State::new(policy),
-            marks: Marks::new()?,
-            lines: VecDeque::new(),
+            control: ControlStream::new(accepted.stream),
+            state: SessionState::new(policy),
+            session_tags: SessionTags::new()?,
+            queued_lines: VecDeque::new(),
             job: None,
-            lingering: Arc::new(Semaphore::new(LINGERING_MAX)),
-            opening: None,
+            linger_slots: Arc::new(Semaphore::new(MAX_LINGERING_CONNECTIONS)),
+            data_endpoint: None,
             registered: None,
             permit: Some(accepted.permit),
             drain: accepted.drain,
-            drained_at: None,
-            grace_at: accepted.at + spec.login_grace.0,
-            active_at: Instant::now(),
+            drain_deadline: None,
+            login_deadline: accepted.accepted_at + spec.login_grace.0,
+            last_activity: Instant::now(),
             certificate: None,
-            proven: None,
-            attempts: 0,
+            partial_auth: None,
+            failed_logins: 0,
             bad_lines: 0,
-            quits: false,
-            gone: false,
+            quit_received: false,
+            peer_closed: false,
             settings,
         })
     }
 
-    /// `ftp` or `ftps`, as the control connection is now.
+    /// Returns `ftps` if the control connection currently uses TLS, otherwise `ftp`.
     fn protocol(&self) -> &'static str {
         if self.state.is_secure() { "ftps" } else { "ftp" }
     }
 
-    /// The first reply, inside TLS where the service begins with it.
+    /// Sends the 220 greeting, after the handshake if the service uses implicit TLS.
     async fn greet(&mut self) -> Result<(), ConnectionEndError> {
         if self.settings.spec.kind == ServiceKind::FtpsImplicit {
-            self.secure().await.map_err(ConnectionEndError::Tls)?;
+            self.handshake().await.map_err(ConnectionEndError::Tls)?;
         }
         let banner = self.settings.spec.banner.trim_end();
         let text = if banner.is_empty() { "Argosy" } else { banner };
-        self.say(&Reply::new(220, text.replace("\r\n", "\n"))).await
+        self.send_reply(&Reply::new(220, text.replace("\r\n", "\n"))).await
     }
 
-    async fn say(&mut self, reply: &Reply) -> Result<(), ConnectionEndError> {
-        Ok(self.control.say(reply).await?)
+    async fn send_reply(&mut self, reply: &Reply) -> Result<(), ConnectionEndError> {
+        Ok(self.control.send_reply(reply).await?)
     }
 
-    /// Says why it ends; whether the client hears it changes nothing.
-    async fn goodbye(&mut self, reason: &str) -> ConnectionEndError {
-        let _ = self.say(&Reply::new(421, sentence(reason))).await;
+    /// Sends a best-effort 421 reply with `reason` and closes the connection.
+    async fn disconnect(&mut self, reason: &str) -> ConnectionEndError {
+        let _ = self.send_reply(&Reply::new(421, to_sentence(reason))).await;
         self.control.close().await;
-        ConnectionEndError::Goodbye(reason.to_owned())
+        ConnectionEndError::ClosedByServer(reason.to_owned())
     }
 
-    /// Until the end; gives its reason.
+    /// Runs the event loop and returns the reason why the connection ended.
     async fn run(&mut self) -> ConnectionEndError {
         loop {
-            if let Err(reason) = self.answer_all().await {
+            if let Err(reason) = self.process_queued_lines().await {
                 return reason;
             }
-            if self.gone && self.job.is_none() {
+            if self.peer_closed && self.job.is_none() {
                 return ConnectionEndError::Disconnected;
             }
-            let next = self.next().await;
-            if let Err(reason) = self.meet(next).await {
+            let event = self.next_event().await;
+            if let Err(reason) = self.handle_event(event).await {
                 return reason;
             }
         }
     }
 
-    /// When something has to be looked at even if nothing happens.
-    fn look_at(&self) -> Instant {
+    /// Returns when the loop must wake up to check timeouts if no event occurs.
+    fn next_deadline(&self) -> Instant {
         let idle = self.settings.spec.idle.0;
-        let far = Instant::now() + Duration::from_secs(3600);
-        let mut at = match (&self.registered, &self.job) {
-            (None, _) => self.grace_at,
-            (Some(_), Some(job)) => job.look_at(),
-            (Some(_), None) if !idle.is_zero() => self.active_at + idle,
-            (Some(_), None) => far,
+        let far_future = Instant::now() + Duration::from_secs(3600);
+        let mut deadline = match (&self.registered, &self.job) {
+            (None, _) => self.login_deadline,
+            (Some(_), Some(job)) => job.next_check(),
+            (Some(_), None) if !idle.is_zero() => self.last_activity + idle,
+            (Some(_), None) => far_future,
         };
-        if let Some(drained_at) = self.drained_at {
-            at = at.min(drained_at);
+        if let Some(drain_deadline) = self.drain_deadline {
+            deadline = deadline.min(drain_deadline);
         }
-        at
+        deadline
     }
 
-    async fn next(&mut self) -> Next {
-        let look_at = self.look_at();
+    async fn next_event(&mut self) -> ConnectionEvent {
+        let wake_at = self.next_deadline();
         let session = self.registered.as_ref().map(|registered| registered.session().clone());
         let closed = async {
             match session {
@@ -245,101 +247,101 @@ impl Connection {
                 None => std::future::pending().await,
             }
         };
-        let reads = !self.gone && self.lines.len() < QUEUE_MAX;
-        let is_draining = self.drained_at.is_some();
+        let can_read = !self.peer_closed && self.queued_lines.len() < MAX_QUEUED_LINES;
+        let is_draining = self.drain_deadline.is_some();
         let (job, control, drain) = (&mut self.job, &mut self.control, &mut self.drain);
-        let opening = &mut self.opening;
-        let working = async {
+        let data_endpoint = &mut self.data_endpoint;
+        let job_event = async {
             match job {
-                Some(job) => job.next().await,
+                Some(job) => job.next_event().await,
                 None => std::future::pending().await,
             }
         };
-        // A client may wait for TLS on its data connection before it says what is to be transferred.
-        let securing = async {
-            match opening {
-                Some(Opening::Private(candidates)) => candidates.step().await,
+        // Some clients wait for the data connection's TLS handshake before they send the transfer command.
+        let data_handshake = async {
+            match data_endpoint {
+                Some(DataEndpoint::PassiveTls(candidates)) => candidates.advance().await,
                 _ => std::future::pending().await,
             }
         };
         tokio::select! {
             biased;
-            reason = closed => Next::Closed(reason),
-            next = working => next,
-            until = drain.begun(), if !is_draining => Next::Drained(until),
-            () = sleep_until(look_at) => Next::Tick,
-            () = securing => Next::Tick,
-            // Last: who sends without a pause would keep all others from their turn.
-            read = control.read(), if reads => Next::Read(read),
+            reason = closed => ConnectionEvent::SessionClosed(reason),
+            event = job_event => event,
+            deadline = drain.started(), if !is_draining => ConnectionEvent::DrainStarted(deadline),
+            () = sleep_until(wake_at) => ConnectionEvent::Tick,
+            () = data_handshake => ConnectionEvent::Tick,
+            // Polled last, so that a client that sends continuously cannot starve the other branches.
+            read = control.read(), if can_read => ConnectionEvent::Read(read),
         }
     }
 
-    async fn meet(&mut self, next: Next) -> Result<(), ConnectionEndError> {
-        match next {
-            Next::Done(outcome) => self.done(outcome).await,
-            Next::Say(reply) => self.say(&reply).await,
-            Next::Read(read) => self.received(read).await,
-            Next::Closed(reason) => Err(self.closed(&reason).await),
-            Next::Drained(until) => {
-                self.drained_at = Some(until);
-                self.end_drained().await
+    async fn handle_event(&mut self, event: ConnectionEvent) -> Result<(), ConnectionEndError> {
+        match event {
+            ConnectionEvent::JobDone(outcome) => self.on_job_done(outcome).await,
+            ConnectionEvent::JobReply(reply) => self.send_reply(&reply).await,
+            ConnectionEvent::Read(read) => self.on_read(read).await,
+            ConnectionEvent::SessionClosed(reason) => Err(self.on_session_closed(&reason).await),
+            ConnectionEvent::DrainStarted(deadline) => {
+                self.drain_deadline = Some(deadline);
+                self.close_if_draining().await
             }
-            Next::Tick => self.tick().await,
+            ConnectionEvent::Tick => self.check_timeouts().await,
         }
     }
 
-    /// Ends at once if nothing runs and the service ends.
-    async fn end_drained(&mut self) -> Result<(), ConnectionEndError> {
-        if self.drained_at.is_none() || self.job.is_some() {
+    /// Closes the connection if the service is draining and no job is running.
+    async fn close_if_draining(&mut self) -> Result<(), ConnectionEndError> {
+        if self.drain_deadline.is_none() || self.job.is_some() {
             return Ok(());
         }
-        Err(self.goodbye("the service is closing; sign in again later").await)
+        Err(self.disconnect("service is shutting down; try again later").await)
     }
 
-    /// What the client is told of a closed session: no detail of what an administrator changed.
-    async fn closed(&mut self, reason: &CloseReason) -> ConnectionEndError {
-        self.stop_job("the session was closed").await;
-        let told = match reason {
-            CloseReason::Revoked(_) => "your access was changed; the session was closed".to_owned(),
+    /// Notifies the client that its session was closed, without revealing what an administrator changed.
+    async fn on_session_closed(&mut self, reason: &CloseReason) -> ConnectionEndError {
+        self.cancel_job("session closed; transfer aborted").await;
+        let message = match reason {
+            CloseReason::Revoked(_) => "access settings changed; session closed".to_owned(),
             other => other.to_string(),
         };
-        self.goodbye(&told).await;
+        self.disconnect(&message).await;
         ConnectionEndError::SessionClosed(reason.clone())
     }
 
-    /// Ends what runs; a transfer is answered.
-    async fn stop_job(&mut self, why: &str) {
+    /// Cancels the running job. A cancelled transfer gets a 426 reply with `reason`.
+    async fn cancel_job(&mut self, reason: &str) {
         if let Some(job) = self.job.take() {
-            let answers = job.is_transfer();
+            let needs_reply = job.is_transfer();
             drop(job);
-            if answers {
-                let _ = self.say(&Reply::new(426, sentence(why))).await;
+            if needs_reply {
+                let _ = self.send_reply(&Reply::new(426, to_sentence(reason))).await;
             }
         }
-        self.active_at = Instant::now();
+        self.last_activity = Instant::now();
     }
 
-    async fn tick(&mut self) -> Result<(), ConnectionEndError> {
+    async fn check_timeouts(&mut self) -> Result<(), ConnectionEndError> {
         let now = Instant::now();
-        if self.drained_at.is_some_and(|until| until <= now) {
-            self.stop_job("the service is closing").await;
-            return self.end_drained().await;
+        if self.drain_deadline.is_some_and(|deadline| deadline <= now) {
+            self.cancel_job("service is shutting down").await;
+            return self.close_if_draining().await;
         }
         if self.registered.is_none() {
-            if self.grace_at <= now {
-                return Err(self.goodbye("no login in time").await);
+            if self.login_deadline <= now {
+                return Err(self.disconnect("login timeout").await);
             }
             return Ok(());
         }
         if let Some(job) = &mut self.job {
-            if let Some(why) = job.stalled(&self.settings.spec.ftp, now) {
-                self.stop_job(&why).await;
+            if let Some(reason) = job.check_stalled(&self.settings.spec.ftp, now) {
+                self.cancel_job(&reason).await;
             }
             return Ok(());
         }
         let idle = self.settings.spec.idle.0;
-        if !idle.is_zero() && self.active_at + idle <= now {
-            return Err(self.goodbye("the session was idle for too long").await);
+        if !idle.is_zero() && self.last_activity + idle <= now {
+            return Err(self.disconnect("idle timeout").await);
         }
         Ok(())
     }

@@ -1,7 +1,7 @@
-//! Data connections: from the door that the session has opened to a stream that a transfer reads or writes.
+//! Establishes data connections, turning a passive port or an active-mode address into a stream for a transfer.
 //!
-//! Passive ports are in `passive`, TLS and whose a connection is in `tls_accept`; what moves over a connection is left
-//! to `transfer`.
+//! `passive` manages passive ports. `tls_accept` performs the TLS handshake and verifies that a connection belongs to
+//! the session's client.
 
 pub mod passive;
 pub mod stream;
@@ -17,139 +17,148 @@ use argosy_model::catalog::DataPeer;
 use tokio::net::TcpSocket;
 use tokio::time::timeout;
 
-use super::limits::DATA_CONNECT_MAX;
+use super::limits::DATA_CONNECT_TIMEOUT;
 use super::wire::Reply;
-use passive::{Given, Lease};
-use stream::{DataStream, Gauge, Sending, Wire};
-use tls_accept::{Candidates, proven};
-use tls_resumption::Marks;
+use passive::{DataSocket, PortLease};
+use stream::{BufferedSocket, DataStream, SendPolicy, TransferProgress};
+use tls_accept::{TlsCandidates, accept_and_verify};
+use tls_resumption::SessionTags;
 
-/// What TLS a data connection gets, taken over from the control connection.
+/// TLS parameters that a data connection inherits from its control connection.
 #[derive(Clone)]
-pub struct Privacy {
-    /// The configuration of the control connection's own handshake: what was trusted then is trusted here.
+pub struct DataTls {
+    /// The configuration used for the control connection's handshake, so that both connections trust the same
+    /// certificates.
     pub config: Arc<rustls::ServerConfig>,
-    /// Tells the TLS sessions of this control connection from all others.
-    pub marks: Arc<Marks>,
-    /// Whose data connections are taken.
-    pub peer: DataPeer,
-    /// The certificate that the client has shown there, if any (SHA-256).
-    pub shown: Option<[u8; 32]>,
-    /// The client's address, where it has signed in by that certificate alone.
-    pub certified: Option<IpAddr>,
+    /// Distinguishes the control connection's TLS sessions from all others.
+    pub session_tags: Arc<SessionTags>,
+    /// Policy for which peers may open a data connection.
+    pub peer_policy: DataPeer,
+    /// SHA-256 fingerprint of the client certificate presented on the control connection, if any.
+    pub client_fingerprint: Option<[u8; 32]>,
+    /// The client's address, if it logged in with that certificate alone.
+    pub certificate_login_ip: Option<IpAddr>,
 }
 
-/// Who sends.
+/// Direction of a transfer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Direction {
-    /// The client.
-    Up,
-    /// The server.
-    Down,
+    /// The client sends.
+    Upload,
+    /// The server sends.
+    Download,
 }
 
-/// Where the connection comes from.
-pub enum Opening {
-    /// The client comes.
-    Passive(Lease),
-    /// The client comes, and TLS begins as soon as it does.
-    Private(Box<Candidates>),
-    /// We go there, from this address.
+/// The means of establishing the next data connection.
+pub enum DataEndpoint {
+    /// The client connects to a passive port.
+    Passive(PortLease),
+    /// The client connects to a passive port, and the TLS handshake starts immediately.
+    PassiveTls(Box<TlsCandidates>),
+    /// The server connects to the socket address from the given local IP address.
     Active(SocketAddr, IpAddr),
 }
 
-impl Opening {
-    /// The port that the client comes to.
+impl DataEndpoint {
+    /// Returns the passive port, or `None` in active mode.
     pub fn port(&self) -> Option<u16> {
         match self {
             Self::Passive(lease) => Some(lease.port),
-            Self::Private(candidates) => Some(candidates.port()),
+            Self::PassiveTls(candidates) => Some(candidates.port()),
             Self::Active(..) => None,
         }
     }
 }
 
-/// TCP connections for data, of which [`prepare`] takes one.
-pub enum Met {
-    /// The only one.
-    One(Given),
-    /// One of them is the client's.
-    Private(Box<Candidates>),
+/// One or more established TCP connections, from which [`prepare`] obtains the data stream.
+pub enum PendingConnection {
+    /// A single connection.
+    Single(DataSocket),
+    /// Connections in their TLS handshake, one of which may be the client's.
+    Candidates(Box<TlsCandidates>),
 }
 
-/// A TCP connection for data.
+/// Accepts or opens the TCP connection for a transfer.
 ///
 /// # Errors
-/// The reply: none came, or could be made, in time.
-pub async fn connect(opening: Opening) -> Result<Met, Reply> {
-    match opening {
-        Opening::Passive(mut lease) => came(lease.given()).await.map(Met::One),
-        Opening::Private(mut candidates) => {
-            came(candidates.first()).await?;
-            Ok(Met::Private(candidates))
+/// Returns a 425 reply if the connection fails or is not established in time.
+pub async fn connect(endpoint: DataEndpoint) -> Result<PendingConnection, Reply> {
+    match endpoint {
+        DataEndpoint::Passive(mut lease) => accept_with_timeout(lease.accept()).await.map(PendingConnection::Single),
+        DataEndpoint::PassiveTls(mut candidates) => {
+            accept_with_timeout(candidates.wait_for_first()).await?;
+            Ok(PendingConnection::Candidates(candidates))
         }
-        Opening::Active(to, from) => match timeout(DATA_CONNECT_MAX, go(to, from)).await {
-            Ok(Ok(given)) => Ok(Met::One(given)),
-            Ok(Err(error)) => Err(none(&error.kind().to_string())),
-            Err(_) => Err(none("the client did not answer in time")),
-        },
+        DataEndpoint::Active(target, local_ip) => {
+            match timeout(DATA_CONNECT_TIMEOUT, connect_active(target, local_ip)).await {
+                Ok(Ok(data_socket)) => Ok(PendingConnection::Single(data_socket)),
+                Ok(Err(error)) => Err(connect_failed(&error.kind().to_string())),
+                Err(_) => Err(connect_failed("connection timed out")),
+            }
+        }
     }
 }
 
-fn none(what: &str) -> Reply {
-    Reply::new(425, format!("No data connection: {what}."))
+fn connect_failed(reason: &str) -> Reply {
+    Reply::new(425, format!("Cannot open data connection: {reason}."))
 }
 
-async fn came<T>(first: impl Future<Output = Option<T>>) -> Result<T, Reply> {
-    match timeout(DATA_CONNECT_MAX, first).await {
-        Ok(Some(first)) => Ok(first),
-        Ok(None) => Err(none("the port was closed")),
-        Err(_) => Err(none("nobody came in time")),
+async fn accept_with_timeout<T>(accept: impl Future<Output = Option<T>>) -> Result<T, Reply> {
+    match timeout(DATA_CONNECT_TIMEOUT, accept).await {
+        Ok(Some(accepted)) => Ok(accepted),
+        Ok(None) => Err(connect_failed("passive port closed")),
+        Err(_) => Err(connect_failed("timed out waiting for the client to connect")),
     }
 }
 
-async fn go(to: SocketAddr, from: IpAddr) -> io::Result<Given> {
-    let from = from.to_canonical();
-    let socket = if to.is_ipv4() {
+async fn connect_active(target: SocketAddr, local_ip: IpAddr) -> io::Result<DataSocket> {
+    let local_ip = local_ip.to_canonical();
+    let socket = if target.is_ipv4() {
         TcpSocket::new_v4()?
     } else {
         TcpSocket::new_v6()?
     };
-    // From the address that the client knows; where its family is another (a balancer), from any.
-    if from.is_ipv4() == to.is_ipv4() {
-        socket.bind(SocketAddr::new(from, 0))?;
+    // Connect from the address that the client knows. If the address families differ (behind a load balancer), let the
+    // kernel choose.
+    if local_ip.is_ipv4() == target.is_ipv4() {
+        socket.bind(SocketAddr::new(local_ip, 0))?;
     }
-    let socket = socket.connect(to).await?;
-    Ok(Given {
+    let socket = socket.connect(target).await?;
+    Ok(DataSocket {
         socket,
-        client: to.ip(),
-        early: Vec::new(),
+        client: target.ip(),
+        prefetched: Vec::new(),
     })
 }
 
-/// Puts TLS round the connection where it is private, and sees that it is the control connection's own client.
+/// Returns the data stream. For a protected transfer, completes the TLS handshake and verifies that the peer is the
+/// control connection's client.
 ///
 /// # Errors
-/// The reply: the handshake failed, or the session is another's.
+/// Returns the reply to send if the handshake fails or the peer is another client.
 pub async fn prepare(
-    met: Met,
-    privacy: Option<&Privacy>,
+    connection: PendingConnection,
+    data_tls: Option<&DataTls>,
     direction: Direction,
-    gauge: Arc<Gauge>,
+    progress: Arc<TransferProgress>,
 ) -> Result<DataStream, Reply> {
-    let mut stream = match (met, privacy) {
-        (Met::Private(mut candidates), _) => candidates.proven().await?,
-        (Met::One(given), Some(privacy)) => proven(given, privacy.clone(), gauge, ready(())).await?,
-        (Met::One(given), None) => return Ok(DataStream::plain(wire(given, gauge, false))),
+    let mut stream = match (connection, data_tls) {
+        (PendingConnection::Candidates(mut candidates), _) => candidates.take_verified().await?,
+        (PendingConnection::Single(data_socket), Some(data_tls)) => {
+            accept_and_verify(data_socket, data_tls.clone(), progress, ready(())).await?
+        }
+        (PendingConnection::Single(data_socket), None) => {
+            return Ok(DataStream::plain(buffered_socket(data_socket, progress, false)));
+        }
     };
-    if direction == Direction::Down {
-        // The tickets go before the first bytes.
-        stream.wire_mut().sending = Sending::AtOnce;
+    if direction == Direction::Download {
+        // Send the withheld session tickets before the first data.
+        stream.transport_mut().send_policy = SendPolicy::Immediate;
     }
     Ok(stream)
 }
 
-fn wire(given: Given, gauge: Arc<Gauge>, gathers: bool) -> Wire {
-    let _ = given.socket.set_nodelay(true);
-    Wire::new(given.socket, given.early, gauge, gathers)
+fn buffered_socket(data_socket: DataSocket, progress: Arc<TransferProgress>, buffer_reads: bool) -> BufferedSocket {
+    let _ = data_socket.socket.set_nodelay(true);
+    BufferedSocket::new(data_socket.socket, data_socket.prefetched, progress, buffer_reads)
 }

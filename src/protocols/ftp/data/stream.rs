@@ -1,4 +1,4 @@
-//! The bytes of a data connection: the socket, read in large pieces below TLS, with a gauge that tells what moves.
+//! The socket layer of a data connection, below TLS: read buffering, deferred writes and progress tracking.
 
 use std::io;
 use std::pin::Pin;
@@ -9,28 +9,28 @@ use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 
-use crate::ftp::limits::{GATHERED_BYTES_MIN, TRANSFER_BYTES};
+use crate::ftp::limits::{INITIAL_READ_BUFFER_BYTES, TRANSFER_CHUNK_BYTES};
 
-/// What a transfer has moved, and whether it waits for its peer.
+/// Tracks how many bytes a transfer has moved and whether it is waiting for the peer.
 #[derive(Debug, Default)]
-pub struct Gauge {
+pub struct TransferProgress {
     bytes: AtomicU64,
     waiting: AtomicBool,
 }
 
-impl Gauge {
-    /// Bytes that went through the socket, TLS's own among them.
+impl TransferProgress {
+    /// Returns the number of bytes that have passed through the socket, including TLS overhead.
     pub fn bytes(&self) -> u64 {
         self.bytes.load(Ordering::Relaxed)
     }
 
-    /// Whether the peer has the next move.
+    /// Returns whether the transfer is waiting for the peer.
     pub fn is_waiting(&self) -> bool {
         self.waiting.load(Ordering::Relaxed)
     }
 
-    /// So many bytes moved; `None`: the peer has the next move.
-    pub fn note(&self, moved: Option<usize>) {
+    /// Records the result of a socket operation: the number of bytes moved, or `None` if it would block.
+    pub fn record(&self, moved: Option<usize>) {
         match moved {
             Some(bytes) => {
                 self.bytes.fetch_add(bytes as u64, Ordering::Relaxed);
@@ -41,54 +41,54 @@ impl Gauge {
     }
 }
 
-/// When the socket gets what is written.
+/// Determines when written data is sent to the socket.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Sending {
-    /// At once.
-    AtOnce,
-    /// Before the next read: the client has to answer.
-    BeforeReads,
-    /// With the end of the connection.
-    WithTheEnd,
+pub enum SendPolicy {
+    /// Send immediately.
+    Immediate,
+    /// Send before the next read from the socket, because the client needs the data in order to respond.
+    BeforeRead,
+    /// Send when the connection is shut down.
+    OnShutdown,
 }
 
-/// The socket of a data connection.
+/// The socket of a data connection, with optional read and write buffering.
 #[derive(Debug)]
-pub struct Wire {
+pub struct BufferedSocket {
     socket: TcpStream,
-    /// What was read and not taken.
-    held: Vec<u8>,
-    taken: usize,
+    /// Received data. The range `consumed..filled` has not been returned to the caller yet.
+    read_buffer: Vec<u8>,
+    consumed: usize,
     filled: usize,
-    /// Reads go through `held`, in large pieces: what is above asks for small ones.
-    gathers: bool,
-    /// What was written and not sent.
+    /// Fill `read_buffer` with large reads, because the layer above (TLS) issues small ones.
+    buffer_reads: bool,
+    /// Data that has been written but not sent yet.
     unsent: Vec<u8>,
-    /// When that is sent.
-    pub sending: Sending,
-    gauge: Arc<Gauge>,
+    /// Determines when written data is sent.
+    pub send_policy: SendPolicy,
+    progress: Arc<TransferProgress>,
 }
 
-impl Wire {
-    /// `early` was read of the connection already; `gathers`: reads are small.
-    pub fn new(socket: TcpStream, early: Vec<u8>, gauge: Arc<Gauge>, gathers: bool) -> Self {
-        let filled = early.len();
+impl BufferedSocket {
+    /// Wraps `socket`. `prefetched` is data already read from it. Set `buffer_reads` if the caller issues small reads.
+    pub fn new(socket: TcpStream, prefetched: Vec<u8>, progress: Arc<TransferProgress>, buffer_reads: bool) -> Self {
+        let filled = prefetched.len();
         Self {
             socket,
-            held: early,
-            taken: 0,
+            read_buffer: prefetched,
+            consumed: 0,
             filled,
-            gathers,
+            buffer_reads,
             unsent: Vec::new(),
-            sending: Sending::AtOnce,
-            gauge,
+            send_policy: SendPolicy::Immediate,
+            progress,
         }
     }
 
     fn poll_unsent(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         while !self.unsent.is_empty() {
             let polled = Pin::new(&mut self.socket).poll_write(context, &self.unsent);
-            self.gauge.note(written(&polled));
+            self.progress.record(bytes_written(&polled));
             let sent = ready!(polled)?;
             self.unsent.drain(..sent);
         }
@@ -97,62 +97,68 @@ impl Wire {
 
     fn poll_socket(
         socket: &mut TcpStream,
-        gauge: &Gauge,
+        progress: &TransferProgress,
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let before = buffer.filled().len();
-        // Nothing of ours goes back during an upload, so that its acknowledgements would wait for 40 ms, and the end of
-        // a small file with them: clients send it once what came before is acknowledged. The system forgets it again.
+        // The server sends nothing during an upload, so its ACKs would be delayed by 40 ms. That stalls the end of a
+        // small file, which clients send only after the earlier data is acknowledged. The kernel resets TCP_QUICKACK,
+        // so set it before every read.
         let _ = rustix::net::sockopt::set_tcp_quickack(&*socket, true);
         let polled = Pin::new(socket).poll_read(context, buffer);
-        gauge.note(polled.is_ready().then(|| buffer.filled().len() - before));
+        progress.record(polled.is_ready().then(|| buffer.filled().len() - before));
         polled
     }
 }
 
-impl AsyncRead for Wire {
+impl AsyncRead for BufferedSocket {
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let this = &mut *self;
-        if this.taken == this.filled {
-            if this.sending == Sending::BeforeReads {
+        if this.consumed == this.filled {
+            if this.send_policy == SendPolicy::BeforeRead {
                 ready!(this.poll_unsent(context))?;
             }
-            if !this.gathers || buffer.remaining() >= TRANSFER_BYTES {
-                return Self::poll_socket(&mut this.socket, &this.gauge, context, buffer);
+            if !this.buffer_reads || buffer.remaining() >= TRANSFER_CHUNK_BYTES {
+                return Self::poll_socket(&mut this.socket, &this.progress, context, buffer);
             }
-            // A handshake or a small file needs little; a read that filled what there is asks for more.
-            if this.held.len() < GATHERED_BYTES_MIN {
-                this.held.resize(GATHERED_BYTES_MIN, 0);
-            } else if this.filled == this.held.len() && this.held.len() < TRANSFER_BYTES {
-                this.held.resize(TRANSFER_BYTES, 0);
+            // Start small, which is enough for a handshake or a small file, and grow once a read fills the buffer.
+            if this.read_buffer.len() < INITIAL_READ_BUFFER_BYTES {
+                this.read_buffer.resize(INITIAL_READ_BUFFER_BYTES, 0);
+            } else if this.filled == this.read_buffer.len() && this.read_buffer.len() < TRANSFER_CHUNK_BYTES {
+                this.read_buffer.resize(TRANSFER_CHUNK_BYTES, 0);
             }
-            let mut whole = ReadBuf::new(&mut this.held);
-            ready!(Self::poll_socket(&mut this.socket, &this.gauge, context, &mut whole))?;
-            this.filled = whole.filled().len();
-            this.taken = 0;
+            let mut read_buf = ReadBuf::new(&mut this.read_buffer);
+            ready!(Self::poll_socket(
+                &mut this.socket,
+                &this.progress,
+                context,
+                &mut read_buf
+            ))?;
+            this.filled = read_buf.filled().len();
+            this.consumed = 0;
         }
-        let length = (this.filled - this.taken).min(buffer.remaining());
-        buffer.put_slice(&this.held[this.taken..this.taken + length]);
-        this.taken += length;
+        let length = (this.filled - this.consumed).min(buffer.remaining());
+        buffer.put_slice(&this.read_buffer[this.consumed..this.consumed + length]);
+        this.consumed += length;
         Poll::Ready(Ok(()))
     }
 }
 
-impl AsyncWrite for Wire {
+impl AsyncWrite for BufferedSocket {
     fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         let this = &mut *self;
-        if this.sending != Sending::AtOnce {
+        if this.send_policy != SendPolicy::Immediate {
             this.unsent.extend_from_slice(bytes);
             return Poll::Ready(Ok(bytes.len()));
         }
         ready!(this.poll_unsent(context))?;
         let polled = Pin::new(&mut this.socket).poll_write(context, bytes);
-        this.gauge.note(written(&polled));
+        this.progress.record(bytes_written(&polled));
         polled
     }
 
@@ -162,7 +168,7 @@ impl AsyncWrite for Wire {
         slices: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let this = &mut *self;
-        if this.sending != Sending::AtOnce {
+        if this.send_policy != SendPolicy::Immediate {
             let before = this.unsent.len();
             for slice in slices {
                 this.unsent.extend_from_slice(slice);
@@ -171,7 +177,7 @@ impl AsyncWrite for Wire {
         }
         ready!(this.poll_unsent(context))?;
         let polled = Pin::new(&mut this.socket).poll_write_vectored(context, slices);
-        this.gauge.note(written(&polled));
+        this.progress.record(bytes_written(&polled));
         polled
     }
 
@@ -180,7 +186,7 @@ impl AsyncWrite for Wire {
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        if self.sending == Sending::AtOnce {
+        if self.send_policy == SendPolicy::Immediate {
             ready!(self.poll_unsent(context))?;
         }
         Pin::new(&mut self.socket).poll_flush(context)
@@ -192,7 +198,7 @@ impl AsyncWrite for Wire {
     }
 }
 
-fn written(polled: &Poll<io::Result<usize>>) -> Option<usize> {
+fn bytes_written(polled: &Poll<io::Result<usize>>) -> Option<usize> {
     match polled {
         Poll::Pending => None,
         Poll::Ready(Ok(bytes)) => Some(*bytes),
@@ -200,5 +206,5 @@ fn written(polled: &Poll<io::Result<usize>>) -> Option<usize> {
     }
 }
 
-/// A data connection. Its end without close_notify, where TLS goes round it, is an error on reading.
-pub type DataStream = argosy_net::Stream<Wire>;
+/// A data connection. With TLS, EOF without close_notify is a read error.
+pub type DataStream = argosy_net::Stream<BufferedSocket>;

@@ -1,6 +1,7 @@
-//! TLS on data connections, and which of those that came is the client's.
+//! Accepts TLS on data connections and verifies that a connection belongs to the session's client.
 //!
-//! It begins as soon as somebody has come: clients may wait for it before they say what is to be transferred.
+//! The handshake starts as soon as a peer connects, because some clients wait for it before they send the transfer
+//! command.
 
 use std::future::pending;
 use std::io;
@@ -18,173 +19,198 @@ use tokio::time::{Instant, sleep};
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
-use super::passive::{Given, Lease, same};
-use super::stream::{DataStream, Gauge, Sending, Wire};
-use super::tls_resumption::{self, Mark};
-use super::{Privacy, wire};
+use super::passive::{DataSocket, PortLease, is_same_ip};
+use super::stream::{BufferedSocket, DataStream, SendPolicy, TransferProgress};
+use super::tls_resumption::{self, SessionTag};
+use super::{DataTls, buffered_socket};
 use crate::ftp::limits::{
-    DATA_CANDIDATE_WAIT, DATA_CANDIDATES_MAX, DATA_CONNECT_MAX, DATA_HANDSHAKE_MAX, TLS_UNSENT_BYTES_MAX,
+    DATA_CANDIDATE_WAIT, DATA_CONNECT_TIMEOUT, DATA_HANDSHAKE_TIMEOUT, MAX_DATA_CANDIDATES, MAX_TLS_BUFFER_BYTES,
 };
 use crate::ftp::wire::Reply;
 
-type Proving = Pin<Box<dyn Future<Output = Result<DataStream, Reply>> + Send>>;
+type HandshakeFuture = Pin<Box<dyn Future<Output = Result<DataStream, Reply>> + Send>>;
 
-/// Who comes to a passive port for private data. Where only TLS can tell which is the client, the first that proves it
-/// is taken: whoever else connects gets nothing, and does not stand in the client's way.
-pub struct Candidates {
-    lease: Lease,
-    privacy: Privacy,
-    /// What moves over them.
-    pub gauge: Arc<Gauge>,
-    /// Until then more of them are tried.
-    until: Instant,
-    trying: FuturesUnordered<Proving>,
-    /// The client's, or why one was refused.
-    tried: Option<Result<DataStream, Reply>>,
-    /// Whether a transfer waits for it.
-    wanted: watch::Sender<bool>,
+/// The connections to a passive port that compete to become the TLS data connection.
+///
+/// When only TLS can identify the client, the first connection that passes verification is used. Other peers receive no
+/// data and do not block the client.
+pub struct TlsCandidates {
+    lease: PortLease,
+    data_tls: DataTls,
+    /// Progress counters shared by all candidates.
+    pub progress: Arc<TransferProgress>,
+    /// New candidates are accepted until this time.
+    accept_deadline: Instant,
+    handshakes: FuturesUnordered<HandshakeFuture>,
+    /// The client's connection, or the reply for a rejected candidate.
+    result: Option<Result<DataStream, Reply>>,
+    /// Set to `true` once a transfer is waiting for the connection.
+    transfer_waiting: watch::Sender<bool>,
 }
 
-impl Candidates {
-    /// Nobody has come yet.
-    pub fn new(lease: Lease, privacy: Privacy) -> Self {
+impl TlsCandidates {
+    /// Creates an empty set of candidates for the leased port.
+    pub fn new(lease: PortLease, data_tls: DataTls) -> Self {
         Self {
             lease,
-            privacy,
-            gauge: Arc::default(),
-            until: Instant::now() + DATA_CONNECT_MAX,
-            trying: FuturesUnordered::new(),
-            tried: None,
-            wanted: watch::Sender::new(false),
+            data_tls,
+            progress: Arc::default(),
+            accept_deadline: Instant::now() + DATA_CONNECT_TIMEOUT,
+            handshakes: FuturesUnordered::new(),
+            result: None,
+            transfer_waiting: watch::Sender::new(false),
         }
     }
 
-    /// The port.
+    /// Returns the passive port.
     pub fn port(&self) -> u16 {
         self.lease.port
     }
 
-    /// Waits until somebody has come; `None`: the port was closed.
-    pub async fn first(&mut self) -> Option<()> {
-        if self.trying.is_empty() && self.tried.is_none() {
-            let given = self.lease.given().await?;
-            self.begin(given);
+    /// Waits until at least one peer has connected. Returns `None` if the port was closed.
+    pub async fn wait_for_first(&mut self) -> Option<()> {
+        if self.handshakes.is_empty() && self.result.is_none() {
+            let data_socket = self.lease.accept().await?;
+            self.start_handshake(data_socket);
         }
         Some(())
     }
 
-    fn begin(&self, given: Given) {
-        let mut wanted = self.wanted.subscribe();
-        let wanted = async move {
-            let _ = wanted.wait_for(|wanted| *wanted).await;
+    fn start_handshake(&self, data_socket: DataSocket) {
+        let mut receiver = self.transfer_waiting.subscribe();
+        let transfer_waiting = async move {
+            let _ = receiver.wait_for(|waiting| *waiting).await;
         };
-        let proving = proven(given, self.privacy.clone(), self.gauge.clone(), wanted);
-        self.trying.push(Box::pin(proving));
+        let handshake = accept_and_verify(
+            data_socket,
+            self.data_tls.clone(),
+            self.progress.clone(),
+            transfer_waiting,
+        );
+        self.handshakes.push(Box::pin(handshake));
     }
 
-    /// Goes on until another one has come or was tried, for ever if there is none. Nothing is lost if it is dropped.
-    pub async fn step(&mut self) {
-        if matches!(self.tried, Some(Ok(_))) {
+    /// Waits until a new candidate connects or a handshake finishes. Never completes if neither can happen or the
+    /// client's connection has been found.
+    ///
+    /// This method is cancel safe.
+    pub async fn advance(&mut self) {
+        if matches!(self.result, Some(Ok(_))) {
             return pending().await;
         }
-        let takes_more = self.trying.len() < DATA_CANDIDATES_MAX && Instant::now() < self.until;
+        let can_accept = self.handshakes.len() < MAX_DATA_CANDIDATES && Instant::now() < self.accept_deadline;
         tokio::select! {
-            Some(tried) = self.trying.next() => {
-                // What is wrong with a whole handshake is worth more to a client than that a stranger made none.
-                let is_told = matches!(&self.tried, Some(Err(before)) if before.code == 522);
-                if tried.is_ok() || !is_told {
-                    self.tried = Some(tried);
+            Some(result) = self.handshakes.next() => {
+                // Keep a 522 (verification failed after a complete handshake). It is more useful to the client than
+                // some other peer's handshake failure.
+                let has_verification_error = matches!(&self.result, Some(Err(previous)) if previous.code == 522);
+                if result.is_ok() || !has_verification_error {
+                    self.result = Some(result);
                 }
             }
-            Some(given) = self.lease.given(), if takes_more => self.begin(given),
+            Some(data_socket) = self.lease.accept(), if can_accept => self.start_handshake(data_socket),
             else => pending().await,
         }
     }
 
-    /// The client's connection, now that a transfer waits for it.
+    /// Signals that a transfer is waiting, and returns the client's connection.
     ///
     /// # Errors
-    /// The reply: none was found to be the client's.
-    pub async fn proven(&mut self) -> Result<DataStream, Reply> {
-        self.wanted.send_replace(true);
-        self.until = Instant::now() + DATA_CONNECT_MAX;
-        let wait = match self.privacy.peer {
+    /// Returns the reply to send if no candidate passes verification.
+    pub async fn take_verified(&mut self) -> Result<DataStream, Reply> {
+        self.transfer_waiting.send_replace(true);
+        self.accept_deadline = Instant::now() + DATA_CONNECT_TIMEOUT;
+        let wait = match self.data_tls.peer_policy {
             DataPeer::Resumed => DATA_CANDIDATE_WAIT,
-            // There is one and no other.
+            // These policies admit only one connection, so no other candidate can arrive.
             DataPeer::SameAddress | DataPeer::SameNetwork => Duration::ZERO,
         };
-        while !matches!(self.tried, Some(Ok(_))) {
+        while !matches!(self.result, Some(Ok(_))) {
             tokio::select! {
-                () = self.step() => {}
-                () = sleep(wait), if self.trying.is_empty() => break,
+                () = self.advance() => {}
+                () = sleep(wait), if self.handshakes.is_empty() => break,
             }
         }
-        let none = || Err(Reply::new(425, "No data connection came."));
-        self.tried.take().unwrap_or_else(none)
+        let no_connection = || Err(Reply::new(425, "Failed to establish the data connection."));
+        self.result.take().unwrap_or_else(no_connection)
     }
 }
 
-/// TLS round one connection, if it is the client's. The time for it runs from when it is `wanted`: until then a client
-/// may wait with its part.
-pub(super) async fn proven(
-    given: Given,
-    privacy: Privacy,
-    gauge: Arc<Gauge>,
-    wanted: impl Future<Output = ()>,
+/// Performs the TLS handshake on one connection and verifies that the peer is the session's client.
+///
+/// The handshake timeout starts when `transfer_waiting` completes, because a client may delay its handshake until then.
+pub(super) async fn accept_and_verify(
+    data_socket: DataSocket,
+    data_tls: DataTls,
+    progress: Arc<TransferProgress>,
+    transfer_waiting: impl Future<Output = ()>,
 ) -> Result<DataStream, Reply> {
-    let failed = |why: &dyn std::fmt::Display| Reply::new(425, format!("No TLS on the data connection: {why}."));
-    let mark = tls_resumption::new_mark().ok_or_else(|| failed(&"the random generator failed"))?;
-    // Who has the key of a certificate that signs in alone gets nothing here that it could not get by itself.
-    let is_certified = privacy.certified.is_some_and(|own| same(own, given.client));
-    let late = async {
-        wanted.await;
-        sleep(DATA_HANDSHAKE_MAX).await;
+    let failed = |reason: &dyn std::fmt::Display| {
+        Reply::new(425, format!("TLS negotiation failed on the data connection: {reason}."))
+    };
+    let tag = tls_resumption::generate_tag().ok_or_else(|| failed(&"random number generator failure"))?;
+    // Resumption is not required if the certificate alone suffices to log in: a peer that holds its key gains nothing
+    // that it could not get by logging in.
+    let is_certificate_login = data_tls
+        .certificate_login_ip
+        .is_some_and(|login_ip| is_same_ip(login_ip, data_socket.client));
+    let timed_out = async {
+        transfer_waiting.await;
+        sleep(DATA_HANDSHAKE_TIMEOUT).await;
     };
     let stream = tokio::select! {
         biased;
-        agreed = secured(wire(given, gauge, true), &privacy, &mark) => agreed.map_err(|error| failed(&error))?,
-        () = late => return Err(failed(&"the handshake took too long")),
+        result = accept_tls(buffered_socket(data_socket, progress, true), &data_tls, &tag) => {
+            result.map_err(|error| failed(&error))?
+        }
+        () = timed_out => return Err(failed(&"handshake timed out")),
     };
-    let stream = DataStream::secured(stream, privacy.config.clone());
-    let shown = stream.client_chain().first().map(|own| sha256(own));
-    if privacy.shown.is_some() && privacy.shown != shown {
-        let text = "The client certificate of the data connection must be the control connection's.";
+    let stream = DataStream::secured(stream, data_tls.config.clone());
+    let fingerprint = stream.client_chain().first().map(|certificate| sha256(certificate));
+    if data_tls.client_fingerprint.is_some() && data_tls.client_fingerprint != fingerprint {
+        let text = "The data connection must use the same client certificate as the control connection.";
         return Err(Reply::new(522, text));
     }
-    if privacy.peer == DataPeer::Resumed {
-        // The configuration resumes no other sessions.
-        if !stream.is_resumed() && !is_certified {
-            let text = "The TLS session of the data connection must be the control connection's, resumed.";
+    if data_tls.peer_policy == DataPeer::Resumed {
+        // The TLS configuration resumes only this control connection's sessions, so any resumed session is the
+        // client's.
+        if !stream.is_resumed() && !is_certificate_login {
+            let text = "The data connection must resume the TLS session of the control connection.";
             return Err(Reply::new(522, text));
         }
-        privacy.marks.keep(mark);
+        data_tls.session_tags.trust(tag);
     }
     Ok(stream)
 }
 
-/// TLS round a connection. Its tickets wait until it is known who sends: in an upload they go with the end. A client that
-/// only sends reads nothing before, and what it has not read when it closes would have its kernel reset the connection,
-/// and throw away what it has sent.
-async fn secured(mut wire: Wire, privacy: &Privacy, mark: &Mark) -> io::Result<TlsStream<Wire>> {
-    wire.sending = Sending::BeforeReads;
-    let accepting = TlsAcceptor::from(privacy.config.clone()).accept_with(wire, |connection| {
-        connection.set_resumption_data(mark);
-        connection.set_buffer_limit(Some(TLS_UNSENT_BYTES_MAX));
+/// Performs the TLS handshake, withholding TLS 1.3 session tickets until the transfer direction is known.
+///
+/// For an upload, the tickets are sent at shutdown. A client that only writes never reads them, and closing a socket
+/// with unread data makes its kernel reset the connection and discard upload data that is still in flight.
+async fn accept_tls(
+    mut socket: BufferedSocket,
+    data_tls: &DataTls,
+    tag: &SessionTag,
+) -> io::Result<TlsStream<BufferedSocket>> {
+    socket.send_policy = SendPolicy::BeforeRead;
+    let accepting = TlsAcceptor::from(data_tls.config.clone()).accept_with(socket, |connection| {
+        connection.set_resumption_data(tag);
+        connection.set_buffer_limit(Some(MAX_TLS_BUFFER_BYTES));
     });
     let mut stream = match accepting.into_fallible().await {
         Ok(stream) => stream,
-        Err((error, mut wire)) => {
-            // With the alert that says why.
-            let _ = wire.shutdown().await;
+        Err((error, mut socket)) => {
+            // Shutting down also sends the buffered TLS alert.
+            let _ = socket.shutdown().await;
             return Err(error);
         }
     };
-    let (wire, tls) = stream.get_mut();
-    wire.sending = match tls.protocol_version() {
-        Some(ProtocolVersion::TLSv1_3) => Sending::WithTheEnd,
-        // The client waits for the last word of the handshake.
-        _ => Sending::AtOnce,
+    let (socket, tls) = stream.get_mut();
+    socket.send_policy = match tls.protocol_version() {
+        Some(ProtocolVersion::TLSv1_3) => SendPolicy::OnShutdown,
+        // Before TLS 1.3 the server sends the final handshake message, and the client waits for it.
+        _ => SendPolicy::Immediate,
     };
-    wire.flush().await?;
+    socket.flush().await?;
     Ok(stream)
 }

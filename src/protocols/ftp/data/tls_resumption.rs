@@ -1,8 +1,9 @@
-//! The TLS sessions of one control connection, where its data connections have to resume them: no other is resumed
-//! there, whoever brings it.
+//! Restricts TLS session resumption to the sessions of one control connection, for services that require data
+//! connections to resume.
 //!
-//! A session is handed out at the end of a handshake, before it is known to whom. So each connection leaves a mark in
-//! those that it hands out, and that of a data connection counts only once it was found to be the client's.
+//! A session is issued at the end of a handshake, before the peer has been verified. Each connection therefore embeds a
+//! random tag in the sessions that it issues. A data connection's tag is trusted only after that connection has been
+//! verified as the client's.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -12,134 +13,139 @@ use rustls::ServerConfig;
 use rustls::crypto::aws_lc_rs::Ticketer;
 use rustls::server::{ProducesTickets, StoresServerSessions};
 
-use crate::ftp::limits::DATA_MARKS_MAX;
+use crate::ftp::limits::MAX_DATA_SESSION_TAGS;
 
-const MARK_BYTES: usize = 16;
+const TAG_BYTES: usize = 16;
 
-/// What a connection leaves in the sessions that it hands out, unreadable to the client.
-pub type Mark = [u8; MARK_BYTES];
+/// A random value that a connection embeds in the TLS sessions that it issues. The client cannot read it.
+pub type SessionTag = [u8; TAG_BYTES];
 
-/// A new mark; `None`: the random generator failed.
-pub fn new_mark() -> Option<Mark> {
-    let mut mark = [0; MARK_BYTES];
-    aws_lc_rs::rand::fill(&mut mark).ok()?;
-    Some(mark)
+/// Generates a tag. Returns `None` if the random number generator fails.
+pub fn generate_tag() -> Option<SessionTag> {
+    let mut tag = [0; TAG_BYTES];
+    aws_lc_rs::rand::fill(&mut tag).ok()?;
+    Some(tag)
 }
 
-/// The marks that count for one control connection.
-pub struct Marks {
-    control: Mark,
-    /// Those of data connections, the one that was used last at the end.
-    data: Mutex<VecDeque<Mark>>,
+/// The trusted session tags of one control connection.
+pub struct SessionTags {
+    control: SessionTag,
+    /// Tags of verified data connections, most recently used last.
+    data: Mutex<VecDeque<SessionTag>>,
 }
 
-impl Marks {
-    /// Of a new control connection; `None`: the random generator failed.
+impl SessionTags {
+    /// Creates the tag set for a new control connection. Returns `None` if the random number generator fails.
     pub fn new() -> Option<Arc<Self>> {
         Some(Arc::new(Self {
-            control: new_mark()?,
+            control: generate_tag()?,
             data: Mutex::default(),
         }))
     }
 
-    /// The control connection's own.
-    pub fn control(&self) -> &Mark {
+    /// Returns the control connection's tag.
+    pub fn control_tag(&self) -> &SessionTag {
         &self.control
     }
 
-    /// The configuration that resumes sessions with these marks alone, for the control connection and its data
-    /// connections. Its tickets have a key of their own: the one that all nodes share may change meanwhile.
+    /// Returns a copy of `config` that resumes only sessions with a trusted tag, for use by the control connection and
+    /// its data connections.
+    ///
+    /// The copy has its own ticket key, because the cluster-wide key may rotate during the FTP session.
     ///
     /// # Errors
-    /// The random generator failed.
-    pub fn only(self: &Arc<Self>, config: &ServerConfig) -> Result<Arc<ServerConfig>, rustls::Error> {
+    /// Fails if the random number generator fails.
+    pub fn restrict_resumption(self: &Arc<Self>, config: &ServerConfig) -> Result<Arc<ServerConfig>, rustls::Error> {
         let mut config = ServerConfig::clone(config);
-        config.ticketer = Arc::new(Own {
-            all: Ticketer::new()?,
-            marks: self.clone(),
+        config.ticketer = Arc::new(TagFilter {
+            inner: Ticketer::new()?,
+            tags: self.clone(),
         });
-        config.session_storage = Arc::new(Own {
-            all: config.session_storage.clone(),
-            marks: self.clone(),
+        config.session_storage = Arc::new(TagFilter {
+            inner: config.session_storage.clone(),
+            tags: self.clone(),
         });
         Ok(Arc::new(config))
     }
 
-    /// Notes that the data connection with this mark is the client's.
-    pub fn keep(&self, mark: Mark) {
+    /// Trusts the tag of a verified data connection, evicting the least recently used tag if the set is full.
+    pub fn trust(&self, tag: SessionTag) {
         let mut data = self.lock();
-        if data.len() >= DATA_MARKS_MAX {
+        if data.len() >= MAX_DATA_SESSION_TAGS {
             data.pop_front();
         }
-        data.push_back(mark);
+        data.push_back(tag);
     }
 
-    /// Whether one of the marks stands in a session. Clients use one session for many data connections: it stays.
-    fn are_in(&self, session: &[u8]) -> bool {
-        let holds = |mark: &Mark| session.windows(MARK_BYTES).any(|part| part == mark);
-        if holds(&self.control) {
+    /// Returns whether the encoded `session` contains a trusted tag. A match marks the tag as recently used, because
+    /// clients reuse one session for many data connections.
+    fn is_trusted(&self, session: &[u8]) -> bool {
+        let is_in_session = |tag: &SessionTag| session.windows(TAG_BYTES).any(|window| window == tag);
+        if is_in_session(&self.control) {
             return true;
         }
         let mut data = self.lock();
-        let found = data.iter().position(holds);
-        let Some(mark) = found.and_then(|at| data.remove(at)) else {
+        let position = data.iter().position(is_in_session);
+        let Some(tag) = position.and_then(|index| data.remove(index)) else {
             return false;
         };
-        data.push_back(mark);
+        data.push_back(tag);
         true
     }
 
-    fn lock(&self) -> MutexGuard<'_, VecDeque<Mark>> {
+    fn lock(&self) -> MutexGuard<'_, VecDeque<SessionTag>> {
         self.data.lock()
     }
 }
 
-/// Tickets, or stored sessions, of which only those with the marks are found.
-struct Own<T: ?Sized> {
-    all: Arc<T>,
-    marks: Arc<Marks>,
+/// Wraps a ticketer or session store so that it returns only sessions with a trusted tag.
+struct TagFilter<T: ?Sized> {
+    inner: Arc<T>,
+    tags: Arc<SessionTags>,
 }
 
-impl<T: ?Sized> std::fmt::Debug for Own<T> {
+impl<T: ?Sized> std::fmt::Debug for TagFilter<T> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("Own(..)")
+        f.write_str("TagFilter(..)")
     }
 }
 
-impl ProducesTickets for Own<dyn ProducesTickets> {
+impl ProducesTickets for TagFilter<dyn ProducesTickets> {
     fn enabled(&self) -> bool {
-        self.all.enabled()
+        self.inner.enabled()
     }
 
     fn lifetime(&self) -> u32 {
-        self.all.lifetime()
+        self.inner.lifetime()
     }
 
     fn encrypt(&self, plain: &[u8]) -> Option<Vec<u8>> {
-        self.all.encrypt(plain)
+        self.inner.encrypt(plain)
     }
 
     fn decrypt(&self, ticket: &[u8]) -> Option<Vec<u8>> {
-        self.all.decrypt(ticket).filter(|session| self.marks.are_in(session))
+        self.inner
+            .decrypt(ticket)
+            .filter(|session| self.tags.is_trusted(session))
     }
 }
 
-impl StoresServerSessions for Own<dyn StoresServerSessions> {
+impl StoresServerSessions for TagFilter<dyn StoresServerSessions> {
     fn put(&self, key: Vec<u8>, value: Vec<u8>) -> bool {
-        self.all.put(key, value)
+        self.inner.put(key, value)
     }
 
     fn get(&self, key: &[u8]) -> Option<Vec<u8>> {
-        self.all.get(key).filter(|session| self.marks.are_in(session))
+        self.inner.get(key).filter(|session| self.tags.is_trusted(session))
     }
 
     fn take(&self, key: &[u8]) -> Option<Vec<u8>> {
-        // Another's session stays where it is.
-        self.get(key).and_then(|_| self.all.take(key))
+        // Do not remove a session that belongs to another client.
+        self.get(key).and_then(|_| self.inner.take(key))
     }
 
     fn can_cache(&self) -> bool {
-        self.all.can_cache()
+        self.inner.can_cache()
     }
 }
 
@@ -147,25 +153,28 @@ impl StoresServerSessions for Own<dyn StoresServerSessions> {
 mod tests {
     use super::*;
 
-    /// As a session holds it, among other things.
-    fn session(mark: &Mark) -> Vec<u8> {
-        [&b"before"[..], mark, b"after"].concat()
+    /// Returns a fake encoded session that contains `tag`.
+    fn session(tag: &SessionTag) -> Vec<u8> {
+        [&b"before"[..], tag, b"after"].concat()
     }
 
     #[test]
-    fn so_many_data_connections_are_remembered_and_what_is_used_stays() {
-        let marks = Marks::new().unwrap();
-        let (used, unused) = (new_mark().unwrap(), new_mark().unwrap());
-        marks.keep(used);
-        marks.keep(unused);
-        for _ in 0..2 * DATA_MARKS_MAX {
-            assert!(marks.are_in(&session(&used)));
-            marks.keep(new_mark().unwrap());
+    fn evicts_least_recently_used_tag() {
+        let tags = SessionTags::new().unwrap();
+        let (used, unused) = (generate_tag().unwrap(), generate_tag().unwrap());
+        tags.trust(used);
+        tags.trust(unused);
+        for _ in 0..2 * MAX_DATA_SESSION_TAGS {
+            assert!(tags.is_trusted(&session(&used)));
+            tags.trust(generate_tag().unwrap());
         }
-        assert_eq!(marks.lock().len(), DATA_MARKS_MAX);
-        assert!(marks.are_in(&session(marks.control())));
-        assert!(!marks.are_in(&session(&unused)), "it is too long ago");
-        assert!(!marks.are_in(&session(&new_mark().unwrap())), "nobody was told of it");
-        assert!(!marks.are_in(b""));
+        assert_eq!(tags.lock().len(), MAX_DATA_SESSION_TAGS);
+        assert!(tags.is_trusted(&session(tags.control_tag())));
+        assert!(!tags.is_trusted(&session(&unused)), "the unused tag was not evicted");
+        assert!(
+            !tags.is_trusted(&session(&generate_tag().unwrap())),
+            "an unknown tag was trusted"
+        );
+        assert!(!tags.is_trusted(b""));
     }
 }

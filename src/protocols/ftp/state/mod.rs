@@ -1,99 +1,99 @@
-//! What a session is between two commands, and what each command means there: no sockets, no files, no clock.
+//! The FTP session state machine. It maps each command to an [`Action`] and uses no sockets, files or clock.
 //!
-//! The decisions stand by verb in `verbs`; carrying them out is left to `connection`.
+//! The handlers of individual commands are in `verbs`. `connection` executes the actions.
 
 use std::net::{IpAddr, SocketAddr};
 
 use argosy_model::clock::UnixMillis;
 use argosy_model::path::VirtualPath;
-use argosy_vfs::Hash;
+use argosy_vfs::HashAlgorithm;
 use zeroize::Zeroizing;
 
-use super::listing::{Facts, Form};
-use super::wire::address::Family;
-use super::wire::{Command, Line, Reply, Unread, command};
+use super::listing::{FactSet, ListFormat};
+use super::wire::address::AddressFamily;
+use super::wire::{Command, Line, ParseError, Reply, command};
 
-/// Whether and how a service has TLS.
+/// The TLS mode of a service.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Tls {
-    /// Not at all.
-    Absent,
-    /// By AUTH.
+pub enum TlsMode {
+    /// TLS is not offered.
+    Disabled,
+    /// TLS starts after AUTH.
     Explicit,
-    /// From the first byte.
+    /// TLS starts with the first byte.
     Implicit,
 }
 
-/// What a session may do, fixed when its connection began.
+/// Session settings, fixed when the connection is accepted.
 #[derive(Debug, Clone)]
-pub struct Policy {
-    /// Whether and how there is TLS.
-    pub tls: Tls,
-    /// Nobody signs in without.
+pub struct SessionPolicy {
+    /// The service's TLS mode.
+    pub tls: TlsMode,
+    /// Login requires TLS on the control connection.
     pub require_tls_control: bool,
-    /// Nothing is transferred without.
+    /// Transfers require TLS on the data connection.
     pub require_tls_data: bool,
-    /// PORT and EPRT are taken.
-    pub active: bool,
-    /// The client.
+    /// Active mode (PORT and EPRT) is allowed.
+    pub allow_active: bool,
+    /// The client's address.
     pub peer: IpAddr,
 }
 
-/// How far the sign-in is.
+/// Progress of the login sequence.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Login {
-    /// Nobody was named.
-    Nobody,
-    /// This account was named; its password is awaited.
-    Named(String),
-    /// A session runs.
-    SignedIn,
+pub enum LoginState {
+    /// No user name has been given.
+    AwaitingUser,
+    /// USER named this account, and PASS is expected next.
+    AwaitingPassword(String),
+    /// The client is logged in.
+    LoggedIn,
 }
 
-/// How the next data connection comes about.
+/// The way in which the next data connection is established.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DataChannelMode {
-    /// Nothing was said.
+    /// No mode has been selected.
     None,
-    /// The client connects to the port that it was told.
+    /// The client connects to the port announced by the server.
     Passive,
     /// The server connects to this address.
     Active(SocketAddr),
 }
 
-/// What moves over a data connection.
+/// Parameters of a transfer over a data connection.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Transfer {
-    /// What.
+    /// The operation and its path.
     pub kind: TransferKind,
-    /// How the connection comes about.
-    pub door: DataChannelMode,
-    /// TLS goes round it.
+    /// The way in which the data connection is established.
+    pub data_mode: DataChannelMode,
+    /// The data connection uses TLS (PROT P).
     pub private: bool,
-    /// Ends of lines are converted.
+    /// Line endings are converted (TYPE A).
     pub ascii: bool,
-    /// The first byte of the file.
+    /// File offset at which the transfer starts (REST).
     pub offset: u64,
-    /// Bytes that the client said it will send.
-    pub announced: Option<u64>,
+    /// Upload size announced by the client (ALLO).
+    pub announced_size: Option<u64>,
 }
 
-/// Which way and what.
+/// The operation that a transfer performs.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[expect(missing_docs, reason = "the fields say it")]
+#[expect(missing_docs, reason = "the names are self-explanatory")]
 pub enum TransferKind {
     Retrieve(VirtualPath),
     Store { path: VirtualPath, append: bool },
     StoreUnique { path: VirtualPath },
-    List { path: VirtualPath, form: Form },
+    List { path: VirtualPath, format: ListFormat },
 }
 
-/// What is asked of the Vfs without a data connection.
+/// A VFS operation that needs no data connection.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[expect(missing_docs, reason = "the fields say it")]
-pub enum Task {
+#[expect(missing_docs, reason = "the names are self-explanatory")]
+pub enum VfsTask {
     ChangeFolder(VirtualPath),
-    MakeFolder(VirtualPath),
+    CreateFolder(VirtualPath),
     RemoveFolder(VirtualPath),
     Delete(VirtualPath),
     RenameFrom(VirtualPath),
@@ -102,123 +102,124 @@ pub enum Task {
         to: VirtualPath,
     },
     Size(VirtualPath),
-    /// Where nothing has the name, the time may be set of what has the other one.
+    /// MDTM. The second field is the argument parsed as `<time> <path>`: if the first path does not exist, the
+    /// modification time of that path is set instead.
     Modified(VirtualPath, Option<(UnixMillis, VirtualPath)>),
     SetModified(VirtualPath, UnixMillis),
     SetTimes(VirtualPath, UnixMillis, UnixMillis),
     SetMode(VirtualPath, u32),
-    Facts(VirtualPath, Facts),
-    /// The draft's HASH.
-    Hash(VirtualPath, Hash),
-    /// XSHA256 and the like.
-    Xhash(VirtualPath, Hash, Option<(u64, Option<u64>)>),
+    Mlst(VirtualPath, FactSet),
+    /// HASH, from the FTP HASH Internet-Draft.
+    Hash(VirtualPath, HashAlgorithm),
+    /// XSHA256 and related commands, with an optional byte range.
+    Xhash(VirtualPath, HashAlgorithm, Option<(u64, Option<u64>)>),
     List(VirtualPath),
 }
 
-/// What a task that was done changes here.
+/// A change to the session state that results from a successful task.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Change {
-    /// The folder.
+pub enum StateChange {
+    /// Sets the working folder.
     Folder(VirtualPath),
-    /// What RNTO will rename.
+    /// Sets the source path for the next RNTO.
     RenameFrom(VirtualPath),
 }
 
-/// How the answer to PASV or EPSV is written.
+/// The reply format for a passive-mode command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum PassiveForm {
-    /// 227 with address and port.
+pub enum PassiveReplyFormat {
+    /// PASV: 227 with address and port.
     Plain,
-    /// 229 with the port.
+    /// EPSV: 229 with the port only.
     Extended,
 }
 
-/// What has to be done for a command.
+/// The work that the connection must perform for a command.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Step {
-    /// Nothing but this answer.
+pub enum Action {
+    /// Send this reply.
     Reply(Reply),
-    /// This answer, and the end.
+    /// Send this reply and close the connection.
     Quit(Reply),
-    /// TLS begins, if it can; `true`: data connections are private from then on.
-    Secure(bool),
-    /// The client's certificate is judged: whether it lets this user in.
-    Certify(String),
-    /// A password is judged.
-    Prove(String, Zeroizing<String>),
-    /// The session ends, the connection stays.
-    Restart(Reply),
-    /// A passive port.
-    OpenPassive(PassiveForm),
-    /// A question to the Vfs.
-    Task(Task),
-    /// A transfer.
+    /// Start TLS if it is available. If the flag is `true`, data connections are also protected from now on.
+    StartTls(bool),
+    /// Try to log in this user with the client certificate.
+    CertificateLogin(String),
+    /// Verify this user name and password.
+    PasswordLogin(String, Zeroizing<String>),
+    /// End the session but keep the connection (REIN).
+    Reinitialize(Reply),
+    /// Open a passive port.
+    OpenPassive(PassiveReplyFormat),
+    /// Run a VFS operation.
+    Task(VfsTask),
+    /// Start a transfer.
     Transfer(Transfer),
-    /// The state of the session.
+    /// Report the session status (STAT).
     Status,
 }
 
-/// A session between two commands.
+/// The state of an FTP session between commands.
 #[derive(Debug, Clone)]
-pub struct State {
-    pub(super) policy: Policy,
+pub struct SessionState {
+    pub(super) policy: SessionPolicy,
     pub(super) secure: bool,
-    pub(super) certified: bool,
-    pub(super) login: Login,
+    pub(super) has_client_certificate: bool,
+    pub(super) login: LoginState,
     pub(super) folder: VirtualPath,
     pub(super) ascii: bool,
     pub(super) offset: u64,
-    pub(super) announced: Option<u64>,
+    pub(super) announced_size: Option<u64>,
     pub(super) rename_from: Option<VirtualPath>,
-    pub(super) sized: bool,
+    pub(super) pbsz_received: bool,
     pub(super) private: bool,
-    pub(super) door: DataChannelMode,
-    pub(super) only_epsv: bool,
-    pub(super) facts: Facts,
-    pub(super) hash: Hash,
+    pub(super) data_mode: DataChannelMode,
+    pub(super) epsv_only: bool,
+    pub(super) facts: FactSet,
+    pub(super) hash: HashAlgorithm,
 }
 
-impl State {
-    /// Of a connection that has said nothing.
-    pub fn new(policy: Policy) -> Self {
-        let implicit = policy.tls == Tls::Implicit;
+impl SessionState {
+    /// Creates the initial state of a new connection.
+    pub fn new(policy: SessionPolicy) -> Self {
+        let implicit = policy.tls == TlsMode::Implicit;
         Self {
             policy,
-            certified: false,
+            has_client_certificate: false,
             secure: implicit,
-            login: Login::Nobody,
+            login: LoginState::AwaitingUser,
             folder: VirtualPath::root(),
-            // RFC 959 begins with ASCII; clients that want bytes say so.
+            // ASCII is the default type in RFC 959. Clients request binary mode explicitly.
             ascii: true,
             offset: 0,
-            announced: None,
+            announced_size: None,
             rename_from: None,
-            sized: false,
-            // Without PBSZ and PROT an implicit connection is private all over, as its clients expect.
+            pbsz_received: false,
+            // Implicit FTPS clients expect protected data connections even without PBSZ and PROT.
             private: implicit,
-            door: DataChannelMode::None,
-            only_epsv: false,
-            facts: Facts::default(),
-            hash: Hash::Sha256,
+            data_mode: DataChannelMode::None,
+            epsv_only: false,
+            facts: FactSet::default(),
+            hash: HashAlgorithm::Sha256,
         }
     }
 
-    /// What a line has to be answered by.
-    pub fn line(&mut self, line: Line) -> Step {
+    /// Parses and handles a line, and returns the action to perform.
+    pub fn handle_line(&mut self, line: Line) -> Action {
         match line {
-            Line::TooLong => Step::Reply(Reply::new(500, "The line is too long.")),
-            Line::Nul => Step::Reply(Reply::new(501, "The line holds a NUL.")),
-            Line::Whole(line) => match command::parse(&line) {
-                Ok(command) => self.command(command),
-                Err(unread) => Step::Reply(self.unread(unread)),
+            Line::TooLong => Action::Reply(Reply::new(500, "Command line too long.")),
+            Line::ContainsNul => Action::Reply(Reply::new(501, "Command line contains a NUL byte.")),
+            Line::Valid(line) => match command::parse(&line) {
+                Ok(command) => self.handle_command(command),
+                Err(error) => Action::Reply(self.parse_error_reply(error)),
             },
         }
     }
 
-    /// What a command has to be answered by.
-    pub fn command(&mut self, command: Command) -> Step {
-        if let Err(reply) = self.admit(&command) {
-            return Step::Reply(reply);
+    /// Handles a command and returns the action to perform.
+    pub fn handle_command(&mut self, command: Command) -> Action {
+        if let Err(reply) = self.check_allowed(&command) {
+            return Action::Reply(reply);
         }
         if !matches!(command, Command::Rnto(_)) {
             self.rename_from = None;
@@ -226,133 +227,134 @@ impl State {
         match command {
             Command::User(name) => self.user(name),
             Command::Pass(password) => self.pass(password),
-            Command::Acct => Step::Reply(Reply::new(202, "No account beside the user name is needed.")),
-            Command::Quit => Step::Quit(Reply::new(221, "Goodbye.")),
+            Command::Acct => Action::Reply(Reply::new(202, "ACCT is not required.")),
+            Command::Quit => Action::Quit(Reply::new(221, "Goodbye.")),
             Command::Rein => self.rein(),
             Command::Auth(mechanism) => self.auth(mechanism),
-            Command::Pbsz(size) => Step::Reply(self.pbsz(size)),
-            Command::Prot(level) => Step::Reply(self.prot(level)),
-            Command::Ccc => Step::Reply(self.ccc()),
-            Command::Protected => Step::Reply(Reply::new(503, "TLS has no use for this command.")),
+            Command::Pbsz(size) => Action::Reply(self.pbsz(size)),
+            Command::Prot(level) => Action::Reply(self.prot(level)),
+            Command::Ccc => Action::Reply(self.ccc()),
+            Command::Protected => Action::Reply(Reply::new(503, "Command not applicable to TLS.")),
             Command::Pasv => self.pasv(),
-            Command::Epsv(wanted) => self.epsv(wanted),
-            Command::Port(address) => Step::Reply(self.port(address.into())),
-            Command::Eprt(address) => Step::Reply(self.port(address)),
-            Command::Type(representation) => Step::Reply(self.representation(representation)),
-            Command::Stru(known) => Step::Reply(super::verbs::structure(known)),
-            Command::Mode(known) => Step::Reply(super::verbs::mode(known)),
-            Command::Rest(offset) => Step::Reply(self.rest(offset)),
-            Command::Allo(size) => Step::Reply(self.allo(size)),
-            Command::Abor => Step::Reply(self.abor()),
-            Command::Stat(None) => Step::Status,
-            Command::OptsMlst(facts) => Step::Reply(self.opts_mlst(&facts)),
-            Command::OptsHash(hash) => Step::Reply(self.opts_hash(hash)),
-            Command::Feat => Step::Reply(self.feat()),
-            Command::Pwd => Step::Reply(self.pwd()),
+            Command::Epsv(argument) => self.epsv(argument),
+            Command::Port(address) => Action::Reply(self.port(address.into())),
+            Command::Eprt(address) => Action::Reply(self.port(address)),
+            Command::Type(representation) => Action::Reply(self.set_type(representation)),
+            Command::Stru(supported) => Action::Reply(super::verbs::stru_reply(supported)),
+            Command::Mode(supported) => Action::Reply(super::verbs::mode_reply(supported)),
+            Command::Rest(offset) => Action::Reply(self.rest(offset)),
+            Command::Allo(size) => Action::Reply(self.allo(size)),
+            Command::Abor => Action::Reply(self.abor()),
+            Command::Stat(None) => Action::Status,
+            Command::OptsMlst(facts) => Action::Reply(self.opts_mlst(&facts)),
+            Command::OptsHash(hash) => Action::Reply(self.opts_hash(hash)),
+            Command::Feat => Action::Reply(self.feat()),
+            Command::Pwd => Action::Reply(self.pwd()),
             Command::Rnto(path) => self.rnto(&path),
-            Command::Retr(_) | Command::Stor(_) | Command::Appe(_) | Command::Stou(_) => self.transfer(command),
-            Command::List(_) | Command::Nlst(_) | Command::Mlsd(_) => self.transfer(command),
-            other => match super::verbs::about(&other) {
-                Some(reply) => Step::Reply(reply),
-                None => self.task(other),
+            Command::Retr(_) | Command::Stor(_) | Command::Appe(_) | Command::Stou(_) => self.build_transfer(command),
+            Command::List(_) | Command::Nlst(_) | Command::Mlsd(_) => self.build_transfer(command),
+            other => match super::verbs::stateless_reply(&other) {
+                Some(reply) => Action::Reply(reply),
+                None => self.build_task(other),
             },
         }
     }
 
-    /// Whether the command may be asked at all now.
-    fn admit(&self, command: &Command) -> Result<(), Reply> {
-        let connects = matches!(command, Command::Pasv | Command::Port(_) | Command::Eprt(_));
-        if self.login != Login::SignedIn && !super::verbs::before_login(command) {
-            return Err(Reply::new(530, "Sign in first."));
+    /// Checks that the command is allowed in the current state.
+    fn check_allowed(&self, command: &Command) -> Result<(), Reply> {
+        let is_non_epsv_setup = matches!(command, Command::Pasv | Command::Port(_) | Command::Eprt(_));
+        if self.login != LoginState::LoggedIn && !super::verbs::is_allowed_before_login(command) {
+            return Err(Reply::new(530, "Please log in with USER and PASS."));
         }
-        if self.only_epsv && connects {
-            return Err(Reply::new(503, "After EPSV ALL only EPSV is taken."));
+        if self.epsv_only && is_non_epsv_setup {
+            return Err(Reply::new(503, "Only EPSV is allowed after EPSV ALL."));
         }
         Ok(())
     }
 
-    fn unread(&self, unread: Unread) -> Reply {
-        match unread {
-            Unread::Unknown => Reply::new(500, "There is no such command."),
-            Unread::Absent => Reply::new(502, "This server does not have this command."),
-            Unread::Argument(usage) => Reply::new(501, format!("The argument cannot be understood: {usage}.")),
-            Unread::Family => self.other_family(),
-            Unread::Option => Reply::new(501, "This option is not known."),
+    fn parse_error_reply(&self, error: ParseError) -> Reply {
+        match error {
+            ParseError::UnknownCommand => Reply::new(500, "Unknown command."),
+            ParseError::NotImplemented => Reply::new(502, "Command not implemented."),
+            ParseError::InvalidArgument(usage) => Reply::new(501, format!("Invalid argument; usage: {usage}.")),
+            ParseError::UnsupportedFamily => self.unsupported_family_reply(),
+            ParseError::UnsupportedOption => Reply::new(501, "Option not understood."),
         }
     }
 
-    pub(super) fn other_family(&self) -> Reply {
-        let known = Family::of(self.policy.peer).number();
-        Reply::new(522, format!("Network protocol not supported, use ({known})."))
+    pub(super) fn unsupported_family_reply(&self) -> Reply {
+        let family = AddressFamily::from_ip(self.policy.peer).number();
+        Reply::new(522, format!("Network protocol not supported, use ({family})."))
     }
 
-    /// A path that a command names; the folder itself where it names none.
-    pub(super) fn path(&self, sent: &[u8]) -> Result<VirtualPath, Reply> {
-        VirtualPath::resolve(&self.folder, sent).map_err(|error| Reply::new(553, format!("{error}.")))
+    /// Resolves a path argument against the working folder. An empty argument resolves to that folder.
+    pub(super) fn resolve_path(&self, argument: &[u8]) -> Result<VirtualPath, Reply> {
+        VirtualPath::resolve(&self.folder, argument).map_err(|error| Reply::new(553, format!("{error}.")))
     }
 
-    /// Who was named and not proven yet.
-    pub fn claimed(&self) -> Option<&str> {
+    /// Returns the name given with USER if it has not been authenticated yet.
+    pub fn pending_user(&self) -> Option<&str> {
         match &self.login {
-            Login::Named(name) => Some(name),
+            LoginState::AwaitingPassword(name) => Some(name),
             _ => None,
         }
     }
 
-    /// TLS goes round the control connection from now on.
-    pub fn secured(&mut self, private: bool) {
+    /// Records that the control connection now uses TLS.
+    pub fn on_tls_established(&mut self, private: bool) {
         self.secure = true;
-        self.login = Login::Nobody;
+        self.login = LoginState::AwaitingUser;
         self.private = private;
-        self.sized = private;
+        self.pbsz_received = private;
     }
 
-    /// The client has shown a certificate that the service trusts.
-    pub fn certified(&mut self) {
-        self.certified = true;
+    /// Records that the client presented a certificate that the service trusts.
+    pub fn on_client_certificate(&mut self) {
+        self.has_client_certificate = true;
     }
 
-    /// Whether TLS goes round the control connection.
+    /// Returns whether the control connection uses TLS.
     pub fn is_secure(&self) -> bool {
         self.secure
     }
 
-    /// Whether TLS goes round data connections.
+    /// Returns whether data connections use TLS (PROT P).
     pub fn is_private(&self) -> bool {
         self.private
     }
 
-    /// The password held.
-    pub fn signed_in(&mut self) {
-        self.login = Login::SignedIn;
+    /// Records a successful login.
+    pub fn on_login_succeeded(&mut self) {
+        self.login = LoginState::LoggedIn;
     }
 
-    /// The password did not hold; who tries again names itself again.
-    pub fn refused(&mut self) {
-        self.login = Login::Nobody;
+    /// Records a failed login. The client must send USER again to retry.
+    pub fn on_login_failed(&mut self) {
+        self.login = LoginState::AwaitingUser;
     }
 
-    /// A passive port was opened.
-    pub fn opened_passive(&mut self) {
-        self.door = DataChannelMode::Passive;
+    /// Records that a passive port was opened.
+    pub fn on_passive_opened(&mut self) {
+        self.data_mode = DataChannelMode::Passive;
     }
 
-    /// A task was done.
-    pub fn done(&mut self, change: Change) {
+    /// Applies the state change of a completed task.
+    pub fn apply(&mut self, change: StateChange) {
         match change {
-            Change::Folder(folder) => self.folder = folder,
-            Change::RenameFrom(path) => self.rename_from = Some(path),
+            StateChange::Folder(folder) => self.folder = folder,
+            StateChange::RenameFrom(path) => self.rename_from = Some(path),
         }
     }
 
-    /// How data connections are made, for people.
-    pub fn shown(&self) -> Vec<Vec<u8>> {
-        let yes = |yes: bool, one: &str, other: &str| if yes { one } else { other }.as_bytes().to_vec();
+    /// Returns the lines that describe the session state in a STAT reply.
+    pub fn status_lines(&self) -> Vec<Vec<u8>> {
+        let choose =
+            |flag: bool, if_set: &str, if_unset: &str| if flag { if_set } else { if_unset }.as_bytes().to_vec();
         vec![
             [b"Folder: ", self.folder.as_bytes()].concat(),
-            yes(self.secure, "Control connection: TLS", "Control connection: clear"),
-            yes(self.private, "Data connections: TLS", "Data connections: clear"),
-            yes(self.ascii, "TYPE: ASCII", "TYPE: Image"),
+            choose(self.secure, "Control connection: TLS", "Control connection: clear"),
+            choose(self.private, "Data connections: TLS", "Data connections: clear"),
+            choose(self.ascii, "TYPE: ASCII", "TYPE: Image"),
         ]
     }
 }

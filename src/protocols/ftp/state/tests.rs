@@ -1,67 +1,67 @@
 use super::*;
 
-fn policy(tls: Tls) -> Policy {
-    Policy {
+fn policy(tls: TlsMode) -> SessionPolicy {
+    SessionPolicy {
         tls,
         require_tls_control: false,
         require_tls_data: false,
-        active: true,
+        allow_active: true,
         peer: "192.0.2.7".parse().unwrap(),
     }
 }
 
-/// What a step is in one word; everything that has to be done for it succeeds.
-fn told(state: &mut State, line: &str) -> String {
-    match state.line(Line::Whole(line.as_bytes().to_vec())) {
-        Step::Reply(reply) => reply.code.to_string(),
-        Step::Quit(reply) => format!("quit {}", reply.code),
-        Step::Secure(private) => {
-            state.secured(private);
+/// Handles `line`, simulates success of the resulting action, and returns a short description of that action.
+fn run_line(state: &mut SessionState, line: &str) -> String {
+    match state.handle_line(Line::Valid(line.as_bytes().to_vec())) {
+        Action::Reply(reply) => reply.code.to_string(),
+        Action::Quit(reply) => format!("quit {}", reply.code),
+        Action::StartTls(private) => {
+            state.on_tls_established(private);
             "tls".to_owned()
         }
-        Step::Certify(user) => format!("certify {user}"),
-        Step::Prove(..) => {
-            state.signed_in();
-            "prove".to_owned()
+        Action::CertificateLogin(user) => format!("certificate-login {user}"),
+        Action::PasswordLogin(..) => {
+            state.on_login_succeeded();
+            "login".to_owned()
         }
-        Step::Restart(reply) => format!("restart {}", reply.code),
-        Step::OpenPassive(form) => {
-            state.opened_passive();
-            match form {
-                PassiveForm::Plain => "passive".to_owned(),
-                PassiveForm::Extended => "extended".to_owned(),
+        Action::Reinitialize(reply) => format!("restart {}", reply.code),
+        Action::OpenPassive(format) => {
+            state.on_passive_opened();
+            match format {
+                PassiveReplyFormat::Plain => "passive".to_owned(),
+                PassiveReplyFormat::Extended => "extended".to_owned(),
             }
         }
-        Step::Task(task) => {
+        Action::Task(task) => {
             match task {
-                Task::RenameFrom(path) => state.done(Change::RenameFrom(path)),
-                Task::ChangeFolder(path) => state.done(Change::Folder(path)),
+                VfsTask::RenameFrom(path) => state.apply(StateChange::RenameFrom(path)),
+                VfsTask::ChangeFolder(path) => state.apply(StateChange::Folder(path)),
                 _ => {}
             }
             "task".to_owned()
         }
-        Step::Transfer(transfer) => format!("transfer {}", transfer.offset),
-        Step::Status => "status".to_owned(),
+        Action::Transfer(transfer) => format!("transfer {}", transfer.offset),
+        Action::Status => "status".to_owned(),
     }
 }
 
 #[track_caller]
-fn check(policy: Policy, talk: &[(&str, &str)]) {
-    let mut state = State::new(policy);
-    for (line, expected) in talk {
-        assert_eq!(told(&mut state, line), *expected, "{line}");
+fn check(policy: SessionPolicy, dialogue: &[(&str, &str)]) {
+    let mut state = SessionState::new(policy);
+    for (line, expected) in dialogue {
+        assert_eq!(run_line(&mut state, line), *expected, "{line}");
     }
 }
 
-const SIGN_IN: [(&str, &str); 2] = [("USER alice", "331"), ("PASS x", "prove")];
+const LOGIN: [(&str, &str); 2] = [("USER alice", "331"), ("PASS x", "login")];
 
 #[track_caller]
-fn check_inside(policy: Policy, talk: &[(&str, &str)]) {
-    check(policy, &[&SIGN_IN[..], talk].concat());
+fn check_logged_in(policy: SessionPolicy, dialogue: &[(&str, &str)]) {
+    check(policy, &[&LOGIN[..], dialogue].concat());
 }
 
 #[test]
-fn before_the_sign_in_only_what_the_rfcs_allow_is_answered() {
+fn restricts_commands_before_login() {
     let allowed = [
         ("NOOP", "200"),
         ("SYST", "215"),
@@ -84,8 +84,8 @@ fn before_the_sign_in_only_what_the_rfcs_allow_is_answered() {
         ("PASS x", "503"),
         ("QUIT", "quit 221"),
     ];
-    check(policy(Tls::Absent), &allowed);
-    let refused = [
+    check(policy(TlsMode::Disabled), &allowed);
+    let rejected = [
         "ACCT x",
         "PASV",
         "EPSV",
@@ -124,18 +124,18 @@ fn before_the_sign_in_only_what_the_rfcs_allow_is_answered() {
         "SITE CHMOD 644 a",
         "SITE UTIME 20260101000000 a",
     ];
-    for line in refused {
+    for line in rejected {
         check(
-            policy(Tls::Explicit),
+            policy(TlsMode::Explicit),
             &[(line, "530"), ("USER a", "331"), (line, "530")],
         );
     }
 }
 
 #[test]
-fn what_is_not_here_gets_the_reply_that_the_rfcs_name() {
-    check_inside(
-        policy(Tls::Absent),
+fn unsupported_commands_get_rfc_reply_codes() {
+    check_logged_in(
+        policy(TlsMode::Disabled),
         &[
             ("XYZZY", "500"),
             ("", "500"),
@@ -165,11 +165,11 @@ fn what_is_not_here_gets_the_reply_that_the_rfcs_name() {
 }
 
 #[test]
-fn where_tls_is_required_nothing_goes_without() {
-    let strict = Policy {
+fn enforces_required_tls() {
+    let strict = SessionPolicy {
         require_tls_control: true,
         require_tls_data: true,
-        ..policy(Tls::Explicit)
+        ..policy(TlsMode::Explicit)
     };
     check(
         strict,
@@ -181,7 +181,7 @@ fn where_tls_is_required_nothing_goes_without() {
             ("AUTH TLS", "tls"),
             ("AUTH TLS", "503"),
             ("USER alice", "331"),
-            ("PASS x", "prove"),
+            ("PASS x", "login"),
             ("PASV", "passive"),
             ("RETR a", "521"),
             ("PROT P", "503"),
@@ -197,27 +197,27 @@ fn where_tls_is_required_nothing_goes_without() {
 }
 
 #[test]
-fn auth_forgets_who_was_named_and_comes_before_the_sign_in() {
-    let tls = || policy(Tls::Explicit);
+fn auth_resets_user_and_must_precede_login() {
+    let tls = || policy(TlsMode::Explicit);
     check(tls(), &[("USER eve", "331"), ("AUTH TLS", "tls"), ("PASS x", "503")]);
-    check_inside(tls(), &[("AUTH TLS", "503")]);
+    check_logged_in(tls(), &[("AUTH TLS", "503")]);
     check(
         tls(),
         &[
             ("AUTH TLS-P", "tls"),
             ("USER a", "331"),
-            ("PASS x", "prove"),
+            ("PASS x", "login"),
             ("PROT C", "200"),
         ],
     );
-    let implicit = policy(Tls::Implicit);
-    check_inside(implicit, &[("AUTH TLS", "503"), ("PROT C", "200"), ("PROT P", "200")]);
+    let implicit = policy(TlsMode::Implicit);
+    check_logged_in(implicit, &[("AUTH TLS", "503"), ("PROT C", "200"), ("PROT P", "200")]);
 }
 
 #[test]
-fn a_data_port_is_the_clients_own_and_no_port_of_the_system() {
-    check_inside(
-        policy(Tls::Absent),
+fn validates_data_connection_setup() {
+    check_logged_in(
+        policy(TlsMode::Disabled),
         &[
             ("RETR a", "425"),
             ("PORT 192,0,2,7,200,1", "200"),
@@ -248,20 +248,20 @@ fn a_data_port_is_the_clients_own_and_no_port_of_the_system() {
             ("EPSV", "extended"),
         ],
     );
-    let off = Policy {
-        active: false,
-        ..policy(Tls::Absent)
+    let passive_only = SessionPolicy {
+        allow_active: false,
+        ..policy(TlsMode::Disabled)
     };
-    check_inside(
-        off,
+    check_logged_in(
+        passive_only,
         &[("PORT 192,0,2,7,200,1", "502"), ("EPRT |1|192.0.2.7|5000|", "502")],
     );
-    let six = Policy {
+    let ipv6 = SessionPolicy {
         peer: "2001:db8::1".parse().unwrap(),
-        ..policy(Tls::Absent)
+        ..policy(TlsMode::Disabled)
     };
-    check_inside(
-        six,
+    check_logged_in(
+        ipv6,
         &[
             ("PASV", "425"),
             ("EPSV 1", "522"),
@@ -273,9 +273,9 @@ fn a_data_port_is_the_clients_own_and_no_port_of_the_system() {
 }
 
 #[test]
-fn a_port_that_was_opened_for_tls_is_not_used_in_clear() {
-    check_inside(
-        policy(Tls::Implicit),
+fn prot_c_cancels_passive_port_opened_for_tls() {
+    check_logged_in(
+        policy(TlsMode::Implicit),
         &[
             ("PASV", "passive"),
             ("PROT P", "200"),
@@ -291,9 +291,9 @@ fn a_port_that_was_opened_for_tls_is_not_used_in_clear() {
 }
 
 #[test]
-fn an_offset_counts_for_one_transfer() {
-    check_inside(
-        policy(Tls::Absent),
+fn rest_offset_applies_to_one_transfer() {
+    check_logged_in(
+        policy(TlsMode::Disabled),
         &[
             ("TYPE I", "200"),
             ("REST 5", "350"),
@@ -323,9 +323,9 @@ fn an_offset_counts_for_one_transfer() {
 }
 
 #[test]
-fn a_rename_is_two_commands_in_a_row() {
-    check_inside(
-        policy(Tls::Absent),
+fn rnto_must_directly_follow_rnfr() {
+    check_logged_in(
+        policy(TlsMode::Disabled),
         &[
             ("RNTO b", "503"),
             ("RNFR a", "task"),
@@ -339,33 +339,33 @@ fn a_rename_is_two_commands_in_a_row() {
 }
 
 #[test]
-fn rein_forgets_everything_but_tls() {
-    let mut state = State::new(policy(Tls::Explicit));
-    let talk = [
+fn rein_resets_everything_except_tls() {
+    let mut state = SessionState::new(policy(TlsMode::Explicit));
+    let dialogue = [
         "AUTH TLS", "PBSZ 0", "PROT P", "USER a", "PASS x", "CWD /in", "TYPE I", "REST 7", "PASV", "REIN",
     ];
-    for line in talk {
-        told(&mut state, line);
+    for line in dialogue {
+        run_line(&mut state, line);
     }
-    assert_eq!(state.login, Login::Nobody);
+    assert_eq!(state.login, LoginState::AwaitingUser);
     assert!(state.is_secure() && state.is_private());
     assert_eq!(
         (&state.folder, state.ascii, state.offset),
         (&VirtualPath::root(), true, 0)
     );
     assert_eq!(
-        (told(&mut state, "PWD"), told(&mut state, "USER b")),
+        (run_line(&mut state, "PWD"), run_line(&mut state, "USER b")),
         ("530".to_owned(), "331".to_owned())
     );
 }
 
 #[test]
-fn paths_are_the_folders_own_and_never_leave_the_root() {
-    let mut state = State::new(policy(Tls::Absent));
-    for (line, _) in SIGN_IN {
-        told(&mut state, line);
+fn resolves_relative_paths_within_root() {
+    let mut state = SessionState::new(policy(TlsMode::Disabled));
+    for (line, _) in LOGIN {
+        run_line(&mut state, line);
     }
-    told(&mut state, "CWD /a/b");
+    run_line(&mut state, "CWD /a/b");
     for (line, expected) in [
         ("DELE c", "/a/b/c"),
         ("DELE ../c", "/a/c"),
@@ -373,12 +373,12 @@ fn paths_are_the_folders_own_and_never_leave_the_root() {
         ("DELE /c", "/c"),
         ("DELE  c", "/a/b/ c"),
     ] {
-        let step = state.line(Line::Whole(line.as_bytes().to_vec()));
+        let action = state.handle_line(Line::Valid(line.as_bytes().to_vec()));
         let expected = VirtualPath::parse(expected.as_bytes()).unwrap();
-        assert_eq!(step, Step::Task(Task::Delete(expected)), "{line}");
+        assert_eq!(action, Action::Task(VfsTask::Delete(expected)), "{line}");
     }
     let long = format!("DELE {}", "x".repeat(300));
-    assert_eq!(told(&mut state, &long), "553");
-    assert!(matches!(state.line(Line::TooLong), Step::Reply(reply) if reply.code == 500));
-    assert!(matches!(state.line(Line::Nul), Step::Reply(reply) if reply.code == 501));
+    assert_eq!(run_line(&mut state, &long), "553");
+    assert!(matches!(state.handle_line(Line::TooLong), Action::Reply(reply) if reply.code == 500));
+    assert!(matches!(state.handle_line(Line::ContainsNul), Action::Reply(reply) if reply.code == 501));
 }

@@ -1,4 +1,4 @@
-//! A small client that does what it is told, also what no client should do.
+//! A minimal FTP test client that can also violate the protocol.
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
@@ -8,22 +8,22 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
-pub(super) trait Bytes: AsyncRead + AsyncWrite + Unpin + Send {}
+pub(super) trait AsyncStream: AsyncRead + AsyncWrite + Unpin + Send {}
 
-impl<T: AsyncRead + AsyncWrite + Unpin + Send> Bytes for T {}
+impl<T: AsyncRead + AsyncWrite + Unpin + Send> AsyncStream for T {}
 
 pub(super) struct Client {
-    stream: Option<Box<dyn Bytes>>,
+    stream: Option<Box<dyn AsyncStream>>,
     pub(super) connector: TlsConnector,
     pub(super) private: bool,
-    /// Where passive data connections go.
+    /// The host for passive data connections.
     pub(super) host: IpAddr,
 }
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 impl Client {
-    pub(super) fn new(stream: impl Bytes + 'static, connector: TlsConnector) -> Self {
+    pub(super) fn new(stream: impl AsyncStream + 'static, connector: TlsConnector) -> Self {
         Self {
             stream: Some(Box::new(stream)),
             connector,
@@ -32,17 +32,17 @@ impl Client {
         }
     }
 
-    pub(super) fn stream(&mut self) -> &mut Box<dyn Bytes> {
+    pub(super) fn stream(&mut self) -> &mut Box<dyn AsyncStream> {
         self.stream.as_mut().unwrap()
     }
 
-    /// The connection itself, for who goes on by itself.
-    pub(super) fn take(&mut self) -> Box<dyn Bytes> {
+    /// Takes the control stream for direct use.
+    pub(super) fn take_stream(&mut self) -> Box<dyn AsyncStream> {
         self.stream.take().unwrap()
     }
 
-    /// One line; `None`: the server has closed.
-    async fn line(&mut self) -> Option<String> {
+    /// Reads one line. Returns `None` if the server has closed the connection.
+    async fn read_line(&mut self) -> Option<String> {
         let mut line = Vec::new();
         loop {
             match self.stream().read_u8().await {
@@ -53,20 +53,22 @@ impl Client {
         }
     }
 
-    /// The next reply; code 0: the server has closed.
+    /// Reads the next reply. The code is 0 if the server has closed the connection.
     pub(super) async fn reply(&mut self) -> (u16, String) {
-        timeout(PATIENCE, self.reply_lines()).await.expect("no reply in time")
+        timeout(TIMEOUT, self.reply_lines())
+            .await
+            .expect("timed out waiting for a reply")
     }
 
     async fn reply_lines(&mut self) -> (u16, String) {
-        let Some(first) = self.line().await else {
+        let Some(first) = self.read_line().await else {
             return (0, String::new());
         };
         let code = first[..3].parse().unwrap();
         let mut text = first.clone();
         if first.as_bytes()[3] == b'-' {
             let end = format!("{code} ");
-            while let Some(line) = self.line().await {
+            while let Some(line) = self.read_line().await {
                 text.push('\n');
                 text.push_str(&line);
                 if line.starts_with(&end) {
@@ -83,54 +85,54 @@ impl Client {
         self.stream().flush().await.unwrap();
     }
 
-    pub(super) async fn ask(&mut self, line: &str) -> (u16, String) {
+    pub(super) async fn command(&mut self, line: &str) -> (u16, String) {
         self.send(line).await;
         self.reply().await
     }
 
     pub(super) async fn code(&mut self, line: &str) -> u16 {
-        self.ask(line).await.0
+        self.command(line).await.0
     }
 
-    pub(super) async fn sign_in(&mut self) {
+    pub(super) async fn log_in(&mut self) {
         assert_eq!(self.code("USER alice").await, 331);
-        assert_eq!(self.ask("PASS secret").await.0, 230);
+        assert_eq!(self.command("PASS secret").await.0, 230);
         assert_eq!(self.code("TYPE I").await, 200);
     }
 
-    /// AUTH TLS.
-    pub(super) async fn secure(&mut self) {
+    /// Sends AUTH TLS and performs the handshake.
+    pub(super) async fn auth_tls(&mut self) {
         assert_eq!(self.code("AUTH TLS").await, 234);
-        self.begin_tls().await;
+        self.start_tls().await;
     }
 
-    pub(super) async fn begin_tls(&mut self) {
+    pub(super) async fn start_tls(&mut self) {
         let stream = self.stream.take().unwrap();
         self.stream = Some(self.tls(stream).await);
         self.private = true;
     }
 
-    async fn tls(&self, stream: impl Bytes + 'static) -> Box<dyn Bytes> {
+    async fn tls(&self, stream: impl AsyncStream + 'static) -> Box<dyn AsyncStream> {
         let host = rustls::pki_types::ServerName::try_from("localhost").unwrap();
         Box::new(self.connector.connect(host, stream).await.unwrap())
     }
 
-    /// EPSV's port.
-    pub(super) async fn port(&mut self) -> u16 {
-        let (code, text) = self.ask("EPSV").await;
+    /// Sends EPSV and returns the port.
+    pub(super) async fn epsv(&mut self) -> u16 {
+        let (code, text) = self.command("EPSV").await;
         assert_eq!(code, 229, "{text}");
         let port = text.split("|||").nth(1).unwrap();
         port.trim_end_matches("|)").parse().unwrap()
     }
 
-    /// A passive data connection, in clear as yet.
-    pub(super) async fn passive(&mut self) -> TcpStream {
-        let port = self.port().await;
+    /// Opens a passive data connection without starting TLS.
+    pub(super) async fn connect_passive(&mut self) -> TcpStream {
+        let port = self.epsv().await;
         TcpStream::connect((self.host, port)).await.unwrap()
     }
 
-    /// The data connection as the session has it, once the transfer has begun.
-    pub(super) async fn wrapped(&self, stream: TcpStream) -> Box<dyn Bytes> {
+    /// Starts TLS on a data connection if the session uses protected transfers.
+    pub(super) async fn wrap_data_stream(&self, stream: TcpStream) -> Box<dyn AsyncStream> {
         if self.private {
             self.tls(stream).await
         } else {
@@ -138,37 +140,37 @@ impl Client {
         }
     }
 
-    /// Begins a transfer; its data connection.
-    pub(super) async fn begin(&mut self, line: &str) -> Box<dyn Bytes> {
-        let stream = self.passive().await;
-        let (code, text) = self.ask(line).await;
+    /// Starts a transfer and returns its data connection.
+    pub(super) async fn start_transfer(&mut self, line: &str) -> Box<dyn AsyncStream> {
+        let stream = self.connect_passive().await;
+        let (code, text) = self.command(line).await;
         assert_eq!(code, 150, "{text}");
-        self.wrapped(stream).await
+        self.wrap_data_stream(stream).await
     }
 
-    /// A whole download; the reply's code and the bytes.
+    /// Runs a complete download and returns the last reply code and the data.
     pub(super) async fn download(&mut self, line: &str) -> (u16, Vec<u8>) {
-        let stream = self.passive().await;
-        let (code, _) = self.ask(line).await;
+        let stream = self.connect_passive().await;
+        let (code, _) = self.command(line).await;
         if code != 150 {
             return (code, Vec::new());
         }
-        let mut stream = self.wrapped(stream).await;
+        let mut stream = self.wrap_data_stream(stream).await;
         let mut content = Vec::new();
-        let read = timeout(PATIENCE, stream.read_to_end(&mut content)).await.unwrap();
+        let read = timeout(TIMEOUT, stream.read_to_end(&mut content)).await.unwrap();
         assert!(read.is_ok(), "{read:?}");
         drop(stream);
         (self.reply().await.0, content)
     }
 
-    /// A whole upload; the reply's code.
+    /// Runs a complete upload and returns the last reply code.
     pub(super) async fn upload(&mut self, line: &str, content: &[u8]) -> u16 {
-        let stream = self.passive().await;
-        let (code, _) = self.ask(line).await;
+        let stream = self.connect_passive().await;
+        let (code, _) = self.command(line).await;
         if code != 150 {
             return code;
         }
-        let mut stream = self.wrapped(stream).await;
+        let mut stream = self.wrap_data_stream(stream).await;
         stream.write_all(content).await.unwrap();
         stream.shutdown().await.unwrap();
         self.reply().await.0

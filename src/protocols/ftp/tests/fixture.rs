@@ -1,4 +1,4 @@
-//! One node with one FTP service and the account `alice`, whose files lie in a folder of the test.
+//! Test fixture: one node with one FTP service and the account `alice`, whose home is a temporary folder.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use argosy_model::clock::Clock;
 use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
 use argosy_model::units::ByteSize;
-use argosy_net::tls::{Built, Identity, Ingredients};
+use argosy_net::tls::{Identity, ServiceTlsConfig, TlsConfigParams};
 use argosy_net::{Listener, ListenerContext, TlsSource};
 use argosy_service::ServiceContext;
 use argosy_session::Registry;
@@ -25,9 +25,9 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
 use super::client::Client;
-use crate::ftp::{FtpService, Shared};
+use crate::ftp::{FtpService, SharedResources};
 
-pub(super) struct World {
+pub(super) struct Fixture {
     pub(super) folder: TempDir,
     pub(super) registry: Arc<Registry>,
     pub(super) journal: Journal,
@@ -37,10 +37,10 @@ pub(super) struct World {
     certificate: CertificateDer<'static>,
     identity: Arc<Identity>,
     config: Arc<Mutex<Arc<rustls::ServerConfig>>>,
-    /// No write finds room.
-    pub(super) full: Arc<AtomicBool>,
-    /// An fsync does not end.
-    pub(super) syncing: Arc<AtomicBool>,
+    /// While set, writes fail as if the disk were full.
+    pub(super) disk_full: Arc<AtomicBool>,
+    /// While set, fsync blocks.
+    pub(super) block_sync: Arc<AtomicBool>,
 }
 
 fn name(text: &str) -> Name {
@@ -61,18 +61,18 @@ fn alice() -> Account {
     }
 }
 
-impl World {
-    /// A plain service.
+impl Fixture {
+    /// Starts a plain FTP service.
     pub(super) fn plain() -> Self {
         Self::new(ServiceKind::Ftp, |_| {})
     }
 
     pub(super) fn new(kind: ServiceKind, change: impl FnOnce(&mut Service)) -> Self {
-        Self::on("127.0.0.1:0", kind, change)
+        Self::bind("127.0.0.1:0", kind, change)
     }
 
-    /// The service listens on `address`.
-    pub(super) fn on(address: &str, kind: ServiceKind, change: impl FnOnce(&mut Service)) -> Self {
+    /// Starts a service that listens on `address`.
+    pub(super) fn bind(address: &str, kind: ServiceKind, change: impl FnOnce(&mut Service)) -> Self {
         let folder = tempfile::tempdir().unwrap();
         let mut view = View::default();
         let storage = Storage {
@@ -83,10 +83,10 @@ impl World {
             case_insensitive: false,
         };
         let mut service = Service::ftp(kind, 21);
-        // Below those that the system gives to whoever asks for any, for a client's end too.
+        // Below the kernel's ephemeral range, so that client sockets cannot occupy these ports.
         service.ftp.passive_ports = (28_000, 28_999);
         change(&mut service);
-        let speaks_tls = kind != ServiceKind::Ftp || !service.tls.certificates.is_empty();
+        let has_tls = kind != ServiceKind::Ftp || !service.tls.certificates.is_empty();
         view.storages.insert(name("disk"), object("disk", storage));
         view.accounts.insert(name("alice"), object("alice", alice()));
         view.services.insert(name("ftp"), object("ftp", service));
@@ -96,37 +96,39 @@ impl World {
             Arc::new(move || view.lock().clone())
         };
         let (registry, journal, clock) = (Arc::new(Registry::default()), Journal::default(), Clock::system());
-        let full = Arc::new(AtomicBool::new(false));
+        let disk_full = Arc::new(AtomicBool::new(false));
         let is_full = {
-            let full = full.clone();
-            move || full.load(Ordering::SeqCst)
+            let disk_full = disk_full.clone();
+            move || disk_full.load(Ordering::SeqCst)
         };
-        let syncing = Arc::new(AtomicBool::new(false));
+        let block_sync = Arc::new(AtomicBool::new(false));
         let sync = {
-            let syncing = syncing.clone();
+            let block_sync = block_sync.clone();
             move || {
-                // Not for ever: a test that has failed must end too.
+                // Bounded, so that a failed test still terminates.
                 for _ in 0..12_000 {
-                    if !syncing.load(Ordering::SeqCst) {
+                    if !block_sync.load(Ordering::SeqCst) {
                         break;
                     }
                     std::thread::sleep(Duration::from_millis(5));
                 }
             }
         };
-        let held = argosy_service::locks::testing::InMemory::new(clock.clone());
+        let locks = argosy_service::locks::testing::InMemory::new(clock.clone());
         let node = ServiceContext {
             name: "node-1".to_owned(),
             views: views.clone(),
             registry: registry.clone(),
-            vfs: Vfs::on_a_slow_disk(views.clone(), clock.clone(), journal.clone(), is_full, sync),
+            vfs: Vfs::with_slow_disk(views.clone(), clock.clone(), journal.clone(), is_full, sync),
             journal: journal.clone(),
             clock: clock.clone(),
             authenticator: Authenticator::new(views, clock).unwrap(),
             secret: Arc::new(|_| Some(zeroize::Zeroizing::new([7; 32]))),
-            locks: held.clone(),
-            ended: held,
-            own_sessions: Arc::new(argosy_service::account_sessions::testing::OfOneNode(registry.clone())),
+            locks: locks.clone(),
+            sign_outs: locks,
+            account_sessions: Arc::new(argosy_service::account_sessions::testing::LocalSessions(
+                registry.clone(),
+            )),
         };
         let (certificate, identity, config) = certificate();
         let config = Arc::new(Mutex::new(config));
@@ -134,13 +136,13 @@ impl World {
             let config = config.clone();
             Arc::new(move || Ok(config.lock().clone()))
         };
-        let tls = speaks_tls.then_some(source);
-        let service = FtpService::new(name("ftp"), node, Shared::default(), tls);
+        let tls = has_tls.then_some(source);
+        let service = FtpService::new(name("ftp"), node, SharedResources::default(), tls);
         let listener = Listener::open(
             address.parse().unwrap(),
             name("ftp"),
             service,
-            ListenerContext::alone(journal.clone()),
+            ListenerContext::standalone(journal.clone()),
         )
         .unwrap();
         Self {
@@ -153,13 +155,13 @@ impl World {
             certificate,
             identity,
             config,
-            full,
-            syncing,
+            disk_full,
+            block_sync,
         }
     }
 
-    /// Changes the view; its revision rises.
-    pub(super) fn change(&self, change: impl FnOnce(&mut View)) {
+    /// Modifies the view and increments its revision.
+    pub(super) fn update_view(&self, change: impl FnOnce(&mut View)) {
         let mut current = self.view.lock();
         let mut view = View::clone(&current);
         view.revision += 1;
@@ -171,15 +173,15 @@ impl World {
         self.view.lock().clone()
     }
 
-    /// TLS as the view has it now, with this certificate of the service.
-    pub(super) fn tls_by_view(&self) {
+    /// Rebuilds the TLS configuration from the current view, keeping the server certificate.
+    pub(super) fn reload_tls(&self) {
         let view = self.view();
         let service = view.services.get("ftp").unwrap();
         let settings = &service.spec.tls;
         let authorities = settings.authorities.iter();
-        let built = Built::new(
-            Ingredients {
-                protocols: &[],
+        let built = ServiceTlsConfig::new(
+            TlsConfigParams {
+                alpn_protocols: &[],
                 service: &service.name,
                 settings,
                 identities: vec![self.identity.clone()],
@@ -194,40 +196,38 @@ impl World {
         *self.config.lock() = built.unwrap().config;
     }
 
-    /// The service has another certificate, which no client of this world trusts.
-    pub(super) fn exchange_certificate(&self) {
+    /// Replaces the server certificate with one that the fixture's clients do not trust.
+    pub(super) fn replace_certificate(&self) {
         let (_, _, config) = certificate();
         *self.config.lock() = config;
     }
 
-    /// Changes the service.
-    pub(super) fn service(&self, change: impl FnOnce(&mut Service)) {
-        self.change(|view| {
+    pub(super) fn update_service(&self, change: impl FnOnce(&mut Service)) {
+        self.update_view(|view| {
             let mut spec = view.services.get("ftp").unwrap().spec.clone();
             change(&mut spec);
             view.services.insert(name("ftp"), object("ftp", spec));
         });
     }
 
-    /// Changes alice's account.
-    pub(super) fn account(&self, change: impl FnOnce(&mut Account)) {
-        self.change(|view| {
+    /// Modifies the account `alice`.
+    pub(super) fn update_account(&self, change: impl FnOnce(&mut Account)) {
+        self.update_view(|view| {
             let mut spec = view.accounts.get("alice").unwrap().spec.clone();
             change(&mut spec);
             view.accounts.insert(name("alice"), object("alice", spec));
         });
     }
 
-    /// Puts an authority.
-    pub(super) fn authority(&self, text: &str, spec: Authority) {
-        self.change(|view| {
+    /// Adds or replaces a certificate authority.
+    pub(super) fn put_authority(&self, text: &str, spec: Authority) {
+        self.update_view(|view| {
             view.authorities.insert(name(text), object(text, spec));
         });
     }
 
-    /// Changes the storage.
-    pub(super) fn storage(&self, change: impl FnOnce(&mut Storage)) {
-        self.change(|view| {
+    pub(super) fn update_storage(&self, change: impl FnOnce(&mut Storage)) {
+        self.update_view(|view| {
             let mut spec = view.storages.get("disk").unwrap().spec.clone();
             change(&mut spec);
             view.storages.insert(name("disk"), object("disk", spec));
@@ -242,7 +242,7 @@ impl World {
         TcpStream::connect(self.address).await.unwrap()
     }
 
-    /// Connected and greeted.
+    /// Returns a connected client that has read the greeting.
     pub(super) async fn client(&self) -> Client {
         let stream = self.connect().await;
         let host = stream.peer_addr().unwrap().ip();
@@ -252,30 +252,30 @@ impl World {
         client
     }
 
-    /// Signed in, bytes as they are.
+    /// Returns a client that is logged in as `alice`, in binary mode.
     pub(super) async fn alice(&self) -> Client {
         let mut client = self.client().await;
-        client.sign_in().await;
+        client.log_in().await;
         client
     }
 
-    /// Signed in, with TLS all over.
+    /// Returns a client that is logged in as `alice`, with TLS on the control and data connections.
     pub(super) async fn secure_alice(&self) -> Client {
         let mut client = self.client().await;
-        client.secure().await;
-        client.sign_in().await;
+        client.auth_tls().await;
+        client.log_in().await;
         assert_eq!(client.code("PBSZ 0").await, 200);
         assert_eq!(client.code("PROT P").await, 200);
         client
     }
 
-    /// Keeps TLS sessions for as long as it lives; trusts the service's certificate.
+    /// Returns a connector that trusts the server certificate and has its own TLS session cache.
     pub(super) fn connector(&self) -> TlsConnector {
         self.connector_with(None)
     }
 
-    /// The same for a client that has a certificate, with its key.
-    pub(super) fn connector_with(&self, own: Option<(Vec<CertificateDer<'static>>, Vec<u8>)>) -> TlsConnector {
+    /// Like [`Self::connector`], with an optional client certificate chain and key.
+    pub(super) fn connector_with(&self, identity: Option<(Vec<CertificateDer<'static>>, Vec<u8>)>) -> TlsConnector {
         let mut roots = rustls::RootCertStore::empty();
         roots.add(self.certificate.clone()).unwrap();
         let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
@@ -283,7 +283,7 @@ impl World {
             .with_safe_default_protocol_versions()
             .unwrap()
             .with_root_certificates(roots);
-        let config = match own {
+        let config = match identity {
             None => config.with_no_client_auth(),
             Some((chain, key)) => {
                 let key = rustls::pki_types::PrivateKeyDer::try_from(key).unwrap();
@@ -293,51 +293,54 @@ impl World {
         TlsConnector::from(Arc::new(config))
     }
 
-    pub(super) fn on_disk(&self, name: &str) -> PathBuf {
+    pub(super) fn disk_path(&self, name: &str) -> PathBuf {
         self.folder.path().join(name)
     }
 
-    pub(super) fn put(&self, name: &str, content: &[u8]) {
-        std::fs::write(self.on_disk(name), content).unwrap();
+    pub(super) fn write_file(&self, name: &str, content: &[u8]) {
+        std::fs::write(self.disk_path(name), content).unwrap();
     }
 
-    /// What a file holds; `None`: nothing has the name.
-    pub(super) fn get(&self, name: &str) -> Option<Vec<u8>> {
-        std::fs::read(self.on_disk(name)).ok()
+    /// Returns the content of a file, or `None` if it does not exist.
+    pub(super) fn read_file(&self, name: &str) -> Option<Vec<u8>> {
+        std::fs::read(self.disk_path(name)).ok()
     }
 
-    /// The staged files.
-    pub(super) fn staged(&self) -> usize {
-        self.staged_bytes().len()
+    /// Returns the number of staged files.
+    pub(super) fn staged_count(&self) -> usize {
+        self.staged_sizes().len()
     }
 
-    /// How long each staged file is.
-    pub(super) fn staged_bytes(&self) -> Vec<u64> {
-        let Ok(accounts) = std::fs::read_dir(self.on_disk(".argosy-staging")) else {
+    /// Returns the size of each staged file.
+    pub(super) fn staged_sizes(&self) -> Vec<u64> {
+        let Ok(accounts) = std::fs::read_dir(self.disk_path(".argosy-staging")) else {
             return Vec::new();
         };
         accounts
             .flat_map(|account| std::fs::read_dir(account.unwrap().path()).unwrap())
-            .map(|file| file.unwrap().metadata().map_or(0, |found| found.len()))
+            .map(|file| file.unwrap().metadata().map_or(0, |metadata| metadata.len()))
             .collect()
     }
 
-    /// Waits until it is so.
-    pub(super) async fn until(&self, what: &str, so: impl Fn(&Self) -> bool) {
+    /// Polls until `condition` is true. Panics after 60 seconds.
+    pub(super) async fn wait_until(&self, description: &str, condition: impl Fn(&Self) -> bool) {
         let deadline = tokio::time::Instant::now() + Duration::from_secs(60);
-        while !so(self) {
-            assert!(tokio::time::Instant::now() < deadline, "{what}");
+        while !condition(self) {
+            assert!(
+                tokio::time::Instant::now() < deadline,
+                "timed out waiting until {description}"
+            );
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     }
 }
 
 fn certificate() -> (CertificateDer<'static>, Arc<Identity>, Arc<rustls::ServerConfig>) {
-    let made = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
-    let der = made.cert.der().clone();
-    let chain = [argosy_model::x509::Certificate::read(&der).unwrap()];
-    let identity = Identity::open(&chain, made.signing_key.serialize_pem().as_bytes()).unwrap();
-    let key = rustls::pki_types::PrivateKeyDer::try_from(made.signing_key.serialize_der()).unwrap();
+    let generated = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
+    let der = generated.cert.der().clone();
+    let chain = [argosy_model::x509::Certificate::parse(&der).unwrap()];
+    let identity = Identity::load(&chain, generated.signing_key.serialize_pem().as_bytes()).unwrap();
+    let key = rustls::pki_types::PrivateKeyDer::try_from(generated.signing_key.serialize_der()).unwrap();
     let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
     let mut config = rustls::ServerConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
@@ -345,12 +348,12 @@ fn certificate() -> (CertificateDer<'static>, Arc<Identity>, Arc<rustls::ServerC
         .with_no_client_auth()
         .with_single_cert(vec![der.clone()], key)
         .unwrap();
-    // As services have them: clients use one ticket for many data connections.
+    // Real services also use a ticketer, which lets clients reuse one ticket for many data connections.
     config.ticketer = rustls::crypto::aws_lc_rs::Ticketer::new().unwrap();
     (der, Arc::new(identity), Arc::new(config))
 }
 
-/// Bytes that repeat nowhere near.
+/// Returns deterministic test data without short repeating patterns.
 pub(super) fn content(bytes: u32) -> Vec<u8> {
     (0..bytes)
         .map(|number| (number.wrapping_mul(2_654_435_761) >> 24) as u8)

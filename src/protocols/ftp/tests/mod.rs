@@ -1,12 +1,12 @@
-//! A service on a free port and a small client: what clients see.
+//! Black-box tests that connect a client to an FTP service on a free port.
 
 mod bad_input;
 mod certificates;
 mod client;
-mod clients;
 mod data_setup;
-mod early;
+mod early_handshake;
 mod fixture;
+mod real_clients;
 mod tls;
 mod transfers;
 mod verbs;

@@ -2,17 +2,17 @@ use argosy_model::catalog::fields::pattern::{Scope, Syntax};
 use argosy_model::catalog::{Grant, GrantScope, Operation, Operations, Pattern};
 use argosy_model::path::VirtualPath;
 
-use super::fixture::World;
+use super::fixture::Fixture;
 
 fn text(bytes: Vec<u8>) -> String {
     String::from_utf8(bytes).unwrap()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn names_are_made_moved_and_removed() {
-    let world = World::plain();
-    let mut client = world.alice().await;
-    for (line, code, word) in [
+async fn creates_renames_and_removes_folders() {
+    let fixture = Fixture::plain();
+    let mut client = fixture.alice().await;
+    for (line, code, fragment) in [
         ("PWD", 257, "\"/\""),
         ("MKD a \"b\"", 257, "\"/a \"\"b\"\"\""),
         ("MKD a \"b\"", 550, "exists"),
@@ -24,26 +24,26 @@ async fn names_are_made_moved_and_removed() {
         ("RMD missing", 550, "No such"),
         ("RNFR missing", 550, "No such"),
         ("RNFR a \"b\"", 350, "RNTO"),
-        ("RNTO d", 250, "renamed"),
+        ("RNTO d", 250, "Rename successful"),
         ("MKD d/e", 257, "/d/e"),
         ("RMD d", 550, "not empty"),
-        ("RMD d/e", 250, "gone"),
+        ("RMD d/e", 250, "removed"),
         ("DELE d", 550, "is a folder"),
-        ("RMD d", 250, "gone"),
+        ("RMD d", 250, "removed"),
         ("DELE missing", 550, "No such"),
         ("CWD ../../../..", 250, "\"/\""),
     ] {
-        let (found, text) = client.ask(line).await;
-        assert!(found == code && text.contains(word), "{line}: {text}");
+        let (actual_code, text) = client.command(line).await;
+        assert!(actual_code == code && text.contains(fragment), "{line}: {text}");
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn facts_of_files_are_told_and_set() {
-    let world = World::plain();
-    world.put("f g", b"content\n");
-    let mut client = world.alice().await;
-    for (line, code, word) in [
+async fn reads_and_sets_file_metadata() {
+    let fixture = Fixture::plain();
+    fixture.write_file("f g", b"content\n");
+    let mut client = fixture.alice().await;
+    for (line, code, fragment) in [
         ("SIZE f g", 213, "213 8"),
         ("SIZE missing", 550, "No such"),
         ("MDTM 20190102030405 f g", 213, "Modify=20190102030405; /f g"),
@@ -94,18 +94,18 @@ async fn facts_of_files_are_told_and_set() {
         ("FEAT", 211, "\n HASH SHA-256;SHA-512;SHA-1;MD5*\n"),
         ("FEAT", 211, "\n MLST type;perm;size*;modify;UNIX.mode;UNIX.owner;\n"),
     ] {
-        let (found, text) = client.ask(line).await;
-        assert!(found == code && text.contains(word), "{line}: {text}");
+        let (actual_code, text) = client.command(line).await;
+        assert!(actual_code == code && text.contains(fragment), "{line}: {text}");
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn mdtm_sets_no_time_where_a_file_has_the_name_with_the_time_in_it() {
-    let world = World::plain();
-    world.put("f", b"");
-    world.put("20190102030405 f", b"");
-    let mut client = world.alice().await;
-    for (line, told) in [
+async fn mdtm_prefers_existing_file_over_setting_time() {
+    let fixture = Fixture::plain();
+    fixture.write_file("f", b"");
+    fixture.write_file("20190102030405 f", b"");
+    let mut client = fixture.alice().await;
+    for (line, expected) in [
         ("MFMT 20200102030405 f", "213 Modify=20200102030405; /f"),
         (
             "MFMT 20210102030405 20190102030405 f",
@@ -114,18 +114,18 @@ async fn mdtm_sets_no_time_where_a_file_has_the_name_with_the_time_in_it() {
         ("MDTM 20190102030405 f", "213 20210102030405"),
         ("MDTM f", "213 20200102030405"),
     ] {
-        assert_eq!(client.ask(line).await, (213, told.to_owned()), "{line}");
+        assert_eq!(client.command(line).await, (213, expected.to_owned()), "{line}");
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_folder_is_listed_in_every_form() {
-    let world = World::plain();
-    world.put("a.txt", b"abc");
-    world.put("b.csv", b"");
-    std::fs::create_dir(world.on_disk("d")).unwrap();
-    std::os::unix::fs::symlink("a.txt", world.on_disk("l")).unwrap();
-    let mut client = world.alice().await;
+async fn lists_folder_in_every_format() {
+    let fixture = Fixture::plain();
+    fixture.write_file("a.txt", b"abc");
+    fixture.write_file("b.csv", b"");
+    std::fs::create_dir(fixture.disk_path("d")).unwrap();
+    std::os::unix::fs::symlink("a.txt", fixture.disk_path("l")).unwrap();
+    let mut client = fixture.alice().await;
     let mut lines = async |line: &str| {
         let (code, listed) = client.download(line).await;
         let mut lines: Vec<String> = text(listed).lines().map(str::to_owned).collect();
@@ -168,24 +168,24 @@ async fn a_folder_is_listed_in_every_form() {
     assert_eq!(lines("LIST d").await, (226, Vec::new()));
     let many: Vec<String> = (0..2_000).map(|number| format!("file-{number:05}")).collect();
     for name in &many {
-        std::fs::write(world.on_disk("d").join(name), "").unwrap();
+        std::fs::write(fixture.disk_path("d").join(name), "").unwrap();
     }
-    let told: Vec<String> = many.iter().map(|name| format!("d/{name}")).collect();
-    assert_eq!(lines("NLST d").await, (226, told));
+    let expected: Vec<String> = many.iter().map(|name| format!("d/{name}")).collect();
+    assert_eq!(lines("NLST d").await, (226, expected));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn perm_tells_what_the_account_may_do_once_it_is_chosen() {
-    let world = World::plain();
-    world.put("f", b"");
-    std::fs::create_dir(world.on_disk("d")).unwrap();
-    std::os::unix::fs::symlink("f", world.on_disk("l")).unwrap();
-    let mut client = world.alice().await;
-    assert_eq!(client.ask("OPTS MLST perm;").await.1, "200 MLST OPTS perm;");
+async fn perm_fact_reflects_account_permissions() {
+    let fixture = Fixture::plain();
+    fixture.write_file("f", b"");
+    std::fs::create_dir(fixture.disk_path("d")).unwrap();
+    std::os::unix::fs::symlink("f", fixture.disk_path("l")).unwrap();
+    let mut client = fixture.alice().await;
+    assert_eq!(client.command("OPTS MLST perm;").await.1, "200 MLST OPTS perm;");
     let mut check = async |expected: [&str; 3], listed: [&str; 3]| {
         for (name, expected) in ["/", "/d", "/f"].into_iter().zip(expected) {
-            let (_, told) = client.ask(&format!("MLST {name}")).await;
-            assert!(told.contains(&format!("\n perm={expected}; {name}\n")), "{told}");
+            let (_, reply) = client.command(&format!("MLST {name}")).await;
+            assert!(reply.contains(&format!("\n perm={expected}; {name}\n")), "{reply}");
         }
         let (_, lines) = client.download("MLSD").await;
         let lines = text(lines);
@@ -198,8 +198,8 @@ async fn perm_tells_what_the_account_may_do_once_it_is_chosen() {
         [" l", "perm=adfrw; f", "perm=cdeflmp; d"],
     )
     .await;
-    let grant = |at: &str, allow: &[Operation]| Grant {
-        reach: GrantScope::Below(VirtualPath::parse(at.as_bytes()).unwrap()),
+    let grant = |path: &str, allow: &[Operation]| Grant {
+        scope: GrantScope::Below(VirtualPath::parse(path.as_bytes()).unwrap()),
         allow: allow.iter().copied().collect(),
         deny: Operations::NONE,
     };
@@ -207,32 +207,32 @@ async fn perm_tells_what_the_account_may_do_once_it_is_chosen() {
         grant("/", &[Operation::List, Operation::Read]),
         grant("/d", &[Operation::Write]),
     ];
-    world.account(|account| account.home.as_mut().unwrap().grants = Some(grants));
+    fixture.update_account(|account| account.home.as_mut().unwrap().grants = Some(grants));
     check(["el", "cel", "r"], [" l", "perm=cel; d", "perm=r; f"]).await;
-    // Patterns are asked for one name, not for each of a folder.
+    // With patterns, `perm` is reported by MLST for a single path but omitted from MLSD.
     let denied = Pattern::parse(Syntax::Glob, Scope::FileName, "f*").unwrap();
-    world.service(|service| service.restrictions.files_denied = vec![denied]);
+    fixture.update_service(|service| service.restrictions.files_denied = vec![denied]);
     check(["el", "cel", ""], [" d", " f", " l"]).await;
-    world.service(|service| service.restrictions.files_denied.clear());
+    fixture.update_service(|service| service.restrictions.files_denied.clear());
     let by_pattern = Grant {
-        reach: GrantScope::Matching(Pattern::parse(Syntax::Glob, Scope::Path, "/f*").unwrap()),
+        scope: GrantScope::Matching(Pattern::parse(Syntax::Glob, Scope::Path, "/f*").unwrap()),
         ..grant("/", &[Operation::Delete])
     };
-    world.account(|account| account.grants.push(by_pattern));
+    fixture.update_account(|account| account.grants.push(by_pattern));
     check(["el", "cel", "dr"], [" d", " f", " l"]).await;
 }
 
-/// As a client's `mget` does it.
+/// Clients rely on this to implement `mget`.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_nlst_names_can_be_asked_for_as_it_is() {
-    let world = World::plain();
-    std::fs::create_dir_all(world.on_disk("out/day 1")).unwrap();
+async fn nlst_names_are_valid_retr_arguments() {
+    let fixture = Fixture::plain();
+    std::fs::create_dir_all(fixture.disk_path("out/day 1")).unwrap();
     for name in ["a.csv", "out/b.csv", "out/day 1/c.csv"] {
-        world.put(name, name.as_bytes());
+        fixture.write_file(name, name.as_bytes());
     }
-    let mut client = world.alice().await;
+    let mut client = fixture.alice().await;
     assert_eq!(client.code("CWD out").await, 250);
-    for (line, told, file) in [
+    for (line, listed_name, file) in [
         ("NLST *.csv", "b.csv", "out/b.csv"),
         ("NLST b.csv", "b.csv", "out/b.csv"),
         ("NLST day 1", "day 1/c.csv", "out/day 1/c.csv"),
@@ -243,20 +243,23 @@ async fn what_nlst_names_can_be_asked_for_as_it_is() {
         ("NLST ../*.csv", "../a.csv", "a.csv"),
     ] {
         let (code, listed) = client.download(line).await;
-        assert_eq!((code, text(listed)), (226, format!("{told}\r\n")), "{line}");
-        let found = client.download(&format!("RETR {told}")).await;
-        assert_eq!(found, (226, file.as_bytes().to_vec()), "{line}");
+        assert_eq!((code, text(listed)), (226, format!("{listed_name}\r\n")), "{line}");
+        let downloaded = client.download(&format!("RETR {listed_name}")).await;
+        assert_eq!(downloaded, (226, file.as_bytes().to_vec()), "{line}");
     }
     let (_, listed) = client.download("NLST .").await;
     assert!(text(listed).lines().any(|line| line == "b.csv"));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_rename_replaces_what_has_the_name() {
-    let world = World::plain();
-    world.put("f", b"new");
-    world.put("g", b"old");
-    let mut client = world.alice().await;
+async fn rename_replaces_existing_target() {
+    let fixture = Fixture::plain();
+    fixture.write_file("f", b"new");
+    fixture.write_file("g", b"old");
+    let mut client = fixture.alice().await;
     assert_eq!((client.code("RNFR f").await, client.code("RNTO g").await), (350, 250));
-    assert_eq!((world.get("f"), world.get("g")), (None, Some(b"new".to_vec())));
+    assert_eq!(
+        (fixture.read_file("f"), fixture.read_file("g")),
+        (None, Some(b"new".to_vec()))
+    );
 }

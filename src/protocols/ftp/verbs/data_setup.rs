@@ -1,53 +1,54 @@
-//! PASV, EPSV, PORT, EPRT: how the next data connection comes about (RFC 959, RFC 2428). Nothing is opened here.
+//! PASV, EPSV, PORT and EPRT (RFC 959, RFC 2428). These handlers select the data connection mode but open no sockets.
 
 use std::net::SocketAddr;
 
-use crate::ftp::state::{DataChannelMode, PassiveForm, State, Step};
+use crate::ftp::state::{Action, DataChannelMode, PassiveReplyFormat, SessionState};
 use crate::ftp::wire::Reply;
-use crate::ftp::wire::address::Family;
-use crate::ftp::wire::command::Epsv;
+use crate::ftp::wire::address::AddressFamily;
+use crate::ftp::wire::command::EpsvArgument;
 
-/// The lowest port that PORT may name: below lie the services of others.
-const PORT_MIN: u16 = 1024;
+/// The lowest port allowed in PORT and EPRT. Lower ports belong to well-known services.
+const MIN_ACTIVE_PORT: u16 = 1024;
 
-impl State {
-    pub(in crate::ftp) fn pasv(&mut self) -> Step {
-        if Family::of(self.policy.peer) == Family::V6 {
-            return Step::Reply(Reply::new(425, "PASV has no room for an IPv6 address; use EPSV."));
+impl SessionState {
+    pub(in crate::ftp) fn pasv(&mut self) -> Action {
+        if AddressFamily::from_ip(self.policy.peer) == AddressFamily::V6 {
+            return Action::Reply(Reply::new(425, "PASV does not support IPv6; use EPSV."));
         }
-        self.door = DataChannelMode::None;
-        Step::OpenPassive(PassiveForm::Plain)
+        self.data_mode = DataChannelMode::None;
+        Action::OpenPassive(PassiveReplyFormat::Plain)
     }
 
-    pub(in crate::ftp) fn epsv(&mut self, wanted: Epsv) -> Step {
-        let own = Family::of(self.policy.peer);
-        match wanted {
-            Epsv::All => {
-                self.only_epsv = true;
-                Step::Reply(Reply::new(200, "Nothing but EPSV is taken from now on."))
+    pub(in crate::ftp) fn epsv(&mut self, argument: EpsvArgument) -> Action {
+        let control_family = AddressFamily::from_ip(self.policy.peer);
+        match argument {
+            EpsvArgument::All => {
+                self.epsv_only = true;
+                Action::Reply(Reply::new(200, "EPSV ALL accepted."))
             }
-            Epsv::OtherFamily => Step::Reply(self.other_family()),
-            Epsv::Family(family) if family != own => Step::Reply(self.other_family()),
-            Epsv::Any | Epsv::Family(_) => {
-                self.door = DataChannelMode::None;
-                Step::OpenPassive(PassiveForm::Extended)
+            EpsvArgument::UnsupportedFamily => Action::Reply(self.unsupported_family_reply()),
+            EpsvArgument::Family(family) if family != control_family => Action::Reply(self.unsupported_family_reply()),
+            EpsvArgument::Any | EpsvArgument::Family(_) => {
+                self.data_mode = DataChannelMode::None;
+                Action::OpenPassive(PassiveReplyFormat::Extended)
             }
         }
     }
 
-    /// Only the client's own address, and no port of the system's: the server connects nowhere else (RFC 2577).
+    /// Handles PORT and EPRT. Accepts only the client's own address and an unprivileged port, to prevent bounce attacks
+    /// (RFC 2577).
     pub(in crate::ftp) fn port(&mut self, address: SocketAddr) -> Reply {
-        if !self.policy.active {
-            return Reply::new(502, "Active mode is off here; use PASV or EPSV.");
+        if !self.policy.allow_active {
+            return Reply::new(502, "Active mode is disabled; use PASV or EPSV.");
         }
         if address.ip().to_canonical() != self.policy.peer.to_canonical() {
-            return Reply::new(501, "Data connections go to the address of this connection only.");
+            return Reply::new(501, "Address must match the client address of the control connection.");
         }
-        if address.port() < PORT_MIN {
-            // The reply that RFC 2577 (3) names.
-            return Reply::new(504, format!("Data connections go to ports from {PORT_MIN} on."));
+        if address.port() < MIN_ACTIVE_PORT {
+            // The reply code suggested by RFC 2577, section 3.
+            return Reply::new(504, format!("Port must be {MIN_ACTIVE_PORT} or higher."));
         }
-        self.door = DataChannelMode::Active(address);
-        Reply::new(200, "The address is taken.")
+        self.data_mode = DataChannelMode::Active(address);
+        Reply::new(200, "Command successful.")
     }
 }

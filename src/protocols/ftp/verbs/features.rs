@@ -1,14 +1,14 @@
-//! HELP, FEAT, SYST, NOOP, OPTS, CLNT, LANG, SITE HELP: what is asked about the server.
+//! Informational and negotiation commands: HELP, FEAT, SYST, NOOP, OPTS, CLNT, LANG and SITE HELP.
 
-use argosy_vfs::Hash;
+use argosy_vfs::HashAlgorithm;
 
-use crate::ftp::listing::Facts;
-use crate::ftp::state::{State, Tls};
+use crate::ftp::listing::FactSet;
+use crate::ftp::state::{SessionState, TlsMode};
 use crate::ftp::wire::command::{self, HASHES};
-use crate::ftp::wire::{Command, Reply, Unread};
+use crate::ftp::wire::{Command, ParseError, Reply};
 
-/// What may be asked before the sign-in.
-pub(in crate::ftp) fn before_login(command: &Command) -> bool {
+/// Returns whether `command` is allowed before login.
+pub(in crate::ftp) fn is_allowed_before_login(command: &Command) -> bool {
     matches!(
         command,
         Command::User(_)
@@ -33,7 +33,7 @@ pub(in crate::ftp) fn before_login(command: &Command) -> bool {
     )
 }
 
-const VERBS: [&str; 7] = [
+const HELP_LINES: [&str; 7] = [
     "USER PASS ACCT QUIT REIN AUTH PBSZ PROT CCC",
     "PASV EPSV PORT EPRT TYPE STRU MODE REST ALLO",
     "RETR STOR APPE STOU LIST NLST MLSD MLST ABOR",
@@ -43,78 +43,87 @@ const VERBS: [&str; 7] = [
     "SITE CHMOD, SITE UTIME, SITE HELP",
 ];
 
-/// The answer to what only asks about the server.
-pub(in crate::ftp) fn about(command: &Command) -> Option<Reply> {
+/// Returns the reply to a command that does not depend on session state, or `None` for any other command.
+pub(in crate::ftp) fn stateless_reply(command: &Command) -> Option<Reply> {
     Some(match command {
-        Command::Noop => Reply::new(200, "Here."),
+        Command::Noop => Reply::new(200, "NOOP ok."),
         Command::Help(None) => {
-            let verbs = VERBS.iter().map(|line| line.as_bytes().to_vec());
-            Reply::many(214, "These commands are known:", verbs, "End of the commands.")
+            let verbs = HELP_LINES.iter().map(|line| line.as_bytes().to_vec());
+            Reply::multiline(214, "The following commands are recognized:", verbs, "End of help.")
         }
-        // As RFC 959, 4.1.3 suggests.
-        Command::Help(Some(verb)) if verb.eq_ignore_ascii_case("SITE") => return about(&Command::SiteHelp),
+        // RFC 959, section 4.1.3 suggests that HELP SITE lists the SITE commands.
+        Command::Help(Some(verb)) if verb.eq_ignore_ascii_case("SITE") => return stateless_reply(&Command::SiteHelp),
         Command::Help(Some(verb)) => help(&verb.to_ascii_uppercase()),
         Command::Syst => Reply::new(215, "UNIX Type: L8"),
-        Command::OptsUtf8 => Reply::new(200, "Names are bytes; UTF-8 is what they should be."),
+        Command::OptsUtf8 => Reply::new(200, "Always in UTF8 mode."),
         Command::Clnt => Reply::new(200, "Noted."),
-        Command::Lang(None) => Reply::new(200, "English."),
-        Command::Lang(Some(tag)) if tag.to_ascii_lowercase().starts_with("en") => Reply::new(200, "English."),
-        Command::Lang(Some(_)) => Reply::new(504, "Only English is spoken."),
+        Command::Lang(None) => Reply::new(200, "Language set to English."),
+        Command::Lang(Some(tag)) if tag.to_ascii_lowercase().starts_with("en") => {
+            Reply::new(200, "Language set to English.")
+        }
+        Command::Lang(Some(_)) => Reply::new(504, "Only English is supported."),
         Command::SiteHelp => {
             let verbs = ["CHMOD mode path", "UTIME YYYYMMDDHHMMSS path", "HELP"];
             let verbs = verbs.iter().map(|line| line.as_bytes().to_vec());
-            Reply::many(214, "SITE knows:", verbs, "End of SITE.")
+            Reply::multiline(
+                214,
+                "The following SITE commands are recognized:",
+                verbs,
+                "End of help.",
+            )
         }
         _ => return None,
     })
 }
 
-/// Known is what is read as a command, by an old name (XCWD) too.
-fn help(asked: &str) -> Reply {
-    let verb = asked.split(' ').next().unwrap_or_default();
-    if let Err(Unread::Unknown | Unread::Absent) = command::parse(verb.as_bytes()) {
-        return Reply::new(502, "This command is not known.");
+/// Returns the reply to `HELP <verb>`. Every verb that the parser accepts is recognized, including legacy aliases such
+/// as XCWD.
+fn help(topic: &str) -> Reply {
+    let verb = topic.split(' ').next().unwrap_or_default();
+    if let Err(ParseError::UnknownCommand | ParseError::NotImplemented) = command::parse(verb.as_bytes()) {
+        return Reply::new(502, "Unknown command.");
     }
     Reply::new(
         214,
-        format!("{verb} is known; the RFCs 959, 2228, 2389, 2428, 3659 and 4217 say what it does."),
+        format!("{verb} is supported; see RFC 959, 2228, 2389, 2428, 3659 and 4217."),
     )
 }
 
-/// The name of a hash function in the HASH draft.
-pub(in crate::ftp) fn hash_name(hash: Hash) -> &'static str {
-    let known = HASHES.iter().find(|(_, known)| *known == hash);
-    known.map_or("SHA-256", |(name, _)| name)
+/// Returns the name of `hash` as defined by the FTP HASH Internet-Draft.
+pub(in crate::ftp) fn hash_name(hash: HashAlgorithm) -> &'static str {
+    let algorithm = HASHES.iter().find(|(_, algorithm)| *algorithm == hash);
+    algorithm.map_or("SHA-256", |(name, _)| name)
 }
 
-impl State {
+impl SessionState {
     pub(in crate::ftp) fn feat(&self) -> Reply {
         let mut features = Vec::new();
-        if self.policy.tls != Tls::Absent {
+        if self.policy.tls != TlsMode::Disabled {
             features.extend(["AUTH TLS", "PBSZ", "PROT"].map(str::to_owned));
         }
         features.push("CLNT".to_owned());
-        if self.policy.active {
+        if self.policy.allow_active {
             features.push("EPRT".to_owned());
         }
         features.push("EPSV".to_owned());
-        let marked = |(name, hash): &(&str, Hash)| format!("{name}{}", if *hash == self.hash { "*" } else { "" });
-        let hashes: Vec<String> = HASHES.iter().map(marked).collect();
+        let format_hash =
+            |(name, hash): &(&str, HashAlgorithm)| format!("{name}{}", if *hash == self.hash { "*" } else { "" });
+        let hashes: Vec<String> = HASHES.iter().map(format_hash).collect();
         features.push(format!("HASH {}", hashes.join(";")));
         features.extend(["LANG EN*", "MDTM", "MFMT"].map(str::to_owned));
-        features.push(format!("MLST {}", self.facts.marked()));
+        features.push(format!("MLST {}", self.facts.format_for_feat()));
         let rest = ["REST STREAM", "SITE CHMOD;UTIME", "SIZE", "TVFS", "UTF8"];
         features.extend(rest.map(str::to_owned));
         features.extend(["XMD5", "XSHA1", "XSHA256", "XSHA512"].map(str::to_owned));
-        Reply::many(211, "Features:", features.into_iter().map(String::into_bytes), "End")
+        Reply::multiline(211, "Features:", features.into_iter().map(String::into_bytes), "End")
     }
 
     pub(in crate::ftp) fn opts_mlst(&mut self, facts: &[String]) -> Reply {
-        self.facts = Facts::of(facts);
-        Reply::new(200, format!("MLST OPTS {}", self.facts.shown()))
+        self.facts = FactSet::from_names(facts);
+        Reply::new(200, format!("MLST OPTS {}", self.facts.format_enabled()))
     }
 
-    pub(in crate::ftp) fn opts_hash(&mut self, hash: Option<Hash>) -> Reply {
+    pub(in crate::ftp) fn opts_hash(&mut self, hash: Option<HashAlgorithm>) -> Reply {
         if let Some(hash) = hash {
             self.hash = hash;
         }

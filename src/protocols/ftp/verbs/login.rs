@@ -1,45 +1,49 @@
-//! USER, PASS, REIN.
+//! USER, PASS and REIN.
 
 use zeroize::Zeroizing;
 
-use crate::ftp::state::{Login, State, Step};
+use crate::ftp::state::{Action, LoginState, SessionState};
 use crate::ftp::wire::Reply;
 
-impl State {
-    /// Another name than before forgets everything; who is signed in stays who it is (RFC 959 lets a server decide).
-    pub(in crate::ftp) fn user(&mut self, name: String) -> Step {
-        if self.login == Login::SignedIn {
-            return Step::Reply(Reply::new(503, "A session runs already; end it by REIN or QUIT."));
+impl SessionState {
+    /// Handles USER. A new name restarts the login sequence. Changing the user after login is rejected, which RFC 959
+    /// permits.
+    pub(in crate::ftp) fn user(&mut self, name: String) -> Action {
+        if self.login == LoginState::LoggedIn {
+            return Action::Reply(Reply::new(503, "Already logged in; use REIN or QUIT first."));
         }
         if self.policy.require_tls_control && !self.secure {
-            return Step::Reply(Reply::new(534, "TLS is required here: AUTH TLS comes first."));
+            return Action::Reply(Reply::new(534, "TLS is required; use AUTH TLS first."));
         }
-        self.login = Login::Named(name.clone());
-        if self.certified {
-            return Step::Certify(name);
+        self.login = LoginState::AwaitingPassword(name.clone());
+        if self.has_client_certificate {
+            return Action::CertificateLogin(name);
         }
-        Step::Reply(Reply::new(331, "The password, please."))
+        Action::Reply(Reply::new(331, "Please specify the password."))
     }
 
-    pub(in crate::ftp) fn pass(&mut self, password: Zeroizing<String>) -> Step {
-        match std::mem::replace(&mut self.login, Login::Nobody) {
-            Login::Named(name) => Step::Prove(name, password),
-            Login::SignedIn => {
-                self.login = Login::SignedIn;
-                Step::Reply(Reply::new(503, "A session runs already."))
+    pub(in crate::ftp) fn pass(&mut self, password: Zeroizing<String>) -> Action {
+        match std::mem::replace(&mut self.login, LoginState::AwaitingUser) {
+            LoginState::AwaitingPassword(name) => Action::PasswordLogin(name, password),
+            LoginState::LoggedIn => {
+                self.login = LoginState::LoggedIn;
+                Action::Reply(Reply::new(503, "Already logged in."))
             }
-            Login::Nobody => Step::Reply(Reply::new(503, "USER comes first.")),
+            LoginState::AwaitingUser => Action::Reply(Reply::new(503, "Log in with USER first.")),
         }
     }
 
-    /// TLS stays, against RFC 4217, 13: the manual says why. Everything else is as after the greeting.
-    pub(in crate::ftp) fn rein(&mut self) -> Step {
-        let was = Self::new(self.policy.clone());
-        let before = std::mem::replace(self, was);
-        self.secure = before.secure;
-        self.certified = before.certified;
-        self.private = before.private;
-        self.sized = before.sized;
-        Step::Restart(Reply::new(220, "Ready for a new user."))
+    /// Handles REIN, which resets the session to its state after the greeting.
+    ///
+    /// Contrary to RFC 4217, section 13, TLS stays active. Otherwise the next user's credentials would be sent in
+    /// plaintext, and an on-path attacker could downgrade the connection unnoticed.
+    pub(in crate::ftp) fn rein(&mut self) -> Action {
+        let initial = Self::new(self.policy.clone());
+        let previous = std::mem::replace(self, initial);
+        self.secure = previous.secure;
+        self.has_client_certificate = previous.has_client_certificate;
+        self.private = previous.private;
+        self.pbsz_received = previous.pbsz_received;
+        Action::Reinitialize(Reply::new(220, "Service ready for new user."))
     }
 }

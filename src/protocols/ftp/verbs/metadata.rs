@@ -1,20 +1,20 @@
-//! SIZE, MDTM, MLST, HASH, XSHA256 and the like, STAT with a path: what is asked about files.
+//! File metadata queries: SIZE, MDTM, MLST, HASH, XSHA256 and related commands, and STAT with a path.
 
 use argosy_model::path::VirtualPath;
-use argosy_vfs::{FileType, Hash, Hashing, VfsError};
+use argosy_vfs::{FileType, HashAlgorithm, HashRequest, VfsError};
 
 use super::features::hash_name;
-use super::{Answer, Context, paths};
-use crate::ftp::limits::STATUS_BYTES_MAX;
-use crate::ftp::listing::{self, Form, Lines};
-use crate::ftp::state::Task;
+use super::{CommandContext, TaskResult, paths};
+use crate::ftp::limits::MAX_STAT_LISTING_BYTES;
+use crate::ftp::listing::{self, ListFormat, ListingReader};
+use crate::ftp::state::VfsTask;
 use crate::ftp::wire::{Reply, time};
 
-/// Answers one of these verbs.
-pub(super) async fn perform(context: &Context, task: Task) -> Answer {
+/// Runs a metadata query.
+pub(super) async fn run_task(context: &CommandContext, task: VfsTask) -> TaskResult {
     let (vfs, session) = (&context.vfs, &context.session);
     match task {
-        Task::Size(path) => {
+        VfsTask::Size(path) => {
             let attributes = vfs.attributes(session, &path, true).await?;
             match attributes.file_type {
                 FileType::File => Ok(Reply::new(213, attributes.size.to_string()).into()),
@@ -22,73 +22,75 @@ pub(super) async fn perform(context: &Context, task: Task) -> Answer {
                 FileType::Link | FileType::Other => Err(VfsError::NotFound),
             }
         }
-        Task::Modified(path, set) => match (vfs.attributes(session, &path, true).await, set) {
-            // As older clients set a time, which do not know MFMT.
-            (Err(VfsError::NotFound), Some((at, path))) => paths::perform(context, Task::SetModified(path, at)).await,
-            (found, _) => Ok(Reply::new(213, time::show(found?.modified)).into()),
+        VfsTask::Modified(path, set_time) => match (vfs.attributes(session, &path, true).await, set_time) {
+            // Older clients without MFMT set the time with `MDTM <time> <path>`.
+            (Err(VfsError::NotFound), Some((time, path))) => {
+                paths::run_task(context, VfsTask::SetModified(path, time)).await
+            }
+            (attributes, _) => Ok(Reply::new(213, time::format(attributes?.modified)).into()),
         },
-        Task::Facts(path, facts) => {
+        VfsTask::Mlst(path, facts) => {
             let attributes = vfs.attributes(session, &path, true).await?;
             let perm = match facts.has_perm() {
-                true => listing::perm(&vfs.permissions(session)?, &attributes, &path),
+                true => listing::perm_fact(&vfs.permissions(session)?, &attributes, &path),
                 false => None,
             };
-            let line = listing::facts_line(&attributes, facts, perm.as_deref(), path.as_bytes());
-            Ok(Reply::many(250, "Facts:", [line], "End").into())
+            let line = listing::format_facts(&attributes, facts, perm.as_deref(), path.as_bytes());
+            Ok(Reply::multiline(250, "File details:", [line], "End").into())
         }
-        Task::Hash(path, hash) => {
+        VfsTask::Hash(path, hash) => {
             let size = vfs.attributes(session, &path, true).await?.size;
-            let found = hashed(context, &path, hash, None).await?;
-            let last = size.saturating_sub(1);
-            let head = format!("{} 0-{last} {found} ", hash_name(hash)).into_bytes();
+            let digest = hex_digest(context, &path, hash, None).await?;
+            let last_byte = size.saturating_sub(1);
+            let head = format!("{} 0-{last_byte} {digest} ", hash_name(hash)).into_bytes();
             Ok(Reply::new(213, [&head[..], path.as_bytes()].concat()).into())
         }
-        Task::Xhash(path, hash, range) => {
-            let found = hashed(context, &path, hash, range).await?;
-            Ok(Reply::new(250, found.to_ascii_uppercase()).into())
+        VfsTask::Xhash(path, hash, range) => {
+            let digest = hex_digest(context, &path, hash, range).await?;
+            Ok(Reply::new(250, digest.to_ascii_uppercase()).into())
         }
-        Task::List(path) => list(context, &path).await,
-        _ => Ok(Reply::new(500, "This command asks nothing.").into()),
+        VfsTask::List(path) => stat_listing(context, &path).await,
+        _ => Ok(Reply::new(500, "Not a metadata command.").into()),
     }
 }
 
-async fn hashed(
-    context: &Context,
+async fn hex_digest(
+    context: &CommandContext,
     path: &VirtualPath,
-    hash: Hash,
+    hash: HashAlgorithm,
     range: Option<(u64, Option<u64>)>,
 ) -> Result<String, VfsError> {
     let (start, end) = range.unwrap_or((0, None));
-    let hashing = Hashing {
+    let hashing = HashRequest {
         hash,
         start,
         length: end.map(|end| end.saturating_sub(start)),
-        piece: None,
-        answer_bytes_max: 128,
+        block_size: None,
+        max_output_bytes: 128,
     };
-    let found = context.vfs.hashes(&context.session, path, hashing).await?;
-    Ok(hex::encode(found))
+    let digest = context.vfs.hashes(&context.session, path, hashing).await?;
+    Ok(hex::encode(digest))
 }
 
-/// A listing in the answer itself, cut at [`STATUS_BYTES_MAX`].
-async fn list(context: &Context, path: &VirtualPath) -> Answer {
-    let mut lines = Lines::open(context, path, &Form::Long).await?;
-    let mut shown = Vec::new();
+/// Returns a listing inside the STAT reply, truncated at [`MAX_STAT_LISTING_BYTES`].
+async fn stat_listing(context: &CommandContext, path: &VirtualPath) -> TaskResult {
+    let mut lines = ListingReader::open(context, path, &ListFormat::Long).await?;
+    let mut reply_lines = Vec::new();
     let mut bytes = 0;
-    let mut last = "End of the listing.";
+    let mut footer = "End of listing.";
     'all: loop {
-        let batch = lines.next().await?;
+        let batch = lines.next_batch().await?;
         if batch.is_empty() {
             break;
         }
         for line in batch.split(|byte| *byte == b'\n').filter(|line| !line.is_empty()) {
             bytes += line.len();
-            if bytes > STATUS_BYTES_MAX {
-                last = "There is more; use LIST.";
+            if bytes > MAX_STAT_LISTING_BYTES {
+                footer = "Listing truncated; use LIST.";
                 break 'all;
             }
-            shown.push(line.strip_suffix(b"\r").unwrap_or(line).to_vec());
+            reply_lines.push(line.strip_suffix(b"\r").unwrap_or(line).to_vec());
         }
     }
-    Ok(Reply::many(213, "Listing:", shown, last).into())
+    Ok(Reply::multiline(213, "Listing:", reply_lines, footer).into())
 }

@@ -1,4 +1,4 @@
-//! The verbs: what each decides, and what it asks of the Vfs. A file per small family.
+//! FTP command handlers, one module per group of related commands.
 
 mod data_setup;
 pub(super) mod features;
@@ -15,41 +15,44 @@ use argosy_model::clock::Clock;
 use argosy_session::Session;
 use argosy_vfs::{Vfs, VfsError};
 
-use super::state::{Change, Task};
+use super::state::{StateChange, VfsTask};
 use super::wire::Reply;
 
-pub(super) use features::{about, before_login};
-pub(super) use parameters::{mode, structure};
+pub(super) use features::{is_allowed_before_login, stateless_reply};
+pub(super) use parameters::{mode_reply, stru_reply};
 
-/// Who asks whom.
+/// The VFS, session and clock that a command operates with.
 #[derive(Clone)]
-pub(super) struct Context {
+pub(super) struct CommandContext {
     pub(super) vfs: Vfs,
     pub(super) session: Arc<Session>,
     pub(super) clock: Clock,
 }
 
-/// What came of a task.
-pub(super) struct Done {
+/// The reply and optional state change produced by a task.
+pub(super) struct TaskOutput {
     pub(super) reply: Reply,
-    pub(super) change: Option<Change>,
+    pub(super) change: Option<StateChange>,
 }
 
-impl From<Reply> for Done {
+impl From<Reply> for TaskOutput {
     fn from(reply: Reply) -> Self {
         Self { reply, change: None }
     }
 }
 
-type Answer = Result<Done, VfsError>;
+type TaskResult = Result<TaskOutput, VfsError>;
 
-/// Does a task.
-pub(super) async fn perform(context: Context, task: Task) -> Done {
-    let answer = match task {
-        Task::Facts(..) | Task::Hash(..) | Task::Xhash(..) | Task::Size(_) | Task::Modified(..) | Task::List(_) => {
-            metadata::perform(&context, task).await
-        }
-        other => paths::perform(&context, other).await,
+/// Runs a VFS task, converting any error to a reply.
+pub(super) async fn run_task(context: CommandContext, task: VfsTask) -> TaskOutput {
+    let result = match task {
+        VfsTask::Mlst(..)
+        | VfsTask::Hash(..)
+        | VfsTask::Xhash(..)
+        | VfsTask::Size(_)
+        | VfsTask::Modified(..)
+        | VfsTask::List(_) => metadata::run_task(&context, task).await,
+        other => paths::run_task(&context, other).await,
     };
-    answer.unwrap_or_else(|error| super::status::refusal(&error, &context.session).into())
+    result.unwrap_or_else(|error| super::status::log_and_reply(&error, &context.session).into())
 }

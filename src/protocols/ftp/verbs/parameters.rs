@@ -1,65 +1,66 @@
-//! TYPE, STRU, MODE, REST, ALLO, ABOR: the parameters of the next transfer.
+//! Transfer parameter commands (TYPE, STRU, MODE, REST and ALLO) and ABOR.
 
-use crate::ftp::state::{DataChannelMode, State};
+use crate::ftp::state::{DataChannelMode, SessionState};
 use crate::ftp::wire::Reply;
 use crate::ftp::wire::command::Representation;
 
-/// STRU: files only.
-pub(in crate::ftp) fn structure(known: bool) -> Reply {
-    match known {
-        true => Reply::new(200, "Files have no structure."),
-        false => Reply::new(504, "Only STRU F is known."),
+/// Returns the reply to STRU. Only file structure is supported.
+pub(in crate::ftp) fn stru_reply(supported: bool) -> Reply {
+    match supported {
+        true => Reply::new(200, "Structure set to F."),
+        false => Reply::new(504, "Only STRU F is supported."),
     }
 }
 
-/// MODE: a stream only.
-pub(in crate::ftp) fn mode(known: bool) -> Reply {
-    match known {
-        true => Reply::new(200, "Transfers are a stream."),
-        false => Reply::new(504, "Only MODE S is known."),
+/// Returns the reply to MODE. Only stream mode is supported.
+pub(in crate::ftp) fn mode_reply(supported: bool) -> Reply {
+    match supported {
+        true => Reply::new(200, "Mode set to S."),
+        false => Reply::new(504, "Only MODE S is supported."),
     }
 }
 
-impl State {
-    pub(in crate::ftp) fn representation(&mut self, wanted: Representation) -> Reply {
-        match wanted {
+impl SessionState {
+    pub(in crate::ftp) fn set_type(&mut self, representation: Representation) -> Reply {
+        match representation {
             Representation::Ascii => {
                 self.ascii = true;
-                Reply::new(200, "Ends of lines are converted.")
+                Reply::new(200, "Switching to ASCII mode.")
             }
             Representation::Image => {
                 self.ascii = false;
-                Reply::new(200, "Bytes are sent as they are.")
+                Reply::new(200, "Switching to binary mode.")
             }
-            Representation::Other => Reply::new(504, "Only TYPE A, TYPE I and TYPE L 8 are known."),
+            Representation::Other => Reply::new(504, "Only TYPE A, TYPE I and TYPE L 8 are supported."),
         }
     }
 
     pub(in crate::ftp) fn rest(&mut self, offset: u64) -> Reply {
         if offset > i64::MAX as u64 {
-            return Reply::new(501, "No file is that long.");
+            return Reply::new(501, "Restart offset is too large.");
         }
         self.offset = offset;
-        Reply::new(350, format!("The next transfer begins at byte {offset}."))
+        Reply::new(350, format!("Restart position accepted ({offset})."))
     }
 
     pub(in crate::ftp) fn allo(&mut self, size: u64) -> Reply {
-        // Who only tells the size of records puts a dummy first (RFC 959, 4.1.3): it says nothing of the file.
-        self.announced = Some(size).filter(|size| *size > 0);
-        match self.announced {
-            Some(size) => Reply::new(200, format!("{size} bytes are awaited.")),
-            None => Reply::new(200, "No room has to be asked for."),
+        // A client that gives only a record size sends a dummy first argument (RFC 959, section 4.1.3), so 0 is not a
+        // file size.
+        self.announced_size = Some(size).filter(|size| *size > 0);
+        match self.announced_size {
+            Some(size) => Reply::new(200, format!("Expecting {size} bytes.")),
+            None => Reply::new(200, "No storage allocation necessary."),
         }
     }
 
-    /// Without a transfer that runs.
+    /// Handles ABOR when no transfer is running.
     pub(in crate::ftp) fn abor(&mut self) -> Reply {
         self.offset = 0;
-        self.announced = None;
-        // TLS may have begun on a data connection already: that is for nothing that still comes.
-        if self.private && self.door == DataChannelMode::Passive {
-            self.door = DataChannelMode::None;
+        self.announced_size = None;
+        // A TLS handshake may already have started on a data connection. A later transfer must not use that connection.
+        if self.private && self.data_mode == DataChannelMode::Passive {
+            self.data_mode = DataChannelMode::None;
         }
-        Reply::new(226, "Nothing runs.")
+        Reply::new(226, "No transfer in progress.")
     }
 }

@@ -1,135 +1,140 @@
-//! CWD, CDUP, PWD, MKD, RMD, DELE, RNFR, RNTO, MFMT, SITE CHMOD, SITE UTIME: what is done to names.
+//! Commands that navigate or modify the file tree: CWD, CDUP, PWD, MKD, RMD, DELE, RNFR, RNTO, MFMT, SITE CHMOD and
+//! SITE UTIME.
 
 use argosy_model::clock::UnixMillis;
 use argosy_model::path::VirtualPath;
 use argosy_vfs::{AttributeChange, FileType, VfsError};
 
-use super::{Answer, Context, Done};
-use crate::ftp::state::{Change, State, Step, Task};
-use crate::ftp::wire::command::dated;
-use crate::ftp::wire::reply::quoted;
+use super::{CommandContext, TaskOutput, TaskResult};
+use crate::ftp::state::{Action, SessionState, StateChange, VfsTask};
+use crate::ftp::wire::command::parse_time_and_path;
+use crate::ftp::wire::reply::quote_path;
 use crate::ftp::wire::{Command, Reply, time};
 
-impl State {
+impl SessionState {
     pub(in crate::ftp) fn pwd(&self) -> Reply {
-        Reply::new(257, [&quoted(self.folder.as_bytes())[..], b" is the folder."].concat())
+        Reply::new(
+            257,
+            [&quote_path(self.folder.as_bytes())[..], b" is the current directory."].concat(),
+        )
     }
 
-    pub(in crate::ftp) fn rnto(&mut self, path: &[u8]) -> Step {
+    pub(in crate::ftp) fn rnto(&mut self, path: &[u8]) -> Action {
         let Some(from) = self.rename_from.take() else {
-            return Step::Reply(Reply::new(503, "RNFR comes first."));
+            return Action::Reply(Reply::new(503, "Use RNFR first."));
         };
-        match self.path(path) {
-            Ok(to) => Step::Task(Task::Rename { from, to }),
-            Err(reply) => Step::Reply(reply),
+        match self.resolve_path(path) {
+            Ok(to) => Action::Task(VfsTask::Rename { from, to }),
+            Err(reply) => Action::Reply(reply),
         }
     }
 
-    /// A command that asks the Vfs one thing.
-    pub(in crate::ftp) fn task(&mut self, command: Command) -> Step {
+    /// Resolves the command's path argument and returns the VFS task for it.
+    pub(in crate::ftp) fn build_task(&mut self, command: Command) -> Action {
         let facts = self.facts;
         let hash = self.hash;
-        let (sent, make): (Vec<u8>, Box<dyn FnOnce(VirtualPath) -> Task>) = match command {
-            Command::Cwd(path) => (path, Box::new(Task::ChangeFolder)),
-            Command::Cdup => (b"..".to_vec(), Box::new(Task::ChangeFolder)),
-            Command::Mkd(path) => (path, Box::new(Task::MakeFolder)),
-            Command::Rmd(path) => (path, Box::new(Task::RemoveFolder)),
-            Command::Dele(path) => (path, Box::new(Task::Delete)),
-            Command::Rnfr(path) => (path, Box::new(Task::RenameFrom)),
+        let (argument, to_task): (Vec<u8>, Box<dyn FnOnce(VirtualPath) -> VfsTask>) = match command {
+            Command::Cwd(path) => (path, Box::new(VfsTask::ChangeFolder)),
+            Command::Cdup => (b"..".to_vec(), Box::new(VfsTask::ChangeFolder)),
+            Command::Mkd(path) => (path, Box::new(VfsTask::CreateFolder)),
+            Command::Rmd(path) => (path, Box::new(VfsTask::RemoveFolder)),
+            Command::Dele(path) => (path, Box::new(VfsTask::Delete)),
+            Command::Rnfr(path) => (path, Box::new(VfsTask::RenameFrom)),
             Command::Size(_) if self.ascii => {
-                let text = "The size in TYPE A is not known before the transfer; ask in TYPE I.";
-                return Step::Reply(Reply::new(550, text));
+                let text = "SIZE is not available in ASCII mode; use TYPE I.";
+                return Action::Reply(Reply::new(550, text));
             }
-            Command::Size(path) => (path, Box::new(Task::Size)),
-            Command::Mdtm(sent) => {
-                let set = dated(&sent).and_then(|(at, path)| Some((at, self.path(path).ok()?)));
-                (sent, Box::new(move |path| Task::Modified(path, set)))
+            Command::Size(path) => (path, Box::new(VfsTask::Size)),
+            Command::Mdtm(argument) => {
+                let set_time =
+                    parse_time_and_path(&argument).and_then(|(time, path)| Some((time, self.resolve_path(path).ok()?)));
+                (argument, Box::new(move |path| VfsTask::Modified(path, set_time)))
             }
-            Command::Mfmt(at, path) => (path, Box::new(move |path| Task::SetModified(path, at))),
+            Command::Mfmt(time, path) => (path, Box::new(move |path| VfsTask::SetModified(path, time))),
             Command::SiteUtime(accessed, modified, path) => {
-                (path, Box::new(move |path| Task::SetTimes(path, accessed, modified)))
+                (path, Box::new(move |path| VfsTask::SetTimes(path, accessed, modified)))
             }
-            Command::SiteChmod(mode, path) => (path, Box::new(move |path| Task::SetMode(path, mode))),
-            Command::Mlst(path) => (path, Box::new(move |path| Task::Facts(path, facts))),
-            Command::Hash(path) => (path, Box::new(move |path| Task::Hash(path, hash))),
-            Command::Xhash(hash, path, range) => (path, Box::new(move |path| Task::Xhash(path, hash, range))),
-            Command::Stat(Some(path)) => (path, Box::new(Task::List)),
-            _ => return Step::Reply(Reply::new(500, "This command is not known here.")),
+            Command::SiteChmod(mode, path) => (path, Box::new(move |path| VfsTask::SetMode(path, mode))),
+            Command::Mlst(path) => (path, Box::new(move |path| VfsTask::Mlst(path, facts))),
+            Command::Hash(path) => (path, Box::new(move |path| VfsTask::Hash(path, hash))),
+            Command::Xhash(hash, path, range) => (path, Box::new(move |path| VfsTask::Xhash(path, hash, range))),
+            Command::Stat(Some(path)) => (path, Box::new(VfsTask::List)),
+            _ => return Action::Reply(Reply::new(500, "Unknown command.")),
         };
-        match self.path(&sent) {
-            Ok(path) => Step::Task(make(path)),
-            Err(reply) => Step::Reply(reply),
+        match self.resolve_path(&argument) {
+            Ok(path) => Action::Task(to_task(path)),
+            Err(reply) => Action::Reply(reply),
         }
     }
 }
 
-fn said(code: u16, text: &str) -> Answer {
+fn ok_reply(code: u16, text: &str) -> TaskResult {
     Ok(Reply::new(code, text).into())
 }
 
-/// Does what one of these verbs asks for.
-pub(super) async fn perform(context: &Context, task: Task) -> Answer {
+/// Runs a task that navigates or modifies the file tree.
+pub(super) async fn run_task(context: &CommandContext, task: VfsTask) -> TaskResult {
     let (vfs, session) = (&context.vfs, &context.session);
     match task {
-        Task::ChangeFolder(path) => {
+        VfsTask::ChangeFolder(path) => {
             if vfs.attributes(session, &path, true).await?.file_type != FileType::Folder {
                 return Err(VfsError::NotFolder);
             }
-            let text = [&quoted(path.as_bytes())[..], b" is the folder."].concat();
-            Ok(Done {
+            let text = [&quote_path(path.as_bytes())[..], b" is the current directory."].concat();
+            Ok(TaskOutput {
                 reply: Reply::new(250, text),
-                change: Some(Change::Folder(path)),
+                change: Some(StateChange::Folder(path)),
             })
         }
-        Task::MakeFolder(path) => {
-            vfs.make_folder(session, &path, None).await?;
-            let text = [&quoted(path.as_bytes())[..], b" was made."].concat();
+        VfsTask::CreateFolder(path) => {
+            vfs.create_folder(session, &path, None).await?;
+            let text = [&quote_path(path.as_bytes())[..], b" created."].concat();
             Ok(Reply::new(257, text).into())
         }
-        Task::RemoveFolder(path) => {
+        VfsTask::RemoveFolder(path) => {
             vfs.remove_folder(session, &path).await?;
-            said(250, "The folder is gone.")
+            ok_reply(250, "Directory removed.")
         }
-        Task::Delete(path) => {
+        VfsTask::Delete(path) => {
             vfs.remove(session, &path).await?;
-            said(250, "The file is gone.")
+            ok_reply(250, "File deleted.")
         }
-        Task::RenameFrom(path) => {
+        VfsTask::RenameFrom(path) => {
             vfs.attributes(session, &path, false).await?;
-            Ok(Done {
-                reply: Reply::new(350, "RNTO comes next."),
-                change: Some(Change::RenameFrom(path)),
+            Ok(TaskOutput {
+                reply: Reply::new(350, "Ready for RNTO."),
+                change: Some(StateChange::RenameFrom(path)),
             })
         }
-        Task::Rename { from, to } => {
-            // As servers do since ever: what has the name goes. The right to overwrite is asked for.
+        VfsTask::Rename { from, to } => {
+            // As is customary for FTP servers, replace an existing target. The VFS checks the overwrite permission.
             vfs.rename(session, &from, &to, true).await?;
-            said(250, "It was renamed.")
+            ok_reply(250, "Rename successful.")
         }
-        Task::SetMode(path, mode) => {
+        VfsTask::SetMode(path, mode) => {
             let change = AttributeChange {
                 mode: Some(mode),
                 ..AttributeChange::default()
             };
             vfs.set_attributes(session, &path, &change).await?;
-            said(200, "The mode is set.")
+            ok_reply(200, "File mode changed.")
         }
-        Task::SetModified(path, at) => {
+        VfsTask::SetModified(path, time) => {
             let accessed = vfs.attributes(session, &path, true).await?.accessed;
-            set_times(context, &path, accessed, at).await?;
-            let text = format!("Modify={}; ", time::show(at)).into_bytes();
+            set_times(context, &path, accessed, time).await?;
+            let text = format!("Modify={}; ", time::format(time)).into_bytes();
             Ok(Reply::new(213, [&text[..], path.as_bytes()].concat()).into())
         }
-        Task::SetTimes(path, accessed, modified) => {
+        VfsTask::SetTimes(path, accessed, modified) => {
             set_times(context, &path, accessed, modified).await?;
-            said(200, "The times are set.")
+            ok_reply(200, "File times changed.")
         }
-        _ => said(500, "This command changes nothing."),
+        _ => ok_reply(500, "Not a file management command."),
     }
 }
 
 async fn set_times(
-    context: &Context,
+    context: &CommandContext,
     path: &VirtualPath,
     accessed: UnixMillis,
     modified: UnixMillis,

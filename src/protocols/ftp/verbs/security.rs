@@ -1,73 +1,72 @@
-//! AUTH, PBSZ, PROT, CCC (RFC 2228, RFC 4217).
+//! Security commands: AUTH, PBSZ, PROT and CCC (RFC 2228, RFC 4217).
 
-use crate::ftp::state::{DataChannelMode, Login, State, Step, Tls};
+use crate::ftp::state::{Action, DataChannelMode, LoginState, SessionState, TlsMode};
 use crate::ftp::wire::Reply;
-use crate::ftp::wire::command::{Level, Mechanism};
+use crate::ftp::wire::command::{AuthMechanism, ProtectionLevel};
 
-impl State {
-    pub(in crate::ftp) fn auth(&mut self, mechanism: Mechanism) -> Step {
-        let refused = |code, text| Step::Reply(Reply::new(code, text));
-        if mechanism == Mechanism::Other {
-            return refused(504, "Only AUTH TLS is known.");
+impl SessionState {
+    pub(in crate::ftp) fn auth(&mut self, mechanism: AuthMechanism) -> Action {
+        let reject = |code, text| Action::Reply(Reply::new(code, text));
+        if mechanism == AuthMechanism::Other {
+            return reject(504, "Only AUTH TLS is supported.");
         }
-        if self.policy.tls == Tls::Absent {
-            return refused(502, "This service has no TLS.");
+        if self.policy.tls == TlsMode::Disabled {
+            return reject(502, "TLS is not enabled on this service.");
         }
         if self.secure {
-            return refused(503, "TLS goes round this connection already.");
+            return reject(503, "TLS is already active.");
         }
-        if self.login == Login::SignedIn {
-            return refused(503, "AUTH comes before the sign-in.");
+        if self.login == LoginState::LoggedIn {
+            return reject(503, "AUTH is not allowed after login.");
         }
-        Step::Secure(mechanism == Mechanism::TlsP)
+        Action::StartTls(mechanism == AuthMechanism::TlsP)
     }
 
     pub(in crate::ftp) fn pbsz(&mut self, size: u32) -> Reply {
         if !self.secure {
-            return Reply::new(503, "AUTH TLS comes first.");
+            return Reply::new(503, "Use AUTH TLS first.");
         }
-        self.sized = true;
+        self.pbsz_received = true;
         match size {
             0 => Reply::new(200, "PBSZ=0"),
-            _ => Reply::new(200, "PBSZ=0, as TLS is a stream."),
+            _ => Reply::new(200, "PBSZ=0 (TLS needs no protection buffer)."),
         }
     }
 
-    pub(in crate::ftp) fn prot(&mut self, level: Level) -> Reply {
+    pub(in crate::ftp) fn prot(&mut self, level: ProtectionLevel) -> Reply {
         if !self.secure {
-            return Reply::new(503, "AUTH TLS comes first.");
+            return Reply::new(503, "Use AUTH TLS first.");
         }
-        if !self.sized && self.policy.tls == Tls::Explicit {
-            return Reply::new(503, "PBSZ comes first.");
+        if !self.pbsz_received && self.policy.tls == TlsMode::Explicit {
+            return Reply::new(503, "Use PBSZ first.");
         }
         match level {
-            Level::Private => {
+            ProtectionLevel::Private => {
                 self.private = true;
-                Reply::new(200, "Data connections are private.")
+                Reply::new(200, "Protection level set to Private.")
             }
-            Level::Clear if self.policy.require_tls_data => {
-                Reply::new(534, "TLS is required on data connections here.")
-            }
-            Level::Clear => {
-                // A port that was opened for TLS may take anybody, as TLS tells who it is.
-                if self.private && self.door == DataChannelMode::Passive {
-                    self.door = DataChannelMode::None;
+            ProtectionLevel::Clear if self.policy.require_tls_data => Reply::new(534, "Data connections must use TLS."),
+            ProtectionLevel::Clear => {
+                // A port opened for TLS may accept any address and rely on TLS to identify the client, so it must not
+                // be used without TLS.
+                if self.private && self.data_mode == DataChannelMode::Passive {
+                    self.data_mode = DataChannelMode::None;
                 }
                 self.private = false;
-                Reply::new(200, "Data connections are clear.")
+                Reply::new(200, "Protection level set to Clear.")
             }
-            Level::Other => Reply::new(536, "TLS has the levels C and P only."),
-            // RFC 2228, 3.
-            Level::Unknown => Reply::new(504, "There is no such level; TLS has C and P."),
+            ProtectionLevel::Unsupported => Reply::new(536, "Only PROT C and PROT P are supported."),
+            // RFC 2228, section 3.
+            ProtectionLevel::Unknown => Reply::new(504, "Unknown protection level; use C or P."),
         }
     }
 
-    /// Never taken: what follows would be for everybody to read and to change.
+    /// Always rejects CCC, because later commands could be read and modified in transit.
     pub(in crate::ftp) fn ccc(&self) -> Reply {
         if self.secure {
-            Reply::new(534, "The control connection stays private.")
+            Reply::new(534, "Clearing the control connection is not allowed.")
         } else {
-            Reply::new(533, "The control connection is clear already.")
+            Reply::new(533, "Control connection is not protected.")
         }
     }
 }

@@ -1,72 +1,70 @@
-//! RETR, STOR, APPE, STOU, LIST, NLST, MLSD: what is to be transferred, and whether it may be now.
+//! Validates the commands that use a data connection: RETR, STOR, APPE, STOU, LIST, NLST and MLSD.
 
-use crate::ftp::listing::Form;
-use crate::ftp::state::{DataChannelMode, State, Step, Transfer, TransferKind};
+use crate::ftp::listing::ListFormat;
+use crate::ftp::state::{Action, DataChannelMode, SessionState, Transfer, TransferKind};
 use crate::ftp::wire::{Command, Reply};
 
-impl State {
-    /// REST, ALLO and the data connection count for one transfer, whatever comes of it.
-    pub(in crate::ftp) fn transfer(&mut self, command: Command) -> Step {
+impl SessionState {
+    /// Handles a transfer command. REST, ALLO and the data connection apply to one transfer only, whether or not it
+    /// succeeds.
+    pub(in crate::ftp) fn build_transfer(&mut self, command: Command) -> Action {
         let offset = std::mem::take(&mut self.offset);
-        let announced = self.announced.take();
+        let announced_size = self.announced_size.take();
         if self.policy.require_tls_data && !self.private {
-            return Step::Reply(Reply::new(
-                521,
-                "TLS is required on data connections: PROT P comes first.",
-            ));
+            return Action::Reply(Reply::new(521, "Data connections must use TLS; use PROT P first."));
         }
-        if self.door == DataChannelMode::None {
-            return Step::Reply(Reply::new(425, "PASV, EPSV, PORT or EPRT comes first."));
+        if self.data_mode == DataChannelMode::None {
+            return Action::Reply(Reply::new(425, "Use PASV, EPSV, PORT or EPRT first."));
         }
-        let kind = match self.kind(command) {
+        let kind = match self.transfer_kind(command) {
             Ok(kind) => kind,
-            Err(reply) => return Step::Reply(reply),
+            Err(reply) => return Action::Reply(reply),
         };
-        let of_file = !matches!(kind, TransferKind::List { .. });
-        if offset > 0 && self.ascii && of_file {
-            return Step::Reply(Reply::new(550, "A transfer in TYPE A begins at byte 0."));
+        let is_file_transfer = !matches!(kind, TransferKind::List { .. });
+        if offset > 0 && self.ascii && is_file_transfer {
+            return Action::Reply(Reply::new(550, "REST is not supported in ASCII mode."));
         }
-        let from_end = matches!(
+        let ignores_offset = matches!(
             kind,
             TransferKind::Store { append: true, .. } | TransferKind::StoreUnique { .. }
         );
-        Step::Transfer(Transfer {
-            offset: if from_end || !of_file { 0 } else { offset },
+        Action::Transfer(Transfer {
+            offset: if ignores_offset || !is_file_transfer { 0 } else { offset },
             kind,
-            door: std::mem::replace(&mut self.door, DataChannelMode::None),
+            data_mode: std::mem::replace(&mut self.data_mode, DataChannelMode::None),
             private: self.private,
             ascii: self.ascii,
-            announced: announced.filter(|_| !self.ascii),
+            announced_size: announced_size.filter(|_| !self.ascii),
         })
     }
 
-    fn kind(&self, command: Command) -> Result<TransferKind, Reply> {
+    fn transfer_kind(&self, command: Command) -> Result<TransferKind, Reply> {
         let store = |path: &[u8], append| {
             Ok(TransferKind::Store {
-                path: self.path(path)?,
+                path: self.resolve_path(path)?,
                 append,
             })
         };
-        let list = |path: &[u8], form| {
+        let list = |path: &[u8], format| {
             Ok(TransferKind::List {
-                path: self.path(path)?,
-                form,
+                path: self.resolve_path(path)?,
+                format,
             })
         };
         match command {
-            Command::Retr(path) => Ok(TransferKind::Retrieve(self.path(&path)?)),
+            Command::Retr(path) => Ok(TransferKind::Retrieve(self.resolve_path(&path)?)),
             Command::Stor(path) => store(&path, false),
             Command::Appe(path) => store(&path, true),
             Command::Stou(path) if path.is_empty() => Ok(TransferKind::StoreUnique {
-                path: self.path(b"upload")?,
+                path: self.resolve_path(b"upload")?,
             }),
             Command::Stou(path) => Ok(TransferKind::StoreUnique {
-                path: self.path(&path)?,
+                path: self.resolve_path(&path)?,
             }),
-            Command::List(path) => list(&path, Form::Long),
-            Command::Nlst(path) => list(&path, Form::Names(path.clone())),
-            Command::Mlsd(path) => list(&path, Form::Facts(self.facts)),
-            _ => Err(Reply::new(500, "This moves nothing.")),
+            Command::List(path) => list(&path, ListFormat::Long),
+            Command::Nlst(path) => list(&path, ListFormat::Names(path.clone())),
+            Command::Mlsd(path) => list(&path, ListFormat::Facts(self.facts)),
+            _ => Err(Reply::new(500, "Not a transfer command.")),
         }
     }
 }

@@ -1,11 +1,11 @@
-//! Addresses of data connections as PORT, PASV, EPRT and EPSV write them (RFC 959; RFC 2428).
+//! Address formats of PORT, PASV, EPRT and EPSV (RFC 959, RFC 2428).
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV4};
 
-/// `h1,h2,h3,h4,p1,p2` in decimal; each from 0 to 255.
+/// Parses `h1,h2,h3,h4,p1,p2`, six decimal numbers from 0 to 255.
 pub fn parse_port(text: &[u8]) -> Option<SocketAddrV4> {
     let text = std::str::from_utf8(text).ok()?;
-    let numbers = text.trim().split(',').map(number::<u8>);
+    let numbers = text.trim().split(',').map(parse_decimal::<u8>);
     let numbers: [u8; 6] = numbers.collect::<Option<Vec<_>>>()?.try_into().ok()?;
     let [a, b, c, d, high, low] = numbers;
     Some(SocketAddrV4::new(
@@ -14,32 +14,32 @@ pub fn parse_port(text: &[u8]) -> Option<SocketAddrV4> {
     ))
 }
 
-/// As [`parse_port`] reads it.
-pub fn show_port(address: SocketAddrV4) -> String {
+/// Formats an address as `h1,h2,h3,h4,p1,p2`. This is the inverse of [`parse_port`].
+pub fn format_port(address: SocketAddrV4) -> String {
     let [a, b, c, d] = address.ip().octets();
     let [high, low] = address.port().to_be_bytes();
     format!("{a},{b},{c},{d},{high},{low}")
 }
 
-/// An address family as RFC 2428 numbers it.
+/// An address family of RFC 2428.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Family {
-    /// 1.
+pub enum AddressFamily {
+    /// IPv4, protocol number 1.
     V4,
-    /// 2.
+    /// IPv6, protocol number 2.
     V6,
 }
 
-impl Family {
-    /// Of an address; a mapped one is IPv4.
-    pub fn of(address: IpAddr) -> Self {
+impl AddressFamily {
+    /// Returns the family of `address`. An IPv4-mapped address counts as IPv4.
+    pub fn from_ip(address: IpAddr) -> Self {
         match address.to_canonical() {
             IpAddr::V4(_) => Self::V4,
             IpAddr::V6(_) => Self::V6,
         }
     }
 
-    /// By its number; `None`: there is no such one here.
+    /// Parses a protocol number. Returns `None` if it is not supported.
     pub fn parse(text: &str) -> Option<Self> {
         match text {
             "1" => Some(Self::V4),
@@ -48,7 +48,7 @@ impl Family {
         }
     }
 
-    /// Its number.
+    /// Returns the protocol number.
     pub fn number(self) -> u8 {
         match self {
             Self::V4 => 1,
@@ -57,37 +57,37 @@ impl Family {
     }
 }
 
-/// What EPRT names.
+/// A parsed EPRT argument.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Extended {
-    /// This.
+pub enum EprtArgument {
+    /// An IPv4 or IPv6 address.
     Address(SocketAddr),
-    /// An address of a family that is not known.
-    Family,
+    /// An address of an unsupported family.
+    UnsupportedFamily,
 }
 
-/// `|family|address|port|`, with any printable delimiter.
-pub fn parse_extended(text: &[u8]) -> Option<Extended> {
+/// Parses `|family|address|port|`. The delimiter can be any printable ASCII character.
+pub fn parse_eprt(text: &[u8]) -> Option<EprtArgument> {
     let text = std::str::from_utf8(text).ok()?.trim();
     let delimiter = text.chars().next().filter(char::is_ascii_graphic)?;
     let parts: Vec<&str> = text.split(delimiter).collect();
     let ["", family, address, port, ""] = parts[..] else {
         return None;
     };
-    let port = number::<u16>(port)?;
+    let port = parse_decimal::<u16>(port)?;
     if !family.bytes().all(|byte| byte.is_ascii_digit()) || family.is_empty() {
         return None;
     }
-    let address = match Family::parse(family) {
-        None => return Some(Extended::Family),
-        Some(Family::V4) => IpAddr::V4(address.parse::<Ipv4Addr>().ok()?),
-        Some(Family::V6) => IpAddr::V6(address.parse::<Ipv6Addr>().ok()?),
+    let address = match AddressFamily::parse(family) {
+        None => return Some(EprtArgument::UnsupportedFamily),
+        Some(AddressFamily::V4) => IpAddr::V4(address.parse::<Ipv4Addr>().ok()?),
+        Some(AddressFamily::V6) => IpAddr::V6(address.parse::<Ipv6Addr>().ok()?),
     };
-    Some(Extended::Address(SocketAddr::new(address.to_canonical(), port)))
+    Some(EprtArgument::Address(SocketAddr::new(address.to_canonical(), port)))
 }
 
-/// A decimal number without a sign.
-fn number<T: std::str::FromStr>(text: &str) -> Option<T> {
+/// Parses an unsigned decimal number.
+fn parse_decimal<T: std::str::FromStr>(text: &str) -> Option<T> {
     let digits = !text.is_empty() && text.len() <= 20 && text.bytes().all(|byte| byte.is_ascii_digit());
     digits.then(|| text.parse().ok()).flatten()
 }
@@ -97,7 +97,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn port_takes_six_numbers_and_nothing_else() {
+    fn port_requires_exactly_six_bytes() {
         for (text, expected) in [
             ("10,0,0,1,4,1", Some("10.0.0.1:1025")),
             ("255,255,255,255,255,255", Some("255.255.255.255:65535")),
@@ -111,13 +111,13 @@ mod tests {
             ("a,b,c,d,e,f", None),
             ("", None),
         ] {
-            let found = parse_port(text.as_bytes());
-            assert_eq!(found.map(|found| found.to_string()).as_deref(), expected, "{text}");
+            let parsed = parse_port(text.as_bytes());
+            assert_eq!(parsed.map(|parsed| parsed.to_string()).as_deref(), expected, "{text}");
         }
     }
 
     #[test]
-    fn eprt_takes_both_families_and_names_an_unknown_one() {
+    fn eprt_parses_both_families_and_flags_unknown_ones() {
         for (text, expected) in [
             ("|1|10.0.0.1|1025|", Some("10.0.0.1:1025")),
             ("|2|2001:db8::1|5282|", Some("[2001:db8::1]:5282")),
@@ -132,11 +132,11 @@ mod tests {
             ("|1|localhost|1025|", None),
             ("", None),
         ] {
-            let found = parse_extended(text.as_bytes()).map(|found| match found {
-                Extended::Address(address) => address.to_string(),
-                Extended::Family => "family".to_owned(),
+            let parsed = parse_eprt(text.as_bytes()).map(|parsed| match parsed {
+                EprtArgument::Address(address) => address.to_string(),
+                EprtArgument::UnsupportedFamily => "family".to_owned(),
             });
-            assert_eq!(found.as_deref(), expected, "{text}");
+            assert_eq!(parsed.as_deref(), expected, "{text}");
         }
     }
 }

@@ -1,31 +1,31 @@
-//! Lines to commands: the verb, and its argument as a type. What is no command says which reply it gets.
+//! Parses command lines into typed commands.
 
 use std::net::{SocketAddr, SocketAddrV4};
 
 use argosy_model::clock::UnixMillis;
-use argosy_vfs::Hash;
+use argosy_vfs::HashAlgorithm;
 use zeroize::Zeroizing;
 
-use super::address::{self, Extended, Family};
+use super::address::{self, AddressFamily, EprtArgument};
 use super::time;
 
-/// What a client asks for. Paths are as sent: bytes, perhaps relative.
+/// An FTP command. Paths are raw bytes as sent by the client and may be relative.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[expect(missing_docs, reason = "the RFCs' own names")]
+#[expect(missing_docs, reason = "named as in the RFCs")]
 pub enum Command {
     User(String),
     Pass(Zeroizing<String>),
     Acct,
     Quit,
     Rein,
-    Auth(Mechanism),
+    Auth(AuthMechanism),
     Pbsz(u32),
-    Prot(Level),
+    Prot(ProtectionLevel),
     Ccc,
-    /// ADAT, MIC, CONF, ENC.
+    /// ADAT, MIC, CONF or ENC: RFC 2228 commands that do not apply to TLS.
     Protected,
     Pasv,
-    Epsv(Epsv),
+    Epsv(EpsvArgument),
     Port(SocketAddrV4),
     Eprt(SocketAddr),
     Type(Representation),
@@ -45,8 +45,8 @@ pub enum Command {
     Mdtm(Vec<u8>),
     Mfmt(UnixMillis, Vec<u8>),
     Hash(Vec<u8>),
-    /// XSHA256 and the like: its function, the file, the first byte and the byte after the last.
-    Xhash(Hash, Vec<u8>, Option<(u64, Option<u64>)>),
+    /// XSHA256 and related commands: the algorithm, the path and an optional byte range (start, exclusive end).
+    Xhash(HashAlgorithm, Vec<u8>, Option<(u64, Option<u64>)>),
     Cwd(Vec<u8>),
     Cdup,
     Pwd,
@@ -62,137 +62,137 @@ pub enum Command {
     Syst,
     Feat,
     OptsUtf8,
-    /// Facts, as named.
+    /// The fact names as sent by the client.
     OptsMlst(Vec<String>),
-    OptsHash(Option<Hash>),
+    OptsHash(Option<HashAlgorithm>),
     Clnt,
     Lang(Option<String>),
     SiteChmod(u32, Vec<u8>),
-    /// Access time, modification time.
+    /// Access time, modification time and path.
     SiteUtime(UnixMillis, UnixMillis, Vec<u8>),
     SiteHelp,
 }
 
-/// What AUTH names.
+/// The argument of AUTH.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[expect(missing_docs, reason = "the RFCs' own names")]
-pub enum Mechanism {
-    /// TLS, TLS-C, SSL: the data connections stay as PROT says.
+#[expect(missing_docs, reason = "named as in the RFCs")]
+pub enum AuthMechanism {
+    /// TLS, TLS-C or SSL. Data connection protection is set separately with PROT.
     Tls,
-    /// TLS-P.
+    /// TLS-P, which also protects data connections.
     TlsP,
     Other,
 }
 
-/// What PROT names.
+/// The argument of PROT.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[expect(missing_docs, reason = "the RFCs' own names")]
-pub enum Level {
+#[expect(missing_docs, reason = "named as in the RFCs")]
+pub enum ProtectionLevel {
     Clear,
     Private,
-    /// Safe, Confidential: TLS has neither.
-    Other,
-    /// No level that an RFC has.
+    /// Safe or Confidential, neither of which TLS provides.
+    Unsupported,
+    /// A level that no RFC defines.
     Unknown,
 }
 
-/// What EPSV asks for.
+/// The argument of EPSV.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Epsv {
-    /// The family of the control connection.
+pub enum EpsvArgument {
+    /// No argument: use the address family of the control connection.
     Any,
-    /// This family.
-    Family(Family),
-    /// A family that is not known here.
-    OtherFamily,
-    /// Nothing but EPSV from now on.
+    /// A specific address family.
+    Family(AddressFamily),
+    /// An unsupported address family.
+    UnsupportedFamily,
+    /// `ALL`: the client will use only EPSV from now on.
     All,
 }
 
-/// What TYPE names.
+/// The argument of TYPE.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[expect(missing_docs, reason = "the RFCs' own names")]
+#[expect(missing_docs, reason = "named as in the RFCs")]
 pub enum Representation {
     Ascii,
     Image,
     Other,
 }
 
-/// Why a line is no command.
+/// The reason why a line could not be parsed as a command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Unread {
-    /// Nobody has such a verb.
-    Unknown,
-    /// A verb that this server does not have.
-    Absent,
-    /// The argument cannot be understood; the text says how it is written.
-    Argument(&'static str),
-    /// The address family is not known here.
-    Family,
-    /// The option is not known here.
-    Option,
+pub enum ParseError {
+    /// The verb is not a known FTP command.
+    UnknownCommand,
+    /// The command is not implemented by this server.
+    NotImplemented,
+    /// The argument is invalid. Holds the usage text.
+    InvalidArgument(&'static str),
+    /// The address family is not supported.
+    UnsupportedFamily,
+    /// The OPTS option is not supported.
+    UnsupportedOption,
 }
 
-/// Verbs that RFCs have and this server does not.
-const ABSENT: [&str; 14] = [
+/// Verbs that are defined in RFCs but not implemented by this server.
+const UNIMPLEMENTED_VERBS: [&str; 14] = [
     "SMNT", "LPRT", "LPSV", "XRSQ", "XRCP", "MAIL", "MSND", "MSOM", "MSAM", "MRSQ", "MRCP", "HOST", "RANG", "ESTP",
 ];
 
-/// Takes a line apart.
+/// Parses a command line.
 ///
 /// # Errors
-/// Why it is no command.
-pub fn parse(line: &[u8]) -> Result<Command, Unread> {
-    let (verb, argument) = split(line);
+/// Fails if the verb is unknown or not implemented, or if its argument is invalid.
+pub fn parse(line: &[u8]) -> Result<Command, ParseError> {
+    let (verb, argument) = split_at_space(line);
     let verb = std::str::from_utf8(verb)
-        .map_err(|_| Unread::Unknown)?
+        .map_err(|_| ParseError::UnknownCommand)?
         .to_ascii_uppercase();
-    access(&verb, argument)
-        .or_else(|| transfer(&verb, argument))
-        .or_else(|| names(&verb, argument))
-        .or_else(|| others(&verb, argument))
-        .unwrap_or(Err(if ABSENT.contains(&&*verb) {
-            Unread::Absent
+    parse_access_command(&verb, argument)
+        .or_else(|| parse_transfer_command(&verb, argument))
+        .or_else(|| parse_file_command(&verb, argument))
+        .or_else(|| parse_other_command(&verb, argument))
+        .unwrap_or(Err(if UNIMPLEMENTED_VERBS.contains(&&*verb) {
+            ParseError::NotImplemented
         } else {
-            Unread::Unknown
+            ParseError::UnknownCommand
         }))
 }
 
-/// The first word and what follows one space.
-fn split(line: &[u8]) -> (&[u8], &[u8]) {
+/// Splits `line` at the first space.
+fn split_at_space(line: &[u8]) -> (&[u8], &[u8]) {
     match line.iter().position(|byte| *byte == b' ') {
-        Some(at) => (&line[..at], &line[at + 1..]),
+        Some(index) => (&line[..index], &line[index + 1..]),
         None => (line, &[]),
     }
 }
 
-type Parsed = Option<Result<Command, Unread>>;
+type MaybeParsed = Option<Result<Command, ParseError>>;
 
-/// Sign-in and security.
-fn access(verb: &str, argument: &[u8]) -> Parsed {
+/// Parses login and security commands.
+fn parse_access_command(verb: &str, argument: &[u8]) -> MaybeParsed {
     let text = || String::from_utf8_lossy(argument);
     Some(Ok(match verb {
-        "USER" if argument.is_empty() => return Some(Err(Unread::Argument("USER name"))),
+        "USER" if argument.is_empty() => return Some(Err(ParseError::InvalidArgument("USER name"))),
         "USER" => Command::User(text().into_owned()),
         "PASS" => Command::Pass(Zeroizing::new(text().into_owned())),
         "ACCT" => Command::Acct,
         "QUIT" => Command::Quit,
         "REIN" => Command::Rein,
         "AUTH" => Command::Auth(match &*text().trim().to_ascii_uppercase() {
-            "TLS" | "TLS-C" | "SSL" => Mechanism::Tls,
-            "TLS-P" => Mechanism::TlsP,
-            _ => Mechanism::Other,
+            "TLS" | "TLS-C" | "SSL" => AuthMechanism::Tls,
+            "TLS-P" => AuthMechanism::TlsP,
+            _ => AuthMechanism::Other,
         }),
-        "PBSZ" => match decimal(argument).and_then(|size| u32::try_from(size).ok()) {
+        "PBSZ" => match parse_decimal(argument).and_then(|size| u32::try_from(size).ok()) {
             Some(size) => Command::Pbsz(size),
-            None => return Some(Err(Unread::Argument("PBSZ 0"))),
+            None => return Some(Err(ParseError::InvalidArgument("PBSZ 0"))),
         },
         "PROT" => Command::Prot(match argument.trim_ascii() {
-            b"C" | b"c" => Level::Clear,
-            b"P" | b"p" => Level::Private,
-            b"S" | b"s" | b"E" | b"e" => Level::Other,
-            b"" => return Some(Err(Unread::Argument("PROT C or PROT P"))),
-            _ => Level::Unknown,
+            b"C" | b"c" => ProtectionLevel::Clear,
+            b"P" | b"p" => ProtectionLevel::Private,
+            b"S" | b"s" | b"E" | b"e" => ProtectionLevel::Unsupported,
+            b"" => return Some(Err(ParseError::InvalidArgument("PROT C or PROT P"))),
+            _ => ProtectionLevel::Unknown,
         }),
         "CCC" => Command::Ccc,
         "ADAT" | "MIC" | "CONF" | "ENC" => Command::Protected,
@@ -200,220 +200,234 @@ fn access(verb: &str, argument: &[u8]) -> Parsed {
     }))
 }
 
-/// Data connections, transfers and their parameters.
-fn transfer(verb: &str, argument: &[u8]) -> Parsed {
+/// Parses data connection, transfer and transfer parameter commands.
+fn parse_transfer_command(verb: &str, argument: &[u8]) -> MaybeParsed {
     let path = || argument.to_vec();
     Some(match verb {
         "PASV" => Ok(Command::Pasv),
         "EPSV" => Ok(Command::Epsv(match &*String::from_utf8_lossy(argument.trim_ascii()) {
-            "" => Epsv::Any,
-            all if all.eq_ignore_ascii_case("ALL") => Epsv::All,
-            number => Family::parse(number).map_or(Epsv::OtherFamily, Epsv::Family),
+            "" => EpsvArgument::Any,
+            all if all.eq_ignore_ascii_case("ALL") => EpsvArgument::All,
+            number => AddressFamily::parse(number).map_or(EpsvArgument::UnsupportedFamily, EpsvArgument::Family),
         })),
         "PORT" => match address::parse_port(argument) {
             Some(address) => Ok(Command::Port(address)),
-            None => Err(Unread::Argument("PORT h1,h2,h3,h4,p1,p2")),
+            None => Err(ParseError::InvalidArgument("PORT h1,h2,h3,h4,p1,p2")),
         },
-        "EPRT" => match address::parse_extended(argument) {
-            Some(Extended::Address(address)) => Ok(Command::Eprt(address)),
-            Some(Extended::Family) => Err(Unread::Family),
-            None => Err(Unread::Argument("EPRT |family|address|port|")),
+        "EPRT" => match address::parse_eprt(argument) {
+            Some(EprtArgument::Address(address)) => Ok(Command::Eprt(address)),
+            Some(EprtArgument::UnsupportedFamily) => Err(ParseError::UnsupportedFamily),
+            None => Err(ParseError::InvalidArgument("EPRT |family|address|port|")),
         },
-        "TYPE" => representation(argument),
-        "STRU" => one_letter(argument, b'F', Command::Stru, "STRU F"),
-        "MODE" => one_letter(argument, b'S', Command::Mode, "MODE S"),
-        "REST" => match decimal(argument) {
+        "TYPE" => parse_type(argument),
+        "STRU" => parse_letter_code(argument, b'F', Command::Stru, "STRU F"),
+        "MODE" => parse_letter_code(argument, b'S', Command::Mode, "MODE S"),
+        "REST" => match parse_decimal(argument) {
             Some(offset) => Ok(Command::Rest(offset)),
-            None => Err(Unread::Argument("REST offset")),
+            None => Err(ParseError::InvalidArgument("REST offset")),
         },
-        "ALLO" => match decimal(split(argument).0) {
+        "ALLO" => match parse_decimal(split_at_space(argument).0) {
             Some(size) => Ok(Command::Allo(size)),
-            None => Err(Unread::Argument("ALLO size")),
+            None => Err(ParseError::InvalidArgument("ALLO size")),
         },
-        "RETR" => named(argument, Command::Retr, "RETR path"),
-        "STOR" => named(argument, Command::Stor, "STOR path"),
-        "APPE" => named(argument, Command::Appe, "APPE path"),
+        "RETR" => require_path(argument, Command::Retr, "RETR path"),
+        "STOR" => require_path(argument, Command::Stor, "STOR path"),
+        "APPE" => require_path(argument, Command::Appe, "APPE path"),
         "STOU" => Ok(Command::Stou(path())),
-        "LIST" => Ok(Command::List(without_options(argument))),
-        "NLST" => Ok(Command::Nlst(without_options(argument))),
+        "LIST" => Ok(Command::List(strip_ls_options(argument))),
+        "NLST" => Ok(Command::Nlst(strip_ls_options(argument))),
         "MLSD" => Ok(Command::Mlsd(path())),
         "ABOR" => Ok(Command::Abor),
         _ => return None,
     })
 }
 
-/// Names and attributes.
-fn names(verb: &str, argument: &[u8]) -> Parsed {
-    let hash = |hash: Hash| xhash(hash, argument);
+/// Parses commands that operate on paths and file attributes.
+fn parse_file_command(verb: &str, argument: &[u8]) -> MaybeParsed {
+    let hash = |hash: HashAlgorithm| parse_xhash(hash, argument);
     Some(match verb {
         "MLST" => Ok(Command::Mlst(argument.to_vec())),
-        "SIZE" => named(argument, Command::Size, "SIZE path"),
-        "MDTM" => named(argument, Command::Mdtm, "MDTM path"),
-        "MFMT" => match dated(argument) {
-            Some((at, path)) => Ok(Command::Mfmt(at, path.to_vec())),
-            None => Err(Unread::Argument("MFMT YYYYMMDDHHMMSS path")),
+        "SIZE" => require_path(argument, Command::Size, "SIZE path"),
+        "MDTM" => require_path(argument, Command::Mdtm, "MDTM path"),
+        "MFMT" => match parse_time_and_path(argument) {
+            Some((time, path)) => Ok(Command::Mfmt(time, path.to_vec())),
+            None => Err(ParseError::InvalidArgument("MFMT YYYYMMDDHHMMSS path")),
         },
-        "HASH" => named(argument, Command::Hash, "HASH path"),
-        "XSHA256" => hash(Hash::Sha256),
-        "XSHA512" => hash(Hash::Sha512),
-        "XSHA1" | "XSHA" => hash(Hash::Sha1),
-        "XMD5" => hash(Hash::Md5),
-        // Devices whose setting for the folder is empty send it without one: they stay where they are.
+        "HASH" => require_path(argument, Command::Hash, "HASH path"),
+        "XSHA256" => hash(HashAlgorithm::Sha256),
+        "XSHA512" => hash(HashAlgorithm::Sha512),
+        "XSHA1" | "XSHA" => hash(HashAlgorithm::Sha1),
+        "XMD5" => hash(HashAlgorithm::Md5),
+        // Devices with an empty folder setting send CWD without an argument. The working folder then stays unchanged.
         "CWD" | "XCWD" => Ok(Command::Cwd(argument.to_vec())),
         "CDUP" | "XCUP" => Ok(Command::Cdup),
         "PWD" | "XPWD" => Ok(Command::Pwd),
-        "MKD" | "XMKD" => named(argument, Command::Mkd, "MKD path"),
-        "RMD" | "XRMD" => named(argument, Command::Rmd, "RMD path"),
-        "DELE" => named(argument, Command::Dele, "DELE path"),
-        "RNFR" => named(argument, Command::Rnfr, "RNFR path"),
-        "RNTO" => named(argument, Command::Rnto, "RNTO path"),
+        "MKD" | "XMKD" => require_path(argument, Command::Mkd, "MKD path"),
+        "RMD" | "XRMD" => require_path(argument, Command::Rmd, "RMD path"),
+        "DELE" => require_path(argument, Command::Dele, "DELE path"),
+        "RNFR" => require_path(argument, Command::Rnfr, "RNFR path"),
+        "RNTO" => require_path(argument, Command::Rnto, "RNTO path"),
         _ => return None,
     })
 }
 
-/// What is asked about the server, and SITE.
-fn others(verb: &str, argument: &[u8]) -> Parsed {
+/// Parses informational commands and SITE.
+fn parse_other_command(verb: &str, argument: &[u8]) -> MaybeParsed {
     let text = String::from_utf8_lossy(argument).trim().to_owned();
-    let some = || (!text.is_empty()).then(|| text.clone());
+    let optional_text = || (!text.is_empty()).then(|| text.clone());
     Some(match verb {
-        "STAT" => Ok(Command::Stat((!argument.is_empty()).then(|| without_options(argument)))),
+        "STAT" => Ok(Command::Stat(
+            (!argument.is_empty()).then(|| strip_ls_options(argument)),
+        )),
         "NOOP" => Ok(Command::Noop),
-        "HELP" => Ok(Command::Help(some())),
+        "HELP" => Ok(Command::Help(optional_text())),
         "SYST" => Ok(Command::Syst),
         "FEAT" => Ok(Command::Feat),
-        "OPTS" => options(&text),
+        "OPTS" => parse_opts(&text),
         "CLNT" => Ok(Command::Clnt),
-        "LANG" => Ok(Command::Lang(some())),
-        "SITE" => site(argument),
+        "LANG" => Ok(Command::Lang(optional_text())),
+        "SITE" => parse_site(argument),
         _ => return None,
     })
 }
 
-fn named(argument: &[u8], make: fn(Vec<u8>) -> Command, usage: &'static str) -> Result<Command, Unread> {
+fn require_path(
+    argument: &[u8],
+    constructor: fn(Vec<u8>) -> Command,
+    usage: &'static str,
+) -> Result<Command, ParseError> {
     if argument.is_empty() {
-        return Err(Unread::Argument(usage));
+        return Err(ParseError::InvalidArgument(usage));
     }
-    Ok(make(argument.to_vec()))
+    Ok(constructor(argument.to_vec()))
 }
 
-fn one_letter(argument: &[u8], known: u8, make: fn(bool) -> Command, usage: &'static str) -> Result<Command, Unread> {
+fn parse_letter_code(
+    argument: &[u8],
+    supported: u8,
+    constructor: fn(bool) -> Command,
+    usage: &'static str,
+) -> Result<Command, ParseError> {
     match argument.trim_ascii() {
-        [letter] if letter.is_ascii_alphabetic() => Ok(make(letter.eq_ignore_ascii_case(&known))),
-        _ => Err(Unread::Argument(usage)),
+        [letter] if letter.is_ascii_alphabetic() => Ok(constructor(letter.eq_ignore_ascii_case(&supported))),
+        _ => Err(ParseError::InvalidArgument(usage)),
     }
 }
 
-/// `A`, `A N`, `I`, `L 8`, `L8`.
-fn representation(argument: &[u8]) -> Result<Command, Unread> {
+/// Parses the argument of TYPE. Supported values are `A`, `A N`, `I`, `L 8` and `L8`.
+fn parse_type(argument: &[u8]) -> Result<Command, ParseError> {
     let text = String::from_utf8_lossy(argument).to_ascii_uppercase();
-    let words: Vec<&str> = text.split_ascii_whitespace().collect();
-    Ok(Command::Type(match words[..] {
+    let args: Vec<&str> = text.split_ascii_whitespace().collect();
+    Ok(Command::Type(match args[..] {
         ["A"] | ["A", "N"] => Representation::Ascii,
         ["I"] | ["L8"] | ["L", "8"] => Representation::Image,
         ["E" | "A" | "I" | "L", ..] => Representation::Other,
-        _ => return Err(Unread::Argument("TYPE A, TYPE I or TYPE L 8")),
+        _ => return Err(ParseError::InvalidArgument("TYPE A, TYPE I or TYPE L 8")),
     }))
 }
 
-/// A decimal number without a sign.
-fn decimal(text: &[u8]) -> Option<u64> {
+/// Parses an unsigned decimal number.
+fn parse_decimal(text: &[u8]) -> Option<u64> {
     let text = std::str::from_utf8(text.trim_ascii()).ok()?;
     let digits = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
     digits.then(|| text.parse().ok()).flatten()
 }
 
-/// Clients put options of ls before the path; none of them changes anything.
-fn without_options(mut argument: &[u8]) -> Vec<u8> {
+/// Removes the `ls` options that clients put before the path. All options are ignored.
+fn strip_ls_options(mut argument: &[u8]) -> Vec<u8> {
     while argument.first() == Some(&b'-') {
-        argument = split(argument).1;
+        argument = split_at_space(argument).1;
     }
     argument.to_vec()
 }
 
-/// `path`, `path start end`; a path with spaces in quotation marks.
-fn xhash(hash: Hash, argument: &[u8]) -> Result<Command, Unread> {
-    const USAGE: Unread = Unread::Argument("XSHA256 path [start end]");
+/// Parses `path` or `"path" [start [end]]`.
+fn parse_xhash(hash: HashAlgorithm, argument: &[u8]) -> Result<Command, ParseError> {
+    const USAGE: ParseError = ParseError::InvalidArgument("XSHA256 path [start end]");
     let (path, rest) = match argument {
         [] => return Err(USAGE),
         [b'"', quoted @ ..] => {
             let end = quoted.iter().position(|byte| *byte == b'"').ok_or(USAGE)?;
             (&quoted[..end], quoted[end + 1..].trim_ascii())
         }
-        // Without quotation marks a name may end in numbers: it is one name.
+        // An unquoted name may itself end in numbers, so the whole argument is the path.
         _ => (argument, &[][..]),
     };
     let range = match rest {
         [] => None,
         _ => {
-            let (start, end) = split(rest);
-            let end = (!end.is_empty()).then(|| decimal(end).ok_or(USAGE)).transpose()?;
-            Some((decimal(start).ok_or(USAGE)?, end))
+            let (start, end) = split_at_space(rest);
+            let end = (!end.is_empty()).then(|| parse_decimal(end).ok_or(USAGE)).transpose()?;
+            Some((parse_decimal(start).ok_or(USAGE)?, end))
         }
     };
     Ok(Command::Xhash(hash, path.to_vec(), range))
 }
 
-/// The hash functions by the names of the HASH draft.
-pub const HASHES: [(&str, Hash); 4] = [
-    ("SHA-256", Hash::Sha256),
-    ("SHA-512", Hash::Sha512),
-    ("SHA-1", Hash::Sha1),
-    ("MD5", Hash::Md5),
+/// Supported hash algorithms, with their names from the FTP HASH Internet-Draft.
+pub const HASHES: [(&str, HashAlgorithm); 4] = [
+    ("SHA-256", HashAlgorithm::Sha256),
+    ("SHA-512", HashAlgorithm::Sha512),
+    ("SHA-1", HashAlgorithm::Sha1),
+    ("MD5", HashAlgorithm::Md5),
 ];
 
-fn options(text: &str) -> Result<Command, Unread> {
-    let (of, given) = text.split_once(' ').unwrap_or((text, ""));
-    let given = given.trim();
-    match &*of.to_ascii_uppercase() {
-        "UTF8" | "UTF-8" if matches!(&*given.to_ascii_uppercase(), "" | "ON" | "NLST") => Ok(Command::OptsUtf8),
+fn parse_opts(text: &str) -> Result<Command, ParseError> {
+    let (option, value) = text.split_once(' ').unwrap_or((text, ""));
+    let value = value.trim();
+    match &*option.to_ascii_uppercase() {
+        "UTF8" | "UTF-8" if matches!(&*value.to_ascii_uppercase(), "" | "ON" | "NLST") => Ok(Command::OptsUtf8),
         "MLST" => {
-            let facts = given.split(';').filter(|fact| !fact.is_empty()).take(32);
+            let facts = value.split(';').filter(|fact| !fact.is_empty()).take(32);
             Ok(Command::OptsMlst(facts.map(str::to_owned).collect()))
         }
-        "HASH" if given.is_empty() => Ok(Command::OptsHash(None)),
+        "HASH" if value.is_empty() => Ok(Command::OptsHash(None)),
         "HASH" => {
-            let known = HASHES.iter().find(|(name, _)| name.eq_ignore_ascii_case(given));
-            known.map_or(Err(Unread::Option), |(_, hash)| Ok(Command::OptsHash(Some(*hash))))
+            let entry = HASHES.iter().find(|(name, _)| name.eq_ignore_ascii_case(value));
+            entry.map_or(Err(ParseError::UnsupportedOption), |(_, hash)| {
+                Ok(Command::OptsHash(Some(*hash)))
+            })
         }
-        _ => Err(Unread::Option),
+        _ => Err(ParseError::UnsupportedOption),
     }
 }
 
-fn site(argument: &[u8]) -> Result<Command, Unread> {
-    let (verb, rest) = split(argument);
+fn parse_site(argument: &[u8]) -> Result<Command, ParseError> {
+    let (verb, rest) = split_at_space(argument);
     match &*String::from_utf8_lossy(verb).to_ascii_uppercase() {
         "CHMOD" => {
-            let (mode, path) = split(rest);
+            let (mode, path) = split_at_space(rest);
             let octal = std::str::from_utf8(mode).ok().filter(|text| !text.starts_with('+'));
             let mode = octal.and_then(|text| u32::from_str_radix(text, 8).ok());
             match mode.filter(|mode| *mode <= 0o7777) {
                 Some(mode) if !path.is_empty() => Ok(Command::SiteChmod(mode, path.to_vec())),
-                _ => Err(Unread::Argument("SITE CHMOD 644 path")),
+                _ => Err(ParseError::InvalidArgument("SITE CHMOD 644 path")),
             }
         }
-        "UTIME" => site_utime(rest).ok_or(Unread::Argument("SITE UTIME YYYYMMDDHHMMSS path")),
+        "UTIME" => parse_site_utime(rest).ok_or(ParseError::InvalidArgument("SITE UTIME YYYYMMDDHHMMSS path")),
         "HELP" | "" => Ok(Command::SiteHelp),
-        _ => Err(Unread::Absent),
+        _ => Err(ParseError::NotImplemented),
     }
 }
 
-/// `YYYYMMDDHHMMSS path`. What MDTM names may be that as well as a name: which one, only the storage tells.
-pub fn dated(argument: &[u8]) -> Option<(UnixMillis, &[u8])> {
-    let (when, path) = split(argument);
-    let at = time::parse(&String::from_utf8_lossy(when))?;
-    (!path.is_empty()).then_some((at, path))
+/// Parses `YYYYMMDDHHMMSS path`. An MDTM argument in this form may also be a plain file name, which only a lookup in
+/// the storage can determine.
+pub fn parse_time_and_path(argument: &[u8]) -> Option<(UnixMillis, &[u8])> {
+    let (timestamp, path) = split_at_space(argument);
+    let time = time::parse(&String::from_utf8_lossy(timestamp))?;
+    (!path.is_empty()).then_some((time, path))
 }
 
-/// `time path`, or `path access modification creation UTC` with a path that may hold spaces.
-fn site_utime(argument: &[u8]) -> Option<Command> {
-    if let Some((at, path)) = dated(argument) {
-        return Some(Command::SiteUtime(at, at, path.to_vec()));
+/// Parses `time path` or `path atime mtime ctime UTC`, where `ctime` is the creation time. The path may contain spaces.
+fn parse_site_utime(argument: &[u8]) -> Option<Command> {
+    if let Some((time, path)) = parse_time_and_path(argument) {
+        return Some(Command::SiteUtime(time, time, path.to_vec()));
     }
-    let mut words = argument.rsplitn(5, |byte| *byte == b' ');
-    let zone = words.next()?;
-    let mut moment = || time::parse(&String::from_utf8_lossy(words.next()?));
-    let (_created, modified, accessed) = (moment()?, moment()?, moment()?);
-    let path = words.next().filter(|path| !path.is_empty())?;
+    let mut args = argument.rsplitn(5, |byte| *byte == b' ');
+    let zone = args.next()?;
+    let mut next_time = || time::parse(&String::from_utf8_lossy(args.next()?));
+    let (_created, modified, accessed) = (next_time()?, next_time()?, next_time()?);
+    let path = args.next().filter(|path| !path.is_empty())?;
     zone.eq_ignore_ascii_case(b"UTC")
         .then(|| Command::SiteUtime(accessed, modified, path.to_vec()))
 }

@@ -1,6 +1,4 @@
-//! Bytes of the control connection to lines, lines to commands, replies to bytes. Nothing is decided here.
-//!
-//! What a command means is left to `state` and `verbs`.
+//! Wire format of the control connection: line framing, command parsing and reply encoding.
 
 pub mod address;
 pub mod command;
@@ -9,91 +7,92 @@ pub mod time;
 
 use bytes::{Buf, BytesMut};
 
-use super::limits::{LINE_BYTES_MAX, LINE_DISCARD_BYTES_MAX};
+use super::limits::{MAX_LINE_BYTES, MAX_LINE_DISCARD_BYTES};
 
-pub use command::{Command, Unread};
+pub use command::{Command, ParseError};
 pub use reply::Reply;
 
-/// What a line is.
+/// A line received on the control connection.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Line {
-    /// Its bytes, without its end and without TELNET's commands.
-    Whole(Vec<u8>),
-    /// It was longer than [`LINE_BYTES_MAX`] and is gone.
+    /// The line's content, without the terminator and Telnet commands.
+    Valid(Vec<u8>),
+    /// The line exceeded [`MAX_LINE_BYTES`] and was discarded.
     TooLong,
-    /// It held a NUL.
-    Nul,
+    /// The line contained a NUL byte.
+    ContainsNul,
 }
 
-/// A line went on and on; nothing after it can be understood.
+/// A line had no terminator within the discard limit, so no further input can be parsed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Endless;
+pub struct UnterminatedLineError;
 
-/// Cuts what comes into lines, at most [`LINE_BYTES_MAX`] of it held.
+/// Splits input into lines, buffering at most [`MAX_LINE_BYTES`] of an incomplete line.
 #[derive(Debug, Default)]
-pub struct Framer {
+pub struct LineFramer {
     buffer: BytesMut,
-    /// Bytes at the beginning that hold no end of a line.
+    /// Length of the buffer prefix that is known to contain no line feed.
     searched: usize,
-    /// Bytes dropped of a line that is too long.
-    dropped: usize,
+    /// Number of bytes discarded from the current overlong line.
+    discarded: usize,
 }
 
-impl Framer {
-    /// Takes in what came.
-    pub fn put(&mut self, bytes: &[u8]) {
+impl LineFramer {
+    /// Appends received bytes.
+    pub fn push(&mut self, bytes: &[u8]) {
         self.buffer.extend_from_slice(bytes);
     }
 
-    /// Forgets what came and was not taken out: it was sent before TLS began, perhaps by somebody else.
+    /// Discards buffered input. Called when TLS starts, because an attacker may have injected plaintext.
     pub fn clear(&mut self) {
         *self = Self::default();
     }
 
-    /// The next line, if it has come.
+    /// Returns the next complete line, if there is one.
     ///
     /// # Errors
-    /// A line has no end within [`LINE_DISCARD_BYTES_MAX`].
-    pub fn next_line(&mut self) -> Result<Option<Line>, Endless> {
+    /// Fails if a line has no terminator within [`MAX_LINE_DISCARD_BYTES`].
+    pub fn next_line(&mut self) -> Result<Option<Line>, UnterminatedLineError> {
         let end = self.buffer[self.searched..].iter().position(|byte| *byte == b'\n');
         let Some(end) = end.map(|end| end + self.searched) else {
             self.searched = self.buffer.len();
-            if self.searched >= LINE_BYTES_MAX {
-                self.dropped += self.searched;
+            if self.searched >= MAX_LINE_BYTES {
+                self.discarded += self.searched;
                 self.buffer.clear();
                 self.searched = 0;
             }
-            if self.dropped > LINE_DISCARD_BYTES_MAX {
-                return Err(Endless);
+            if self.discarded > MAX_LINE_DISCARD_BYTES {
+                return Err(UnterminatedLineError);
             }
             return Ok(None);
         };
         self.searched = 0;
         let line = self.buffer.split_to(end + 1);
         if self.buffer.is_empty() {
-            // An idle connection holds nothing.
+            // Free the buffer, so that an idle connection holds no memory.
             self.buffer = BytesMut::new();
         }
-        let too_long = std::mem::take(&mut self.dropped) > 0 || line.len() > LINE_BYTES_MAX;
-        Ok(Some(if too_long { Line::TooLong } else { whole(&line) }))
+        let too_long = std::mem::take(&mut self.discarded) > 0 || line.len() > MAX_LINE_BYTES;
+        Ok(Some(if too_long { Line::TooLong } else { decode_line(&line) }))
     }
 }
 
-fn whole(line: &[u8]) -> Line {
+fn decode_line(line: &[u8]) -> Line {
     let line = line.strip_suffix(b"\n").unwrap_or(line);
-    let line = without_telnet(line.strip_suffix(b"\r").unwrap_or(line));
+    let line = strip_telnet_commands(line.strip_suffix(b"\r").unwrap_or(line));
     if line.contains(&0) {
-        Line::Nul
+        Line::ContainsNul
     } else {
-        Line::Whole(line)
+        Line::Valid(line)
     }
 }
 
-/// TELNET's escape byte (RFC 854). Clients send `IAC IP IAC DM` before ABOR; a doubled one is the byte itself.
+/// The Telnet escape byte, "Interpret As Command" (RFC 854). Clients send `IAC IP IAC DM` before ABOR. A doubled IAC is
+/// a literal byte 255.
 const IAC: u8 = 255;
 
-/// The line without TELNET's commands (RFC 959, 4.1.3).
-fn without_telnet(mut line: &[u8]) -> Vec<u8> {
+/// Removes Telnet commands from a line (RFC 959, section 4.1.3).
+fn strip_telnet_commands(mut line: &[u8]) -> Vec<u8> {
     let mut plain = Vec::with_capacity(line.len());
     while line.has_remaining() {
         let byte = line.get_u8();
@@ -106,7 +105,7 @@ fn without_telnet(mut line: &[u8]) -> Vec<u8> {
                 plain.push(IAC);
                 line.advance(1);
             }
-            // WILL, WONT, DO, DONT and their option.
+            // WILL, WONT, DO and DONT are followed by an option byte.
             Some(251..=254) => line.advance(line.len().min(2)),
             Some(_) => line.advance(1),
             None => {}

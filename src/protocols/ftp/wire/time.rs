@@ -1,46 +1,50 @@
-//! Times as MDTM, MFMT, MLSD and SITE UTIME write them: `YYYYMMDDHHMMSS`, in UTC (RFC 3659, 2.3).
+//! The timestamp format of MDTM, MFMT, MLSD and SITE UTIME: `YYYYMMDDHHMMSS` in UTC (RFC 3659, section 2.3).
 
 use argosy_model::clock::UnixMillis;
 use jiff::civil::DateTime;
 use jiff::tz::TimeZone;
 
-/// The beginning of the year 0.
+/// The start of year 0.
 const YEAR_0: UnixMillis = UnixMillis(-62_167_219_200_000);
 
-/// With or without a fraction of a second; `YYYYMMDDHHMM` too.
+/// Parses `YYYYMMDDHHMMSS` or `YYYYMMDDHHMM`, with an optional fraction of a second.
 pub fn parse(text: &str) -> Option<UnixMillis> {
-    let (whole, fraction) = text.split_once('.').unwrap_or((text, ""));
+    let (integer_part, fraction) = text.split_once('.').unwrap_or((text, ""));
     let digits = |text: &str| text.bytes().all(|byte| byte.is_ascii_digit());
-    if !digits(whole) || !digits(fraction) || !matches!(whole.len(), 12 | 14) || fraction.len() > 9 {
+    if !digits(integer_part) || !digits(fraction) || !matches!(integer_part.len(), 12 | 14) || fraction.len() > 9 {
         return None;
     }
-    let part = |from: usize, to: usize| whole.get(from..to).map_or(Some(0), |part| part.parse::<i16>().ok());
-    let small = |from: usize, to: usize| part(from, to).and_then(|number| i8::try_from(number).ok());
-    // A leap second is the second before it.
-    let second = small(12, 14)?.min(59);
+    let field = |from: usize, to: usize| {
+        integer_part
+            .get(from..to)
+            .map_or(Some(0), |field| field.parse::<i16>().ok())
+    };
+    let field_i8 = |from: usize, to: usize| field(from, to).and_then(|number| i8::try_from(number).ok());
+    // Map a leap second to the preceding second.
+    let second = field_i8(12, 14)?.min(59);
     let date = DateTime::new(
-        part(0, 4)?,
-        small(4, 6)?,
-        small(6, 8)?,
-        small(8, 10)?,
-        small(10, 12)?,
+        field(0, 4)?,
+        field_i8(4, 6)?,
+        field_i8(6, 8)?,
+        field_i8(8, 10)?,
+        field_i8(10, 12)?,
         second,
         0,
     );
-    let at = date
+    let epoch_millis = date
         .ok()?
         .to_zoned_datetime(TimeZone::UTC)
         .ok()?
         .timestamp()
         .as_millisecond();
     let millis: i64 = format!("{fraction:0<3}").get(..3)?.parse().ok()?;
-    Some(UnixMillis(at + millis))
+    Some(UnixMillis(epoch_millis + millis))
 }
 
-/// To the second. What four digits of a year cannot say becomes the nearest that they can.
-pub fn show(at: UnixMillis) -> String {
-    let at = at.max(YEAR_0).to_timestamp().to_zoned_datetime(TimeZone::UTC);
-    at.strftime("%Y%m%d%H%M%S").to_string()
+/// Formats `time` with a precision of one second, clamped to the range of four-digit years.
+pub fn format(time: UnixMillis) -> String {
+    let time = time.max(YEAR_0).to_timestamp().to_zoned_datetime(TimeZone::UTC);
+    time.strftime("%Y%m%d%H%M%S").to_string()
 }
 
 #[cfg(test)]
@@ -48,7 +52,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn times_are_read_and_shown_in_utc() {
+    fn parses_and_formats_utc_timestamps() {
         for (text, expected) in [
             ("20261124001530", Some("2026-11-24T00:15:30.000Z")),
             ("202611240015", Some("2026-11-24T00:15:00.000Z")),
@@ -61,16 +65,16 @@ mod tests {
             ("+0261124001530", None),
             ("", None),
         ] {
-            let found = parse(text);
-            assert_eq!(found.map(UnixMillis::to_rfc3339).as_deref(), expected, "{text}");
+            let parsed = parse(text);
+            assert_eq!(parsed.map(UnixMillis::to_rfc3339).as_deref(), expected, "{text}");
         }
-        let shown = UnixMillis::from_rfc3339("2026-11-24T00:15:30.9Z").unwrap();
-        for (at, expected) in [
-            (shown, "20261124001530"),
+        let fractional = UnixMillis::from_rfc3339("2026-11-24T00:15:30.9Z").unwrap();
+        for (time, expected) in [
+            (fractional, "20261124001530"),
             (UnixMillis(i64::MAX), "99991230220000"),
             (UnixMillis(i64::MIN), "00000101000000"),
         ] {
-            assert_eq!(show(at), expected, "{at:?}");
+            assert_eq!(format(time), expected, "{time:?}");
         }
     }
 }

@@ -1,191 +1,203 @@
-//! The lines of WinSCP's SCP mode: one command each, with an `echo` before or behind it by which the answer is found.
+//! Parses the lines of WinSCP's SCP mode.
 //!
-//! No line is run: each is looked up here, and what is not here is refused.
+//! Each line has one command, wrapped in `echo` commands whose output delimits the response. Lines are never executed.
+//! Commands are matched against a fixed table, and all others are rejected.
 
 use std::str;
 
 use super::mode::ModeChange;
-use crate::scp::command::{self, OFFERED, Program, Refused};
-use crate::scp::shell_words::{self, Word};
+use crate::scp::command::{self, CommandError, Program, SUPPORTED_COMMANDS};
+use crate::scp::shell_words::{self, ShellWord};
 
-/// Stands alone on a line before what a copy says.
-pub const BEGIN: &[u8] = b"WinSCP: this is begin-of-file";
-/// What WinSCP looks for to find the end of an answer: anywhere in a line, if any byte and a number follow.
-pub const MARK: &[u8] = b"WinSCP: this is end-of-file";
-/// Stands behind what a command says, with its status.
-pub const END: &[u8] = b"WinSCP: this is end-of-file:";
+/// Marker printed on its own line before the output of `scp`.
+pub const BEGIN_MARKER: &[u8] = b"WinSCP: this is begin-of-file";
+/// Text that WinSCP treats as the end of a response anywhere in a line, if it is followed by any byte and a number.
+pub const END_MARKER_PREFIX: &[u8] = b"WinSCP: this is end-of-file";
+/// Marker printed after a command's output, followed by the exit status.
+pub const END_MARKER: &[u8] = b"WinSCP: this is end-of-file:";
 
-/// A line, taken apart.
+/// A line from WinSCP, split into its command and markers.
 #[derive(Debug, PartialEq, Eq)]
-pub struct Line<'a> {
-    /// [`BEGIN`] is to be said before the command begins.
-    pub begins: bool,
-    /// The command; empty: none.
+pub struct WinScpLine<'a> {
+    /// Whether [`BEGIN_MARKER`] must be printed before the command runs.
+    pub echoes_begin: bool,
+    /// The command, which may be empty.
     pub command: &'a [u8],
-    /// What is told behind [`END`]: the command's status, or 0 whatever came of it.
-    pub tells_status: bool,
+    /// Whether [`END_MARKER`] is followed by the command's exit status, rather than always by 0.
+    pub echoes_status: bool,
 }
 
-/// What stands between two commands.
-const BETWEEN: &[u8] = b" ; ";
+/// Separator between two commands.
+const SEPARATOR: &[u8] = b" ; ";
 
-impl<'a> Line<'a> {
-    /// `None`: it is not one of WinSCP's.
+impl<'a> WinScpLine<'a> {
+    /// Parses a line. Returns `None` if it is not in WinSCP's format.
     pub fn parse(line: &'a [u8]) -> Option<Self> {
         let line = line.strip_suffix(b"\r").unwrap_or(line);
-        let last = [&b"echo \""[..], END].concat();
-        let at = line.windows(last.len()).rposition(|part| part == last)?;
-        let tells_status = match &line[at + last.len()..] {
+        let end_echo = [&b"echo \""[..], END_MARKER].concat();
+        let index = line.windows(end_echo.len()).rposition(|window| window == end_echo)?;
+        let echoes_status = match &line[index + end_echo.len()..] {
             b"0\"" => false,
             b"$?\"" | b"$status\"" => true,
             _ => return None,
         };
-        let mut command = &line[..at];
+        let mut command = &line[..index];
         if !command.is_empty() {
-            command = command.strip_suffix(BETWEEN)?;
+            command = command.strip_suffix(SEPARATOR)?;
         }
-        let first = [&b"echo \""[..], BEGIN, b"\"", BETWEEN].concat();
-        let rest = command.strip_prefix(first.as_slice());
+        let begin_echo = [&b"echo \""[..], BEGIN_MARKER, b"\"", SEPARATOR].concat();
+        let rest = command.strip_prefix(begin_echo.as_slice());
         Some(Self {
-            begins: rest.is_some(),
+            echoes_begin: rest.is_some(),
             command: rest.unwrap_or(command),
-            tells_status,
+            echoes_status,
         })
     }
 }
 
-/// What a command asks for.
+/// A command of the emulated shell.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Ask {
-    /// Nothing that there is here: aliases, variables.
-    Nothing,
-    /// This text.
-    Text(&'static str),
-    /// The status of the command before.
-    Status,
+pub enum ShellCommand {
+    /// An empty command, `unset` or `unalias`. There are no variables or aliases to remove.
+    NoOp,
+    /// Prints a fixed line.
+    Print(&'static str),
+    /// Prints the exit status of the previous command.
+    PrintStatus,
     /// `pwd`
-    Where,
-    /// `cd`; `None`: to where the session began.
-    Enter(Option<Word>),
+    Pwd,
+    /// `cd`. `None` changes to the root.
+    Cd(Option<ShellWord>),
     /// `ls -la`
     List {
-        /// `-d`: the folder itself, not what is in it.
-        itself: bool,
-        /// `None`: where the session is.
-        path: Option<Word>,
+        /// `-d`: list the folder itself instead of its contents.
+        folder_only: bool,
+        /// The path to list. `None` means the working directory.
+        path: Option<ShellWord>,
     },
-    /// A change of files.
-    Change(Change),
-    /// One of the programs that an exec request may ask for.
+    /// A command that modifies files.
+    Modify(ModifyCommand),
+    /// One of the programs that are also available through an exec request.
     Program(Program),
 }
 
-/// What a command changes.
+/// A command that modifies files.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Change {
+pub enum ModifyCommand {
     /// `rm -r -f`
-    Remove(Word),
+    Remove(ShellWord),
     /// `mv -f`
-    Move(Word, Word),
-    /// `cp -p -r -f -T`: the second is the copy's own name, even where a folder has it. WinSCP tries again without `-T`
-    /// whatever was refused, and means the same.
-    Copy(Word, Word),
+    Move(ShellWord, ShellWord),
+    /// `cp -p -r -f -T`. The second path is the exact destination, even if it is an existing folder. After any failure
+    /// WinSCP retries without `-T` but means the same thing.
+    Copy(ShellWord, ShellWord),
     /// `mkdir`
-    MakeFolder(Word),
+    CreateFolder(ShellWord),
     /// `chmod`
-    Mode {
+    Chmod {
         /// `-R`
         recursive: bool,
-        /// What becomes of the mode.
+        /// The mode change to apply.
         change: ModeChange,
-        /// Of what.
-        path: Word,
+        /// The file or folder to change.
+        path: ShellWord,
     },
     /// `ln`
     Link {
         /// `-s`
         symbolic: bool,
-        /// What it leads to.
-        target: Word,
-        /// Its name.
-        link: Word,
+        /// The target of the link.
+        target: ShellWord,
+        /// The path of the new link.
+        link: ShellWord,
     },
 }
 
-fn usage(name: &str, form: &str) -> Refused {
-    Refused {
+fn usage_error(name: &str, synopsis: &str) -> CommandError {
+    CommandError {
         status: 2,
-        text: format!("{name}: what is understood here is `{name} {form}`"),
+        message: format!("{name}: unsupported arguments; usage: `{name} {synopsis}`"),
     }
 }
 
-impl Ask {
-    /// Reads a command.
-    pub fn parse(command: &[u8]) -> Result<Self, Refused> {
+impl ShellCommand {
+    /// Parses a command.
+    pub fn parse(command: &[u8]) -> Result<Self, CommandError> {
         if matches!(command, b"echo \"$?\"" | b"echo \"$status\"") {
-            return Ok(Self::Status);
+            return Ok(Self::PrintStatus);
         }
-        let words = shell_words::split(command).map_err(|unreadable| Refused {
+        let args = shell_words::split(command).map_err(|error| CommandError {
             status: 2,
-            text: format!("{unreadable}; {OFFERED}"),
+            message: format!("{error}; {SUPPORTED_COMMANDS}"),
         })?;
-        let Some((program, rest)) = words.split_first() else {
-            return Ok(Self::Nothing);
+        let Some((program, rest)) = args.split_first() else {
+            return Ok(Self::NoOp);
         };
         match str::from_utf8(&program.bytes).unwrap_or_default() {
-            "unset" | "unalias" => Ok(Self::Nothing),
-            // No group has a name here. WinSCP takes an answer without a line for a failure.
-            "groups" => Ok(Self::Text("")),
-            "printenv" if matches!(rest, [name] if name.bytes == b"LANG") => Ok(Self::Text("C.UTF-8")),
-            "uname" => Ok(Self::Text("Argosy")),
-            "pwd" if rest.is_empty() => Ok(Self::Where),
+            "unset" | "unalias" => Ok(Self::NoOp),
+            // There are no group names, but WinSCP treats output without a line as a failure.
+            "groups" => Ok(Self::Print("")),
+            "printenv" if matches!(rest, [name] if name.bytes == b"LANG") => Ok(Self::Print("C.UTF-8")),
+            "uname" => Ok(Self::Print("Argosy")),
+            "pwd" if rest.is_empty() => Ok(Self::Pwd),
             "cd" => match rest {
-                [] => Ok(Self::Enter(None)),
-                [folder] => Ok(Self::Enter(Some(folder.clone()))),
-                _ => Err(usage("cd", "[FOLDER]")),
+                [] => Ok(Self::Cd(None)),
+                [folder] => Ok(Self::Cd(Some(folder.clone()))),
+                _ => Err(usage_error("cd", "[FOLDER]")),
             },
-            "ls" => list(rest),
-            name @ ("rm" | "mv" | "cp" | "mkdir" | "chmod" | "ln") => change(name, rest).map(Self::Change),
-            "chgrp" | "chown" => Err(Refused {
+            "ls" => parse_ls(rest),
+            name @ ("rm" | "mv" | "cp" | "mkdir" | "chmod" | "ln") => {
+                parse_modify_command(name, rest).map(Self::Modify)
+            }
+            "chgrp" | "chown" => Err(CommandError {
                 status: 1,
-                text: "owners and groups are set by the storage and cannot be changed here".to_owned(),
+                message: "owners and groups are set by the storage and cannot be changed".to_owned(),
             }),
             _ => match command::parse(command)? {
-                Program::Hash { name, paths, .. } if paths.is_empty() => Err(usage(name, "FILE...")),
+                Program::Hash { name, paths, .. } if paths.is_empty() => Err(usage_error(name, "FILE...")),
                 program => Ok(Self::Program(program)),
             },
         }
     }
 }
 
-/// Takes the options off; each letter must be one of `known`.
-fn options(name: &str, words: &[Word], known: &[u8], form: &str) -> Result<(Vec<u8>, Vec<Word>), Refused> {
+/// Splits `args` into option letters and operands. Fails if a letter is not in `known`.
+fn split_options(
+    name: &str,
+    args: &[ShellWord],
+    known: &[u8],
+    synopsis: &str,
+) -> Result<(Vec<u8>, Vec<ShellWord>), CommandError> {
     let mut letters = Vec::new();
-    let operands = command::operands(words.iter().cloned(), |cluster| {
+    let operands = command::parse_options(args.iter().cloned(), |cluster| {
         let all_known = cluster.iter().all(|letter| known.contains(letter));
         letters.extend_from_slice(cluster);
-        if all_known { Ok(()) } else { Err(usage(name, form)) }
+        if all_known {
+            Ok(())
+        } else {
+            Err(usage_error(name, synopsis))
+        }
     })?;
     Ok((letters, operands))
 }
 
-fn list(words: &[Word]) -> Result<Ask, Refused> {
-    const FORM: &str = "-la [-d] [--full-time] [PATH]";
-    let is_long = |word: &Word| word.bytes == b"--full-time" && word.quoted.first() == Some(&false);
-    let words: Vec<_> = words.iter().filter(|word| !is_long(word)).cloned().collect();
-    let (letters, mut paths) = options("ls", &words, b"lad", FORM)?;
+fn parse_ls(args: &[ShellWord]) -> Result<ShellCommand, CommandError> {
+    const SYNOPSIS: &str = "-la [-d] [--full-time] [PATH]";
+    let is_full_time = |word: &ShellWord| word.bytes == b"--full-time" && word.quoted.first() == Some(&false);
+    let args: Vec<_> = args.iter().filter(|word| !is_full_time(word)).cloned().collect();
+    let (letters, mut paths) = split_options("ls", &args, b"lad", SYNOPSIS)?;
     let path = paths.pop();
     if !(letters.contains(&b'l') && paths.is_empty()) {
-        return Err(usage("ls", FORM));
+        return Err(usage_error("ls", SYNOPSIS));
     }
-    Ok(Ask::List {
-        itself: letters.contains(&b'd'),
+    Ok(ShellCommand::List {
+        folder_only: letters.contains(&b'd'),
         path,
     })
 }
 
-fn change(name: &str, words: &[Word]) -> Result<Change, Refused> {
-    let (known, form): (&[u8], _) = match name {
+fn parse_modify_command(name: &str, args: &[ShellWord]) -> Result<ModifyCommand, CommandError> {
+    let (known, synopsis): (&[u8], _) = match name {
         "rm" => (b"rf", "-f -r PATH"),
         "mv" => (b"f", "-f FROM TO"),
         "cp" => (b"prfT", "-p -r -f [-T] FROM TO"),
@@ -193,24 +205,24 @@ fn change(name: &str, words: &[Word]) -> Result<Change, Refused> {
         "chmod" => (b"R", "[-R] MODE PATH"),
         _ => (b"s", "[-s] TARGET LINK"),
     };
-    let (letters, operands) = options(name, words, known, form)?;
+    let (letters, operands) = split_options(name, args, known, synopsis)?;
     let has = |letter| letters.contains(&letter);
     match (name, operands.as_slice()) {
-        ("rm", [path]) if has(b'r') => Ok(Change::Remove(path.clone())),
-        ("mv", [from, to]) => Ok(Change::Move(from.clone(), to.clone())),
-        ("cp", [from, to]) => Ok(Change::Copy(from.clone(), to.clone())),
-        ("mkdir", [folder]) => Ok(Change::MakeFolder(folder.clone())),
-        ("chmod", [mode, path]) => Ok(Change::Mode {
+        ("rm", [path]) if has(b'r') => Ok(ModifyCommand::Remove(path.clone())),
+        ("mv", [from, to]) => Ok(ModifyCommand::Move(from.clone(), to.clone())),
+        ("cp", [from, to]) => Ok(ModifyCommand::Copy(from.clone(), to.clone())),
+        ("mkdir", [folder]) => Ok(ModifyCommand::CreateFolder(folder.clone())),
+        ("chmod", [mode, path]) => Ok(ModifyCommand::Chmod {
             recursive: has(b'R'),
-            change: ModeChange::parse(&mode.bytes).ok_or_else(|| usage(name, form))?,
+            change: ModeChange::parse(&mode.bytes).ok_or_else(|| usage_error(name, synopsis))?,
             path: path.clone(),
         }),
-        ("ln", [target, link]) => Ok(Change::Link {
+        ("ln", [target, link]) => Ok(ModifyCommand::Link {
             symbolic: has(b's'),
             target: target.clone(),
             link: link.clone(),
         }),
-        _ => Err(usage(name, form)),
+        _ => Err(usage_error(name, synopsis)),
     }
 }
 
@@ -220,8 +232,8 @@ mod tests {
 
     use super::*;
 
-    fn word(text: &str, quoted: bool) -> Word {
-        Word {
+    fn word(text: &str, quoted: bool) -> ShellWord {
+        ShellWord {
             bytes: text.as_bytes().to_vec(),
             quoted: vec![quoted; text.len()],
         }
@@ -229,17 +241,17 @@ mod tests {
 
     #[track_caller]
     fn check(line: &str, expected: Option<(bool, &str, bool)>) {
-        let found = Line::parse(line.as_bytes());
-        let expected = expected.map(|(begins, command, tells_status)| Line {
-            begins,
+        let actual = WinScpLine::parse(line.as_bytes());
+        let expected = expected.map(|(echoes_begin, command, echoes_status)| WinScpLine {
+            echoes_begin,
             command: command.as_bytes(),
-            tells_status,
+            echoes_status,
         });
-        assert_eq!(found, expected, "{line}");
+        assert_eq!(actual, expected, "{line}");
     }
 
     #[test]
-    fn a_line_is_a_command_between_two_marks() {
+    fn splits_command_from_markers() {
         check(r#"echo "WinSCP: this is end-of-file:0""#, Some((false, "", false)));
         check(
             r#"cd "/a ; b" ; echo "WinSCP: this is end-of-file:$?""#,
@@ -253,7 +265,7 @@ mod tests {
             r#"echo "WinSCP: this is begin-of-file" ; scp -r  -d -t "/a" ; echo "WinSCP: this is end-of-file:$?""#,
             Some((true, r#"scp -r  -d -t "/a""#, true)),
         );
-        for none in [
+        for invalid in [
             "",
             "ls -la",
             "id",
@@ -261,54 +273,54 @@ mod tests {
             r#"ls ; echo "WinSCP: this is end-of-file:$(id)""#,
             r#"ls ; echo "WinSCP: this is end-of-file:$?" ; id"#,
         ] {
-            check(none, None);
+            check(invalid, None);
         }
     }
 
     #[test]
-    fn commands_are_read_as_winscp_sends_them() {
+    fn parses_winscp_commands() {
         let plain = |text| word(text, false);
         let quoted = |text| word(text, true);
-        let list = |itself, path| Ask::List { itself, path };
+        let list = |folder_only, path| ShellCommand::List { folder_only, path };
         for (command, expected) in [
-            ("", Ask::Nothing),
-            (r#"unset "LANG""#, Ask::Nothing),
-            (r#"unalias "ls""#, Ask::Nothing),
-            ("groups", Ask::Text("")),
-            ("printenv LANG", Ask::Text("C.UTF-8")),
-            (r#"echo "$status""#, Ask::Status),
-            (r#"echo "$?""#, Ask::Status),
-            ("pwd", Ask::Where),
-            ("cd", Ask::Enter(None)),
-            (r#"cd "/a b""#, Ask::Enter(Some(quoted("/a b")))),
-            ("cd ~", Ask::Enter(Some(plain("~")))),
+            ("", ShellCommand::NoOp),
+            (r#"unset "LANG""#, ShellCommand::NoOp),
+            (r#"unalias "ls""#, ShellCommand::NoOp),
+            ("groups", ShellCommand::Print("")),
+            ("printenv LANG", ShellCommand::Print("C.UTF-8")),
+            (r#"echo "$status""#, ShellCommand::PrintStatus),
+            (r#"echo "$?""#, ShellCommand::PrintStatus),
+            ("pwd", ShellCommand::Pwd),
+            ("cd", ShellCommand::Cd(None)),
+            (r#"cd "/a b""#, ShellCommand::Cd(Some(quoted("/a b")))),
+            ("cd ~", ShellCommand::Cd(Some(plain("~")))),
             ("ls -la --full-time", list(false, None)),
             ("ls -la ", list(false, None)),
             (r#"ls -la  "/a""#, list(false, Some(quoted("/a")))),
             (r#"ls -la -d --full-time "/a""#, list(true, Some(quoted("/a")))),
             (
                 r#"scp -r -p -d -f "a""#,
-                Ask::Program(Program::Source {
+                ShellCommand::Program(Program::Source {
                     recursive: true,
                     preserve: true,
                     paths: vec![quoted("a")],
                 }),
             ),
         ] {
-            assert_eq!(Ask::parse(command.as_bytes()), Ok(expected), "{command}");
+            assert_eq!(ShellCommand::parse(command.as_bytes()), Ok(expected), "{command}");
         }
     }
 
     #[test]
-    fn changes_are_read_as_winscp_sends_them() {
+    fn parses_winscp_modify_commands() {
         let quoted = |text| word(text, true);
         for (command, expected) in [
-            (r#"rm -f -r "a\$b""#, Change::Remove(quoted("a$b"))),
-            (r#"mv -f "a" "./-b""#, Change::Move(quoted("a"), quoted("./-b"))),
-            (r#"mkdir "a""#, Change::MakeFolder(quoted("a"))),
+            (r#"rm -f -r "a\$b""#, ModifyCommand::Remove(quoted("a$b"))),
+            (r#"mv -f "a" "./-b""#, ModifyCommand::Move(quoted("a"), quoted("./-b"))),
+            (r#"mkdir "a""#, ModifyCommand::CreateFolder(quoted("a"))),
             (
                 r#"chmod -R 0644 "a""#,
-                Change::Mode {
+                ModifyCommand::Chmod {
                     recursive: true,
                     change: ModeChange::parse(b"644").unwrap(),
                     path: quoted("a"),
@@ -316,22 +328,29 @@ mod tests {
             ),
             (
                 r#"ln -s "to" "name""#,
-                Change::Link {
+                ModifyCommand::Link {
                     symbolic: true,
                     target: quoted("to"),
                     link: quoted("name"),
                 },
             ),
-            (r#"cp -p -r -f -T "a" "b""#, Change::Copy(quoted("a"), quoted("b"))),
-            (r#"cp -p -r -f  "a" "b""#, Change::Copy(quoted("a"), quoted("b"))),
+            (
+                r#"cp -p -r -f -T "a" "b""#,
+                ModifyCommand::Copy(quoted("a"), quoted("b")),
+            ),
+            (r#"cp -p -r -f  "a" "b""#, ModifyCommand::Copy(quoted("a"), quoted("b"))),
         ] {
-            assert_eq!(Ask::parse(command.as_bytes()), Ok(Ask::Change(expected)), "{command}");
+            assert_eq!(
+                ShellCommand::parse(command.as_bytes()),
+                Ok(ShellCommand::Modify(expected)),
+                "{command}"
+            );
         }
     }
 
     #[test]
-    fn what_is_not_in_the_table_is_refused() {
-        for (command, status, says) in [
+    fn rejects_unsupported_commands() {
+        for (command, status, expected) in [
             ("id", 127, "offers SFTP, scp, md5sum"),
             ("sh -c id", 127, "`sh`"),
             ("ls -la ; id", 2, "no shell"),
@@ -346,21 +365,21 @@ mod tests {
             ("md5sum", 2, "`md5sum FILE...`"),
             ("cat a", 127, "`cat`"),
         ] {
-            let refused = Ask::parse(command.as_bytes()).unwrap_err();
+            let error = ShellCommand::parse(command.as_bytes()).unwrap_err();
             assert!(
-                refused.status == status && refused.text.contains(says),
-                "{command}: {refused:?}"
+                error.status == status && error.message.contains(expected),
+                "{command}: {error:?}"
             );
         }
     }
 
     proptest! {
         #[test]
-        fn no_line_breaks_the_reader(line in prop::collection::vec(any::<u8>(), 0..200)) {
-            if let Some(found) = Line::parse(&line) {
-                let _ = Ask::parse(found.command);
+        fn parsing_never_panics(line in prop::collection::vec(any::<u8>(), 0..200)) {
+            if let Some(parsed) = WinScpLine::parse(&line) {
+                let _ = ShellCommand::parse(parsed.command);
             }
-            let _ = Ask::parse(&line);
+            let _ = ShellCommand::parse(&line);
         }
     }
 }

@@ -1,20 +1,20 @@
-//! `ls -la`: what is in a folder, or one thing alone, a line each, with whole dates whether they are asked for or not.
+//! Implements `ls -la` for WinSCP. Timestamps are always printed in full, with or without `--full-time`.
 
 use argosy_model::path::VirtualPath;
-use argosy_vfs::{Attributes, Entry, FileType, Listing, VfsError, dated_line};
+use argosy_vfs::{Attributes, Entry, FileType, Listing, VfsError, full_time_line};
 use bytes::Bytes;
 
-use super::{Failed, Here, about};
-use crate::scp::Context;
+use super::{FileError, ShellState, with_path};
+use crate::scp::ScpContext;
 use crate::scp::limits::ENTRIES_PER_BATCH;
-use crate::scp::shell_words::Word;
+use crate::scp::shell_words::ShellWord;
 
-/// What is still to be shown.
-pub(super) struct Lines<'a> {
-    context: &'a Context,
+/// The remaining output of an `ls` command.
+pub(super) struct LsOutput<'a> {
+    context: &'a ScpContext,
     folder: VirtualPath,
-    /// What is shown first, or alone.
-    first: Vec<Entry>,
+    /// Entries printed before the listing: `.` and `..`, or the only entry if there is no listing.
+    leading_entries: Vec<Entry>,
     listing: Option<Listing>,
 }
 
@@ -25,72 +25,81 @@ fn entry(name: &[u8], attributes: Attributes) -> Entry {
     }
 }
 
-impl<'a> Here<'a> {
-    /// Begins to list `path`, or the folder that the session is in; `itself`: not what is in it.
-    pub(super) async fn lines(&self, path: Option<&Word>, itself: bool) -> Result<Lines<'a>, Failed> {
+impl<'a> ShellState<'a> {
+    /// Starts listing `path`, or the working directory. With `folder_only`, lists the folder itself instead of its
+    /// contents.
+    pub(super) async fn start_listing(
+        &self,
+        path: Option<&ShellWord>,
+        folder_only: bool,
+    ) -> Result<LsOutput<'a>, FileError> {
         let context = self.context;
-        let Context { vfs, session } = context;
-        let asked = match path {
-            Some(path) => self.path(path)?,
-            None => self.folder.clone(),
+        let ScpContext { vfs, session } = context;
+        let resolved = match path {
+            Some(path) => self.resolve(path)?,
+            None => self.cwd.clone(),
         };
-        let found = vfs.attributes(session, &asked, !itself).await.map_err(about(&asked))?;
-        if itself || found.file_type != FileType::Folder {
+        let attributes = vfs
+            .attributes(session, &resolved, !folder_only)
+            .await
+            .map_err(with_path(&resolved))?;
+        if folder_only || attributes.file_type != FileType::Folder {
             let name = path.map_or(&b"."[..], |path| path.bytes.as_slice());
-            return Ok(Lines {
+            return Ok(LsOutput {
                 context,
-                // The name is shown as it was sent, and leads on from there.
-                folder: self.folder.clone(),
-                first: vec![entry(name, found)],
+                // The name is printed as the client sent it, so it is relative to the working directory.
+                folder: self.cwd.clone(),
+                leading_entries: vec![entry(name, attributes)],
                 listing: None,
             });
         }
-        let listing = vfs.list(session, &asked).await.map_err(about(&asked))?;
-        let above = match asked.parent() {
-            Some(above) => vfs.attributes(session, &above, true).await.ok(),
+        let listing = vfs.list(session, &resolved).await.map_err(with_path(&resolved))?;
+        let parent = match resolved.parent() {
+            Some(parent) => vfs.attributes(session, &parent, true).await.ok(),
             None => None,
         };
-        // Where the way up may not be looked at it is shown all the same: people leave by it.
-        let above = above.unwrap_or_else(|| found.clone());
-        Ok(Lines {
+        // Always list `..`, even if the parent is not accessible, because users navigate up with it.
+        let parent = parent.unwrap_or_else(|| attributes.clone());
+        Ok(LsOutput {
             context,
-            folder: asked,
-            first: vec![entry(b".", found), entry(b"..", above)],
+            folder: resolved,
+            leading_entries: vec![entry(b".", attributes), entry(b"..", parent)],
             listing: Some(listing),
         })
     }
 }
 
-impl Lines<'_> {
-    /// Of what folder they are.
+impl LsOutput<'_> {
+    /// Returns the folder that entry names are relative to.
     pub(super) fn folder(&self) -> &VirtualPath {
         &self.folder
     }
 
-    /// Further lines, each with its end; none: the end.
-    pub(super) async fn next(&mut self) -> Result<Vec<u8>, VfsError> {
-        let mut entries = std::mem::take(&mut self.first);
+    /// Returns the next batch of newline-terminated lines, or an empty buffer at the end.
+    pub(super) async fn next_batch(&mut self) -> Result<Vec<u8>, VfsError> {
+        let mut entries = std::mem::take(&mut self.leading_entries);
         if let (Some(listing), true) = (&mut self.listing, entries.is_empty()) {
             entries = listing.next(ENTRIES_PER_BATCH).await?;
         }
         let mut lines = Vec::new();
         for entry in entries {
-            lines.extend(dated_line(&entry, self.target(&entry).await.as_deref()));
+            lines.extend(full_time_line(&entry, self.link_target(&entry).await.as_deref()));
             lines.push(b'\n');
         }
         Ok(lines)
     }
 
-    /// Where a link leads to; nothing where that may not be seen, but no line of a link goes without.
-    async fn target(&self, entry: &Entry) -> Option<Bytes> {
+    /// Returns the target if `entry` is a symbolic link. An unreadable target is returned as empty, because the line of
+    /// a link must always have one.
+    async fn link_target(&self, entry: &Entry) -> Option<Bytes> {
         if entry.attributes.file_type != FileType::Link {
             return None;
         }
-        let Context { vfs, session } = self.context;
-        let read = match self.folder.join(&entry.name) {
+        let ScpContext { vfs, session } = self.context;
+        let target = match self.folder.join(&entry.name) {
             Ok(link) => vfs.read_link(session, &link).await.ok(),
             Err(_) => None,
         };
-        Some(read.unwrap_or_default())
+        Some(target.unwrap_or_default())
     }
 }

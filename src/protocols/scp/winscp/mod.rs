@@ -1,7 +1,8 @@
-//! WinSCP's SCP mode. It asks for a shell and sends a fixed set of commands there, one a line; each is looked up and done
-//! by the Vfs, as any other protocol would ask for it. There is no shell behind it, and nothing of a line is run.
+//! Emulates the shell that WinSCP's SCP mode expects.
 //!
-//! What lines mean is left to `line`; copies, to `sink` and `source`; who is answered like this, to `ssh`.
+//! WinSCP requests a shell and sends commands from a fixed set, one per line. Each is translated into VFS calls, like a
+//! request of any other protocol. No real shell is involved and no input is executed. The `ssh` module decides which
+//! clients get this mode.
 
 mod change;
 mod line;
@@ -9,191 +10,201 @@ mod list;
 mod mode;
 
 use argosy_model::path::VirtualPath;
-use argosy_vfs::{FileType, VfsError, put_name};
+use argosy_vfs::{FileType, VfsError, push_name};
 use bytes::Bytes;
 
-use self::line::{Ask, BEGIN, END, Line, MARK};
-use super::command::{OFFERED, Refused};
-use super::input::Input;
-use super::limits::MARKED_BYTES_MAX;
-use super::shell_words::{Unreadable, Word};
-use super::{Channel, Context, FAILED, Stop, glob, run_one, status, wire};
+use self::line::{BEGIN_MARKER, END_MARKER, END_MARKER_PREFIX, ShellCommand, WinScpLine};
+use super::command::{CommandError, SUPPORTED_COMMANDS};
+use super::input::InputReader;
+use super::limits::MAX_WINSCP_LINE_BYTES;
+use super::shell_words::{ShellWord, SplitError};
+use super::{Channel, EXIT_FAILURE, ScpContext, ScpError, glob, run_one, status, wire};
 
-/// Whether an SSH client is WinSCP, by what it calls itself.
+/// Returns `true` if the SSH identification string belongs to WinSCP.
 pub fn is_winscp(version: &[u8]) -> bool {
     version.starts_with(b"SSH-2.0-WinSCP")
 }
 
-/// Answers line by line until the peer sends no more; what the last command ended with.
-pub(super) async fn run<C: Channel>(context: &Context, input: &mut Input<'_, C>) -> u32 {
-    input.mark = Some(MARK);
+/// Handles commands until EOF and returns the exit status of the last one.
+pub(super) async fn run<C: Channel>(context: &ScpContext, input: &mut InputReader<'_, C>) -> u32 {
+    input.end_marker = Some(END_MARKER_PREFIX);
     let channel = input.channel();
-    let here = Here {
+    let state = ShellState {
         context,
-        folder: VirtualPath::root(),
+        cwd: VirtualPath::root(),
     };
-    let mut dialogue = Dialogue {
-        here,
+    let mut shell = EmulatedShell {
+        state,
         channel,
         input,
         status: 0,
     };
     loop {
-        match dialogue.next().await {
+        match shell.handle_line().await {
             Ok(true) => {}
-            Ok(false) => return dialogue.status,
-            Err(Stop::Refused(reason) | Stop::Broken(reason)) => {
-                let _ = channel.complain(status::line(NAME, b"", &reason).into()).await;
-                return FAILED;
+            Ok(false) => return shell.status,
+            Err(ScpError::Rejected(reason) | ScpError::Fatal(reason)) => {
+                let _ = channel
+                    .send_stderr(status::error_line(SHELL_NAME, b"", &reason).into())
+                    .await;
+                return EXIT_FAILURE;
             }
-            Err(Stop::Gone | Stop::GivenUp) => return FAILED,
+            Err(ScpError::Disconnected | ScpError::Aborted) => return EXIT_FAILURE,
         }
     }
 }
 
-/// Who complains where no command does.
-const NAME: &str = "argosy";
+/// Program name for errors that do not belong to a specific command.
+const SHELL_NAME: &str = "argosy";
 
-/// Why a command did not do what it was asked for: with what, and why not.
-type Failed = (Vec<u8>, VfsError);
+/// A failed command: the path concerned and the cause.
+type FileError = (Vec<u8>, VfsError);
 
-/// Of a refusal that is about `path`.
-fn about(path: &VirtualPath) -> impl Fn(VfsError) -> Failed {
+/// Returns a closure for `map_err` that attaches `path` to an error.
+fn with_path(path: &VirtualPath) -> impl Fn(VfsError) -> FileError {
     move |error| (path.as_bytes().to_vec(), error)
 }
 
-/// Who gives a command, and where.
-struct Here<'a> {
-    context: &'a Context,
-    /// Where relative paths begin.
-    folder: VirtualPath,
+/// The session and the working directory of the emulated shell.
+struct ShellState<'a> {
+    context: &'a ScpContext,
+    /// The working directory, against which relative paths are resolved.
+    cwd: VirtualPath,
 }
 
-impl Here<'_> {
-    /// What a word names.
-    fn path(&self, word: &Word) -> Result<VirtualPath, Failed> {
-        let word = glob::at_home(word, self.context.session.account().as_str());
-        let path = VirtualPath::resolve(&self.folder, &word.bytes);
+impl ShellState<'_> {
+    /// Resolves an argument to a virtual path.
+    fn resolve(&self, word: &ShellWord) -> Result<VirtualPath, FileError> {
+        let word = glob::expand_tilde(word, self.context.session.account().as_str());
+        let path = VirtualPath::resolve(&self.cwd, &word.bytes);
         path.map_err(|error| (word.bytes, VfsError::InvalidName(error.to_string())))
     }
 
-    /// Goes to a folder, or to where the session began.
-    async fn enter(&mut self, folder: Option<&Word>) -> Result<(), Failed> {
-        let Context { vfs, session } = self.context;
-        let folder = folder.map_or(Ok(VirtualPath::root()), |folder| self.path(folder))?;
+    /// Changes the working directory to `folder`, or to the root if it is `None`.
+    async fn change_dir(&mut self, folder: Option<&ShellWord>) -> Result<(), FileError> {
+        let ScpContext { vfs, session } = self.context;
+        let folder = folder.map_or(Ok(VirtualPath::root()), |folder| self.resolve(folder))?;
         match vfs.attributes(session, &folder, true).await {
-            Ok(found) if found.file_type == FileType::Folder => {
-                self.folder = folder;
+            Ok(attributes) if attributes.file_type == FileType::Folder => {
+                self.cwd = folder;
                 Ok(())
             }
-            Ok(_) => Err(about(&folder)(VfsError::NotFolder)),
-            Err(error) => Err(about(&folder)(error)),
+            Ok(_) => Err(with_path(&folder)(VfsError::NotFolder)),
+            Err(error) => Err(with_path(&folder)(error)),
         }
     }
 }
 
-struct Dialogue<'a, 'c, C> {
-    here: Here<'a>,
+struct EmulatedShell<'a, 'c, C> {
+    state: ShellState<'a>,
     channel: &'c C,
-    input: &'a mut Input<'c, C>,
-    /// Of the last command.
+    input: &'a mut InputReader<'c, C>,
+    /// Exit status of the last command.
     status: u32,
 }
 
-impl<C: Channel> Dialogue<'_, '_, C> {
-    /// Answers one line; `false`: there is no more.
-    async fn next(&mut self) -> Result<bool, Stop> {
-        let sent = self.input.line_within(MARKED_BYTES_MAX, Unreadable::TooLong).await?;
-        let Some(sent) = sent else { return Ok(false) };
-        // Answers to a copy that had ended before they came.
-        let late = sent.iter().take_while(|byte| **byte == wire::OK).count();
-        let sent = &sent[late..];
-        if matches!(sent.first(), Some(&(wire::ERROR | wire::FATAL))) {
+impl<C: Channel> EmulatedShell<'_, '_, C> {
+    /// Reads and handles one line. Returns `false` at EOF.
+    async fn handle_line(&mut self) -> Result<bool, ScpError> {
+        let raw_line = self
+            .input
+            .read_line_limited(MAX_WINSCP_LINE_BYTES, SplitError::TooLong)
+            .await?;
+        let Some(raw_line) = raw_line else { return Ok(false) };
+        // Skip acknowledgements that arrived after their transfer had ended.
+        let stale_acks = raw_line.iter().take_while(|byte| **byte == wire::OK).count();
+        let raw_line = &raw_line[stale_acks..];
+        if matches!(raw_line.first(), Some(&(wire::ERROR | wire::FATAL))) {
             return Ok(true);
         }
-        let Some(line) = Line::parse(sent) else {
-            let refused = Refused {
+        let Some(line) = WinScpLine::parse(raw_line) else {
+            let error = CommandError {
                 status: 127,
-                text: format!("only WinSCP is answered here; {OFFERED}"),
+                message: format!("only WinSCP's own commands are accepted; {SUPPORTED_COMMANDS}"),
             };
-            self.refuse(&refused).await?;
+            self.reject(&error).await?;
             return Ok(true);
         };
-        if line.begins {
-            self.say([BEGIN, b"\n"].concat()).await?;
+        if line.echoes_begin {
+            self.send([BEGIN_MARKER, b"\n"].concat()).await?;
         }
-        match Ask::parse(line.command) {
-            Ok(ask) => self.answer(ask).await?,
-            Err(refused) => self.refuse(&refused).await?,
+        match ShellCommand::parse(line.command) {
+            Ok(command) => self.execute(command).await?,
+            Err(error) => self.reject(&error).await?,
         }
-        let status = if line.tells_status { self.status } else { 0 };
-        self.say([END, status.to_string().as_bytes(), b"\n"].concat()).await?;
+        let status = if line.echoes_status { self.status } else { 0 };
+        self.send([END_MARKER, status.to_string().as_bytes(), b"\n"].concat())
+            .await?;
         Ok(true)
     }
 
-    async fn say(&self, text: impl Into<Bytes>) -> Result<(), Stop> {
+    async fn send(&self, text: impl Into<Bytes>) -> Result<(), ScpError> {
         Ok(self.channel.send(text.into()).await?)
     }
 
-    async fn refuse(&mut self, refused: &Refused) -> Result<(), Stop> {
-        self.status = refused.status;
-        let line = status::line(NAME, b"", &refused.text);
-        Ok(self.channel.complain(line.into()).await?)
+    async fn reject(&mut self, error: &CommandError) -> Result<(), ScpError> {
+        self.status = error.status;
+        let line = status::error_line(SHELL_NAME, b"", &error.message);
+        Ok(self.channel.send_stderr(line.into()).await?)
     }
 
-    async fn answer(&mut self, ask: Ask) -> Result<(), Stop> {
-        let (name, done) = match ask {
-            Ask::Nothing => (NAME, Ok(())),
-            Ask::Text(text) => (NAME, Ok(self.say([text.as_bytes(), b"\n"].concat()).await?)),
-            Ask::Status => (NAME, Ok(self.say(format!("{}\n", self.status)).await?)),
-            Ask::Where => {
+    async fn execute(&mut self, command: ShellCommand) -> Result<(), ScpError> {
+        let (name, result) = match command {
+            ShellCommand::NoOp => (SHELL_NAME, Ok(())),
+            ShellCommand::Print(text) => (SHELL_NAME, Ok(self.send([text.as_bytes(), b"\n"].concat()).await?)),
+            ShellCommand::PrintStatus => (SHELL_NAME, Ok(self.send(format!("{}\n", self.status)).await?)),
+            ShellCommand::Pwd => {
                 let mut line = Vec::new();
-                put_name(&mut line, self.here.folder.as_bytes());
+                push_name(&mut line, self.state.cwd.as_bytes());
                 line.push(b'\n');
-                (NAME, Ok(self.say(self.input.unmarked(line)).await?))
+                (SHELL_NAME, Ok(self.send(self.input.mask_markers(line)).await?))
             }
-            Ask::Enter(folder) => {
-                let _held = self.channel.hold(0);
-                ("cd", self.here.enter(folder.as_ref()).await)
+            ShellCommand::Cd(folder) => {
+                let _busy = self.channel.mark_busy(0);
+                ("cd", self.state.change_dir(folder.as_ref()).await)
             }
-            Ask::List { itself, path } => ("ls", self.list(itself, path.as_ref()).await?),
-            Ask::Change(change) => {
-                let _held = self.channel.hold(0);
-                self.here.change(change).await
+            ShellCommand::List { folder_only, path } => ("ls", self.list(folder_only, path.as_ref()).await?),
+            ShellCommand::Modify(change) => {
+                let _busy = self.channel.mark_busy(0);
+                self.state.apply(change).await
             }
-            Ask::Program(program) => {
-                let program = program.within(&self.here.folder);
-                let ended = run_one(program, self.here.context, self.input).await;
-                self.status = ended.status;
-                // What comes next could be the rest of a file: no command may be read out of that.
-                return if ended.in_step { Ok(()) } else { Err(Stop::Gone) };
+            ShellCommand::Program(program) => {
+                let program = program.resolve_paths(&self.state.cwd);
+                let exit = run_one(program, self.state.context, self.input).await;
+                self.status = exit.status;
+                // Further input could be leftover file data, which must never be parsed as commands.
+                return if exit.in_sync {
+                    Ok(())
+                } else {
+                    Err(ScpError::Disconnected)
+                };
             }
         };
-        self.status = u32::from(done.is_err());
-        let Err((path, error)) = done else { return Ok(()) };
-        self.here.context.note(&error);
-        let line = status::line(name, &path, &status::text(&error));
-        Ok(self.channel.complain(line.into()).await?)
+        self.status = u32::from(result.is_err());
+        let Err((path, error)) = result else { return Ok(()) };
+        self.state.context.log_error(&error);
+        let line = status::error_line(name, &path, &status::error_message(&error));
+        Ok(self.channel.send_stderr(line.into()).await?)
     }
 
-    async fn list(&self, itself: bool, path: Option<&Word>) -> Result<Result<(), Failed>, Stop> {
-        let begun = {
-            let _held = self.channel.hold(0);
-            self.here.lines(path, itself).await
+    async fn list(&self, folder_only: bool, path: Option<&ShellWord>) -> Result<Result<(), FileError>, ScpError> {
+        let opened = {
+            let _busy = self.channel.mark_busy(0);
+            self.state.start_listing(path, folder_only).await
         };
-        let mut lines = match begun {
+        let mut lines = match opened {
             Ok(lines) => lines,
-            Err(failed) => return Ok(Err(failed)),
+            Err(error) => return Ok(Err(error)),
         };
         loop {
             let next = {
-                let _held = self.channel.hold(0);
-                lines.next().await
+                let _busy = self.channel.mark_busy(0);
+                lines.next_batch().await
             };
             match next {
                 Ok(next) if next.is_empty() => return Ok(Ok(())),
-                Ok(next) => self.say(self.input.unmarked(next)).await?,
-                Err(error) => return Ok(Err(about(lines.folder())(error))),
+                Ok(next) => self.send(self.input.mask_markers(next)).await?,
+                Err(error) => return Ok(Err(with_path(lines.folder())(error))),
             }
         }
     }

@@ -1,76 +1,75 @@
-//! What `chmod` makes of a mode: a new one (`0644`), or single permissions given and taken (`u+rw-x,g-w`).
+//! Parses `chmod` modes, either octal (`0644`) or symbolic (`u+rw-x,g-w`).
 
 /// A change of permission bits.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ModeChange {
-    /// What goes.
-    taken: u32,
-    /// What comes, after that.
-    given: u32,
+    /// Bits to clear.
+    clear: u32,
+    /// Bits to set after clearing.
+    set: u32,
 }
 
-/// Bits that can be changed: set-id and sticky bits never are.
+/// Bits that can be changed. The setuid, setgid and sticky bits never are.
 const PERMISSIONS: u32 = 0o777;
 
 impl ModeChange {
-    /// `None`: it is neither octal digits nor a list of permissions.
+    /// Parses an octal or symbolic mode. Returns `None` if it is neither.
     pub fn parse(text: &[u8]) -> Option<Self> {
         if text.first()?.is_ascii_digit() {
             let digits = std::str::from_utf8(text).ok().filter(|digits| digits.len() <= 5)?;
             let mode = u32::from_str_radix(digits, 8).ok().filter(|mode| *mode <= 0o7777)?;
             return Some(Self {
-                taken: PERMISSIONS,
-                given: mode & PERMISSIONS,
+                clear: PERMISSIONS,
+                set: mode & PERMISSIONS,
             });
         }
-        let mut change = Self { taken: 0, given: 0 };
+        let mut change = Self { clear: 0, set: 0 };
         for clause in text.split(|byte| *byte == b',') {
-            change.add(clause)?;
+            change.add_clause(clause)?;
         }
         Some(change)
     }
 
-    /// Adds `ug+rw-x`; who is not named is everybody.
-    fn add(&mut self, clause: &[u8]) -> Option<()> {
-        let named = clause.iter().take_while(|byte| b"ugoa".contains(byte)).count();
-        let (who, actions) = clause.split_at(named);
-        let who = who.iter().fold(0, |whose, byte| {
-            whose
-                | match byte {
-                    b'u' => 0o700,
-                    b'g' => 0o070,
-                    b'o' => 0o007,
-                    _ => PERMISSIONS,
-                }
+    /// Adds a clause such as `ug+rw-x`. A clause without a user class applies to all classes.
+    fn add_clause(&mut self, clause: &[u8]) -> Option<()> {
+        let class_count = clause.iter().take_while(|byte| b"ugoa".contains(byte)).count();
+        let (classes, actions) = clause.split_at(class_count);
+        let class_mask = classes.iter().fold(0, |mask, byte| {
+            mask | match byte {
+                b'u' => 0o700,
+                b'g' => 0o070,
+                b'o' => 0o007,
+                _ => PERMISSIONS,
+            }
         });
-        let who = if who == 0 { PERMISSIONS } else { who };
-        let mut gives = None;
+        let class_mask = if class_mask == 0 { PERMISSIONS } else { class_mask };
+        let mut is_adding = None;
         for byte in actions {
             let bits = match byte {
                 b'+' | b'-' => {
-                    gives = Some(*byte == b'+');
+                    is_adding = Some(*byte == b'+');
                     continue;
                 }
                 b'r' => 0o444,
                 b'w' => 0o222,
                 b'x' => 0o111,
-                // WinSCP names them wherever it lists permissions.
+                // Accepted but ignored, because WinSCP includes them whenever it lists permissions.
                 b's' | b't' => 0,
                 _ => return None,
-            } & who;
-            if gives? {
-                self.given |= bits;
+            } & class_mask;
+            if is_adding? {
+                self.set |= bits;
             } else {
-                self.given &= !bits;
-                self.taken |= bits;
+                self.set &= !bits;
+                self.clear |= bits;
             }
         }
-        gives.map(|_| ())
+        is_adding.map(|_| ())
     }
 
-    /// The mode that comes of another.
-    pub fn of(&self, mode: u32) -> u32 {
-        mode & !self.taken | self.given
+    /// Applies the change to `mode` and returns the new mode.
+    pub fn apply(&self, mode: u32) -> u32 {
+        mode & !self.clear | self.set
     }
 }
 
@@ -79,7 +78,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn modes_are_changed_as_chmod_changes_them() {
+    fn applies_modes_like_chmod() {
         for (change, before, after) in [
             ("0644", 0o755, 0o644),
             ("644", 0o755, 0o644),
@@ -96,9 +95,9 @@ mod tests {
             ("u+s,o+t", 0o1644, 0o1644),
         ] {
             let parsed = ModeChange::parse(change.as_bytes()).unwrap();
-            assert_eq!(parsed.of(before), after, "{change} of {before:o}");
+            assert_eq!(parsed.apply(before), after, "{change} of {before:o}");
         }
-        for none in [
+        for invalid in [
             "",
             "9",
             "77777",
@@ -110,7 +109,7 @@ mod tests {
             "u+r,,g+r",
             "u+r,",
         ] {
-            assert_eq!(ModeChange::parse(none.as_bytes()), None, "{none}");
+            assert_eq!(ModeChange::parse(invalid.as_bytes()), None, "{invalid}");
         }
     }
 }

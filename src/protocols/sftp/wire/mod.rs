@@ -1,41 +1,41 @@
-//! SFTP version 3 as bytes: packets to typed requests, replies to bytes (draft-ietf-secsh-filexfer-02 and OpenSSH's
-//! PROTOCOL file). No I/O, no decision.
+//! SFTP version 3 wire format (draft-ietf-secsh-filexfer-02 and OpenSSH's PROTOCOL file).
 //!
-//! What a request does is left to `operations`; when it may run, to `state`.
+//! Parses packets into typed requests and serializes replies, without any I/O. `operations` executes the requests, and
+//! `state` decides when each may run.
 
 use std::sync::Arc;
 
-use argosy_vfs::{Buffers, Chunk};
+use argosy_vfs::{BufferPool, Chunk};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
-use super::limits::{EXTENDED_ATTRIBUTES_MAX, IDS_MAX, LONG_PACKET_BYTES, PACKET_BYTES_MAX};
+use super::limits::{LONG_PACKET_BYTES, MAX_EXTENDED_ATTRIBUTES, MAX_IDS, MAX_PACKET_BYTES};
 
-/// Cuts a byte stream into packets. What a packet needs is set aside only once its length was found acceptable.
+/// Splits a byte stream into packets. A packet's buffer is allocated only after its length has been validated.
 #[derive(Debug, Default)]
 pub struct Framer {
     length: [u8; 4],
-    length_known: usize,
-    packet: Assembly,
-    missing: usize,
-    buffers: Arc<Buffers>,
+    length_filled: usize,
+    packet: PartialPacket,
+    remaining: usize,
+    buffers: Arc<BufferPool>,
 }
 
-/// A packet of which a part has come.
+/// A partially received packet.
 #[derive(Debug)]
-enum Assembly {
+enum PartialPacket {
     Short(BytesMut),
-    /// Long enough for a buffer that is used again, and how much of it has come.
+    /// A packet long enough to use a pooled buffer, and the number of bytes received so far.
     Long(Chunk, usize),
 }
 
-impl Default for Assembly {
+impl Default for PartialPacket {
     fn default() -> Self {
         Self::Short(BytesMut::new())
     }
 }
 
-impl Assembly {
-    fn of(length: usize, buffers: &Arc<Buffers>) -> Self {
+impl PartialPacket {
+    fn new(length: usize, buffers: &Arc<BufferPool>) -> Self {
         if length < LONG_PACKET_BYTES {
             Self::Short(BytesMut::with_capacity(length))
         } else {
@@ -43,12 +43,12 @@ impl Assembly {
         }
     }
 
-    fn add(&mut self, bytes: &[u8]) {
+    fn append(&mut self, bytes: &[u8]) {
         match self {
             Self::Short(packet) => packet.extend_from_slice(bytes),
-            Self::Long(packet, known) => {
-                packet.room()[*known..*known + bytes.len()].copy_from_slice(bytes);
-                *known += bytes.len();
+            Self::Long(packet, filled) => {
+                packet.as_mut_slice()[*filled..*filled + bytes.len()].copy_from_slice(bytes);
+                *filled += bytes.len();
             }
         }
     }
@@ -61,71 +61,72 @@ impl Assembly {
     }
 }
 
-/// A length that no packet has; nothing after it can be understood.
+/// An invalid packet length. The rest of the stream cannot be parsed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("a packet of {0} bytes; 1 to {PACKET_BYTES_MAX} are accepted")]
-pub struct BadLength(
-    /// What the length field said.
+#[error("invalid packet length {0}: must be between 1 and {MAX_PACKET_BYTES} bytes")]
+pub struct PacketLengthError(
+    /// The value of the length field.
     pub u32,
 );
 
 impl Framer {
-    /// Takes long packets into `buffers`.
-    pub fn new(buffers: Arc<Buffers>) -> Self {
+    /// Creates a framer that assembles long packets in buffers from `buffers`.
+    pub fn new(buffers: Arc<BufferPool>) -> Self {
         Self {
             buffers,
             ..Self::default()
         }
     }
 
-    /// Takes bytes off `input` up to the end of one packet, and gives it without its length field. `None`: all of
-    /// `input` was taken and more is needed.
-    pub fn next(&mut self, input: &mut &[u8]) -> Result<Option<Bytes>, BadLength> {
-        while self.length_known < 4 {
+    /// Consumes `input` up to the end of the next packet and returns the packet without its length field.
+    ///
+    /// Returns `None` if all of `input` was consumed and the packet is still incomplete.
+    pub fn next(&mut self, input: &mut &[u8]) -> Result<Option<Bytes>, PacketLengthError> {
+        while self.length_filled < 4 {
             let Some((first, rest)) = input.split_first() else {
                 return Ok(None);
             };
-            self.length[self.length_known] = *first;
-            self.length_known += 1;
+            self.length[self.length_filled] = *first;
+            self.length_filled += 1;
             *input = rest;
-            if self.length_known == 4 {
+            if self.length_filled == 4 {
                 let length = u32::from_be_bytes(self.length);
-                if length == 0 || length as usize > PACKET_BYTES_MAX {
-                    return Err(BadLength(length));
+                if length == 0 || length as usize > MAX_PACKET_BYTES {
+                    return Err(PacketLengthError(length));
                 }
-                self.missing = length as usize;
-                self.packet = Assembly::of(self.missing, &self.buffers);
+                self.remaining = length as usize;
+                self.packet = PartialPacket::new(self.remaining, &self.buffers);
             }
         }
-        let taken = self.missing.min(input.len());
-        let (now, rest) = input.split_at(taken);
-        self.packet.add(now);
-        self.missing -= taken;
+        let count = self.remaining.min(input.len());
+        let (consumed, rest) = input.split_at(count);
+        self.packet.append(consumed);
+        self.remaining -= count;
         *input = rest;
-        if self.missing > 0 {
+        if self.remaining > 0 {
             return Ok(None);
         }
-        self.length_known = 0;
+        self.length_filled = 0;
         Ok(Some(std::mem::take(&mut self.packet).finish()))
     }
 
-    /// Bytes set aside for a packet that is not complete.
-    pub fn held(&self) -> usize {
+    /// Returns the number of bytes allocated for the incomplete packet.
+    pub fn allocated_bytes(&self) -> usize {
         match &self.packet {
-            Assembly::Short(packet) => packet.capacity(),
-            Assembly::Long(packet, _) => packet.len(),
+            PartialPacket::Short(packet) => packet.capacity(),
+            PartialPacket::Long(packet, _) => packet.len(),
         }
     }
 }
 
-/// Attributes as sent: only what the flags name.
+/// File attributes on the wire. A field is `Some` only if its flag is set.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[expect(missing_docs, reason = "names of the draft, section 5")]
+#[expect(missing_docs, reason = "fields are named as in section 5 of the draft")]
 pub struct WireAttributes {
     pub size: Option<u64>,
     pub owner: Option<(u32, u32)>,
     pub permissions: Option<u32>,
-    /// Access and modification, in seconds since 1970.
+    /// Access and modification times, in seconds since the Unix epoch.
     pub times: Option<(u32, u32)>,
 }
 
@@ -135,19 +136,19 @@ pub mod open {
     pub const READ: u32 = 1;
     /// Open for writing.
     pub const WRITE: u32 = 2;
-    /// Write at the end.
+    /// Append all writes to the end of the file.
     pub const APPEND: u32 = 4;
-    /// Make it.
+    /// Create the file if it does not exist.
     pub const CREAT: u32 = 8;
-    /// Empty it.
+    /// Truncate the file to zero length.
     pub const TRUNC: u32 = 0x10;
-    /// Fail if it exists.
+    /// Fail if the file exists.
     pub const EXCL: u32 = 0x20;
 }
 
-/// A request. Paths and handles are bytes as sent.
+/// An SFTP request. Paths and handles are the raw bytes that the client sent.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[expect(missing_docs, reason = "names of the draft, section 6")]
+#[expect(missing_docs, reason = "variants and fields follow section 6 of the draft")]
 pub enum Request {
     Open {
         path: Bytes,
@@ -210,7 +211,7 @@ pub enum Request {
     Readlink {
         path: Bytes,
     },
-    /// In OpenSSH's order, which all clients use: the target first.
+    /// The target precedes the link on the wire. This is OpenSSH's order, the reverse of the draft's.
     Symlink {
         target: Bytes,
         link: Bytes,
@@ -237,30 +238,30 @@ pub enum Request {
     Fstatvfs {
         handle: Bytes,
     },
-    /// What version 3 and the draft do not have.
+    /// Any other supported extension.
     Extended(Extended),
-    /// A packet type or extension that this server does not have.
+    /// An unsupported packet type or extension.
     Unknown,
 }
 
-/// What a packet said.
+/// A parsed packet from the client.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Packet {
     /// INIT with the client's version.
     Init {
-        /// The highest version that the client speaks.
+        /// The highest version that the client supports.
         version: u32,
     },
-    /// A request to be answered under `id`.
+    /// A request whose reply must carry `id`.
     Request {
-        /// The client's number for it.
+        /// The request ID chosen by the client.
         id: u32,
-        /// What it asks for.
+        /// The parsed request.
         request: Request,
     },
-    /// It cannot be read; answered BAD_MESSAGE under `id`, as far as there is one.
+    /// A packet that could not be parsed. The reply is BAD_MESSAGE.
     Malformed {
-        /// The client's number, or 0.
+        /// The request ID, or 0 if the packet is too short to contain one.
         id: u32,
     },
 }
@@ -295,9 +296,9 @@ mod kind {
     pub(super) const EXTENDED_REPLY: u8 = 201;
 }
 
-/// Reads one packet as the framer gave it. Bytes after what a request needs are ignored, as OpenSSH does.
+/// Parses one packet returned by [`Framer`]. Trailing bytes are ignored, as in OpenSSH.
 pub fn parse(packet: Bytes) -> Packet {
-    let mut fields = Fields(packet);
+    let mut fields = FieldReader(packet);
     let Some(kind) = fields.u8() else {
         return Packet::Malformed { id: 0 };
     };
@@ -307,13 +308,13 @@ pub fn parse(packet: Bytes) -> Packet {
     if kind == kind::INIT {
         return Packet::Init { version: id };
     }
-    match request(kind, &mut fields) {
+    match parse_request(kind, &mut fields) {
         Some(request) => Packet::Request { id, request },
         None => Packet::Malformed { id },
     }
 }
 
-fn request(kind: u8, fields: &mut Fields) -> Option<Request> {
+fn parse_request(kind: u8, fields: &mut FieldReader) -> Option<Request> {
     Some(match kind {
         kind::OPEN => Request::Open {
             path: fields.bytes()?,
@@ -366,14 +367,14 @@ fn request(kind: u8, fields: &mut Fields) -> Option<Request> {
             target: fields.bytes()?,
             link: fields.bytes()?,
         },
-        kind::EXTENDED => read(fields)?,
+        kind::EXTENDED => parse_extended(fields)?,
         _ => Request::Unknown,
     })
 }
 
-struct Fields(Bytes);
+struct FieldReader(Bytes);
 
-impl Fields {
+impl FieldReader {
     fn u8(&mut self) -> Option<u8> {
         self.0.try_get_u8().ok()
     }
@@ -408,7 +409,7 @@ impl Fields {
         }
         if flags & flag::EXTENDED != 0 {
             let count = self.u32()?;
-            if count > EXTENDED_ATTRIBUTES_MAX {
+            if count > MAX_EXTENDED_ATTRIBUTES {
                 return None;
             }
             for _ in 0..count {
@@ -428,8 +429,9 @@ mod flag {
     pub(super) const EXTENDED: u32 = 0x8000_0000;
 }
 
-/// Names and values that VERSION announces. Paramiko takes the value of `check-file` as its list of hashes.
-pub const ANNOUNCED: &[(&str, &str)] = &[
+/// Extension names and values announced in VERSION. Paramiko reads the value of `check-file` as the list of hash
+/// algorithms.
+pub const ANNOUNCED_EXTENSIONS: &[(&str, &str)] = &[
     ("posix-rename@openssh.com", "1"),
     ("statvfs@openssh.com", "2"),
     ("fstatvfs@openssh.com", "2"),
@@ -448,84 +450,84 @@ pub const ANNOUNCED: &[(&str, &str)] = &[
     ("md5-hash-handle", "1"),
 ];
 
-/// A file in a request that has a form for each.
+/// The target of a request that has both a handle form and a path form.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Named {
-    /// By its handle.
+pub enum FileRef {
+    /// An open file handle.
     Handle(Bytes),
-    /// By its path.
+    /// A file path.
     Path(Bytes),
 }
 
-/// A request that version 3 itself does not have.
+/// An extension request that is not part of SFTP version 3.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Extended {
     /// limits@openssh.com
     Limits,
-    /// lsetstat@openssh.com: of a symbolic link its own attributes.
+    /// lsetstat@openssh.com: sets attributes without following a symbolic link.
     Lsetstat {
-        /// The path.
+        /// The path of the file or link.
         path: Bytes,
-        /// What to set.
+        /// The attributes to set.
         attributes: WireAttributes,
     },
     /// expand-path@openssh.com
     ExpandPath {
-        /// A path that may begin with `~`.
+        /// A path that may start with `~`.
         path: Bytes,
     },
     /// home-directory
     HomeDirectory {
-        /// Whose; empty: one's own.
+        /// The user name. Empty for the current user.
         user: Bytes,
     },
     /// users-groups-by-id@openssh.com
     NamesById {
-        /// Numbers of users.
+        /// User IDs.
         users: Vec<u32>,
-        /// Numbers of groups.
+        /// Group IDs.
         groups: Vec<u32>,
     },
     /// copy-data
     CopyData {
-        /// The handle that is read.
+        /// The source handle.
         from: Bytes,
-        /// Where reading begins.
+        /// The offset in the source.
         from_offset: u64,
-        /// Bytes; 0: up to the end.
+        /// The number of bytes to copy, or 0 to copy to the end of the file.
         length: u64,
-        /// The handle that is written.
+        /// The destination handle.
         to: Bytes,
-        /// Where writing begins.
+        /// The offset in the destination.
         to_offset: u64,
     },
-    /// check-file-handle, check-file-name, and check-file, which is Paramiko's name for the first.
+    /// check-file-handle, check-file-name and check-file (Paramiko's name for check-file-handle).
     CheckFile {
-        /// The file.
-        file: Named,
-        /// Names of hashes with commas between, the preferred one first.
+        /// The file to hash.
+        file: FileRef,
+        /// Comma-separated hash algorithm names, in order of preference.
         hashes: Bytes,
-        /// The first byte.
+        /// The offset of the first byte to hash.
         start: u64,
-        /// Bytes; 0: up to the end.
+        /// The number of bytes to hash, or 0 to hash to the end of the file.
         length: u64,
-        /// Bytes of each piece; 0: one hash for all.
-        piece: u32,
+        /// The number of bytes covered by each hash, or 0 for a single hash of the whole range.
+        block_size: u32,
     },
     /// md5-hash, md5-hash-handle
     Md5Hash {
-        /// The file.
-        file: Named,
-        /// The first byte.
+        /// The file to hash.
+        file: FileRef,
+        /// The offset of the first byte to hash.
         start: u64,
-        /// Bytes; 0: up to the end.
+        /// The number of bytes to hash, or 0 to hash to the end of the file.
         length: u64,
-        /// What the client has as the hash of the first 2,048 bytes; empty: nothing.
-        quick: Bytes,
+        /// The client's hash of the first 2,048 bytes. Empty if the client sent none.
+        quick_check_hash: Bytes,
     },
 }
 
-fn read(fields: &mut Fields) -> Option<Request> {
+fn parse_extended(fields: &mut FieldReader) -> Option<Request> {
     let name = fields.bytes()?;
     let extended = match &name[..] {
         b"posix-rename@openssh.com" => {
@@ -569,76 +571,76 @@ fn read(fields: &mut Fields) -> Option<Request> {
             to: fields.bytes()?,
             to_offset: fields.u64()?,
         },
-        b"check-file-name" => check_file(Named::Path(fields.bytes()?), fields)?,
-        b"check-file-handle" | b"check-file" => check_file(Named::Handle(fields.bytes()?), fields)?,
-        b"md5-hash" => md5_hash(Named::Path(fields.bytes()?), fields)?,
-        b"md5-hash-handle" => md5_hash(Named::Handle(fields.bytes()?), fields)?,
+        b"check-file-name" => parse_check_file(FileRef::Path(fields.bytes()?), fields)?,
+        b"check-file-handle" | b"check-file" => parse_check_file(FileRef::Handle(fields.bytes()?), fields)?,
+        b"md5-hash" => parse_md5_hash(FileRef::Path(fields.bytes()?), fields)?,
+        b"md5-hash-handle" => parse_md5_hash(FileRef::Handle(fields.bytes()?), fields)?,
         _ => return Some(Request::Unknown),
     };
     Some(Request::Extended(extended))
 }
 
-fn check_file(file: Named, fields: &mut Fields) -> Option<Extended> {
+fn parse_check_file(file: FileRef, fields: &mut FieldReader) -> Option<Extended> {
     Some(Extended::CheckFile {
         file,
         hashes: fields.bytes()?,
         start: fields.u64()?,
         length: fields.u64()?,
-        piece: fields.u32()?,
+        block_size: fields.u32()?,
     })
 }
 
-fn md5_hash(file: Named, fields: &mut Fields) -> Option<Extended> {
+fn parse_md5_hash(file: FileRef, fields: &mut FieldReader) -> Option<Extended> {
     Some(Extended::Md5Hash {
         file,
         start: fields.u64()?,
         length: fields.u64()?,
-        quick: fields.bytes()?,
+        quick_check_hash: fields.bytes()?,
     })
 }
 
-/// Numbers one after the other.
+/// Parses a packed array of user or group IDs.
 fn parse_ids(mut bytes: Bytes) -> Option<Vec<u32>> {
     let count = bytes.len() / 4;
-    (bytes.len().is_multiple_of(4) && count <= IDS_MAX).then(|| (0..count).map(|_| bytes.get_u32()).collect())
+    (bytes.len().is_multiple_of(4) && count <= MAX_IDS).then(|| (0..count).map(|_| bytes.get_u32()).collect())
 }
 
-/// A name in a NAME reply.
+/// An entry in a NAME reply.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NameEntry {
-    /// The name, bytes.
+    /// The file name, as raw bytes.
     pub name: Bytes,
-    /// The line of `ls -l`, for people.
-    pub long: Bytes,
-    /// Its attributes; all `None` where only the name matters.
+    /// The human-readable line in `ls -l` format.
+    pub long_name: Bytes,
+    /// The file's attributes. All fields are `None` if only the name matters.
     pub attributes: WireAttributes,
 }
 
-/// Bytes of attributes in a reply if all are there: flags, size, owner, permissions, times.
+/// Encoded size of a full set of attributes: flags, size, owner, permissions and times.
 const ATTRIBUTES_BYTES: usize = 4 + 8 + 8 + 4 + 8;
 
 impl NameEntry {
-    /// Bytes that it takes in a reply if it has all attributes.
+    /// Returns the encoded size of the entry, assuming that all attributes are present.
     pub fn wire_bytes(&self) -> usize {
-        4 + self.name.len() + 4 + self.long.len() + ATTRIBUTES_BYTES
+        4 + self.name.len() + 4 + self.long_name.len() + ATTRIBUTES_BYTES
     }
 }
 
-/// A reply as it goes to the client, its length field first.
+/// A serialized reply, including its length field.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Reply {
-    /// Everything but DATA; several are sent together.
-    Words(BytesMut),
-    /// DATA: bytes of a file behind their [`data_head`], in the buffer into which they were read.
+    /// Any reply other than DATA. Several of these may be sent together.
+    Control(BytesMut),
+    /// A DATA reply: the [`data_header`] followed by file data, in the buffer that the data was read into.
     Data(Bytes),
 }
 
 impl Reply {
-    /// Bytes of the whole reply.
+    /// Returns the length of the reply in bytes, including the length field.
     #[expect(clippy::len_without_is_empty, reason = "a reply has at least its length field")]
     pub fn len(&self) -> usize {
         match self {
-            Self::Words(words) => words.len(),
+            Self::Control(bytes) => bytes.len(),
             Self::Data(data) => data.len(),
         }
     }
@@ -646,7 +648,7 @@ impl Reply {
 
 /// Status codes of version 3 (section 7).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[expect(missing_docs, reason = "names of the draft, section 7")]
+#[expect(missing_docs, reason = "variants are named as in section 7 of the draft")]
 pub enum Status {
     Ok = 0,
     Eof = 1,
@@ -657,7 +659,7 @@ pub enum Status {
     OpUnsupported = 8,
 }
 
-fn reply(kind: u8, id: u32, fields: impl FnOnce(&mut BytesMut)) -> Reply {
+fn build_reply(kind: u8, id: u32, fields: impl FnOnce(&mut BytesMut)) -> Reply {
     let mut reply = BytesMut::with_capacity(64);
     reply.put_u32(0);
     reply.put_u8(kind);
@@ -665,7 +667,7 @@ fn reply(kind: u8, id: u32, fields: impl FnOnce(&mut BytesMut)) -> Reply {
     fields(&mut reply);
     let length = (reply.len() - 4) as u32;
     reply[..4].copy_from_slice(&length.to_be_bytes());
-    Reply::Words(reply)
+    Reply::Control(reply)
 }
 
 fn put_string(out: &mut BytesMut, bytes: &[u8]) {
@@ -695,78 +697,78 @@ fn put_attributes(out: &mut BytesMut, attributes: &WireAttributes) {
     }
 }
 
-/// VERSION 3 with the extensions that this server has.
+/// Builds the VERSION reply for version 3, listing the supported extensions.
 pub fn version() -> Reply {
-    reply(kind::VERSION, 3, |out| {
-        for (name, version) in ANNOUNCED {
+    build_reply(kind::VERSION, 3, |out| {
+        for (name, version) in ANNOUNCED_EXTENSIONS {
             put_string(out, name.as_bytes());
             put_string(out, version.as_bytes());
         }
     })
 }
 
-/// STATUS with a text for people.
+/// Builds a STATUS reply with a human-readable message.
 pub fn status(id: u32, status: Status, message: &str) -> Reply {
-    reply(kind::STATUS, id, |out| {
+    build_reply(kind::STATUS, id, |out| {
         out.put_u32(status as u32);
         put_string(out, message.as_bytes());
         put_string(out, b"en");
     })
 }
 
-/// HANDLE.
+/// Builds a HANDLE reply.
 pub fn handle(id: u32, handle: &[u8]) -> Reply {
-    reply(kind::HANDLE, id, |out| put_string(out, handle))
+    build_reply(kind::HANDLE, id, |out| put_string(out, handle))
 }
 
-/// Bytes of DATA before those of the file.
-pub const DATA_HEAD_BYTES: usize = 13;
+/// Size of the part of a DATA reply that precedes the file data.
+pub const DATA_HEADER_BYTES: usize = 13;
 
-/// The start of DATA that carries `length` bytes of a file.
-pub fn data_head(id: u32, length: usize) -> [u8; DATA_HEAD_BYTES] {
-    let mut head = [0; DATA_HEAD_BYTES];
-    let mut out = &mut head[..];
-    out.put_u32((length + DATA_HEAD_BYTES - 4) as u32);
+/// Builds the header of a DATA reply that carries `length` bytes of file data.
+pub fn data_header(id: u32, length: usize) -> [u8; DATA_HEADER_BYTES] {
+    let mut header = [0; DATA_HEADER_BYTES];
+    let mut out = &mut header[..];
+    out.put_u32((length + DATA_HEADER_BYTES - 4) as u32);
     out.put_u8(kind::DATA);
     out.put_u32(id);
     out.put_u32(length as u32);
-    head
+    header
 }
 
-/// NAME.
+/// Builds a NAME reply.
 pub fn names(id: u32, names: &[NameEntry]) -> Reply {
-    reply(kind::NAME, id, |out| {
+    build_reply(kind::NAME, id, |out| {
         out.put_u32(names.len() as u32);
         for entry in names {
             put_string(out, &entry.name);
-            put_string(out, &entry.long);
+            put_string(out, &entry.long_name);
             put_attributes(out, &entry.attributes);
         }
     })
 }
 
-/// ATTRS.
+/// Builds an ATTRS reply.
 pub fn attributes(id: u32, attributes: &WireAttributes) -> Reply {
-    reply(kind::ATTRS, id, |out| put_attributes(out, attributes))
+    build_reply(kind::ATTRS, id, |out| put_attributes(out, attributes))
 }
 
-/// EXTENDED_REPLY made of numbers: what limits@ and statvfs@ answer.
+/// Builds an EXTENDED_REPLY of 64-bit integers, as used by limits@openssh.com and statvfs@openssh.com.
 pub fn numbers(id: u32, numbers: &[u64]) -> Reply {
-    reply(kind::EXTENDED_REPLY, id, |out| {
+    build_reply(kind::EXTENDED_REPLY, id, |out| {
         numbers.iter().for_each(|number| out.put_u64(*number));
     })
 }
 
-/// EXTENDED_REPLY made of strings and of bytes up to its end.
+/// Builds an EXTENDED_REPLY of length-prefixed `strings` followed by the raw bytes `rest`.
 pub fn strings(id: u32, strings: &[&[u8]], rest: &[u8]) -> Reply {
-    reply(kind::EXTENDED_REPLY, id, |out| {
+    build_reply(kind::EXTENDED_REPLY, id, |out| {
         strings.iter().for_each(|string| put_string(out, string));
         out.put_slice(rest);
     })
 }
 
-/// Strings one after the other, as one of the strings of a reply.
-pub fn concatenated<'a>(strings: impl Iterator<Item = &'a [u8]>) -> Bytes {
+/// Concatenates length-prefixed strings, for nesting inside one string field of a reply.
+pub fn concat_strings<'a>(strings: impl Iterator<Item = &'a [u8]>) -> Bytes {
     let mut out = BytesMut::new();
     strings.for_each(|string| put_string(&mut out, string));
     out.freeze()

@@ -4,9 +4,9 @@ use proptest::prelude::*;
 
 use super::*;
 use super::{put_attributes, put_string};
-use crate::sftp::limits::IDS_MAX;
+use crate::sftp::limits::MAX_IDS;
 
-/// A packet as a client sends it, without its length field.
+/// Builds a client packet without its length field.
 fn packet(kind: u8, id: u32, fields: impl FnOnce(&mut BytesMut)) -> Bytes {
     let mut packet = BytesMut::new();
     packet.put_u8(kind);
@@ -18,17 +18,17 @@ fn packet(kind: u8, id: u32, fields: impl FnOnce(&mut BytesMut)) -> Bytes {
 #[track_caller]
 fn check(kind: u8, fields: impl FnOnce(&mut BytesMut), expected: Request) {
     let packet = packet(kind, 7, fields);
-    let read = parse(packet.clone());
+    let parsed = parse(packet.clone());
     assert_eq!(
-        read,
+        parsed,
         Packet::Request {
             id: 7,
             request: expected
         }
     );
-    for cut in 5..packet.len() {
-        let read = parse(packet.slice(..cut));
-        assert_eq!(read, Packet::Malformed { id: 7 }, "cut at {cut}");
+    for len in 5..packet.len() {
+        let parsed = parse(packet.slice(..len));
+        assert_eq!(parsed, Packet::Malformed { id: 7 }, "truncated to {len} bytes");
     }
 }
 
@@ -37,16 +37,16 @@ fn bytes(text: &'static [u8]) -> Bytes {
 }
 
 #[test]
-fn every_request_is_read_and_a_cut_one_is_malformed() {
+fn parses_requests_and_rejects_truncated_ones() {
     let string = |text: &'static [u8]| move |out: &mut BytesMut| put_string(out, text);
     let (path, handle) = (bytes(b"/a\xff"), bytes(b"h"));
-    let all = WireAttributes {
+    let all_attributes = WireAttributes {
         size: Some(1 << 40),
         owner: Some((1, 2)),
         permissions: Some(0o644),
         times: Some((3, 4)),
     };
-    let sent = all.clone();
+    let sent = all_attributes.clone();
     check(
         3,
         move |out| {
@@ -57,7 +57,7 @@ fn every_request_is_read_and_a_cut_one_is_malformed() {
         Request::Open {
             path: path.clone(),
             flags: 0x1a,
-            attributes: all,
+            attributes: all_attributes,
         },
     );
     check(4, string(b"h"), Request::Close { handle: handle.clone() });
@@ -96,13 +96,13 @@ fn every_request_is_read_and_a_cut_one_is_malformed() {
     check(16, string(b""), Request::Realpath { path: Bytes::new() });
     check(17, string(b"/a\xff"), Request::Stat { path: path.clone() });
     check(19, string(b"/a\xff"), Request::Readlink { path: path.clone() });
-    let two = |out: &mut BytesMut| {
+    let two_paths = |out: &mut BytesMut| {
         put_string(out, b"/a\xff");
         put_string(out, b"b");
     };
     check(
         18,
-        two,
+        two_paths,
         Request::Rename {
             from: path.clone(),
             to: bytes(b"b"),
@@ -110,14 +110,14 @@ fn every_request_is_read_and_a_cut_one_is_malformed() {
     );
     check(
         20,
-        two,
+        two_paths,
         Request::Symlink {
             target: path.clone(),
             link: bytes(b"b"),
         },
     );
-    let none = WireAttributes::default;
-    let with_none = |text: &'static [u8]| {
+    let no_attributes = WireAttributes::default;
+    let without_attributes = |text: &'static [u8]| {
         move |out: &mut BytesMut| {
             put_string(out, text);
             out.put_u32(0);
@@ -125,26 +125,26 @@ fn every_request_is_read_and_a_cut_one_is_malformed() {
     };
     check(
         9,
-        with_none(b"/a\xff"),
+        without_attributes(b"/a\xff"),
         Request::Setstat {
             path: path.clone(),
-            attributes: none(),
+            attributes: no_attributes(),
         },
     );
     check(
         10,
-        with_none(b"h"),
+        without_attributes(b"h"),
         Request::Fsetstat {
             handle: handle.clone(),
-            attributes: none(),
+            attributes: no_attributes(),
         },
     );
     check(
         14,
-        with_none(b"/a\xff"),
+        without_attributes(b"/a\xff"),
         Request::Mkdir {
             path: path.clone(),
-            attributes: none(),
+            attributes: no_attributes(),
         },
     );
     for (name, expected) in [
@@ -168,12 +168,12 @@ fn every_request_is_read_and_a_cut_one_is_malformed() {
         (b"limits@openssh.com", Request::Extended(Extended::Limits)),
         (b"nobody's", Request::Unknown),
     ] {
-        let read = parse(packet(200, 1, |out| {
+        let parsed = parse(packet(200, 1, |out| {
             put_string(out, name);
-            two(out);
+            two_paths(out);
         }));
         assert_eq!(
-            read,
+            parsed,
             Packet::Request {
                 id: 1,
                 request: expected
@@ -195,7 +195,7 @@ fn check_extended(name: &'static [u8], fields: impl FnOnce(&mut BytesMut), expec
 }
 
 #[test]
-fn every_extended_request_is_read_and_a_cut_one_is_malformed() {
+fn parses_extensions_and_rejects_truncated_ones() {
     let path = || bytes(b"/a\xff");
     check_extended(
         b"lsetstat@openssh.com",
@@ -248,9 +248,9 @@ fn every_extended_request_is_read_and_a_cut_one_is_malformed() {
         },
     );
     for (name, file) in [
-        (&b"check-file-name"[..], Named::Path(path())),
-        (b"check-file-handle", Named::Handle(path())),
-        (b"check-file", Named::Handle(path())),
+        (&b"check-file-name"[..], FileRef::Path(path())),
+        (b"check-file-handle", FileRef::Handle(path())),
+        (b"check-file", FileRef::Handle(path())),
     ] {
         let fields = |out: &mut BytesMut| {
             put_string(out, b"/a\xff");
@@ -264,13 +264,13 @@ fn every_extended_request_is_read_and_a_cut_one_is_malformed() {
             hashes: bytes(b"md5,sha1"),
             start: 1,
             length: 2,
-            piece: 256,
+            block_size: 256,
         };
         check_extended(name, fields, expected);
     }
     for (name, file) in [
-        (&b"md5-hash"[..], Named::Path(path())),
-        (b"md5-hash-handle", Named::Handle(path())),
+        (&b"md5-hash"[..], FileRef::Path(path())),
+        (b"md5-hash-handle", FileRef::Handle(path())),
     ] {
         let fields = |out: &mut BytesMut| {
             put_string(out, b"/a\xff");
@@ -282,31 +282,31 @@ fn every_extended_request_is_read_and_a_cut_one_is_malformed() {
             file,
             start: 1,
             length: 2,
-            quick: bytes(b"quick"),
+            quick_check_hash: bytes(b"quick"),
         };
         check_extended(name, fields, expected);
     }
 }
 
 #[test]
-fn numbers_of_users_are_whole_and_bounded() {
-    for (count, spare, accepted) in [(0, 0, true), (IDS_MAX, 0, true), (IDS_MAX + 1, 0, false), (1, 1, false)] {
-        let read = parse(packet(200, 1, |out| {
+fn rejects_misaligned_or_oversized_id_list() {
+    for (count, extra_bytes, accepted) in [(0, 0, true), (MAX_IDS, 0, true), (MAX_IDS + 1, 0, false), (1, 1, false)] {
+        let parsed = parse(packet(200, 1, |out| {
             put_string(out, b"users-groups-by-id@openssh.com");
-            put_string(out, &vec![0; 4 * count + spare]);
+            put_string(out, &vec![0; 4 * count + extra_bytes]);
             put_string(out, b"");
         }));
-        let found = matches!(read, Packet::Request { .. });
-        assert_eq!(found, accepted, "{count} {spare}");
+        let is_request = matches!(parsed, Packet::Request { .. });
+        assert_eq!(is_request, accepted, "{count} {extra_bytes}");
     }
 }
 
 #[test]
-fn an_unknown_kind_is_a_request_that_can_be_answered() {
+fn unknown_packet_type_keeps_request_id() {
     for kind in [0, 2, 21, 99, 101, 201, 255] {
-        let read = parse(packet(kind, 3, |_| ()));
+        let parsed = parse(packet(kind, 3, |_| ()));
         assert_eq!(
-            read,
+            parsed,
             Packet::Request {
                 id: 3,
                 request: Request::Unknown
@@ -320,7 +320,7 @@ fn an_unknown_kind_is_a_request_that_can_be_answered() {
 }
 
 #[test]
-fn extended_attributes_are_skipped_and_bounded() {
+fn extended_attributes_are_skipped_and_limited() {
     let mkdir = |count: u32, pairs: u32| {
         parse(packet(14, 1, |out| {
             put_string(out, b"d");
@@ -337,79 +337,82 @@ fn extended_attributes_are_skipped_and_bounded() {
         permissions: Some(0o700),
         ..WireAttributes::default()
     };
-    let good = Packet::Request {
+    let expected = Packet::Request {
         id: 1,
         request: Request::Mkdir {
             path: bytes(b"d"),
             attributes,
         },
     };
-    assert_eq!(mkdir(2, 2), good);
+    assert_eq!(mkdir(2, 2), expected);
     for (count, pairs) in [(3, 2), (u32::MAX, 0), (65, 65)] {
         assert_eq!(mkdir(count, pairs), Packet::Malformed { id: 1 }, "{count}");
     }
 }
 
 #[test]
-fn a_length_out_of_bounds_ends_the_stream_before_anything_is_set_aside() {
-    for length in [0, PACKET_BYTES_MAX as u32 + 1, u32::MAX] {
+fn rejects_invalid_length_before_allocating() {
+    for length in [0, MAX_PACKET_BYTES as u32 + 1, u32::MAX] {
         let mut framer = Framer::default();
-        assert_eq!(framer.next(&mut &length.to_be_bytes()[..]), Err(BadLength(length)));
-        assert_eq!(framer.held(), 0);
+        assert_eq!(
+            framer.next(&mut &length.to_be_bytes()[..]),
+            Err(PacketLengthError(length))
+        );
+        assert_eq!(framer.allocated_bytes(), 0);
     }
 }
 
 #[test]
-fn replies_have_their_length_and_fields() {
-    let whole = |reply: Reply| match reply {
-        Reply::Words(words) => words.to_vec(),
+fn serializes_replies() {
+    let to_vec = |reply: Reply| match reply {
+        Reply::Control(bytes) => bytes.to_vec(),
         Reply::Data(data) => data.to_vec(),
     };
     assert_eq!(
-        whole(status(258, Status::NoSuchFile, "no")),
+        to_vec(status(258, Status::NoSuchFile, "no")),
         b"\0\0\0\x15\x65\0\0\x01\x02\0\0\0\x02\0\0\0\x02no\0\0\0\x02en"
     );
-    assert_eq!(&data_head(1, 3), b"\0\0\0\x0c\x67\0\0\0\x01\0\0\0\x03");
-    assert_eq!(whole(handle(1, b"h")), b"\0\0\0\x0a\x66\0\0\0\x01\0\0\0\x01h");
-    assert_eq!(whole(numbers(1, &[5])), b"\0\0\0\x0d\xc9\0\0\0\x01\0\0\0\0\0\0\0\x05");
+    assert_eq!(&data_header(1, 3), b"\0\0\0\x0c\x67\0\0\0\x01\0\0\0\x03");
+    assert_eq!(to_vec(handle(1, b"h")), b"\0\0\0\x0a\x66\0\0\0\x01\0\0\0\x01h");
+    assert_eq!(to_vec(numbers(1, &[5])), b"\0\0\0\x0d\xc9\0\0\0\x01\0\0\0\0\0\0\0\x05");
     let attributes = WireAttributes {
         permissions: Some(1),
         ..WireAttributes::default()
     };
     assert_eq!(
-        whole(super::attributes(1, &attributes)),
+        to_vec(super::attributes(1, &attributes)),
         b"\0\0\0\x0d\x69\0\0\0\x01\0\0\0\x04\0\0\0\x01"
     );
     assert_eq!(
-        whole(strings(1, &[b"a", b""], b"xyz")),
+        to_vec(strings(1, &[b"a", b""], b"xyz")),
         b"\0\0\0\x11\xc9\0\0\0\x01\0\0\0\x01a\0\0\0\0xyz"
     );
     assert_eq!(
-        concatenated([&b"ab"[..], b""].into_iter()),
+        concat_strings([&b"ab"[..], b""].into_iter()),
         &b"\0\0\0\x02ab\0\0\0\0"[..]
     );
-    let version = whole(version());
+    let version = to_vec(version());
     assert_eq!(&version[4..9], b"\x02\0\0\0\x03");
-    let mut announced = Fields(Bytes::from(version).slice(9..));
+    let mut announced = FieldReader(Bytes::from(version).slice(9..));
     let mut names = Vec::new();
     while let (Some(name), Some(value)) = (announced.bytes(), announced.bytes()) {
         assert!(!value.is_empty());
         names.push(name);
     }
     for name in &names {
-        let asked = parse(packet(200, 1, |out| {
+        let parsed = parse(packet(200, 1, |out| {
             put_string(out, name);
             out.put_slice(&[0; 64]);
         }));
-        let known = matches!(&asked, Packet::Request { request, .. } if *request != Request::Unknown);
-        assert!(known, "{name:?} is announced and not known");
+        let known = matches!(&parsed, Packet::Request { request, .. } if *request != Request::Unknown);
+        assert!(known, "{name:?} is announced but not supported");
     }
     assert_eq!(names.len(), 16);
 }
 
 proptest! {
     #[test]
-    fn a_stream_is_cut_into_its_packets_however_it_arrives(
+    fn framing_is_independent_of_read_boundaries(
         packets in vec(vec(any::<u8>(), 1..300), 0..20),
         cuts in vec(1_usize..200, 1..50),
     ) {
@@ -433,17 +436,17 @@ proptest! {
     }
 
     #[test]
-    fn no_bytes_make_the_parser_panic_or_hold_too_much(bytes in vec(any::<u8>(), 0..2000)) {
+    fn arbitrary_input_never_panics_or_overallocates(bytes in vec(any::<u8>(), 0..2000)) {
         parse(Bytes::from(bytes.clone()));
         let (mut framer, mut input) = (Framer::default(), &bytes[..]);
         while let Ok(Some(packet)) = framer.next(&mut input) {
             parse(packet);
         }
-        prop_assert!(framer.held() <= PACKET_BYTES_MAX + 64);
+        prop_assert!(framer.allocated_bytes() <= MAX_PACKET_BYTES + 64);
     }
 
     #[test]
-    fn attributes_are_read_as_they_were_written(
+    fn attributes_round_trip(
         size in any::<Option<u64>>(),
         owner in any::<Option<(u32, u32)>>(),
         permissions in any::<Option<u32>>(),
@@ -452,7 +455,7 @@ proptest! {
         let attributes = WireAttributes { size, owner, permissions, times };
         let mut out = BytesMut::new();
         put_attributes(&mut out, &attributes);
-        let mut fields = Fields(out.freeze());
+        let mut fields = FieldReader(out.freeze());
         prop_assert_eq!(fields.attributes(), Some(attributes));
         prop_assert!(fields.0.is_empty());
     }

@@ -1,4 +1,4 @@
-//! A client at the end of a long line: it hears of everything late, or of nothing any more, and sends on meanwhile.
+//! Tests with a client that keeps sending while the server's messages are delayed or dropped.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -10,32 +10,33 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until};
 
-use super::{World, connected, name, object, run};
+use super::{Fixture, log_in, name, object, run};
 
-const LATE: Duration = Duration::from_millis(100);
-/// Bytes that it sends: several times what can be under way.
-const SENT: usize = 32 * 1024 * 1024;
+const LATENCY: Duration = Duration::from_millis(100);
+/// Number of bytes that the client sends, several times as many as can be in flight.
+const UPLOAD_BYTES: usize = 32 * 1024 * 1024;
 
-/// A port by which one client reaches `port`, and hears late what is said there; once the line is `dead`, nothing.
-async fn far_from(port: u16, dead: Arc<AtomicBool>) -> u16 {
-    let entrance = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let far = entrance.local_addr().unwrap().port();
+/// Starts a proxy to `port` for one client and returns the proxy's port. Data from the server is delayed, or dropped
+/// once `drop_replies` is set.
+async fn start_delaying_proxy(port: u16, drop_replies: Arc<AtomicBool>) -> u16 {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let proxy_port = listener.local_addr().unwrap().port();
     tokio::spawn(async move {
-        let (client, _) = entrance.accept().await.unwrap();
+        let (client, _) = listener.accept().await.unwrap();
         let server = TcpStream::connect(("127.0.0.1", port)).await.unwrap();
         let (mut from_client, mut to_client) = client.into_split();
         let (mut from_server, mut to_server) = server.into_split();
-        let (said, mut heard) = mpsc::unbounded_channel();
+        let (sender, mut receiver) = mpsc::unbounded_channel();
         tokio::spawn(async move { tokio::io::copy(&mut from_client, &mut to_server).await });
         tokio::spawn(async move {
-            let mut room = vec![0; 64 * 1024];
-            while let Ok(read @ 1..) = from_server.read(&mut room).await {
-                let _ = said.send((Instant::now() + LATE, room[..read].to_vec()));
+            let mut buffer = vec![0; 64 * 1024];
+            while let Ok(read @ 1..) = from_server.read(&mut buffer).await {
+                let _ = sender.send((Instant::now() + LATENCY, buffer[..read].to_vec()));
             }
         });
-        while let Some((at, bytes)) = heard.recv().await {
-            sleep_until(at).await;
-            if dead.load(Ordering::SeqCst) {
+        while let Some((deliver_at, bytes)) = receiver.recv().await {
+            sleep_until(deliver_at).await;
+            if drop_replies.load(Ordering::SeqCst) {
                 continue;
             }
             if to_client.write_all(&bytes).await.is_err() {
@@ -43,45 +44,48 @@ async fn far_from(port: u16, dead: Arc<AtomicBool>) -> u16 {
             }
         }
     });
-    far
+    proxy_port
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_is_under_way_when_new_keys_are_agreed_on_does_not_end_the_connection() {
-    let mut world = World::new();
-    world.change(|view| {
+async fn data_in_flight_during_rekey_keeps_connection_open() {
+    let mut fixture = Fixture::new();
+    fixture.update_view(|view| {
         let mut spec = view.services.get("sftp").unwrap().spec.clone();
-        spec.ssh.rekey_size = ByteSize(SENT as u64 / 2);
+        spec.ssh.rekey_size = ByteSize(UPLOAD_BYTES as u64 / 2);
         view.services.insert(name("sftp"), object("sftp", spec));
     });
-    world.port = far_from(world.port, Arc::default()).await;
-    let client = connected(&world).await;
-    // Nothing runs on it: it is read as fast as it comes.
+    fixture.port = start_delaying_proxy(fixture.port, Arc::default()).await;
+    let client = log_in(&fixture).await;
+    // Nothing runs on this channel, so the server reads its data at full speed.
     let channel = client.channel_open_session().await.unwrap();
-    channel.data_bytes(vec![0; SENT]).await.unwrap();
+    channel.data_bytes(vec![0; UPLOAD_BYTES]).await.unwrap();
     assert_eq!(run(&client, "no such program").await, Some(127));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_takes_no_new_keys_and_asks_for_channels_without_end_is_cut_off() {
-    let mut world = World::new();
-    world.change(|view| {
+async fn disconnects_channel_flood_during_stalled_rekey() {
+    let mut fixture = Fixture::new();
+    fixture.update_view(|view| {
         let mut spec = view.services.get("sftp").unwrap().spec.clone();
         spec.ssh.rekey_interval = TimeSpan::secs(2);
         view.services.insert(name("sftp"), object("sftp", spec));
     });
-    let dead = Arc::new(AtomicBool::new(false));
-    world.port = far_from(world.port, dead.clone()).await;
-    let client = connected(&world).await;
-    dead.store(true, Ordering::SeqCst);
+    let drop_replies = Arc::new(AtomicBool::new(false));
+    fixture.port = start_delaying_proxy(fixture.port, drop_replies.clone()).await;
+    let client = log_in(&fixture).await;
+    drop_replies.store(true, Ordering::SeqCst);
     tokio::time::sleep(Duration::from_secs(3)).await;
-    assert_eq!(world.registry.count(), 1);
-    let asking = async {
-        while world.registry.count() > 0 {
-            // No answer comes.
+    assert_eq!(fixture.registry.count(), 1);
+    let flood = async {
+        while fixture.registry.count() > 0 {
+            // The reply never arrives.
             let _ = tokio::time::timeout(Duration::from_millis(1), client.channel_open_session()).await;
         }
     };
-    let cut_off = tokio::time::timeout(Duration::from_secs(50), asking).await;
-    assert!(cut_off.is_ok(), "more and more is kept for it");
+    let disconnected = tokio::time::timeout(Duration::from_secs(50), flood).await;
+    assert!(
+        disconnected.is_ok(),
+        "the server kept queueing rejections instead of disconnecting"
+    );
 }

@@ -1,7 +1,7 @@
-//! Keeps what services need for TLS: the catalog's sealed keys opened once per change, and a configuration for each
-//! service, built anew when something that it is made of has changed. Nothing that runs is touched.
+//! Maintains the TLS configuration of each service.
 //!
-//! What a configuration holds is left to `listener::tls`; checking a session's certificate again, to `sessions`.
+//! Private keys are unsealed once per change, and a configuration is rebuilt when any of its inputs changes.
+//! Established connections are not affected; `sessions` revalidates their client certificates.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,55 +11,55 @@ use argosy_model::catalog::{Certificate, Kind, Secret, Service, ServiceKind, Tls
 use argosy_model::clock::Clock;
 use argosy_model::ids::Name;
 use argosy_net::TlsSource;
-use argosy_net::tls::{Built, Identity, Ingredients, SharedSecret, TlsConfigError};
+use argosy_net::tls::{Identity, ServiceTlsConfig, SharedSecret, TlsConfigError, TlsConfigParams};
 use tokio::time::Instant;
 
-use super::host_keys::{OpenKeyError, Unseal};
+use super::host_keys::{LoadKeyError, UnsealFn};
 use super::limits;
 
-/// The configuration of each service that has certificates, or why it has none.
-type Current = BTreeMap<Name, Result<Arc<rustls::ServerConfig>, TlsConfigError>>;
+/// The TLS configuration of each service that uses TLS, or the error from building it.
+type ConfigsByService = BTreeMap<Name, Result<Arc<rustls::ServerConfig>, TlsConfigError>>;
 
-/// What a configuration was made of: the kind of the service, settings, certificates and authorities with the revisions of their last change.
-type Recipe = (ServiceKind, TlsSettings, Vec<(Name, u64)>, Vec<(Name, u64)>);
+/// The inputs of a configuration: service kind, TLS settings, and the names and revisions of its certificates and CAs.
+type ConfigInputs = (ServiceKind, TlsSettings, Vec<(Name, u64)>, Vec<(Name, u64)>);
 
-struct Opened {
+struct LoadedIdentity {
     revision: u64,
     identity: Arc<Identity>,
 }
 
-struct Made {
-    recipe: Recipe,
-    built: Result<Built, TlsConfigError>,
+struct BuiltConfig {
+    inputs: ConfigInputs,
+    result: Result<ServiceTlsConfig, TlsConfigError>,
 }
 
-/// Keeps configurations as the view has them.
-pub struct Handshakes {
-    unseal: Unseal,
+/// Cache of TLS identities and per-service configurations that follows the view.
+pub struct TlsConfigCache {
+    unseal: UnsealFn,
     secret: SharedSecret,
     clock: Clock,
-    opened: BTreeMap<Name, Opened>,
-    /// The revisions of certificates of which it was told that they cannot be opened.
+    identities: BTreeMap<Name, LoadedIdentity>,
+    /// The revision of each certificate for which a load failure has been logged.
     failed: BTreeMap<Name, u64>,
-    made: BTreeMap<Name, Made>,
-    current: Arc<ArcSwap<Current>>,
+    configs: BTreeMap<Name, BuiltConfig>,
+    current: Arc<ArcSwap<ConfigsByService>>,
 }
 
-impl Handshakes {
-    /// With nothing opened yet. `secret` derives the keys of tickets.
-    pub fn new(unseal: Unseal, secret: SharedSecret, clock: Clock) -> Self {
+impl TlsConfigCache {
+    /// Creates an empty cache. `secret` derives the session ticket keys.
+    pub fn new(unseal: UnsealFn, secret: SharedSecret, clock: Clock) -> Self {
         Self {
             unseal,
             secret,
             clock,
-            opened: BTreeMap::new(),
+            identities: BTreeMap::new(),
             failed: BTreeMap::new(),
-            made: BTreeMap::new(),
+            configs: BTreeMap::new(),
             current: Arc::default(),
         }
     }
 
-    /// Where the service's handshakes find their configuration.
+    /// Returns the source from which each handshake of `service` gets its configuration.
     pub fn source(&self, service: &Name) -> TlsSource {
         let (current, service) = (self.current.clone(), service.clone());
         Arc::new(move || match current.load().get(&service) {
@@ -69,41 +69,42 @@ impl Handshakes {
         })
     }
 
-    /// Opens new and changed keys and builds what has changed; gives what failed.
+    /// Loads new and changed keys, rebuilds the affected configurations, and returns the failures.
     pub async fn pass(&mut self, view: &View) -> BTreeMap<String, String> {
-        let mut failures = self.open_all(view).await;
-        self.made
-            .retain(|name, _| view.services.get(name).is_some_and(|it| speaks_tls(&it.spec)));
+        let mut failures = self.load_all(view).await;
+        self.configs
+            .retain(|name, _| view.services.get(name).is_some_and(|service| uses_tls(&service.spec)));
         let mut changed = false;
         for (name, object) in &view.services {
-            if !speaks_tls(&object.spec) {
+            if !uses_tls(&object.spec) {
                 continue;
             }
-            let recipe = self.recipe(&object.spec, view);
-            if self.made.get(name).is_none_or(|made| made.recipe != recipe) {
-                let built = self.build(name, &object.spec, view);
-                if let Err(reason) = &built {
-                    tracing::error!(service = %name, %reason, "a service cannot speak TLS");
+            let inputs = self.config_inputs(&object.spec, view);
+            if self.configs.get(name).is_none_or(|entry| entry.inputs != inputs) {
+                let result = self.build(name, &object.spec, view);
+                if let Err(reason) = &result {
+                    tracing::error!(service = %name, %reason, "failed to configure TLS for service");
                 }
-                self.made.insert(name.clone(), Made { recipe, built });
+                self.configs.insert(name.clone(), BuiltConfig { inputs, result });
                 changed = true;
             }
-            if let Some(Err(reason)) = self.made.get(name).map(|made| &made.built) {
+            if let Some(Err(reason)) = self.configs.get(name).map(|entry| &entry.result) {
                 failures.insert(format!("service/{name}"), reason.to_string());
             }
         }
-        if changed || self.made.len() != self.current.load().len() {
+        if changed || self.configs.len() != self.current.load().len() {
             self.publish();
         }
         failures
     }
 
-    /// What TLS of a service is made of now. A certificate that could not be opened stands with the form in use.
-    fn recipe(&self, service: &Service, view: &View) -> Recipe {
+    /// Returns the current inputs of a service's configuration. A certificate that failed to load counts with the
+    /// revision still in use.
+    fn config_inputs(&self, service: &Service, view: &View) -> ConfigInputs {
         let settings = &service.tls;
         let certificates = settings.certificates.iter();
         let certificates =
-            certificates.filter_map(|name| Some((name.name().clone(), self.opened.get(name.name())?.revision)));
+            certificates.filter_map(|name| Some((name.name().clone(), self.identities.get(name.name())?.revision)));
         let authorities = settings.authorities.iter();
         let authorities =
             authorities.filter_map(|name| Some((name.name().clone(), view.authorities.get(name.name())?.revision)));
@@ -111,60 +112,64 @@ impl Handshakes {
         (service.kind, settings.clone(), certificates, authorities)
     }
 
-    fn build(&self, name: &Name, service: &Service, view: &View) -> Result<Built, TlsConfigError> {
+    fn build(&self, name: &Name, service: &Service, view: &View) -> Result<ServiceTlsConfig, TlsConfigError> {
         let settings = &service.tls;
-        let identities = settings.certificates.iter();
-        let identities = identities.filter_map(|name| Some(self.opened.get(name.name())?.identity.clone()));
+        let service_identities = settings.certificates.iter();
+        let service_identities =
+            service_identities.filter_map(|name| Some(self.identities.get(name.name())?.identity.clone()));
         let authorities = settings.authorities.iter();
-        let ingredients = Ingredients {
+        let params = TlsConfigParams {
             service: name,
-            protocols: spoken_inside(service.kind),
+            alpn_protocols: alpn_protocols(service.kind),
             settings,
-            identities: identities.collect(),
+            identities: service_identities.collect(),
             authorities: authorities
                 .filter_map(|name| Some(&view.authorities.get(name.name())?.spec))
                 .collect(),
             secret: self.secret.clone(),
             clock: self.clock.clone(),
         };
-        let former = self.made.get(name).and_then(|made| made.built.as_ref().ok());
-        Built::new(ingredients, former)
+        let previous = self.configs.get(name).and_then(|entry| entry.result.as_ref().ok());
+        ServiceTlsConfig::new(params, previous)
     }
 
     fn publish(&self) {
-        let config = |made: &Made| {
-            made.built
+        let config = |entry: &BuiltConfig| {
+            entry
+                .result
                 .as_ref()
-                .map(|built| built.config.clone())
+                .map(|config| config.config.clone())
                 .map_err(Clone::clone)
         };
-        let all = self.made.iter().map(|(name, made)| (name.clone(), config(made)));
+        let all = self.configs.iter().map(|(name, entry)| (name.clone(), config(entry)));
         self.current.store(Arc::new(all.collect()));
     }
 
-    /// A certificate that fails to open keeps its former form in use until it does; all together hold up a pass no
-    /// longer than one.
-    async fn open_all(&mut self, view: &View) -> BTreeMap<String, String> {
-        let until = Instant::now() + limits::UNSEAL_WAIT;
-        self.opened.retain(|name, _| view.certificates.contains_key(name));
+    /// Loads new and changed certificates and returns the failures.
+    ///
+    /// If a certificate fails to load, its previous version stays in use. All certificates share one deadline, so
+    /// several slow ones delay a pass no longer than one.
+    async fn load_all(&mut self, view: &View) -> BTreeMap<String, String> {
+        let deadline = Instant::now() + limits::UNSEAL_TIMEOUT;
+        self.identities.retain(|name, _| view.certificates.contains_key(name));
         self.failed.retain(|name, _| view.certificates.contains_key(name));
         let mut failures = BTreeMap::new();
         for (name, object) in &view.certificates {
-            let known = self.opened.get(name).map(|opened| opened.revision);
-            if object.spec.issued.is_none() || known == Some(object.revision) {
+            let loaded_revision = self.identities.get(name).map(|loaded| loaded.revision);
+            if object.spec.issued.is_none() || loaded_revision == Some(object.revision) {
                 continue;
             }
-            match self.open(name, &object.spec, until).await {
+            match self.load(name, &object.spec, deadline).await {
                 Ok(identity) => {
-                    let opened = Opened {
+                    let loaded = LoadedIdentity {
                         revision: object.revision,
                         identity: Arc::new(identity),
                     };
-                    self.opened.insert(name.clone(), opened);
+                    self.identities.insert(name.clone(), loaded);
                 }
                 Err(reason) => {
                     if self.failed.insert(name.clone(), object.revision) != Some(object.revision) {
-                        tracing::error!(certificate = %name, %reason, "a certificate cannot be opened");
+                        tracing::error!(certificate = %name, %reason, "failed to load certificate");
                     }
                     failures.insert(format!("certificate/{name}"), reason.to_string());
                 }
@@ -173,36 +178,38 @@ impl Handshakes {
         failures
     }
 
-    async fn open(&self, name: &Name, certificate: &Certificate, until: Instant) -> Result<Identity, OpenKeyError> {
+    async fn load(&self, name: &Name, certificate: &Certificate, deadline: Instant) -> Result<Identity, LoadKeyError> {
         let Some(issued) = &certificate.issued else {
-            return Err(OpenKeyError::NotIssued);
+            return Err(LoadKeyError::NotIssued);
         };
-        let opening = (self.unseal)(
+        let unsealing = (self.unseal)(
             Secret::context(Kind::Certificate, name),
             issued.key.private.sealed.clone(),
         );
-        let secret = match tokio::time::timeout_at(until, opening).await {
-            Ok(opened) => opened?,
-            Err(_) => return Err(OpenKeyError::Timeout),
+        let secret = match tokio::time::timeout_at(deadline, unsealing).await {
+            Ok(result) => result?,
+            Err(_) => return Err(LoadKeyError::Timeout),
         };
-        Ok(Identity::open(&issued.chain, &secret)?)
+        Ok(Identity::load(&issued.chain, &secret)?)
     }
 }
 
-/// What handshakes agree upon (ALPN). Who offers something else has none, who offers nothing has one: else somebody on
-/// the way could lead a browser that looks for a web site with the same certificate to a data port of FTP, and have its
-/// request, cookies and all, stored as an upload.
-fn spoken_inside(kind: ServiceKind) -> &'static [&'static [u8]] {
+/// Returns the ALPN protocols of a service kind.
+///
+/// The handshake fails if a client offers only other protocols, and succeeds if it offers none. This prevents a
+/// cross-protocol attack in which a browser is redirected to an FTP data port that shares the web site's certificate,
+/// and its request, including cookies, is stored as an upload.
+fn alpn_protocols(kind: ServiceKind) -> &'static [&'static [u8]] {
     match kind {
         ServiceKind::Https => &[b"h2", b"http/1.1"],
-        // Data connections have the configuration of their control connection.
+        // Data connections use the configuration of their control connection.
         ServiceKind::Ftp | ServiceKind::Ftps | ServiceKind::FtpsImplicit => &[b"ftp", b"ftp-data"],
         ServiceKind::Sftp | ServiceKind::Http => &[],
     }
 }
 
-/// Whether handshakes are made: always where nothing else is spoken, and where there is something to show.
-fn speaks_tls(service: &Service) -> bool {
+/// Returns whether a service uses TLS. For plain FTP it is optional and enabled by configuring a certificate.
+fn uses_tls(service: &Service) -> bool {
     match service.kind {
         ServiceKind::Sftp | ServiceKind::Http => false,
         ServiceKind::Ftp => !service.tls.certificates.is_empty(),

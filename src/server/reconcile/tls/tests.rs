@@ -1,7 +1,7 @@
-use argosy_model::catalog::{Authority, CertificateKey, ClientCertificates, Issued, Object, TlsVersion};
+use argosy_model::catalog::{Authority, CertificateKey, ClientCertificates, IssuedCertificate, Object, TlsVersion};
 use argosy_model::clock::UnixMillis;
 use argosy_model::x509;
-use argosy_model::x509::testing::{anchor, issued, issuer, revoking};
+use argosy_model::x509::testing::{anchor, crl_revoking, issue, issuer};
 use rcgen::{CertificateParams, KeyPair, SerialNumber};
 use rustls::client::{Resumption, Tls12Resumption};
 use rustls::{ClientConfig, HandshakeKind, RootCertStore};
@@ -25,14 +25,14 @@ fn object<T>(text: &str, revision: u64, spec: T) -> Arc<Object<T>> {
     })
 }
 
-/// What is sealed here is what it is.
+/// Returns a self-signed certificate. Its key is stored in plain text, because unsealing is a no-op in these tests.
 fn certificate(names: &[&str]) -> Certificate {
     let key = KeyPair::generate().unwrap();
     let names: Vec<String> = names.iter().map(|name| (*name).to_owned()).collect();
-    let made = CertificateParams::new(names).unwrap().self_signed(&key).unwrap();
+    let signed = CertificateParams::new(names).unwrap().self_signed(&key).unwrap();
     Certificate {
-        issued: Some(Issued {
-            chain: vec![x509::Certificate::read(made.der()).unwrap()],
+        issued: Some(IssuedCertificate {
+            chain: vec![x509::Certificate::parse(signed.der()).unwrap()],
             key: CertificateKey {
                 public: Vec::new(),
                 private: Secret::new(key.serialize_pem().into_bytes()),
@@ -47,10 +47,10 @@ fn der(certificate: &Certificate) -> Vec<u8> {
     certificate.issued.as_ref().unwrap().chain[0].der().to_vec()
 }
 
-fn handshakes() -> Handshakes {
-    let unseal: Unseal = Arc::new(|_, sealed| Box::pin(async move { Ok(Zeroizing::new(sealed)) }));
+fn new_cache() -> TlsConfigCache {
+    let unseal: UnsealFn = Arc::new(|_, sealed| Box::pin(async move { Ok(Zeroizing::new(sealed)) }));
     let secret: SharedSecret = Arc::new(|context| Some(Zeroizing::new(x509::sha256(context))));
-    Handshakes::new(unseal, secret, Clock::system())
+    TlsConfigCache::new(unseal, secret, Clock::system())
 }
 
 fn view(tls: TlsSettings, certificates: &[(&str, u64, &Certificate)]) -> View {
@@ -72,31 +72,32 @@ fn settings(certificates: &[&str]) -> TlsSettings {
     }
 }
 
-/// Connects a client with a service's configuration; gives the certificate that was shown, and whether it resumed.
-async fn visit(client: &Arc<ClientConfig>, asked: &str, source: &TlsSource) -> Result<(Vec<u8>, bool), String> {
-    let (here, there) = tokio::io::duplex(64 * 1024);
+/// Connects `client` to a server that uses `source`. Returns the server's certificate and whether the session was
+/// resumed.
+async fn connect(client: &Arc<ClientConfig>, server_name: &str, source: &TlsSource) -> Result<(Vec<u8>, bool), String> {
+    let (client_io, server_io) = tokio::io::duplex(64 * 1024);
     let acceptor = tokio_rustls::TlsAcceptor::from(source().map_err(|error| error.to_string())?);
-    let serving = tokio::spawn(async move {
-        let mut stream = acceptor.accept(there).await?;
+    let server = tokio::spawn(async move {
+        let mut stream = acceptor.accept(server_io).await?;
         stream.write_all(b"!").await?;
         stream.shutdown().await
     });
     let connector = tokio_rustls::TlsConnector::from(client.clone());
-    let name = ServerName::try_from(asked.to_owned()).unwrap();
-    let told = |error: std::io::Error| error.to_string();
-    let mut stream = connector.connect(name, here).await.map_err(told)?;
+    let name = ServerName::try_from(server_name.to_owned()).unwrap();
+    let to_message = |error: std::io::Error| error.to_string();
+    let mut stream = connector.connect(name, client_io).await.map_err(to_message)?;
     let mut byte = [0];
-    stream.read_exact(&mut byte).await.map_err(told)?;
+    stream.read_exact(&mut byte).await.map_err(to_message)?;
     let connection = stream.get_ref().1;
-    let shown = connection.peer_certificates().unwrap()[0].to_vec();
+    let presented = connection.peer_certificates().unwrap()[0].to_vec();
     let resumed = connection.handshake_kind() == Some(HandshakeKind::Resumed);
-    // To its end: tickets come behind the handshake.
+    // Read to the end, because session tickets arrive after the handshake.
     let _ = stream.read_to_end(&mut Vec::new()).await;
-    serving.await.unwrap().map_err(told)?;
-    Ok((shown, resumed))
+    server.await.unwrap().map_err(to_message)?;
+    Ok((presented, resumed))
 }
 
-fn client(trusted: &[Vec<u8>], own: Option<(&CertificateDer<'static>, &KeyPair)>) -> Arc<ClientConfig> {
+fn client(trusted: &[Vec<u8>], client_cert: Option<(&CertificateDer<'static>, &KeyPair)>) -> Arc<ClientConfig> {
     let mut roots = RootCertStore::empty();
     for der in trusted {
         roots.add(der.clone().into()).unwrap();
@@ -106,7 +107,7 @@ fn client(trusted: &[Vec<u8>], own: Option<(&CertificateDer<'static>, &KeyPair)>
         .with_safe_default_protocol_versions()
         .unwrap()
         .with_root_certificates(roots);
-    Arc::new(match own {
+    Arc::new(match client_cert {
         None => builder.with_no_client_auth(),
         Some((certificate, key)) => {
             let key = PrivatePkcs8KeyDer::from(key.serialize_der()).into();
@@ -116,14 +117,14 @@ fn client(trusted: &[Vec<u8>], own: Option<(&CertificateDer<'static>, &KeyPair)>
 }
 
 #[tokio::test]
-async fn the_next_handshake_shows_the_newest_certificate_and_what_did_not_change_is_not_built_again() {
+async fn presents_newest_certificate_and_rebuilds_only_on_change() {
     let (first, second, other) = (
         certificate(&["a.example"]),
         certificate(&["a.example"]),
         certificate(&["b.example"]),
     );
     let client = client(&[der(&first), der(&second), der(&other)], None);
-    let mut node = handshakes();
+    let mut node = new_cache();
     let source = node.source(&name("ftps"));
     assert!(source().unwrap_err().to_string().contains("no certificate"));
     let tls = settings(&["a", "b"]);
@@ -131,57 +132,63 @@ async fn the_next_handshake_shows_the_newest_certificate_and_what_did_not_change
     assert_eq!(node.pass(&before).await, BTreeMap::new());
     let config = source().unwrap();
     node.pass(&before).await;
-    assert!(Arc::ptr_eq(&config, &source().unwrap()), "built again for nothing");
+    assert!(
+        Arc::ptr_eq(&config, &source().unwrap()),
+        "an unchanged configuration was rebuilt"
+    );
     assert_eq!(
-        visit(&client, "a.example", &source).await.unwrap(),
+        connect(&client, "a.example", &source).await.unwrap(),
         (der(&first), false)
     );
-    assert_eq!(visit(&client, "b.example", &source).await.unwrap().0, der(&other));
+    assert_eq!(connect(&client, "b.example", &source).await.unwrap().0, der(&other));
 
     let after = view(tls, &[("a", 2, &second), ("b", 1, &other)]);
     assert_eq!(node.pass(&after).await, BTreeMap::new());
-    let shown = visit(&client_like(&client), "a.example", &source).await.unwrap();
-    assert_eq!(shown, (der(&second), false));
+    let presented = connect(&without_cached_sessions(&client), "a.example", &source)
+        .await
+        .unwrap();
+    assert_eq!(presented, (der(&second), false));
 
-    let none = view(settings(&[]), &[]);
-    assert!(node.pass(&none).await["service/ftps"].contains("certificate"));
-    assert!(source().is_err(), "what is not named any more is still shown");
+    let without_certificates = view(settings(&[]), &[]);
+    assert!(node.pass(&without_certificates).await["service/ftps"].contains("certificate"));
+    assert!(source().is_err(), "a removed certificate is still presented");
 }
 
-/// The same trust without what was learnt.
-fn client_like(client: &Arc<ClientConfig>) -> Arc<ClientConfig> {
+/// Returns a copy of `client` with an empty session cache.
+fn without_cached_sessions(client: &Arc<ClientConfig>) -> Arc<ClientConfig> {
     let mut fresh = ClientConfig::clone(client);
     fresh.resumption = Resumption::in_memory_sessions(8);
     Arc::new(fresh)
 }
 
-/// A service that asks for certificates of an authority, and one who has such a certificate, with the serial number 7.
-struct Partners {
+/// A service that requires client certificates from a CA, and a client whose certificate has serial number 7.
+struct MutualTlsFixture {
     issuer: x509::testing::Issuer,
-    shown: Certificate,
-    own: x509::testing::Made,
+    server_cert: Certificate,
+    client_cert: x509::testing::CertificateWithKey,
 }
 
-impl Partners {
+impl MutualTlsFixture {
     fn new() -> Self {
         let issuer = issuer("Partners");
-        let own = issued(&issuer, "alice", |params| {
+        let client_cert = issue(&issuer, "alice", |params| {
             params.serial_number = Some(SerialNumber::from(7));
             params.extended_key_usages = vec![rcgen::ExtendedKeyUsagePurpose::ClientAuth];
         });
         Self {
             issuer,
-            shown: certificate(&["a.example"]),
-            own,
+            server_cert: certificate(&["a.example"]),
+            client_cert,
         }
     }
 
     fn client(&self) -> Arc<ClientConfig> {
-        let own = self.own.certificate.der().to_vec().into();
-        client(&[der(&self.shown)], Some((&own, &self.own.key)))
+        let client_cert = self.client_cert.certificate.der().to_vec().into();
+        client(&[der(&self.server_cert)], Some((&client_cert, &self.client_cert.key)))
     }
 
-    /// With TLS up to `version`; the revocation list has the number `revision` and these serial numbers.
+    /// Returns a view that allows TLS up to `version`, with a CRL that has the number `revision` and lists the serial
+    /// numbers `revoked`.
     fn view(&self, version: TlsVersion, revision: u64, revoked: &[u64]) -> View {
         let tls = TlsSettings {
             max_version: version,
@@ -189,103 +196,106 @@ impl Partners {
             authorities: vec![name("partners").into()],
             ..settings(&["a"])
         };
-        let mut view = view(tls, &[("a", 1, &self.shown)]);
-        let lists = vec![revoking(&self.issuer, revision, revoked)];
-        let authority = Authority::tls_client(vec![anchor(&self.issuer)], lists);
+        let mut view = view(tls, &[("a", 1, &self.server_cert)]);
+        let crls = vec![crl_revoking(&self.issuer, revision, revoked)];
+        let authority = Authority::tls_client(vec![anchor(&self.issuer)], crls);
         view.authorities
             .insert(name("partners"), object("partners", revision, authority));
         view
     }
 }
 
-/// All of them have seen the view, and nothing failed.
-async fn pass(nodes: &mut [Handshakes], view: &View) {
+/// Reconciles every node with `view` and asserts that nothing failed.
+async fn pass(nodes: &mut [TlsConfigCache], view: &View) {
     for node in nodes {
         assert_eq!(node.pass(view).await, BTreeMap::new());
     }
 }
 
 #[tokio::test]
-async fn a_session_resumes_on_another_node_until_anything_of_the_trust_changes() {
-    let partners = Partners::new();
-    let client = partners.client();
-    let mut nodes = [handshakes(), handshakes()];
+async fn ticket_resumes_on_other_node_until_trust_changes() {
+    let fixture = MutualTlsFixture::new();
+    let client = fixture.client();
+    let mut nodes = [new_cache(), new_cache()];
     let sources = nodes.each_ref().map(|node| node.source(&name("ftps")));
-    pass(&mut nodes, &partners.view(TlsVersion::V13, 1, &[])).await;
-    assert!(!visit(&client, "a.example", &sources[0]).await.unwrap().1);
+    pass(&mut nodes, &fixture.view(TlsVersion::V13, 1, &[])).await;
+    assert!(!connect(&client, "a.example", &sources[0]).await.unwrap().1);
     for source in &sources {
         assert!(
-            visit(&client, "a.example", source).await.unwrap().1,
-            "it did not resume"
+            connect(&client, "a.example", source).await.unwrap().1,
+            "the session was not resumed"
         );
     }
-    // Another list that revokes nothing of his: he has to show his certificate again, once.
-    pass(&mut nodes, &partners.view(TlsVersion::V13, 2, &[8])).await;
+    // A new CRL that does not revoke this client still forces one full handshake.
+    pass(&mut nodes, &fixture.view(TlsVersion::V13, 2, &[8])).await;
     assert!(
-        !visit(&client, "a.example", &sources[1]).await.unwrap().1,
-        "resumed from a former trust"
+        !connect(&client, "a.example", &sources[1]).await.unwrap().1,
+        "the session was resumed after the CRL changed"
     );
-    assert!(visit(&client, "a.example", &sources[0]).await.unwrap().1);
-    pass(&mut nodes, &partners.view(TlsVersion::V13, 3, &[7, 8])).await;
+    assert!(connect(&client, "a.example", &sources[0]).await.unwrap().1);
+    pass(&mut nodes, &fixture.view(TlsVersion::V13, 3, &[7, 8])).await;
     for source in &sources {
-        let refused = visit(&client, "a.example", source).await;
-        assert!(refused.is_err(), "a revoked certificate lets in: {refused:?}");
+        let result = connect(&client, "a.example", source).await;
+        assert!(result.is_err(), "a revoked certificate was accepted: {result:?}");
     }
 }
 
-/// Such sessions lie in the node's own store, which a new configuration takes over: tickets have no part in it.
+/// Without tickets, sessions are stored in the node's own cache, which a new configuration inherits.
 #[tokio::test]
-async fn a_session_without_tickets_resumes_until_anything_of_the_trust_changes() {
-    let partners = Partners::new();
-    let mut client = ClientConfig::clone(&partners.client());
+async fn session_id_resumes_until_trust_changes() {
+    let fixture = MutualTlsFixture::new();
+    let mut client = ClientConfig::clone(&fixture.client());
     client.resumption = Resumption::in_memory_sessions(8).tls12_resumption(Tls12Resumption::SessionIdOnly);
     let client = Arc::new(client);
-    let mut nodes = [handshakes()];
+    let mut nodes = [new_cache()];
     let source = nodes[0].source(&name("ftps"));
-    let mut view = partners.view(TlsVersion::V12, 1, &[]);
+    let mut view = fixture.view(TlsVersion::V12, 1, &[]);
     pass(&mut nodes, &view).await;
-    assert!(!visit(&client, "a.example", &source).await.unwrap().1);
+    assert!(!connect(&client, "a.example", &source).await.unwrap().1);
     assert!(
-        visit(&client, "a.example", &source).await.unwrap().1,
-        "it did not resume"
+        connect(&client, "a.example", &source).await.unwrap().1,
+        "the session was not resumed"
     );
-    // A new configuration that trusts the same.
+    // A new configuration with the same CAs and CRLs.
     view.certificates
-        .insert(name("a"), object("a", 2, partners.shown.clone()));
+        .insert(name("a"), object("a", 2, fixture.server_cert.clone()));
     let config = source().unwrap();
     pass(&mut nodes, &view).await;
-    assert!(!Arc::ptr_eq(&config, &source().unwrap()), "nothing was built");
     assert!(
-        visit(&client, "a.example", &source).await.unwrap().1,
-        "it did not resume with the next configuration"
+        !Arc::ptr_eq(&config, &source().unwrap()),
+        "the configuration was not rebuilt"
     );
-    pass(&mut nodes, &partners.view(TlsVersion::V12, 2, &[8])).await;
     assert!(
-        !visit(&client, "a.example", &source).await.unwrap().1,
-        "resumed from a former trust"
+        connect(&client, "a.example", &source).await.unwrap().1,
+        "the session was not resumed with the new configuration"
     );
-    assert!(visit(&client, "a.example", &source).await.unwrap().1);
-    pass(&mut nodes, &partners.view(TlsVersion::V12, 3, &[7, 8])).await;
-    let refused = visit(&client, "a.example", &source).await;
-    assert!(refused.is_err(), "a revoked certificate lets in: {refused:?}");
+    pass(&mut nodes, &fixture.view(TlsVersion::V12, 2, &[8])).await;
+    assert!(
+        !connect(&client, "a.example", &source).await.unwrap().1,
+        "the session was resumed after the CRL changed"
+    );
+    assert!(connect(&client, "a.example", &source).await.unwrap().1);
+    pass(&mut nodes, &fixture.view(TlsVersion::V12, 3, &[7, 8])).await;
+    let result = connect(&client, "a.example", &source).await;
+    assert!(result.is_err(), "a revoked certificate was accepted: {result:?}");
 }
 
 #[tokio::test]
-async fn a_browser_that_is_led_to_a_port_of_ftp_gets_no_handshake() {
-    let shown = certificate(&["a.example"]);
-    let mut nodes = [handshakes()];
+async fn ftp_port_rejects_http_alpn() {
+    let server_cert = certificate(&["a.example"]);
+    let mut nodes = [new_cache()];
     let source = nodes[0].source(&name("ftps"));
-    pass(&mut nodes, &view(settings(&["a"]), &[("a", 1, &shown)])).await;
-    for (offered, is_taken) in [
+    pass(&mut nodes, &view(settings(&["a"]), &[("a", 1, &server_cert)])).await;
+    for (offered, is_accepted) in [
         (&[][..], true),
         (&["x-filezilla-ftp", "ftp"], true),
         (&["ftp-data"], true),
         (&["h2", "http/1.1"], false),
         (&["http/1.1"], false),
     ] {
-        let mut client = ClientConfig::clone(&client(&[der(&shown)], None));
-        client.alpn_protocols = offered.iter().map(|one| one.as_bytes().to_vec()).collect();
-        let visited = visit(&Arc::new(client), "a.example", &source).await;
-        assert_eq!(visited.is_ok(), is_taken, "{offered:?}: {visited:?}");
+        let mut client = ClientConfig::clone(&client(&[der(&server_cert)], None));
+        client.alpn_protocols = offered.iter().map(|protocol| protocol.as_bytes().to_vec()).collect();
+        let result = connect(&Arc::new(client), "a.example", &source).await;
+        assert_eq!(result.is_ok(), is_accepted, "{offered:?}: {result:?}");
     }
 }

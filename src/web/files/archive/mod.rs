@@ -1,8 +1,10 @@
-//! Several files and folders as one ZIP, written while it is sent: nothing of it is ever on a disk here.
+//! Streams files and folders as a ZIP archive, without using temporary files.
 //!
-//! All that goes in is known before the first byte, so that what cannot be is refused and not broken off. What cannot be
-//! read when its turn comes breaks the answer: without its end a ZIP is none, and nobody takes a part for the whole.
-//! What goes in is left to `plan`, names to `names`, and bytes to `format`.
+//! The list of entries is built before the response starts, so that an invalid request gets an error status instead of
+//! a truncated download. A read error after that point aborts the response. The archive then has no central directory,
+//! so it cannot be mistaken for a complete one.
+//!
+//! `plan` selects the entries, `names` sanitizes their names, and `format` encodes the archive.
 
 mod format;
 mod names;
@@ -22,187 +24,191 @@ use http_body_util::{BodyExt, Limited, StreamBody};
 use hyper::body::{Frame, Incoming};
 use tokio::sync::OwnedSemaphorePermit;
 
-use super::read::{chunks, disposition};
-use super::{PREFIX, Refusal, TREE, bad_request, bad_target};
+use super::read::{content_disposition, read_chunks};
+use super::{ErrorResponse, PREFIX, TREE_PATH, bad_request, invalid_target};
 use crate::connection::Connection;
-use crate::limits::{ARCHIVE_FORM_BYTES_MAX, ARCHIVE_PATHS_MAX, ARCHIVES_MAX, TRANSFER_BYTES};
+use crate::limits::{MAX_ARCHIVE_FORM_BYTES, MAX_ARCHIVE_PATHS, MAX_CONCURRENT_ARCHIVES, TRANSFER_CHUNK_BYTES};
 use crate::response::{self, Response};
 use crate::session_cache::SessionGuard;
 use crate::status;
 use crate::uri::{Query, Target, encode};
-use format::{Archive, Part};
-use plan::Item;
+use format::{FileState, ZipEncoder};
+use plan::ArchiveItem;
 
-/// Where archives are.
-pub(super) const PLACE: &str = "/archive";
-/// What applies there.
-pub(super) const ALLOWED: &str = "GET, HEAD, POST, OPTIONS";
+/// The path of the archive endpoint, relative to the API prefix.
+pub(super) const PATH: &str = "/archive";
+/// The `Allow` header for the archive endpoint.
+pub(super) const ALLOWED_METHODS: &str = "GET, HEAD, POST, OPTIONS";
 
-/// GET with a query, or POST with the same as a form: who picks many names more than a target can hold.
-pub(super) async fn answer(
+/// Handles an archive request. `GET` takes the paths from the query. `POST` takes them from a form, for selections that
+/// do not fit in a URL.
+pub(super) async fn handle(
     connection: &Connection,
-    live: Arc<SessionGuard>,
+    guard: Arc<SessionGuard>,
     head: &http::request::Parts,
     body: &mut Incoming,
-) -> Result<Response, Refusal> {
+) -> Result<Response, ErrorResponse> {
     if !matches!(head.method, Method::GET | Method::HEAD | Method::POST) {
-        return Err(Box::new(response::not_allowed(ALLOWED)));
+        return Err(Box::new(response::method_not_allowed(ALLOWED_METHODS)));
     }
-    // Before the form is read: it is held until all of it has come.
-    let Some(turn) = live.archive() else {
-        let detail = format!("{ARCHIVES_MAX} archives are on their way already; wait for the end of one");
-        let mut answer = response::problem(StatusCode::TOO_MANY_REQUESTS, "too-many-archives", &detail);
-        response::set(&mut answer, header::RETRY_AFTER, "5");
-        return Err(Box::new(answer));
+    // Acquire the permit first, because the entire form is buffered in memory.
+    let Some(permit) = guard.try_acquire_archive_permit() else {
+        let detail =
+            format!("{MAX_CONCURRENT_ARCHIVES} archive downloads are already in progress; wait for one to finish");
+        let mut response = response::problem(StatusCode::TOO_MANY_REQUESTS, "too-many-archives", &detail);
+        response::set_header(&mut response, header::RETRY_AFTER, "5");
+        return Err(Box::new(response));
     };
-    let tops = match head.method {
-        Method::POST => tops(&form(body).await?)?,
-        _ => tops(head.uri.query().unwrap_or_default())?,
+    let roots = match head.method {
+        Method::POST => parse_roots(&read_form(body).await?)?,
+        _ => parse_roots(head.uri.query().unwrap_or_default())?,
     };
     let vfs = &connection.vfs;
-    let name = name(&tops);
+    let name = archive_name(&roots);
     let items = {
-        let _working = connection.work();
-        plan::gather(vfs, live.session(), tops).await
+        let _busy = connection.mark_busy();
+        plan::collect_items(vfs, guard.session(), roots).await
     };
-    let items = items.map_err(|(path, error)| Box::new(status::refusal_of(&path, &error, live.session())))?;
+    let items =
+        items.map_err(|(path, error)| Box::new(status::error_response_for_path(&path, &error, guard.session())))?;
     let body = match head.method {
-        Method::HEAD => response::nothing(),
+        Method::HEAD => response::empty_body(),
         _ => {
-            let writing = Writing {
+            let streamer = ArchiveStreamer {
                 vfs: vfs.clone(),
-                live,
+                guard,
                 items: items.into_iter(),
-                archive: Archive::default(),
-                open: None,
-                _turn: turn,
+                archive: ZipEncoder::default(),
+                current: None,
+                _permit: permit,
             };
-            StreamBody::new(writing.stream().map(|bytes| bytes.map(Frame::data))).boxed_unsync()
+            StreamBody::new(streamer.into_stream().map(|bytes| bytes.map(Frame::data))).boxed_unsync()
         }
     };
-    let mut answer = response::with(StatusCode::OK, body);
-    response::set(&mut answer, header::CONTENT_TYPE, "application/zip");
-    response::set(&mut answer, header::CONTENT_DISPOSITION, &disposition(&name));
-    response::set(&mut answer, header::CACHE_CONTROL, "no-store");
-    Ok(answer)
+    let mut response = response::with_body(StatusCode::OK, body);
+    response::set_header(&mut response, header::CONTENT_TYPE, "application/zip");
+    response::set_header(&mut response, header::CONTENT_DISPOSITION, &content_disposition(&name));
+    response::set_header(&mut response, header::CACHE_CONTROL, "no-store");
+    Ok(response)
 }
 
-async fn form(body: &mut Incoming) -> Result<String, Refusal> {
-    let body = Limited::new(body, ARCHIVE_FORM_BYTES_MAX).collect().await;
+async fn read_form(body: &mut Incoming) -> Result<String, ErrorResponse> {
+    let body = Limited::new(body, MAX_ARCHIVE_FORM_BYTES).collect().await;
     let body = body.map_err(|_| {
         bad_request(&format!(
-            "the form could not be read, or has more than {ARCHIVE_FORM_BYTES_MAX} bytes; take the folder that holds all"
+            "the form is larger than {MAX_ARCHIVE_FORM_BYTES} bytes or could not be read; download the parent \
+                 folder instead"
         ))
     })?;
-    String::from_utf8(body.to_bytes().into()).map_err(|_| bad_request("the form is not encoded as forms are"))
+    String::from_utf8(body.to_bytes().into()).map_err(|_| bad_request("the form is not valid UTF-8"))
 }
 
-/// What was asked for, each once. Pairs are counted before they are taken apart: of a long form that would be many times
-/// its own length.
-fn tops(form: &str) -> Result<Vec<VirtualPath>, Refusal> {
-    if form.split('&').filter(|pair| !pair.is_empty()).count() > ARCHIVE_PATHS_MAX {
-        let detail = format!("more than {ARCHIVE_PATHS_MAX} paths are named; take the folder that holds all");
+/// Parses the requested paths and removes duplicates. The pairs are counted first, because parsing a long form could
+/// use many times its size in memory.
+fn parse_roots(form: &str) -> Result<Vec<VirtualPath>, ErrorResponse> {
+    if form.split('&').filter(|pair| !pair.is_empty()).count() > MAX_ARCHIVE_PATHS {
+        let detail = format!("more than {MAX_ARCHIVE_PATHS} paths were selected; download the parent folder instead");
         return Err(bad_request(&detail));
     }
-    let query = Query::parse(Some(form)).map_err(|bad| bad_target(&bad))?;
-    let mut tops = Vec::new();
+    let query = Query::parse(Some(form)).map_err(|error| invalid_target(&error))?;
+    let mut roots = Vec::new();
     for (name, value) in query.pairs() {
         let target = match name {
             "path" if value.first() == Some(&b'/') => Target::parse(&encode(value)),
-            // As it stands in a listing, encoded: a form of a page can hold text only, and names are bytes.
+            // A percent-encoded URL from a listing. HTML forms can only submit text, but file names are arbitrary
+            // bytes.
             "href" => {
                 let href = std::str::from_utf8(value).ok();
-                let place = href.and_then(|href| href.strip_prefix(PREFIX)?.strip_prefix(TREE));
-                let place = place.filter(|place| place.is_empty() || place.starts_with('/'));
-                Target::parse(place.ok_or_else(|| bad_request("`href` must be as a folder's listing has it"))?)
+                let path = href.and_then(|href| href.strip_prefix(PREFIX)?.strip_prefix(TREE_PATH));
+                let path = path.filter(|path| path.is_empty() || path.starts_with('/'));
+                Target::parse(path.ok_or_else(|| bad_request("`href` must be a URL from a folder listing"))?)
             }
-            "path" => return Err(bad_request("`path` must begin with `/`")),
+            "path" => return Err(bad_request("`path` must start with `/`")),
             _ => {
-                return Err(bad_request(
-                    "`path` and `href` say what goes into the archive; nothing else is known",
-                ));
+                return Err(bad_request("unknown parameter; expected `path` or `href`"));
             }
         };
-        tops.push(target.map_err(|bad| bad_target(&bad))?.path);
+        roots.push(target.map_err(|error| invalid_target(&error))?.path);
     }
-    if tops.is_empty() {
-        return Err(bad_request("say what is to go into the archive: `path`, once or more"));
+    if roots.is_empty() {
+        return Err(bad_request("at least one `path` is required"));
     }
     let mut seen = std::collections::HashSet::new();
-    tops.retain(|top| seen.insert(top.clone()));
-    Ok(tops)
+    roots.retain(|root| seen.insert(root.clone()));
+    Ok(roots)
 }
 
-/// What the archive is called: as the one that is in it, or as the folder that they come from.
-fn name(tops: &[VirtualPath]) -> Vec<u8> {
-    let named = match tops {
-        [one] => one.file_name().map(<[u8]>::to_vec),
+/// Returns the file name of the archive, which is named after the only selected entry or else after the parent folder.
+fn archive_name(roots: &[VirtualPath]) -> Vec<u8> {
+    let stem = match roots {
+        [only] => only.file_name().map(<[u8]>::to_vec),
         _ => {
-            let folder = tops.first().and_then(VirtualPath::parent);
+            let folder = roots.first().and_then(VirtualPath::parent);
             folder.and_then(|folder| folder.file_name().map(<[u8]>::to_vec))
         }
     };
-    [&*named.unwrap_or_else(|| plan::TOPMOST.to_vec()), b".zip"].concat()
+    [&*stem.unwrap_or_else(|| plan::ROOT_NAME.to_vec()), b".zip"].concat()
 }
 
-type Content = Pin<Box<dyn Stream<Item = io::Result<Bytes>> + Send>>;
+type ContentStream = Pin<Box<dyn Stream<Item = io::Result<Bytes>> + Send>>;
 
-/// An archive on its way.
-struct Writing {
+/// The state of an archive download.
+struct ArchiveStreamer {
     vfs: Vfs,
-    /// The session lives as long as its answers.
-    live: Arc<SessionGuard>,
-    items: std::vec::IntoIter<Item>,
-    archive: Archive,
-    /// The file that is being read.
-    open: Option<(Item, Part, Content)>,
-    _turn: OwnedSemaphorePermit,
+    /// Keeps the session alive until the download ends.
+    guard: Arc<SessionGuard>,
+    items: std::vec::IntoIter<ArchiveItem>,
+    archive: ZipEncoder,
+    /// The file currently being written to the archive.
+    current: Option<(ArchiveItem, FileState, ContentStream)>,
+    _permit: OwnedSemaphorePermit,
 }
 
-impl Writing {
-    fn stream(self) -> impl Stream<Item = io::Result<Bytes>> + Send {
-        stream::unfold(Some(self), async |writing| {
-            let mut writing = writing?;
-            match writing.more().await {
-                Ok(true) => Some((Ok(writing.archive.take()), Some(writing))),
+impl ArchiveStreamer {
+    fn into_stream(self) -> impl Stream<Item = io::Result<Bytes>> + Send {
+        stream::unfold(Some(self), async |streamer| {
+            let mut streamer = streamer?;
+            match streamer.fill_buffer().await {
+                Ok(true) => Some((Ok(streamer.archive.take()), Some(streamer))),
                 Ok(false) => {
-                    writing.archive.finish();
-                    Some((Ok(writing.archive.take()), None))
+                    streamer.archive.finish();
+                    Some((Ok(streamer.archive.take()), None))
                 }
                 Err((path, reason)) => {
-                    let account = writing.live.session().account();
-                    tracing::info!(%account, path = %path, reason, "an archive was broken off: this could not be read");
+                    let account = streamer.guard.session().account();
+                    tracing::info!(%account, path = %path, reason, "aborted an archive download: failed to read a file");
                     Some((Err(io::Error::other(reason)), None))
                 }
             }
         })
     }
 
-    /// Writes until there is enough to send; `false`: all is written. An error names what could not be read.
-    async fn more(&mut self) -> Result<bool, (String, String)> {
-        while self.archive.waiting() < TRANSFER_BYTES {
-            let Some((item, mut part, mut content)) = self.open.take() else {
+    /// Writes entries until a full chunk is buffered. Returns `false` once all entries have been written. An error
+    /// contains the name of the unreadable file and the reason.
+    async fn fill_buffer(&mut self) -> Result<bool, (String, String)> {
+        while self.archive.buffered_len() < TRANSFER_CHUNK_BYTES {
+            let Some((item, mut file_state, mut content)) = self.current.take() else {
                 let Some(item) = self.items.next() else {
                     return Ok(false);
                 };
-                if item.folder {
-                    self.archive.folder(&item.name, item.modified);
+                if item.is_folder {
+                    self.archive.add_folder(&item.name, item.modified);
                 } else {
-                    let begun = self.begin(&item).await;
-                    let begun = begun.map_err(|error| (item.name.clone(), error.to_string()))?;
-                    self.open = begun.map(|(part, content)| (item, part, content));
+                    let opened = self.start_file(&item).await;
+                    let opened = opened.map_err(|error| (item.name.clone(), error.to_string()))?;
+                    self.current = opened.map(|(file_state, content)| (item, file_state, content));
                 }
                 continue;
             };
             match content.next().await {
                 Some(Ok(bytes)) => {
-                    self.archive.bytes(&mut part, &bytes);
-                    self.open = Some((item, part, content));
+                    self.archive.write_data(&mut file_state, &bytes);
+                    self.current = Some((item, file_state, content));
                 }
                 Some(Err(error)) => return Err((item.name, error.to_string())),
                 None => {
-                    if !self.archive.end(part) {
-                        return Err((item.name, "the file was cut while it was read".to_owned()));
+                    if !self.archive.finish_file(file_state) {
+                        return Err((item.name, "the file was truncated while it was being read".to_owned()));
                     }
                 }
             }
@@ -210,25 +216,31 @@ impl Writing {
         Ok(true)
     }
 
-    /// `None`: it is an interrupted upload, which is shown to its account but is no file yet.
-    async fn begin(&mut self, item: &Item) -> Result<Option<(Part, Content)>, VfsError> {
+    /// Opens a file and writes its local header. Returns `None` for a partial upload, which appears in the account's
+    /// listings but cannot be read.
+    async fn start_file(&mut self, item: &ArchiveItem) -> Result<Option<(FileState, ContentStream)>, VfsError> {
         let options = OpenOptions {
             read: true,
             ..OpenOptions::default()
         };
-        let session = self.live.session();
+        let session = self.guard.session();
         let file = match self.vfs.open(session, &item.path, &options).await {
-            // The account may read what has this name, and yet there is nothing to read.
-            Err(VfsError::Denied(Operation::Read)) if self.vfs.permissions(session)?.reads(&item.path) => {
+            // The account has read permission, so the denial means that this is a partial upload.
+            Err(VfsError::Denied(Operation::Read)) if self.vfs.permissions(session)?.can_read(&item.path) => {
                 return Ok(None);
             }
             file => file?,
         };
-        let attributes = file.found().await?;
+        let attributes = file.attributes_at_open().await?;
         if attributes.file_type != FileType::File {
-            return Err(VfsError::Unsupported("it is no file any more".to_owned()));
+            return Err(VfsError::Unsupported("no longer a regular file".to_owned()));
         }
-        let part = self.archive.file(&item.name, attributes.modified, attributes.size);
-        Ok(Some((part, Box::pin(chunks(Arc::new(file), 0, attributes.size)))))
+        let file_state = self
+            .archive
+            .start_file(&item.name, attributes.modified, attributes.size);
+        Ok(Some((
+            file_state,
+            Box::pin(read_chunks(Arc::new(file), 0, attributes.size)),
+        )))
     }
 }

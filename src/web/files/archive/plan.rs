@@ -1,140 +1,148 @@
-//! What goes into an archive: all that the account may read, by name, folders before what is in them.
+//! Selects the entries of an archive: everything that the account can read, in name order, with each folder before its
+//! contents.
 //!
-//! Links in folders are left out, as from a copy: one can lead round in a circle. Reading is left to the archive.
+//! Symbolic links inside folders are skipped, as they are when copying, because they can form cycles. This module does
+//! not read file contents.
 
 use std::sync::Arc;
 
 use argosy_model::catalog::Operation;
 use argosy_model::clock::UnixMillis;
 use argosy_model::path::VirtualPath;
-use argosy_service::tree::{self, too_many};
+use argosy_service::tree::{self, too_large_error};
 use argosy_session::Session;
 use argosy_vfs::{Entry, FileType, Permissions, Vfs, VfsError};
 
-use super::names::apart;
-use crate::limits::{ARCHIVE_NAMES_BYTES_MAX, ENTRIES_PER_STEP};
+use super::names::unique_names;
+use crate::limits::{LISTING_BATCH_ENTRIES, MAX_ARCHIVE_NAMES_BYTES};
 
-/// What the topmost folder, which has no name, is called.
-pub(super) const TOPMOST: &[u8] = b"files";
+/// The name used for the root folder, which has none of its own.
+pub(super) const ROOT_NAME: &[u8] = b"files";
 
-/// One of an archive.
-pub(super) struct Item {
+/// A file or folder to add to the archive.
+pub(super) struct ArchiveItem {
     pub(super) path: VirtualPath,
-    /// As it is called in the archive.
+    /// The path inside the archive.
     pub(super) name: String,
-    pub(super) folder: bool,
+    pub(super) is_folder: bool,
     pub(super) modified: UnixMillis,
 }
 
-/// What was not found or may not be read, and why.
-type Refused = (VirtualPath, VfsError);
+/// The path that could not be added, and the cause.
+type PlanError = (VirtualPath, VfsError);
 
-struct Gathering<'a> {
+struct Planner<'a> {
     vfs: &'a Vfs,
     session: &'a Arc<Session>,
     permissions: Permissions,
-    items: Vec<Item>,
-    bytes: usize,
-    /// Folders that are still to be read, and how deep they are.
-    folders: Vec<(VirtualPath, String, usize)>,
+    items: Vec<ArchiveItem>,
+    name_bytes: usize,
+    /// Folders that have not been listed yet, with their archive paths and depths.
+    pending_folders: Vec<(VirtualPath, String, usize)>,
 }
 
-/// Looks at all of `tops`, and at what is in them. What is named must be there and be readable; a link that is named is
-/// followed as everywhere. What is found in folders and may not be read is left out.
-pub(super) async fn gather(vfs: &Vfs, session: &Arc<Session>, tops: Vec<VirtualPath>) -> Result<Vec<Item>, Refused> {
-    let topmost = VirtualPath::root();
-    let permissions = vfs.permissions(session).map_err(|error| (topmost, error))?;
-    let mut gathering = Gathering {
+/// Collects `roots` and their contents recursively.
+///
+/// Each root must exist and be readable, and a root that is a symbolic link is followed. Unreadable entries inside
+/// folders are skipped.
+pub(super) async fn collect_items(
+    vfs: &Vfs,
+    session: &Arc<Session>,
+    roots: Vec<VirtualPath>,
+) -> Result<Vec<ArchiveItem>, PlanError> {
+    let root_folder = VirtualPath::root();
+    let permissions = vfs.permissions(session).map_err(|error| (root_folder, error))?;
+    let mut planner = Planner {
         vfs,
         session,
         permissions,
         items: Vec::new(),
-        bytes: 0,
-        folders: Vec::new(),
+        name_bytes: 0,
+        pending_folders: Vec::new(),
     };
-    let names = apart(tops.iter().map(|top| top.file_name().unwrap_or(TOPMOST)));
-    for (top, name) in tops.into_iter().zip(names) {
-        let put = gathering.top(&top, name).await;
-        put.map_err(|error| (top, error))?;
+    let names = unique_names(roots.iter().map(|root| root.file_name().unwrap_or(ROOT_NAME)));
+    for (root, name) in roots.into_iter().zip(names) {
+        let result = planner.add_root(&root, name).await;
+        result.map_err(|error| (root, error))?;
     }
-    while let Some((folder, name, depth)) = gathering.folders.pop() {
-        let read = gathering.folder(&folder, &name, depth).await;
-        read.map_err(|error| (folder, error))?;
+    while let Some((folder, name, depth)) = planner.pending_folders.pop() {
+        let result = planner.add_children(&folder, &name, depth).await;
+        result.map_err(|error| (folder, error))?;
     }
-    Ok(gathering.items)
+    Ok(planner.items)
 }
 
-impl Gathering<'_> {
-    fn put(
+impl Planner<'_> {
+    fn add_item(
         &mut self,
         path: VirtualPath,
         name: String,
         modified: UnixMillis,
         depth: Option<usize>,
     ) -> Result<(), VfsError> {
-        self.bytes += path.as_bytes().len() + name.len();
-        if self.items.len() >= tree::ENTRIES_MAX || self.bytes > ARCHIVE_NAMES_BYTES_MAX {
-            return Err(too_many());
+        self.name_bytes += path.as_bytes().len() + name.len();
+        if self.items.len() >= tree::MAX_ENTRIES || self.name_bytes > MAX_ARCHIVE_NAMES_BYTES {
+            return Err(too_large_error());
         }
         if let Some(depth) = depth {
-            self.folders.push((path.clone(), name.clone(), depth));
+            self.pending_folders.push((path.clone(), name.clone(), depth));
         }
-        self.items.push(Item {
+        self.items.push(ArchiveItem {
             path,
             name,
-            folder: depth.is_some(),
+            is_folder: depth.is_some(),
             modified,
         });
         Ok(())
     }
 
-    async fn top(&mut self, top: &VirtualPath, name: String) -> Result<(), VfsError> {
-        let attributes = self.vfs.attributes(self.session, top, true).await?;
+    async fn add_root(&mut self, root: &VirtualPath, name: String) -> Result<(), VfsError> {
+        let attributes = self.vfs.attributes(self.session, root, true).await?;
         let depth = match attributes.file_type {
             FileType::Folder => Some(0),
-            FileType::File if self.permissions.reads(top) => None,
+            FileType::File if self.permissions.can_read(root) => None,
             FileType::File => return Err(VfsError::Denied(Operation::Read)),
             FileType::Link | FileType::Other => {
-                return Err(VfsError::Unsupported("it is neither a file nor a folder".to_owned()));
+                return Err(VfsError::Unsupported("not a regular file or folder".to_owned()));
             }
         };
-        self.put(top.clone(), name, attributes.modified, depth)
+        self.add_item(root.clone(), name, attributes.modified, depth)
     }
 
-    async fn folder(&mut self, folder: &VirtualPath, name: &str, depth: usize) -> Result<(), VfsError> {
-        if depth >= tree::DEPTH_MAX {
-            return Err(too_many());
+    async fn add_children(&mut self, folder: &VirtualPath, name: &str, depth: usize) -> Result<(), VfsError> {
+        if depth >= tree::MAX_DEPTH {
+            return Err(too_large_error());
         }
-        let entries = match self.entries(folder).await {
-            // It stands there empty, as one who may see that it is there and no more sees it.
+        let entries = match self.list_sorted(folder).await {
+            // The account can see this folder but not list it, so it is archived as an empty folder.
             Err(VfsError::Denied(Operation::List)) if depth > 0 => return Ok(()),
             entries => entries?,
         };
-        let names = apart(entries.iter().map(|entry| &*entry.name));
-        for (entry, own) in entries.iter().zip(names) {
+        let names = unique_names(entries.iter().map(|entry| &*entry.name));
+        for (entry, child_name) in entries.iter().zip(names) {
             let path = folder.join(&entry.name);
             let path = path.map_err(|error| VfsError::InvalidName(error.to_string()))?;
             let depth = match entry.attributes.file_type {
                 FileType::Folder => Some(depth + 1),
-                FileType::File if self.permissions.reads(&path) => None,
+                FileType::File if self.permissions.can_read(&path) => None,
                 FileType::File | FileType::Link | FileType::Other => continue,
             };
-            self.put(path, format!("{name}/{own}"), entry.attributes.modified, depth)?;
+            self.add_item(path, format!("{name}/{child_name}"), entry.attributes.modified, depth)?;
         }
         Ok(())
     }
 
-    async fn entries(&self, folder: &VirtualPath) -> Result<Vec<Entry>, VfsError> {
+    async fn list_sorted(&self, folder: &VirtualPath) -> Result<Vec<Entry>, VfsError> {
         let mut listing = self.vfs.list(self.session, folder).await?;
         let mut entries = Vec::new();
         loop {
-            let mut some = listing.next(ENTRIES_PER_STEP).await?;
-            if some.is_empty() {
+            let mut batch = listing.next(LISTING_BATCH_ENTRIES).await?;
+            if batch.is_empty() {
                 break;
             }
-            entries.append(&mut some);
-            if self.items.len() + entries.len() > tree::ENTRIES_MAX {
-                return Err(too_many());
+            entries.append(&mut batch);
+            if self.items.len() + entries.len() > tree::MAX_ENTRIES {
+                return Err(too_large_error());
             }
         }
         entries.sort_unstable_by(|a, b| a.name.cmp(&b.name));

@@ -1,150 +1,152 @@
-// Questions to the person, and words that a screen reader says too.
+// Dialogs, toasts and screen reader announcements.
 
-import { foldersIn, nameOf, folderOf, shown } from './server.js';
+import { listFolders, basename, dirname, decodePath } from './server.js';
 
-/** An element. Text comes in as text, never as markup. */
+/** Creates an element. String children are inserted as text and never parsed as markup. */
 export function element(tag, attributes = {}, ...children) {
-  const made = document.createElement(tag);
+  const node = document.createElement(tag);
   for (const [name, value] of Object.entries(attributes)) {
-    if (name.startsWith('on')) made.addEventListener(name.slice(2), value);
-    else if (value === true) made.setAttribute(name, '');
-    else if (value !== false && value !== null) made.setAttribute(name, value);
+    if (name.startsWith('on')) node.addEventListener(name.slice(2), value);
+    else if (value === true) node.setAttribute(name, '');
+    else if (value !== false && value !== null) node.setAttribute(name, value);
   }
-  made.append(...children);
-  return made;
+  node.append(...children);
+  return node;
 }
 
-/** What hides in a name, or turns round what stands after it, is named instead. */
-export function visible(name) {
+/** Replaces invisible and bidirectional control characters in a name with their code points. */
+export function displayName(name) {
   const hidden = /[\p{Cc}\u00ad\u061c\u180e\u200b-\u200f\u2028-\u202e\u2060-\u206f\ufeff\ufff9-\ufffb\u{e0000}-\u{e007f}]/gu;
-  return name.replace(hidden, (one) => `⟨U+${one.codePointAt(0).toString(16).toUpperCase().padStart(4, '0')}⟩`);
+  return name.replace(hidden, (char) => `⟨U+${char.codePointAt(0).toString(16).toUpperCase().padStart(4, '0')}⟩`);
 }
 
-export const named = (name) => element('bdi', {}, visible(name));
+export const nameElement = (name) => element('bdi', {}, displayName(name));
 
-const live = element('div', { role: 'status', 'aria-live': 'polite', class: 'hid' });
-document.body.append(live);
-let toast;
+const liveRegion = element('div', { role: 'status', 'aria-live': 'polite', class: 'visually-hidden' });
+document.body.append(liveRegion);
+let currentToast;
 
-/** Says something for a moment. */
-export function say(text, seen = true) {
-  live.textContent = '';
-  setTimeout(() => (live.textContent = text), 50);
-  if (!seen) return;
-  toast?.remove();
-  // Above an open dialog too.
-  const one = element('div', { class: 'toast', 'aria-hidden': 'true', popover: 'manual' }, text);
-  toast = one;
-  document.body.append(one);
-  one.showPopover?.();
-  setTimeout(() => one.remove(), 5000);
+/** Announces `text` to screen readers and, unless `showToast` is false, shows it in a toast. */
+export function notify(text, showToast = true) {
+  liveRegion.textContent = '';
+  setTimeout(() => (liveRegion.textContent = text), 50);
+  if (!showToast) return;
+  currentToast?.remove();
+  // A popover appears above an open dialog.
+  const toast = element('div', { class: 'toast', 'aria-hidden': 'true', popover: 'manual' }, text);
+  currentToast = toast;
+  document.body.append(toast);
+  toast.showPopover?.();
+  setTimeout(() => toast.remove(), 5000);
 }
 
-let count = 0;
+let lastId = 0;
 
 /**
- * Asks by a dialog. `fields` are elements; `done` makes the answer of them and may throw what is shown as wrong. It gets
- * a way to ask whether it goes on: who closes the dialog in the middle wants no more of it.
- * Gives null if the person thinks better of it before, which `back` says.
+ * Shows a modal dialog containing the elements in `fields`. Resolves to the result of `onSubmit`, to the value of one
+ * of the `extraButtons` (`[label, value]` pairs), or to null if the user cancels.
+ *
+ * An error thrown by `onSubmit` is shown in the dialog. `onSubmit` receives a function that returns whether the dialog
+ * is still open, so that a long operation can stop when the user closes it.
  */
-export function question({ title, fields = [], button, back: no = 'Cancel', grave = false, others = [], done = () => true }) {
-  const id = `dialog-${(count += 1)}`;
-  const wrong = element('p', { class: 'wrong', role: 'alert' });
-  const ends = element('div', { class: 'ends' });
-  const form = element('form', { method: 'dialog' }, element('h2', { id }, title), ...fields, wrong, ends);
+export function showDialog({ title, fields = [], submitLabel, cancelLabel = 'Cancel', destructive = false, extraButtons = [], onSubmit = () => true }) {
+  const id = `dialog-${(lastId += 1)}`;
+  const errorMessage = element('p', { class: 'error', role: 'alert' });
+  const buttons = element('div', { class: 'ends' });
+  const form = element('form', { method: 'dialog' }, element('h2', { id }, title), ...fields, errorMessage, buttons);
   const dialog = element('dialog', { 'aria-labelledby': id }, form);
   return new Promise((resolve) => {
     let result = null;
-    let working = null;
-    const back = element('button', { type: 'button', onclick: () => dialog.close() }, no);
-    const go = element('button', { class: grave ? 'main grave' : 'main' }, button);
-    const more = others.map(([text, value]) => element('button', { type: 'button', onclick: () => end(value) }, text));
-    ends.append(back, ...more, go);
-    const end = (value) => {
+    let pending = null;
+    const cancel = element('button', { type: 'button', onclick: () => dialog.close() }, cancelLabel);
+    const submit = element('button', { class: destructive ? 'main grave' : 'main' }, submitLabel);
+    const extras = extraButtons.map(([text, value]) => element('button', { type: 'button', onclick: () => closeWith(value) }, text));
+    buttons.append(cancel, ...extras, submit);
+    const closeWith = (value) => {
       result = value;
       dialog.close();
     };
     form.addEventListener('submit', async (event) => {
       event.preventDefault();
-      wrong.textContent = '';
-      go.disabled = true;
+      errorMessage.textContent = '';
+      submit.disabled = true;
       try {
-        working = done(() => dialog.open);
-        end(await working);
+        pending = onSubmit(() => dialog.open);
+        closeWith(await pending);
       } catch (error) {
-        if (dialog.open) wrong.textContent = error.message;
-        else say(error.message);
+        if (dialog.open) errorMessage.textContent = error.message;
+        else notify(error.message);
       } finally {
-        go.disabled = false;
+        submit.disabled = false;
       }
     });
     dialog.addEventListener('close', async () => {
       dialog.remove();
-      await Promise.resolve(working).catch(() => {});
+      await Promise.resolve(pending).catch(() => {});
       resolve(result);
     });
     document.body.append(dialog);
     dialog.showModal();
-    const first = form.querySelector('[data-first], input[type=text]');
-    (first || (grave ? back : go)).focus();
-    if (first?.select) {
-      // Of a file's name the part before its ending is what people change.
-      const dot = first.value.lastIndexOf('.');
-      first.setSelectionRange(0, first.dataset.first === 'stem' && dot > 0 ? dot : first.value.length);
+    const input = form.querySelector('[data-select], input[type=text]');
+    (input || (destructive ? cancel : submit)).focus();
+    if (input?.select) {
+      // Select a file name without its extension, which users rarely want to change.
+      const dot = input.value.lastIndexOf('.');
+      input.setSelectionRange(0, input.dataset.select === 'stem' && dot > 0 ? dot : input.value.length);
     }
   });
 }
 
-/** Asks for a name. */
-export function askName({ title, label, value = '', button, isFile = false, done }) {
-  const id = `name-${(count += 1)}`;
-  const input = element('input', { type: 'text', id, value, autocomplete: 'off', spellcheck: 'false', autocapitalize: 'none', required: true, 'data-first': isFile ? 'stem' : 'all' });
-  return question({
+/** Prompts for a file or folder name. */
+export function promptName({ title, label, value = '', submitLabel, isFile = false, onSubmit }) {
+  const id = `name-${(lastId += 1)}`;
+  const input = element('input', { type: 'text', id, value, autocomplete: 'off', spellcheck: 'false', autocapitalize: 'none', required: true, 'data-select': isFile ? 'stem' : 'all' });
+  return showDialog({
     title,
-    button,
+    submitLabel,
     fields: [element('label', { for: id }, label), input],
-    done: () => {
+    onSubmit: () => {
       const name = input.value;
-      if (!name.trim()) throw new Error('Write a name.');
-      if (name.includes('/')) throw new Error('A name cannot hold a slash.');
-      if (name === '.' || name === '..') throw new Error('This cannot be a name.');
-      return done(name);
+      if (!name.trim()) throw new Error('Enter a name.');
+      if (name.includes('/')) throw new Error('Names can’t contain a slash (/).');
+      if (name === '.' || name === '..') throw new Error('“.” and “..” can’t be used as names.');
+      return onSubmit(name);
     },
   });
 }
 
-/** Asks for a folder: by going there, or by typing its path. Paths are percent-encoded. */
-export function askFolder({ title, button, start, encode, done }) {
-  const id = `place-${(count += 1)}`;
+/** Prompts for a folder, which the user can browse to or type. Paths are percent-encoded. */
+export function promptFolder({ title, submitLabel, start, encode, onSubmit }) {
+  const id = `folder-${(lastId += 1)}`;
   const input = element('input', { type: 'text', id, autocomplete: 'off', spellcheck: 'false', autocapitalize: 'none' });
-  const places = element('div', { class: 'places', role: 'group', 'aria-label': 'Folders' });
-  let here = start;
-  let typed = false;
-  input.addEventListener('input', () => (typed = true));
-  const go = async (path) => {
-    here = path;
-    typed = false;
-    input.value = shown(path) || '/';
+  const folderList = element('div', { class: 'places', role: 'group', 'aria-label': 'Folders' });
+  let current = start;
+  let edited = false;
+  input.addEventListener('input', () => (edited = true));
+  const browse = async (path) => {
+    current = path;
+    edited = false;
+    input.value = decodePath(path) || '/';
     const rows = [];
-    if (path) rows.push(element('button', { type: 'button', onclick: () => go(folderOf(path)) }, '↑ The folder above'));
+    if (path) rows.push(element('button', { type: 'button', onclick: () => browse(dirname(path)) }, '↑ Parent folder'));
     try {
-      for (const one of await foldersIn(path)) {
-        rows.push(element('button', { type: 'button', onclick: () => go(one) }, named(shown(nameOf(one)))));
+      for (const folder of await listFolders(path)) {
+        rows.push(element('button', { type: 'button', onclick: () => browse(folder) }, nameElement(decodePath(basename(folder)))));
       }
-      if (rows.length === (path ? 1 : 0)) rows.push(element('p', {}, 'No folders in here.'));
+      if (rows.length === (path ? 1 : 0)) rows.push(element('p', {}, 'No subfolders.'));
     } catch (error) {
       rows.push(element('p', {}, error.message));
     }
-    if (here !== path) return;
-    const inside = places.contains(document.activeElement);
-    places.replaceChildren(...rows);
-    if (inside) (places.querySelector('button') || input).focus();
+    if (current !== path) return;
+    const hadFocus = folderList.contains(document.activeElement);
+    folderList.replaceChildren(...rows);
+    if (hadFocus) (folderList.querySelector('button') || input).focus();
   };
-  go(start);
-  return question({
+  browse(start);
+  return showDialog({
     title,
-    button,
-    fields: [element('label', { for: id }, 'Into the folder'), input, places],
-    done: (goesOn) => done(typed ? encode(input.value) : here, goesOn),
+    submitLabel,
+    fields: [element('label', { for: id }, 'Destination folder'), input, folderList],
+    onSubmit: (isOpen) => onSubmit(edited ? encode(input.value) : current, isOpen),
   });
 }

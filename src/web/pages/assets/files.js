@@ -1,174 +1,176 @@
-// What is done with files that are there: rename, move, copy, delete, new folder, download.
+// File operations: rename, move, copy, delete, create folder and download.
 
-import { askFolder, askName, element, named, question, say, visible } from './ask.js';
-import { API, TREE, ask, encodeName, encodePath, folderOf, look, nameOf, problem, shown } from './server.js';
+import { promptFolder, promptName, element, nameElement, showDialog, notify, displayName } from './ask.js';
+import { API, TREE, request, encodeName, encodePath, dirname, stat, basename, parseProblem, decodePath } from './server.js';
 
-const label = (path) => visible(shown(nameOf(path)));
-const some = (items) => (items.length === 1 ? `“${label(items[0].path)}”` : `${items.length} entries`);
+const label = (path) => displayName(decodePath(basename(path)));
+const describe = (items) => (items.length === 1 ? `“${label(items[0].path)}”` : `${items.length} items`);
 
-function isSafe(encoded) {
+function isSafePath(encoded) {
   return encoded.split('/').every((part) => part !== '.' && part !== '..');
 }
 
-/** The name in the words of who asked, where the server's own do not say it. */
-function worded(error, name) {
-  if (error.word === 'exists') return new Error(`Something has the name “${visible(name)}” already.`);
-  if (error.word === 'denied') return new Error('You may not do this here.');
+/** Replaces the most frequent API errors with friendlier messages. */
+function friendlyError(error, name) {
+  if (error.code === 'exists') return new Error(`An item named “${displayName(name)}” already exists.`);
+  if (error.code === 'denied') return new Error('You don’t have permission to do this.');
   return error;
 }
 
-async function relocate(way, from, to, overwrite = false) {
+async function moveOrCopyItem(operation, from, to, overwrite = false) {
   try {
-    await ask('POST', `${TREE}${from}?${way}=${to}${overwrite ? '&overwrite' : ''}`);
+    await request('POST', `${TREE}${from}?${operation}=${to}${overwrite ? '&overwrite' : ''}`);
   } catch (error) {
-    throw worded(error, shown(nameOf(to)));
+    throw friendlyError(error, decodePath(basename(to)));
   }
 }
 
 export async function rename(item) {
-  const old = shown(nameOf(item.path));
-  return askName({
+  const oldName = decodePath(basename(item.path));
+  return promptName({
     title: 'Rename',
     label: 'New name',
-    value: old,
+    value: oldName,
     isFile: item.kind !== 'folder',
-    button: 'Rename',
-    done: async (name) => {
-      const to = `${folderOf(item.path)}/${encodeName(name)}`;
-      if (name === old) return null;
-      await relocate('move-to', item.path, to);
-      say(`Renamed to “${visible(name)}”.`);
+    submitLabel: 'Rename',
+    onSubmit: async (name) => {
+      const to = `${dirname(item.path)}/${encodeName(name)}`;
+      if (name === oldName) return null;
+      await moveOrCopyItem('move-to', item.path, to);
+      notify(`Renamed to “${displayName(name)}”.`);
       return to;
     },
   });
 }
 
-export async function makeFolder(folder) {
-  return askName({
+export async function createFolder(parent) {
+  return promptName({
     title: 'New folder',
     label: 'Name',
-    button: 'Make it',
-    done: async (name) => {
-      const path = `${folder}/${encodeName(name)}`;
+    submitLabel: 'Create',
+    onSubmit: async (name) => {
+      const path = `${parent}/${encodeName(name)}`;
       try {
-        await ask('POST', `${TREE}${path}?mkdir`);
+        await request('POST', `${TREE}${path}?mkdir`);
       } catch (error) {
-        throw worded(error, name);
+        throw friendlyError(error, name);
       }
-      say(`The folder “${visible(name)}” was made.`);
+      notify(`Created folder “${displayName(name)}”.`);
       return path;
     },
   });
 }
 
-/** Moves or copies; `way` is `move-to` or `copy-to`. Whether anything changed. */
-export async function carry(way, items, folder) {
-  const [verb, past] = way === 'move-to' ? ['Move', 'Moved'] : ['Copy', 'Copied'];
-  let left = [...items];
-  await askFolder({
-    title: `${verb} ${some(items)}`,
-    button: verb,
+/** Prompts for a destination and applies `operation` (`move-to` or `copy-to`). Returns whether anything changed. */
+export async function moveOrCopy(operation, items, folder) {
+  const [verb, pastTense] = operation === 'move-to' ? ['Move', 'Moved'] : ['Copy', 'Copied'];
+  let remaining = [...items];
+  await promptFolder({
+    title: `${verb} ${describe(items)}`,
+    submitLabel: verb,
     start: folder,
     encode: encodePath,
-    done: async (to, goesOn) => {
-      if (!isSafe(to)) throw new Error('A path cannot hold “.” or “..”.');
-      const isThere = (item) => folderOf(item.path) === to;
-      if (way === 'move-to' && items.every(isThere)) throw new Error('This is where it is already. Choose another folder.');
+    onSubmit: async (to, isOpen) => {
+      if (!isSafePath(to)) throw new Error('Paths can’t contain “.” or “..”.');
+      const isInDestination = (item) => dirname(item.path) === to;
+      if (operation === 'move-to' && items.every(isInDestination)) throw new Error('Your selection is already in this folder. Choose a different one.');
       for (const item of items) {
-        if (to === item.path || to.startsWith(`${item.path}/`)) throw new Error('A folder cannot go into itself.');
+        if (to === item.path || to.startsWith(`${item.path}/`)) throw new Error('You can’t move or copy a folder into itself.');
       }
-      while (left.length && goesOn()) {
-        const [item] = left;
+      while (remaining.length && isOpen()) {
+        const [item] = remaining;
         try {
-          if (way === 'copy-to' || !isThere(item)) await relocate(way, item.path, `${to}/${isThere(item) ? copyName(item) : nameOf(item.path)}`);
+          if (operation === 'copy-to' || !isInDestination(item)) await moveOrCopyItem(operation, item.path, `${to}/${isInDestination(item) ? copyName(item) : basename(item.path)}`);
         } catch (error) {
-          const before = items.length - left.length;
-          throw new Error(before ? `${error.message} ${before} of ${items.length} were done before.` : error.message);
+          const completed = items.length - remaining.length;
+          throw new Error(completed ? `${error.message} Completed ${completed} of ${items.length} items.` : error.message);
         }
-        left = left.slice(1);
+        remaining = remaining.slice(1);
       }
-      const what = left.length ? `${items.length - left.length} of ${items.length} entries` : some(items);
-      say(`${past} ${what} to ${visible(shown(to)) || 'the top folder'}.`);
+      const summary = remaining.length ? `${items.length - remaining.length} of ${items.length} items` : describe(items);
+      notify(`${pastTense} ${summary} to ${displayName(decodePath(to)) || 'Files'}.`);
       return true;
     },
   });
-  return left.length < items.length;
+  return remaining.length < items.length;
 }
 
-/** Beside what it was copied from it needs another name. */
+/** Returns the name for a copy in the same folder as the original, such as `a (copy).txt`. */
 function copyName(item) {
-  const name = nameOf(item.path);
+  const name = basename(item.path);
   const dot = item.kind === 'folder' ? -1 : name.lastIndexOf('.');
   return dot > 0 ? `${name.slice(0, dot)}%20%28copy%29${name.slice(dot)}` : `${name}%20%28copy%29`;
 }
 
-/** Whether anything changed. */
+/** Deletes `items` after confirmation. Returns whether anything changed. */
 export async function remove(items) {
-  const most = 12;
-  const alone = items.length === 1;
-  const row = (item) => element(alone ? 'p' : 'li', { class: alone && 'names' }, named(shown(nameOf(item.path))), item.kind === 'folder' ? ' and all that is in it' : '');
-  const rows = items.slice(0, most).map(row);
-  if (items.length > most) rows.push(element('li', {}, `and ${items.length - most} more`));
-  let left = [...items];
-  await question({
-    title: alone ? `Delete ${items[0].kind === 'folder' ? 'this folder' : 'this file'}?` : `Delete these ${items.length}?`,
-    fields: [alone ? rows[0] : element('ul', { class: 'names' }, ...rows), element('p', {}, 'This cannot be undone.')],
-    button: alone ? 'Delete' : `Delete ${items.length}`,
-    grave: true,
-    done: async (goesOn) => {
-      const all = items.length;
-      while (left.length && goesOn()) {
-        const item = left[0];
+  const maxListed = 12;
+  const single = items.length === 1;
+  const toRow = (item) => element(single ? 'p' : 'li', { class: single && 'names' }, nameElement(decodePath(basename(item.path))), item.kind === 'folder' ? ' and its contents' : '');
+  const rows = items.slice(0, maxListed).map(toRow);
+  if (items.length > maxListed) rows.push(element('li', {}, `and ${items.length - maxListed} more`));
+  let remaining = [...items];
+  await showDialog({
+    title: single ? `Delete ${items[0].kind === 'folder' ? 'this folder' : 'this file'}?` : `Delete ${items.length} items?`,
+    fields: [single ? rows[0] : element('ul', { class: 'names' }, ...rows), element('p', {}, 'This can’t be undone.')],
+    submitLabel: single ? 'Delete' : `Delete ${items.length} items`,
+    destructive: true,
+    onSubmit: async (isOpen) => {
+      const total = items.length;
+      while (remaining.length && isOpen()) {
+        const item = remaining[0];
         try {
-          await ask('DELETE', `${TREE}${item.path}${item.kind === 'folder' ? '?recursive' : ''}`);
+          await request('DELETE', `${TREE}${item.path}${item.kind === 'folder' ? '?recursive' : ''}`);
         } catch (error) {
           if (error.status !== 404) {
-            const before = left.length < all ? ` ${all - left.length} of ${all} were deleted before.` : '';
-            throw new Error(`“${label(item.path)}”: ${worded(error, '').message}${before}`);
+            const progress = remaining.length < total ? ` Deleted ${total - remaining.length} of ${total} items.` : '';
+            throw new Error(`“${label(item.path)}”: ${friendlyError(error, '').message}${progress}`);
           }
         }
-        left = left.slice(1);
+        remaining = remaining.slice(1);
       }
-      say(`Deleted ${left.length ? `${all - left.length} of ${all} entries` : some(items)}.`);
+      notify(`Deleted ${remaining.length ? `${total - remaining.length} of ${total} items` : describe(items)}.`);
       return true;
     },
   });
-  return left.length < items.length;
+  return remaining.length < items.length;
 }
 
-/** What a link leads to, the server alone knows. */
+/** Returns whether an item is a folder. A symbolic link has to be resolved by the server. */
 async function isFolder({ path, kind }) {
-  return kind === 'link' ? Boolean((await look(path))?.folder) : kind === 'folder';
+  return kind === 'link' ? Boolean((await stat(path))?.isFolder) : kind === 'folder';
 }
 
-/** One file as it is; more, or a folder, as one archive, which the server names like this. Gives what was said. */
+/** Downloads a single file directly, and anything else as a ZIP archive. Returns the message that was shown. */
 export async function download(items) {
-  // Neither the link nor the form below says whose page this is: another account may have files of the same names.
-  await look(items[0].path);
-  const whole = items.length === 1 && !await isFolder(items[0]);
-  const name = shown(nameOf(items.length === 1 ? items[0].path : folderOf(items[0].path))) || 'files';
-  const says = `“${visible(name)}${whole ? '' : '.zip'}” is being downloaded.`;
-  say(says);
-  if (whole) {
+  // The link and the form below cannot send the account header. This request fails if another account has signed in,
+  // whose files could have the same names.
+  await stat(items[0].path);
+  const singleFile = items.length === 1 && !await isFolder(items[0]);
+  // This matches the name that the server gives to the archive.
+  const name = decodePath(basename(items.length === 1 ? items[0].path : dirname(items[0].path))) || 'files';
+  const message = `Downloading “${displayName(name)}${singleFile ? '' : '.zip'}”.`;
+  notify(message);
+  if (singleFile) {
     const link = element('a', { href: TREE + items[0].path, download: '' });
     document.body.append(link);
     link.click();
     link.remove();
-    return says;
+    return message;
   }
   const fields = items.map((item) => element('input', { type: 'hidden', name: 'href', value: TREE + item.path }));
-  // A refusal comes into the frame, where it is read, and not in the place of this page.
+  // Submit to a hidden frame, so that an error response can be read from it and does not replace this page.
   const frame = element('iframe', { name: 'archive', title: 'Archive', hidden: true });
   const form = element('form', { method: 'post', action: `${API}/archive`, target: 'archive', hidden: true }, ...fields);
   document.querySelector('iframe[name=archive]')?.remove();
   document.body.append(frame, form);
   frame.addEventListener('load', () => {
-    // Where no answer came the browser shows a page of its own there, which is shut off from this one.
-    if (!frame.contentDocument) return say('The server cannot be reached. Look at your connection and try again.');
+    // After a network error, the frame contains the browser's error page, which is cross-origin.
+    if (!frame.contentDocument) return notify('The server cannot be reached. Check your connection and try again.');
     const text = frame.contentDocument.body?.textContent;
-    return text && say(problem(0, text).message);
+    return text && notify(parseProblem(0, text).message);
   });
   form.submit();
   form.remove();
-  return says;
+  return message;
 }

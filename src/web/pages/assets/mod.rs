@@ -1,5 +1,5 @@
-//! Scripts, styles and the icon of the pages: under a path that changes with their content, so that a browser keeps
-//! them for good.
+//! Static assets of the web pages: scripts, styles and icons. Their URLs contain a content hash, so browsers can cache
+//! them indefinitely.
 
 use std::sync::LazyLock;
 
@@ -7,7 +7,7 @@ use argosy_model::x509::hex;
 use aws_lc_rs::digest;
 use http::{StatusCode, header};
 
-use super::html::POLICY;
+use super::html::CONTENT_SECURITY_POLICY;
 use crate::response::{self, Response};
 
 const PREFIX: &str = "/assets/";
@@ -15,8 +15,8 @@ const PREFIX: &str = "/assets/";
 const JAVASCRIPT: &str = "text/javascript; charset=utf-8";
 const SVG: &str = "image/svg+xml";
 
-/// Name, type, content.
-const ALL: &[(&str, &str, &str)] = &[
+/// File name, content type and content of each asset.
+const ASSETS: &[(&str, &str, &str)] = &[
     ("app.js", JAVASCRIPT, include_str!("app.js")),
     ("ask.js", JAVASCRIPT, include_str!("ask.js")),
     ("files.js", JAVASCRIPT, include_str!("files.js")),
@@ -32,10 +32,10 @@ const ALL: &[(&str, &str, &str)] = &[
     ("link.svg", SVG, include_str!("link.svg")),
 ];
 
-/// The mark of all contents together.
-static MARK: LazyLock<String> = LazyLock::new(|| {
+/// Hash over the names and contents of all assets.
+static CONTENT_HASH: LazyLock<String> = LazyLock::new(|| {
     let mut context = digest::Context::new(&digest::SHA256);
-    for (name, _, content) in ALL {
+    for (name, _, content) in ASSETS {
         context.update(name.as_bytes());
         context.update(&(content.len() as u64).to_be_bytes());
         context.update(content.as_bytes());
@@ -44,29 +44,30 @@ static MARK: LazyLock<String> = LazyLock::new(|| {
     hex(&hash.as_ref()[..8])
 });
 
-/// Where one of them is.
+/// Returns the URL path of the asset `name`.
 pub fn href(name: &str) -> String {
-    format!("{PREFIX}{}/{name}", &**MARK)
+    format!("{PREFIX}{}/{name}", &**CONTENT_HASH)
 }
 
-/// Answers for what is under [`PREFIX`]; `None`: the path is not.
-pub fn answer(path: &str) -> Option<Response> {
-    let (mark, name) = path.strip_prefix(PREFIX)?.split_once('/')?;
-    let Some((_, content_type, content)) = ALL.iter().find(|(of, _, _)| *of == name) else {
-        let detail = "there is no such script or style";
+/// Serves the asset at `path`. Returns `None` if the path is not of the form `/assets/HASH/NAME`.
+pub fn serve(path: &str) -> Option<Response> {
+    let (hash, name) = path.strip_prefix(PREFIX)?.split_once('/')?;
+    let Some((_, content_type, content)) = ASSETS.iter().find(|(asset_name, _, _)| *asset_name == name) else {
+        let detail = "no such asset";
         return Some(response::problem(StatusCode::NOT_FOUND, "not-found", detail));
     };
-    let mut answer = response::with(StatusCode::OK, response::whole(*content));
-    response::set(&mut answer, header::CONTENT_TYPE, content_type);
-    response::set(&mut answer, header::CONTENT_SECURITY_POLICY, POLICY);
-    // Another mark is that of a node with another version: what is here does for the moment.
-    let kept = if *mark == **MARK {
+    let mut response = response::with_body(StatusCode::OK, response::full_body(*content));
+    response::set_header(&mut response, header::CONTENT_TYPE, content_type);
+    response::set_header(&mut response, header::CONTENT_SECURITY_POLICY, CONTENT_SECURITY_POLICY);
+    // A different hash comes from a page rendered by a node that runs another version. Serve this node's asset, but do
+    // not let the browser cache it under that URL.
+    let cache_control = if *hash == **CONTENT_HASH {
         "public, max-age=31536000, immutable"
     } else {
         "no-store"
     };
-    response::set(&mut answer, header::CACHE_CONTROL, kept);
-    Some(answer)
+    response::set_header(&mut response, header::CACHE_CONTROL, cache_control);
+    Some(response)
 }
 
 #[cfg(test)]
@@ -74,25 +75,25 @@ mod tests {
     use super::*;
 
     #[test]
-    fn scripts_and_styles_together_are_small() {
-        let bytes: usize = ALL.iter().map(|(_, _, content)| content.len()).sum();
+    fn assets_total_less_than_100_kib() {
+        let bytes: usize = ASSETS.iter().map(|(_, _, content)| content.len()).sum();
         assert!(bytes < 100 * 1024, "{bytes} bytes");
     }
 
     #[test]
-    fn what_is_named_by_its_content_is_kept_for_good_and_nothing_else() {
-        for (path, status, kept) in [
+    fn caches_only_urls_with_current_hash() {
+        for (path, status, cache_control) in [
             (href("app.js"), 200, Some("public, max-age=31536000, immutable")),
             ("/assets/0000/app.js".to_owned(), 200, Some("no-store")),
             (href("other.js"), 404, Some("no-store")),
         ] {
-            let answer = super::answer(&path).unwrap();
-            let found = answer
+            let response = super::serve(&path).unwrap();
+            let actual = response
                 .headers()
                 .get("cache-control")
                 .map(|value| value.to_str().unwrap());
-            assert_eq!((answer.status().as_u16(), found), (status, kept), "{path}");
+            assert_eq!((response.status().as_u16(), actual), (status, cache_control), "{path}");
         }
-        assert!(super::answer("/files/").is_none());
+        assert!(super::serve("/files/").is_none());
     }
 }

@@ -1,108 +1,112 @@
-// A look at a file without keeping it: pictures, text, PDF. Nothing of it runs: pictures are pictures, text is text, and
-// a PDF, by the type that is given to it here, can be nothing but a PDF. It goes to the browser's own viewer, which is
-// shut off from pages; in a frame with `sandbox` browsers show none. The frame has the policy of this page.
+// Previews of images, text and PDF files.
+//
+// File content never runs as a script. Images are shown in <img>, and text is inserted as text. A PDF is given an
+// explicit media type, so it can only open in the browser's isolated PDF viewer. Its frame has no `sandbox` attribute,
+// because browsers would disable the viewer, but it inherits this page's Content Security Policy.
 
-import { element, named } from './ask.js';
-import { TREE, ask, nameOf, shown } from './server.js';
+import { element, nameElement } from './ask.js';
+import { TREE, request, basename, decodePath } from './server.js';
 
-const TEXT_BYTES = 256 * 1024;
-const WHOLE_BYTES_MAX = 64 * 1024 * 1024;
+const MAX_TEXT_BYTES = 256 * 1024;
+const MAX_BLOB_BYTES = 64 * 1024 * 1024;
 
-const PICTURES = { png: 'image/png', jpg: 'image/jpeg', jpeg: 'image/jpeg', gif: 'image/gif', webp: 'image/webp', avif: 'image/avif', bmp: 'image/bmp', ico: 'image/x-icon', svg: 'image/svg+xml' };
-const TEXTS = 'txt md log csv tsv json xml html htm css js mjs ts yml yaml toml ini conf cfg sh bash py rs c h cpp hpp java go rb pl php sql tex diff patch eml srt vtt asc sha256 md5'.split(' ');
+const IMAGE_TYPES = { png: 'image/png', jpg: 'image/jpeg', jpeg: 'image/jpeg', gif: 'image/gif', webp: 'image/webp', avif: 'image/avif', bmp: 'image/bmp', ico: 'image/x-icon', svg: 'image/svg+xml' };
+const TEXT_EXTENSIONS = 'txt md log csv tsv json xml html htm css js mjs ts yml yaml toml ini conf cfg sh bash py rs c h cpp hpp java go rb pl php sql tex diff patch eml srt vtt asc sha256 md5'.split(' ');
 
-function kindOf(item) {
-  const name = shown(nameOf(item.path)).toLowerCase();
-  const ending = name.slice(name.lastIndexOf('.') + 1);
-  if (PICTURES[ending] && item.bytes <= WHOLE_BYTES_MAX) return PICTURES[ending];
-  if (ending === 'pdf' && navigator.pdfViewerEnabled && item.bytes <= WHOLE_BYTES_MAX) return 'application/pdf';
-  return TEXTS.includes(ending) || name === 'readme' || name === 'license' ? 'text' : null;
+/** Returns the media type to preview an item with, `text` for plain text, or null if it has no preview. */
+function previewType(item) {
+  const name = decodePath(basename(item.path)).toLowerCase();
+  const extension = name.slice(name.lastIndexOf('.') + 1);
+  if (IMAGE_TYPES[extension] && item.bytes <= MAX_BLOB_BYTES) return IMAGE_TYPES[extension];
+  if (extension === 'pdf' && navigator.pdfViewerEnabled && item.bytes <= MAX_BLOB_BYTES) return 'application/pdf';
+  return TEXT_EXTENSIONS.includes(extension) || name === 'readme' || name === 'license' ? 'text' : null;
 }
 
-export const canShow = (item) => item.kind === 'file' && kindOf(item) !== null;
+export const canShow = (item) => item.kind === 'file' && previewType(item) !== null;
 
-/** Shows `items[at]`; the others can be gone to. */
-export function show(items, at, download) {
-  const title = element('h2', { id: 'shown', tabindex: '-1' });
-  const where = element('div', { 'aria-live': 'polite' });
-  const dialog = element('dialog', { class: 'show', 'aria-labelledby': 'shown' });
-  const button = (text, act) => element('button', { type: 'button', onclick: act }, text);
-  const steps = items.length > 1 ? [button('Previous', () => go(-1)), button('Next', () => go(1))] : [];
-  // What is said outside of an open dialog is not heard.
-  const told = element('p', { class: 'hid', role: 'status' });
-  const get = async () => {
+/** Opens a preview of `items[index]`, with buttons to move to the other items. */
+export function show(items, index, download) {
+  const title = element('h2', { id: 'preview-title', tabindex: '-1' });
+  const body = element('div', { 'aria-live': 'polite' });
+  const dialog = element('dialog', { class: 'preview', 'aria-labelledby': 'preview-title' });
+  const button = (text, onClick) => element('button', { type: 'button', onclick: onClick }, text);
+  const navButtons = items.length > 1 ? [button('Previous', () => advance(-1)), button('Next', () => advance(1))] : [];
+  // Screen readers ignore live regions outside an open modal dialog.
+  const status = element('p', { class: 'visually-hidden', role: 'status' });
+  const downloadCurrent = async () => {
     try {
-      told.textContent = await download([items[at]]);
+      status.textContent = await download([items[index]]);
     } catch (error) {
-      where.replaceChildren(element('p', { class: 'said' }, error.message));
+      body.replaceChildren(element('p', { class: 'said' }, error.message));
     }
   };
-  const acts = element('div', { class: 'acts' }, ...steps, button('Download', get), button('Close', () => dialog.close()));
-  dialog.append(element('header', {}, title, acts), told, where);
-  let url = null;
-  let reading = null;
-  const forget = () => {
-    reading?.abort();
-    if (url) URL.revokeObjectURL(url);
-    url = null;
+  const actions = element('div', { class: 'acts' }, ...navButtons, button('Download', downloadCurrent), button('Close', () => dialog.close()));
+  dialog.append(element('header', {}, title, actions), status, body);
+  let objectUrl = null;
+  let controller = null;
+  const cleanUp = () => {
+    controller?.abort();
+    if (objectUrl) URL.revokeObjectURL(objectUrl);
+    objectUrl = null;
   };
-  const go = async (step) => {
-    if (!items[at + step]) return;
-    at += step;
-    const item = items[at];
-    forget();
-    steps.forEach((one, next) => (one.disabled = !items[at + (next ? 1 : -1)]));
-    // What is about to go would take the focus with it, and the arrow keys.
-    if (document.activeElement.disabled || where.contains(document.activeElement)) title.focus();
-    title.replaceChildren(named(shown(nameOf(item.path))));
-    where.replaceChildren(element('p', { class: 'note' }, 'One moment.'));
-    reading = new AbortController();
-    const { signal } = reading;
+  const advance = async (delta) => {
+    if (!items[index + delta]) return;
+    index += delta;
+    const item = items[index];
+    cleanUp();
+    navButtons.forEach((navButton, isNext) => (navButton.disabled = !items[index + (isNext ? 1 : -1)]));
+    // If the focused element is disabled or removed, the dialog loses the focus and the arrow keys stop working.
+    if (document.activeElement.disabled || body.contains(document.activeElement)) title.focus();
+    title.replaceChildren(nameElement(decodePath(basename(item.path))));
+    body.replaceChildren(element('p', { class: 'note' }, 'Loading…'));
+    controller = new AbortController();
+    const { signal } = controller;
     try {
-      const content = await read(item, signal, (made) => (url = made));
-      if (!signal.aborted) where.replaceChildren(...content);
+      const content = await loadContent(item, signal, (url) => (objectUrl = url));
+      if (!signal.aborted) body.replaceChildren(...content);
     } catch (error) {
-      if (!signal.aborted) where.replaceChildren(element('p', { class: 'said' }, error.message));
+      if (!signal.aborted) body.replaceChildren(element('p', { class: 'said' }, error.message));
     }
   };
   dialog.addEventListener('keydown', (event) => {
     if (items.length < 2 || !['ArrowLeft', 'ArrowRight'].includes(event.key)) return;
     event.preventDefault();
-    go(event.key === 'ArrowLeft' ? -1 : 1);
+    advance(event.key === 'ArrowLeft' ? -1 : 1);
   });
   dialog.addEventListener('close', () => {
-    forget();
+    cleanUp();
     dialog.remove();
   });
   document.body.append(dialog);
   dialog.showModal();
   title.focus();
-  go(0);
+  advance(0);
 }
 
-async function read(item, signal, keep) {
-  const kind = kindOf(item);
-  if (kind === 'text') {
-    if (item.bytes === 0) return [element('p', { class: 'note' }, 'The file is empty.')];
-    const answer = await ask('GET', TREE + item.path, { signal, headers: { Range: `bytes=0-${TEXT_BYTES - 1}` } });
-    const text = new TextDecoder().decode(await answer.arrayBuffer());
-    const more = item.bytes > TEXT_BYTES ? [element('p', { class: 'note' }, 'This is the beginning; download the file to see the rest.')] : [];
-    return [element('pre', { tabindex: '0', role: 'region', 'aria-labelledby': 'shown' }, text), ...more];
+/** Fetches an item and returns the elements that display it. `onObjectUrl` receives a URL for the caller to revoke. */
+async function loadContent(item, signal, onObjectUrl) {
+  const type = previewType(item);
+  if (type === 'text') {
+    if (item.bytes === 0) return [element('p', { class: 'note' }, 'This file is empty.')];
+    const response = await request('GET', TREE + item.path, { signal, headers: { Range: `bytes=0-${MAX_TEXT_BYTES - 1}` } });
+    const text = new TextDecoder().decode(await response.arrayBuffer());
+    const notice = item.bytes > MAX_TEXT_BYTES ? [element('p', { class: 'note' }, 'Only the beginning is shown. Download the file to see the rest.')] : [];
+    return [element('pre', { tabindex: '0', role: 'region', 'aria-labelledby': 'preview-title' }, text), ...notice];
   }
-  const answer = await ask('GET', TREE + item.path, { signal });
-  const url = URL.createObjectURL(new Blob([await answer.arrayBuffer()], { type: kind }));
-  keep(url);
-  const name = shown(nameOf(item.path));
-  if (kind === 'application/pdf') return [element('iframe', { src: url, title: name })];
-  const picture = element('img', { alt: name });
+  const response = await request('GET', TREE + item.path, { signal });
+  const url = URL.createObjectURL(new Blob([await response.arrayBuffer()], { type }));
+  onObjectUrl(url);
+  const name = decodePath(basename(item.path));
+  if (type === 'application/pdf') return [element('iframe', { src: url, title: name })];
+  const image = element('img', { alt: name });
   const loaded = new Promise((resolve, reject) => {
-    picture.onload = resolve;
-    picture.onerror = () => reject(new Error('The file is no picture, whatever its name says.'));
+    image.onload = resolve;
+    image.onerror = () => reject(new Error('This file can’t be previewed because it isn’t a valid image.'));
   });
-  picture.src = url;
+  image.src = url;
   await loaded;
-  // As large as it is, or as large as there is room for.
-  const zoom = element('button', { type: 'button', class: 'zoom', 'aria-pressed': 'false' }, picture);
+  // A click toggles between fitting the dialog and the actual size.
+  const zoom = element('button', { type: 'button', class: 'zoom', 'aria-pressed': 'false' }, image);
   zoom.addEventListener('click', () => zoom.setAttribute('aria-pressed', zoom.getAttribute('aria-pressed') === 'false'));
   return [zoom];
 }

@@ -1,169 +1,173 @@
-// Uploads on their way: several at once, paused, gone on with, tried again. What is shown of them is left to `uploads`.
+// The upload queue: concurrency, pausing, retries and name conflicts. `uploads.js` displays it.
 //
-// A large file goes in steps that any node takes: when one dies, the next request finds another, which says how much it
-// has. A small file goes whole.
+// Large files use resumable uploads (tus), which continue on another node if one fails. Small files use a single PUT.
 
-import { API, OURS, Refused, TREE, ask, bytesOf, encodeName, folderOf, look, nameOf, problem, shown } from './server.js';
+import { API, ACCOUNT_HEADER, ApiError, TREE, request, pathToBase64, encodeName, dirname, stat, basename, parseProblem, decodePath } from './server.js';
 
-const AT_ONCE = 3;
-const IN_STEPS_BYTES = 8 * 1024 * 1024;
-const STEP_BYTES = 16 * 1024 * 1024;
-/** Of a file that goes in steps so much is compared at its beginning, in its middle and at its end. */
-const COMPARED_BYTES = 1024 * 1024;
-const TRIES_MAX = 20;
-/** How often the server is asked to forget an upload, once a second: a low rate holds up what came last. */
-const ENDING_TRIES = 120;
-const PAUSE_SECONDS_MAX = 30;
-/** A connection that moves nothing for so long is given up: a node that lost its power says no goodbye. */
-const STALLED_MS = 30_000;
-/** How long the answer may take when all is sent: the storage may have much to write. */
-const ANSWER_MS = 180_000;
-const TUS = { 'Tus-Resumable': '1.0.0' };
+const MAX_CONCURRENT_UPLOADS = 3;
+const RESUMABLE_THRESHOLD_BYTES = 8 * 1024 * 1024;
+const CHUNK_BYTES = 16 * 1024 * 1024;
+/** A large file is compared by samples of this size from its start, middle and end. */
+const SAMPLE_BYTES = 1024 * 1024;
+const MAX_ATTEMPTS = 20;
+/** Attempts to delete a canceled upload, one per second. A rate limit can keep its last write busy for a long time. */
+const MAX_TERMINATE_ATTEMPTS = 120;
+const MAX_BACKOFF_SECONDS = 30;
+/** Aborts a request that makes no progress, because a node that loses power does not close its connections. */
+const STALL_TIMEOUT_MS = 30_000;
+/** How long to wait for the response after the body is sent. The storage may still have a lot to write. */
+const RESPONSE_TIMEOUT_MS = 180_000;
+const TUS_HEADER = { 'Tus-Resumable': '1.0.0' };
 
-/** The connection, or the node, broke: the same again may go well. */
-const mayGoWell = (error) => [0, 423, 429].includes(error.status) || error.status >= 500 && error.status !== 507;
+/** Returns whether a failure is temporary, such as a lost connection or an unavailable node. */
+const isRetryable = (error) => [0, 423, 429].includes(error.status) || error.status >= 500 && error.status !== 507;
 
-let steps = null;
-/** Whether the server takes uploads in steps. Who does not hear of it now asks again: a large file that goes whole would
- *  begin anew with each break. */
-async function inSteps() {
-  if (steps !== null) return steps;
+let tusSupported = null;
+/**
+ * Returns whether the server supports resumable uploads. A temporary failure is thrown and not cached, because falling
+ * back to PUT would restart a large file after every interruption.
+ */
+async function supportsTus() {
+  if (tusSupported !== null) return tusSupported;
   try {
-    const answer = await ask('OPTIONS', `${API}/uploads`);
-    steps = answer.headers.has('Tus-Resumable');
+    const response = await request('OPTIONS', `${API}/uploads`);
+    tusSupported = response.headers.has('Tus-Resumable');
   } catch (error) {
     if ([0, 502, 503, 504].includes(error.status)) throw error;
-    steps = false;
+    tusSupported = false;
   }
-  return steps;
+  return tusSupported;
 }
 
+/** Emits `change` on any update, `idle` when all jobs have finished, and `unauthorized` when the session has ended. */
 export class Queue extends EventTarget {
   jobs = [];
   paused = false;
   #running = 0;
   #folders = new Map();
-  /** What was said for all that meets something of its name: `replace`, `both`, `skip`. */
-  #always = null;
-  #asking = Promise.resolve();
-  /** Asks what to do with a job that meets something of its name; gives `{ how, always }`. */
-  whatThen = async () => ({ how: 'skip', always: false });
+  /** The user's choice for all remaining conflicts: `replace`, `both` or `skip`. */
+  #defaultChoice = null;
+  #lastPrompt = Promise.resolve();
+  /** Called when a job's target already exists. Resolves to `{ choice, applyToAll }`. */
+  onConflict = async () => ({ choice: 'skip', applyToAll: false });
 
-  /** Takes files: `within` is their path below `folder`, with slashes. */
-  add(folder, found) {
+  /** Queues uploads. `relativePath` is relative to `folder`, and `file` is null for an empty folder. */
+  add(folder, entries) {
     if (!this.isBusy) {
       this.jobs = [];
-      this.#always = null;
+      this.#defaultChoice = null;
       this.#folders.clear();
     }
-    for (const { within, file } of found) {
-      const target = folder + within.split('/').map((part) => `/${encodeName(part)}`).join('');
-      this.jobs.push({ folder, target, file, bytes: file?.size || 0, name: within, state: 'waits', sent: 0, tries: 0, says: '' });
+    for (const { relativePath, file } of entries) {
+      const target = folder + relativePath.split('/').map((part) => `/${encodeName(part)}`).join('');
+      this.jobs.push({ folder, target, file, bytes: file?.size || 0, name: relativePath, state: 'queued', sent: 0, attempts: 0, message: '' });
     }
-    this.#changed();
-    this.#fill();
+    this.#emitChange();
+    this.#startJobs();
   }
 
   get isBusy() {
-    return this.jobs.some((job) => ['waits', 'runs', 'pausing', 'paused', 'asks'].includes(job.state));
+    return this.jobs.some((job) => ['queued', 'running', 'pausing', 'paused', 'conflict'].includes(job.state));
   }
 
   pause() {
     this.paused = true;
     for (const job of this.jobs) {
-      if (job.state === 'runs' || job.state === 'pausing') job.stop?.abort();
+      if (job.state === 'running' || job.state === 'pausing') job.controller?.abort();
     }
-    this.#changed();
+    this.#emitChange();
   }
 
   resume() {
     this.paused = false;
     for (const job of this.jobs) {
-      if (job.state === 'paused') job.state = 'waits';
+      if (job.state === 'paused') job.state = 'queued';
     }
-    this.#fill();
+    this.#startJobs();
   }
 
-  /** Tries a job that failed again. */
-  again(job) {
-    Object.assign(job, { state: 'waits', tries: 0, says: '' });
-    this.#fill();
+  /** Queues a failed job again. */
+  retry(job) {
+    Object.assign(job, { state: 'queued', attempts: 0, message: '' });
+    this.#startJobs();
   }
 
-  /** Gives a job up. */
-  drop(job) {
+  /** Cancels a job and deletes its resumable upload from the server. */
+  cancel(job) {
     const { state } = job;
     job.state = 'skipped';
-    job.says = 'Cancelled';
-    job.stop?.abort();
-    if (job.url) end(job.url);
-    if (state !== 'runs') this.#changed();
-    this.#ended();
+    job.message = 'Canceled';
+    job.controller?.abort();
+    if (job.url) terminate(job.url);
+    if (state !== 'running') this.#emitChange();
+    this.#onJobEnd();
   }
 
-  #changed() {
-    this.dispatchEvent(new Event('changed'));
+  #emitChange() {
+    this.dispatchEvent(new Event('change'));
   }
 
-  #ended() {
-    const over = !this.isBusy;
-    // A pause ends with what was paused: what comes next goes at once.
-    if (over) this.paused = false;
-    this.#changed();
-    if (over) this.dispatchEvent(new Event('ended'));
+  #onJobEnd() {
+    const idle = !this.isBusy;
+    // Clear the pause once no jobs remain, so that the next upload starts immediately.
+    if (idle) this.paused = false;
+    this.#emitChange();
+    if (idle) this.dispatchEvent(new Event('idle'));
   }
 
-  #fill() {
-    while (!this.paused && this.#running < AT_ONCE) {
-      const job = this.jobs.find((one) => one.state === 'waits' && !this.#follows(one));
+  #startJobs() {
+    while (!this.paused && this.#running < MAX_CONCURRENT_UPLOADS) {
+      const job = this.jobs.find((candidate) => candidate.state === 'queued' && !this.#isTargetBusy(candidate));
       if (!job) break;
       this.#running += 1;
-      job.state = 'runs';
+      job.state = 'running';
       this.#run(job).finally(() => {
         this.#running -= 1;
-        this.#ended();
-        this.#fill();
+        this.#onJobEnd();
+        this.#startJobs();
       });
     }
-    this.#changed();
+    this.#emitChange();
   }
 
-  /** Whether another job is on its way to the same name, as files out of several folders can be: who comes second must
-   *  meet what the first has made, and not take it for its own. */
-  #follows(job) {
-    return this.jobs.some((one) => one !== job && one.target === job.target && ['runs', 'asks'].includes(one.state));
+  /**
+   * Returns whether another active job has the same target, as can happen with files from different local folders. The
+   * second job has to wait, so that it sees the first job's file as a conflict and not as its own upload.
+   */
+  #isTargetBusy(job) {
+    return this.jobs.some((other) => other !== job && other.target === job.target && ['running', 'conflict'].includes(other.state));
   }
 
   async #run(job) {
-    job.begun ??= performance.now();
+    job.startedAt ??= performance.now();
     for (;;) {
-      job.stop = new AbortController();
+      job.controller = new AbortController();
       try {
-        await this.#once(job);
-        if (job.state === 'runs') Object.assign(job, { state: 'done', sent: job.bytes, says: '' });
+        await this.#attempt(job);
+        if (job.state === 'running') Object.assign(job, { state: 'done', sent: job.bytes, message: '' });
         return;
       } catch (error) {
         if (job.state === 'skipped') return;
         if (this.paused || error.name === 'AbortError') {
-          // Who goes on at once may have done so before this came to its end.
-          job.state = this.paused ? 'paused' : 'waits';
+          // The user may have resumed before the aborted request finished.
+          job.state = this.paused ? 'paused' : 'queued';
           return;
         }
         if (error.status === 401) {
           job.state = 'paused';
           this.paused = true;
-          this.dispatchEvent(new Event('over'));
+          this.dispatchEvent(new Event('unauthorized'));
           return;
         }
-        job.tries += 1;
-        job.broke = true;
-        if (!mayGoWell(error) || job.tries >= TRIES_MAX) {
-          const tooLarge = error.status === 413 && 'The file is larger than this server takes.';
-          Object.assign(job, { state: 'failed', says: tooLarge || error.message });
+        job.attempts += 1;
+        job.interrupted = true;
+        if (!isRetryable(error) || job.attempts >= MAX_ATTEMPTS) {
+          const tooLarge = error.status === 413 && 'This file exceeds the upload size limit.';
+          Object.assign(job, { state: 'failed', message: tooLarge || error.message });
           return;
         }
-        await this.#wait(job, error);
-        if (job.state !== 'runs') return;
+        await this.#backOff(job, error);
+        if (job.state !== 'running') return;
         if (this.paused) {
           job.state = 'paused';
           return;
@@ -172,172 +176,173 @@ export class Queue extends EventTarget {
     }
   }
 
-  /** A growing pause, unlike those of others, so that not all come back at once. */
-  async #wait(job, error) {
-    const seconds = Math.min(PAUSE_SECONDS_MAX, 2 ** (job.tries - 1)) * (0.7 + Math.random() * 0.6);
-    job.says = error.status === 0 ? 'The connection broke; trying again' : 'The server is busy; trying again';
-    this.#changed();
+  /** Waits with exponential backoff, plus jitter so that clients do not all retry together. */
+  async #backOff(job, error) {
+    const seconds = Math.min(MAX_BACKOFF_SECONDS, 2 ** (job.attempts - 1)) * (0.7 + Math.random() * 0.6);
+    job.message = error.status === 0 ? 'Connection lost. Retrying…' : 'Server busy. Retrying…';
+    this.#emitChange();
     await new Promise((resolve) => {
       const timer = setTimeout(resolve, seconds * 1000);
-      job.stop.signal.addEventListener('abort', () => (clearTimeout(timer), resolve()));
+      job.controller.signal.addEventListener('abort', () => (clearTimeout(timer), resolve()));
       window.addEventListener('online', resolve, { once: true });
     });
-    job.says = '';
+    job.message = '';
   }
 
-  async #once(job) {
-    const made = await this.#makeFolders(job);
+  async #attempt(job) {
+    const isNewFolder = await this.#createFolders(job);
     if (!job.file) return;
-    const isDecided = made || job.replaces || job.beside || job.url;
-    if (!isDecided && await this.#stands(job, await look(job.target))) return;
-    if (job.beside) Object.assign(job, { target: await another(job.target), beside: false });
+    const skipCheck = isNewFolder || job.overwrite || job.keepBoth || job.url;
+    if (!skipCheck && await this.#handleExisting(job, await stat(job.target))) return;
+    if (job.keepBoth) Object.assign(job, { target: await findFreeName(job.target), keepBoth: false });
     try {
-      if (job.bytes > IN_STEPS_BYTES && await inSteps()) await this.#inSteps(job);
-      else await this.#whole(job);
+      if (job.bytes > RESUMABLE_THRESHOLD_BYTES && await supportsTus()) await this.#uploadResumable(job);
+      else await this.#uploadSingle(job);
     } catch (error) {
-      if (error.status !== 412 && (error.word !== 'exists' || job.url)) throw error;
-      // Somebody else was faster than our look, or what is there is not ours to see; or it is our own, whole, and only
-      // the last answer was lost.
-      job.replaces = false;
-      if (await this.#stands(job, await look(job.target) || {})) return;
-      await this.#once(job);
+      if (error.status !== 412 && (error.code !== 'exists' || job.url)) throw error;
+      // The target exists after all. Another client created it after the check, the account cannot see it, or this
+      // upload succeeded and only its last response was lost.
+      job.overwrite = false;
+      if (await this.#handleExisting(job, await stat(job.target) || {})) return;
+      await this.#attempt(job);
     }
   }
 
-  /** Whether the job need not go on: for what is there, or for what the person says to it. */
-  async #stands(job, there) {
-    if (!there) return false;
-    // After a break what came while we sent it may be our own: all of it, where only the answer was lost; or the empty
-    // file by which the node that was lost holds the name. Browsers send again by themselves too, and say nothing of it.
-    const ours = (job.broke || job.sent > 0) && there.seconds <= (performance.now() - job.begun) / 1000 + 2;
-    if (ours && there.bytes === job.bytes && await isSame(job)) return true;
-    if (ours && there.bytes === 0) {
-      job.replaces = true;
+  /** Handles an `existing` file at the job's target, if any. Returns true if there is nothing left to upload. */
+  async #handleExisting(job, existing) {
+    if (!existing) return false;
+    // After an interruption, a file modified since the job started may be this job's own. It is either complete, if
+    // only the response was lost, or the empty placeholder with which a failed node reserved the name. Browsers also
+    // resend requests silently, so `job.sent` is checked as well.
+    const maybeOurs = (job.interrupted || job.sent > 0) && existing.ageSeconds <= (performance.now() - job.startedAt) / 1000 + 2;
+    if (maybeOurs && existing.bytes === job.bytes && await contentMatches(job)) return true;
+    if (maybeOurs && existing.bytes === 0) {
+      job.overwrite = true;
       return false;
     }
-    await this.#met(job);
-    return job.state !== 'runs';
+    await this.#resolveConflict(job);
+    return job.state !== 'running';
   }
 
-  /** Makes the folders that a job's path goes through; whether its own is new, and so holds nothing. */
-  async #makeFolders(job) {
-    const last = job.file ? folderOf(job.target) : job.target;
+  /** Creates the folders in a job's path. Returns whether the innermost one is new and so cannot contain a conflict. */
+  async #createFolders(job) {
+    const innermost = job.file ? dirname(job.target) : job.target;
     let path = job.folder;
-    let made = false;
-    for (const part of last.slice(job.folder.length).split('/').filter(Boolean)) {
+    let created = false;
+    for (const part of innermost.slice(job.folder.length).split('/').filter(Boolean)) {
       path = `${path}/${part}`;
-      if (!this.#folders.has(path)) this.#folders.set(path, this.#makeFolder(path));
-      made = await this.#folders.get(path);
+      if (!this.#folders.has(path)) this.#folders.set(path, this.#createFolder(path));
+      created = await this.#folders.get(path);
     }
-    return made;
+    return created;
   }
 
-  async #makeFolder(path) {
+  async #createFolder(path) {
     try {
-      await ask('POST', `${TREE}${path}?mkdir`);
+      await request('POST', `${TREE}${path}?mkdir`);
       return true;
     } catch (error) {
-      if (error.word === 'exists') return false;
+      if (error.code === 'exists') return false;
       this.#folders.delete(path);
       throw error;
     }
   }
 
-  /** Something has the name: one question after another, or what was said for all. */
-  async #met(job) {
-    job.state = 'asks';
-    this.#changed();
-    const asked = this.#asking.then(async () => {
-      if (this.#always) return this.#always;
-      const { how, always } = await this.whatThen(job);
-      if (always) this.#always = how;
-      return how;
+  /** Resolves a name conflict with the default choice, or else prompts the user. Prompts are shown one at a time. */
+  async #resolveConflict(job) {
+    job.state = 'conflict';
+    this.#emitChange();
+    const prompt = this.#lastPrompt.then(async () => {
+      if (this.#defaultChoice) return this.#defaultChoice;
+      const { choice, applyToAll } = await this.onConflict(job);
+      if (applyToAll) this.#defaultChoice = choice;
+      return choice;
     });
-    this.#asking = asked.catch(() => {});
-    const how = await asked;
-    if (job.state !== 'asks') return;
-    if (how === 'skip') {
-      Object.assign(job, { state: 'skipped', says: 'Left as it was' });
+    this.#lastPrompt = prompt.catch(() => {});
+    const choice = await prompt;
+    if (job.state !== 'conflict') return;
+    if (choice === 'skip') {
+      Object.assign(job, { state: 'skipped', message: 'Skipped' });
       return;
     }
-    // A free name is looked for later: the connection may break then, and nobody is asked twice.
-    if (how === 'both') job.beside = true;
-    else job.replaces = true;
-    job.state = 'runs';
-    this.#changed();
+    // Only record the choice here. If the search for a free name fails, the retry then does not prompt again.
+    if (choice === 'both') job.keepBoth = true;
+    else job.overwrite = true;
+    job.state = 'running';
+    this.#emitChange();
   }
 
-  async #whole(job) {
-    const headers = job.replaces ? {} : { 'If-None-Match': '*' };
+  async #uploadSingle(job) {
+    const headers = job.overwrite ? {} : { 'If-None-Match': '*' };
     job.sent = 0;
-    await send('PUT', TREE + job.target, headers, job.file, job.stop.signal, (sent) => this.#moved(job, sent));
+    await send('PUT', TREE + job.target, headers, job.file, job.controller.signal, (sent) => this.#onProgress(job, sent));
   }
 
-  async #inSteps(job) {
-    const { signal } = job.stop;
-    if (job.url) await this.#where(job, signal);
-    if (!job.url) await this.#begin(job, signal);
+  async #uploadResumable(job) {
+    const { signal } = job.controller;
+    if (job.url) await this.#fetchOffset(job, signal);
+    if (!job.url) await this.#createUpload(job, signal);
     while (job.sent < job.bytes) {
-      const from = job.sent;
-      const headers = { ...TUS, 'Upload-Offset': from, 'Content-Type': 'application/offset+octet-stream' };
-      const piece = job.file.slice(from, from + STEP_BYTES);
+      const offset = job.sent;
+      const headers = { ...TUS_HEADER, 'Upload-Offset': offset, 'Content-Type': 'application/offset+octet-stream' };
+      const chunk = job.file.slice(offset, offset + CHUNK_BYTES);
       try {
-        const answer = await send('PATCH', job.url, headers, piece, signal, (sent) => this.#moved(job, from + sent));
-        job.sent = Number(answer('Upload-Offset') ?? from + piece.size);
+        const getHeader = await send('PATCH', job.url, headers, chunk, signal, (sent) => this.#onProgress(job, offset + sent));
+        job.sent = Number(getHeader('Upload-Offset') ?? offset + chunk.size);
       } catch (error) {
-        // What is shown stays until the server says how much it has.
-        if (error.status === 409) await this.#where(job, signal);
+        // Keep the displayed progress until the server reports its offset.
+        if (error.status === 409) await this.#fetchOffset(job, signal);
         else if (error.status === 404 || error.status === 410) Object.assign(job, { url: null, sent: 0 });
-        if (error.status !== 409 || !job.url) throw error.status === 404 || error.status === 410 ? new Refused(0, '', error.message) : error;
+        if (error.status !== 409 || !job.url) throw error.status === 404 || error.status === 410 ? new ApiError(0, '', error.message) : error;
       }
     }
     job.url = null;
   }
 
-  async #begin(job, signal) {
-    const metadata = [`path ${bytesOf(job.target)}`, `filename ${bytesOf(nameOf(job.target))}`];
-    if (job.replaces) metadata.push('overwrite');
-    const headers = { ...TUS, 'Upload-Length': job.bytes, 'Upload-Metadata': metadata.join(',') };
-    const answer = await ask('POST', `${API}/uploads`, { headers, signal });
-    // The place is asked at whatever node the name of this page leads to.
-    const place = new URL(answer.headers.get('Location'), location.href);
-    job.url = place.pathname + place.search;
+  async #createUpload(job, signal) {
+    const metadata = [`path ${pathToBase64(job.target)}`, `filename ${pathToBase64(basename(job.target))}`];
+    if (job.overwrite) metadata.push('overwrite');
+    const headers = { ...TUS_HEADER, 'Upload-Length': job.bytes, 'Upload-Metadata': metadata.join(',') };
+    const response = await request('POST', `${API}/uploads`, { headers, signal });
+    // Drop the host, so that requests go to whichever node currently serves this page's origin.
+    const url = new URL(response.headers.get('Location'), location.href);
+    job.url = url.pathname + url.search;
     job.sent = 0;
   }
 
-  /** Asks how much the server has. */
-  async #where(job, signal) {
+  /** Updates `job.sent` with the server's offset. */
+  async #fetchOffset(job, signal) {
     try {
-      const answer = await ask('HEAD', job.url, { headers: TUS, signal });
-      job.sent = Number(answer.headers.get('Upload-Offset'));
+      const response = await request('HEAD', job.url, { headers: TUS_HEADER, signal });
+      job.sent = Number(response.headers.get('Upload-Offset'));
     } catch (error) {
       if (![404, 409, 410].includes(error.status)) throw error;
-      // All of it is there, and somebody else has its name by now: it was begun for a free one and cannot end.
-      const taken = error.status === 409;
-      if (taken) end(job.url);
+      // 409: the upload is complete, but another file now has its name. Without `overwrite`, it cannot be published.
+      const nameTaken = error.status === 409;
+      if (nameTaken) terminate(job.url);
       Object.assign(job, { url: null, sent: 0 });
-      if (taken) throw new Refused(409, 'exists', 'Something else has this name by now.');
+      if (nameTaken) throw new ApiError(409, 'exists', 'Another item with this name was created during the upload.');
     }
   }
 
-  #moved(job, sent) {
-    if (sent > job.sent) job.tries = 0;
+  #onProgress(job, sent) {
+    if (sent > job.sent) job.attempts = 0;
     job.sent = sent;
-    this.#changed();
+    this.#emitChange();
   }
 }
 
-/** Whether what has a job's name holds what it sends, as far as it is compared. Who may not read it cannot know. */
-async function isSame({ file, target, stop }) {
-  const bytes = file.size > IN_STEPS_BYTES ? COMPARED_BYTES : file.size;
-  const places = file.size ? new Set([0, Math.floor((file.size - bytes) / 2), file.size - bytes]) : [];
+/** Returns whether the job's target matches the local file, sampling large files. Returns false if it is unreadable. */
+async function contentMatches({ file, target, controller }) {
+  const bytes = file.size > RESUMABLE_THRESHOLD_BYTES ? SAMPLE_BYTES : file.size;
+  const offsets = file.size ? new Set([0, Math.floor((file.size - bytes) / 2), file.size - bytes]) : [];
   try {
-    for (const from of places) {
-      const headers = { Range: `bytes=${from}-${from + bytes - 1}` };
-      const answer = await ask('GET', TREE + target, { headers, signal: stop.signal });
-      const there = new Uint8Array(await answer.arrayBuffer());
-      const own = new Uint8Array(await file.slice(from, from + bytes).arrayBuffer());
-      if (there.length !== own.length || own.some((byte, at) => byte !== there[at])) return false;
+    for (const offset of offsets) {
+      const headers = { Range: `bytes=${offset}-${offset + bytes - 1}` };
+      const response = await request('GET', TREE + target, { headers, signal: controller.signal });
+      const remote = new Uint8Array(await response.arrayBuffer());
+      const local = new Uint8Array(await file.slice(offset, offset + bytes).arrayBuffer());
+      if (remote.length !== local.length || local.some((byte, index) => byte !== remote[index])) return false;
     }
     return true;
   } catch (error) {
@@ -346,56 +351,56 @@ async function isSame({ file, target, stop }) {
   }
 }
 
-/** Has the server forget an upload: it may still be writing what came last, or the connection may have to come back. */
-async function end(url) {
-  for (let tries = 0; tries < ENDING_TRIES; tries += 1) {
-    const answer = await fetch(url, { method: 'DELETE', headers: { ...OURS, ...TUS } }).catch(() => null);
-    if (answer && !mayGoWell(answer)) return;
+/** Deletes a resumable upload. Retries while the server is still writing the last chunk or cannot be reached. */
+async function terminate(url) {
+  for (let attempt = 0; attempt < MAX_TERMINATE_ATTEMPTS; attempt += 1) {
+    const response = await fetch(url, { method: 'DELETE', headers: { ...ACCOUNT_HEADER, ...TUS_HEADER } }).catch(() => null);
+    if (response && !isRetryable(response)) return;
     await new Promise((resolve) => setTimeout(resolve, 1000));
   }
 }
 
-/** A name beside it that nothing has. */
-async function another(target) {
-  const name = nameOf(target);
+/** Returns an unused path in the same folder as `target`, such as `a (2).txt`. */
+async function findFreeName(target) {
+  const name = basename(target);
   const dot = name.lastIndexOf('.');
-  const [stem, ending] = dot > 0 ? [name.slice(0, dot), name.slice(dot)] : [name, ''];
+  const [stem, extension] = dot > 0 ? [name.slice(0, dot), name.slice(dot)] : [name, ''];
   for (let number = 2; number < 1000; number += 1) {
-    const path = `${folderOf(target)}/${stem}%20%28${number}%29${ending}`;
-    if (!await look(path)) return path;
+    const path = `${dirname(target)}/${stem}%20%28${number}%29${extension}`;
+    if (!await stat(path)) return path;
   }
-  throw new Refused(409, 'exists', `Too many files are called like “${shown(name)}”.`);
+  throw new ApiError(409, 'exists', `There are too many copies of “${decodePath(name)}”.`);
 }
 
-/** Sends a body and tells how much of it went; `fetch` does not. Gives a way to read the answer's headers. */
-function send(method, url, headers, body, signal, moved) {
+/** Sends a body and reports upload progress, which `fetch` cannot do. Resolves to a getter for response headers. */
+function send(method, url, headers, body, signal, onProgress) {
   return new Promise((resolve, reject) => {
-    const request = new XMLHttpRequest();
-    request.open(method, url);
-    for (const [name, value] of Object.entries({ ...OURS, ...headers })) request.setRequestHeader(name, value);
-    let stalled;
-    const watch = (patience) => {
-      clearTimeout(stalled);
-      stalled = setTimeout(() => {
-        reject(new Refused(0, 'unreachable', 'The connection stands still.'));
-        request.abort();
-      }, patience);
+    const xhr = new XMLHttpRequest();
+    xhr.open(method, url);
+    for (const [name, value] of Object.entries({ ...ACCOUNT_HEADER, ...headers })) xhr.setRequestHeader(name, value);
+    let timer;
+    const resetTimer = (timeout) => {
+      clearTimeout(timer);
+      timer = setTimeout(() => {
+        reject(new ApiError(0, 'unreachable', 'The connection timed out.'));
+        xhr.abort();
+      }, timeout);
     };
-    watch(STALLED_MS);
-    request.upload.onprogress = (event) => {
-      watch(STALLED_MS);
-      moved(event.loaded);
+    resetTimer(STALL_TIMEOUT_MS);
+    xhr.upload.onprogress = (event) => {
+      resetTimer(STALL_TIMEOUT_MS);
+      onProgress(event.loaded);
     };
-    request.upload.onload = () => watch(ANSWER_MS);
-    request.onloadend = () => clearTimeout(stalled);
-    request.onload = () => {
-      if (request.status >= 200 && request.status < 300) resolve((name) => request.getResponseHeader(name));
-      else reject(problem(request.status, request.responseText));
+    xhr.upload.onload = () => resetTimer(RESPONSE_TIMEOUT_MS);
+    xhr.onloadend = () => clearTimeout(timer);
+    xhr.onload = () => {
+      if (xhr.status >= 200 && xhr.status < 300) resolve((name) => xhr.getResponseHeader(name));
+      else reject(parseProblem(xhr.status, xhr.responseText));
     };
-    request.onerror = () => reject(new Refused(0, 'unreachable', 'The connection broke.'));
-    request.onabort = () => reject(new DOMException('Stopped', 'AbortError'));
+    xhr.onerror = () => reject(new ApiError(0, 'unreachable', 'The connection was lost.'));
+    xhr.onabort = () => reject(new DOMException('Stopped', 'AbortError'));
     if (signal.aborted) return reject(new DOMException('Stopped', 'AbortError'));
-    signal.addEventListener('abort', () => request.abort(), { once: true });
-    request.send(body);
+    signal.addEventListener('abort', () => xhr.abort(), { once: true });
+    xhr.send(body);
   });
 }

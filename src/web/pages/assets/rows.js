@@ -1,211 +1,215 @@
-// The rows of a folder: which are selected, the keyboard, and coming to another folder without leaving the page, so that
-// uploads go on.
+// The folder listing: selection, keyboard focus, and navigation without a page load, so that uploads continue.
 
-import { element, say } from './ask.js';
-import { ACCOUNT, OURS, nameOf, shown } from './server.js';
+import { element, notify } from './ask.js';
+import { ACCOUNT, ACCOUNT_HEADER, basename, decodePath } from './server.js';
 
-/** What must stand in `data-may` for each act. */
-const LETTERS = { download: 'r', rename: 'n', move: 'n', copy: 'r', delete: 'd' };
+/** The letter that each action requires in a row's `data-may`. */
+const PERMISSION_LETTERS = { download: 'r', rename: 'n', move: 'n', copy: 'r', delete: 'd' };
 
-let last = null;
+/** The path of the row that was toggled last, where a Shift-click range starts. */
+let lastToggled = null;
 
 const main = () => document.querySelector('main[data-folder]');
 const rows = () => [...document.querySelectorAll('main[data-folder] .list tbody tr')];
-const box = (row) => row.querySelector('input[type=checkbox]');
-/** What takes the focus in a row. */
-const anchor = (row) => row && (row.querySelector('.name a') || box(row));
+const checkbox = (row) => row.querySelector('input[type=checkbox]');
+/** Returns the element of a row that receives the focus. */
+const focusTarget = (row) => row && (row.querySelector('.name a') || checkbox(row));
 
-const itemOf = (row) => ({ path: row.dataset.path, kind: row.dataset.kind, may: row.dataset.may, bytes: Number(row.dataset.bytes) });
+const toItem = (row) => ({ path: row.dataset.path, kind: row.dataset.kind, permissions: row.dataset.may, bytes: Number(row.dataset.bytes) });
 
-export const folder = () => main()?.dataset.folder ?? null;
-export const mayHere = (letter) => Boolean(main()?.dataset.may.includes(letter));
-export const items = () => rows().map(itemOf);
-export const picked = () => rows().filter((row) => box(row).checked).map(itemOf);
-export const rowOf = (from) => from.closest?.('main[data-folder] .list tbody tr');
-export const item = (row) => itemOf(row);
+export const currentFolder = () => main()?.dataset.folder ?? null;
+export const folderAllows = (letter) => Boolean(main()?.dataset.may.includes(letter));
+export const items = () => rows().map(toItem);
+export const selectedItems = () => rows().filter((row) => checkbox(row).checked).map(toItem);
+export const closestRow = (node) => node.closest?.('main[data-folder] .list tbody tr');
+export const item = (row) => toItem(row);
 
-/** The item of the row that has the focus, where nothing is selected. */
-export function meant() {
-  const some = picked();
-  const row = rowOf(document.activeElement);
-  return some.length || !row ? some : [itemOf(row)];
+/** Returns the items that an action applies to: the selection, or the focused row if nothing is selected. */
+export function targetItems() {
+  const selected = selectedItems();
+  const row = closestRow(document.activeElement);
+  return selected.length || !row ? selected : [toItem(row)];
 }
 
-export function pick(row, on, range = false) {
-  const all = rows();
-  const from = range && last ? all.findIndex((one) => one.dataset.path === last) : -1;
-  const to = all.indexOf(row);
-  const some = from < 0 ? [row] : all.slice(Math.min(from, to), Math.max(from, to) + 1);
-  for (const one of some) box(one).checked = on;
-  last = row.dataset.path;
-  update();
-  // On a phone the buttons may have come over it.
-  if (on) row.scrollIntoView({ block: 'nearest' });
+export function select(row, checked, range = false) {
+  const allRows = rows();
+  const from = range && lastToggled ? allRows.findIndex((other) => other.dataset.path === lastToggled) : -1;
+  const to = allRows.indexOf(row);
+  const affected = from < 0 ? [row] : allRows.slice(Math.min(from, to), Math.max(from, to) + 1);
+  for (const other of affected) checkbox(other).checked = checked;
+  lastToggled = row.dataset.path;
+  updateSelection();
+  // On a phone, the toolbar may now cover the row.
+  if (checked) row.scrollIntoView({ block: 'nearest' });
 }
 
-export function pickAll(on) {
-  for (const row of rows()) box(row).checked = on;
-  update();
+export function selectAll(checked) {
+  for (const row of rows()) checkbox(row).checked = checked;
+  updateSelection();
 }
 
-/** Shows what can be done with what is selected. */
-export function update() {
-  const some = picked();
-  const all = rows();
-  for (const row of all) row.classList.toggle('on', box(row).checked);
-  const every = document.querySelector('#all');
-  if (every) {
-    every.checked = some.length > 0 && some.length === all.length;
-    every.indeterminate = some.length > 0 && some.length < all.length;
+/** Updates the row highlighting and the toolbar to match the selection. */
+export function updateSelection() {
+  const selected = selectedItems();
+  const allRows = rows();
+  for (const row of allRows) row.classList.toggle('on', checkbox(row).checked);
+  const headerCheckbox = document.querySelector('#all');
+  if (headerCheckbox) {
+    headerCheckbox.checked = selected.length > 0 && selected.length === allRows.length;
+    headerCheckbox.indeterminate = selected.length > 0 && selected.length < allRows.length;
   }
-  const bar = document.querySelector('.picked');
-  if (!bar) return;
-  const leaves = some.length === 0 && bar.contains(document.activeElement);
-  bar.hidden = some.length === 0;
-  if (leaves) (anchor(all.find((row) => row.dataset.path === last)) || main()).focus({ preventScroll: true });
-  bar.querySelector('.count').textContent = some.length ? `${some.length} selected` : '';
-  for (const button of bar.querySelectorAll('button')) {
-    const act = button.dataset.do;
-    const may = (letters) => act === 'clear' || letters.includes(LETTERS[act]);
-    // What the account may do with nothing here is absent. What this selection does not allow keeps its place, so that no
-    // other button comes under the finger.
-    button.hidden = !all.some((row) => may(row.dataset.may)) || (act === 'copy' && !mayHere('c'));
-    button.disabled = !some.every((one) => may(one.may)) || (act === 'rename' && some.length > 1);
+  const toolbar = document.querySelector('.picked');
+  if (!toolbar) return;
+  const losesFocus = selected.length === 0 && toolbar.contains(document.activeElement);
+  toolbar.hidden = selected.length === 0;
+  if (losesFocus) (focusTarget(allRows.find((row) => row.dataset.path === lastToggled)) || main()).focus({ preventScroll: true });
+  toolbar.querySelector('.count').textContent = selected.length ? `${selected.length} selected` : '';
+  for (const button of toolbar.querySelectorAll('button')) {
+    const action = button.dataset.do;
+    const allows = (letters) => action === 'clear' || letters.includes(PERMISSION_LETTERS[action]);
+    // Hide an action that no row allows. If only this selection does not allow it, disable it instead, so that the
+    // other buttons do not move under the pointer.
+    button.hidden = !allRows.some((row) => allows(row.dataset.may)) || (action === 'copy' && !folderAllows('c'));
+    button.disabled = !selected.every((entry) => allows(entry.permissions)) || (action === 'rename' && selected.length > 1);
   }
 }
 
-/** Says beside the number of entries how more is done with them than to open them. */
-function hint() {
-  const may = (act) => rows().some((row) => row.dataset.may.includes(LETTERS[act]));
-  const changes = ['rename', 'move', 'delete'].filter(may);
-  const words = changes.length ? changes : ['download'].filter(may);
-  const list = new Intl.ListFormat('en-GB', { type: 'disjunction' }).format(words);
-  if (list) document.querySelector('.told')?.append(element('p', { class: 'hint' }, `Tick a box to ${list}`));
+/** Adds a hint next to the item count that names the actions available for a selection. */
+function showHint() {
+  const isAvailable = (action) => rows().some((row) => row.dataset.may.includes(PERMISSION_LETTERS[action]));
+  const editActions = ['rename', 'move', 'delete'].filter(isAvailable);
+  const available = editActions.length ? editActions : ['download'].filter(isAvailable);
+  const list = new Intl.ListFormat('en-GB', { type: 'disjunction' }).format(available);
+  if (list) document.querySelector('.summary')?.append(element('p', { class: 'hint' }, `Select items to ${list}`));
 }
 
-/** Marks for a moment what was made or changed; of what lies deeper, the folder that it is in. */
-function mark(paths) {
-  const at = new Map(rows().map((row) => [row.dataset.path, row]));
-  const here = `${folder()}/`;
-  const top = (path) => path.startsWith(here) && here + path.slice(here.length).split('/')[0];
-  for (const path of paths) (at.get(path) || at.get(top(path)))?.classList.add('fresh');
+/** Briefly highlights the rows of `paths`. For a path inside a subfolder, highlights that subfolder. */
+function highlightRows(paths) {
+  const byPath = new Map(rows().map((row) => [row.dataset.path, row]));
+  const prefix = `${currentFolder()}/`;
+  const directChild = (path) => path.startsWith(prefix) && prefix + path.slice(prefix.length).split('/')[0];
+  for (const path of paths) (byPath.get(path) || byPath.get(directChild(path)))?.classList.add('fresh');
 }
 
-/** What the server cannot know: the person's own time, and that a script is here. */
-export function ready() {
-  for (const hidden of document.querySelectorAll('[data-for=folder], .list input[type=checkbox]')) hidden.hidden = false;
+/** Reveals the controls that need JavaScript and converts timestamps to the local time zone. */
+export function enhance() {
+  for (const control of document.querySelectorAll('[data-for=folder], .list input[type=checkbox]')) control.hidden = false;
   for (const time of document.querySelectorAll('time[datetime]')) {
-    const at = new Date(time.dateTime);
-    const two = (number) => String(number).padStart(2, '0');
-    time.textContent = `${at.getFullYear()}-${two(at.getMonth() + 1)}-${two(at.getDate())} ${two(at.getHours())}:${two(at.getMinutes())}`;
-    time.title = at.toLocaleString();
+    const date = new Date(time.dateTime);
+    const pad = (number) => String(number).padStart(2, '0');
+    time.textContent = `${date.getFullYear()}-${pad(date.getMonth() + 1)}-${pad(date.getDate())} ${pad(date.getHours())}:${pad(date.getMinutes())}`;
+    time.title = date.toLocaleString();
   }
-  hint();
-  update();
+  showHint();
+  updateSelection();
 }
 
-const address = () => location.pathname + location.search;
-let at = address();
+const currentUrl = () => location.pathname + location.search;
+let lastUrl = currentUrl();
 
-/** Whether the browser has gone to another address since it was asked last. A place in the same page, where one skips
- *  to, is none. */
-export function hasMoved() {
-  const before = at;
-  at = address();
-  return at !== before;
+/** Returns whether the URL has changed since the last call. Ignores the fragment, which the skip link changes. */
+export function urlChanged() {
+  const previous = lastUrl;
+  lastUrl = currentUrl();
+  return lastUrl !== previous;
 }
 
-let loading = 0;
+let latestLoadId = 0;
 
-/** Shows another page in the place of this one; `focus` is the path of a row, or nothing for the top; `fresh` are paths
- *  to mark. */
-export async function load(href, { keep = false, focus = null, push = true, fresh = [] } = {}) {
-  const number = (loading += 1);
-  let answer;
+/**
+ * Fetches a folder page and replaces the current listing with it.
+ *
+ * `preserveState` keeps the selection, scroll position and focus. `focus` is the path of the row to focus instead of
+ * the top of the page, and `highlight` lists paths to highlight. Returns true on success, false if the load failed
+ * temporarily or was superseded, and null if the response is not a folder page.
+ */
+export async function load(href, { preserveState = false, focus = null, push = true, highlight = [] } = {}) {
+  const loadId = (latestLoadId += 1);
+  let response;
   let text;
   try {
-    answer = await fetch(href, { credentials: 'same-origin', headers: { ...OURS, Accept: 'text/html' } });
-    text = await answer.text();
+    response = await fetch(href, { credentials: 'same-origin', headers: { ...ACCOUNT_HEADER, Accept: 'text/html' } });
+    text = await response.text();
   } catch {
-    say('The server cannot be reached.');
+    notify('The server cannot be reached.');
     return false;
   }
-  if (number !== loading) return false;
+  if (loadId !== latestLoadId) return false;
   const page = new DOMParser().parseFromString(text, 'text/html');
-  const next = page.querySelector('main[data-folder]');
-  const now = page.body.dataset.account;
-  if (!next && (answer.status >= 500 || (now && now !== ACCOUNT))) {
-    // It passes, as a lost connection does; what is on its way in this page goes on. So it does when another account has
-    // signed in, once the page's own has done so again.
-    say(page.querySelector('main.gate h1 + p')?.textContent || 'The folder cannot be shown now. Try again in a moment.');
+  const newMain = page.querySelector('main[data-folder]');
+  const account = page.body.dataset.account;
+  if (!newMain && (response.status >= 500 || (account && account !== ACCOUNT))) {
+    // Stay on this page so that its uploads can continue. A server error is temporary, and if another account has
+    // signed in, the uploads can resume once this page's account signs in again.
+    notify(page.querySelector('main.gate h1 + p')?.textContent || 'This folder couldn’t be loaded. Try again in a moment.');
     return false;
   }
-  if (!next) return null;
-  const selected = keep ? new Set(picked().map((one) => one.path)) : new Set();
-  const scrolled = keep ? window.scrollY : 0;
-  const stood = keep ? whereStood() : null;
+  if (!newMain) return null;
+  const selected = preserveState ? new Set(selectedItems().map((entry) => entry.path)) : new Set();
+  const scrollTop = preserveState ? window.scrollY : 0;
+  const restoreFocus = preserveState ? saveFocus() : null;
   document.title = page.title;
-  main().replaceWith(document.adoptNode(next));
-  // Who closes a dialog that is open now would come back to what is gone.
+  main().replaceWith(document.adoptNode(newMain));
+  // When an open dialog closes, it would return the focus to an element that has just been replaced.
   document.querySelector('dialog[open]')?.addEventListener('close', () => {
     if (document.activeElement === document.body) main().focus({ preventScroll: true });
   });
   if (push) {
-    history.pushState(null, '', answer.url);
-    at = address();
+    history.pushState(null, '', response.url);
+    lastUrl = currentUrl();
   }
-  for (const row of rows()) box(row).checked = selected.has(row.dataset.path);
-  ready();
-  mark(fresh);
-  if (keep) {
-    // A row that comes to lie under the mouse is not what anybody points at.
-    const now = main();
-    now.classList.add('still');
-    window.addEventListener('pointermove', () => now.classList.remove('still'), { once: true });
+  for (const row of rows()) checkbox(row).checked = selected.has(row.dataset.path);
+  enhance();
+  highlightRows(highlight);
+  if (preserveState) {
+    // Suppress the hover style until the pointer moves, because a different row may now be under it.
+    const container = main();
+    container.classList.add('no-hover');
+    window.addEventListener('pointermove', () => container.classList.remove('no-hover'), { once: true });
   }
-  window.scrollTo(0, scrolled);
-  if (focus !== null || !keep) stand(focus);
-  else stood?.();
-  if (!keep) say(`${shown(nameOf(folder())) || 'Files'}: ${document.querySelector('.sum')?.textContent || ''}`, false);
+  window.scrollTo(0, scrollTop);
+  if (focus !== null || !preserveState) focusRow(focus);
+  else restoreFocus?.();
+  if (!preserveState) notify(`${decodePath(basename(currentFolder())) || 'Files'}: ${document.querySelector('.sum')?.textContent || ''}`, false);
   return true;
 }
 
-/** A way back to what has the focus in this page; null: nothing of the page has it. */
-function whereStood() {
+/** Returns a function that restores the focus after a reload, or null if the focus is outside the listing. */
+function saveFocus() {
   const active = document.activeElement;
-  const path = rowOf(active)?.dataset.path;
+  const path = closestRow(active)?.dataset.path;
   if (!main().contains(active)) return null;
-  if (path) return () => stand(path);
-  const same = active.id ? `#${active.id}` : active.dataset.do ? `main [data-do=${active.dataset.do}]` : null;
-  const typed = active.id === 'q' ? active.value : null;
+  if (path) return () => focusRow(path);
+  const selector = active.id ? `#${active.id}` : active.dataset.do ? `main [data-do=${active.dataset.do}]` : null;
+  const searchText = active.id === 'q' ? active.value : null;
   return () => {
-    const found = same && document.querySelector(same);
-    (found || main()).focus({ preventScroll: true });
-    if (found && typed !== null) found.value = typed;
+    const replacement = selector && document.querySelector(selector);
+    (replacement || main()).focus({ preventScroll: true });
+    if (replacement && searchText !== null) replacement.value = searchText;
   };
 }
 
-/** Puts the focus on a row, or at the top where that is not there. */
-function stand(path) {
-  const row = path ? rows().find((one) => one.dataset.path === path) : null;
-  (anchor(row) || main())?.focus({ preventScroll: !row });
+/** Focuses the row of `path`, or the top of the page if there is no such row. */
+function focusRow(path) {
+  const row = path ? rows().find((other) => other.dataset.path === path) : null;
+  (focusTarget(row) || main())?.focus({ preventScroll: !row });
   row?.scrollIntoView({ block: 'nearest' });
 }
 
-/** The row after or before the one with the focus. */
-export function step(by) {
-  const all = rows();
-  const at = all.indexOf(rowOf(document.activeElement));
-  const row = all[Math.min(all.length - 1, Math.max(0, at + by))];
-  anchor(row)?.focus();
+/** Moves the focus by `delta` rows. */
+export function moveFocus(delta) {
+  const allRows = rows();
+  const index = allRows.indexOf(closestRow(document.activeElement));
+  const row = allRows[Math.min(allRows.length - 1, Math.max(0, index + delta))];
+  focusTarget(row)?.focus();
 }
 
-/** Where the focus goes when these rows are gone; to the top where none is left. */
-export function beside(paths) {
-  const all = rows();
-  const gone = new Set(paths);
-  const from = all.findIndex((row) => gone.has(row.dataset.path));
-  const next = all.slice(from + 1).find((row) => !gone.has(row.dataset.path));
-  const before = all.slice(0, Math.max(0, from)).reverse().find((row) => !gone.has(row.dataset.path));
-  return (next || before)?.dataset.path ?? '';
+/** Returns the path of the row to focus once `paths` have been removed, or an empty string if no row remains. */
+export function adjacentPath(paths) {
+  const allRows = rows();
+  const removed = new Set(paths);
+  const first = allRows.findIndex((row) => removed.has(row.dataset.path));
+  const next = allRows.slice(first + 1).find((row) => !removed.has(row.dataset.path));
+  const previous = allRows.slice(0, Math.max(0, first)).reverse().find((row) => !removed.has(row.dataset.path));
+  return (next || previous)?.dataset.path ?? '';
 }

@@ -1,64 +1,67 @@
-// Requests to the file API, and paths. What is shown of them is left to others.
+// A client for the file API, and path functions.
 //
-// A path is held as it stands in links: percent-encoded, so that names that are not UTF-8 stay what they are.
+// Paths are always stored percent-encoded, as in URLs, which preserves names that are not valid UTF-8.
 
 export const API = '/api/files/v1';
 export const TREE = `${API}/tree`;
 
-/** Whose page this is, percent-encoded. */
+/** The account that this page was rendered for, percent-encoded. */
 export const ACCOUNT = document.body.dataset.account;
-/** Goes with every request: somebody else may have signed in with this browser since, whose files are not meant. */
-export const OURS = ACCOUNT ? { 'Argosy-Account': ACCOUNT } : {};
+/** Sent with every request, so that the server rejects it if another account has since signed in with this browser. */
+export const ACCOUNT_HEADER = ACCOUNT ? { 'Argosy-Account': ACCOUNT } : {};
 
-export class Refused extends Error {
-  constructor(status, word, detail) {
+/** A failed request. `status` is 0 for a network error. `code` is the last part of the problem type. */
+export class ApiError extends Error {
+  constructor(status, code, detail) {
     super(detail);
     this.status = status;
-    this.word = word;
+    this.code = code;
   }
 }
 
-export function problem(status, text) {
-  let found = {};
+/** Converts a problem details response (RFC 9457) into an `ApiError`. */
+export function parseProblem(status, text) {
+  let problem = {};
   try {
-    found = JSON.parse(text);
+    problem = JSON.parse(text);
   } catch {
-    // Something on the way answered; the status says enough.
+    // The response probably came from a proxy. Report just the status.
   }
-  const word = (found.type || '').split(':').pop();
-  return new Refused(status, word, sentence(found.detail || `The server answered ${status || 'nothing that is understood'}.`));
+  const code = (problem.type || '').split(':').pop();
+  return new ApiError(status, code, toSentence(problem.detail || `The server returned an error (${status || 'unexpected response'}).`));
 }
 
-function sentence(text) {
-  const first = text.charAt(0).toUpperCase() + text.slice(1);
-  return /[.!?]$/.test(first) ? first : `${first}.`;
+function toSentence(text) {
+  const capitalized = text.charAt(0).toUpperCase() + text.slice(1);
+  return /[.!?]$/.test(capitalized) ? capitalized : `${capitalized}.`;
 }
 
-export async function ask(method, url, options = {}) {
-  let answer;
+/** Sends a request and returns the response. Throws an `ApiError` on a network error or an error status. */
+export async function request(method, url, options = {}) {
+  let response;
   try {
-    const headers = { ...OURS, ...options.headers };
-    answer = await fetch(url, { method, credentials: 'same-origin', cache: 'no-store', ...options, headers });
+    const headers = { ...ACCOUNT_HEADER, ...options.headers };
+    response = await fetch(url, { method, credentials: 'same-origin', cache: 'no-store', ...options, headers });
   } catch (error) {
     if (error.name === 'AbortError') throw error;
-    throw new Refused(0, 'unreachable', 'The server cannot be reached. Look at your connection and try again.');
+    throw new ApiError(0, 'unreachable', 'The server cannot be reached. Check your connection and try again.');
   }
-  if (answer.ok) return answer;
-  throw problem(answer.status, await answer.text());
+  if (response.ok) return response;
+  throw parseProblem(response.status, await response.text());
 }
 
 export function encodeName(name) {
-  const well = name.toWellFormed ? name.toWellFormed() : name;
-  return encodeURIComponent(well).replace(/[!'()*]/g, (one) => `%${one.charCodeAt(0).toString(16).toUpperCase()}`);
+  const wellFormed = name.toWellFormed ? name.toWellFormed() : name;
+  return encodeURIComponent(wellFormed).replace(/[!'()*]/g, (char) => `%${char.charCodeAt(0).toString(16).toUpperCase()}`);
 }
 
-/** A path as people type it, as it stands in links; without `/` at its end. */
-export function encodePath(typed) {
-  return typed.split('/').filter(Boolean).map((part) => `/${encodeName(part)}`).join('');
+/** Percent-encodes a path that the user typed. The result has no trailing slash. */
+export function encodePath(path) {
+  return path.split('/').filter(Boolean).map((part) => `/${encodeName(part)}`).join('');
 }
 
-/** For people. What is not UTF-8 is shown as it stands in links. */
-export function shown(path) {
+/** Decodes a path for display. A path that is not valid UTF-8 stays percent-encoded. */
+export function decodePath(path) {
   try {
     return decodeURIComponent(path);
   } catch {
@@ -66,45 +69,47 @@ export function shown(path) {
   }
 }
 
-export const nameOf = (path) => path.slice(path.lastIndexOf('/') + 1);
-export const folderOf = (path) => path.slice(0, path.lastIndexOf('/'));
+export const basename = (path) => path.slice(path.lastIndexOf('/') + 1);
+export const dirname = (path) => path.slice(0, path.lastIndexOf('/'));
 
-/** The bytes of a path as BASE64, as the header of an upload has them. */
-export function bytesOf(path) {
+/** Returns the raw bytes of a path in Base64, for the `Upload-Metadata` header. */
+export function pathToBase64(path) {
   const bytes = path.replace(/%([0-9A-F]{2})/gi, (_, hex) => String.fromCharCode(parseInt(hex, 16)));
   return btoa(bytes);
 }
 
-/** Lists the folders in a folder, by name; of a very large one those among its first entries. */
-export async function foldersIn(path) {
-  const found = [];
+/** Returns the subfolders of `path` in name order. Only the first 30,000 entries are examined. */
+export async function listFolders(path) {
+  const folders = [];
   let next = `${TREE}${path}/?limit=10000`;
   for (let pages = 0; next && pages < 3; pages += 1) {
-    const page = await (await ask('GET', next)).json();
+    const page = await (await request('GET', next)).json();
     for (const entry of page.entries) {
-      if (entry.type === 'folder') found.push(entry.href.slice(TREE.length).replace(/\/$/, ''));
+      if (entry.type === 'folder') folders.push(entry.href.slice(TREE.length).replace(/\/$/, ''));
     }
     next = page.next;
   }
-  return found;
+  return folders;
 }
 
-/** What is known of a path: `{ bytes, seconds, folder }`, seconds since its last change; null: nothing is there, or only
- *  what came of an interrupted upload, which is no file. */
-export async function look(path) {
+/**
+ * Returns `{ bytes, ageSeconds, isFolder }` for a path, where `ageSeconds` is the time since its last modification.
+ * Returns null if the path does not exist or is a partial upload.
+ */
+export async function stat(path) {
   try {
-    const answer = await ask('GET', `${TREE}${path}?stat`);
-    const { size: bytes, modified, partial, type } = await answer.json();
-    const seconds = (Date.parse(answer.headers.get('Date')) - Date.parse(modified)) / 1000;
-    return partial ? null : { bytes, seconds, folder: type === 'folder' };
+    const response = await request('GET', `${TREE}${path}?stat`);
+    const { size: bytes, modified, partial, type } = await response.json();
+    const ageSeconds = (Date.parse(response.headers.get('Date')) - Date.parse(modified)) / 1000;
+    return partial ? null : { bytes, ageSeconds, isFolder: type === 'folder' };
   } catch (error) {
-    // Who may not look may write all the same; then the upload itself says that something is there.
+    // An account may be allowed to write but not to stat. In that case the upload itself reports any conflict.
     if (error.status === 404 || error.status === 403) return null;
     throw error;
   }
 }
 
-export function size(bytes) {
+export function formatSize(bytes) {
   if (bytes < 1000) return `${bytes} B`;
   const units = ['kB', 'MB', 'GB', 'TB', 'PB'];
   let value = bytes / 1000;

@@ -1,40 +1,43 @@
-// The panel of uploads, and how files come into it: by buttons, and by dropping files and whole folders.
+// The upload panel, the file picker, and drag and drop of files and folders.
 
-import { element, named, question, say, visible } from './ask.js';
+import { element, nameElement, showDialog, notify, displayName } from './ask.js';
 import { Queue } from './queue.js';
-import { ACCOUNT, shown, size } from './server.js';
+import { ACCOUNT, decodePath, formatSize } from './server.js';
 
-const ROWS_MAX = 200;
-const SAID_EVERY_MS = 10_000;
-/** How long the panel stays when all has gone well. */
-const DONE_SHOWN_MS = 10_000;
+const MAX_ROWS = 200;
+const ANNOUNCE_INTERVAL_MS = 10_000;
+/** How long the panel stays open after all uploads have succeeded. */
+const AUTO_CLOSE_MS = 10_000;
 
 const queue = new Queue();
 let panel = null;
-let onEnd = () => {};
-/** Bytes that have gone, at moments of the last seconds. */
-let marks = [];
-let said = 0;
+let onFinished = () => {};
+/** Recent `[time, bytes sent]` samples, for estimating the speed. */
+let samples = [];
+let lastAnnouncedAt = 0;
 
 export const isBusy = () => queue.isBusy;
 
-/** Says where uploads go, and what to do when they have ended. */
-export function begin(folderNow, ended) {
-  onEnd = ended;
-  queue.whatThen = whatThen;
-  queue.addEventListener('changed', soon);
-  queue.addEventListener('ended', finish);
-  queue.addEventListener('over', signInAgain);
+/**
+ * Sets up uploads. `getDropFolder` returns the destination for dropped files, or null if uploads are not allowed.
+ * `onDone` receives the uploaded paths once all jobs have finished.
+ */
+export function init(getDropFolder, onDone) {
+  onFinished = onDone;
+  queue.onConflict = promptConflict;
+  queue.addEventListener('change', scheduleRender);
+  queue.addEventListener('idle', finish);
+  queue.addEventListener('unauthorized', promptSignIn);
   window.addEventListener('beforeunload', (event) => queue.isBusy && event.preventDefault());
-  setInterval(() => queue.isBusy && soon(), 1000);
-  takeDrops(folderNow);
+  setInterval(() => queue.isBusy && scheduleRender(), 1000);
+  enableDragAndDrop(getDropFolder);
 }
 
-/** Lets the person pick files, or a folder. */
-export function pick(folder, wholeFolder) {
-  const input = element('input', { type: 'file', multiple: true, hidden: true, webkitdirectory: wholeFolder });
+/** Opens the browser's picker for files, or for a folder if `pickFolder` is set, and uploads them to `folder`. */
+export function openPicker(folder, pickFolder) {
+  const input = element('input', { type: 'file', multiple: true, hidden: true, webkitdirectory: pickFolder });
   input.addEventListener('change', () => {
-    take(folder, [...input.files].map((file) => ({ within: file.webkitRelativePath || file.name, file })));
+    enqueue(folder, [...input.files].map((file) => ({ relativePath: file.webkitRelativePath || file.name, file })));
     input.remove();
   });
   input.addEventListener('cancel', () => input.remove());
@@ -42,219 +45,219 @@ export function pick(folder, wholeFolder) {
   input.click();
 }
 
-function take(folder, found) {
-  if (!found.length) return;
-  if (!queue.isBusy) marks = [];
+function enqueue(folder, entries) {
+  if (!entries.length) return;
+  if (!queue.isBusy) samples = [];
   const { compare } = new Intl.Collator(undefined, { numeric: true });
-  queue.add(folder, found.sort((a, b) => compare(a.within, b.within)));
-  const files = found.filter((one) => one.file).length;
-  say(files === 1 ? `Uploading ${visible(found.find((one) => one.file).within)}` : `Uploading ${files} files`, false);
+  queue.add(folder, entries.sort((a, b) => compare(a.relativePath, b.relativePath)));
+  const fileCount = entries.filter((entry) => entry.file).length;
+  notify(fileCount === 1 ? `Uploading ${displayName(entries.find((entry) => entry.file).relativePath)}` : `Uploading ${fileCount} files`, false);
 }
 
-function takeDrops(folderNow) {
+function enableDragAndDrop(getDropFolder) {
   let depth = 0;
-  const carriesFiles = (event) => event.dataTransfer?.types.includes('Files');
-  const over = (by) => {
-    depth = Math.max(0, depth + by);
-    document.body.classList.toggle('drop', depth > 0 && folderNow() !== null);
+  const hasFiles = (event) => event.dataTransfer?.types.includes('Files');
+  const changeDepth = (delta) => {
+    depth = Math.max(0, depth + delta);
+    document.body.classList.toggle('drop', depth > 0 && getDropFolder() !== null);
   };
-  document.addEventListener('dragenter', (event) => carriesFiles(event) && (event.preventDefault(), over(1)));
-  document.addEventListener('dragleave', (event) => carriesFiles(event) && over(-1));
+  document.addEventListener('dragenter', (event) => hasFiles(event) && (event.preventDefault(), changeDepth(1)));
+  document.addEventListener('dragleave', (event) => hasFiles(event) && changeDepth(-1));
   document.addEventListener('dragover', (event) => {
-    if (!carriesFiles(event)) return;
+    if (!hasFiles(event)) return;
     event.preventDefault();
-    event.dataTransfer.dropEffect = folderNow() === null ? 'none' : 'copy';
+    event.dataTransfer.dropEffect = getDropFolder() === null ? 'none' : 'copy';
   });
   document.addEventListener('drop', async (event) => {
-    if (!carriesFiles(event)) return;
+    if (!hasFiles(event)) return;
     event.preventDefault();
-    over(-depth);
-    const folder = folderNow();
-    if (folder === null) return say('You may not upload into this folder.');
-    // The entries must be taken at once: after the first wait the browser has emptied the event.
+    changeDepth(-depth);
+    const folder = getDropFolder();
+    if (folder === null) return notify('You don’t have permission to upload to this folder.');
+    // Read the entries synchronously, because the browser clears `dataTransfer` at the first `await`.
     const entries = [...event.dataTransfer.items].map((item) => item.webkitGetAsEntry?.()).filter(Boolean);
-    const files = [...event.dataTransfer.files].map((file) => ({ within: file.name, file }));
+    const files = [...event.dataTransfer.files].map((file) => ({ relativePath: file.name, file }));
     try {
-      take(folder, entries.length ? (await Promise.all(entries.map(walk))).flat() : files);
+      enqueue(folder, entries.length ? (await Promise.all(entries.map(walk))).flat() : files);
     } catch {
-      say('What was dropped could not be read.');
+      notify('The dropped items couldn’t be read.');
     }
   });
 }
 
-/** All files below an entry, and folders that hold nothing. */
+/** Returns all files and empty folders under a dropped entry. */
 async function walk(entry) {
-  const within = entry.fullPath.replace(/^\//, '');
-  if (entry.isFile) return [{ within, file: await new Promise((resolve, reject) => entry.file(resolve, reject)) }];
+  const relativePath = entry.fullPath.replace(/^\//, '');
+  if (entry.isFile) return [{ relativePath, file: await new Promise((resolve, reject) => entry.file(resolve, reject)) }];
   const reader = entry.createReader();
-  const found = [];
+  const results = [];
   for (;;) {
-    const some = await new Promise((resolve, reject) => reader.readEntries(resolve, reject));
-    if (!some.length) break;
-    // One by one: a call takes only so many arguments, and a folder may hold more files.
-    for (const one of some) for (const file of await walk(one)) found.push(file);
+    const batch = await new Promise((resolve, reject) => reader.readEntries(resolve, reject));
+    if (!batch.length) break;
+    // Push one at a time, because spreading a large folder would exceed the limit on function arguments.
+    for (const child of batch) for (const file of await walk(child)) results.push(file);
   }
-  return found.length ? found : [{ within, file: null }];
+  return results.length ? results : [{ relativePath, file: null }];
 }
 
-async function whatThen(job) {
-  const always = element('input', { type: 'checkbox' });
-  const alone = !queue.jobs.some((one) => one !== job && ['waits', 'runs', 'asks'].includes(one.state));
-  const how = await question({
-    title: 'Something has this name already',
-    fields: [element('p', {}, named(job.name)), element('label', { hidden: alone }, always, ' The same for all that follow')],
-    button: 'Replace it',
-    back: 'Skip',
-    others: [['Keep both', 'both']],
-    done: () => 'replace',
+async function promptConflict(job) {
+  const checkbox = element('input', { type: 'checkbox' });
+  const isLast = !queue.jobs.some((other) => other !== job && ['queued', 'running', 'conflict'].includes(other.state));
+  const choice = await showDialog({
+    title: 'An item with this name already exists',
+    fields: [element('p', {}, nameElement(job.name)), element('label', { hidden: isLast }, checkbox, ' Apply to all conflicts')],
+    submitLabel: 'Replace',
+    cancelLabel: 'Skip',
+    extraButtons: [['Keep both', 'both']],
+    onSubmit: () => 'replace',
   });
-  return { how: how || 'skip', always: always.checked };
+  return { choice: choice || 'skip', applyToAll: checkbox.checked };
 }
 
-async function signInAgain() {
-  // By its name: another account may be signed in, which has nothing to do with these files.
+async function promptSignIn() {
+  // Name the account, because a different one may be signed in now and must not receive these files.
   const href = `/sign-in?next=/account&name=${ACCOUNT}`;
-  const link = element('a', { href, target: '_blank', rel: 'opener' }, `Sign in again as ${shown(ACCOUNT)} in a new tab`);
-  const on = await question({
-    title: 'You are signed in no more',
-    fields: [element('p', {}, link, ', then come back here. What was sent is kept.')],
-    button: 'Go on',
+  const link = element('a', { href, target: '_blank', rel: 'opener' }, `Sign in again as ${decodePath(ACCOUNT)} in a new tab`);
+  const confirmed = await showDialog({
+    title: 'You’ve been signed out',
+    fields: [element('p', {}, link, ', then come back here to resume. Your upload progress is saved.')],
+    submitLabel: 'Resume',
   });
-  if (on) queue.resume();
+  if (confirmed) queue.resume();
 }
 
-let pending = false;
-function soon() {
-  if (pending) return;
-  pending = true;
+let renderPending = false;
+function scheduleRender() {
+  if (renderPending) return;
+  renderPending = true;
   setTimeout(() => {
-    pending = false;
-    draw();
+    renderPending = false;
+    render();
   }, 100);
 }
 
 function finish() {
-  draw();
+  render();
   const failed = queue.jobs.filter((job) => job.state === 'failed').length;
   const done = queue.jobs.filter((job) => job.state === 'done' && job.file).length;
-  const files = (number) => (number === 1 ? '1 file' : `${number} files`);
-  // The panel shows it.
-  say(failed ? `${files(done)} uploaded, ${files(failed)} failed` : `${files(done)} uploaded`, false);
-  onEnd(queue.jobs.filter((job) => job.state === 'done').map((job) => job.target));
-  if (!failed) setTimeout(leave, DONE_SHOWN_MS, queue.jobs);
+  const files = (count) => (count === 1 ? '1 file' : `${count} files`);
+  // No toast, because the panel already shows the result.
+  notify(failed ? `${files(done)} uploaded, ${files(failed)} failed` : `${files(done)} uploaded`, false);
+  onFinished(queue.jobs.filter((job) => job.state === 'done').map((job) => job.target));
+  if (!failed) setTimeout(autoClose, AUTO_CLOSE_MS, queue.jobs);
 }
 
-/** Takes the panel of these jobs away, unless somebody is at it or there are others by now. */
-function leave(jobs) {
+/** Closes the panel if it still shows `jobs`. Waits while it is hovered or focused. */
+function autoClose(jobs) {
   if (!panel || queue.isBusy || queue.jobs !== jobs) return;
-  if (panel.box.matches(':hover, :focus-within')) setTimeout(leave, DONE_SHOWN_MS, jobs);
-  else clear();
+  if (panel.root.matches(':hover, :focus-within')) setTimeout(autoClose, AUTO_CLOSE_MS, jobs);
+  else removePanel();
 }
 
-function duration(seconds) {
+function formatDuration(seconds) {
   if (seconds < 60) return `${Math.max(1, Math.round(seconds))} s`;
   if (seconds < 3600) return `${Math.round(seconds / 60)} min`;
   return `${Math.floor(seconds / 3600)} h ${Math.round((seconds % 3600) / 60)} min`;
 }
 
-/** Bytes a second over the last seconds; 0: not known. */
-function speed(sent) {
+/** Returns the recent upload speed in bytes per second, or 0 if it is not known yet. */
+function measureSpeed(sent) {
   const now = performance.now();
-  marks = marks.filter(([at, bytes]) => now - at < 8000 && bytes <= sent);
-  if (!marks.length || now - marks[marks.length - 1][0] > 200) marks.push([now, sent]);
-  const [at, bytes] = marks[0];
-  return now - at > 700 ? ((sent - bytes) * 1000) / (now - at) : 0;
+  samples = samples.filter(([time, bytes]) => now - time < 8000 && bytes <= sent);
+  if (!samples.length || now - samples[samples.length - 1][0] > 200) samples.push([now, sent]);
+  const [time, bytes] = samples[0];
+  return now - time > 700 ? ((sent - bytes) * 1000) / (now - time) : 0;
 }
 
-function build() {
+function createPanel() {
   const parts = {
-    title: element('h2', { id: 'loads' }),
+    title: element('h2', { id: 'uploads-title' }),
     pause: element('button', { type: 'button', onclick: () => (queue.paused ? queue.resume() : queue.pause()) }),
-    close: element('button', { type: 'button', class: 'quiet', onclick: close }, 'Close'),
+    close: element('button', { type: 'button', class: 'quiet', onclick: closePanel }, 'Close'),
     text: element('span'),
-    whole: element('progress', { max: '1', 'aria-labelledby': 'loads' }),
-    // With a place of its own for the keyboard: it scrolls, and what was skipped has no button.
-    list: element('ul', { tabindex: '0', 'aria-labelledby': 'loads' }),
+    progress: element('progress', { max: '1', 'aria-labelledby': 'uploads-title' }),
+    // Focusable so that it can be scrolled with the keyboard even if no row has a button, as with skipped files.
+    list: element('ul', { tabindex: '0', 'aria-labelledby': 'uploads-title' }),
     rows: new Map(),
   };
-  parts.box = element('section', { class: 'loads', 'aria-labelledby': 'loads' }, element('header', {}, parts.title, parts.pause, parts.close), element('div', { class: 'whole' }, parts.text, parts.whole), parts.list);
-  document.body.append(parts.box);
+  parts.root = element('section', { class: 'loads', 'aria-labelledby': 'uploads-title' }, element('header', {}, parts.title, parts.pause, parts.close), element('div', { class: 'whole' }, parts.text, parts.progress), parts.list);
+  document.body.append(parts.root);
   return parts;
 }
 
-function clear() {
-  panel.box.remove();
+function removePanel() {
+  panel.root.remove();
   panel = null;
   queue.jobs = [];
 }
 
-function close() {
-  clear();
+function closePanel() {
+  removePanel();
   document.querySelector('main')?.focus();
 }
 
-function draw() {
+function render() {
   if (!queue.jobs.length) return;
-  panel ||= build();
+  panel ||= createPanel();
   const jobs = queue.jobs.filter((job) => job.state !== 'skipped');
-  const all = jobs.reduce((sum, job) => sum + job.bytes, 0);
+  const total = jobs.reduce((sum, job) => sum + job.bytes, 0);
   const sent = jobs.reduce((sum, job) => sum + Math.min(job.sent, job.bytes), 0);
   const done = jobs.filter((job) => job.state === 'done').length;
   const failed = jobs.filter((job) => job.state === 'failed').length;
   const busy = queue.isBusy;
-  const rate = speed(sent);
-  const pace = busy && !queue.paused && rate > 0 ? `, ${size(rate)}/s, ${duration((all - sent) / rate)} left` : '';
-  const state = queue.paused && busy ? 'Paused' : busy ? 'Uploading' : failed ? 'Not all was uploaded' : 'Uploaded';
+  const rate = measureSpeed(sent);
+  const estimate = busy && !queue.paused && rate > 0 ? `, ${formatSize(rate)}/s, ${formatDuration((total - sent) / rate)} left` : '';
+  const state = queue.paused && busy ? 'Paused' : busy ? 'Uploading' : failed ? 'Upload incomplete' : 'Uploaded';
   panel.title.textContent = jobs.length ? `${state}: ${done} of ${jobs.length}` : 'Nothing was uploaded';
-  panel.whole.parentElement.hidden = !jobs.length;
-  panel.text.textContent = busy || failed ? `${size(sent)} of ${size(all)}${pace}` : size(all);
-  panel.whole.hidden = !busy;
-  panel.whole.value = all ? sent / all : jobs.length ? done / jobs.length : 1;
+  panel.progress.parentElement.hidden = !jobs.length;
+  panel.text.textContent = busy || failed ? `${formatSize(sent)} of ${formatSize(total)}${estimate}` : formatSize(total);
+  panel.progress.hidden = !busy;
+  panel.progress.value = total ? sent / total : jobs.length ? done / jobs.length : 1;
   panel.pause.hidden = !busy;
-  panel.pause.textContent = queue.paused ? 'Go on' : 'Pause';
+  panel.pause.textContent = queue.paused ? 'Resume' : 'Pause';
   panel.close.hidden = busy;
-  if (busy && performance.now() - said > SAID_EVERY_MS) {
-    said = performance.now();
-    say(`${state}: ${Math.round(panel.whole.value * 100)} percent${pace}`, false);
+  if (busy && performance.now() - lastAnnouncedAt > ANNOUNCE_INTERVAL_MS) {
+    lastAnnouncedAt = performance.now();
+    notify(`${state}: ${Math.round(panel.progress.value * 100)} percent${estimate}`, false);
   }
-  drawRows();
+  renderRows();
 }
 
-const RANK = { asks: 0, runs: 1, failed: 2, paused: 3, waits: 4, skipped: 5 };
+const STATE_ORDER = { conflict: 0, running: 1, failed: 2, paused: 3, queued: 4, skipped: 5 };
 
-function drawRows() {
-  // What is done is counted above, and marked in the folder.
-  const jobs = queue.jobs.filter((job) => job.state !== 'done').sort((a, b) => RANK[a.state] - RANK[b.state]).slice(0, ROWS_MAX);
+function renderRows() {
+  // Finished jobs have no row. They are counted in the title and highlighted in the folder listing.
+  const jobs = queue.jobs.filter((job) => job.state !== 'done').sort((a, b) => STATE_ORDER[a.state] - STATE_ORDER[b.state]).slice(0, MAX_ROWS);
   const rows = new Map();
   for (const job of jobs) {
-    const row = panel.rows.get(job) || rowOf(job);
+    const row = panel.rows.get(job) || createRow(job);
     rows.set(job, row);
-    const words = { waits: 'Waits', paused: 'Paused', asks: 'Has a question' };
-    row.box.className = job.state === 'runs' && job.says ? 'waits' : job.state;
-    row.what.textContent = job.says || words[job.state] || `${size(job.sent)} of ${size(job.bytes)}`;
-    row.bar.hidden = job.state !== 'runs' && job.state !== 'paused';
+    const labels = { queued: 'Waiting', paused: 'Paused', conflict: 'Name already exists' };
+    row.root.className = job.state === 'running' ? (job.message ? 'queued' : 'runs') : job.state;
+    row.status.textContent = job.message || labels[job.state] || `${formatSize(job.sent)} of ${formatSize(job.bytes)}`;
+    row.bar.hidden = job.state !== 'running' && job.state !== 'paused';
     row.bar.value = job.bytes ? job.sent / job.bytes : 0;
-    const act = { failed: 'Retry', runs: 'Cancel', waits: 'Cancel', paused: 'Cancel' }[job.state];
-    row.act.hidden = !act;
-    if (act && row.act.textContent !== act) {
-      row.act.textContent = act;
-      row.act.setAttribute('aria-label', `${act}: ${visible(job.name)}`);
+    const action = { failed: 'Retry', running: 'Cancel', queued: 'Cancel', paused: 'Cancel' }[job.state];
+    row.button.hidden = !action;
+    if (action && row.button.textContent !== action) {
+      row.button.textContent = action;
+      row.button.setAttribute('aria-label', `${action}: ${displayName(job.name)}`);
     }
   }
   panel.rows = rows;
   panel.list.hidden = !jobs.length;
-  const wanted = [...rows.values()].map((row) => row.box);
-  // Who stands on a button stays there: only what must move is moved.
-  wanted.forEach((box, at) => panel.list.children[at] !== box && panel.list.insertBefore(box, panel.list.children[at] || null));
-  while (panel.list.children.length > wanted.length) panel.list.lastChild.remove();
+  const nodes = [...rows.values()].map((row) => row.root);
+  // Move only the rows that are out of order, because moving a row removes the focus from its button.
+  nodes.forEach((node, index) => panel.list.children[index] !== node && panel.list.insertBefore(node, panel.list.children[index] || null));
+  while (panel.list.children.length > nodes.length) panel.list.lastChild.remove();
 }
 
-function rowOf(job) {
+function createRow(job) {
   const row = {
-    what: element('span', { class: 'what' }),
-    bar: element('progress', { max: '1', 'aria-label': visible(job.name) }),
-    act: element('button', { type: 'button', onclick: () => (job.state === 'failed' ? queue.again(job) : queue.drop(job)) }),
+    status: element('span', { class: 'status' }),
+    bar: element('progress', { max: '1', 'aria-label': displayName(job.name) }),
+    button: element('button', { type: 'button', onclick: () => (job.state === 'failed' ? queue.retry(job) : queue.cancel(job)) }),
   };
-  row.box = element('li', {}, named(job.name), row.act, row.what, row.bar);
+  row.root = element('li', {}, nameElement(job.name), row.button, row.status, row.bar);
   return row;
 }

@@ -1,6 +1,6 @@
-//! The replicated state itself, and the pure function that a log entry is: rows in, rows and an answer out.
+//! The replicated state, and the pure function that applies a log entry to it to produce new rows and a result.
 //!
-//! No disk, clock, task or channel: publishing, storing and answering are left to `machine`.
+//! This module uses no disk, clock, task or channel. The `machine` module publishes, stores and responds.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -9,60 +9,62 @@ use std::sync::Arc;
 use aws_lc_rs::digest::{Context, SHA256};
 use openraft::entry::EntryPayload;
 
-use super::applied_store::{OnDisk, in_memory};
+use super::applied_store::{OnDiskPredicate, in_memory_value};
 use super::cluster;
 use super::rows::{self, RequestRowV1, SettingsRowV1};
-use crate::envelope::wire::{Framed, StateHeadV1};
+use crate::envelope::wire::{Framed, StateHeaderV1};
 use crate::envelope::{AppCommand, ApplyResult, Blob, Envelope};
 use crate::injected_bugs::{self, Bug};
-use crate::limits::{REQUEST_IDS_MAX, ROWS_PACKED_FROM};
+use crate::limits::{MAX_REQUEST_IDS, MIN_ROWS_TO_PACK};
 use crate::raft::convert;
 use crate::raft::types::{LogEntry, LogId, StoredMembership};
 use crate::{ApplyContext, CodecError, StateMachine, StoredRow, interlaced};
 
-/// All rows: machine and cluster, with a stub where the value is kept on disk only. Clones share their structure.
+/// All application and cluster rows, with stubs in place of disk-only values. Clones share structure.
 pub type Rows = imbl::OrdMap<Arc<[u8]>, Arc<[u8]>>;
 
-/// One row written, or removed where there is no value.
+/// A write or deletion of one row.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RowChange {
-    /// The key, its prefix included.
+    /// Row key, including its prefix.
     pub key: Arc<[u8]>,
-    /// The new value.
+    /// New value, or `None` if the row was deleted.
     pub value: Option<Arc<[u8]>>,
 }
 
-/// The machine, its rows, and where in the log they stand.
+/// The application state machine with its rows and log position.
 pub struct Replica<M> {
     machine: M,
     rows: Rows,
     hash: u128,
     last: Option<LogId>,
     membership: StoredMembership,
-    /// The revision of each request's row.
+    /// Maps each request ID to the revision of its row.
     requests: BTreeMap<[u8; 16], u64>,
-    request_ids_max: u64,
+    max_request_ids: u64,
 }
 
 impl<M: StateMachine> Replica<M> {
-    /// Builds the state from stored rows; no rows and a default head: a new one. A state of a feature level beyond this
-    /// build is an error: it would go on by other rules than the other nodes.
-    pub fn restore(head: &StateHeadV1, rows: Rows) -> Result<Self, CodecError> {
+    /// Rebuilds the state from stored rows. Empty rows and a default header create a new state.
+    ///
+    /// Fails if the feature level of the state is newer than this build, which would apply entries differently from the
+    /// other nodes.
+    pub fn restore(head: &StateHeaderV1, rows: Rows) -> Result<Self, CodecError> {
         let settings: SettingsRowV1 = rows::get(&rows, &rows::settings_key())?.unwrap_or_default();
-        cluster::check_level(settings.feature_level, M::FEATURE_LEVEL_MAX)?;
-        let (last, membership) = convert::head_in(head)?;
+        cluster::check_level(settings.feature_level, M::MAX_FEATURE_LEVEL)?;
+        let (last, membership) = convert::head_from_wire(head)?;
         let rows = match rows.len() {
-            ROWS_PACKED_FROM.. => interlaced(rows).collect(),
+            MIN_ROWS_TO_PACK.. => interlaced(rows).collect(),
             _ => rows,
         };
         let hash = hash_of(&rows, on_disk::<M>);
         let machine = {
-            let nothing: Arc<[u8]> = Arc::default();
-            let mut own = shared_range(&rows, rows::MACHINE).map(|(key, value)| match &key[1..] {
-                key if M::kept_on_disk(key) => (key, &nothing),
+            let empty: Arc<[u8]> = Arc::default();
+            let mut machine_rows = shared_range(&rows, rows::MACHINE).map(|(key, value)| match &key[1..] {
+                key if M::is_disk_only(key) => (key, &empty),
                 key => (key, value),
             });
-            M::restore(&mut own)?
+            M::restore(&mut machine_rows)?
         };
         let requests = rows::requests(&rows)?;
         Ok(Self {
@@ -72,15 +74,16 @@ impl<M: StateMachine> Replica<M> {
             last,
             membership,
             requests,
-            request_ids_max: REQUEST_IDS_MAX,
+            max_request_ids: MAX_REQUEST_IDS,
         })
     }
 
-    /// Applies one entry. Changed rows are added to `changes`. An error leaves the state unusable: an unknown
-    /// command stops the node.
+    /// Applies one entry and appends the changed rows to `changes`.
+    ///
+    /// After an error, such as an unknown command, the state is unusable and the node must stop.
     pub fn apply(&mut self, entry: &LogEntry, changes: &mut Vec<RowChange>) -> Result<ApplyResult, CodecError> {
         let index = entry.log_id.index;
-        let answer = match &entry.payload {
+        let result = match &entry.payload {
             EntryPayload::Blank => ApplyResult::Nothing,
             EntryPayload::Membership(membership) => {
                 self.membership = StoredMembership::new(Some(entry.log_id), membership.clone());
@@ -89,14 +92,14 @@ impl<M: StateMachine> Replica<M> {
             EntryPayload::Normal(Blob(bytes)) => match Envelope::decode(bytes)? {
                 Envelope::App(command) => self.apply_app(index, &command, changes)?,
                 Envelope::Cluster(command) => {
-                    let mut writer = Writer { replica: self, changes };
-                    cluster::apply(&mut writer, index, &command, M::FEATURE_LEVEL_MAX)?
+                    let mut writer = RowWriter { replica: self, changes };
+                    cluster::apply(&mut writer, index, &command, M::MAX_FEATURE_LEVEL)?
                 }
                 Envelope::Blank | Envelope::Membership(_) => ApplyResult::Nothing,
             },
         };
         self.last = Some(entry.log_id);
-        Ok(answer)
+        Ok(result)
     }
 
     fn apply_app(
@@ -105,15 +108,15 @@ impl<M: StateMachine> Replica<M> {
         app: &AppCommand,
         changes: &mut Vec<RowChange>,
     ) -> Result<ApplyResult, CodecError> {
-        let known = self.requests.get(&app.request.0).copied();
-        if let Some(at) = known
-            && !injected_bugs::is(Bug::RetryAppliedTwice)
-            && let Some(before) = rows::get::<RequestRowV1>(&self.rows, &rows::request_key(at))?
+        let previous_revision = self.requests.get(&app.request.0).copied();
+        if let Some(applied_at) = previous_revision
+            && !injected_bugs::is_active(Bug::RetryAppliedTwice)
+            && let Some(previous) = rows::get::<RequestRowV1>(&self.rows, &rows::request_key(applied_at))?
         {
-            return Ok(if before.body_hash == app.body_hash {
+            return Ok(if previous.body_hash == app.body_hash {
                 ApplyResult::App {
-                    revision: at,
-                    outcome: before.outcome,
+                    revision: applied_at,
+                    outcome: previous.outcome,
                 }
             } else {
                 ApplyResult::Reused
@@ -127,7 +130,7 @@ impl<M: StateMachine> Replica<M> {
         let applied = self.machine.apply(context, &command);
         let outcome = Blob(M::encode_outcome(&applied.outcome).into());
         for change in applied.changes {
-            if injected_bugs::is_each(Bug::ApplyDiffers, 61) {
+            if injected_bugs::is_active_every(Bug::ApplyDiverges, 61) {
                 continue;
             }
             self.put(rows::machine_key(&change.key), change.value, changes);
@@ -139,13 +142,13 @@ impl<M: StateMachine> Replica<M> {
         };
         self.put(rows::request_key(revision), Some((&*row.encode()).into()), changes);
         self.requests.insert(app.request.0, revision);
-        self.forget_old_requests(changes)?;
+        self.evict_old_requests(changes)?;
         Ok(ApplyResult::App { revision, outcome })
     }
 
-    /// The oldest request ids make room, in log order.
-    fn forget_old_requests(&mut self, changes: &mut Vec<RowChange>) -> Result<(), CodecError> {
-        while self.requests.len() as u64 > self.request_ids_max {
+    /// Evicts the oldest request IDs, in log order, until their number is within the limit.
+    fn evict_old_requests(&mut self, changes: &mut Vec<RowChange>) -> Result<(), CodecError> {
+        while self.requests.len() as u64 > self.max_request_ids {
             let Some(oldest) = rows::request_revisions(&self.rows).next() else {
                 break;
             };
@@ -164,87 +167,85 @@ impl<M: StateMachine> Replica<M> {
 
     fn put(&mut self, key: Vec<u8>, value: Option<Arc<[u8]>>, changes: &mut Vec<RowChange>) {
         let key: Arc<[u8]> = key.into();
-        let stands = value.as_ref().map(|value| match on_disk::<M>(&key) {
-            true => in_memory(on_disk::<M>, &key, value),
+        let memory_value = value.as_ref().map(|value| match on_disk::<M>(&key) {
+            true => in_memory_value(on_disk::<M>, &key, value),
             false => value.clone(),
         });
-        if let Some(stands) = &stands {
-            self.hash = self.hash.wrapping_add(part_of_hash(&key, stands, on_disk::<M>));
+        if let Some(memory_value) = &memory_value {
+            self.hash = self
+                .hash
+                .wrapping_add(hash_contribution(&key, memory_value, on_disk::<M>));
         }
-        let before = match stands {
-            Some(stands) => self.rows.insert(key.clone(), stands),
+        let previous = match memory_value {
+            Some(memory_value) => self.rows.insert(key.clone(), memory_value),
             None => self.rows.remove(&*key),
         };
-        if let Some(before) = before {
-            self.hash = self.hash.wrapping_sub(part_of_hash(&key, &before, on_disk::<M>));
+        if let Some(previous) = previous {
+            self.hash = self.hash.wrapping_sub(hash_contribution(&key, &previous, on_disk::<M>));
         }
         changes.push(RowChange { key, value });
     }
 
-    /// What the state says about itself.
-    pub fn head(&self) -> StateHeadV1 {
-        StateHeadV1 {
+    /// Returns the state header: log position, membership, row count and state hash.
+    pub fn head(&self) -> StateHeaderV1 {
+        StateHeaderV1 {
             rows: self.rows.len() as u64,
             state_hash: self.hash.to_be_bytes(),
-            ..convert::head_out(&self.last, &self.membership)
+            ..convert::head_to_wire(&self.last, &self.membership)
         }
     }
 
-    /// The state hash.
+    /// Returns the state hash.
     pub fn hash(&self) -> [u8; 16] {
         self.hash.to_be_bytes()
     }
 
-    /// The rows; shared structure, so this costs nothing.
+    /// Returns all rows. This is cheap because clones share structure.
     pub fn rows(&self) -> Rows {
         self.rows.clone()
     }
 
-    /// Where in the log the state stands, and the membership there.
+    /// Returns the last applied log ID and the membership at that point.
     pub fn position(&self) -> (Option<LogId>, StoredMembership) {
         (self.last, self.membership.clone())
     }
 
-    /// The last applied index; 0 before the first.
+    /// Returns the last applied index, or 0 if no entry has been applied.
     pub fn revision(&self) -> u64 {
         self.last.map_or(0, |id| id.index)
     }
 
-    /// Whether the entry at `index` is applied.
+    /// Returns `true` if the entry at `index` has been applied.
     pub fn contains(&self, index: u64) -> bool {
         self.last.is_some_and(|last| index <= last.index)
     }
 
-    /// The machine's picture.
+    /// Returns a view of the application state machine.
     pub fn view(&self) -> M::View {
         self.machine.view(self.revision())
     }
 
     #[cfg(test)]
-    pub fn with_request_ids_max(mut self, max: u64) -> Self {
-        self.request_ids_max = max;
+    pub fn with_max_request_ids(mut self, max: u64) -> Self {
+        self.max_request_ids = max;
         self
     }
 }
 
-/// What `app` would be answered at `revision` after these rows, without doing it anywhere.
+/// Returns the result of applying `app` to a copy of `rows` at `revision`, without any side effect.
 #[cfg(feature = "injected-bugs")]
-pub(in crate::raft) fn answer_alone<M: StateMachine>(
-    rows: Rows,
-    revision: u64,
-    app: &AppCommand,
-) -> Option<ApplyResult> {
-    let mut copy = Replica::<M>::restore(&StateHeadV1::default(), rows).ok()?;
+pub(in crate::raft) fn dry_run<M: StateMachine>(rows: Rows, revision: u64, app: &AppCommand) -> Option<ApplyResult> {
+    let mut copy = Replica::<M>::restore(&StateHeaderV1::default(), rows).ok()?;
     copy.apply_app(revision, app, &mut Vec::new()).ok()
 }
 
-/// Lets the cluster's own commands read and write rows.
-pub(in crate::raft) struct Writer<'a, M> {
+/// Row access for cluster commands.
+pub(in crate::raft) struct RowWriter<'a, M> {
     replica: &'a mut Replica<M>,
     changes: &'a mut Vec<RowChange>,
 }
 
-impl<M: StateMachine> Writer<'_, M> {
+impl<M: StateMachine> RowWriter<'_, M> {
     pub(in crate::raft) fn rows(&self) -> &Rows {
         &self.replica.rows
     }
@@ -266,7 +267,7 @@ impl<M: StateMachine> Writer<'_, M> {
     }
 }
 
-/// The rows whose key starts with `prefix`, in key order.
+/// Returns the rows whose key starts with `prefix`, in key order.
 pub(in crate::raft) fn range(rows: &Rows, prefix: u8) -> impl Iterator<Item = (&[u8], &[u8])> {
     shared_range(rows, prefix).map(|(key, value)| (key, &**value))
 }
@@ -277,7 +278,8 @@ fn shared_range(rows: &Rows, prefix: u8) -> impl Iterator<Item = StoredRow<'_>> 
     rows.range::<_, [u8]>(bounds).map(|(key, value)| (&**key, value))
 }
 
-/// One row's part of the state hash; the state hash is the sum of all, so that it follows each change at its cost.
+/// Returns one row's contribution to the state hash. The state hash is the sum over all rows, so each change can update
+/// it incrementally.
 pub fn row_hash(key: &[u8], value: &[u8]) -> u128 {
     let mut context = Context::new(&SHA256);
     context.update(&(key.len() as u64).to_be_bytes());
@@ -289,24 +291,24 @@ pub fn row_hash(key: &[u8], value: &[u8]) -> u128 {
     u128::from_be_bytes(half)
 }
 
-/// The state hash of all rows.
-pub fn hash_of(rows: &Rows, on_disk: OnDisk) -> u128 {
+/// Computes the state hash of all rows.
+pub fn hash_of(rows: &Rows, on_disk: OnDiskPredicate) -> u128 {
     rows.iter().fold(0, |sum, (key, value)| {
-        sum.wrapping_add(part_of_hash(key, value, on_disk))
+        sum.wrapping_add(hash_contribution(key, value, on_disk))
     })
 }
 
-/// A row's part of the state hash, from what stands in memory for it.
-fn part_of_hash(key: &[u8], stands: &[u8], on_disk: OnDisk) -> u128 {
-    match <[u8; 16]>::try_from(stands) {
+/// Returns a row's contribution to the state hash, given its in-memory value or stub.
+fn hash_contribution(key: &[u8], memory_value: &[u8], on_disk: OnDiskPredicate) -> u128 {
+    match <[u8; 16]>::try_from(memory_value) {
         Ok(stub) if on_disk(key) => u128::from_be_bytes(stub),
-        _ => row_hash(key, stands),
+        _ => row_hash(key, memory_value),
     }
 }
 
-/// Whether the value of the row with this stored key is not in memory.
+/// Returns `true` if the value for this stored key is kept on disk only.
 pub fn on_disk<M: StateMachine>(key: &[u8]) -> bool {
-    key.first() == Some(&rows::MACHINE) && M::kept_on_disk(&key[1..])
+    key.first() == Some(&rows::MACHINE) && M::is_disk_only(&key[1..])
 }
 
 #[cfg(test)]

@@ -1,10 +1,10 @@
-//! Request ids, join tokens and the state hash, on one replica without a network.
+//! Tests request IDs, join tokens and the state hash on a single replica without a network.
 
 use bytes::Bytes;
 
 use super::*;
 use crate::RequestId;
-use crate::envelope::{AdmitNode, ClusterCommand, Refusal};
+use crate::envelope::{AdmitNode, ClusterCommand, CommandRejection};
 use crate::raft::ClusterRows;
 use crate::raft::types::LeaderId;
 use crate::sim::Ledger;
@@ -16,15 +16,15 @@ struct Fixture {
 
 impl Fixture {
     fn new() -> Self {
-        let replica = Replica::restore(&StateHeadV1::default(), Rows::new()).unwrap();
+        let replica = Replica::restore(&StateHeaderV1::default(), Rows::new()).unwrap();
         let mut fixture = Self { replica, index: 0 };
-        let found = ClusterCommand::Found {
+        let bootstrap = ClusterCommand::Bootstrap {
             name: "one".to_owned(),
             node: 1,
             feature_level: 1,
             data_key_id: 1,
         };
-        assert!(matches!(fixture.cluster(found), ApplyResult::Done { .. }));
+        assert!(matches!(fixture.cluster(bootstrap), ApplyResult::Done { .. }));
         fixture
     }
 
@@ -36,13 +36,13 @@ impl Fixture {
             payload: EntryPayload::Normal(Blob(envelope.encode())),
         };
         let mut changes = Vec::new();
-        let answer = self.replica.apply(&entry, &mut changes);
+        let result = self.replica.apply(&entry, &mut changes);
         assert_eq!(
             self.replica.hash,
             hash_of(&self.replica.rows, on_disk::<Ledger>),
-            "the hash follows the changes"
+            "the incremental hash differs from the recomputed hash"
         );
-        answer
+        result
     }
 
     fn write(&mut self, request: u8, operation: u64) -> ApplyResult {
@@ -76,7 +76,7 @@ impl Fixture {
 }
 
 #[test]
-fn a_retried_request_is_applied_once_and_gets_the_first_answer() {
+fn retried_request_is_applied_once_with_same_result() {
     let mut fixture = Fixture::new();
     let first = fixture.write(1, 10);
     fixture.write(2, 11);
@@ -85,7 +85,7 @@ fn a_retried_request_is_applied_once_and_gets_the_first_answer() {
 }
 
 #[test]
-fn a_request_id_with_another_body_is_refused_and_changes_nothing() {
+fn rejects_reused_request_id_with_different_body() {
     let mut fixture = Fixture::new();
     fixture.write(1, 10);
     let before = fixture.replica.hash;
@@ -94,25 +94,28 @@ fn a_request_id_with_another_body_is_refused_and_changes_nothing() {
 }
 
 #[test]
-fn the_oldest_request_ids_make_room_in_log_order() {
+fn evicts_oldest_request_ids_in_log_order() {
     let mut fixture = Fixture::new();
-    fixture.replica = fixture.replica.with_request_ids_max(3);
+    fixture.replica = fixture.replica.with_max_request_ids(3);
     for request in 1..=5 {
         fixture.write(request, u64::from(request));
     }
-    assert_eq!(ClusterRows::new(fixture.replica.rows()).request_ids(), 3);
+    assert_eq!(ClusterRows::new(fixture.replica.rows()).request_id_count(), 3);
     let ApplyResult::App { revision, .. } = fixture.write(5, 5) else {
         panic!()
     };
-    assert!(revision < fixture.index, "remembered");
+    assert!(revision < fixture.index, "a retained request ID was applied again");
     let ApplyResult::App { revision, .. } = fixture.write(1, 1) else {
         panic!()
     };
-    assert_eq!(revision, fixture.index, "forgotten, so it is a new request");
+    assert_eq!(
+        revision, fixture.index,
+        "an evicted request ID should count as a new request"
+    );
 }
 
 #[test]
-fn a_state_that_is_stored_and_restored_goes_on_as_before() {
+fn restored_state_retains_request_ids() {
     let mut fixture = Fixture::new();
     let first = fixture.write(1, 10);
     let restored = Replica::restore(&fixture.replica.head(), fixture.replica.rows()).unwrap();
@@ -122,25 +125,25 @@ fn a_state_that_is_stored_and_restored_goes_on_as_before() {
 }
 
 #[test]
-fn a_join_token_admits_one_node_once() {
+fn join_token_admits_one_node_once() {
     let mut fixture = Fixture::new();
     fixture.issue(1, 1_000);
-    let check = |answer: ApplyResult, refusal| assert_eq!(answer, ApplyResult::Refused(refusal));
-    check(fixture.admit(9, 9, "two", 1, 10), Refusal::TokenUnknown);
-    check(fixture.admit(1, 9, "two", 1, 10), Refusal::TokenUnknown);
-    check(fixture.admit(1, 1, "two", 1, 1_000), Refusal::TokenExpired);
-    check(fixture.admit(1, 1, "one", 1, 10), Refusal::NameTaken);
+    let check = |result: ApplyResult, reason| assert_eq!(result, ApplyResult::Rejected(reason));
+    check(fixture.admit(9, 9, "two", 1, 10), CommandRejection::TokenUnknown);
+    check(fixture.admit(1, 9, "two", 1, 10), CommandRejection::TokenUnknown);
+    check(fixture.admit(1, 1, "two", 1, 1_000), CommandRejection::TokenExpired);
+    check(fixture.admit(1, 1, "one", 1, 10), CommandRejection::NameTaken);
     assert_eq!(fixture.admit(1, 1, "two", 1, 10), ApplyResult::Admitted { node: 2 });
     assert_eq!(
         fixture.admit(1, 1, "two", 1, 10),
         ApplyResult::Admitted { node: 2 },
-        "the same request again"
+        "a retry of the same request should succeed"
     );
-    check(fixture.admit(1, 1, "three", 2, 10), Refusal::TokenUsed);
+    check(fixture.admit(1, 1, "three", 2, 10), CommandRejection::TokenUsed);
 }
 
 #[test]
-fn a_node_id_is_never_given_out_again() {
+fn node_id_is_never_reused() {
     let mut fixture = Fixture::new();
     fixture.issue(1, 1_000);
     fixture.issue(2, 1_000);
@@ -151,17 +154,17 @@ fn a_node_id_is_never_given_out_again() {
     ));
     assert_eq!(
         fixture.admit(1, 1, "two", 1, 10),
-        ApplyResult::Refused(Refusal::TokenUsed)
+        ApplyResult::Rejected(CommandRejection::TokenUsed)
     );
     assert_eq!(
         fixture.admit(2, 2, "two", 1, 10),
         ApplyResult::Admitted { node: 3 },
-        "the name is free, the id is not"
+        "the name should be reusable, but not the ID"
     );
 }
 
 #[test]
-fn settings_never_go_back() {
+fn data_key_id_cannot_decrease() {
     let mut fixture = Fixture::new();
     assert!(matches!(
         fixture.cluster(ClusterCommand::SetDataKey { key_id: 3 }),
@@ -169,13 +172,13 @@ fn settings_never_go_back() {
     ));
     assert_eq!(
         fixture.cluster(ClusterCommand::SetDataKey { key_id: 2 }),
-        ApplyResult::Refused(Refusal::GoesBack)
+        ApplyResult::Rejected(CommandRejection::StaleValue)
     );
     assert_eq!(ClusterRows::new(fixture.replica.rows()).data_key_id(), 3);
 }
 
 #[test]
-fn a_feature_level_beyond_this_build_stops_the_node_with_advice() {
+fn unsupported_feature_level_stops_node_with_advice() {
     let mut fixture = Fixture::new();
     let error = fixture
         .apply(&Envelope::Cluster(ClusterCommand::SetFeatureLevel { level: 2 }))
@@ -184,21 +187,21 @@ fn a_feature_level_beyond_this_build_stops_the_node_with_advice() {
 }
 
 #[test]
-fn a_state_of_a_feature_level_beyond_this_build_is_not_gone_on_with() {
+fn restore_rejects_unsupported_feature_level() {
     let fixture = Fixture::new();
     let mut settings = fixture.replica.settings().unwrap();
     settings.feature_level = 2;
     let mut rows = fixture.replica.rows();
     rows.insert(rows::settings_key().into(), (&*settings.encode()).into());
     let restored = Replica::<Ledger>::restore(&fixture.replica.head(), rows);
-    let error = restored.err().expect("it was taken");
+    let error = restored.err().expect("the state should have been rejected");
     assert!(error.reason.contains("install the release"), "{error}");
 }
 
 #[test]
-fn join_tokens_are_bounded_and_the_first_to_end_makes_room() {
+fn join_token_count_is_limited() {
     let mut fixture = Fixture::new();
-    for number in 0..=crate::limits::JOIN_TOKENS_MAX as u64 {
+    for number in 0..=crate::limits::MAX_JOIN_TOKENS as u64 {
         let mut token = [0; 16];
         token[..8].copy_from_slice(&number.to_be_bytes());
         fixture.cluster(ClusterCommand::IssueJoinToken {
@@ -209,20 +212,20 @@ fn join_tokens_are_bounded_and_the_first_to_end_makes_room() {
     }
     assert_eq!(
         rows::tokens(&fixture.replica.rows).count(),
-        crate::limits::JOIN_TOKENS_MAX
+        crate::limits::MAX_JOIN_TOKENS
     );
 }
 
 #[test]
-fn a_restored_state_has_all_its_rows_in_full_nodes() {
+fn restore_packs_rows_into_full_tree_nodes() {
     let row = |number: u32| -> (Arc<[u8]>, Arc<[u8]>) {
         let key = number.to_be_bytes();
         (Arc::from(key.as_slice()), Arc::from(b"value".as_slice()))
     };
     let rows = || (0..10_000).map(row).collect::<Rows>();
-    let restored = Replica::<Ledger>::restore(&StateHeadV1::default(), rows()).unwrap();
+    let restored = Replica::<Ledger>::restore(&StateHeaderV1::default(), rows()).unwrap();
     assert_eq!(restored.rows, rows());
-    // The first key of each node but one is in the branches too.
+    // The first key of every leaf except one is also referenced from a branch node.
     let nodes = 1 + restored.rows.keys().filter(|key| Arc::strong_count(key) > 1).count();
     assert!(nodes * 15 < restored.rows.len(), "{nodes} nodes");
 }

@@ -1,6 +1,6 @@
 use super::*;
 
-/// All commands here are of the moment 100.
+/// Returns a ban that expires at `until`. Every command in these tests has the timestamp 100.
 fn ban(until: i64, automatic: bool) -> Spec {
     Spec::Ban(Ban {
         target: BanTarget::Account(name("alice")),
@@ -10,9 +10,9 @@ fn ban(until: i64, automatic: bool) -> Spec {
     })
 }
 
-/// As many bans as may be automatic; the first ends first.
-fn many(prefix: &str, automatic: bool) -> Transaction {
-    let numbers = (1_000..).take(limits::AUTOMATIC_BANS_MAX);
+/// Creates as many bans as the limit on automatic bans allows, in order of expiry.
+fn put_max_bans(prefix: &str, automatic: bool) -> Transaction {
+    let numbers = (1_000..).take(limits::MAX_AUTOMATIC_BANS);
     Transaction {
         puts: numbers
             .map(|until| (name(&format!("{prefix}{until}")), ban(until, automatic)))
@@ -22,71 +22,83 @@ fn many(prefix: &str, automatic: bool) -> Transaction {
 }
 
 #[test]
-fn strangers_who_are_banned_push_nobodys_change_out_of_the_history() {
-    let mut case = Case::new();
-    case.root(put("alice", account("files")));
-    let made_by_people = case.revision;
-    for number in 0..limits::HISTORY_REVISIONS_MAX {
+fn automatic_bans_do_not_evict_regular_history() {
+    let mut fixture = Fixture::new();
+    fixture.apply_as_root(put("alice", account("files")));
+    let regular_revision = fixture.revision;
+    for number in 0..limits::MAX_HISTORY_REVISIONS {
         assert_eq!(
-            case.root(put(&format!("b{number}"), ban(1_000, true))),
+            fixture.apply_as_root(put(&format!("b{number}"), ban(1_000, true))),
             Outcome::Applied
         );
     }
-    let told: Vec<_> = case.rows.keys().filter_map(|key| history::parse_row_key(key)).collect();
-    let (of_people, of_bans) = told.split_at(3);
-    assert_eq!(of_people.last(), Some(&(made_by_people, 0)));
-    assert_eq!(of_bans.len(), limits::HISTORY_BANS_MAX);
-    assert_eq!(case.catalog.view(case.revision).bans_told_after, of_bans[0].0);
-    case.check_restored();
+    let history_rows: Vec<_> = fixture
+        .rows
+        .keys()
+        .filter_map(|key| history::parse_row_key(key))
+        .collect();
+    let (regular_rows, ban_rows) = history_rows.split_at(3);
+    assert_eq!(regular_rows.last(), Some(&(regular_revision, 0)));
+    assert_eq!(ban_rows.len(), limits::MAX_HISTORY_BANS);
+    assert_eq!(fixture.catalog.view(fixture.revision).bans_told_after, ban_rows[0].0);
+    fixture.check_restored();
 }
 
 #[test]
-fn a_ban_that_an_administrator_makes_changes_or_lifts_is_told_among_the_changes_of_people() {
-    let mut case = Case::new();
-    for (change, among_all) in [
+fn manual_ban_changes_are_regular_history() {
+    let mut fixture = Fixture::new();
+    for (change, is_regular) in [
         (put("own", ban(1_000, false)), true),
         (put("auto", ban(1_000, true)), false),
         (put("auto", ban(1_000, false)), true),
         (delete(Kind::Ban, "auto"), true),
         (put("auto", ban(1_000, true)), false),
-        // Lifted before its end, then removed after it.
+        // First deleted before it expires, then deleted after it has expired.
         (delete(Kind::Ban, "auto"), true),
         (put("auto", ban(100, true)), false),
         (delete(Kind::Ban, "auto"), false),
     ] {
-        let what = format!("{change:?}");
-        assert_eq!(case.root(change), Outcome::Applied, "{what}");
-        assert_eq!(case.is_told_among_all(), among_all, "{what}");
+        let label = format!("{change:?}");
+        assert_eq!(fixture.apply_as_root(change), Outcome::Applied, "{label}");
+        assert_eq!(fixture.last_change_is_regular(), is_regular, "{label}");
     }
 }
 
 #[test]
-fn automatic_bans_make_room_for_one_another_and_take_none_from_administrators() {
-    let mut case = Case::new();
-    assert_eq!(case.root(many("auto-", true)), Outcome::Applied);
-    assert_eq!(case.root(put("newest", ban(500, true))), Outcome::Applied);
-    let bans = |case: &Case| case.catalog.view.bans.len();
-    assert_eq!(bans(&case), limits::AUTOMATIC_BANS_MAX);
-    let gone = key(Kind::Ban, "auto-1000");
-    assert!(!case.catalog.view.bans.contains_key(&gone.name) && !case.rows.contains_key(&codec::row_key(&gone)));
-    assert!(case.catalog.view.bans.contains_key(&name("newest")));
-    assert!(!case.is_told_among_all(), "nobody has lifted it");
+fn automatic_bans_evict_only_automatic_bans() {
+    let mut fixture = Fixture::new();
+    assert_eq!(fixture.apply_as_root(put_max_bans("auto-", true)), Outcome::Applied);
+    assert_eq!(fixture.apply_as_root(put("newest", ban(500, true))), Outcome::Applied);
+    let bans = |fixture: &Fixture| fixture.catalog.view.bans.len();
+    assert_eq!(bans(&fixture), limits::MAX_AUTOMATIC_BANS);
+    let evicted = key(Kind::Ban, "auto-1000");
+    assert!(
+        !fixture.catalog.view.bans.contains_key(&evicted.name) && !fixture.rows.contains_key(&codec::row_key(&evicted))
+    );
+    assert!(fixture.catalog.view.bans.contains_key(&name("newest")));
+    assert!(
+        !fixture.last_change_is_regular(),
+        "an eviction was recorded as a regular change"
+    );
 
-    assert_eq!(case.root(many("own-", false)), Outcome::Applied);
-    assert_eq!(bans(&case), limits::BANS_MAX);
+    assert_eq!(fixture.apply_as_root(put_max_bans("own-", false)), Outcome::Applied);
+    assert_eq!(bans(&fixture), limits::MAX_BANS);
     assert_eq!(
-        case.root(put("own", ban(1_000, false))),
+        fixture.apply_as_root(put("own", ban(1_000, false))),
         Outcome::Rejected(Violation::TooManyBans.into())
     );
-    assert_eq!(case.root(put("another", ban(1_000, true))), Outcome::Applied);
-    assert_eq!(bans(&case), limits::BANS_MAX);
+    assert_eq!(
+        fixture.apply_as_root(put("another", ban(1_000, true))),
+        Outcome::Applied
+    );
+    assert_eq!(bans(&fixture), limits::MAX_BANS);
 }
 
 #[test]
-fn a_dry_run_evicts_automatic_bans_like_a_real_change() {
-    let mut case = Case::new();
+fn dry_run_evicts_automatic_bans_like_real_change() {
+    let mut fixture = Fixture::new();
     for (prefix, automatic) in [("auto-", true), ("own-", false)] {
-        assert_eq!(case.root(many(prefix, automatic)), Outcome::Applied);
+        assert_eq!(fixture.apply_as_root(put_max_bans(prefix, automatic)), Outcome::Applied);
     }
     let command = Command {
         actor: root(),
@@ -94,6 +106,6 @@ fn a_dry_run_evicts_automatic_bans_like_a_real_change() {
         at: UnixMillis(100),
         transaction: put("another", ban(1_000, true)),
     };
-    let view = case.catalog.view(case.revision);
+    let view = fixture.catalog.view(fixture.revision);
     assert_eq!(Catalog::dry_run(&view, &command.encode()), Outcome::Applied);
 }

@@ -1,17 +1,17 @@
 use super::*;
 use crate::units::TimeSpan;
 use crate::x509::RevocationList;
-use crate::x509::testing::{Issuer, anchor, issuer, revoking};
+use crate::x509::testing::{Issuer, anchor, crl_revoking, issuer};
 
-/// An authority whose lists are fetched.
-fn partners(issuers: [&Issuer; 2], lists: &[&RevocationList]) -> Authority {
-    let lists = lists.iter().copied().cloned().collect();
+/// Returns a CA whose CRLs are fetched from a URL.
+fn partners(issuers: [&Issuer; 2], crls: &[&RevocationList]) -> Authority {
+    let crls = crls.iter().copied().cloned().collect();
     Authority {
         revocation_source: Some(RevocationSource {
             url: "http://crl.example.org/ca.crl".to_owned(),
             interval: TimeSpan::secs(3_600),
         }),
-        ..Authority::tls_client(issuers.map(anchor).to_vec(), lists)
+        ..Authority::tls_client(issuers.map(anchor).to_vec(), crls)
     }
 }
 
@@ -20,38 +20,45 @@ fn put_partners(authority: &Authority) -> Transaction {
 }
 
 #[test]
-fn lists_that_are_fetched_neither_pile_up_in_the_history_nor_push_out_who_changed_what() {
+fn crl_refreshes_neither_accumulate_nor_evict_history() {
     let (one, other) = (issuer("One"), issuer("Other"));
-    let lists = [1, 2].map(|number| revoking(&one, number, &[7]));
-    let [odd, even] = lists.each_ref().map(|list| partners([&one, &other], &[list]));
-    let mut case = Case::new();
-    assert_eq!(case.root(put_partners(&even)), Outcome::Applied);
-    let made = case.revision;
-    for _ in 0..limits::HISTORY_REVISIONS_MAX / 2 {
-        assert_eq!(case.root(put_partners(&odd)), Outcome::Applied);
-        assert_eq!(case.root(put_partners(&even)), Outcome::Applied);
+    let crls = [1, 2].map(|number| crl_revoking(&one, number, &[7]));
+    let [odd, even] = crls.each_ref().map(|crl| partners([&one, &other], &[crl]));
+    let mut fixture = Fixture::new();
+    assert_eq!(fixture.apply_as_root(put_partners(&even)), Outcome::Applied);
+    let created = fixture.revision;
+    for _ in 0..limits::MAX_HISTORY_REVISIONS / 2 {
+        assert_eq!(fixture.apply_as_root(put_partners(&odd)), Outcome::Applied);
+        assert_eq!(fixture.apply_as_root(put_partners(&even)), Outcome::Applied);
     }
-    let told: Vec<_> = case.rows.keys().filter_map(|key| history::parse_row_key(key)).collect();
-    assert_eq!(told, [(1, 0), (2, 0), (made, 0), (case.revision, u32::MAX)]);
-    let last = codec::decode_record(&case.rows[&history::row_key(case.revision, u32::MAX)]).unwrap();
+    let history_rows: Vec<_> = fixture
+        .rows
+        .keys()
+        .filter_map(|key| history::parse_row_key(key))
+        .collect();
+    assert_eq!(
+        history_rows,
+        [(1, 0), (2, 0), (created, 0), (fixture.revision, u32::MAX)]
+    );
+    let last = codec::decode_record(&fixture.rows[&history::row_key(fixture.revision, u32::MAX)]).unwrap();
     let [before, after] = [last.before, last.after].map(|object| object.unwrap().spec);
     assert_eq!((before, after), (Spec::Authority(odd), Spec::Authority(even)));
-    case.check_restored();
+    fixture.check_restored();
 }
 
 #[test]
-fn who_does_more_than_to_bring_a_newer_list_is_told_among_all_changes() {
+fn change_beyond_crl_refresh_is_regular_history() {
     let (one, other) = (issuer("One"), issuer("Other"));
-    let [first, newer] = [1, 2].map(|number| revoking(&one, number, &[7]));
-    let others = revoking(&other, 1, &[7]);
-    let with = |lists: &[&RevocationList]| partners([&one, &other], lists);
-    let present = with(&[&first, &others]);
-    let fetched = with(&[&others, &newer]);
-    let by_hand = |authority: &Authority| Authority {
+    let [first, newer] = [1, 2].map(|number| crl_revoking(&one, number, &[7]));
+    let other_crl = crl_revoking(&other, 1, &[7]);
+    let with_crls = |crls: &[&RevocationList]| partners([&one, &other], crls);
+    let present = with_crls(&[&first, &other_crl]);
+    let fetched = with_crls(&[&other_crl, &newer]);
+    let without_source = |authority: &Authority| Authority {
         revocation_source: None,
         ..authority.clone()
     };
-    let anna = Actor::Administrator {
+    let administrator = Actor::Administrator {
         name: name("root"),
         token: name("t"),
         secret_hash: [0; 32],
@@ -65,27 +72,39 @@ fn who_does_more_than_to_bring_a_newer_list_is_told_among_all_changes() {
         allow_stale_crl: true,
         ..fetched.clone()
     };
-    let mut two = put_partners(&fetched);
-    two.puts.push((name("more"), storage()));
-    for (what, before, actor, change, among_all) in [
+    let mut two_objects = put_partners(&fetched);
+    two_objects.puts.push((name("more"), storage()));
+    for (label, before, actor, change, is_regular) in [
         ("fetched", &present, root(), put_partners(&fetched), false),
-        ("the first", &with(&[]), root(), put_partners(&fetched), false),
-        ("by a person", &present, anna, put_partners(&fetched), true),
-        ("one is gone", &present, root(), put_partners(&with(&[&newer])), true),
-        ("more is changed", &present, root(), put_partners(&lenient), true),
-        ("more than one", &present, root(), two, true),
+        ("first CRL", &with_crls(&[]), root(), put_partners(&fetched), false),
+        (
+            "by an administrator",
+            &present,
+            administrator,
+            put_partners(&fetched),
+            true,
+        ),
+        (
+            "CRL removed",
+            &present,
+            root(),
+            put_partners(&with_crls(&[&newer])),
+            true,
+        ),
+        ("another field changed", &present, root(), put_partners(&lenient), true),
+        ("two objects changed", &present, root(), two_objects, true),
         (
             "no source",
-            &by_hand(&present),
+            &without_source(&present),
             root(),
-            put_partners(&by_hand(&fetched)),
+            put_partners(&without_source(&fetched)),
             true,
         ),
     ] {
-        let mut case = Case::new();
-        assert_eq!(case.root(put("t", token.clone())), Outcome::Applied);
-        assert_eq!(case.root(put_partners(before)), Outcome::Applied);
-        assert_eq!(case.change(actor, change), Outcome::Applied, "{what}");
-        assert_eq!(case.is_told_among_all(), among_all, "{what}");
+        let mut fixture = Fixture::new();
+        assert_eq!(fixture.apply_as_root(put("t", token.clone())), Outcome::Applied);
+        assert_eq!(fixture.apply_as_root(put_partners(before)), Outcome::Applied);
+        assert_eq!(fixture.apply_as(actor, change), Outcome::Applied, "{label}");
+        assert_eq!(fixture.last_change_is_regular(), is_regular, "{label}");
     }
 }

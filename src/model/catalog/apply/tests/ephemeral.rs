@@ -1,55 +1,63 @@
 use super::*;
 
 #[test]
-fn what_an_account_holds_is_its_own_has_no_history_and_goes_with_it() {
-    let mut case = Case::new();
-    for who in ["alice", "bob"] {
-        case.root(put(who, account("files")));
+fn locks_are_per_account_skip_history_and_cascade() {
+    let mut fixture = Fixture::new();
+    for account_name in ["alice", "bob"] {
+        fixture.apply_as_root(put(account_name, account("files")));
     }
-    let by = |who: &str| Actor::Account { name: name(who) };
-    let take = |who: &str, token| Transaction {
-        held: vec![EphemeralOp::Take(Lock {
+    let actor = |account_name: &str| Actor::Account {
+        name: name(account_name),
+    };
+    let acquire = |account_name: &str, token| Transaction {
+        ephemeral_ops: vec![EphemeralOp::Acquire(Lock {
             token,
-            place: StoragePath {
+            location: StoragePath {
                 storage: name("files"),
                 path: VirtualPath::parse(b"/a").unwrap(),
             },
             infinite: false,
             exclusive: true,
-            account: name(who),
+            account: name(account_name),
             owner: String::new(),
             until: UnixMillis(1_000),
         })],
         ..Transaction::default()
     };
-    let history = case.catalog.history.clone();
-    let forbidden = case.change(by("bob"), take("alice", 1));
+    let history = fixture.catalog.history.clone();
+    let forbidden = fixture.apply_as(actor("bob"), acquire("alice", 1));
     assert!(
         matches!(forbidden, Outcome::Rejected(Rejection::Forbidden { .. })),
         "{forbidden:?}"
     );
-    assert_eq!(case.change(by("alice"), take("alice", 1)), Outcome::Applied);
+    assert_eq!(fixture.apply_as(actor("alice"), acquire("alice", 1)), Outcome::Applied);
     let locked = Outcome::Rejected(Rejection::Locked { token: 1 });
-    assert_eq!(case.change(by("bob"), take("bob", 2)), locked);
-    let ended = SignedOut {
+    assert_eq!(fixture.apply_as(actor("bob"), acquire("bob", 2)), locked);
+    let signed_out = RevokedSession {
         account: name("bob"),
         until: UnixMillis(1_000),
     };
     let sign_out = Transaction {
-        held: vec![EphemeralOp::SignOut { session: 7, ended }],
+        ephemeral_ops: vec![EphemeralOp::SignOut {
+            session: 7,
+            revoked: signed_out,
+        }],
         ..Transaction::default()
     };
-    assert_eq!(case.change(by("bob"), sign_out), Outcome::Applied);
-    assert_eq!(case.catalog.history, history);
-    // What is on disk gives the same again.
-    let rows = || case.rows.iter().map(|(key, value)| (&key[..], value));
-    assert_eq!(Catalog::restore(&mut rows()).unwrap().view.held, case.catalog.view.held);
+    assert_eq!(fixture.apply_as(actor("bob"), sign_out), Outcome::Applied);
+    assert_eq!(fixture.catalog.history, history);
+    // Restoring from the stored rows yields the same state.
+    let rows = || fixture.rows.iter().map(|(key, value)| (&key[..], value));
+    assert_eq!(
+        Catalog::restore(&mut rows()).unwrap().view.held,
+        fixture.catalog.view.held
+    );
     let delete = Transaction {
         deletes: vec![key(Kind::Account, "alice")],
         ..Transaction::default()
     };
-    assert_eq!(case.root(delete), Outcome::Applied);
-    assert!(case.catalog.view.held.lock(1).is_none() && case.catalog.view.held.is_signed_out(7));
-    assert!(!case.rows.keys().any(|key| key.starts_with(b"lock/")));
-    assert_eq!(case.change(by("bob"), take("bob", 2)), Outcome::Applied);
+    assert_eq!(fixture.apply_as_root(delete), Outcome::Applied);
+    assert!(fixture.catalog.view.held.lock(1).is_none() && fixture.catalog.view.held.is_signed_out(7));
+    assert!(!fixture.rows.keys().any(|key| key.starts_with(b"lock/")));
+    assert_eq!(fixture.apply_as(actor("bob"), acquire("bob", 2)), Outcome::Applied);
 }

@@ -56,34 +56,34 @@ fn owner() -> Spec {
     })
 }
 
-/// A catalog with the changes it was given, one revision each, and what the last one did.
-struct Case {
+/// A catalog and its stored rows. Each change advances the revision by one.
+struct Fixture {
     catalog: Catalog,
     revision: u64,
     rows: BTreeMap<Vec<u8>, Arc<[u8]>>,
 }
 
-impl Case {
+impl Fixture {
     fn new() -> Self {
-        let mut case = Self {
+        let mut fixture = Self {
             catalog: Catalog::default(),
             revision: 0,
             rows: BTreeMap::new(),
         };
-        assert_eq!(case.root(put("root", owner())), Outcome::Applied);
-        assert_eq!(case.root(put("files", storage())), Outcome::Applied);
-        case
+        assert_eq!(fixture.apply_as_root(put("root", owner())), Outcome::Applied);
+        assert_eq!(fixture.apply_as_root(put("files", storage())), Outcome::Applied);
+        fixture
     }
 
-    fn root(&mut self, transaction: Transaction) -> Outcome {
-        self.change(root(), transaction)
+    fn apply_as_root(&mut self, transaction: Transaction) -> Outcome {
+        self.apply_as(root(), transaction)
     }
 
-    fn change(&mut self, actor: Actor, transaction: Transaction) -> Outcome {
+    fn apply_as(&mut self, actor: Actor, transaction: Transaction) -> Outcome {
         self.revision += 1;
         let context = ApplyContext {
             revision: self.revision,
-            feature_level: Catalog::FEATURE_LEVEL_MAX,
+            feature_level: Catalog::MAX_FEATURE_LEVEL,
         };
         let applied = self.catalog.apply(
             context,
@@ -96,7 +96,7 @@ impl Case {
             .encode(),
         );
         for Change { key, value } in applied.changes {
-            assert_eq!(applied.outcome, Outcome::Applied, "a refused change wrote a row");
+            assert_eq!(applied.outcome, Outcome::Applied, "a rejected change wrote a row");
             match value {
                 Some(value) => self.rows.insert(key, value),
                 None => self.rows.remove(&key),
@@ -105,18 +105,18 @@ impl Case {
         applied.outcome
     }
 
-    /// Whether the newest change is told among those of which the last 10,000 are kept.
-    fn is_told_among_all(&self) -> bool {
+    /// Returns whether the latest change has a history row in the regular retention class.
+    fn last_change_is_regular(&self) -> bool {
         self.rows.contains_key(&history::row_key(self.revision, 0))
     }
 
-    /// A node that starts with the rows knows the same.
+    /// Checks that restoring from the stored rows yields the same catalog.
     #[track_caller]
     fn check_restored(&self) {
         let mut rows = self.rows.iter().map(|(key, value)| (&key[..], value));
-        let again = Catalog::restore(&mut rows).unwrap();
+        let restored = Catalog::restore(&mut rows).unwrap();
         assert_eq!(
-            (&again.view, &again.history),
+            (&restored.view, &restored.history),
             (&self.catalog.view, &self.catalog.history)
         );
     }
@@ -143,70 +143,70 @@ fn delete(kind: Kind, text: &str) -> Transaction {
 }
 
 #[test]
-fn a_stale_expectation_changes_nothing_and_names_the_current_revision() {
-    let mut case = Case::new();
-    case.root(put("alice", account("files")));
-    let revision = case.catalog.view.account("alice").unwrap().revision;
+fn stale_precondition_changes_nothing() {
+    let mut fixture = Fixture::new();
+    fixture.apply_as_root(put("alice", account("files")));
+    let revision = fixture.catalog.view.account("alice").unwrap().revision;
     let table = [
-        (Expected::Absent, false),
-        (Expected::Present, true),
-        (Expected::Revision(revision + 2), true),
-        (Expected::Revision(1), false),
+        (Precondition::Absent, false),
+        (Precondition::Present, true),
+        (Precondition::Revision(revision + 2), true),
+        (Precondition::Revision(1), false),
     ];
     for (expected, applies) in table {
         let mut change = put("alice", account("files"));
         change.expected.push((key(Kind::Account, "alice"), expected));
-        let before = case.catalog.view.clone();
-        let outcome = case.root(change);
+        let before = fixture.catalog.view.clone();
+        let outcome = fixture.apply_as_root(change);
         assert_eq!(outcome == Outcome::Applied, applies, "{expected:?}: {outcome:?}");
         if !applies {
-            assert_eq!(case.catalog.view, before);
+            assert_eq!(fixture.catalog.view, before);
         }
     }
 }
 
 #[test]
-fn a_reference_to_nothing_is_refused_and_a_used_object_stays() {
-    let mut case = Case::new();
+fn rejects_missing_reference_and_deletion_of_used_object() {
+    let mut fixture = Fixture::new();
     assert!(matches!(
-        case.root(put("bob", account("none"))),
-        Outcome::Rejected(Rejection::Dangling { .. })
+        fixture.apply_as_root(put("bob", account("none"))),
+        Outcome::Rejected(Rejection::MissingReference { .. })
     ));
-    assert_eq!(case.root(put("alice", account("files"))), Outcome::Applied);
+    assert_eq!(fixture.apply_as_root(put("alice", account("files"))), Outcome::Applied);
     assert!(matches!(
-        case.root(delete(Kind::Storage, "files")),
+        fixture.apply_as_root(delete(Kind::Storage, "files")),
         Outcome::Rejected(Rejection::InUse { .. })
     ));
     let mut both = delete(Kind::Storage, "files");
     both.deletes.push(key(Kind::Account, "alice"));
-    assert_eq!(case.root(both), Outcome::Applied);
+    assert_eq!(fixture.apply_as_root(both), Outcome::Applied);
     assert!(matches!(
-        case.root(put("sftp", Spec::Service(Service::sftp(22, vec![name("main")])))),
-        Outcome::Rejected(Rejection::Dangling { .. })
+        fixture.apply_as_root(put("sftp", Spec::Service(Service::sftp(22, vec![name("main")])))),
+        Outcome::Rejected(Rejection::MissingReference { .. })
     ));
 }
 
 #[test]
-fn a_transaction_is_made_whole_or_not_at_all() {
-    let mut case = Case::new();
-    let before = case.catalog.view.clone();
+fn transaction_is_atomic() {
+    let mut fixture = Fixture::new();
+    let before = fixture.catalog.view.clone();
     let mut change = put("alice", account("files"));
     change.puts.push((name("bob"), account("none")));
     assert!(matches!(
-        case.root(change),
-        Outcome::Rejected(Rejection::Dangling { .. })
+        fixture.apply_as_root(change),
+        Outcome::Rejected(Rejection::MissingReference { .. })
     ));
-    assert_eq!(case.catalog.view, before);
+    assert_eq!(fixture.catalog.view, before);
 }
 
 #[test]
-fn two_services_on_one_port_are_refused() {
-    let mut case = Case::new();
+fn rejects_two_services_on_same_port() {
+    let mut fixture = Fixture::new();
     assert_eq!(
-        case.root(put("a", Spec::Service(Service::sftp(22, Vec::new())))),
+        fixture.apply_as_root(put("a", Spec::Service(Service::sftp(22, Vec::new())))),
         Outcome::Applied
     );
-    let outcome = case.root(put("b", Spec::Service(Service::sftp(22, Vec::new()))));
+    let outcome = fixture.apply_as_root(put("b", Spec::Service(Service::sftp(22, Vec::new()))));
     assert!(matches!(
         outcome,
         Outcome::Rejected(Rejection::Invalid(Violation::PortConflict { port: 22, .. }))
@@ -214,65 +214,74 @@ fn two_services_on_one_port_are_refused() {
 }
 
 #[test]
-fn the_last_owner_stays() {
-    let mut case = Case::new();
+fn rejects_deletion_of_last_owner() {
+    let mut fixture = Fixture::new();
     assert!(matches!(
-        case.root(delete(Kind::Administrator, "root")),
+        fixture.apply_as_root(delete(Kind::Administrator, "root")),
         Outcome::Rejected(Rejection::Invalid { .. })
     ));
-    case.root(put("second", owner()));
-    assert_eq!(case.root(delete(Kind::Administrator, "root")), Outcome::Applied);
+    fixture.apply_as_root(put("second", owner()));
+    assert_eq!(
+        fixture.apply_as_root(delete(Kind::Administrator, "root")),
+        Outcome::Applied
+    );
 }
 
 #[test]
-fn a_change_needs_the_role_and_a_credential_that_is_still_valid() {
-    let mut case = Case::new();
+fn change_requires_role_and_valid_credential() {
+    let mut fixture = Fixture::new();
     let operator = Administrator {
         enabled: true,
         role: AdminRole::Operator,
         password: None,
     };
-    case.root(put("olga", Spec::Administrator(operator.clone())));
-    let token = |end| {
+    fixture.apply_as_root(put("olga", Spec::Administrator(operator.clone())));
+    let token = |expiry| {
         Spec::ApiToken(ApiToken {
             administrator: name("olga").into(),
             secret_hash: [0; 32],
-            expires_at: end,
+            expires_at: expiry,
         })
     };
-    case.root(put("t", token(None)));
+    fixture.apply_as_root(put("t", token(None)));
     let olga = || Actor::Administrator {
         name: name("olga"),
         token: name("t"),
         secret_hash: [0; 32],
     };
 
-    assert_eq!(case.change(olga(), put("alice", account("files"))), Outcome::Applied);
-    assert_eq!(case.catalog.view.account("alice").unwrap().changed_by, "olga");
-    let refused = |outcome| matches!(outcome, Outcome::Rejected(Rejection::Forbidden { .. }));
-    assert!(refused(case.change(olga(), put("other", storage()))));
-    assert!(refused(case.change(olga(), put("olga", owner()))));
-
-    case.root(put("t", token(Some(UnixMillis(100)))));
-    assert!(
-        refused(case.change(olga(), put("alice", account("files")))),
-        "an expired token"
+    assert_eq!(
+        fixture.apply_as(olga(), put("alice", account("files"))),
+        Outcome::Applied
     );
-    let Spec::ApiToken(kept) = token(None) else {
+    assert_eq!(fixture.catalog.view.account("alice").unwrap().changed_by, "olga");
+    let is_forbidden = |outcome| matches!(outcome, Outcome::Rejected(Rejection::Forbidden { .. }));
+    assert!(is_forbidden(fixture.apply_as(olga(), put("other", storage()))));
+    assert!(is_forbidden(fixture.apply_as(olga(), put("olga", owner()))));
+
+    fixture.apply_as_root(put("t", token(Some(UnixMillis(100)))));
+    assert!(
+        is_forbidden(fixture.apply_as(olga(), put("alice", account("files")))),
+        "an expired token was accepted"
+    );
+    let Spec::ApiToken(original) = token(None) else {
         unreachable!()
     };
     let rotated = ApiToken {
         secret_hash: [1; 32],
-        ..kept
+        ..original
     };
-    case.root(put("t", Spec::ApiToken(rotated)));
+    fixture.apply_as_root(put("t", Spec::ApiToken(rotated)));
     assert!(
-        refused(case.change(olga(), put("alice", account("files")))),
-        "a rotated token"
+        is_forbidden(fixture.apply_as(olga(), put("alice", account("files")))),
+        "a rotated token was accepted"
     );
-    case.root(put("t", token(Some(UnixMillis(101)))));
-    assert_eq!(case.change(olga(), put("alice", account("files"))), Outcome::Applied);
-    case.root(put(
+    fixture.apply_as_root(put("t", token(Some(UnixMillis(101)))));
+    assert_eq!(
+        fixture.apply_as(olga(), put("alice", account("files"))),
+        Outcome::Applied
+    );
+    fixture.apply_as_root(put(
         "olga",
         Spec::Administrator(Administrator {
             enabled: false,
@@ -280,34 +289,34 @@ fn a_change_needs_the_role_and_a_credential_that_is_still_valid() {
         }),
     ));
     assert!(
-        refused(case.change(olga(), put("alice", account("files")))),
-        "a disabled administrator"
+        is_forbidden(fixture.apply_as(olga(), put("alice", account("files")))),
+        "a disabled administrator was accepted"
     );
-    case.root(delete(Kind::ApiToken, "t"));
+    fixture.apply_as_root(delete(Kind::ApiToken, "t"));
     assert!(
-        refused(case.change(olga(), put("alice", account("files")))),
-        "a deleted token"
+        is_forbidden(fixture.apply_as(olga(), put("alice", account("files")))),
+        "a deleted token was accepted"
     );
 }
 
 #[test]
-fn the_rows_rebuild_the_same_catalog() {
-    let mut case = Case::new();
-    case.root(put("alice", account("files")));
-    case.root(put("bob", account("files")));
-    case.root(delete(Kind::Account, "bob"));
-    let mut rows = case.rows.iter().map(|(key, value)| (&key[..], value));
+fn restores_same_catalog_from_rows() {
+    let mut fixture = Fixture::new();
+    fixture.apply_as_root(put("alice", account("files")));
+    fixture.apply_as_root(put("bob", account("files")));
+    fixture.apply_as_root(delete(Kind::Account, "bob"));
+    let mut rows = fixture.rows.iter().map(|(key, value)| (&key[..], value));
     let rebuilt = Catalog::restore(&mut rows).unwrap();
-    assert_eq!(rebuilt.view, case.catalog.view);
+    assert_eq!(rebuilt.view, fixture.catalog.view);
 }
 
 #[test]
-fn an_object_named_twice_in_one_change_is_refused() {
-    let mut case = Case::new();
+fn rejects_duplicate_object_in_transaction() {
+    let mut fixture = Fixture::new();
     let mut change = put("alice", account("files"));
     change.deletes.push(key(Kind::Account, "alice"));
     assert!(matches!(
-        case.root(change),
+        fixture.apply_as_root(change),
         Outcome::Rejected(Rejection::Invalid { .. })
     ));
 }
@@ -320,14 +329,14 @@ fn group(groups: &[&str]) -> Spec {
 }
 
 #[test]
-fn a_circle_of_groups_or_roles_is_refused_however_far_round() {
-    let mut case = Case::new();
-    for (made, of) in [("a", vec![]), ("b", vec!["a"]), ("c", vec!["b"])] {
-        assert_eq!(case.root(put(made, group(&of))), Outcome::Applied);
+fn rejects_group_and_role_cycles_of_any_length() {
+    let mut fixture = Fixture::new();
+    for (child, parents) in [("a", vec![]), ("b", vec!["a"]), ("c", vec!["b"])] {
+        assert_eq!(fixture.apply_as_root(put(child, group(&parents))), Outcome::Applied);
     }
-    for (made, of) in [("a", "c"), ("a", "a")] {
-        let Outcome::Rejected(Rejection::Invalid(reason)) = case.root(put(made, group(&[of]))) else {
-            panic!("{made} in {of} was taken");
+    for (child, parent) in [("a", "c"), ("a", "a")] {
+        let Outcome::Rejected(Rejection::Invalid(reason)) = fixture.apply_as_root(put(child, group(&[parent]))) else {
+            panic!("the cycle from {child} to {parent} was accepted");
         };
         assert!(reason.to_string().contains("inherit from itself"), "{reason}");
     }
@@ -341,119 +350,133 @@ fn a_circle_of_groups_or_roles_is_refused_however_far_round() {
         puts: vec![(name("x"), role(&["y"])), (name("y"), role(&["x"]))],
         ..Transaction::default()
     };
-    assert!(matches!(case.root(both), Outcome::Rejected(Rejection::Invalid { .. })));
+    assert!(matches!(
+        fixture.apply_as_root(both),
+        Outcome::Rejected(Rejection::Invalid { .. })
+    ));
 }
 
 #[test]
-fn a_group_or_role_is_not_changed_so_that_a_member_would_inherit_from_too_many() {
-    use crate::catalog::limits::INHERITED_MAX;
+fn rejects_change_that_exceeds_member_inheritance_limit() {
+    use crate::catalog::limits::MAX_INHERITED;
     let role = |roles: &[&str]| {
         Spec::Role(Role {
             roles: roles.iter().map(|text| name(text).into()).collect(),
             ..Role::default()
         })
     };
-    let with = |groups: Vec<Name>, roles: Vec<Name>| {
+    let account_with = |groups: Vec<Name>, roles: Vec<Name>| {
         Spec::Account(Account {
             groups: groups.into_iter().map(Into::into).collect(),
             roles: roles.into_iter().map(Into::into).collect(),
             ..Account::default()
         })
     };
-    let names: Vec<String> = (0..INHERITED_MAX).map(|number| format!("n{number}")).collect();
+    let names: Vec<String> = (0..MAX_INHERITED).map(|number| format!("n{number}")).collect();
     let named: Vec<Name> = names.iter().map(|text| name(text)).collect();
-    let mut case = Case::new();
-    let all = |spec: &dyn Fn() -> Spec| Transaction {
+    let mut fixture = Fixture::new();
+    let put_all = |spec: &dyn Fn() -> Spec| Transaction {
         puts: named.iter().map(|name| (name.clone(), spec())).collect(),
         ..Transaction::default()
     };
-    assert_eq!(case.root(all(&|| group(&[]))), Outcome::Applied);
-    assert_eq!(case.root(all(&|| role(&[]))), Outcome::Applied);
-    // Both are in as many as may be; one more group, or one more role of a group, is too much.
-    assert_eq!(case.root(put("bob", with(named.clone(), vec![]))), Outcome::Applied);
-    assert_eq!(case.root(put("dora", with(vec![], named.clone()))), Outcome::Applied);
-    assert_eq!(case.root(put("more", group(&[]))), Outcome::Applied);
-    assert_eq!(case.root(put("more", role(&[]))), Outcome::Applied);
-    for (change, who) in [
+    assert_eq!(fixture.apply_as_root(put_all(&|| group(&[]))), Outcome::Applied);
+    assert_eq!(fixture.apply_as_root(put_all(&|| role(&[]))), Outcome::Applied);
+    // Both accounts are at the limit, so one more inherited group or role exceeds it.
+    assert_eq!(
+        fixture.apply_as_root(put("bob", account_with(named.clone(), vec![]))),
+        Outcome::Applied
+    );
+    assert_eq!(
+        fixture.apply_as_root(put("dora", account_with(vec![], named.clone()))),
+        Outcome::Applied
+    );
+    assert_eq!(fixture.apply_as_root(put("more", group(&[]))), Outcome::Applied);
+    assert_eq!(fixture.apply_as_root(put("more", role(&[]))), Outcome::Applied);
+    for (change, member) in [
         (put("n7", group(&["more"])), "bob"),
         (put("n7", role(&["more"])), "dora"),
     ] {
-        let Outcome::Rejected(Rejection::Invalid(reason)) = case.root(change) else {
-            panic!("{who} was brought above the limit");
+        let Outcome::Rejected(Rejection::Invalid(reason)) = fixture.apply_as_root(change) else {
+            panic!("{member} was allowed to exceed the limit");
         };
         assert!(
-            reason.to_string().contains(&format!("`{who}`")) && reason.to_string().contains("200"),
+            reason.to_string().contains(&format!("`{member}`")) && reason.to_string().contains("200"),
             "{reason}"
         );
     }
-    // With one membership less it is taken.
-    let mut less = put("n7", group(&["more"]));
-    less.puts.push((name("bob"), with(named[1..].to_vec(), vec![])));
-    assert_eq!(case.root(less), Outcome::Applied);
+    // The change is accepted if the account leaves one group in the same transaction.
+    let mut with_fewer_groups = put("n7", group(&["more"]));
+    with_fewer_groups
+        .puts
+        .push((name("bob"), account_with(named[1..].to_vec(), vec![])));
+    assert_eq!(fixture.apply_as_root(with_fewer_groups), Outcome::Applied);
 }
 
 #[test]
-fn a_group_in_use_is_not_deleted_and_a_missing_one_not_named() {
-    let mut case = Case::new();
-    let member = |of: &str| {
+fn rejects_missing_group_and_deletion_of_used_group() {
+    let mut fixture = Fixture::new();
+    let member = |group_name: &str| {
         Spec::Account(Account {
-            groups: vec![name(of).into()],
+            groups: vec![name(group_name).into()],
             ..Account::default()
         })
     };
     assert!(matches!(
-        case.root(put("alice", member("partners"))),
-        Outcome::Rejected(Rejection::Dangling { .. })
+        fixture.apply_as_root(put("alice", member("partners"))),
+        Outcome::Rejected(Rejection::MissingReference { .. })
     ));
-    case.root(put("partners", group(&[])));
-    assert_eq!(case.root(put("alice", member("partners"))), Outcome::Applied);
+    fixture.apply_as_root(put("partners", group(&[])));
+    assert_eq!(
+        fixture.apply_as_root(put("alice", member("partners"))),
+        Outcome::Applied
+    );
     let delete = Transaction {
         deletes: vec![key(Kind::Group, "partners")],
         ..Transaction::default()
     };
-    let refusal = Rejection::InUse {
+    let rejection = Rejection::InUse {
         key: key(Kind::Group, "partners"),
         by: key(Kind::Account, "alice"),
     };
-    assert_eq!(case.root(delete), Outcome::Rejected(refusal));
+    assert_eq!(fixture.apply_as_root(delete), Outcome::Rejected(rejection));
 }
 
 #[test]
-fn every_change_leaves_a_history_row_and_the_oldest_goes_when_there_are_too_many() {
-    let mut case = Case::new();
-    case.root(put("alice", account("files")));
-    let at = case.revision;
-    let record = codec::decode_record(&case.rows[&history::row_key(at, 0)]).unwrap();
-    assert_eq!((record.revision, record.actor.as_str()), (at, "root@node-1"));
+fn history_records_each_change_and_prunes_oldest() {
+    let mut fixture = Fixture::new();
+    fixture.apply_as_root(put("alice", account("files")));
+    let revision = fixture.revision;
+    let record = codec::decode_record(&fixture.rows[&history::row_key(revision, 0)]).unwrap();
+    assert_eq!((record.revision, record.actor.as_str()), (revision, "root@node-1"));
     assert_eq!((record.before, record.key), (None, key(Kind::Account, "alice")));
     assert_eq!(record.after.unwrap().spec, account("files"));
-    for _ in 0..limits::HISTORY_REVISIONS_MAX {
-        case.root(put("bob", account("files")));
+    for _ in 0..limits::MAX_HISTORY_REVISIONS {
+        fixture.apply_as_root(put("bob", account("files")));
     }
-    let rows = case.rows.keys().filter(|key| history::parse_row_key(key).is_some());
-    assert_eq!(rows.count(), limits::HISTORY_REVISIONS_MAX);
-    assert!(!case.rows.contains_key(&history::row_key(at, 0)));
-    case.check_restored();
+    let rows = fixture.rows.keys().filter(|key| history::parse_row_key(key).is_some());
+    assert_eq!(rows.count(), limits::MAX_HISTORY_REVISIONS);
+    assert!(!fixture.rows.contains_key(&history::row_key(revision, 0)));
+    fixture.check_restored();
 }
 
 #[test]
-fn days_of_use_are_kept_only_forward_and_go_with_the_account() {
-    let mut case = Case::new();
-    case.root(put("alice", account("files")));
-    let seen = |day| Transaction {
-        seen: vec![(name("alice"), day), (name("nobody"), day)],
+fn last_use_only_advances_and_is_deleted_with_account() {
+    let mut fixture = Fixture::new();
+    fixture.apply_as_root(put("alice", account("files")));
+    let usage_report = |day| Transaction {
+        last_used: vec![(name("alice"), day), (name("nobody"), day)],
         ..Transaction::default()
     };
     for day in [20_000, 19_999, 20_001] {
-        assert_eq!(case.root(seen(day)), Outcome::Applied);
+        assert_eq!(fixture.apply_as_root(usage_report(day)), Outcome::Applied);
     }
-    assert_eq!(case.catalog.view.seen.get("alice"), Some(&20_001));
-    assert_eq!(case.catalog.view.seen.len(), 1);
+    assert_eq!(fixture.catalog.view.seen.get("alice"), Some(&20_001));
+    assert_eq!(fixture.catalog.view.seen.len(), 1);
     let delete = Transaction {
         deletes: vec![key(Kind::Account, "alice")],
         ..Transaction::default()
     };
-    case.root(delete);
-    assert!(case.catalog.view.seen.is_empty());
-    assert!(!case.rows.contains_key(&codec::seen_key(&name("alice"))));
+    fixture.apply_as_root(delete);
+    assert!(fixture.catalog.view.seen.is_empty());
+    assert!(!fixture.rows.contains_key(&codec::last_used_key(&name("alice"))));
 }

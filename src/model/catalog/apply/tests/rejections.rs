@@ -2,53 +2,53 @@ use super::*;
 
 /// Checks the message of each rejection, and that its stored form has no prose and can be decoded again.
 #[track_caller]
-fn check<const N: usize>(case: &mut Case, refused: [(Actor, Transaction, &str); N]) {
-    for (actor, transaction, words) in refused {
-        match case.change(actor, transaction) {
+fn check<const N: usize>(fixture: &mut Fixture, cases: [(Actor, Transaction, &str); N]) {
+    for (actor, transaction, message) in cases {
+        match fixture.apply_as(actor, transaction) {
             Outcome::Rejected(rejection) => {
-                assert_eq!(rejection.to_string(), words);
+                assert_eq!(rejection.to_string(), message);
                 let outcome = Outcome::Rejected(rejection);
                 let stored = Catalog::encode_outcome(&outcome);
                 assert!(!stored.contains(&b' '), "{}", String::from_utf8_lossy(&stored));
                 assert_eq!(Catalog::decode_outcome(&stored).unwrap(), outcome);
             }
-            Outcome::Applied => panic!("this was taken: {words}"),
+            Outcome::Applied => panic!("the change was applied, expected: {message}"),
         }
     }
 }
 
-fn set_up<const N: usize>(objects: [(&str, Spec); N]) -> Case {
-    let mut case = Case::new();
+fn set_up<const N: usize>(objects: [(&str, Spec); N]) -> Fixture {
+    let mut fixture = Fixture::new();
     for (text, spec) in objects {
-        assert_eq!(case.root(put(text, spec)), Outcome::Applied, "{text}");
+        assert_eq!(fixture.apply_as_root(put(text, spec)), Outcome::Applied, "{text}");
     }
-    case
+    fixture
 }
 
-fn lock(token: u128, who: &str) -> Lock {
+fn lock(token: u128, account_name: &str) -> Lock {
     Lock {
         token,
-        place: StoragePath {
+        location: StoragePath {
             storage: name("files"),
             path: VirtualPath::parse(token.to_string().as_bytes()).unwrap(),
         },
         infinite: false,
         exclusive: true,
-        account: name(who),
+        account: name(account_name),
         owner: String::new(),
         until: UnixMillis(1_000),
     }
 }
 
-fn held(held: Vec<EphemeralOp>) -> Transaction {
+fn ephemeral_change(ops: Vec<EphemeralOp>) -> Transaction {
     Transaction {
-        held,
+        ephemeral_ops: ops,
         ..Transaction::default()
     }
 }
 
 #[test]
-fn an_unauthorized_actor_is_rejected_with_the_reason() {
+fn rejects_unauthorized_actor_with_reason() {
     let administrator = |role, enabled| {
         Spec::Administrator(Administrator {
             enabled,
@@ -56,11 +56,11 @@ fn an_unauthorized_actor_is_rejected_with_the_reason() {
             password: None,
         })
     };
-    let token = |of: &str, end: Option<i64>| {
+    let token = |owner: &str, expiry: Option<i64>| {
         Spec::ApiToken(ApiToken {
-            administrator: name(of).into(),
+            administrator: name(owner).into(),
             secret_hash: [0; 32],
-            expires_at: end.map(UnixMillis),
+            expires_at: expiry.map(UnixMillis),
         })
     };
     let Spec::Account(plain) = account("files") else {
@@ -74,7 +74,7 @@ fn an_unauthorized_actor_is_rejected_with_the_reason() {
         enabled: false,
         ..plain
     };
-    let mut case = set_up([
+    let mut fixture = set_up([
         ("olga", administrator(AdminRole::Operator, true)),
         ("vera", administrator(AdminRole::Viewer, true)),
         ("off", administrator(AdminRole::Owner, false)),
@@ -84,13 +84,15 @@ fn an_unauthorized_actor_is_rejected_with_the_reason() {
         ("alice", Spec::Account(alice.clone())),
         ("idle", Spec::Account(idle)),
     ]);
-    let by = |who: &str, token: &str, secret| Actor::Administrator {
-        name: name(who),
+    let as_admin = |account_name: &str, token: &str, secret| Actor::Administrator {
+        name: name(account_name),
         token: name(token),
         secret_hash: [secret; 32],
     };
-    let own = |who: &str| Actor::Account { name: name(who) };
-    let any = || put("other", storage());
+    let as_account = |account_name: &str| Actor::Account {
+        name: name(account_name),
+    };
+    let any_change = || put("other", storage());
     let key = AuthorizedKey {
         key: "ssh-ed25519 AAAA".to_owned(),
         comment: String::new(),
@@ -100,7 +102,7 @@ fn an_unauthorized_actor_is_rejected_with_the_reason() {
         keys: vec![key],
         ..alice.clone()
     };
-    let of_account = AccountToken {
+    let account_token = AccountToken {
         name: name("laptop"),
         secret_hash: [1; 32],
         scope: TokenScope {
@@ -111,65 +113,69 @@ fn an_unauthorized_actor_is_rejected_with_the_reason() {
         expires_at: None,
     };
     let with_tokens = Account {
-        tokens: vec![of_account; limits::TOKENS_MAX + 1],
+        tokens: vec![account_token; limits::MAX_TOKENS + 1],
         ..alice
     };
-    let seen = Transaction {
-        seen: vec![(name("alice"), 1)],
+    let usage_report = Transaction {
+        last_used: vec![(name("alice"), 1)],
         ..Transaction::default()
     };
-    let locking = || held(vec![EphemeralOp::Take(lock(1, "idle"))]);
+    let locking = || ephemeral_change(vec![EphemeralOp::Acquire(lock(1, "idle"))]);
     check(
-        &mut case,
+        &mut fixture,
         [
             (
-                by("gone", "o", 0),
-                any(),
-                "administrator `gone` does not exist any more",
+                as_admin("gone", "o", 0),
+                any_change(),
+                "administrator `gone` no longer exists",
             ),
-            (by("off", "o", 0), any(), "administrator `off` is disabled"),
-            (by("olga", "gone", 0), any(), "token `gone` was deleted"),
+            (as_admin("off", "o", 0), any_change(), "administrator `off` is disabled"),
+            (as_admin("olga", "gone", 0), any_change(), "token `gone` was deleted"),
             (
-                by("vera", "o", 0),
-                any(),
-                "token `o` is not one of administrator `vera`",
-            ),
-            (by("olga", "o", 1), any(), "the secret of token `o` was replaced"),
-            (by("olga", "late", 0), any(), "token `late` has expired"),
-            (
-                by("olga", "o", 0),
-                any(),
-                "changing the kind `storage` needs the role `owner`; olga has `operator`",
+                as_admin("vera", "o", 0),
+                any_change(),
+                "token `o` does not belong to administrator `vera`",
             ),
             (
-                by("olga", "o", 0),
-                seen,
-                "only the nodes report which accounts were used",
+                as_admin("olga", "o", 1),
+                any_change(),
+                "the secret of token `o` was rotated",
+            ),
+            (as_admin("olga", "late", 0), any_change(), "token `late` has expired"),
+            (
+                as_admin("olga", "o", 0),
+                any_change(),
+                "changing `storage` objects requires the role `owner`; olga has `operator`",
             ),
             (
-                by("vera", "v", 0),
+                as_admin("olga", "o", 0),
+                usage_report,
+                "only nodes may report account usage",
+            ),
+            (
+                as_admin("vera", "v", 0),
                 locking(),
                 "vera may not change the locks or web sessions of accounts",
             ),
-            (own("gone"), any(), "account `gone` does not exist any more"),
-            (own("idle"), any(), "account `idle` is disabled"),
+            (as_account("gone"), any_change(), "account `gone` no longer exists"),
+            (as_account("idle"), any_change(), "account `idle` is disabled"),
             (
-                own("alice"),
+                as_account("alice"),
                 locking(),
                 "account `alice` may change only its own locks and web sessions, and nothing else in the same change",
             ),
             (
-                own("alice"),
-                any(),
-                "account `alice` may change its own password, keys and tokens, nothing else",
+                as_account("alice"),
+                any_change(),
+                "account `alice` may change only its own password, keys and tokens",
             ),
             (
-                own("alice"),
+                as_account("alice"),
                 put("alice", Spec::Account(with_key)),
                 "account `alice` may not change its own keys",
             ),
             (
-                own("alice"),
+                as_account("alice"),
                 put("alice", Spec::Account(with_tokens)),
                 "account `alice` would have too many keys or tokens",
             ),
@@ -178,33 +184,36 @@ fn an_unauthorized_actor_is_rejected_with_the_reason() {
 }
 
 #[test]
-fn inconsistent_objects_are_rejected_with_the_reason() {
-    let waits = Certificate {
+fn rejects_inconsistent_objects_with_reason() {
+    let unsigned = Certificate {
         issued: None,
         requested: None,
         created_at: UnixMillis(0),
     };
-    let mut case = set_up([
+    let mut fixture = set_up([
         ("one", Spec::Service(Service::sftp(22, Vec::new()))),
-        ("asked", Spec::Certificate(waits)),
+        ("asked", Spec::Certificate(unsigned)),
         ("ssh", Spec::Authority(Authority::ssh_user(Vec::new()))),
     ]);
-    let groups: Vec<Name> = (0..=limits::INHERITED_MAX)
+    let groups: Vec<Name> = (0..=limits::MAX_INHERITED)
         .map(|number| name(&format!("g{number}")))
         .collect();
     let all = Transaction {
         puts: groups.iter().map(|name| (name.clone(), group(&[]))).collect(),
         ..Transaction::default()
     };
-    assert_eq!(case.root(all), Outcome::Applied);
+    assert_eq!(fixture.apply_as_root(all), Outcome::Applied);
     let member = |groups: &[Name]| {
         Spec::Account(Account {
             groups: groups.iter().cloned().map(Ref::from).collect(),
             ..Account::default()
         })
     };
-    assert_eq!(case.root(put("bob", member(&groups[1..]))), Outcome::Applied);
-    let above = Group {
+    assert_eq!(
+        fixture.apply_as_root(put("bob", member(&groups[1..]))),
+        Outcome::Applied
+    );
+    let over_limit = Group {
         groups: groups.iter().cloned().map(Ref::from).collect(),
         ..Group::default()
     };
@@ -214,11 +223,11 @@ fn inconsistent_objects_are_rejected_with_the_reason() {
             ..Service::http(ServiceKind::Https, 443)
         })
     };
-    let showing = TlsSettings {
+    let with_unsigned = TlsSettings {
         certificates: vec![name("asked").into()],
         ..TlsSettings::default()
     };
-    let trusting = Service {
+    let with_ssh_ca = Service {
         tls: TlsSettings {
             authorities: vec![name("ssh").into()],
             ..TlsSettings::default()
@@ -227,61 +236,62 @@ fn inconsistent_objects_are_rejected_with_the_reason() {
     };
     let mut twice = put("alice", account("files"));
     twice.deletes.push(key(Kind::Account, "alice"));
-    let refused = [
-        (twice, "account `alice` is named twice in one change"),
+    let cases = [
+        (twice, "account `alice` appears twice in one transaction"),
         (
             put("other", Spec::Settings(Settings::default())),
-            "there is one settings object, and its name is `cluster`",
+            "only one settings object can exist, and it must be named `cluster`",
         ),
         (
             delete(Kind::Administrator, "root"),
-            "no enabled administrator with the role `owner` would be left; make another owner first",
+            "no enabled administrator with the role `owner` would remain; create another owner first",
         ),
         (
             put("a", group(&["a"])),
-            "group `a` would inherit from itself, through `a`; break the circle",
+            "group `a` would inherit from itself through `a`; break the cycle",
         ),
         (
-            put("above", Spec::Group(above)),
-            "group `above` would inherit from more than 200 groups or roles; name fewer",
+            put("above", Spec::Group(over_limit)),
+            "group `above` would inherit from more than 200 groups or roles; remove some of them",
         ),
         (
             put("alice", member(&groups)),
-            "account `alice` would inherit from more than 200 groups or roles; name fewer",
+            "account `alice` would inherit from more than 200 groups or roles; remove some of them",
         ),
         (
             put("g7", group(&["g0"])),
-            "account `bob` would inherit from more than 200 groups or roles, and so be denied everything; take it out of \
-             some first, or name fewer here",
+            "account `bob` would inherit from more than 200 groups or roles and be denied all access; remove \
+                 some from the account or from this object",
         ),
         (
             put("two", Spec::Service(Service::sftp(22, Vec::new()))),
-            "services `one` and `two` both want port 22",
+            "services `one` and `two` both use port 22",
         ),
         (
             put("two", https(TlsSettings::default())),
-            "service `two` has no certificate; name one in `tls.certificates`, or disable the service",
+            "service `two` has no certificate; add one to `tls.certificates`, or disable the service",
         ),
         (
-            put("two", https(showing)),
+            put("two", https(with_unsigned)),
             "service `two` would use certificate `asked`, which is not signed yet; add its chain first",
         ),
         (
-            put("two", Spec::Service(trusting)),
-            "service `two` would trust authority `ssh` here, which is not of the kind `tls-client`",
+            put("two", Spec::Service(with_ssh_ca)),
+            "service `two` cannot trust authority `ssh` here; an authority of kind `tls-client` is required",
         ),
     ];
-    check(&mut case, refused.map(|(change, words)| (root(), change, words)));
+    check(&mut fixture, cases.map(|(change, message)| (root(), change, message)));
 }
 
 #[test]
-fn a_change_over_a_limit_is_rejected_with_the_limit() {
-    let mut case = set_up([("bob", account("files"))]);
-    let take =
-        |tokens: std::ops::Range<u128>| held(tokens.map(|token| EphemeralOp::Take(lock(token, "bob"))).collect());
-    for hundred in 0..20 {
-        let locks = take(hundred * 100..(hundred + 1) * 100);
-        assert_eq!(case.root(locks), Outcome::Applied);
+fn rejects_change_over_limit_with_reason() {
+    let mut fixture = set_up([("bob", account("files"))]);
+    let acquire = |tokens: std::ops::Range<u128>| {
+        ephemeral_change(tokens.map(|token| EphemeralOp::Acquire(lock(token, "bob"))).collect())
+    };
+    for batch in 0..20 {
+        let locks = acquire(batch * 100..(batch + 1) * 100);
+        assert_eq!(fixture.apply_as_root(locks), Outcome::Applied);
     }
     let long = Lock {
         owner: "x".repeat(1_025),
@@ -296,27 +306,28 @@ fn a_change_over_a_limit_is_rejected_with_the_limit() {
         deletes: vec![key(Kind::Ban, "b"); 10_001],
         ..Transaction::default()
     };
-    let seen = Transaction {
-        seen: vec![(name("bob"), 1); 10_001],
+    let usage_report = Transaction {
+        last_used: vec![(name("bob"), 1); 10_001],
         ..Transaction::default()
     };
-    let refused = [
-        (steps, "10001 changes at a time are over the limit of 10000"),
-        (seen, "a report of more than 10000 accounts is refused"),
+    let cases = [
+        (steps, "10001 changes in one transaction exceed the limit of 10000"),
+        (usage_report, "a usage report must not contain more than 10000 accounts"),
         (
-            take(5_000..5_101),
-            "more than 100 changes of locks or web sessions at a time are refused",
+            acquire(5_000..5_101),
+            "a transaction must not contain more than 100 changes to locks or web sessions",
         ),
         (
-            held(vec![EphemeralOp::Take(long)]),
-            "a lock's owner has more than 1024 bytes",
+            ephemeral_change(vec![EphemeralOp::Acquire(long)]),
+            "the lock owner must not exceed 1024 bytes",
         ),
-        (take(7..8), "there is a lock with this token already"),
+        (acquire(7..8), "a lock with this token already exists"),
         (
-            take(5_000..5_001),
-            "there are too many locks (2000 of an account, 20000 of all); release some or wait for their end",
+            acquire(5_000..5_001),
+            "too many locks (the limit is 2000 per account and 20000 in total); release some or wait until \
+                 they expire",
         ),
-        (held(vec![renewing]), "the lock has ended"),
+        (ephemeral_change(vec![renewing]), "the lock has expired"),
     ];
-    check(&mut case, refused.map(|(change, words)| (root(), change, words)));
+    check(&mut fixture, cases.map(|(change, message)| (root(), change, message)));
 }

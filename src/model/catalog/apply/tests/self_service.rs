@@ -1,10 +1,10 @@
 use super::*;
 
 #[test]
-fn an_account_changes_its_own_credentials_unless_they_are_fixed_and_nothing_else() {
-    let mut case = Case::new();
-    case.root(put("alice", account("files")));
-    case.root(put("bob", account("files")));
+fn account_can_change_only_own_unlocked_credentials() {
+    let mut fixture = Fixture::new();
+    fixture.apply_as_root(put("alice", account("files")));
+    fixture.apply_as_root(put("bob", account("files")));
     let Spec::Account(plain) = account("files") else {
         unreachable!();
     };
@@ -33,12 +33,12 @@ fn an_account_changes_its_own_credentials_unless_they_are_fixed_and_nothing_else
         }],
         ..plain.clone()
     };
-    let more_sources = Account {
+    let with_networks = Account {
         allowed_networks: vec!["10.0.0.0/8".parse().unwrap()],
         ..with_key.clone()
     };
     let too_many = Account {
-        tokens: vec![with_token.tokens[0].clone(); limits::TOKENS_MAX + 1],
+        tokens: vec![with_token.tokens[0].clone(); limits::MAX_TOKENS + 1],
         ..plain.clone()
     };
     let disabled = Spec::Account(Account {
@@ -49,51 +49,56 @@ fn an_account_changes_its_own_credentials_unless_they_are_fixed_and_nothing_else
         deletes: vec![key(Kind::Account, "alice")],
         ..Transaction::default()
     };
-    for (who, transaction, allowed) in [
+    for (account_name, transaction, allowed) in [
         ("alice", put("alice", with_password.clone()), true),
         ("bob", put("alice", with_password.clone()), false),
         ("alice", put("alice", disabled), false),
         ("alice", delete, false),
         ("carol", put("carol", with_password.clone()), false),
         ("alice", put("alice", Spec::Account(plain.clone())), true),
-        ("alice", put("alice", Spec::Account(more_sources)), false),
+        ("alice", put("alice", Spec::Account(with_networks)), false),
         ("alice", put("alice", Spec::Account(too_many)), false),
         ("alice", put("alice", Spec::Account(with_key.clone())), true),
         ("alice", put("alice", Spec::Account(with_token.clone())), true),
     ] {
-        let outcome = case.change(Actor::Account { name: name(who) }, transaction.clone());
+        let outcome = fixture.apply_as(
+            Actor::Account {
+                name: name(account_name),
+            },
+            transaction.clone(),
+        );
         assert_eq!(
             outcome == Outcome::Applied,
             allowed,
-            "{who}: {transaction:?}: {outcome:?}"
+            "{account_name}: {transaction:?}: {outcome:?}"
         );
     }
     let Spec::Account(with_password) = with_password else {
         unreachable!();
     };
-    for (own, changed) in [
+    for (credential, changed) in [
         (OwnCredential::Password, with_password.clone()),
         (OwnCredential::Keys, with_key),
         (OwnCredential::Tokens, with_token),
     ] {
-        for (must_change, allowed) in [(false, false), (true, own == OwnCredential::Password)] {
-            let fixed = |account: &Account| Account {
-                locked_credentials: vec![own],
+        for (must_change, allowed) in [(false, false), (true, credential == OwnCredential::Password)] {
+            let with_lock = |account: &Account| Account {
+                locked_credentials: vec![credential],
                 ..account.clone()
             };
-            let mut before = fixed(&plain);
+            let mut before = with_lock(&plain);
             before.password_state.must_change = must_change;
-            case.root(put("alice", Spec::Account(before.clone())));
-            let mut after = fixed(&changed);
-            after.password_state.must_change = must_change && own != OwnCredential::Password;
-            let outcome = case.change(
+            fixture.apply_as_root(put("alice", Spec::Account(before.clone())));
+            let mut after = with_lock(&changed);
+            after.password_state.must_change = must_change && credential != OwnCredential::Password;
+            let outcome = fixture.apply_as(
                 Actor::Account { name: name("alice") },
                 put("alice", Spec::Account(after)),
             );
             assert_eq!(
                 outcome == Outcome::Applied,
                 allowed,
-                "{own:?} {must_change}: {outcome:?}"
+                "{credential:?} {must_change}: {outcome:?}"
             );
         }
     }

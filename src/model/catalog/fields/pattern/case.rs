@@ -1,44 +1,45 @@
-//! A pattern for names that are [folded](crate::path::folded).
+//! Adapts a pattern to [case-folded](crate::path::fold_case) names.
 //!
-//! What is folded is the expression as it was understood, not as it was written: there an escape, a flag or a repetition
-//! would come to mean something else.
+//! Folding is applied to the parsed expression. Folding the source text would change the meaning of escapes, flags and
+//! repetitions.
 
 use regex_syntax::hir::{Class, ClassUnicodeRange, Hir, HirKind, Literal, Repetition};
 
-use crate::path::folded_part;
+use crate::path::fold_case_fragment;
 
-/// Letters of a class that are folded one by one.
-const CLASS_LETTERS_MAX: usize = 256;
+/// Maximum size of a Unicode class, whose characters are folded one by one.
+const MAX_CLASS_CHARS: usize = 256;
 
-/// The expression that matches a folded name where `expression` matches any spelling of it. `None`: that would take too
-/// many letters.
-pub(super) fn folded(expression: Hir) -> Option<Hir> {
-    let each = |parts: Vec<Hir>| parts.into_iter().map(folded).collect::<Option<Vec<_>>>();
+/// Returns an expression that matches a folded name if `expression` matches the name in any case. Returns `None` if a
+/// Unicode class has more than [`MAX_CLASS_CHARS`] characters.
+pub(super) fn fold_hir(expression: Hir) -> Option<Hir> {
+    let fold_all = |parts: Vec<Hir>| parts.into_iter().map(fold_hir).collect::<Option<Vec<_>>>();
     Some(match expression.into_kind() {
         HirKind::Empty => Hir::empty(),
-        HirKind::Look(look) => Hir::look(look),
-        HirKind::Literal(Literal(bytes)) => Hir::literal(folded_part(&bytes)),
+        HirKind::Look(assertion) => Hir::look(assertion),
+        HirKind::Literal(Literal(bytes)) => Hir::literal(fold_case_fragment(&bytes)),
         HirKind::Class(Class::Bytes(mut class)) => {
             class.case_fold_simple();
             Hir::class(Class::Bytes(class))
         }
-        // Of single letters an alternation is made to this too.
+        // The parser also turns an alternation of single characters into a Unicode class.
         HirKind::Class(Class::Unicode(class)) => {
-            if class.iter().map(ClassUnicodeRange::len).sum::<usize>() > CLASS_LETTERS_MAX {
+            if class.iter().map(ClassUnicodeRange::len).sum::<usize>() > MAX_CLASS_CHARS {
                 return None;
             }
-            let letters = class.iter().flat_map(|range| range.start()..=range.end());
-            let literals = letters.map(|letter| Hir::literal(folded_part(letter.to_string().as_bytes())));
+            let characters = class.iter().flat_map(|range| range.start()..=range.end());
+            let literals =
+                characters.map(|character| Hir::literal(fold_case_fragment(character.to_string().as_bytes())));
             Hir::alternation(literals.collect())
         }
         HirKind::Repetition(Repetition { min, max, greedy, sub }) => Hir::repetition(Repetition {
             min,
             max,
             greedy,
-            sub: Box::new(folded(*sub)?),
+            sub: Box::new(fold_hir(*sub)?),
         }),
-        HirKind::Capture(capture) => folded(*capture.sub)?,
-        HirKind::Concat(parts) => Hir::concat(each(parts)?),
-        HirKind::Alternation(parts) => Hir::alternation(each(parts)?),
+        HirKind::Capture(capture) => fold_hir(*capture.sub)?,
+        HirKind::Concat(parts) => Hir::concat(fold_all(parts)?),
+        HirKind::Alternation(parts) => Hir::alternation(fold_all(parts)?),
     })
 }

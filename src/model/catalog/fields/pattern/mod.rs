@@ -1,7 +1,6 @@
-//! Patterns: globs and regular expressions over virtual paths and file names, compiled once and bounded.
+//! Globs and regular expressions for virtual paths and file names, compiled once and limited in size.
 //!
-//! Matching takes time linear in the path, whatever the pattern: the engine never backtracks. What a match means is
-//! left to `access`.
+//! The regex engine never backtracks, so matching takes time linear in the length of the path for any pattern.
 
 mod case;
 
@@ -16,36 +15,37 @@ use regex_automata::{Anchored, Input, meta};
 use regex_syntax::hir::Hir;
 
 use crate::catalog::limits::{
-    PATTERN_BYTES_MAX, PATTERN_KEPT_PROGRAM_BYTES_MAX, PATTERN_NESTING_MAX, PATTERN_PROGRAM_BYTES_MAX,
+    MAX_COMPILED_PATTERN_BYTES, MAX_COMPILED_STORED_PATTERN_BYTES, MAX_PATTERN_BYTES, MAX_PATTERN_NESTING,
 };
 
-/// How a pattern is written.
+/// The syntax of a pattern.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Syntax {
-    /// `*` and `?` stop at `/`, `**` does not; `[a-z]`, `{a,b}` and `\` as usual.
+    /// A glob. `*` and `?` do not match `/`, but `**` does. `[a-z]`, `{a,b}` and `\` have their usual meaning.
     Glob,
-    /// A regular expression of bytes; it must match the whole. `.` is any byte, classes and case are ASCII.
+    /// A regular expression over bytes that must match the entire input. `.` matches any byte; character classes and
+    /// case folding are ASCII-only.
     Regex,
 }
 
-/// What a pattern is held against.
+/// The input that a pattern is matched against.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Scope {
-    /// The whole virtual path, case counts.
+    /// The entire virtual path, case-sensitively.
     Path,
-    /// The last component, ASCII case does not count: `*.exe` is `SETUP.EXE` too.
+    /// The last path component, ignoring ASCII case: `*.exe` also matches `SETUP.EXE`.
     FileName,
 }
 
-/// Why a pattern is invalid. The message is a clause that follows the name of a field.
+/// An invalid pattern. The message follows a field name.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[expect(missing_docs, reason = "the messages describe the variants")]
 pub enum PatternError {
     #[error("is empty")]
     Empty,
-    #[error("has {0} bytes, over the limit of {PATTERN_BYTES_MAX}")]
+    #[error("is {0} bytes long; the limit is {MAX_PATTERN_BYTES}")]
     TooLong(usize),
-    #[error("grows beyond the limit of {0} bytes when compiled; use smaller repetitions")]
+    #[error("exceeds the limit of {0} bytes when compiled; use smaller repetition counts")]
     TooComplex(usize),
     #[error("is not a valid glob: {0}")]
     Glob(String),
@@ -53,140 +53,154 @@ pub enum PatternError {
     Regex(String),
 }
 
-/// A compiled pattern. Two are equal when they are written alike.
+/// A compiled pattern. Patterns are equal if they have the same syntax, scope and source.
 #[derive(Clone)]
 pub struct Pattern {
     syntax: Syntax,
     scope: Scope,
     source: String,
     compiled: Regex,
-    /// The same for names that are folded, as it allows and as it denies, once a storage that ignores case has asked;
-    /// `None`: it grows too large so.
+    /// Variants for case-folded input: index 0 for allow rules, index 1 for deny rules. Each is compiled on first use
+    /// by a case-insensitive storage, and is `None` if it would be too large.
     folded: [OnceLock<Option<Box<meta::Regex>>>; 2],
 }
 
 impl Pattern {
-    /// Compiles `source`, of at most [`PATTERN_BYTES_MAX`] bytes. Refused with the reason: what cannot be read, and
-    /// what would grow beyond [`PATTERN_PROGRAM_BYTES_MAX`] bytes of program.
+    /// Compiles `source`.
+    ///
+    /// # Errors
+    /// Fails if `source` is empty, malformed or longer than [`MAX_PATTERN_BYTES`] bytes, or if the compiled program
+    /// would exceed [`MAX_COMPILED_PATTERN_BYTES`] bytes.
     pub fn parse(syntax: Syntax, scope: Scope, source: &str) -> Result<Self, PatternError> {
-        Self::compile(syntax, scope, source, PATTERN_PROGRAM_BYTES_MAX)
+        Self::compile(syntax, scope, source, MAX_COMPILED_PATTERN_BYTES)
     }
 
-    /// Compiles what was taken once, by this release or another, whose engine may have needed less: a node stops at what
-    /// it cannot read. So it may grow to [`PATTERN_KEPT_PROGRAM_BYTES_MAX`].
-    pub(crate) fn kept(syntax: Syntax, scope: Scope, source: &str) -> Result<Self, PatternError> {
-        Self::compile(syntax, scope, source, PATTERN_KEPT_PROGRAM_BYTES_MAX)
+    /// Compiles a pattern that was accepted earlier, using the higher limit [`MAX_COMPILED_STORED_PATTERN_BYTES`].
+    ///
+    /// The release that accepted it may have had a regex engine that needed less memory, and a node stops if it cannot
+    /// decode stored data.
+    pub(crate) fn from_stored(syntax: Syntax, scope: Scope, source: &str) -> Result<Self, PatternError> {
+        Self::compile(syntax, scope, source, MAX_COMPILED_STORED_PATTERN_BYTES)
     }
 
-    fn compile(syntax: Syntax, scope: Scope, source: &str, program_bytes_max: usize) -> Result<Self, PatternError> {
+    fn compile(syntax: Syntax, scope: Scope, source: &str, max_program_bytes: usize) -> Result<Self, PatternError> {
         if source.is_empty() {
             return Err(PatternError::Empty);
         }
-        if source.len() > PATTERN_BYTES_MAX {
+        if source.len() > MAX_PATTERN_BYTES {
             return Err(PatternError::TooLong(source.len()));
         }
         if syntax == Syntax::Regex {
-            // Alone first: `a)(b` is no expression, though it would be one between our brackets.
-            build(source, scope, program_bytes_max)?;
+            // Compile it unwrapped first: `a)(b` is invalid, but would become valid inside the anchoring group.
+            build_regex(source, scope, max_program_bytes)?;
         }
-        let expression = expression(syntax, source)?;
+        let expression = anchored_regex(syntax, source)?;
         Ok(Self {
             syntax,
             scope,
             source: source.to_owned(),
-            compiled: build(&expression, scope, program_bytes_max)?,
+            compiled: build_regex(&expression, scope, max_program_bytes)?,
             folded: [OnceLock::new(), OnceLock::new()],
         })
     }
 
-    /// Whether `bytes`, a path or a file name by its scope, match as a whole.
+    /// Returns whether the pattern matches all of `bytes`, which is a path or a file name depending on the scope.
     pub fn matches(&self, bytes: &[u8]) -> bool {
         self.compiled.is_match(bytes)
     }
 
-    /// The same without regard to case, of bytes that are [folded](crate::path::folded). What denies one spelling denies
-    /// all: `[!S]*` matches neither `S` nor `s` where it allows, and both where it `denies`. Where it cannot be told, a
-    /// denial matches and nothing else does.
-    pub fn matches_folded(&self, folded: &[u8], denies: bool) -> bool {
+    /// Matches case-insensitively against input that is already [case-folded](crate::path::fold_case).
+    ///
+    /// `is_deny` is set for deny rules. A rule that denies a name in one case denies it in every case, so `[!S]*`
+    /// matches neither `S` nor `s` in an allow rule, and both in a deny rule. If the folded pattern cannot be compiled,
+    /// matching fails closed: a deny rule matches and an allow rule does not.
+    pub fn matches_folded(&self, folded: &[u8], is_deny: bool) -> bool {
         let compile = || {
-            let expression = case::folded(self.parsed(!denies)?)?;
+            let expression = case::fold_hir(self.to_hir(!is_deny)?)?;
             let config = meta::Config::new()
                 .utf8_empty(false)
-                .nfa_size_limit(Some(PATTERN_KEPT_PROGRAM_BYTES_MAX))
-                .hybrid_cache_capacity(PATTERN_PROGRAM_BYTES_MAX);
+                .nfa_size_limit(Some(MAX_COMPILED_STORED_PATTERN_BYTES))
+                .hybrid_cache_capacity(MAX_COMPILED_PATTERN_BYTES);
             let compiled = meta::Builder::new().configure(config).build_from_hir(&expression);
             compiled.ok().map(Box::new)
         };
-        let compiled = self.folded[usize::from(denies)].get_or_init(compile);
-        compiled.as_ref().map_or(denies, |compiled| compiled.is_match(folded))
+        let compiled = self.folded[usize::from(is_deny)].get_or_init(compile);
+        compiled.as_ref().map_or(is_deny, |compiled| compiled.is_match(folded))
     }
 
-    /// The expression of the whole as the engine understands it.
-    fn parsed(&self, any_case: bool) -> Option<Hir> {
+    /// Parses the anchored expression into the regex engine's intermediate representation.
+    fn to_hir(&self, case_insensitive: bool) -> Option<Hir> {
         let config = syntax::Config::new()
             .unicode(false)
             .utf8(false)
             .dot_matches_new_line(true)
-            .case_insensitive(any_case || self.scope == Scope::FileName)
-            .nest_limit(PATTERN_NESTING_MAX);
-        syntax::parse_with(&expression(self.syntax, &self.source).ok()?, &config).ok()
+            .case_insensitive(case_insensitive || self.scope == Scope::FileName)
+            .nest_limit(MAX_PATTERN_NESTING);
+        syntax::parse_with(&anchored_regex(self.syntax, &self.source).ok()?, &config).ok()
     }
 
-    /// How the pattern can go on after each of `prefixes`: `None` where nothing that begins so matches; two that are
-    /// equal are gone on with by the same endings. The whole is `None` where that cannot be told within
-    /// [`PATTERN_PROGRAM_BYTES_MAX`]. Compiles the pattern anew: for rare questions. With `ignores_case` the prefixes are
-    /// [folded](crate::path::folded).
-    pub fn continued<const N: usize>(
+    /// Returns the state of the pattern's automaton after each of `prefixes`.
+    ///
+    /// An element is `None` if no input with that prefix can match. Prefixes with equal states match with the same
+    /// suffixes. Returns `None` if the states cannot be computed within [`MAX_COMPILED_PATTERN_BYTES`].
+    ///
+    /// With `case_insensitive`, the prefixes must be [case-folded](crate::path::fold_case). Each call recompiles the
+    /// pattern, so avoid it on hot paths.
+    pub fn states_after<const N: usize>(
         &self,
         prefixes: [&[u8]; N],
-        ignores_case: bool,
-    ) -> Option<[Option<Continuation>; N]> {
-        let parsed = self.parsed(false)?;
-        let expression = if ignores_case { case::folded(parsed)? } else { parsed };
+        case_insensitive: bool,
+    ) -> Option<[Option<MatchState>; N]> {
+        let parsed = self.to_hir(false)?;
+        let expression = if case_insensitive {
+            case::fold_hir(parsed)?
+        } else {
+            parsed
+        };
         let nfa = thompson::Compiler::new()
             .configure(
                 thompson::Config::new()
                     .utf8(false)
-                    .nfa_size_limit(Some(PATTERN_PROGRAM_BYTES_MAX)),
+                    .nfa_size_limit(Some(MAX_COMPILED_PATTERN_BYTES)),
             )
             .build_from_hir(&expression)
             .ok()?;
-        let config = DFA::config().cache_capacity(4 * PATTERN_PROGRAM_BYTES_MAX);
+        let config = DFA::config().cache_capacity(4 * MAX_COMPILED_PATTERN_BYTES);
         let automaton = DFA::builder().configure(config).build_from_nfa(nfa).ok()?;
         let mut cache = automaton.create_cache();
-        let mut continued = [None; N];
-        for (prefix, continued) in prefixes.iter().zip(&mut continued) {
-            let begin = Input::new(*prefix).anchored(Anchored::Yes);
-            let mut state = automaton.start_state_forward(&mut cache, &begin).ok()?;
+        let mut states = [None; N];
+        for (prefix, slot) in prefixes.iter().zip(&mut states) {
+            let input = Input::new(*prefix).anchored(Anchored::Yes);
+            let mut state = automaton.start_state_forward(&mut cache, &input).ok()?;
             for byte in *prefix {
                 state = automaton.next_state(&mut cache, state, *byte).ok()?;
             }
             if state.is_quit() || state.is_unknown() {
                 return None;
             }
-            *continued = (!state.is_dead()).then_some(Continuation(state));
+            *slot = (!state.is_dead()).then_some(MatchState(state));
         }
-        // Once the cache was cleared, the same name may stand for another state.
-        (cache.clear_count() == 0).then_some(continued)
+        // State IDs are reused after the cache is cleared, so they can no longer be compared.
+        (cache.clear_count() == 0).then_some(states)
     }
 
-    /// How it is written.
+    /// Returns the pattern's syntax.
     pub fn syntax(&self) -> Syntax {
         self.syntax
     }
 
-    /// As it was written.
+    /// Returns the pattern's source text.
     pub fn source(&self) -> &str {
         &self.source
     }
 }
 
-/// Where a pattern stands after some bytes; only good for being compared.
+/// The state of a pattern's automaton after a prefix. It is only useful for comparisons.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Continuation(LazyStateID);
+pub struct MatchState(LazyStateID);
 
-/// The regular expression of the whole.
-fn expression(syntax: Syntax, source: &str) -> Result<String, PatternError> {
+/// Translates `source` into a regular expression that is anchored at both ends.
+fn anchored_regex(syntax: Syntax, source: &str) -> Result<String, PatternError> {
     match syntax {
         Syntax::Regex => Ok(format!("^(?:{source})$")),
         Syntax::Glob => globset::GlobBuilder::new(source)
@@ -198,24 +212,24 @@ fn expression(syntax: Syntax, source: &str) -> Result<String, PatternError> {
     }
 }
 
-fn build(expression: &str, scope: Scope, program_bytes_max: usize) -> Result<Regex, PatternError> {
-    // Bytes, and `.` for line breaks too: no odd name may slip past a pattern that was meant for every name.
+fn build_regex(expression: &str, scope: Scope, max_program_bytes: usize) -> Result<Regex, PatternError> {
+    // Match bytes, and let `.` match newlines, so that an unusual name cannot evade a catch-all pattern.
     RegexBuilder::new(expression)
         .unicode(false)
         .dot_matches_new_line(true)
         .case_insensitive(scope == Scope::FileName)
-        .size_limit(program_bytes_max)
-        .dfa_size_limit(PATTERN_PROGRAM_BYTES_MAX)
-        .nest_limit(PATTERN_NESTING_MAX)
+        .size_limit(max_program_bytes)
+        .dfa_size_limit(MAX_COMPILED_PATTERN_BYTES)
+        .nest_limit(MAX_PATTERN_NESTING)
         .build()
         .map_err(|error| match error {
-            regex::Error::CompiledTooBig(_) => PatternError::TooComplex(program_bytes_max),
-            other => PatternError::Regex(one_line(&other.to_string())),
+            regex::Error::CompiledTooBig(_) => PatternError::TooComplex(max_program_bytes),
+            other => PatternError::Regex(last_error_line(&other.to_string())),
         })
 }
 
-/// The engine's messages draw a picture over several lines; the last one says what is wrong.
-fn one_line(text: &str) -> String {
+/// Extracts the cause from the regex engine's multi-line error message, where it is on the last line.
+fn last_error_line(text: &str) -> String {
     let last = text.lines().rev().find(|line| !line.trim().is_empty());
     last.unwrap_or(text).trim().trim_start_matches("error: ").to_owned()
 }
@@ -239,7 +253,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_pattern_matches_the_whole_and_every_byte() {
+    fn matches_entire_input_as_bytes() {
         use Scope::{FileName, Path};
         use Syntax::{Glob, Regex};
         let check = |syntax, scope, source: &str, bytes: &[u8], matches: bool| {
@@ -271,11 +285,11 @@ mod tests {
     }
 
     #[test]
-    fn a_pattern_of_any_case_matches_what_is_folded() {
+    fn matches_case_folded_input() {
         use Scope::{FileName, Path};
         use Syntax::{Glob, Regex};
-        // Whether it matches where it allows, and where it denies.
-        for (syntax, scope, source, name, allows, denies) in [
+        // The last two columns are the expected results for an allow rule and for a deny rule.
+        for (syntax, scope, source, name, matches_allow, matches_deny) in [
             (Glob, Path, "/In/*.EXE", "/iN/a.eXe", true, true),
             (Glob, Path, "/Übung/*", "/ÜBUNG/a", true, true),
             (Glob, Path, "/{Ä,b}", "/ä", true, true),
@@ -293,21 +307,23 @@ mod tests {
             (Regex, Path, "/(?u:.)", "/a", false, true),
         ] {
             let pattern = Pattern::parse(syntax, scope, source).unwrap();
-            let folded = crate::path::folded(name.as_bytes());
-            let found = [false, true].map(|denies| pattern.matches_folded(&folded, denies));
-            assert_eq!(found, [allows, denies], "{source} against {name}");
+            let folded = crate::path::fold_case(name.as_bytes());
+            let actual = [false, true].map(|is_deny| pattern.matches_folded(&folded, is_deny));
+            assert_eq!(actual, [matches_allow, matches_deny], "{source} against {name}");
         }
     }
 
     #[test]
-    fn a_pattern_says_how_it_goes_on_below_a_folder() {
+    fn reports_state_after_prefix() {
         use Syntax::{Glob, Regex};
-        // Whether it can match below the first and the second, and whether alike.
-        let check = |syntax, source: &str, one: &str, other: &str, expected: (bool, bool, bool)| {
+        // `expected` is (can match below the first prefix, can match below the second, both states are equal).
+        let check = |syntax, source: &str, first_prefix: &str, second_prefix: &str, expected: (bool, bool, bool)| {
             let pattern = Pattern::parse(syntax, Scope::Path, source).unwrap();
-            let [first, second] = pattern.continued([one.as_bytes(), other.as_bytes()], false).unwrap();
-            let found = (first.is_some(), second.is_some(), first == second);
-            assert_eq!(found, expected, "{source} below {one} and {other}");
+            let [first, second] = pattern
+                .states_after([first_prefix.as_bytes(), second_prefix.as_bytes()], false)
+                .unwrap();
+            let actual = (first.is_some(), second.is_some(), first == second);
+            assert_eq!(actual, expected, "{source} below {first_prefix} and {second_prefix}");
         };
         check(Glob, "/out/*.pdf", "/in/a/", "/in/b/", (false, false, true));
         check(Glob, "/out/*.pdf", "/out/", "/in/", (true, false, false));
@@ -322,20 +338,20 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_read_or_explodes_is_refused_with_the_reason() {
-        let check = |syntax, source: &str, word: &str| {
+    fn rejects_invalid_or_oversized_patterns() {
+        let check = |syntax, source: &str, expected: &str| {
             let error = Pattern::parse(syntax, Scope::Path, source).unwrap_err().to_string();
-            assert!(error.contains(word) && !error.contains('\n'), "{source}: {error}");
+            assert!(error.contains(expected) && !error.contains('\n'), "{source}: {error}");
         };
         check(Syntax::Regex, "(", "unclosed group");
         check(Syntax::Regex, "a)(b", "unopened group");
-        check(Syntax::Regex, "((a{1000}){1000}){1000}", "grows beyond");
+        check(Syntax::Regex, "((a{1000}){1000}){1000}", "when compiled");
         check(Syntax::Regex, &"(".repeat(500), "");
         check(Syntax::Regex, r"(?=look)", "look-around");
         check(Syntax::Regex, r"(a)\1", "backreferences");
         check(Syntax::Glob, "[a", "glob");
         check(Syntax::Glob, "{a", "glob");
         check(Syntax::Glob, "", "empty");
-        check(Syntax::Glob, &"a".repeat(PATTERN_BYTES_MAX + 1), "limit");
+        check(Syntax::Glob, &"a".repeat(MAX_PATTERN_BYTES + 1), "limit");
     }
 }

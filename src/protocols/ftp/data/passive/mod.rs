@@ -1,7 +1,6 @@
-//! Passive ports: listeners that sessions share. A connection goes to the session that waits for it, and to nobody
-//! else.
+//! Passive-mode listeners, shared between sessions. Each connection is routed only to the session that expects it.
 //!
-//! Two sessions wait on one port only if no connection could be meant for both.
+//! Two sessions share a port only if no connection could match both.
 
 use std::collections::HashMap;
 use std::io;
@@ -9,7 +8,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use argosy_model::catalog::DataPeer;
-use argosy_net::limits::HEADER_DEADLINE;
+use argosy_net::limits::PROXY_HEADER_TIMEOUT;
 use argosy_net::{LogLimiter, contains, read_proxy_header};
 use ipnet::IpNet;
 use parking_lot::{Mutex, MutexGuard};
@@ -17,247 +16,277 @@ use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::{Semaphore, mpsc};
 use tokio::time::{Instant, timeout};
 
-use crate::ftp::limits::{DATA_BACKLOG, DATA_CANDIDATES_MAX, HEADERS_MAX, NETWORK_BITS_V4, NETWORK_BITS_V6, PORT_IDLE};
+use crate::ftp::limits::{
+    DATA_BACKLOG, MAX_DATA_CANDIDATES, MAX_PENDING_PROXY_HEADERS, NETWORK_PREFIX_LEN_V4, NETWORK_PREFIX_LEN_V6,
+    PORT_IDLE_TIMEOUT,
+};
 
-/// Whose connection a session waits for.
+/// Describes the peer from which a session expects a data connection.
 #[derive(Debug, Clone)]
-pub struct Expected {
-    /// The client, as its control connection had it.
+pub struct ExpectedPeer {
+    /// The client address of the control connection.
     pub client: IpAddr,
-    /// How near its data connection has to be.
-    pub peer: DataPeer,
-    /// The control connection came with a PROXY header from one of these networks: so does this one. `None`: it had
-    /// none, and neither has this one.
+    /// Policy for how closely the data connection's address must match `client`.
+    pub policy: DataPeer,
+    /// If set, the control connection came with a PROXY header from one of these networks, and the data connection must
+    /// do the same. If `None`, neither connection has a header.
     pub balancers: Option<Arc<[IpNet]>>,
 }
 
-impl Expected {
-    /// Whether a connection of `client` may be this session's.
-    fn takes(&self, client: IpAddr) -> bool {
-        match self.peer {
-            DataPeer::SameAddress => same(self.client, client),
+impl ExpectedPeer {
+    /// Returns whether the policy allows a data connection from `client`.
+    fn allows(&self, client: IpAddr) -> bool {
+        match self.policy {
+            DataPeer::SameAddress => is_same_ip(self.client, client),
             DataPeer::SameNetwork => network(self.client) == network(client),
-            // TLS tells.
+            // The peer is verified during the TLS handshake instead.
             DataPeer::Resumed => true,
         }
     }
 
-    /// Whether some connection could be meant for either, or a client taken for a balancer of the other's.
-    fn is_like(&self, other: &Self) -> bool {
-        let mistaken = |client: &Self, other: &Self| client.balancers.is_none() && other.is_behind(client.client);
-        match (self.peer, other.peer) {
-            _ if mistaken(self, other) || mistaken(other, self) => true,
+    /// Returns whether the two sessions cannot share a port: a connection could match both, or one session's client
+    /// could be mistaken for the other's load balancer.
+    fn conflicts_with(&self, other: &Self) -> bool {
+        let looks_like_balancer =
+            |client: &Self, other: &Self| client.balancers.is_none() && other.trusts_balancer(client.client);
+        match (self.policy, other.policy) {
+            _ if looks_like_balancer(self, other) || looks_like_balancer(other, self) => true,
             (DataPeer::Resumed, _) | (_, DataPeer::Resumed) => true,
-            (DataPeer::SameAddress, DataPeer::SameAddress) => same(self.client, other.client),
+            (DataPeer::SameAddress, DataPeer::SameAddress) => is_same_ip(self.client, other.client),
             _ => network(self.client) == network(other.client),
         }
     }
 
-    fn is_behind(&self, balancer: IpAddr) -> bool {
+    fn trusts_balancer(&self, balancer: IpAddr) -> bool {
         let networks = self.balancers.as_deref();
         networks.is_some_and(|networks| contains(networks, balancer))
     }
 }
 
-/// Whether they are one address, perhaps in two forms.
-pub fn same(one: IpAddr, other: IpAddr) -> bool {
-    one.to_canonical() == other.to_canonical()
+/// Returns whether two addresses are equal, treating an IPv4-mapped address as IPv4.
+pub fn is_same_ip(a: IpAddr, b: IpAddr) -> bool {
+    a.to_canonical() == b.to_canonical()
 }
 
 fn network(address: IpAddr) -> Option<IpNet> {
     let address = address.to_canonical();
-    let bits = if address.is_ipv4() {
-        NETWORK_BITS_V4
+    let prefix_len = if address.is_ipv4() {
+        NETWORK_PREFIX_LEN_V4
     } else {
-        NETWORK_BITS_V6
+        NETWORK_PREFIX_LEN_V6
     };
-    IpNet::new(address, bits).ok().map(|network| network.trunc())
+    IpNet::new(address, prefix_len).ok().map(|network| network.trunc())
 }
 
-/// A connection that was given to its session.
+/// An established TCP data connection.
 #[derive(Debug)]
-pub struct Given {
-    /// The socket.
+pub struct DataSocket {
+    /// The connected socket.
     pub socket: TcpStream,
-    /// The client at its other end, perhaps behind a balancer.
+    /// The client's address, taken from the PROXY header if there is one.
     pub client: IpAddr,
-    /// What came with a PROXY header.
-    pub early: Vec<u8>,
+    /// Data that was read past the end of the PROXY header.
+    pub prefetched: Vec<u8>,
 }
 
 struct Waiter {
     id: u64,
-    expected: Expected,
-    give: mpsc::Sender<Given>,
+    expected: ExpectedPeer,
+    sender: mpsc::Sender<DataSocket>,
 }
 
-/// All passive ports of a node.
+/// The passive ports of a node.
 #[derive(Default)]
-pub struct Passive {
-    ports: Mutex<Ports>,
-    headers: HeadersRead,
-    /// Which of what clients and strangers cause here the log is told of.
-    pub told: LogLimiter,
+pub struct PassivePorts {
+    ports: Mutex<PortTable>,
+    header_slots: HeaderSlots,
+    /// Rate-limits log messages that remote peers can trigger.
+    pub log_limiter: LogLimiter,
 }
 
 #[derive(Default)]
-struct Ports {
+struct PortTable {
     open: HashMap<SocketAddr, Vec<Waiter>>,
     last_id: u64,
 }
 
-/// Bounds the PROXY headers that are read at one time.
-struct HeadersRead(Arc<Semaphore>);
+/// Limits the number of PROXY headers that are read concurrently.
+struct HeaderSlots(Arc<Semaphore>);
 
-impl Default for HeadersRead {
+impl Default for HeaderSlots {
     fn default() -> Self {
-        Self(Arc::new(Semaphore::new(HEADERS_MAX)))
+        Self(Arc::new(Semaphore::new(MAX_PENDING_PROXY_HEADERS)))
     }
 }
 
-/// A session's place at a port; dropping it gives the place back.
-pub struct Lease {
-    /// The port.
+/// A session's reservation of a passive port, released on drop.
+pub struct PortLease {
+    /// The port number.
     pub port: u16,
     address: SocketAddr,
     id: u64,
-    given: mpsc::Receiver<Given>,
-    home: Arc<Passive>,
+    receiver: mpsc::Receiver<DataSocket>,
+    passive_ports: Arc<PassivePorts>,
 }
 
-impl Lease {
-    /// The next connection that may be the session's, once it has come; `None`: no further one is taken. Where TLS tells
-    /// whose it is, others come until the lease is dropped.
-    pub async fn given(&mut self) -> Option<Given> {
-        self.given.recv().await
+impl PortLease {
+    /// Waits for the next connection that matches the session. Returns `None` if no more can arrive.
+    ///
+    /// With [`DataPeer::Resumed`], connections are delivered until the lease is dropped. Otherwise only one is
+    /// delivered.
+    pub async fn accept(&mut self) -> Option<DataSocket> {
+        self.receiver.recv().await
     }
 }
 
-impl Drop for Lease {
+impl Drop for PortLease {
     fn drop(&mut self) {
-        let mut ports = self.home.lock();
+        let mut ports = self.passive_ports.lock();
         if let Some(waiters) = ports.open.get_mut(&self.address) {
             waiters.retain(|waiter| waiter.id != self.id);
         }
     }
 }
 
-impl Passive {
-    fn lock(&self) -> MutexGuard<'_, Ports> {
+impl PassivePorts {
+    fn lock(&self) -> MutexGuard<'_, PortTable> {
         self.ports.lock()
     }
 
-    /// A place at a port of `range` on the node's address `on`, from a random one on. Must be called on a runtime.
+    /// Reserves a port in the inclusive `range` on `local_ip`, searching from a random port. Must be called within a
+    /// tokio runtime.
     ///
     /// # Errors
-    /// No port is free.
-    pub fn lease(self: &Arc<Self>, on: IpAddr, range: (u16, u16), expected: Expected) -> io::Result<Lease> {
+    /// Fails if no port is available.
+    pub fn lease(
+        self: &Arc<Self>,
+        local_ip: IpAddr,
+        range: (u16, u16),
+        expected: ExpectedPeer,
+    ) -> io::Result<PortLease> {
         let mut random = [0; 4];
-        aws_lc_rs::rand::fill(&mut random).map_err(|_| io::Error::other("the random generator failed"))?;
+        aws_lc_rs::rand::fill(&mut random).map_err(|_| io::Error::other("random number generator failure"))?;
         let (first, last) = (u32::from(range.0), u32::from(range.1.max(range.0)));
         let count = last - first + 1;
         let start = u32::from_le_bytes(random) % count;
-        let mut failure = None;
+        let mut last_error = None;
         let mut ports = self.lock();
         for step in 0..count {
             let port = u16::try_from(first + (start + step) % count).unwrap_or(range.0);
-            let address = SocketAddr::new(on, port);
+            let address = SocketAddr::new(local_ip, port);
             match ports.open.get(&address) {
-                Some(waiters) if waiters.iter().any(|waiter| waiter.expected.is_like(&expected)) => continue,
+                Some(waiters) if waiters.iter().any(|waiter| waiter.expected.conflicts_with(&expected)) => continue,
                 Some(_) => {}
                 None => match bind(address) {
                     Ok(listener) => {
                         ports.open.insert(address, Vec::new());
-                        tokio::spawn(accept(self.clone(), listener, address));
+                        tokio::spawn(accept_loop(self.clone(), listener, address));
                     }
                     Err(error) => {
-                        failure = Some(error);
+                        last_error = Some(error);
                         continue;
                     }
                 },
             }
             ports.last_id += 1;
             let id = ports.last_id;
-            let (give, given) = mpsc::channel(DATA_CANDIDATES_MAX);
+            let (sender, receiver) = mpsc::channel(MAX_DATA_CANDIDATES);
             let waiters = ports.open.entry(address).or_default();
-            waiters.push(Waiter { id, expected, give });
-            return Ok(Lease {
+            waiters.push(Waiter { id, expected, sender });
+            return Ok(PortLease {
                 port,
                 address,
                 id,
-                given,
-                home: self.clone(),
+                receiver,
+                passive_ports: self.clone(),
             });
         }
-        Err(failure.unwrap_or_else(|| io::Error::new(io::ErrorKind::AddrInUse, "all passive ports are in use")))
+        Err(last_error.unwrap_or_else(|| io::Error::new(io::ErrorKind::AddrInUse, "all passive ports are in use")))
     }
 
-    /// Whether who waits at `address` is behind the balancer `from`.
-    fn awaits_header(&self, address: SocketAddr, from: IpAddr) -> bool {
+    /// Returns whether a session waiting at `address` expects a PROXY header from `from`.
+    fn expects_proxy_header(&self, address: SocketAddr, from: IpAddr) -> bool {
         let ports = self.lock();
         let waiters = ports.open.get(&address).map(Vec::as_slice).unwrap_or_default();
-        waiters.iter().any(|waiter| waiter.expected.is_behind(from))
+        waiters.iter().any(|waiter| waiter.expected.trusts_balancer(from))
     }
 
-    /// The way to who waits for a connection of `client`; `balancer`: the one whose header named the client.
-    fn take(&self, address: SocketAddr, client: IpAddr, balancer: Option<IpAddr>) -> Option<mpsc::Sender<Given>> {
+    /// Returns the channel of the session that is waiting for a connection from `client`. `balancer` is the sender of
+    /// the PROXY header, if there was one.
+    fn claim_waiter(
+        &self,
+        address: SocketAddr,
+        client: IpAddr,
+        balancer: Option<IpAddr>,
+    ) -> Option<mpsc::Sender<DataSocket>> {
         let mut ports = self.lock();
         let waiters = ports.open.get_mut(&address)?;
-        let is_meant = |waiter: &Waiter| {
-            let way = match balancer {
-                Some(balancer) => waiter.expected.is_behind(balancer),
+        let is_match = |waiter: &Waiter| {
+            let route_matches = match balancer {
+                Some(balancer) => waiter.expected.trusts_balancer(balancer),
                 None => waiter.expected.balancers.is_none(),
             };
-            way && waiter.expected.takes(client)
+            route_matches && waiter.expected.allows(client)
         };
-        let at = waiters.iter().position(is_meant)?;
-        // What only TLS can tell is not known yet: a stranger's connection does not end the wait.
-        if waiters[at].expected.peer == DataPeer::Resumed {
-            return Some(waiters[at].give.clone());
+        let index = waiters.iter().position(is_match)?;
+        // The peer is not verified until the TLS handshake. Keep the waiter, so that another peer's connection does not
+        // end the wait.
+        if waiters[index].expected.policy == DataPeer::Resumed {
+            return Some(waiters[index].sender.clone());
         }
-        Some(waiters.swap_remove(at).give)
+        Some(waiters.swap_remove(index).sender)
     }
 
-    /// Gives a connection to whom it is meant for; nobody's is closed.
-    fn give(&self, address: SocketAddr, balancer: Option<IpAddr>, given: Given) {
-        let client = given.client;
-        let given = match self.take(address, client, balancer) {
-            Some(waiter) => waiter.try_send(given).is_ok(),
+    /// Delivers a connection to the matching session, or closes it if there is none.
+    fn deliver(&self, address: SocketAddr, balancer: Option<IpAddr>, data_socket: DataSocket) {
+        let client = data_socket.client;
+        let delivered = match self.claim_waiter(address, client, balancer) {
+            Some(waiter) => waiter.try_send(data_socket).is_ok(),
             None => false,
         };
-        // Any stranger can cause it, as often as it likes.
-        if !given && let Some(unsaid) = self.told.may_tell() {
-            tracing::info!(%address, %client, unsaid, "a data connection that no session waits for was closed");
+        // Rate-limited, because an unauthenticated peer can trigger this at will.
+        if !delivered && let Some(suppressed) = self.log_limiter.try_acquire() {
+            tracing::info!(%address, %client, suppressed, "closed a data connection that no session expects");
         }
     }
 
-    fn arrived(self: &Arc<Self>, address: SocketAddr, mut socket: TcpStream, from: IpAddr) {
-        if !self.awaits_header(address, from) {
-            let given = Given {
+    fn on_connection(self: &Arc<Self>, address: SocketAddr, mut socket: TcpStream, from: IpAddr) {
+        if !self.expects_proxy_header(address, from) {
+            let data_socket = DataSocket {
                 socket,
                 client: from,
-                early: Vec::new(),
+                prefetched: Vec::new(),
             };
-            return self.give(address, None, given);
+            return self.deliver(address, None, data_socket);
         }
-        let Ok(room) = self.headers.0.clone().try_acquire_owned() else {
-            if let Some(unsaid) = self.told.may_tell() {
-                tracing::warn!(%address, %from, unsaid, "too many PROXY headers are being read; a data connection was closed");
+        let Ok(permit) = self.header_slots.0.clone().try_acquire_owned() else {
+            if let Some(suppressed) = self.log_limiter.try_acquire() {
+                tracing::warn!(%address, %from, suppressed, "too many pending PROXY headers; closed a data connection");
             }
             return;
         };
-        let home = self.clone();
+        let passive_ports = self.clone();
         tokio::spawn(async move {
-            let until = Instant::now() + HEADER_DEADLINE;
-            match read_proxy_header(&mut socket, until).await {
-                Ok(Some((source, early))) => {
+            let deadline = Instant::now() + PROXY_HEADER_TIMEOUT;
+            match read_proxy_header(&mut socket, deadline).await {
+                Ok(Some((source, prefetched))) => {
                     let client = source.map_or(from, |source| source.ip());
-                    home.give(address, Some(from), Given { socket, client, early });
+                    passive_ports.deliver(
+                        address,
+                        Some(from),
+                        DataSocket {
+                            socket,
+                            client,
+                            prefetched,
+                        },
+                    );
                 }
                 Ok(None) => {}
-                Err(error) => tracing::info!(%address, %from, %error, "a data connection was closed"),
+                Err(error) => {
+                    tracing::info!(%address, %from, %error, "failed to read the PROXY header; closed the data connection")
+                }
             }
-            drop(room);
+            drop(permit);
         });
     }
 }
@@ -273,19 +302,19 @@ fn bind(address: SocketAddr) -> io::Result<TcpListener> {
     socket.listen(DATA_BACKLOG)
 }
 
-/// Accepts at a port until nobody has waited on it for a while.
-async fn accept(home: Arc<Passive>, listener: TcpListener, address: SocketAddr) {
+/// Accepts connections on a port until it has been idle for [`PORT_IDLE_TIMEOUT`] and no session is waiting on it.
+async fn accept_loop(passive_ports: Arc<PassivePorts>, listener: TcpListener, address: SocketAddr) {
     loop {
-        match timeout(PORT_IDLE, listener.accept()).await {
-            Ok(Ok((socket, from))) => home.arrived(address, socket, from.ip().to_canonical()),
+        match timeout(PORT_IDLE_TIMEOUT, listener.accept()).await {
+            Ok(Ok((socket, from))) => passive_ports.on_connection(address, socket, from.ip().to_canonical()),
             Ok(Err(error)) => {
-                tracing::warn!(%address, %error, "a data connection could not be accepted");
-                tokio::time::sleep(argosy_net::limits::ACCEPT_RETRY).await;
+                tracing::warn!(%address, %error, "failed to accept a data connection");
+                tokio::time::sleep(argosy_net::limits::ACCEPT_RETRY_DELAY).await;
             }
             Err(_) => {
-                let mut ports = home.lock();
+                let mut ports = passive_ports.lock();
                 if ports.open.get(&address).is_none_or(Vec::is_empty) {
-                    // Closed while the lock is held: who comes next may bind it again.
+                    // Close the listener while holding the lock, so that the next lease can bind the port again.
                     ports.open.remove(&address);
                     drop(listener);
                     return;

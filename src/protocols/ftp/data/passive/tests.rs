@@ -6,53 +6,53 @@ use tokio::net::TcpSocket;
 
 use super::*;
 
-const HOME: IpAddr = IpAddr::V4(std::net::Ipv4Addr::LOCALHOST);
+const LOCALHOST: IpAddr = IpAddr::V4(std::net::Ipv4Addr::LOCALHOST);
 
-fn expected(client: &str, peer: DataPeer) -> Expected {
-    Expected {
+fn expected(client: &str, policy: DataPeer) -> ExpectedPeer {
+    ExpectedPeer {
         client: client.parse().unwrap(),
-        peer,
+        policy,
         balancers: None,
     }
 }
 
-fn behind(client: &str) -> Expected {
-    Expected {
+fn behind_balancer(client: &str) -> ExpectedPeer {
+    ExpectedPeer {
         balancers: Some(vec!["127.0.0.0/8".parse().unwrap()].into()),
         ..expected(client, DataPeer::SameAddress)
     }
 }
 
-/// A port that nobody has, so that only this test is there. The system gives none of these to who asks for any, and other
-/// tests, also those in a process of their own, begin elsewhere.
-fn free() -> (u16, u16) {
-    static ASKED: AtomicU16 = AtomicU16::new(0);
+/// Returns a range of one unused port. The port is outside the kernel's ephemeral range, and each call and each test
+/// process starts searching at a different offset.
+fn free_port_range() -> (u16, u16) {
+    static NEXT_OFFSET: AtomicU16 = AtomicU16::new(0);
     let first = (std::process::id() % 100) as u16 * 16;
-    let from_there = std::iter::repeat_with(|| 26_000 + (first + ASKED.fetch_add(1, Ordering::Relaxed)) % 1_600);
-    let is_free = |port: &u16| std::net::TcpListener::bind((HOME, *port)).is_ok();
-    let port = from_there.take(1_600).find(is_free).unwrap();
+    let candidates = std::iter::repeat_with(|| 26_000 + (first + NEXT_OFFSET.fetch_add(1, Ordering::Relaxed)) % 1_600);
+    let is_free = |port: &u16| std::net::TcpListener::bind((LOCALHOST, *port)).is_ok();
+    let port = candidates.take(1_600).find(is_free).unwrap();
     (port, port)
 }
 
 async fn connect(from: &str, port: u16) -> TcpStream {
     let socket = TcpSocket::new_v4().unwrap();
     socket.bind(format!("{from}:0").parse().unwrap()).unwrap();
-    socket.connect(SocketAddr::new(HOME, port)).await.unwrap()
+    socket.connect(SocketAddr::new(LOCALHOST, port)).await.unwrap()
 }
 
-async fn soon<T>(work: impl Future<Output = T>) -> T {
-    timeout(Duration::from_secs(60), work).await.unwrap()
+async fn with_timeout<T>(future: impl Future<Output = T>) -> T {
+    timeout(Duration::from_secs(60), future).await.unwrap()
 }
 
 async fn is_closed(stream: &TcpStream) -> bool {
-    soon(stream.readable()).await.unwrap();
+    with_timeout(stream.readable()).await.unwrap();
     !matches!(stream.try_read(&mut [0]), Err(error) if error.kind() == io::ErrorKind::WouldBlock)
 }
 
 #[test]
-fn who_may_come_depends_on_the_policy() {
+fn policy_determines_allowed_peers() {
     use DataPeer::{Resumed, SameAddress, SameNetwork};
-    for (control, peer, data, takes) in [
+    for (control, policy, data, allowed) in [
         ("10.0.0.1", SameAddress, "10.0.0.1", true),
         ("10.0.0.1", SameAddress, "::ffff:10.0.0.1", true),
         ("10.0.0.1", SameAddress, "10.0.0.2", false),
@@ -64,17 +64,17 @@ fn who_may_come_depends_on_the_policy() {
         ("10.0.0.1", Resumed, "192.0.2.1", true),
     ] {
         assert_eq!(
-            expected(control, peer).takes(data.parse().unwrap()),
-            takes,
+            expected(control, policy).allows(data.parse().unwrap()),
+            allowed,
             "{control} {data}"
         );
     }
 }
 
 #[test]
-fn sessions_share_a_port_only_if_no_connection_could_be_meant_for_both() {
+fn sessions_conflict_if_connection_could_match_both() {
     use DataPeer::{Resumed, SameAddress, SameNetwork};
-    for (one, other, alike) in [
+    for (one, other, conflicts) in [
         (("10.0.0.1", SameAddress), ("10.0.0.1", SameAddress), true),
         (("10.0.0.1", SameAddress), ("10.0.0.2", SameAddress), false),
         (("10.0.0.1", SameAddress), ("10.0.0.2", SameNetwork), true),
@@ -83,153 +83,169 @@ fn sessions_share_a_port_only_if_no_connection_could_be_meant_for_both() {
     ] {
         let (one, other) = (expected(one.0, one.1), expected(other.0, other.1));
         assert_eq!(
-            (one.is_like(&other), other.is_like(&one)),
-            (alike, alike),
+            (one.conflicts_with(&other), other.conflicts_with(&one)),
+            (conflicts, conflicts),
             "{one:?} {other:?}"
         );
     }
-    // By another service, without a header.
+    // A client of another service connects directly, without a PROXY header, from a balancer's address.
     let direct = expected("127.0.0.1", SameAddress);
-    let balanced = behind("192.0.2.1");
-    assert!(direct.is_like(&balanced) && balanced.is_like(&direct));
-    assert!(!expected("192.0.2.2", SameAddress).is_like(&balanced));
+    let balanced = behind_balancer("192.0.2.1");
+    assert!(direct.conflicts_with(&balanced) && balanced.conflicts_with(&direct));
+    assert!(!expected("192.0.2.2", SameAddress).conflicts_with(&balanced));
 }
 
 #[tokio::test]
-async fn two_clients_share_a_port_and_each_gets_its_own() {
-    let (ports, range) = (Arc::new(Passive::default()), free());
+async fn shared_port_routes_connections_by_address() {
+    let (ports, range) = (Arc::new(PassivePorts::default()), free_port_range());
     let mut one = ports
-        .lease(HOME, range, expected("127.0.0.1", DataPeer::SameAddress))
+        .lease(LOCALHOST, range, expected("127.0.0.1", DataPeer::SameAddress))
         .unwrap();
     let mut two = ports
-        .lease(HOME, range, expected("127.0.0.2", DataPeer::SameAddress))
+        .lease(LOCALHOST, range, expected("127.0.0.2", DataPeer::SameAddress))
         .unwrap();
     assert_eq!(one.port, two.port);
-    let again = ports.lease(HOME, range, expected("127.0.0.2", DataPeer::SameAddress));
+    let again = ports.lease(LOCALHOST, range, expected("127.0.0.2", DataPeer::SameAddress));
     assert_eq!(again.err().unwrap().kind(), io::ErrorKind::AddrInUse);
     let _second = connect("127.0.0.2", one.port).await;
-    assert_eq!(soon(two.given()).await.unwrap().client.to_string(), "127.0.0.2");
+    assert_eq!(
+        with_timeout(two.accept()).await.unwrap().client.to_string(),
+        "127.0.0.2"
+    );
     let _first = connect("127.0.0.1", one.port).await;
-    assert_eq!(soon(one.given()).await.unwrap().client.to_string(), "127.0.0.1");
+    assert_eq!(
+        with_timeout(one.accept()).await.unwrap().client.to_string(),
+        "127.0.0.1"
+    );
 }
 
 #[tokio::test]
-async fn a_thief_gets_nothing_and_the_client_its_connection() {
-    let (ports, range) = (Arc::new(Passive::default()), free());
+async fn closes_connection_from_unexpected_address() {
+    let (ports, range) = (Arc::new(PassivePorts::default()), free_port_range());
     let mut lease = ports
-        .lease(HOME, range, expected("127.0.0.1", DataPeer::SameAddress))
+        .lease(LOCALHOST, range, expected("127.0.0.1", DataPeer::SameAddress))
         .unwrap();
     let port = lease.port;
-    let thief = connect("127.0.0.9", port).await;
-    assert!(is_closed(&thief).await);
+    let attacker = connect("127.0.0.9", port).await;
+    assert!(is_closed(&attacker).await);
     let _client = connect("127.0.0.1", port).await;
-    assert!(soon(lease.given()).await.is_some());
+    assert!(with_timeout(lease.accept()).await.is_some());
     let late = connect("127.0.0.1", port).await;
-    assert!(is_closed(&late).await, "one connection for one PASV");
+    assert!(is_closed(&late).await, "one PASV admitted a second connection");
 }
 
 #[tokio::test]
-async fn a_place_that_was_given_up_is_free_again() {
-    let (ports, range) = (Arc::new(Passive::default()), free());
+async fn dropping_lease_frees_port() {
+    let (ports, range) = (Arc::new(PassivePorts::default()), free_port_range());
     let lease = ports
-        .lease(HOME, range, expected("127.0.0.1", DataPeer::SameAddress))
+        .lease(LOCALHOST, range, expected("127.0.0.1", DataPeer::SameAddress))
         .unwrap();
     drop(lease);
     let stray = connect("127.0.0.1", range.0).await;
     assert!(is_closed(&stray).await);
     assert!(
         ports
-            .lease(HOME, range, expected("127.0.0.1", DataPeer::Resumed))
+            .lease(LOCALHOST, range, expected("127.0.0.1", DataPeer::Resumed))
             .is_ok()
     );
 }
 
 #[tokio::test]
-async fn a_header_is_read_exactly_when_the_control_connection_had_one() {
-    let (ports, range) = (Arc::new(Passive::default()), free());
-    let mut lease = ports.lease(HOME, range, behind("192.0.2.1")).unwrap();
+async fn reads_proxy_header_only_if_control_had_one() {
+    let (ports, range) = (Arc::new(PassivePorts::default()), free_port_range());
+    let mut lease = ports.lease(LOCALHOST, range, behind_balancer("192.0.2.1")).unwrap();
     let port = lease.port;
     let mut foreign = connect("127.0.0.1", port).await;
     foreign
         .write_all(b"PROXY TCP4 192.0.2.2 198.51.100.9 5 6\r\n")
         .await
         .unwrap();
-    assert!(is_closed(&foreign).await, "another client behind the same balancer");
+    assert!(
+        is_closed(&foreign).await,
+        "admitted another client behind the same balancer"
+    );
     let mut bare = connect("127.0.0.1", port).await;
     bare.write_all(b"bytes of a file\n").await.unwrap();
-    assert!(is_closed(&bare).await, "no header");
+    assert!(is_closed(&bare).await, "admitted a connection without a PROXY header");
     let mut balancer = connect("127.0.0.3", port).await;
     balancer
         .write_all(b"PROXY TCP4 192.0.2.1 198.51.100.9 5 6\r\nbytes")
         .await
         .unwrap();
-    let given = soon(lease.given()).await.unwrap();
+    let data_socket = with_timeout(lease.accept()).await.unwrap();
     assert_eq!(
-        (given.client.to_string(), &given.early[..]),
+        (data_socket.client.to_string(), &data_socket.prefetched[..]),
         ("192.0.2.1".to_owned(), &b"bytes"[..])
     );
-    // Without one, a header is nothing but bytes of the file.
+    // If the control connection had no PROXY header, a header on the data connection is ordinary file content.
     let mut direct = ports
-        .lease(HOME, range, expected("127.0.0.1", DataPeer::SameAddress))
+        .lease(LOCALHOST, range, expected("127.0.0.1", DataPeer::SameAddress))
         .unwrap();
     let mut client = connect("127.0.0.1", port).await;
     client
         .write_all(b"PROXY TCP4 192.0.2.1 198.51.100.9 5 6\r\n")
         .await
         .unwrap();
-    assert!(soon(direct.given()).await.unwrap().early.is_empty());
+    assert!(with_timeout(direct.accept()).await.unwrap().prefetched.is_empty());
 }
 
 #[tokio::test]
-async fn where_tls_tells_who_it_is_several_are_given_but_not_any_number() {
-    let (ports, range) = (Arc::new(Passive::default()), free());
+async fn resumed_policy_delivers_limited_candidates() {
+    let (ports, range) = (Arc::new(PassivePorts::default()), free_port_range());
     let mut lease = ports
-        .lease(HOME, range, expected("127.0.0.1", DataPeer::Resumed))
+        .lease(LOCALHOST, range, expected("127.0.0.1", DataPeer::Resumed))
         .unwrap();
     let mut waiting = Vec::new();
-    for _ in 0..DATA_CANDIDATES_MAX {
+    for _ in 0..MAX_DATA_CANDIDATES {
         waiting.push(connect("127.0.0.9", range.0).await);
     }
-    let above = connect("127.0.0.9", range.0).await;
-    assert!(is_closed(&above).await, "one too many");
-    for _ in 0..DATA_CANDIDATES_MAX {
-        assert!(soon(lease.given()).await.is_some());
+    let excess = connect("127.0.0.9", range.0).await;
+    assert!(is_closed(&excess).await, "the candidate limit was not enforced");
+    for _ in 0..MAX_DATA_CANDIDATES {
+        assert!(with_timeout(lease.accept()).await.is_some());
     }
     let _client = connect("127.0.0.1", range.0).await;
-    assert_eq!(soon(lease.given()).await.unwrap().client.to_string(), "127.0.0.1");
+    assert_eq!(
+        with_timeout(lease.accept()).await.unwrap().client.to_string(),
+        "127.0.0.1"
+    );
     drop(lease);
-    assert!(is_closed(&connect("127.0.0.1", range.0).await).await, "nobody waits");
+    assert!(
+        is_closed(&connect("127.0.0.1", range.0).await).await,
+        "admitted a connection after the lease was dropped"
+    );
 }
 
 #[tokio::test]
-async fn so_many_headers_are_read_at_one_time_and_no_more() {
-    let (ports, range) = (Arc::new(Passive::default()), free());
-    let mut lease = ports.lease(HOME, range, behind("192.0.2.1")).unwrap();
-    // Those that wait for a header are closed too, later, and on a busy machine perhaps before the last has come.
-    let is_one_too_many = async || {
-        let begun = Instant::now();
+async fn limits_concurrent_proxy_header_reads() {
+    let (ports, range) = (Arc::new(PassivePorts::default()), free_port_range());
+    let mut lease = ports.lease(LOCALHOST, range, behind_balancer("192.0.2.1")).unwrap();
+    // Connections that send no header eventually time out, on a busy machine possibly before the last one connects.
+    // Retry in that case.
+    let rejects_excess = async || {
+        let started = Instant::now();
         let mut silent = Vec::new();
-        for _ in 0..HEADERS_MAX {
+        for _ in 0..MAX_PENDING_PROXY_HEADERS {
             silent.push(connect("127.0.0.3", range.0).await);
         }
-        let above = connect("127.0.0.3", range.0).await;
-        is_closed(&above).await && begun.elapsed() < HEADER_DEADLINE / 2
+        let excess = connect("127.0.0.3", range.0).await;
+        is_closed(&excess).await && started.elapsed() < PROXY_HEADER_TIMEOUT / 2
     };
-    let mut tries = 0;
-    while !is_one_too_many().await {
-        tries += 1;
-        assert!(tries < 20, "any number is read");
+    let mut attempts = 0;
+    while !rejects_excess().await {
+        attempts += 1;
+        assert!(attempts < 20, "the limit on pending PROXY headers was not enforced");
     }
-    // Each that ended makes room for another.
-    let given = async {
+    // Each closed connection frees a slot.
+    let data_socket = async {
         loop {
             let mut balancer = connect("127.0.0.3", range.0).await;
             let header = b"PROXY TCP4 192.0.2.1 198.51.100.9 5 6\r\n";
             let _ = balancer.write_all(header).await;
-            if let Ok(given) = timeout(Duration::from_millis(100), lease.given()).await {
-                break given;
+            if let Ok(data_socket) = timeout(Duration::from_millis(100), lease.accept()).await {
+                break data_socket;
             }
         }
     };
-    assert!(soon(given).await.is_some());
+    assert!(with_timeout(data_socket).await.is_some());
 }

@@ -1,4 +1,4 @@
-//! A client that runs in the background and reports by lines of JSON.
+//! Background clients that report their progress as JSON lines.
 
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Command, Stdio};
@@ -10,15 +10,15 @@ use serde_json::Value;
 
 use super::limits;
 
-/// A running client.
-pub struct Talk {
+/// A running client process, killed on drop.
+pub struct BackgroundClient {
     child: std::process::Child,
     lines: mpsc::Receiver<Value>,
-    seen: Vec<Value>,
+    reports: Vec<Value>,
 }
 
-impl Talk {
-    /// Starts `command`, which prints one JSON object a line.
+impl BackgroundClient {
+    /// Starts `command`, which must print one JSON object per line.
     pub fn start(mut command: Command) -> Self {
         let line = format!("{command:?}");
         command
@@ -39,63 +39,66 @@ impl Talk {
         Self {
             child,
             lines,
-            seen: Vec::new(),
+            reports: Vec::new(),
         }
     }
 
-    /// Sends one line.
-    pub fn say(&mut self, line: &str) {
+    /// Writes one line to the client's standard input.
+    pub fn send(&mut self, line: &str) {
         let stdin = self.child.stdin.as_mut().unwrap();
         writeln!(stdin, "{line}").unwrap();
         stdin.flush().unwrap();
     }
 
-    /// SIGSTOP: it stands still, its connections stay open.
-    pub fn freeze(&self) {
+    /// Sends SIGSTOP. The client stops running, but its connections stay open.
+    pub fn pause(&self) {
         let pid = Pid::from_raw(self.child.id() as i32).unwrap();
         kill_process(pid, Signal::STOP).unwrap();
     }
 
-    /// The next report that has the field `key`, within [`limits::LINE`].
+    /// Waits up to [`limits::LINE`] for the next report that has the field `key`, and returns it.
     #[track_caller]
     pub fn expect(&mut self, key: &str) -> Value {
-        self.within(key, limits::LINE)
+        self.expect_within(key, limits::LINE)
     }
 
-    /// The next report that has the field `key`, within `limit`.
+    /// Like [`expect`](Self::expect), with a custom timeout.
     #[track_caller]
-    pub fn within(&mut self, key: &str, limit: Duration) -> Value {
-        let until = Instant::now() + limit;
+    pub fn expect_within(&mut self, key: &str, timeout: Duration) -> Value {
+        let deadline = Instant::now() + timeout;
         loop {
-            match self.lines.recv_timeout(until.saturating_duration_since(Instant::now())) {
+            match self
+                .lines
+                .recv_timeout(deadline.saturating_duration_since(Instant::now()))
+            {
                 Ok(value) => {
-                    self.seen.push(value.clone());
+                    self.reports.push(value.clone());
                     if value.get(key).is_some() {
                         return value;
                     }
                 }
                 Err(error) => {
-                    let last: Vec<_> = self.seen.iter().rev().take(5).collect();
-                    panic!("no report of `{key}` within {limit:?} ({error}); the last reports: {last:?}")
+                    let last: Vec<_> = self.reports.iter().rev().take(5).collect();
+                    panic!("no `{key}` report within {timeout:?} ({error}); latest reports: {last:?}")
                 }
             }
         }
     }
 
-    /// The reports so far that nobody has read.
+    /// Returns the reports that have arrived but were not read yet.
     pub fn drain(&mut self) -> Vec<Value> {
         let unread: Vec<_> = self.lines.try_iter().collect();
-        self.seen.extend(unread.iter().cloned());
+        self.reports.extend(unread.iter().cloned());
         unread
     }
 
-    /// All reports that were read.
-    pub fn seen(&self) -> &[Value] {
-        &self.seen
+    /// Returns all reports read so far.
+    pub fn reports(&self) -> &[Value] {
+        &self.reports
     }
 }
 
-impl Drop for Talk {
+impl Drop for BackgroundClient {
     fn drop(&mut self) {
         let _ = self.child.kill();
         let _ = self.child.wait();

@@ -1,4 +1,5 @@
-//! curl, lftp and Python's ftplib over FTPS. Over plain FTP the integration tests run them against whole clusters.
+//! FTPS tests with curl, lftp and Python's ftplib. The integration tests run these clients over plain FTP against full
+//! clusters.
 
 use std::path::Path;
 use std::process::{Output, Stdio};
@@ -6,7 +7,7 @@ use std::process::{Output, Stdio};
 use argosy_model::catalog::{DataPeer, ServiceKind};
 use tokio::process::Command;
 
-use super::fixture::{World, content};
+use super::fixture::{Fixture, content};
 
 const KINDS: [ServiceKind; 2] = [ServiceKind::Ftps, ServiceKind::FtpsImplicit];
 
@@ -16,17 +17,17 @@ async fn run(mut command: Command) -> Output {
 }
 
 #[track_caller]
-fn succeeded(output: &Output) {
-    let all = [&output.stdout[..], &output.stderr[..]].concat();
+fn assert_success(output: &Output) {
+    let combined = [&output.stdout[..], &output.stderr[..]].concat();
     assert!(
         output.status.success(),
         "{} {}",
         output.status,
-        String::from_utf8_lossy(&all)
+        String::from_utf8_lossy(&combined)
     );
 }
 
-fn curl(world: &World, kind: ServiceKind, name: &str, arguments: &[&str]) -> Command {
+fn curl(fixture: &Fixture, kind: ServiceKind, name: &str, arguments: &[&str]) -> Command {
     let mut command = Command::new("curl");
     command.args(["--silent", "--show-error", "--insecure", "--max-time", "60"]);
     command.args(["--user", "alice:secret"]).args(arguments);
@@ -34,7 +35,7 @@ fn curl(world: &World, kind: ServiceKind, name: &str, arguments: &[&str]) -> Com
     if kind == ServiceKind::Ftps {
         command.arg("--ssl-reqd");
     }
-    command.arg(format!("{scheme}://{}/{name}", world.address()));
+    command.arg(format!("{scheme}://{}/{name}", fixture.address()));
     command
 }
 
@@ -44,27 +45,33 @@ fn path(folder: &Path, name: &str) -> String {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs curl"]
-async fn curl_moves_files_resumes_and_lists_over_ftps() {
+async fn curl_transfers_resumes_and_lists_over_ftps() {
     for kind in KINDS {
-        let world = World::new(kind, |_| {});
+        let fixture = Fixture::new(kind, |_| {});
         let local = tempfile::tempdir().unwrap();
-        let (whole, local) = (content(3_000_001), local.path());
-        std::fs::write(local.join("whole"), &whole).unwrap();
-        std::fs::write(local.join("part"), &whole[..1_000_000]).unwrap();
-        succeeded(&run(curl(&world, kind, "f", &["-T", &path(local, "whole")])).await);
-        assert!(world.get("f").unwrap() == whole, "an upload");
-        succeeded(&run(curl(&world, kind, "f", &["-o", &path(local, "back")])).await);
-        assert!(std::fs::read(local.join("back")).unwrap() == whole, "a download");
-        succeeded(&run(curl(&world, kind, "f", &["-C", "-", "-o", &path(local, "part")])).await);
+        let (data, local) = (content(3_000_001), local.path());
+        std::fs::write(local.join("whole"), &data).unwrap();
+        std::fs::write(local.join("part"), &data[..1_000_000]).unwrap();
+        assert_success(&run(curl(&fixture, kind, "f", &["-T", &path(local, "whole")])).await);
+        assert!(fixture.read_file("f").unwrap() == data, "uploaded content differs");
+        assert_success(&run(curl(&fixture, kind, "f", &["-o", &path(local, "back")])).await);
         assert!(
-            std::fs::read(local.join("part")).unwrap() == whole,
-            "a resumed download"
+            std::fs::read(local.join("back")).unwrap() == data,
+            "downloaded content differs"
         );
-        world.put("g", &whole[..1_000_000]);
-        succeeded(&run(curl(&world, kind, "g", &["-C", "-", "-T", &path(local, "whole")])).await);
-        assert!(world.get("g").unwrap() == whole, "a resumed upload");
-        let listed = run(curl(&world, kind, "", &[])).await;
-        succeeded(&listed);
+        assert_success(&run(curl(&fixture, kind, "f", &["-C", "-", "-o", &path(local, "part")])).await);
+        assert!(
+            std::fs::read(local.join("part")).unwrap() == data,
+            "content differs after a resumed download"
+        );
+        fixture.write_file("g", &data[..1_000_000]);
+        assert_success(&run(curl(&fixture, kind, "g", &["-C", "-", "-T", &path(local, "whole")])).await);
+        assert!(
+            fixture.read_file("g").unwrap() == data,
+            "content differs after a resumed upload"
+        );
+        let listed = run(curl(&fixture, kind, "", &[])).await;
+        assert_success(&listed);
         assert!(String::from_utf8_lossy(&listed.stdout).contains("3000001"));
     }
 }
@@ -73,7 +80,7 @@ async fn curl_moves_files_resumes_and_lists_over_ftps() {
 #[ignore = "needs lftp"]
 async fn lftp_mirrors_both_ways_over_ftps() {
     for kind in KINDS {
-        let world = World::new(kind, |_| {});
+        let fixture = Fixture::new(kind, |_| {});
         let local = tempfile::tempdir().unwrap();
         let from = local.path().join("from");
         std::fs::create_dir_all(from.join("a/b")).unwrap();
@@ -81,7 +88,7 @@ async fn lftp_mirrors_both_ways_over_ftps() {
             std::fs::write(from.join(format!("a/b/{number}")), content(number * 10_000)).unwrap();
         }
         let scheme = if kind == ServiceKind::Ftps { "ftp" } else { "ftps" };
-        let address = world.address();
+        let address = fixture.address();
         let commands = format!(
             "set net:max-retries 1; set net:timeout 20; set cmd:fail-exit yes; set ssl:verify-certificate no; \
              set ftp:ssl-force yes; set ftp:ssl-protect-data yes; open -u alice,secret {scheme}://{address}; \
@@ -91,30 +98,33 @@ async fn lftp_mirrors_both_ways_over_ftps() {
         );
         let mut lftp = Command::new("lftp");
         lftp.args(["--norc", "-c", &commands]);
-        succeeded(&run(lftp).await);
+        assert_success(&run(lftp).await);
         for number in 0..30_u32 {
             let content = content(number * 10_000);
             assert!(
-                world.get(&format!("up/a/b/{number}")).unwrap() == content,
-                "{number} there"
+                fixture.read_file(&format!("up/a/b/{number}")).unwrap() == content,
+                "uploaded file {number} differs"
             );
-            let back = local.path().join(format!("back/a/b/{number}"));
-            assert!(std::fs::read(back).unwrap() == content, "{number} back");
+            let downloaded = local.path().join(format!("back/a/b/{number}"));
+            assert!(
+                std::fs::read(downloaded).unwrap() == content,
+                "downloaded file {number} differs"
+            );
         }
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs Python"]
-async fn ftplib_reuses_the_controls_session_also_where_it_must() {
+async fn ftplib_resumes_control_session_under_both_policies() {
     for (kind, peer) in KINDS
         .into_iter()
         .flat_map(|kind| [(kind, DataPeer::SameAddress), (kind, DataPeer::Resumed)])
     {
-        let world = World::new(kind, |service| service.ftp.data_peer = peer);
-        let address = world.address();
+        let fixture = Fixture::new(kind, |service| service.ftp.data_peer = peer);
+        let address = fixture.address();
         let script = Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../..")).join("tests/clients/ftp.py");
-        let word = if kind == ServiceKind::Ftps {
+        let protocol = if kind == ServiceKind::Ftps {
             "ftps"
         } else {
             "ftps-implicit"
@@ -123,7 +133,7 @@ async fn ftplib_reuses_the_controls_session_also_where_it_must() {
         python
             .arg(script)
             .args([&address.ip().to_string(), &address.port().to_string()]);
-        python.args(["alice", "secret", word, "/d"]);
-        succeeded(&run(python).await);
+        python.args(["alice", "secret", protocol, "/d"]);
+        assert_success(&run(python).await);
     }
 }
