@@ -1,28 +1,29 @@
-"""Signs in, opens SFTP, reports {"started"}; then for each line on stdin does what it says and reports {"did"} with
-{"error"} and {"seconds"}. Reports {"ended"} once the server closes.
+"""Logs in over SFTP, reports {"started"}, then runs one file command per line of stdin.
 
-`put PATH BYTES`, `append PATH BYTES`, `into PATH BYTES` (from the start, in place), `truncate PATH BYTES`,
-`get PATH`, `rename PATH PATH`, `link PATH PATH`, `size PATH BYTES`.
+Reports {"did", "error", "seconds"} for each command, and {"ended"} when the server closes the session.
+
+Commands: `put PATH BYTES`, `append PATH BYTES`, `into PATH BYTES` (overwrites in place from offset 0), `truncate PATH
+BYTES`, `get PATH`, `rename PATH PATH`, `link PATH PATH`, `size PATH BYTES` (checks the file size).
 """
 
 import sys
 import time
 
-from client import check, close_whole, noise, report, told_sftp
+from client import check, close_checked, random_bytes, report, start_sftp_session
 
-client = told_sftp()
+client = start_sftp_session()
 
 
-def put(mode):
-    def carry(path, size):
+def make_uploader(mode):
+    def upload(path, size):
         file = client.open(path, mode)
         file.set_pipelined(True)
         try:
-            file.write(noise(1, int(size)))
+            file.write(random_bytes(1, int(size)))
         finally:
-            close_whole(client, file)
+            close_checked(client, file)
 
-    return carry
+    return upload
 
 
 def get(path):
@@ -31,26 +32,26 @@ def get(path):
         file.read()
 
 
-def size(path, expected):
-    check(client.stat(path).st_size == int(expected), "the size of " + path)
+def check_size(path, expected):
+    check(client.stat(path).st_size == int(expected), "wrong size of " + path)
 
 
-DO = {
-    "put": put("wb"),
-    "append": put("ab"),
-    "into": put("r+b"),
+COMMANDS = {
+    "put": make_uploader("wb"),
+    "append": make_uploader("ab"),
+    "into": make_uploader("r+b"),
     "truncate": lambda path, size: client.truncate(path, int(size)),
     "get": get,
     "rename": client.rename,
     "link": lambda path, to: client.symlink(path, to),
-    "size": size,
+    "size": check_size,
 }
 for line in sys.stdin:
-    verb, *words = line.split()
-    begun = time.monotonic()
+    verb, *args = line.split()
+    start_time = time.monotonic()
     try:
-        DO[verb](*words)
+        COMMANDS[verb](*args)
         error = None
-    except (Exception, SystemExit) as problem:
-        error = "%s: %s" % (type(problem).__name__, problem)
-    report(did=line.strip(), error=error, seconds=time.monotonic() - begun)
+    except (Exception, SystemExit) as exception:
+        error = "%s: %s" % (type(exception).__name__, exception)
+    report(did=line.strip(), error=error, seconds=time.monotonic() - start_time)

@@ -1,4 +1,4 @@
-"""What the client scripts share: arguments, connections, checks. Nothing of the product's rules is in here."""
+"""Argument parsing, connection setup and assertions shared by the test clients. Contains no product logic."""
 
 import json
 import os
@@ -10,58 +10,61 @@ import time
 ARGS = json.loads(sys.argv[1])
 
 
-def check(holds, what):
-    """Ends the script with `what` unless `holds`."""
-    if not holds:
-        raise SystemExit("FAILED: " + what)
+def check(condition, message):
+    """Exits with `message` unless `condition` is true."""
+    if not condition:
+        raise SystemExit("FAILED: " + message)
 
 
-def equal(found, expected, what):
-    """Ends the script unless both are the same; long bytes are shortened."""
-    if found != expected:
-        raise SystemExit("FAILED: %s: found %.300r, expected %.300r" % (what, found, expected))
+def check_equal(actual, expected, label):
+    """Exits unless `actual` equals `expected`. Long values are truncated in the message."""
+    if actual != expected:
+        raise SystemExit("FAILED: %s: got %.300r, expected %.300r" % (label, actual, expected))
 
 
-def refused(action, what, of=Exception):
-    """Runs `action`, which must raise `of`; gives what was raised."""
+def expect_error(action, label, error_type=Exception):
+    """Runs `action`, which must raise `error_type`, and returns the exception."""
     try:
         action()
-    except of as error:
+    except error_type as error:
         return error
-    raise SystemExit("FAILED: %s was not refused" % what)
+    raise SystemExit("FAILED: %s was not rejected" % label)
 
 
 def report(**fields):
-    """Prints one line of JSON with the time of day."""
+    """Prints `fields` and the current Unix time as one line of JSON."""
     fields["time"] = time.time()
     print(json.dumps(fields), flush=True)
 
 
-def tcp(timeout=20, host=None):
-    """A connection to the node, or to another `host`, from this client's own address."""
+def connect_tcp(timeout=20, host=None):
+    """Connects from this client's source address to the node, or to `host` if given."""
     return socket.create_connection((host or ARGS["host"], ARGS["port"]), timeout, (ARGS["from"], 0))
 
 
-def transport(auth=True, host=None, **options):
-    """A paramiko transport; with `auth`, signed in."""
+def connect_ssh(auth=True, host=None, **options):
+    """Returns a connected paramiko transport, authenticated if `auth` is true."""
     import paramiko
 
-    result = paramiko.Transport(tcp(host=host), **options)
-    result.banner_timeout = result.auth_timeout = result.handshake_timeout = 20
-    result.start_client(timeout=20)
+    connection = paramiko.Transport(connect_tcp(host=host), **options)
+    connection.banner_timeout = connection.auth_timeout = connection.handshake_timeout = 20
+    connection.start_client(timeout=20)
     if auth:
-        sign_in(result)
-    return result
+        authenticate(connection)
+    return connection
 
 
-def stepwise():
-    """A connected paramiko transport that proves step by step, nothing proven yet."""
+def connect_multi_step():
+    """Returns a connected, unauthenticated paramiko transport that supports multi-step authentication."""
     import paramiko
     from paramiko.auth_handler import AuthOnlyHandler
     from paramiko.common import cMSG_USERAUTH_REQUEST
 
-    class Early(AuthOnlyHandler):
-        """Paramiko's own makes the event after it has sent the request, and so misses an answer that comes at once."""
+    class RaceFreeAuthHandler(AuthOnlyHandler):
+        """Creates the event before sending the request.
+
+        Paramiko's handler creates it afterwards, and therefore misses an immediate response.
+        """
 
         def send_auth_request(self, username, method, finish_message=None):
             self.auth_method, self.username = method, username
@@ -75,18 +78,18 @@ def stepwise():
                 self.transport._send_message(message)
             return self.wait_for_response(self.auth_event)
 
-    class Stepwise(paramiko.ServiceRequestingTransport):
+    class MultiStepTransport(paramiko.ServiceRequestingTransport):
         def get_auth_handler(self):
-            return Early(self)
+            return RaceFreeAuthHandler(self)
 
-    result = Stepwise(tcp())
-    result.banner_timeout = result.auth_timeout = result.handshake_timeout = 20
-    result.start_client(timeout=20)
-    return result
+    connection = MultiStepTransport(connect_tcp())
+    connection.banner_timeout = connection.auth_timeout = connection.handshake_timeout = 20
+    connection.start_client(timeout=20)
+    return connection
 
 
-def sign_in(connection):
-    """Proves the account by key or by password, as the arguments say."""
+def authenticate(connection):
+    """Authenticates with the key from the arguments, or with the password if there is no key."""
     import paramiko
 
     if ARGS.get("key"):
@@ -95,23 +98,29 @@ def sign_in(connection):
         connection.auth_password(ARGS["account"], ARGS["password"], fallback=False)
 
 
-def paramiko_sftp(host=None):
-    """A signed-in SFTP client, at another `host` if told so; its transport is `.get_channel().get_transport()`."""
+def connect_sftp(host=None):
+    """Returns an authenticated SFTP client for the node, or for `host` if given.
+
+    Its transport is `.get_channel().get_transport()`.
+    """
     import paramiko
 
-    client = paramiko.SFTPClient.from_transport(transport(host=host))
+    client = paramiko.SFTPClient.from_transport(connect_ssh(host=host))
     client.get_channel().settimeout(60)
     return client
 
 
-def told_sftp(watched=True):
-    """A signed-in SFTP client for a script that is told what to do: reports {"started"}, or {"ended"} where it was
-    refused. `watched`: reports {"ended"} and leaves once the server closes."""
+def start_sftp_session(watch_close=True):
+    """Returns an authenticated SFTP client for a script that reads commands from stdin.
+
+    Reports {"started"} on success; reports {"ended"} and exits if the login fails. With `watch_close`, also reports
+    {"ended"} and exits when the server closes the session.
+    """
     try:
-        client = paramiko_sftp()
+        client = connect_sftp()
     except Exception as error:
         report(ended="%s: %s" % (type(error).__name__, error))
-        leave()
+        exit_now()
     report(started=True)
 
     def watch():
@@ -119,15 +128,15 @@ def told_sftp(watched=True):
         while connection.is_active() and not client.get_channel().closed:
             time.sleep(0.01)
         report(ended="the server closed")
-        leave()
+        exit_now()
 
-    if watched:
+    if watch_close:
         threading.Thread(target=watch, daemon=True).start()
     return client
 
 
-def close_whole(client, file):
-    """Closes a paramiko file; raises what the server refuses, which paramiko's own close() keeps to itself."""
+def close_checked(client, file):
+    """Closes a paramiko file and raises any error from the server, which paramiko's close() would ignore."""
     from paramiko.sftp import CMD_CLOSE
 
     file.flush()
@@ -139,7 +148,7 @@ def close_whole(client, file):
 
 
 def asyncssh_options():
-    """Options for asyncssh.connect."""
+    """Returns the options for asyncssh.connect."""
     options = dict(
         host=ARGS["host"],
         port=ARGS["port"],
@@ -160,15 +169,15 @@ def asyncssh_options():
     return options
 
 
-def noise(seed, length):
-    """Bytes that do not repeat, the same for the same seed."""
+def random_bytes(seed, length):
+    """Returns `length` pseudo-random bytes determined by `seed`."""
     import random
 
     return random.Random(seed).randbytes(length)
 
 
-# Names that are bytes and nothing else: each must come back as it was sent.
-ODD_NAMES = [
+# The server must treat file names as opaque bytes and return each of these unchanged.
+UNUSUAL_NAMES = [
     b"a blank",
     b" at both ends ",
     b"new\nline",
@@ -188,15 +197,15 @@ ODD_NAMES = [
 ]
 
 
-def ended(thread_function, seconds):
-    """Runs a function in a thread and ends the script if it takes longer."""
-    thread = threading.Thread(target=thread_function, daemon=True)
+def run_with_timeout(function, seconds):
+    """Runs `function` in a thread and exits with an error if it takes longer than `seconds`."""
+    thread = threading.Thread(target=function, daemon=True)
     thread.start()
     thread.join(seconds)
-    check(not thread.is_alive(), "it takes longer than %s seconds" % seconds)
+    check(not thread.is_alive(), "timed out after %s seconds" % seconds)
 
 
-def leave():
-    """Ends at once, whatever threads of a library still run."""
+def exit_now():
+    """Exits successfully without waiting for library threads."""
     sys.stdout.flush()
     os._exit(0)

@@ -1,9 +1,12 @@
-"""What the drivers of the conformance table share: a line of JSON on stdin is a step, {"answer"} its answer.
+"""Code shared by the conformance test drivers. Reads one JSON step per line of stdin and reports {"answer"} for each.
 
-A step is {"do": NAME, ...}: NAME is a method of the driver, the other fields are its arguments. Paths are absolute; they
-and names in answers have one character a byte. Contents lie in local files: `source` is sent, into `into` is written.
-An answer is {"done"}, {"got"}, {"entries": [[name, kind, size]]}, {"names"}, {"is": [kind, size]}, {"time"}, {"mode"},
-{"hash"} or {"refused": [code, text]}; {"failed"} is a trouble of the driver's own. What is expected stands in the table.
+A step is {"do": NAME, ...}, where NAME is a driver method and the other fields are its arguments. Paths are absolute.
+Paths and returned names are Latin-1 strings, with one character per byte. File content is exchanged through local
+files: `source` is uploaded, and downloads are written to `into`.
+
+The result is one of {"done"}, {"got"}, {"entries": [[name, kind, size]]}, {"names"}, {"is": [kind, size]}, {"time"},
+{"mode"}, {"hash"} or {"refused": [code, text]}. {"failed"} indicates an error in the driver itself. The expected
+results are defined in tests/conformance.
 """
 
 import json
@@ -13,8 +16,8 @@ import traceback
 from client import report
 
 
-class Refused(Exception):
-    """What the server said instead: the protocol's code, and its text."""
+class RejectedError(Exception):
+    """The server rejected a request with a protocol error code and message."""
 
     def __init__(self, code, text):
         super().__init__(code, text)
@@ -22,33 +25,33 @@ class Refused(Exception):
 
 
 def to_bytes(path):
-    """A path of a step as the bytes that it stands for."""
+    """Encodes a path from a step as bytes."""
     return path.encode("latin-1")
 
 
 def to_text(name):
-    """Bytes of the server as an answer has them."""
+    """Decodes bytes from the server for use in a result."""
     return name.decode("latin-1")
 
 
-def long_entry(line):
-    """Name, kind and size of a line of `ls -l`."""
+def parse_long_entry(line):
+    """Parses a line of `ls -l` output into [name, kind, size]."""
     mode, _, _, _, size, rest = line.split(None, 5)
     kind = {"-": "file", "d": "folder", "l": "link"}[mode[0]]
-    # A date is three words of fixed width, `Nov 23 10:00` or `Nov 23  2026`, and one space.
+    # Skip the fixed-width date (`Nov 23 10:00` or `Nov 23  2026`) and the space after it.
     name = rest[13:]
     return [name.split(" -> ")[0] if kind == "link" else name, kind, int(size) if kind == "file" else 0]
 
 
 def serve(driver):
-    """Does steps until there are no more."""
+    """Runs steps from stdin until end of input."""
     report(started=True)
     for line in sys.stdin:
         step = json.loads(line)
         try:
-            answer = getattr(driver, step.pop("do"))(**step)
-        except Refused as refused:
-            answer = {"refused": [refused.code, refused.text]}
+            result = getattr(driver, step.pop("do"))(**step)
+        except RejectedError as error:
+            result = {"refused": [error.code, error.text]}
         except Exception:
-            answer = {"failed": traceback.format_exc()}
-        report(answer=answer)
+            result = {"failed": traceback.format_exc()}
+        report(answer=result)

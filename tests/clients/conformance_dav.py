@@ -1,60 +1,62 @@
-"""The conformance table's driver for WebDAV. Argument: over, the kind of the service."""
+"""Conformance test driver for WebDAV. Argument: over (the service kind)."""
 
 import email.utils
 import json
 import xml.etree.ElementTree as xml
 
-from conformance import Refused, serve
-from http_client import Http, escaped, unescaped
+from conformance import RejectedError, serve
+from http_client import HttpClient, percent_decode, percent_encode
 
 PREFIX = "/dav"
 DONE = {"done": True}
-MICROSOFT = "urn:schemas-microsoft-com:"
+MICROSOFT_NAMESPACE = "urn:schemas-microsoft-com:"
 
 
 class WebDav:
     def __init__(self):
-        self.http = Http()
+        self.http = HttpClient()
 
     @staticmethod
-    def at(path):
-        # A dot alone is taken out by the client (RFC 3986, 5.2.4).
-        return PREFIX + escaped("/".join(part for part in path.split("/") if part != "."))
+    def url_path(path):
+        # Clients remove "." segments (RFC 3986, section 5.2.4).
+        return PREFIX + percent_encode("/".join(part for part in path.split("/") if part != "."))
 
-    def ask(self, method, path, headers=None, body=None, fine=()):
-        status, found, answer = self.http.ask(method, self.at(path), headers, body)
-        if status >= 300 and status not in fine:
-            raise Refused(status, json.loads(answer)["detail"] if answer[:1] == b"{" else answer.decode())
-        return status, found, answer
+    def request(self, method, path, headers=None, body=None, allowed_statuses=()):
+        status, response_headers, content = self.http.request(method, self.url_path(path), headers, body)
+        if status >= 300 and status not in allowed_statuses:
+            raise RejectedError(status, json.loads(content)["detail"] if content[:1] == b"{" else content.decode())
+        return status, response_headers, content
 
     def put(self, path, source):
         with open(source, "rb") as file:
-            self.ask("PUT", path, body=file.read())
+            self.request("PUT", path, body=file.read())
         return DONE
 
     def put_dated(self, path, source, time):
         with open(source, "rb") as file:
-            _, found, _ = self.ask("PUT", path, {"X-OC-MTime": str(time)}, file.read())
-        assert found["X-OC-MTime"] == "accepted", found
+            _, response_headers, _ = self.request("PUT", path, {"X-OC-MTime": str(time)}, file.read())
+        assert response_headers["X-OC-MTime"] == "accepted", response_headers
         return DONE
 
     def get(self, path, into):
-        _, _, answer = self.ask("GET", path)
+        _, _, content = self.request("GET", path)
         with open(into, "wb") as file:
-            file.write(answer)
+            file.write(content)
         return {"got": True}
 
     def get_from(self, path, into, offset):
-        status, found, answer = self.ask("GET", path, {"Range": "bytes=%d-" % offset}, fine=[416])
+        status, response_headers, content = self.request(
+            "GET", path, {"Range": "bytes=%d-" % offset}, allowed_statuses=[416]
+        )
         if status == 416:
-            assert found["Content-Range"] == "bytes */%d" % offset, found["Content-Range"]
-            answer = b""
+            assert response_headers["Content-Range"] == "bytes */%d" % offset, response_headers["Content-Range"]
+            content = b""
         with open(into, "wb") as file:
-            file.write(answer)
+            file.write(content)
         return {"got": True}
 
     def move(self, path, to, overwrite):
-        self.ask("MOVE", path, {"Destination": self.at(to), "Overwrite": overwrite})
+        self.request("MOVE", path, {"Destination": self.url_path(to), "Overwrite": overwrite})
         return DONE
 
     def rename(self, path, to):
@@ -64,52 +66,54 @@ class WebDav:
         return self.move(path, to, "F")
 
     def delete(self, path):
-        self.ask("DELETE", path)
+        self.request("DELETE", path)
         return DONE
 
     def make_folder(self, path):
-        self.ask("MKCOL", path.rstrip("/") + "/")
+        self.request("MKCOL", path.rstrip("/") + "/")
         return DONE
 
     make_new_folder = make_folder
 
-    def look(self, path, depth):
-        """Href, kind, size and time of what PROPFIND tells."""
-        _, _, answer = self.ask("PROPFIND", path, {"Depth": depth})
-        found = []
-        for response in xml.fromstring(answer).iter("{DAV:}response"):
+    def propfind(self, path, depth):
+        """Returns (href, kind, size, modification time) for each resource in the PROPFIND response."""
+        _, _, content = self.request("PROPFIND", path, {"Depth": depth})
+        entries = []
+        for response in xml.fromstring(content).iter("{DAV:}response"):
             properties = response.find("{DAV:}propstat/{DAV:}prop")
             folder = properties.find("{DAV:}resourcetype/{DAV:}collection") is not None
             size = 0 if folder else int(properties.findtext("{DAV:}getcontentlength"))
             time = properties.findtext("{DAV:}getlastmodified")
-            found.append((response.findtext("{DAV:}href"), "folder" if folder else "file", size, time))
-        return found
+            entries.append((response.findtext("{DAV:}href"), "folder" if folder else "file", size, time))
+        return entries
 
     def list(self, path):
-        own, *entries = self.look(path.rstrip("/") + "/", "1")
-        name = lambda href: unescaped(href.rstrip("/").rpartition("/")[2])
+        _folder, *entries = self.propfind(path.rstrip("/") + "/", "1")
+        name = lambda href: percent_decode(href.rstrip("/").rpartition("/")[2])
         return {"entries": [[name(href), kind, size] for href, kind, size, _ in entries]}
 
     def names(self, path):
         return {"names": [entry[0] for entry in self.list(path)["entries"]]}
 
     def stat(self, path):
-        [(_, kind, size, _)] = self.look(path, "0")
+        [(_, kind, size, _)] = self.propfind(path, "0")
         return {"is": [kind, size]}
 
     def modified(self, path):
-        [(_, _, _, time)] = self.look(path, "0")
+        [(_, _, _, time)] = self.propfind(path, "0")
         return {"time": int(email.utils.parsedate_to_datetime(time).timestamp())}
 
     def set_modified(self, path, time):
-        moment = email.utils.formatdate(time, usegmt=True)
-        body = ('<propertyupdate xmlns="DAV:"><set><prop><Win32LastModifiedTime xmlns="%s">%s</Win32LastModifiedTime>'
-                "</prop></set></propertyupdate>" % (MICROSOFT, moment))
-        _, _, answer = self.ask("PROPPATCH", path, body=body)
-        for propstat in xml.fromstring(answer).iter("{DAV:}propstat"):
+        timestamp = email.utils.formatdate(time, usegmt=True)
+        body = (
+            '<propertyupdate xmlns="DAV:"><set><prop><Win32LastModifiedTime xmlns="%s">%s</Win32LastModifiedTime>'
+            "</prop></set></propertyupdate>" % (MICROSOFT_NAMESPACE, timestamp)
+        )
+        _, _, content = self.request("PROPPATCH", path, body=body)
+        for propstat in xml.fromstring(content).iter("{DAV:}propstat"):
             status = int(propstat.findtext("{DAV:}status").split(" ")[1])
             if status != 200:
-                raise Refused(status, propstat.findtext("{DAV:}responsedescription") or answer.decode())
+                raise RejectedError(status, propstat.findtext("{DAV:}responsedescription") or content.decode())
         return DONE
 
 

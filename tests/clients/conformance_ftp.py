@@ -1,67 +1,67 @@
-"""The conformance table's driver for FTP and FTPS, any server's. Argument: over, the kind of the service."""
+"""Conformance test driver for any FTP or FTPS server. Argument: over (the service kind)."""
 
 import datetime
 import ftplib
 import ssl
 
 from client import ARGS
-from conformance import Refused, long_entry, serve
-from ftp_client import signed_in
+from conformance import RejectedError, parse_long_entry, serve
+from ftp_client import log_in
 
 DONE = {"done": True}
 KINDS = {"file": "file", "dir": "folder", "OS.unix=symlink": "link", "OS.unix=slink": "link"}
 
 
-def moment(time):
-    """Seconds since 1970 as MFMT has them."""
+def format_time(time):
+    """Formats a Unix time for MFMT."""
     return datetime.datetime.fromtimestamp(time, datetime.timezone.utc).strftime("%Y%m%d%H%M%S")
 
 
-def seconds(text):
-    found = datetime.datetime.strptime(text[:14], "%Y%m%d%H%M%S")
-    return int(found.replace(tzinfo=datetime.timezone.utc).timestamp())
+def parse_time(text):
+    parsed = datetime.datetime.strptime(text[:14], "%Y%m%d%H%M%S")
+    return int(parsed.replace(tzinfo=datetime.timezone.utc).timestamp())
 
 
-def connected():
-    # One character a byte, also where names are no text; the password is sent as the bytes that it is.
+def connect():
+    # Latin-1 maps each byte to one character, so names need not be UTF-8. The password is sent as its UTF-8 bytes.
     password = ARGS["password"].encode().decode("latin-1")
     login = (ARGS["over"], ARGS["host"], ARGS["port"], ARGS["account"], password)
-    return signed_in(*login, encoding="latin-1", source_address=(ARGS["from"], 0))
+    return log_in(*login, encoding="latin-1", source_address=(ARGS["from"], 0))
 
 
 class Ftp:
     def __init__(self):
-        self.ftp = connected()
+        self.ftp = connect()
 
-    def send(self, verb, path, source, rest=None):
+    def upload(self, verb, path, source, rest=None):
         self.ftp.voidcmd("TYPE I")
-        trouble = None
+        transfer_error = None
         with open(source, "rb") as file, self.ftp.transfercmd("%s %s" % (verb, path), rest) as conn:
             try:
-                while piece := file.read(1 << 16):
-                    conn.sendall(piece)
+                while chunk := file.read(1 << 16):
+                    conn.sendall(chunk)
                 if isinstance(conn, ssl.SSLSocket):
                     conn.unwrap()
             except OSError as error:
-                # Perhaps the server has refused it meanwhile, and says why.
-                trouble = error
+                # The server may have rejected the upload. If so, its reply gives the reason.
+                transfer_error = error
         self.ftp.voidresp()
-        if trouble:
-            raise trouble
+        if transfer_error:
+            raise transfer_error
         return DONE
 
     def put(self, path, source):
-        return self.send("STOR", path, source)
+        return self.upload("STOR", path, source)
 
     def put_at(self, path, source, offset):
-        return self.send("STOR", path, source, rest=offset)
+        return self.upload("STOR", path, source, rest=offset)
 
     def append(self, path, source):
-        return self.send("APPE", path, source)
+        return self.upload("APPE", path, source)
 
     def put_dated(self, path, source, time):
-        self.send("STOR", path, source)
-        self.ftp.voidcmd("MFMT %s %s" % (moment(time), path))
+        self.upload("STOR", path, source)
+        self.ftp.voidcmd("MFMT %s %s" % (format_time(time), path))
         return DONE
 
     def get(self, path, into):
@@ -90,65 +90,65 @@ class Ftp:
         self.ftp.rmd(path)
         return DONE
 
-    def lines(self, command):
-        found = []
-        self.ftp.retrlines(command, found.append)
-        return found
+    def read_lines(self, command):
+        lines = []
+        self.ftp.retrlines(command, lines.append)
+        return lines
 
     def list(self, path):
-        def entry(line):
-            facts, name = self.facts(line)
+        def parse_entry(line):
+            facts, name = self.parse_facts(line)
             kind = KINDS[facts["type"]]
             return [name, kind, int(facts["size"]) if kind == "file" else 0]
 
-        own = ("cdir", "pdir")
+        skipped_types = ("cdir", "pdir")
         try:
-            lines = self.lines("MLSD " + path)
+            lines = self.read_lines("MLSD " + path)
         except ftplib.error_perm as error:
-            # RFC 3659, 7.2.1 has a code of its own for a path that is no folder; the table has one for all verbs.
+            # RFC 3659, section 7.2.1 uses 501 for a path that is not a folder; the tests expect 550 for all commands.
             raise ftplib.error_perm(str(error).replace("501 ", "550 ", 1)) from None
-        found = [line for line in lines if self.facts(line)[0]["type"] not in own]
-        return {"entries": [entry(line) for line in found]}
+        entries = [line for line in lines if self.parse_facts(line)[0]["type"] not in skipped_types]
+        return {"entries": [parse_entry(line) for line in entries]}
 
     def list_long(self, path):
-        return {"entries": [long_entry(line) for line in self.lines("LIST " + path)]}
+        return {"entries": [parse_long_entry(line) for line in self.read_lines("LIST " + path)]}
 
     def names(self, path):
-        # The folder may stand before each name, so that it can be asked for as it is (RFC 1123, 4.1.2.7); libunftp
-        # leaves it out.
-        return {"names": [line.rsplit("/", 1)[-1] for line in self.lines("NLST " + path)]}
+        # Names may be prefixed with the folder so that they can be used directly in commands (RFC 1123, section
+        # 4.1.2.7). libunftp omits the prefix.
+        return {"names": [line.rsplit("/", 1)[-1] for line in self.read_lines("NLST " + path)]}
 
     @staticmethod
-    def facts(line):
+    def parse_facts(line):
         facts, _, name = line.partition(" ")
         pairs = [fact.partition("=") for fact in facts.rstrip(";").split(";")]
         return {fact.lower(): value for fact, _, value in pairs}, name
 
-    def look(self, path):
-        told = self.ftp.sendcmd("MLST " + path)
-        return self.facts(told.splitlines()[1].lstrip(" "))[0]
+    def mlst(self, path):
+        reply = self.ftp.sendcmd("MLST " + path)
+        return self.parse_facts(reply.splitlines()[1].lstrip(" "))[0]
 
     def stat(self, path):
-        facts = self.look(path)
+        facts = self.mlst(path)
         kind = KINDS[facts["type"]]
         if kind != "file":
             return {"is": [kind, 0]}
         self.ftp.voidcmd("TYPE I")
         size = self.ftp.size(path)
-        assert size == int(facts["size"]), "SIZE says %s and MLST %s" % (size, facts["size"])
+        assert size == int(facts["size"]), "SIZE returned %s but MLST returned %s" % (size, facts["size"])
         return {"is": [kind, size]}
 
     def modified(self, path):
-        return {"time": seconds(self.ftp.sendcmd("MDTM " + path)[4:])}
+        return {"time": parse_time(self.ftp.sendcmd("MDTM " + path)[4:])}
 
     def set_modified(self, path, time):
-        self.ftp.voidcmd("MFMT %s %s" % (moment(time), path))
+        self.ftp.voidcmd("MFMT %s %s" % (format_time(time), path))
         return DONE
 
     def mode(self, path):
-        facts = self.look(path)
+        facts = self.mlst(path)
         if "unix.mode" not in facts:
-            raise Refused(0, "MLST does not tell the mode")
+            raise RejectedError(0, "MLST does not report the mode")
         return {"mode": int(facts["unix.mode"], 8)}
 
     def set_mode(self, path, mode):
@@ -159,8 +159,8 @@ class Ftp:
         return {"hash": self.ftp.sendcmd("HASH " + path).split(" ")[3].lower()}
 
 
-class Steps:
-    """The steps of `Ftp`: what the server refuses in its own words; a connection that it ended is begun anew."""
+class FtpDriver:
+    """Wraps `Ftp`: converts error replies to `RejectedError` and reconnects if the server closes the connection."""
 
     def __init__(self):
         self.ftp = Ftp()
@@ -168,17 +168,17 @@ class Steps:
     def __getattr__(self, name):
         def step(**arguments):
             for path in {"path", "to"} & set(arguments):
-                # TELNET's escape byte stands for itself where it is doubled (RFC 959, 4.1.3).
+                # The Telnet IAC byte is escaped by doubling it (RFC 959, section 4.1.3).
                 arguments[path] = arguments[path].replace("\xff", "\xff\xff")
             try:
                 return getattr(self.ftp, name)(**arguments)
             except ftplib.Error as error:
-                raise Refused(int(str(error)[:3]), str(error)[4:])
+                raise RejectedError(int(str(error)[:3]), str(error)[4:])
             except (EOFError, OSError) as error:
                 self.ftp = Ftp()
-                raise Refused(0, "the connection ended: %s" % error)
+                raise RejectedError(0, "connection closed: %s" % error)
 
         return step
 
 
-serve(Steps())
+serve(FtpDriver())

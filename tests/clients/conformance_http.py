@@ -1,35 +1,35 @@
-"""The conformance table's driver for the file API. Argument: over, the kind of the service."""
+"""Conformance test driver for the file API. Argument: over (the service kind)."""
 
 import datetime
 import json
 
-from conformance import Refused, serve
-from http_client import Http, escaped, unescaped
+from conformance import RejectedError, serve
+from http_client import HttpClient, percent_decode, percent_encode
 
 TREE = "/api/files/v1/tree"
 DONE = {"done": True}
 
 
-def moment(time):
+def format_time(time):
     return datetime.datetime.fromtimestamp(time, datetime.timezone.utc).strftime("%Y-%m-%dT%H:%M:%SZ")
 
 
 class FileApi:
     def __init__(self):
-        self.http = Http()
+        self.http = HttpClient()
 
-    def ask(self, method, path, query="", headers=None, body=None, fine=()):
-        # A dot alone is taken out by the client (RFC 3986, 5.2.4).
+    def request(self, method, path, query="", headers=None, body=None, allowed_statuses=()):
+        # Clients remove "." segments (RFC 3986, section 5.2.4).
         path = "/".join(part for part in path.split("/") if part != ".")
-        target = TREE + escaped(path) + ("?" + query if query else "")
-        status, headers, answer = self.http.ask(method, target, headers, body)
-        if status >= 300 and status not in fine:
-            raise Refused(status, json.loads(answer)["detail"])
-        return status, headers, answer
+        target = TREE + percent_encode(path) + ("?" + query if query else "")
+        status, headers, content = self.http.request(method, target, headers, body)
+        if status >= 300 and status not in allowed_statuses:
+            raise RejectedError(status, json.loads(content)["detail"])
+        return status, headers, content
 
     def put(self, path, source):
         with open(source, "rb") as file:
-            self.ask("PUT", path, body=file.read())
+            self.request("PUT", path, body=file.read())
         return DONE
 
     def put_dated(self, path, source, time):
@@ -37,52 +37,52 @@ class FileApi:
         return self.set_modified(path, time)
 
     def get(self, path, into):
-        _, _, answer = self.ask("GET", path)
+        _, _, content = self.request("GET", path)
         with open(into, "wb") as file:
-            file.write(answer)
+            file.write(content)
         return {"got": True}
 
     def get_from(self, path, into, offset):
         headers = {"Range": "bytes=%d-" % offset}
-        status, found, answer = self.ask("GET", path, headers=headers, fine=[416])
+        status, response_headers, content = self.request("GET", path, headers=headers, allowed_statuses=[416])
         if status == 416:
-            # What curl and others make of it: it is whole already.
-            assert found["Content-Range"] == "bytes */%d" % offset, found["Content-Range"]
-            answer = b""
+            # Like curl and other clients, treat this as a download that is already complete.
+            assert response_headers["Content-Range"] == "bytes */%d" % offset, response_headers["Content-Range"]
+            content = b""
         with open(into, "wb") as file:
-            file.write(answer)
+            file.write(content)
         return {"got": True}
 
     def rename(self, path, to):
-        self.ask("POST", path, "overwrite&move-to=" + escaped(to))
+        self.request("POST", path, "overwrite&move-to=" + percent_encode(to))
         return DONE
 
     def rename_new(self, path, to):
-        self.ask("POST", path, "move-to=" + escaped(to))
+        self.request("POST", path, "move-to=" + percent_encode(to))
         return DONE
 
     def delete(self, path):
-        self.ask("DELETE", path)
+        self.request("DELETE", path)
         return DONE
 
     def make_folder(self, path):
-        self.ask("POST", path, "mkdir")
+        self.request("POST", path, "mkdir")
         return DONE
 
     make_new_folder = make_folder
 
     def remove_folder(self, path):
-        self.ask("DELETE", path.rstrip("/") + "/")
+        self.request("DELETE", path.rstrip("/") + "/")
         return DONE
 
     def list(self, path):
-        """By pages of three, so that there are some."""
+        """Lists a folder with a page size of three, to exercise pagination."""
         entries, after = [], ""
         while True:
-            _, _, answer = self.ask("GET", path.rstrip("/") + "/", "limit=3" + after)
-            page = json.loads(answer)
+            _, _, content = self.request("GET", path.rstrip("/") + "/", "limit=3" + after)
+            page = json.loads(content)
             for entry in page["entries"]:
-                name = unescaped(entry["href"].rstrip("/").rpartition("/")[2])
+                name = percent_decode(entry["href"].rstrip("/").rpartition("/")[2])
                 entries.append([name, entry["type"], entry.get("size", 0)])
             if not page.get("next"):
                 return {"entries": entries}
@@ -91,32 +91,32 @@ class FileApi:
     def names(self, path):
         return {"names": [entry[0] for entry in self.list(path)["entries"]]}
 
-    def look(self, path, query="stat"):
-        return json.loads(self.ask("GET", path, query)[2])
+    def get_metadata(self, path, query="stat"):
+        return json.loads(self.request("GET", path, query)[2])
 
     def stat(self, path):
-        entry = self.look(path)
+        entry = self.get_metadata(path)
         return {"is": [entry["type"], entry.get("size", 0)]}
 
     def modified(self, path):
-        text = self.look(path)["modified"]
+        text = self.get_metadata(path)["modified"]
         return {"time": int(datetime.datetime.fromisoformat(text.replace("Z", "+00:00")).timestamp())}
 
-    def change(self, path, **fields):
-        self.ask("PATCH", path, headers={"Content-Type": "application/json"}, body=json.dumps(fields))
+    def patch(self, path, **fields):
+        self.request("PATCH", path, headers={"Content-Type": "application/json"}, body=json.dumps(fields))
         return DONE
 
     def set_modified(self, path, time):
-        return self.change(path, modified=moment(time))
+        return self.patch(path, modified=format_time(time))
 
     def mode(self, path):
-        return {"mode": int(self.look(path)["mode"], 8)}
+        return {"mode": int(self.get_metadata(path)["mode"], 8)}
 
     def set_mode(self, path, mode):
-        return self.change(path, mode="%04o" % mode)
+        return self.patch(path, mode="%04o" % mode)
 
     def hash(self, path):
-        return {"hash": self.look(path, "checksum=sha-256")["checksum"]["value"]}
+        return {"hash": self.get_metadata(path, "checksum=sha-256")["checksum"]["value"]}
 
 
 serve(FileApi())

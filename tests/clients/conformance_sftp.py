@@ -1,58 +1,58 @@
-"""The conformance table's driver for SFTP, packet by packet: the server's own codes and names that are bytes."""
+"""Conformance test driver for SFTP. Uses raw packets to preserve the server's status codes and non-UTF-8 names."""
 
 import stat
 import struct
 
-from conformance import Refused, long_entry, serve, to_bytes, to_text
+from conformance import RejectedError, parse_long_entry, serve, to_bytes, to_text
 from rawsftp import *
 
 DONE = {"done": True}
-# A request carries at most so much, whatever a server may take.
-PIECE = 32_768
-SIZE_IS, MODE_IS, TIMES_ARE, OWNER_IS = 1, 4, 8, 2
+# Maximum data size of one request, even if the server would accept more.
+CHUNK_SIZE = 32_768
+ATTR_SIZE, ATTR_PERMISSIONS, ATTR_ACMODTIME, ATTR_UIDGID = 1, 4, 8, 2
 
 
-def kind_of(mode):
+def kind_from_mode(mode):
     return "folder" if stat.S_ISDIR(mode) else "link" if stat.S_ISLNK(mode) else "file"
 
 
 class Sftp:
     def __init__(self):
-        self.raw = Raw()
+        self.raw = RawSftp()
 
-    def ask(self, kind, body):
-        """Type and body of the answer; a status other than OK and EOF is a refusal."""
-        found, answer = self.raw.ask(kind, body)
-        if found == STATUS:
-            (code,) = struct.unpack(">I", answer[:4])
+    def request(self, kind, body):
+        """Returns the type and body of the response. Raises `RejectedError` for a status other than OK or EOF."""
+        response_kind, response = self.raw.request(kind, body)
+        if response_kind == STATUS:
+            (code,) = struct.unpack(">I", response[:4])
             if code not in (OK, EOF):
-                raise Refused(code, to_text(Raw.take(answer[4:])[0]))
-        return found, answer
+                raise RejectedError(code, to_text(RawSftp.split_string(response[4:])[0]))
+        return response_kind, response
 
-    def change(self, kind, body):
-        self.ask(kind, body)
+    def execute(self, kind, body):
+        self.request(kind, body)
         return DONE
 
     def open(self, path, flags):
-        _, answer = self.ask(OPEN, text(to_bytes(path)) + struct.pack(">I", flags) + b"\0\0\0\0")
-        return text(Raw.take(answer)[0])
+        _, response = self.request(OPEN, ssh_string(to_bytes(path)) + struct.pack(">I", flags) + b"\0\0\0\0")
+        return ssh_string(RawSftp.split_string(response)[0])
 
-    def send(self, path, source, flags, offset=0):
+    def upload(self, path, source, flags, offset=0):
         handle = self.open(path, flags)
         with open(source, "rb") as file:
-            while piece := file.read(PIECE):
-                self.ask(WRITE, handle + struct.pack(">Q", offset) + text(piece))
-                offset += len(piece)
-        return self.change(CLOSE, handle)
+            while chunk := file.read(CHUNK_SIZE):
+                self.request(WRITE, handle + struct.pack(">Q", offset) + ssh_string(chunk))
+                offset += len(chunk)
+        return self.execute(CLOSE, handle)
 
     def put(self, path, source):
-        return self.send(path, source, FOR_WRITE | CREATE | TRUNCATE)
+        return self.upload(path, source, FOR_WRITE | CREATE | TRUNCATE)
 
     def put_at(self, path, source, offset):
-        return self.send(path, source, FOR_WRITE, offset)
+        return self.upload(path, source, FOR_WRITE, offset)
 
     def append(self, path, source):
-        return self.send(path, source, FOR_WRITE | CREATE | APPEND)
+        return self.upload(path, source, FOR_WRITE | CREATE | APPEND)
 
     def put_dated(self, path, source, time):
         self.put(path, source)
@@ -62,114 +62,116 @@ class Sftp:
         handle = self.open(path, FOR_READ)
         with open(into, "wb") as file:
             while True:
-                found, answer = self.ask(READ, handle + struct.pack(">QI", offset, PIECE))
-                if found != DATA:
+                response_kind, response = self.request(READ, handle + struct.pack(">QI", offset, CHUNK_SIZE))
+                if response_kind != DATA:
                     break
-                piece = Raw.take(answer)[0]
-                offset += len(piece)
-                file.write(piece)
-        self.ask(CLOSE, handle)
+                chunk = RawSftp.split_string(response)[0]
+                offset += len(chunk)
+                file.write(chunk)
+        self.request(CLOSE, handle)
         return {"got": True}
 
     def get(self, path, into):
         return self.get_from(path, into, 0)
 
     def rename(self, path, to):
-        """Over what has the name: an extension of OpenSSH's."""
-        return self.change(EXTENDED, text(b"posix-rename@openssh.com") + text(to_bytes(path)) + text(to_bytes(to)))
+        """Renames with OpenSSH's posix-rename extension, which replaces an existing target."""
+        return self.execute(
+            EXTENDED, ssh_string(b"posix-rename@openssh.com") + ssh_string(to_bytes(path)) + ssh_string(to_bytes(to))
+        )
 
     def rename_new(self, path, to):
-        return self.change(RENAME, text(to_bytes(path)) + text(to_bytes(to)))
+        return self.execute(RENAME, ssh_string(to_bytes(path)) + ssh_string(to_bytes(to)))
 
     def delete(self, path):
-        return self.change(REMOVE, text(to_bytes(path)))
+        return self.execute(REMOVE, ssh_string(to_bytes(path)))
 
     def make_folder(self, path):
-        return self.change(MKDIR, text(to_bytes(path)) + b"\0\0\0\0")
+        return self.execute(MKDIR, ssh_string(to_bytes(path)) + b"\0\0\0\0")
 
     make_new_folder = make_folder
 
     def remove_folder(self, path):
-        return self.change(RMDIR, text(to_bytes(path)))
+        return self.execute(RMDIR, ssh_string(to_bytes(path)))
 
     def link(self, path, target):
-        # OpenSSH's order, which all servers follow: target first.
-        return self.change(SYMLINK, text(to_bytes(target)) + text(to_bytes(path)))
+        # The target comes first. This is OpenSSH's argument order, which all servers follow.
+        return self.execute(SYMLINK, ssh_string(to_bytes(target)) + ssh_string(to_bytes(path)))
 
     def read_folder(self, path):
-        """Name, long name and attributes of all entries."""
-        _, answer = self.ask(OPENDIR, text(to_bytes(path)))
-        handle = text(Raw.take(answer)[0])
-        found = []
+        """Returns (name, long name, attributes) for each entry."""
+        _, response = self.request(OPENDIR, ssh_string(to_bytes(path)))
+        handle = ssh_string(RawSftp.split_string(response)[0])
+        entries = []
         while True:
-            kind, answer = self.ask(READDIR, handle)
+            kind, response = self.request(READDIR, handle)
             if kind != NAME:
                 break
-            (count,), rest = struct.unpack(">I", answer[:4]), answer[4:]
+            (count,), rest = struct.unpack(">I", response[:4]), response[4:]
             for _ in range(count):
-                name, rest = Raw.take(rest)
-                long, rest = Raw.take(rest)
-                attributes, rest = self.attributes(rest)
+                name, rest = RawSftp.split_string(rest)
+                long_name, rest = RawSftp.split_string(rest)
+                attributes, rest = self.parse_attributes(rest)
                 if name not in (b".", b".."):
-                    found.append((to_text(name), to_text(long), attributes))
-        self.ask(CLOSE, handle)
-        return found
+                    entries.append((to_text(name), to_text(long_name), attributes))
+        self.request(CLOSE, handle)
+        return entries
 
     @staticmethod
-    def attributes(body):
-        """Size, mode and modification time at the start, and the rest."""
+    def parse_attributes(body):
+        """Parses the attributes at the start of `body`. Returns (size, mode, mtime) and the remaining bytes."""
         (flags,), body = struct.unpack(">I", body[:4]), body[4:]
         size = mode = modified = None
-        if flags & SIZE_IS:
+        if flags & ATTR_SIZE:
             (size,), body = struct.unpack(">Q", body[:8]), body[8:]
-        if flags & OWNER_IS:
+        if flags & ATTR_UIDGID:
             body = body[8:]
-        if flags & MODE_IS:
+        if flags & ATTR_PERMISSIONS:
             (mode,), body = struct.unpack(">I", body[:4]), body[4:]
-        if flags & TIMES_ARE:
+        if flags & ATTR_ACMODTIME:
             (_, modified), body = struct.unpack(">II", body[:8]), body[8:]
         return (size, mode, modified), body
 
     def list(self, path):
-        def entry(name, size, mode):
-            kind = kind_of(mode)
+        def to_entry(name, size, mode):
+            kind = kind_from_mode(mode)
             return [name, kind, size if kind == "file" else 0]
 
-        return {"entries": [entry(name, size, mode) for name, _, (size, mode, _) in self.read_folder(path)]}
+        return {"entries": [to_entry(name, size, mode) for name, _, (size, mode, _) in self.read_folder(path)]}
 
     def list_long(self, path):
-        return {"entries": [long_entry(long) for _, long, _ in self.read_folder(path)]}
+        return {"entries": [parse_long_entry(long_name) for _, long_name, _ in self.read_folder(path)]}
 
     def names(self, path):
         return {"names": [name for name, _, _ in self.read_folder(path)]}
 
-    def look(self, path):
-        return self.attributes(self.ask(STAT, text(to_bytes(path)))[1])[0]
+    def get_attributes(self, path):
+        return self.parse_attributes(self.request(STAT, ssh_string(to_bytes(path)))[1])[0]
 
     def stat(self, path):
-        size, mode, _ = self.look(path)
-        kind = kind_of(mode)
+        size, mode, _ = self.get_attributes(path)
+        kind = kind_from_mode(mode)
         return {"is": [kind, size if kind == "file" else 0]}
 
     def modified(self, path):
-        return {"time": self.look(path)[2]}
+        return {"time": self.get_attributes(path)[2]}
 
     def mode(self, path):
-        return {"mode": self.look(path)[1] & 0o7777}
+        return {"mode": self.get_attributes(path)[1] & 0o7777}
 
     def set_modified(self, path, time):
-        return self.change(SETSTAT, text(to_bytes(path)) + struct.pack(">III", TIMES_ARE, time, time))
+        return self.execute(SETSTAT, ssh_string(to_bytes(path)) + struct.pack(">III", ATTR_ACMODTIME, time, time))
 
     def set_mode(self, path, mode):
-        return self.change(SETSTAT, text(to_bytes(path)) + struct.pack(">II", MODE_IS, mode))
+        return self.execute(SETSTAT, ssh_string(to_bytes(path)) + struct.pack(">II", ATTR_PERMISSIONS, mode))
 
     def hash(self, path):
-        body = text(to_bytes(path)) + text(b"sha256") + struct.pack(">QQI", 0, 0, 0)
-        _, answer = self.ask(EXTENDED, text(b"check-file-name") + body)
-        _, answer = Raw.take(answer)
-        algorithm, found = Raw.take(answer)
+        body = ssh_string(to_bytes(path)) + ssh_string(b"sha256") + struct.pack(">QQI", 0, 0, 0)
+        _, response = self.request(EXTENDED, ssh_string(b"check-file-name") + body)
+        _, response = RawSftp.split_string(response)
+        algorithm, digest = RawSftp.split_string(response)
         assert algorithm == b"sha256", algorithm
-        return {"hash": found.hex()}
+        return {"hash": digest.hex()}
 
 
 serve(Sftp())

@@ -1,21 +1,23 @@
-"""Runs commands on channels of one connection: {"commands": [{"command", "send", "keep"}]}, where `send` goes to the
-standard input, one character a byte, and the end after it unless `keep`. Reports {"did", "out", "err", "status"} for each.
+"""Runs commands over one SSH connection, each on its own channel. Reports {"did", "out", "err", "status"} for each.
+
+Arguments: {"commands": [{"command", "send", "keep"}]}. `send` is written to the command's stdin as Latin-1, followed by
+EOF unless `keep` is set.
 """
 
 import threading
 
-from client import ARGS, leave, report, transport
+from client import ARGS, connect_ssh, exit_now, report
 
-connection = transport()
+connection = connect_ssh()
 
 
-def feed(channel, case):
+def write_stdin(channel, case):
     try:
         channel.sendall(case.get("send", "").encode("latin-1"))
         if not case.get("keep"):
             channel.shutdown_write()
     except OSError:
-        # The server has ended the program before it had everything.
+        # The command exited before it read all of its input.
         pass
 
 
@@ -23,15 +25,15 @@ for case in ARGS["commands"]:
     channel = connection.open_session(timeout=20)
     channel.settimeout(30)
     channel.exec_command(case["command"])
-    sender = threading.Thread(target=feed, args=(channel, case), daemon=True)
+    sender = threading.Thread(target=write_stdin, args=(channel, case), daemon=True)
     sender.start()
     out = err = b""
-    while piece := channel.recv(65536):
-        out += piece
-    while piece := channel.recv_stderr(65536):
-        err += piece
+    while chunk := channel.recv(65536):
+        out += chunk
+    while chunk := channel.recv_stderr(65536):
+        err += chunk
     status = channel.recv_exit_status()
     sender.join(20)
     channel.close()
     report(did=case["command"], out=out.decode("latin-1"), err=err.decode("latin-1"), status=status)
-leave()
+exit_now()

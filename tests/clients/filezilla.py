@@ -1,11 +1,11 @@
-"""FileZilla itself, on a display that nobody sees: `filezilla.py URL LOCAL GET PUT`. It connects to URL, downloads GET
-to the folder LOCAL and uploads PUT from there, by the keyboard; what it logs tells how far it is.
+"""Drives the FileZilla GUI on a virtual display. Usage: `filezilla.py URL LOCAL GET PUT`.
 
-Whether the right bytes arrived is left to who calls. A resumed TLS session for each data connection is FileZilla's own
-demand.
+Connects to URL, downloads GET to the folder LOCAL and uploads PUT from that folder, using simulated input. Progress is
+read from FileZilla's log. The caller verifies the transferred content. FileZilla itself requires every data connection
+to resume the TLS session.
 
-The host key of an sftp:// URL is asked about as a certificate is; for the transfer's own connection the answer holds
-until the program ends.
+For an sftp:// URL, FileZilla prompts for the host key as it does for a certificate. The confirmation lasts until
+FileZilla exits, so it also covers the separate transfer connection.
 """
 
 import os
@@ -23,39 +23,41 @@ SETTINGS = """<?xml version="1.0" encoding="UTF-8"?>
 <Setting name="Logging file">%s</Setting>
 </Settings></FileZilla3>
 """
-WAIT_SECONDS = 30
-# Below the last file of each list, in a window that fills the screen.
-SCREEN, HERE, THERE = "1200x900x24", ("200", "650"), ("800", "650")
+TIMEOUT_SECONDS = 30
+# Screen geometry, and a point below the last entry of each file list when the window fills the screen.
+SCREEN, LOCAL_PANE, REMOTE_PANE = "1200x900x24", ("200", "650"), ("800", "650")
 
 
-def start(*words, **options):
-    """A program that ends with this one."""
-    return subprocess.Popen(["setpriv", "--pdeathsig", "KILL", "--", *words], **options)
+def spawn(*args, **options):
+    """Starts a process that is killed when this script exits."""
+    return subprocess.Popen(["setpriv", "--pdeathsig", "KILL", "--", *args], **options)
 
 
-def until(what, probe):
-    end = time.monotonic() + WAIT_SECONDS
-    while time.monotonic() < end:
-        if found := probe():
-            return found
+def wait_until(label, probe):
+    deadline = time.monotonic() + TIMEOUT_SECONDS
+    while time.monotonic() < deadline:
+        if result := probe():
+            return result
         time.sleep(0.1)
-    sys.exit("not within %d s: %s\n%s" % (WAIT_SECONDS, what, log.read_text() if log.exists() else ""))
+    sys.exit(
+        "timed out after %d s waiting for %s\n%s" % (TIMEOUT_SECONDS, label, log.read_text() if log.exists() else "")
+    )
 
 
-def logged(text, times=1):
-    return log.exists() and log.read_text().count(text) >= times
+def log_contains(text, count=1):
+    return log.exists() and log.read_text().count(text) >= count
 
 
-def xdotool(*words):
-    return subprocess.run(["xdotool", *words], capture_output=True, text=True, check=False).stdout.split()
+def xdotool(*args):
+    return subprocess.run(["xdotool", *args], capture_output=True, text=True, check=False).stdout.split()
 
 
-def transfer(at, name, times):
-    """Chooses a file in a list by its name, and what Return does with it."""
-    xdotool("mousemove", *at, "click", "1")
+def transfer(pane, name, count):
+    """Selects a file in `pane` by typing its name, presses Return to transfer it, and waits for completion."""
+    xdotool("mousemove", *pane, "click", "1")
     xdotool("type", "--delay", "20", name)
     xdotool("key", "Return")
-    until("%s is transferred" % name, lambda: logged("File transfer successful", times))
+    wait_until("the transfer of %s" % name, lambda: log_contains("File transfer successful", count))
 
 
 url, local, get, put = sys.argv[1:]
@@ -64,24 +66,28 @@ with tempfile.TemporaryDirectory() as home:
     settings = pathlib.Path(home, ".config/filezilla")
     settings.mkdir(parents=True)
     (settings / "filezilla.xml").write_text(SETTINGS % log)
-    number, told = os.pipe()
-    screen = start("Xvfb", "-displayfd", str(told), "-screen", "0", SCREEN, pass_fds=[told], stderr=subprocess.DEVNULL)
-    os.environ["DISPLAY"] = ":" + os.read(number, 16).decode().strip()
+    read_fd, write_fd = os.pipe()
+    xvfb = spawn(
+        "Xvfb", "-displayfd", str(write_fd), "-screen", "0", SCREEN, pass_fds=[write_fd], stderr=subprocess.DEVNULL
+    )
+    os.environ["DISPLAY"] = ":" + os.read(read_fd, 16).decode().strip()
     environment = dict(os.environ, HOME=home, XDG_CONFIG_HOME=str(settings.parent), LANG="C.UTF-8")
-    program = start("filezilla", "-a", local, url, env=environment, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
-    question = "Unknown host key" if url.startswith("sftp:") else "Unknown certificate"
-    until("it asks: " + question, lambda: xdotool("search", "--name", question))
+    filezilla = spawn(
+        "filezilla", "-a", local, url, env=environment, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL
+    )
+    dialog_title = "Unknown host key" if url.startswith("sftp:") else "Unknown certificate"
+    wait_until("the dialog: " + dialog_title, lambda: xdotool("search", "--name", dialog_title))
 
-    def listed():
-        # A key that comes before the dialog can take it is lost.
-        if dialog := xdotool("search", "--name", question):
+    def confirm_and_check_listing():
+        # A key press is lost if the dialog is not ready yet, so retry while the dialog is open.
+        if dialog := xdotool("search", "--name", dialog_title):
             xdotool("windowfocus", "--sync", dialog[0], "key", "Return")
             time.sleep(1)
-        return logged('Directory listing of "/" successful')
+        return log_contains('Directory listing of "/" successful')
 
-    until("the folder is listed", listed)
-    transfer(THERE, get, 1)
-    transfer(HERE, put, 2)
-    for process in (program, screen):
+    wait_until("the folder listing", confirm_and_check_listing)
+    transfer(REMOTE_PANE, get, 1)
+    transfer(LOCAL_PANE, put, 2)
+    for process in (filezilla, xvfb):
         process.terminate()
         process.wait()

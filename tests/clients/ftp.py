@@ -1,6 +1,7 @@
-"""ftplib against one service: `ftp.py HOST PORT USER PASSWORD KIND FOLDER`; KIND is ftp, ftps or ftps-implicit.
+"""Tests an FTP service with ftplib and prints the result as one line of JSON.
 
-Bytes are compared here; what was found is printed as one JSON line.
+Usage: `ftp.py HOST PORT USER PASSWORD KIND FOLDER`, where KIND is ftp, ftps or ftps-implicit. The script verifies the
+transferred content itself.
 """
 
 import ftplib
@@ -10,26 +11,26 @@ import json
 import random
 import sys
 
-from ftp_client import signed_in
+from ftp_client import log_in
 
 
-def check(ftp, folder):
+def check_commands(ftp, folder):
     content = random.Random(7).randbytes(3_000_001)
     ftp.mkd(folder)
     ftp.cwd(folder)
     assert ftp.pwd() == folder, ftp.pwd()
     ftp.storbinary("STOR f", io.BytesIO(content))
     assert ftp.size("f") == len(content)
-    back = io.BytesIO()
-    ftp.retrbinary("RETR f", back.write)
-    assert back.getvalue() == content, "a download"
-    back = io.BytesIO()
-    ftp.retrbinary("RETR f", back.write, rest=1_000_000)
-    assert back.getvalue() == content[1_000_000:], "a download from the middle"
+    downloaded = io.BytesIO()
+    ftp.retrbinary("RETR f", downloaded.write)
+    assert downloaded.getvalue() == content, "downloaded content differs"
+    downloaded = io.BytesIO()
+    ftp.retrbinary("RETR f", downloaded.write, rest=1_000_000)
+    assert downloaded.getvalue() == content[1_000_000:], "content of the resumed download differs"
     ftp.storbinary("STOR g", io.BytesIO(content[:1_000_000]))
     ftp.storbinary("STOR g", io.BytesIO(content[1_000_000:]), rest=1_000_000)
-    hashed = ftp.sendcmd("HASH g").split()
-    assert hashlib.sha256(content).hexdigest() in hashed, hashed
+    hash_reply = ftp.sendcmd("HASH g").split()
+    assert hashlib.sha256(content).hexdigest() in hash_reply, hash_reply
     facts = dict(ftp.mlsd(facts=["type", "size"]))
     assert facts["g"] == {"type": "file", "size": str(len(content))}, facts
     assert sorted(ftp.nlst()) == ["f", "g"], ftp.nlst()
@@ -63,18 +64,19 @@ def check(ftp, folder):
 
 def main():
     host, port, user, password, kind, folder = sys.argv[1:7]
-    ftp = signed_in(kind, host, int(port), user, password)
-    check(ftp, folder)
-    # In TLS too, which curl cannot show: 7.87 and 7.88, Debian 12's, make no handshake on a connection that they accept.
+    ftp = log_in(kind, host, int(port), user, password)
+    check_commands(ftp, folder)
+    # Test active mode, including over TLS. curl cannot cover this: versions 7.87 and 7.88 (Debian 12) do not perform
+    # the TLS handshake on a connection that they accept.
     ftp.set_pasv(False)
-    out = io.BytesIO(b"active")
-    ftp.storbinary("STOR active", out)
-    back = io.BytesIO()
-    ftp.retrbinary("RETR active", back.write)
-    assert back.getvalue() == b"active"
+    source = io.BytesIO(b"active")
+    ftp.storbinary("STOR active", source)
+    downloaded = io.BytesIO()
+    ftp.retrbinary("RETR active", downloaded.write)
+    assert downloaded.getvalue() == b"active"
     ftp.delete("active")
     if kind != "ftp":
-        assert len(ftp.resumed) > 10 and all(ftp.resumed), "TLS sessions of data connections: %s" % ftp.resumed
+        assert len(ftp.resumed) > 10 and all(ftp.resumed), "TLS resumption per data connection: %s" % ftp.resumed
     ftp.quit()
     print(json.dumps({"ok": True}))
 

@@ -1,5 +1,6 @@
-"""Connections of ftplib to a service of one kind: ftp, ftps (AUTH TLS) or ftps-implicit. Data connections resume the
-control connection's TLS session. What is done over them is left to the scripts.
+"""Creates ftplib connections to an ftp, ftps (AUTH TLS) or ftps-implicit service.
+
+Data connections resume the TLS session of the control connection.
 """
 
 import ftplib
@@ -7,8 +8,8 @@ import socket
 import ssl
 
 
-class Reusing(ftplib.FTP_TLS):
-    """Data connections resume the control connection's session; `resumed` has for each whether it did."""
+class ResumingFtps(ftplib.FTP_TLS):
+    """FTPS client that resumes the TLS session on data connections. `resumed` records the outcome for each."""
 
     def __init__(self, **options):
         super().__init__(**options)
@@ -22,33 +23,33 @@ class Reusing(ftplib.FTP_TLS):
         return conn, size
 
 
-class Implicit(Reusing):
-    """TLS from the first byte."""
+class ImplicitFtps(ResumingFtps):
+    """FTPS client that starts the TLS handshake immediately after connecting."""
 
     def connect(self, host="", port=0, timeout=-999, source_address=None):
         self.host, self.port = host, port
-        plain = socket.create_connection((host, port), 30, source_address or self.source_address)
-        self.af = plain.family
-        self.sock = self.context.wrap_socket(plain, server_hostname=host)
+        tcp_socket = socket.create_connection((host, port), 30, source_address or self.source_address)
+        self.af = tcp_socket.family
+        self.sock = self.context.wrap_socket(tcp_socket, server_hostname=host)
         self.file = self.sock.makefile("r", encoding=self.encoding)
         self.welcome = self.getresp()
         return self.welcome
 
 
-def client(kind, **options):
-    """A client that is not connected yet; whose certificate the server shows, it does not ask."""
+def create_client(kind, **options):
+    """Returns an unconnected client that does not verify the server certificate."""
     options.setdefault("timeout", 30)
     if kind == "ftp":
         return ftplib.FTP(**options)
     context = ssl.create_default_context()
     context.check_hostname = False
     context.verify_mode = ssl.CERT_NONE
-    return (Implicit if kind == "ftps-implicit" else Reusing)(context=context, **options)
+    return (ImplicitFtps if kind == "ftps-implicit" else ResumingFtps)(context=context, **options)
 
 
-def signed_in(kind, host, port, user, password, **options):
-    """A client that is connected and signed in, its data connections private where there is TLS."""
-    ftp = client(kind, **options)
+def log_in(kind, host, port, user, password, **options):
+    """Returns a logged-in client. With TLS, data connections are protected (PROT P)."""
+    ftp = create_client(kind, **options)
     ftp.connect(host, port)
     ftp.login(user, password)
     if kind != "ftp":

@@ -1,6 +1,8 @@
-"""As matrix.py, over FTP: signs in, reports {"started"}; then for each line `OPERATION PATH` on stdin tries what the
-right of this name allows, and reports {"did"} with {"denied"}: true, false, or the text of an error that is no denial.
-Argument: over, the kind of the service.
+"""FTP version of matrix.py: logs in, reports {"started"}, then attempts each `OPERATION PATH` line from stdin.
+
+Reports {"did", "denied"} for each line. `denied` is true, false, or the message of an error other than a denial.
+
+Argument: over (the service kind).
 """
 
 import ftplib
@@ -8,23 +10,23 @@ import io
 import sys
 
 from client import ARGS, report
-from ftp_client import signed_in
+from ftp_client import log_in
 
 login = [ARGS[name] for name in ("over", "host", "port", "account", "password")]
-client = signed_in(*login, source_address=(ARGS["from"], 0))
+client = log_in(*login, source_address=(ARGS["from"], 0))
 report(started=True)
 
 
-def send(verb):
+def make_uploader(verb):
     return lambda path: client.storbinary("%s %s" % (verb, path), io.BytesIO(b"content"))
 
 
-DO = {
-    "read": lambda path: client.retrbinary("RETR " + path, lambda piece: None),
+OPERATIONS = {
+    "read": lambda path: client.retrbinary("RETR " + path, lambda chunk: None),
     "list": lambda path: list(client.mlsd(path)),
-    "write": send("STOR"),
-    "overwrite": send("STOR"),
-    "append": send("APPE"),
+    "write": make_uploader("STOR"),
+    "overwrite": make_uploader("STOR"),
+    "append": make_uploader("APPE"),
     "rename": lambda path: client.rename(path, path + "-moved"),
     "delete": client.delete,
     "mkdir": client.mkd,
@@ -34,10 +36,10 @@ DO = {
 for line in sys.stdin:
     operation, path = line.rstrip("\n").split(" ", 1)
     try:
-        DO[operation](path)
+        OPERATIONS[operation](path)
         denied = False
     except ftplib.Error as error:
-        told = str(error)
-        is_denial = told.startswith("550") and ("may not" in told or "leads out" in told)
-        denied = True if is_denial else told
+        reply = str(error)
+        is_denial = reply.startswith("550") and ("may not" in reply or "leads outside" in reply)
+        denied = True if is_denial else reply
     report(did=line.strip(), denied=denied)

@@ -1,7 +1,8 @@
-"""FileZilla's own program for SFTP, told what to do as FileZilla tells it: lines in, coded lines out. Contents go
-through memory that FileZilla shares with it, so files are left to other clients here.
+"""Drives fzsftp, FileZilla's SFTP backend, as FileZilla does: sends command lines and reads lines prefixed with a code.
 
-Arguments: ppk (the key in PuTTY's form), home (a folder for what it writes), folder, by ("key" or "password"),
+File content passes through memory shared with FileZilla, so this script does not test transfers.
+
+Arguments: ppk (the key in PuTTY format), home (a writable folder for fzsftp), folder, by ("key" or "password"),
 account_password.
 """
 
@@ -10,12 +11,12 @@ import subprocess
 import threading
 import time
 
-from client import ARGS, check, equal, leave
+from client import ARGS, check, check_equal, exit_now
 
-REPLY, DONE, LISTED, HOST, PROMPT = "0", "1", "8", "9", "<"
-# Lines without a code that follow: a time and a name, a port.
-FURTHER = {LISTED: 2, HOST: 1}
-program = subprocess.Popen(
+REPLY, DONE, LIST_ENTRY, HOST_KEY, PROMPT = "0", "1", "8", "9", "<"
+# Number of lines without a code that follow a message: the time and name of an entry, or the port of a host.
+CONTINUATION_LINES = {LIST_ENTRY: 2, HOST_KEY: 1}
+process = subprocess.Popen(
     ["setpriv", "--pdeathsig", "KILL", "--", "fzsftp"],
     stdin=subprocess.PIPE,
     stdout=subprocess.PIPE,
@@ -23,91 +24,91 @@ program = subprocess.Popen(
     text=True,
     errors="surrogateescape",
 )
-lines, arrived = [], threading.Condition()
+lines, lines_changed = [], threading.Condition()
 
 
-def read():
-    for line in program.stdout:
-        with arrived:
+def read_output():
+    for line in process.stdout:
+        with lines_changed:
             lines.append(line.rstrip("\n"))
-            arrived.notify_all()
-    with arrived:
-        lines.append(REPLY + "it ended")
-        arrived.notify_all()
+            lines_changed.notify_all()
+    with lines_changed:
+        lines.append(REPLY + "fzsftp exited")
+        lines_changed.notify_all()
 
 
-threading.Thread(target=read, daemon=True).start()
+threading.Thread(target=read_output, daemon=True).start()
 
 
-def type_in(line):
-    program.stdin.write(line + "\n")
-    program.stdin.flush()
+def send_line(line):
+    process.stdin.write(line + "\n")
+    process.stdin.flush()
 
 
-def answer(what, wanted, seconds=30):
-    """All lines up to one of a code in `wanted`."""
-    until = time.monotonic() + seconds
-    with arrived:
+def read_until(label, codes, seconds=30):
+    """Returns all output lines up to and including the first message whose code is in `codes`."""
+    deadline = time.monotonic() + seconds
+    with lines_changed:
         while True:
-            begun = end = 0
+            start = end = 0
             while end < len(lines):
-                begun, end = end, end + 1 + FURTHER.get(lines[end][:1], 0)
-                if lines[begun][:1] in wanted and end <= len(lines):
-                    found = lines[:end]
+                start, end = end, end + 1 + CONTINUATION_LINES.get(lines[end][:1], 0)
+                if lines[start][:1] in codes and end <= len(lines):
+                    output = lines[:end]
                     del lines[:end]
-                    return found
-            check(arrived.wait(until - time.monotonic()), "%s: no answer, but %r" % (what, lines))
+                    return output
+            check(lines_changed.wait(deadline - time.monotonic()), "%s: timed out; output so far: %r" % (label, lines))
 
 
-def tell(line, works=True):
-    """Gives a command, and what came up to its end: a reply with a text, or done with 1 for success, 0 for not."""
-    type_in(line)
-    found = answer(line, (REPLY, DONE))
-    last = found[-1]
-    done = last[:1] == REPLY or last == DONE + "1"
-    equal(done, works, "%s: %r" % (line, found))
-    return found
+def run_command(line, expect_success=True):
+    """Runs a command and returns its output. The last line is REPLY with a message, or DONE with 1 (success) or 0."""
+    send_line(line)
+    output = read_until(line, (REPLY, DONE))
+    last = output[-1]
+    succeeded = last[:1] == REPLY or last == DONE + "1"
+    check_equal(succeeded, expect_success, "%s: %r" % (line, output))
+    return output
 
 
-def listing():
-    """Names, each with its time."""
-    found = tell("ls")
-    rows = [at for at, line in enumerate(found) if line[:1] == LISTED]
-    return {found[at + 2]: int(found[at + 1]) for at in rows}
+def list_folder():
+    """Returns the modification time of each entry in the current folder, by name."""
+    output = run_command("ls")
+    rows = [index for index, line in enumerate(output) if line[:1] == LIST_ENTRY]
+    return {output[index + 2]: int(output[index + 1]) for index in rows}
 
 
-answer("start", (REPLY,))
-# No limits of speed, either way.
-type_in("-0-")
-type_in("-1-")
+read_until("start", (REPLY,))
+# Disable the speed limit in both directions.
+send_line("-0-")
+send_line("-1-")
 if ARGS["by"] == "key":
-    tell('keyfile "%s"' % ARGS["ppk"])
-type_in('open "%s@%s" %d' % (ARGS["account"], ARGS["host"], ARGS["port"]))
-answer("the host key", (HOST,))
-type_in("-y")
+    run_command('keyfile "%s"' % ARGS["ppk"])
+send_line('open "%s@%s" %d' % (ARGS["account"], ARGS["host"], ARGS["port"]))
+read_until("host key prompt", (HOST_KEY,))
+send_line("-y")
 if ARGS["by"] == "password":
-    answer("the password's prompt", (PROMPT,))
-    type_in(ARGS["account_password"])
-signed_in = answer("the login", (DONE,))
-equal(signed_in[-1], DONE + "1", "the login: %r" % signed_in)
-top, inner = ARGS["folder"], "in \u00fc " + ARGS["by"]
+    read_until("password prompt", (PROMPT,))
+    send_line(ARGS["account_password"])
+login_output = read_until("login", (DONE,))
+check_equal(login_output[-1], DONE + "1", "login: %r" % login_output)
+parent, child = ARGS["folder"], "in \u00fc " + ARGS["by"]
 if ARGS["by"] == "key":
-    tell('mkdir "/%s"' % top)
-check("planted" in listing(), "a file that is there is not listed")
-tell('cd "/%s"' % top)
-tell('mkdir "%s"' % inner)
-# Done says nothing of a chmod: its text does.
-type_in('chmod 700 "%s"' % inner)
-check("0755 -> 0700" in answer("chmod", (DONE,))[-2], "the mode")
-tell('chmtime 1700000000 "/%s/%s"' % (top, inner))
-equal(tell('mtime "/%s/%s"' % (top, inner))[-1], REPLY + "1700000000", "the time that was set")
-equal(listing().get(inner), 1700000000, "the time that is listed")
-tell('mkdir "kept"', works=ARGS["by"] == "key")
-tell('mv "%s" "moved"' % inner)
-check(inner not in listing(), "it was moved")
-tell('rmdir "moved"')
-equal(set(listing()), {"kept"}, "what is left")
-tell('cd "none"', works=False)
-tell('rm "none"', works=False)
-type_in("quit")
-leave()
+    run_command('mkdir "/%s"' % parent)
+check("planted" in list_folder(), "an existing file is missing from the listing")
+run_command('cd "/%s"' % parent)
+run_command('mkdir "%s"' % child)
+# DONE does not indicate whether chmod succeeded, so check the preceding message.
+send_line('chmod 700 "%s"' % child)
+check("0755 -> 0700" in read_until("chmod", (DONE,))[-2], "chmod did not change the mode")
+run_command('chmtime 1700000000 "/%s/%s"' % (parent, child))
+check_equal(run_command('mtime "/%s/%s"' % (parent, child))[-1], REPLY + "1700000000", "mtime after chmtime")
+check_equal(list_folder().get(child), 1700000000, "mtime in the listing")
+run_command('mkdir "kept"', expect_success=ARGS["by"] == "key")
+run_command('mv "%s" "moved"' % child)
+check(child not in list_folder(), "the old name is still listed after mv")
+run_command('rmdir "moved"')
+check_equal(set(list_folder()), {"kept"}, "remaining entries")
+run_command('cd "none"', expect_success=False)
+run_command('rm "none"', expect_success=False)
+send_line("quit")
+exit_now()

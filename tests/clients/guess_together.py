@@ -1,14 +1,17 @@
-"""Guesses a password at several nodes at one time, each guesser until it is turned away. Arguments: hosts (list),
-guessers: how many at each host, tries: the most of each. Reports how many guessers were turned away."""
+"""Guesses passwords on several nodes concurrently. Each thread stops when its connection is rejected.
+
+Arguments: hosts (list), guessers (threads per host), tries (maximum attempts per thread). Reports {"away"}, the number
+of threads that were rejected.
+"""
 
 import socket
 import threading
 
 import paramiko
 
-from client import ARGS, leave, report
+from client import ARGS, exit_now, report
 
-away = []
+rejected = []
 
 
 def guess(host, number):
@@ -19,7 +22,7 @@ def guess(host, number):
             connection.banner_timeout = connection.auth_timeout = connection.handshake_timeout = 60
             connection.start_client(timeout=60)
         except Exception:
-            away.append(number)
+            rejected.append(number)
             return
         try:
             connection.auth_password(ARGS["account"], "wrong %s %d %d" % (host, number, attempt), fallback=False)
@@ -28,10 +31,12 @@ def guess(host, number):
         connection.close()
 
 
-guessers = [threading.Thread(target=guess, args=(host, number)) for host in ARGS["hosts"] for number in range(ARGS["guessers"])]
-for guesser in guessers:
-    guesser.start()
-for guesser in guessers:
-    guesser.join()
-report(away=len(away))
-leave()
+threads = [
+    threading.Thread(target=guess, args=(host, number)) for host in ARGS["hosts"] for number in range(ARGS["guessers"])
+]
+for thread in threads:
+    thread.start()
+for thread in threads:
+    thread.join()
+report(away=len(rejected))
+exit_now()

@@ -1,22 +1,23 @@
-"""A login under way: connects, and before each step waits for a line on stdin. Reports {"at"} and at the end {"ended"}.
+"""Pauses during a login, reports {"at"}, and continues after a line on stdin. Finally reports {"ended", "in_"}.
 
-Arguments: stop, `before-proof` (keys exchanged, nothing proven) or `before-channel` (signed in, no channel yet).
+Argument: stop, either `before-proof` (after key exchange, before authentication) or `before-channel` (after
+authentication, before opening a channel).
 """
 
 import sys
 
-from client import ARGS, leave, report, sign_in, transport
-from rawsftp import Raw
+from client import ARGS, authenticate, connect_ssh, exit_now, report
+from rawsftp import RawSftp
 
-connection = transport(auth=False)
+connection = connect_ssh(auth=False)
 try:
     if ARGS["stop"] == "before-channel":
-        sign_in(connection)
+        authenticate(connection)
     report(at=ARGS["stop"])
     sys.stdin.readline()
     if ARGS["stop"] == "before-proof":
-        sign_in(connection)
-    report(ended="", in_=Raw(connection).alive())
+        authenticate(connection)
+    report(ended="", in_=RawSftp(connection).is_alive())
 except Exception as error:
     report(ended="%s: %s" % (type(error).__name__, error), in_=False)
-leave()
+exit_now()

@@ -1,23 +1,26 @@
-"""Proves the key, waits for a line on stdin, then proves the password. Reports {"half"}, {"in"} and {"ended"}."""
+"""Authenticates with the key, waits for a line on stdin, then authenticates with the password.
+
+Reports {"half"} (the remaining methods), {"in"} after a successful login, and {"ended"}.
+"""
 
 import sys
 
 import paramiko
 
-from client import ARGS, leave, report, stepwise
-from rawsftp import Raw
+from client import ARGS, connect_multi_step, exit_now, report
+from rawsftp import RawSftp
 
-connection = stepwise()
+connection = connect_multi_step()
 key = paramiko.Ed25519Key.from_private_key_file(ARGS["key"])
-left = connection.auth_publickey(ARGS["account"], key)
-report(half=left)
+remaining_methods = connection.auth_publickey(ARGS["account"], key)
+report(half=remaining_methods)
 sys.stdin.readline()
 try:
     connection.auth_password(ARGS["account"], ARGS["password"], fallback=False)
-    report(**{"in": Raw(connection).alive()})
+    report(**{"in": RawSftp(connection).is_alive()})
 except paramiko.SSHException as error:
     report(ended=str(error), in_=False)
-    leave()
+    exit_now()
 connection.join()
 report(ended="", in_=True)
-leave()
+exit_now()

@@ -1,4 +1,4 @@
-"""What the scripts for HTTP share: a connection that stays, requests as the account of the arguments."""
+"""Persistent HTTP connection shared by the HTTP test clients. Authenticates as the account given in the arguments."""
 
 import base64
 import http.client
@@ -10,36 +10,36 @@ from client import ARGS
 UNRESERVED = "-._~/"
 
 
-def escaped(path):
-    """A path, one character a byte, as a target has it."""
+def percent_encode(path):
+    """Percent-encodes a Latin-1 path (one character per byte) for use in a request target."""
     return quote(path.encode("latin-1"), safe=UNRESERVED)
 
 
-def unescaped(target):
+def percent_decode(target):
     return unquote_to_bytes(target).decode("latin-1")
 
 
-class Http:
-    """One connection; it is begun anew when the server has ended it."""
+class HttpClient:
+    """An HTTP connection that reconnects after the server closes it."""
 
     def __init__(self):
-        plain = "%s:%s" % (ARGS["account"], ARGS["password"])
-        self.proof = "Basic " + base64.b64encode(plain.encode()).decode()
-        where = (ARGS["host"], ARGS["port"])
+        credentials = "%s:%s" % (ARGS["account"], ARGS["password"])
+        self.authorization = "Basic " + base64.b64encode(credentials.encode()).decode()
+        address = (ARGS["host"], ARGS["port"])
         options = {"timeout": 20, "source_address": (ARGS["from"], 0)}
         if ARGS["over"] == "https":
             context = ssl._create_unverified_context()
-            self.connection = http.client.HTTPSConnection(*where, context=context, **options)
+            self.connection = http.client.HTTPSConnection(*address, context=context, **options)
         else:
-            self.connection = http.client.HTTPConnection(*where, **options)
+            self.connection = http.client.HTTPConnection(*address, **options)
 
-    def ask(self, method, target, headers=None, body=None):
-        """Status, headers, body."""
-        headers = {"Authorization": self.proof, **(headers or {})}
+    def request(self, method, target, headers=None, body=None):
+        """Sends a request and returns the status, headers and body of the response."""
+        headers = {"Authorization": self.authorization, **(headers or {})}
         try:
             self.connection.request(method, target, body, headers)
-            answer = self.connection.getresponse()
-            return answer.status, answer.headers, answer.read()
+            response = self.connection.getresponse()
+            return response.status, response.headers, response.read()
         except BaseException:
             self.connection.close()
             raise

@@ -1,19 +1,21 @@
-"""Signs in, opens SFTP, reports {"started"}, and then for each line on stdin does what it says and reports {"did"}.
+"""Logs in over SFTP, reports {"started"}, then runs one command per line of stdin.
 
-`stat PATH`, `list PATH`, `put PATH`, `get PATH`, `mkdir PATH`, `remove PATH`. Reports {"ended"} once the server closes.
+Reports {"did", "error"} for each command, and {"ended"} when the server closes the session.
+
+Commands: `stat PATH`, `list PATH`, `put PATH`, `get PATH`, `mkdir PATH`, `remove PATH`.
 """
 
 import sys
 
-from client import close_whole, report, told_sftp
+from client import close_checked, report, start_sftp_session
 
-client = told_sftp()
+client = start_sftp_session()
 
 
 def put(path):
     file = client.open(path, "wb")
     file.write(b"content")
-    close_whole(client, file)
+    close_checked(client, file)
 
 
 def get(path):
@@ -21,7 +23,7 @@ def get(path):
         file.read()
 
 
-DO = {
+COMMANDS = {
     "stat": client.stat,
     "list": client.listdir,
     "put": put,
@@ -32,7 +34,7 @@ DO = {
 for line in sys.stdin:
     verb, path = line.rstrip("\n").split(" ", 1)
     try:
-        DO[verb](path)
+        COMMANDS[verb](path)
         report(did=line.strip(), error=None)
     except Exception as error:
         report(did=line.strip(), error="%s: %s" % (type(error).__name__, error))

@@ -1,25 +1,25 @@
-"""Signs in by keyboard-interactive with the password. Arguments: wrong: answer wrongly, which must be refused."""
+"""Logs in with the password via keyboard-interactive. Argument: wrong (send a wrong password and expect rejection)."""
 
 import paramiko
 
-from client import ARGS, check, leave, transport
-from rawsftp import Raw
+from client import ARGS, check, connect_ssh, exit_now
+from rawsftp import RawSftp
 
-connection = transport(auth=False)
+connection = connect_ssh(auth=False)
 prompts = []
 
 
-def answer(title, instructions, fields):
+def respond(title, instructions, fields):
     prompts.extend(fields)
-    check(all(not echo for _, echo in fields), "the password would be shown: %r" % fields)
+    check(all(not echo for _, echo in fields), "the password prompt has echo enabled: %r" % fields)
     return ["wrong" if ARGS.get("wrong") else ARGS["password"] for _ in fields]
 
 
 try:
-    connection.auth_interactive(ARGS["account"], answer)
-    check(not ARGS.get("wrong"), "a wrong answer was accepted")
-    check(Raw(connection).alive(), "SFTP does not work")
+    connection.auth_interactive(ARGS["account"], respond)
+    check(not ARGS.get("wrong"), "a wrong password was accepted")
+    check(RawSftp(connection).is_alive(), "SFTP does not work")
 except paramiko.AuthenticationException:
-    check(ARGS.get("wrong"), "the right answer was refused")
-check(prompts, "nothing was asked")
-leave()
+    check(ARGS.get("wrong"), "the correct password was rejected")
+check(prompts, "the server sent no prompt")
+exit_now()

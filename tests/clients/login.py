@@ -1,8 +1,8 @@
-"""Signs in, opens SFTP, asks one question, leaves. Fails if any of it does."""
+"""Logs in, opens SFTP, sends one request and disconnects. Fails if any step fails."""
 
-from client import check, leave, paramiko_sftp
+from client import check, connect_sftp, exit_now
 
-client = paramiko_sftp()
-check(client.normalize(".") == "/", "the home is not at /")
+client = connect_sftp()
+check(client.normalize(".") == "/", "the home folder is not /")
 client.get_channel().get_transport().close()
-leave()
+exit_now()

@@ -1,10 +1,10 @@
-"""Signs in once, from the first byte to an open SFTP channel, and reports {"seconds"}."""
+"""Logs in once and reports {"seconds"}, the time taken to connect, open SFTP and list the root folder."""
 
 import time
 
-from client import leave, paramiko_sftp, report
+from client import connect_sftp, exit_now, report
 
-begun = time.time()
-paramiko_sftp().listdir("/")
-report(seconds=time.time() - begun)
-leave()
+start_time = time.time()
+connect_sftp().listdir("/")
+report(seconds=time.time() - start_time)
+exit_now()

@@ -1,19 +1,22 @@
-"""Never signs in, but keeps sending. Reports after how many seconds the server ended it. Arguments: stage, seconds."""
+"""Keeps sending data without logging in. Reports {"after"}, the seconds until the server closed the connection.
+
+Arguments: stage, seconds (the maximum duration).
+"""
 
 import socket
 import time
 
 import paramiko
 
-from client import ARGS, check, leave, report, tcp, transport
+from client import ARGS, check, connect_ssh, connect_tcp, exit_now, report
 
-begun = time.time()
+start_time = time.time()
 if ARGS["stage"] == "before-version":
-    sock = tcp()
+    sock = connect_tcp()
     sock.settimeout(0.2)
-    while time.time() - begun < ARGS["seconds"]:
+    while time.time() - start_time < ARGS["seconds"]:
         try:
-            sock.sendall(b"x\r\n" if int((time.time() - begun) * 5) % 3 == 0 else b"x")
+            sock.sendall(b"x\r\n" if int((time.time() - start_time) * 5) % 3 == 0 else b"x")
             if sock.recv(1024) == b"":
                 break
         except socket.timeout:
@@ -21,12 +24,12 @@ if ARGS["stage"] == "before-version":
         except OSError:
             break
 else:
-    connection = transport(auth=False)
-    while connection.is_active() and time.time() - begun < ARGS["seconds"]:
+    connection = connect_ssh(auth=False)
+    while connection.is_active() and time.time() - start_time < ARGS["seconds"]:
         try:
             connection.send_ignore(16)
         except (OSError, EOFError, paramiko.SSHException):
             break
         time.sleep(0.1)
-report(after=time.time() - begun)
-leave()
+report(after=time.time() - start_time)
+exit_now()

@@ -1,35 +1,35 @@
-"""Asks for 2,000 pieces of a file on one handle before it takes an answer; then takes all, and compares the bytes.
+"""Sends 2,000 READ requests on one handle before reading any response, then verifies all responses.
 
-Arguments: path; content, the file that holds the same bytes. Reports {"ready"}, begins with a line on stdin, and reports
-{"taken"}, the bytes of all answers.
+Arguments: path, content (a local file with the expected bytes). Reports {"ready"}, starts after a line on stdin, and
+reports {"taken"}, the total number of bytes received.
 """
 
 import sys
 import time
 
-from client import ARGS, check, equal, leave, report
+from client import ARGS, check, check_equal, exit_now, report
 from rawsftp import *
 
 content = open(ARGS["content"], "rb").read()
-raw = Raw(timeout=60)
+raw = RawSftp(timeout=60)
 handle = raw.open(ARGS["path"].encode(), FOR_READ)
 check(isinstance(handle, bytes), "OPEN: %r" % handle)
 report(ready=True)
 sys.stdin.readline()
-asked = []
-for piece in range(2_000):
-    # Most are as long as clients ask for by habit, some as long as the server gives.
-    length = 255 * 1024 if piece % 8 == 0 else 32 * 1024
-    offset = piece * 7_919 % (len(content) - length)
-    asked.append((raw.post(READ, text(handle) + struct.pack(">QI", offset, length)), offset, length))
+requests = []
+for index in range(2_000):
+    # Most requests use the typical client read size; some use the server's maximum.
+    length = 255 * 1024 if index % 8 == 0 else 32 * 1024
+    offset = index * 7_919 % (len(content) - length)
+    requests.append((raw.send_request(READ, ssh_string(handle) + struct.pack(">QI", offset, length)), offset, length))
 time.sleep(1)
-taken = 0
-for number, offset, length in asked:
-    kind, body = raw.answer(number)
-    equal(kind, DATA, "the type of the answer to READ at %d" % offset)
-    data = raw.take(body)[0]
-    check(data == content[offset : offset + length], "READ of %d bytes at %d gave others" % (length, offset))
-    taken += len(data)
-equal(raw.close(handle), OK, "CLOSE")
-report(taken=taken)
-leave()
+received = 0
+for request_id, offset, length in requests:
+    kind, body = raw.receive_response(request_id)
+    check_equal(kind, DATA, "response type for READ at %d" % offset)
+    data = raw.split_string(body)[0]
+    check(data == content[offset : offset + length], "READ of %d bytes at %d returned wrong data" % (length, offset))
+    received += len(data)
+check_equal(raw.close(handle), OK, "CLOSE")
+report(taken=received)
+exit_now()

@@ -1,15 +1,18 @@
-"""Signs in, opens SFTP, reports {"started"}; then for each line `OPERATION PATH` on stdin tries what the right of this
-name allows, and reports {"did"} with {"denied"}: true, false, or the text of an error that is no denial. Argument: over,
-"sftp" or "scp", by which it tries.
+"""Client for the permission matrix: logs in, reports {"started"}, then attempts each `OPERATION PATH` line from stdin.
+
+OPERATION is the name of a permission. Reports {"did", "denied"} for each line. `denied` is true, false, or the message
+of an error other than a denial.
+
+Argument: over (the protocol, "sftp" or "scp").
 """
 
 import errno
 import shlex
 import sys
 
-from client import ARGS, close_whole, report, told_sftp
+from client import ARGS, close_checked, report, start_sftp_session
 
-client = told_sftp(watched=False)
+client = start_sftp_session(watch_close=False)
 
 
 def read(path):
@@ -17,25 +20,25 @@ def read(path):
         file.read(1)
 
 
-def put(mode):
-    def into(path):
+def make_uploader(mode):
+    def upload(path):
         file = client.open(path, mode)
         file.write(b"content")
-        close_whole(client, file)
+        close_checked(client, file)
 
-    return into
+    return upload
 
 
-def old_scp(flags, sent):
+def legacy_scp(flags, data):
     def copy(path):
         channel = client.get_channel().get_transport().open_session(timeout=20)
         channel.settimeout(30)
         channel.exec_command("scp %s -- %s" % (flags, shlex.quote(path)))
-        channel.sendall(sent)
+        channel.sendall(data)
         channel.shutdown_write()
         out = b""
-        while piece := channel.recv(65536):
-            out += piece
+        while chunk := channel.recv(65536):
+            out += chunk
         status = channel.recv_exit_status()
         channel.close()
         if b"Permission denied" in out:
@@ -47,18 +50,18 @@ def old_scp(flags, sent):
 
 
 SCP = {
-    "read": old_scp("-f", b"\0\0\0"),
-    "list": old_scp("-r -f", b"\0\0\0"),
-    "write": old_scp("-t", b"C0644 7 name\ncontent\0"),
-    "overwrite": old_scp("-t", b"C0644 7 name\ncontent\0"),
-    "mkdir": old_scp("-r -t", b"D0755 0 name\nE\n"),
+    "read": legacy_scp("-f", b"\0\0\0"),
+    "list": legacy_scp("-r -f", b"\0\0\0"),
+    "write": legacy_scp("-t", b"C0644 7 name\ncontent\0"),
+    "overwrite": legacy_scp("-t", b"C0644 7 name\ncontent\0"),
+    "mkdir": legacy_scp("-r -t", b"D0755 0 name\nE\n"),
 }
 SFTP = {
     "read": read,
     "list": client.listdir,
-    "write": put("wb"),
-    "overwrite": put("wb"),
-    "append": put("ab"),
+    "write": make_uploader("wb"),
+    "overwrite": make_uploader("wb"),
+    "append": make_uploader("ab"),
     "rename": lambda path: client.rename(path, path + "-moved"),
     "delete": client.remove,
     "mkdir": client.mkdir,
@@ -66,11 +69,11 @@ SFTP = {
     "set-attributes": lambda path: client.chmod(path, 0o600),
     "links": lambda path: client.symlink("target", path),
 }
-DO = {"sftp": SFTP, "scp": SCP}[ARGS["over"]]
+OPERATIONS = {"sftp": SFTP, "scp": SCP}[ARGS["over"]]
 for line in sys.stdin:
     operation, path = line.rstrip("\n").split(" ", 1)
     try:
-        DO[operation](path)
+        OPERATIONS[operation](path)
         denied = False
     except Exception as error:
         is_denial = isinstance(error, IOError) and error.errno == errno.EACCES

@@ -1,18 +1,18 @@
-"""Everything of SSH that is not SFTP: each request must be refused with an answer, and the connection must live on."""
+"""Checks that the server explicitly rejects unsupported SSH requests and keeps the connection open."""
 
 import struct
 
 import paramiko
 
-from client import check, leave, refused, transport
-from rawsftp import Raw
+from client import check, connect_ssh, exit_now, expect_error
+from rawsftp import RawSftp
 
-connection = transport()
-REFUSED = paramiko.SSHException
+connection = connect_ssh()
+REJECTION_ERROR = paramiko.SSHException
 
 
-def request(channel, name, *strings):
-    """A channel request that wants a reply: paramiko's own methods do not ask for one everywhere."""
+def send_channel_request(channel, name, *strings):
+    """Sends a channel request with want-reply set, which some of paramiko's methods do not set."""
     message = paramiko.Message()
     message.add_byte(b"\x62")
     message.add_int(channel.remote_chanid)
@@ -25,48 +25,55 @@ def request(channel, name, *strings):
     channel._wait_for_event()
 
 
-def on_channel(name, action):
+def expect_request_rejected(name, action):
     channel = connection.open_session(timeout=10)
     channel.settimeout(10)
-    error = refused(lambda: action(channel), name, REFUSED)
-    check("imeout" not in str(error), "%s: no answer (%s)" % (name, error))
+    error = expect_error(lambda: action(channel), name, REJECTION_ERROR)
+    check("imeout" not in str(error), "%s: no response (%s)" % (name, error))
     channel.close()
 
 
-def ends_with_a_word(name, action):
-    """A program is refused outright, or the channel ends as a program that failed and says why on its error stream."""
+def expect_command_rejected(name, action):
+    """Checks that a command is either rejected or exits with a non-zero status and a message on stderr."""
     channel = connection.open_session(timeout=10)
     channel.settimeout(10)
     try:
         action(channel)
-    except REFUSED:
+    except REJECTION_ERROR:
         return
-    check(channel.recv(1000) == b"", "%s: there is output" % name)
-    check(len(channel.recv_stderr(1000)) > 10, "%s: no word of refusal" % name)
-    check(channel.recv_exit_status() > 0, "%s: it ended with success" % name)
+    check(channel.recv(1000) == b"", "%s: unexpected output on stdout" % name)
+    check(len(channel.recv_stderr(1000)) > 10, "%s: no error message on stderr" % name)
+    check(channel.recv_exit_status() > 0, "%s: the command did not fail" % name)
     channel.close()
 
 
-ends_with_a_word("shell", lambda channel: channel.invoke_shell())
-ends_with_a_word("exec", lambda channel: channel.exec_command("id"))
-ends_with_a_word("exec of a removal", lambda channel: channel.exec_command("rm -rf /"))
-on_channel("pty", lambda channel: channel.get_pty())
-on_channel("x11", lambda channel: channel.request_x11(handler=lambda *_: None))
-on_channel("environment", lambda channel: request(channel, "env", b"LD_PRELOAD", b"/tmp/x.so"))
-on_channel("agent forwarding", lambda channel: request(channel, "auth-agent-req@openssh.com"))
-on_channel("an unknown request", lambda channel: request(channel, "no-such@example.com"))
-on_channel("another subsystem", lambda channel: channel.invoke_subsystem("netconf"))
-refused(lambda: connection.request_port_forward("127.0.0.1", 0), "remote forwarding", REFUSED)
-error = refused(
-    lambda: connection.open_channel("direct-tcpip", ("127.0.0.1", 22), ("127.0.0.1", 1), timeout=10), "local forwarding", REFUSED
+expect_command_rejected("shell", lambda channel: channel.invoke_shell())
+expect_command_rejected("exec", lambda channel: channel.exec_command("id"))
+expect_command_rejected("exec of rm", lambda channel: channel.exec_command("rm -rf /"))
+expect_request_rejected("pty", lambda channel: channel.get_pty())
+expect_request_rejected("x11", lambda channel: channel.request_x11(handler=lambda *_: None))
+expect_request_rejected(
+    "environment", lambda channel: send_channel_request(channel, "env", b"LD_PRELOAD", b"/tmp/x.so")
+)
+expect_request_rejected("agent forwarding", lambda channel: send_channel_request(channel, "auth-agent-req@openssh.com"))
+expect_request_rejected("an unknown request", lambda channel: send_channel_request(channel, "no-such@example.com"))
+expect_request_rejected("another subsystem", lambda channel: channel.invoke_subsystem("netconf"))
+expect_error(lambda: connection.request_port_forward("127.0.0.1", 0), "remote forwarding", REJECTION_ERROR)
+error = expect_error(
+    lambda: connection.open_channel("direct-tcpip", ("127.0.0.1", 22), ("127.0.0.1", 1), timeout=10),
+    "local forwarding",
+    REJECTION_ERROR,
 )
 check(isinstance(error, paramiko.ChannelException), "local forwarding: %r" % error)
-refused(lambda: connection.open_channel("x11", src_addr=("127.0.0.1", 1), timeout=10), "an X11 channel", REFUSED)
-refused(lambda: connection.open_channel("no-such@example.com", timeout=10), "an unknown channel", REFUSED)
+expect_error(
+    lambda: connection.open_channel("x11", src_addr=("127.0.0.1", 1), timeout=10), "an X11 channel", REJECTION_ERROR
+)
+expect_error(lambda: connection.open_channel("no-such@example.com", timeout=10), "an unknown channel", REJECTION_ERROR)
 
-# A channel whose packets may have no byte: nothing could be sent there, and no other connection is to wait for it.
-other = transport()
+# The server cannot send on a channel with a maximum packet size of 0. It must reject the channel without blocking other
+# connections.
+other = connect_ssh()
 other._sanitize_packet_size = lambda size: size
-refused(lambda: other.open_session(max_packet_size=0, timeout=10), "a channel that takes nothing")
-check(Raw(connection).alive(), "SFTP no longer works on another connection")
-leave()
+expect_error(lambda: other.open_session(max_packet_size=0, timeout=10), "a channel with a maximum packet size of 0")
+check(RawSftp(connection).is_alive(), "SFTP no longer works on another connection")
+exit_now()

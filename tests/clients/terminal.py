@@ -1,7 +1,10 @@
-"""Runs a command on a terminal of its own and answers what it asks.
+"""Runs a command in a pseudo-terminal and responds to its prompts.
 
-Arguments: command (list), steps: a list of [text to wait for, line to type or null], seconds: how long each text may
-take (30), secrets: texts that must never stand on the screen.
+Arguments:
+    command: the program and its arguments (list)
+    steps: a list of [text to wait for, line to type or null]
+    seconds: the timeout for each step (default 30)
+    secrets: strings that must never appear in the output
 """
 
 import os
@@ -10,7 +13,7 @@ import select
 import sys
 import time
 
-from client import ARGS, check, leave
+from client import ARGS, check, exit_now
 
 child, terminal = pty.fork()
 if child == 0:
@@ -18,33 +21,33 @@ if child == 0:
     os.environ["LC_ALL"] = "C.UTF-8"
     os.execvp(ARGS["command"][0], ARGS["command"])
 
-screen, seen = "", 0
+output, match_end = "", 0
 
 
 def wait_for(text):
-    """Reads until the text stands behind what was waited for before."""
-    global screen, seen
-    until = time.monotonic() + ARGS.get("seconds", 30)
-    while text not in screen[seen:]:
-        check(time.monotonic() < until, "%r was not shown; the screen: %r" % (text, screen))
+    """Reads output until `text` appears after the previous match."""
+    global output, match_end
+    deadline = time.monotonic() + ARGS.get("seconds", 30)
+    while text not in output[match_end:]:
+        check(time.monotonic() < deadline, "timed out waiting for %r; output: %r" % (text, output))
         if not select.select([terminal], [], [], 0.5)[0]:
             continue
         try:
-            got = os.read(terminal, 4096)
+            chunk = os.read(terminal, 4096)
         except OSError:
-            got = b""
-        check(got, "it ended before %r; the screen: %r" % (text, screen))
-        screen += got.decode(errors="replace")
-    seen = screen.index(text, seen) + len(text)
+            chunk = b""
+        check(chunk, "the command exited before printing %r; output: %r" % (text, output))
+        output += chunk.decode(errors="replace")
+    match_end = output.index(text, match_end) + len(text)
 
 
-for text, typed in ARGS["steps"]:
+for text, line in ARGS["steps"]:
     wait_for(text)
-    if typed is not None:
-        # OpenSSH drops what was typed before it switched the echo off.
+    if line is not None:
+        # OpenSSH discards input that was typed before it disabled echo.
         time.sleep(0.3)
-        os.write(terminal, (typed + "\n").encode())
+        os.write(terminal, (line + "\n").encode())
 for secret in ARGS.get("secrets", []):
-    check(secret not in screen, "a secret was shown: %r" % screen)
-sys.stdout.write(screen)
-leave()
+    check(secret not in output, "the output contains a secret: %r" % output)
+sys.stdout.write(output)
+exit_now()

@@ -1,5 +1,4 @@
-"""tuspy uploads a file through the first of two nodes, loses its connection in the middle of a request, and goes on
-through the second with what it learns there."""
+"""Uploads a file with tuspy, drops the connection mid-request, and resumes on another node at the reported offset."""
 
 import base64
 import io
@@ -8,51 +7,53 @@ import time
 from tusclient.client import TusClient
 from tusclient.exceptions import TusCommunicationError, TusUploadFailed
 
-from client import ARGS, check, equal, refused
+from client import ARGS, check, check_equal, expect_error
 
-# Bytes of one request.
-CHUNK = 4 << 20
-# How long the first node may take to notice that nobody sends any more.
-NOTICED_SECONDS = 20
+# Bytes per request.
+CHUNK_SIZE = 4 << 20
+# Maximum time for the first node to detect the disconnect.
+DISCONNECT_TIMEOUT_SECONDS = 20
 
 
-class Breaking(io.BytesIO):
-    """A body of which half is sent when the connection is lost."""
+class InterruptedBody(io.BytesIO):
+    """A request body that fails with a connection error after half of it has been read."""
 
     def read(self, size=-1):
         if self.tell() >= len(self.getbuffer()) // 2:
-            raise OSError("the connection is lost")
+            raise OSError("simulated connection loss")
         return super().read(size)
 
 
-class Source(io.BytesIO):
-    """A file whose second chunk does not arrive whole."""
+class InterruptedFile(io.BytesIO):
+    """A file whose second chunk is interrupted."""
 
     def read(self, size=-1):
-        second = self.tell() == CHUNK
+        is_second_chunk = self.tell() == CHUNK_SIZE
         chunk = super().read(size)
-        return Breaking(chunk) if second else chunk
+        return InterruptedBody(chunk) if is_second_chunk else chunk
 
 
-def go_on(client, url):
-    """As soon as the upload is free: until then the client is told that another request has it."""
-    end = time.monotonic() + NOTICED_SECONDS
+def resume(client, url):
+    """Returns an uploader for `url`, retrying while the interrupted request still locks the upload (423)."""
+    deadline = time.monotonic() + DISCONNECT_TIMEOUT_SECONDS
     while True:
         try:
-            return client.uploader(ARGS["file"], url=url, chunk_size=CHUNK, upload_checksum=True)
+            return client.uploader(ARGS["file"], url=url, chunk_size=CHUNK_SIZE, upload_checksum=True)
         except TusCommunicationError as error:
-            check(error.status_code == 423 and time.monotonic() < end, "the upload is not free: %s" % error.status_code)
+            check(
+                error.status_code == 423 and time.monotonic() < deadline, "cannot resume: status %s" % error.status_code
+            )
             time.sleep(0.05)
 
 
-proof = base64.b64encode(("%s:%s" % (ARGS["account"], ARGS["password"])).encode()).decode()
-first, second = [TusClient(url, headers={"Authorization": "Basic " + proof}) for url in ARGS["urls"]]
+credentials = base64.b64encode(("%s:%s" % (ARGS["account"], ARGS["password"])).encode()).decode()
+first, second = [TusClient(url, headers={"Authorization": "Basic " + credentials}) for url in ARGS["urls"]]
 with open(ARGS["file"], "rb") as file:
-    source = Source(file.read())
-begun = first.uploader(file_stream=source, chunk_size=CHUNK, metadata={"path": ARGS["path"]})
-refused(begun.upload, "a request whose connection is lost", TusUploadFailed)
-equal(begun.offset, CHUNK, "what the client knows to have arrived")
-rest = go_on(second, "%s/%s" % (second.url, begun.url.rsplit("/", 1)[1]))
-check(CHUNK <= rest.offset < 2 * CHUNK, "it goes on at %d" % rest.offset)
-rest.upload()
-equal(rest.offset, len(source.getbuffer()), "what has arrived at the end")
+    source = InterruptedFile(file.read())
+interrupted = first.uploader(file_stream=source, chunk_size=CHUNK_SIZE, metadata={"path": ARGS["path"]})
+expect_error(interrupted.upload, "an interrupted request", TusUploadFailed)
+check_equal(interrupted.offset, CHUNK_SIZE, "offset acknowledged before the interruption")
+resumed = resume(second, "%s/%s" % (second.url, interrupted.url.rsplit("/", 1)[1]))
+check(CHUNK_SIZE <= resumed.offset < 2 * CHUNK_SIZE, "unexpected resume offset %d" % resumed.offset)
+resumed.upload()
+check_equal(resumed.offset, len(source.getbuffer()), "final offset")

@@ -1,7 +1,8 @@
-"""Uploads file after file until a line comes on stdin, to the nodes in turn when one fails.
+"""Uploads files until a line arrives on stdin, switching to the next node after each failure.
 
-Reports {"acked", "sha256", "size"} once the server has taken a file, {"failed"} when it is unknown whether it has.
-Arguments: hosts; prefix.
+Reports {"acked", "sha256", "size"} when the server acknowledges a file, and {"failed"} when the outcome is unknown.
+
+Arguments: hosts (list), prefix (for file names).
 """
 
 import hashlib
@@ -9,7 +10,7 @@ import sys
 import threading
 import time
 
-from client import ARGS, close_whole, leave, noise, paramiko_sftp, report
+from client import ARGS, close_checked, connect_sftp, exit_now, random_bytes, report
 
 stop = threading.Event()
 threading.Thread(target=lambda: (sys.stdin.readline(), stop.set()), daemon=True).start()
@@ -19,14 +20,14 @@ while not stop.is_set():
     try:
         if client is None:
             ARGS["host"] = ARGS["hosts"][node % len(ARGS["hosts"])]
-            client = paramiko_sftp()
+            client = connect_sftp()
             client.get_channel().settimeout(5)
-        data = noise("%s%d" % (ARGS["prefix"], number), 20_000 + number * 7919 % 400_000)
+        data = random_bytes("%s%d" % (ARGS["prefix"], number), 20_000 + number * 7919 % 400_000)
         name = "%s-%d" % (ARGS["prefix"], number)
         file = client.open("/" + name, "wb")
         file.set_pipelined(True)
         file.write(data)
-        close_whole(client, file)
+        close_checked(client, file)
         report(acked=name, sha256=hashlib.sha256(data).hexdigest(), size=len(data), host=ARGS["host"])
         number += 1
     except Exception as error:
@@ -36,4 +37,4 @@ while not stop.is_set():
         client = None
         time.sleep(0.05)
 report(stopped=True)
-leave()
+exit_now()

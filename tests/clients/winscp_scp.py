@@ -1,236 +1,256 @@
-"""What WinSCP sends in its SCP mode, where WinSCP itself does not run: a shell is asked for and gets one command a line,
-with an `echo` behind each by which the answer is found.
+"""Emulates WinSCP's SCP mode, for platforms where WinSCP cannot run.
 
-Argument: folder, a name that nothing has yet. Leaves a tree there for others to look at. Without it: sees that an account
-that may read, list and write may do no more, and leaves its `file` and `folder` as they are.
+WinSCP requests a shell and sends one command per line, each followed by an `echo` that marks the end of its output.
+
+Argument: folder, a name that does not exist yet. The script leaves a tree there for the caller to inspect. Without the
+argument, it checks that an account with only read, list and write permissions can do nothing else, and leaves the
+account's `file` and `folder` unchanged.
 """
 
 import re
 
 import paramiko
 
-from client import ARGS, check, equal, leave, noise, transport
+from client import ARGS, check, check_equal, connect_ssh, exit_now, random_bytes
 
 paramiko.Transport._CLIENT_ID = "WinSCP_release_6.5.3"
-BEGIN, END = b"WinSCP: this is begin-of-file", b"WinSCP: this is end-of-file:"
-CONTENT = noise(21, 3_000_000)
-ODD = 'a "quoted" $HOME `id` \\ ; \u00fc'
+BEGIN_MARKER, END_MARKER = b"WinSCP: this is begin-of-file", b"WinSCP: this is end-of-file:"
+CONTENT = random_bytes(21, 3_000_000)
+UNUSUAL_NAME = 'a "quoted" $HOME `id` \\ ; \u00fc'
 TIME = 1_400_000_000
 ENTRY = re.compile(
     rb"([-dl])([-rwxsStT]{9}) +(\d+) +(\S+) +(\S+) +(\d+) (\d{4}-\d\d-\d\d) (\d\d:\d\d:\d\d)\.\d{9} ([-+]\d{4}) (.*)"
 )
 
 
-def quoted(name):
-    """A name as WinSCP puts it between double quotes."""
+def quote(name):
+    """Double-quotes a name as WinSCP does."""
     escaped = re.sub(r'([\\`$"])', r"\\\1", name)
     return '"%s"' % (("./" if escaped.startswith("-") else "") + escaped)
 
 
-def ending(line):
-    """The status, if WinSCP takes a line for the last one: its mark may stand anywhere, before any byte and a number."""
-    _, mark, rest = line.partition(END[:-1])
-    return int(rest[1:]) if mark and rest[1:].isdigit() else None
+def parse_end_marker(line):
+    """Returns the exit status if WinSCP would treat `line` as the end of the output, or None otherwise.
+
+    WinSCP accepts the marker anywhere in the line, followed by any one byte and a number.
+    """
+    _, marker, rest = line.partition(END_MARKER[:-1])
+    return int(rest[1:]) if marker and rest[1:].isdigit() else None
 
 
 class Shell:
-    """The channel that WinSCP takes for a shell."""
+    """The shell channel that WinSCP opens."""
 
     def __init__(self):
-        self.channel = transport().open_session(timeout=20)
+        self.channel = connect_ssh().open_session(timeout=20)
         self.channel.settimeout(30)
         self.channel.invoke_shell()
-        self.rest = b""
+        self.buffer = b""
 
-    def exactly(self, count):
-        while len(self.rest) < count:
-            more = self.channel.recv(1 << 16)
-            # Complaints are read once, and may be what the caller waits for.
-            if not more:
-                check(False, "the server left, with %.200r said and %.200r complained" % (self.rest, self.complaints()))
-            self.rest += more
-        found, self.rest = self.rest[:count], self.rest[count:]
-        return found
+    def read_exact(self, count):
+        while len(self.buffer) < count:
+            chunk = self.channel.recv(1 << 16)
+            # Reading stderr consumes it and the caller may need it, so read it only on failure.
+            if not chunk:
+                check(False, "channel closed; stdout %.200r, stderr %.200r" % (self.buffer, self.read_stderr()))
+            self.buffer += chunk
+        data, self.buffer = self.buffer[:count], self.buffer[count:]
+        return data
 
-    def line(self):
+    def read_line(self):
         line = b""
-        while (byte := self.exactly(1)) != b"\n":
+        while (byte := self.read_exact(1)) != b"\n":
             line += byte
         return line
 
-    def complaints(self):
-        found = b""
+    def read_stderr(self):
+        data = b""
         while self.channel.recv_stderr_ready():
-            found += self.channel.recv_stderr(1 << 16)
-        return found.decode()
+            data += self.channel.recv_stderr(1 << 16)
+        return data.decode()
 
-    def rest_of(self):
-        """All lines up to the last one, and the status that this tells."""
-        found = []
-        while (status := ending(line := self.line())) is None:
-            found.append(line)
-        return found, status
+    def read_output(self):
+        """Returns the lines before the end marker and the exit status in the marker."""
+        lines = []
+        while (status := parse_end_marker(line := self.read_line())) is None:
+            lines.append(line)
+        return lines, status
 
     def run(self, command):
-        self.channel.sendall(('%s ; echo "%s$?"\n' % (command, END.decode())).encode())
-        return self.rest_of()
+        self.channel.sendall(('%s ; echo "%s$?"\n' % (command, END_MARKER.decode())).encode())
+        return self.read_output()
 
-    def does(self, command, *lines):
-        """A command that works and says these lines."""
-        equal(self.run(command), (list(lines), 0), command)
+    def expect_output(self, command, *lines):
+        """Runs a command that must succeed and print exactly `lines`."""
+        check_equal(self.run(command), (list(lines), 0), command)
 
-    def fails(self, command, status, says):
-        """A command that is refused; the session goes on."""
-        lines, found = self.run(command)
-        complaint = self.complaints()
-        check(not lines and found == status and says in complaint, "%s: %r %r %r" % (command, lines, found, complaint))
+    def expect_failure(self, command, status, message):
+        """Runs a command that must exit with `status` and print `message` on stderr, without ending the session."""
+        lines, actual_status = self.run(command)
+        stderr = self.read_stderr()
+        check(
+            not lines and actual_status == status and message in stderr,
+            "%s: %r %r %r" % (command, lines, actual_status, stderr),
+        )
 
-    def entries(self, command):
-        """Lines of `ls -la` by name, read as WinSCP reads them."""
+    def list_entries(self, command):
+        """Runs an `ls -la` command and returns its entries by name, parsed as WinSCP parses them."""
         lines, status = self.run(command)
-        equal(status, 0, command)
-        found = {}
+        check_equal(status, 0, command)
+        entries = {}
         for line in lines:
             entry = ENTRY.fullmatch(line)
-            check(entry, "no line of a listing: %r" % line)
-            found[entry[10].decode()] = entry
-        return found
+            check(entry, "invalid listing line: %r" % line)
+            entries[entry[10].decode()] = entry
+        return entries
 
-    def begin(self, command):
-        """Begins a copy."""
+    def start_copy(self, command):
+        """Starts an scp command and reads the begin marker."""
         self.channel.sendall(
-            ('echo "%s" ; %s ; echo "%s$?"\n' % (BEGIN.decode(), command, END.decode())).encode()
+            ('echo "%s" ; %s ; echo "%s$?"\n' % (BEGIN_MARKER.decode(), command, END_MARKER.decode())).encode()
         )
-        equal(self.line(), BEGIN, command)
+        check_equal(self.read_line(), BEGIN_MARKER, command)
 
-    def accepted(self, what):
-        answer = self.exactly(1)
-        if answer != b"\0":
-            check(False, "%s: %r %r" % (what, answer, self.line()))
+    def expect_ack(self, label):
+        response = self.read_exact(1)
+        if response != b"\0":
+            check(False, "%s: %r %r" % (label, response, self.read_line()))
 
-    def record(self, text):
+    def send_record(self, text):
         self.channel.sendall(text.encode() + b"\n")
-        self.accepted(text)
+        self.expect_ack(text)
 
-    def send(self, name, content):
-        """One file of an upload."""
-        self.record("T%d 0 %d 0" % (TIME, TIME))
-        self.record("C0640 %d %s" % (len(content), name))
+    def send_file(self, name, content):
+        """Sends one file of an upload."""
+        self.send_record("T%d 0 %d 0" % (TIME, TIME))
+        self.send_record("C0640 %d %s" % (len(content), name))
         self.channel.sendall(content + b"\0")
-        self.accepted(name)
+        self.expect_ack(name)
 
-    def take(self):
-        """A download to its end: files by name, and the status."""
-        found = {}
+    def receive_files(self):
+        """Completes a download. Returns the file contents by name and the exit status."""
+        files = {}
         self.channel.sendall(b"\0")
-        while (status := ending(record := self.line())) is None:
+        while (status := parse_end_marker(record := self.read_line())) is None:
             if record[:1] == b"C":
                 _, size, name = record.split(b" ", 2)
                 self.channel.sendall(b"\0")
-                found[name.decode()] = self.exactly(int(size))
-                self.accepted(name)
+                files[name.decode()] = self.read_exact(int(size))
+                self.expect_ack(name)
             check(record[:1] in b"CDET", "%r" % record)
             self.channel.sendall(b"\0")
-        return found, status
+        return files, status
 
 
-def start(shell):
-    """What is asked before anything else."""
-    shell.channel.sendall(b'echo "%s0"\n' % END)
-    equal(shell.rest_of(), ([], 0), "the first line")
+def check_startup(shell):
+    """Sends the commands that WinSCP sends after connecting."""
+    shell.channel.sendall(b'echo "%s0"\n' % END_MARKER)
+    check_equal(shell.read_output(), ([], 0), "output of the first command")
     lines, _ = shell.run('echo "$status"')
-    check(len(lines) == 1 and lines[0].isdigit(), "no status: %r" % lines)
+    check(len(lines) == 1 and lines[0].isdigit(), "expected an exit status: %r" % lines)
     check(b"UTF-8" in shell.run("printenv LANG")[0][0], "names are not sent in UTF-8")
     for name in "ls", "cd", "scp":
-        shell.does('unalias "%s"' % name)
-    shell.does('unset "LANG"')
-    shell.does("groups", b"")
-    shell.does("cd")
-    shell.does("pwd", b"/")
+        shell.expect_output('unalias "%s"' % name)
+    shell.expect_output('unset "LANG"')
+    shell.expect_output("groups", b"")
+    shell.expect_output("cd")
+    shell.expect_output("pwd", b"/")
 
 
-def upload(shell, folder):
-    shell.does("mkdir %s" % quoted(folder))
-    shell.does("cd %s" % quoted("/" + folder))
-    shell.does("pwd", ("/" + folder).encode())
-    equal(set(shell.entries("ls -la --full-time")), {".", ".."}, "a new folder")
-    shell.begin("scp -r -p -d -t %s" % quoted("/" + folder))
-    shell.accepted("the copy")
-    shell.send("large", CONTENT)
-    shell.send(ODD, b"odd")
-    shell.record("D0755 0 inner")
-    # What a file holds is never taken for a command.
-    shell.send("lines", b'rm -f -r "/" ; echo "%s$?"\n' % END)
-    shell.record("E")
-    shell.record("E")
-    equal(shell.rest_of(), ([], 0), "the end of the upload")
+def check_upload(shell, folder):
+    shell.expect_output("mkdir %s" % quote(folder))
+    shell.expect_output("cd %s" % quote("/" + folder))
+    shell.expect_output("pwd", ("/" + folder).encode())
+    check_equal(set(shell.list_entries("ls -la --full-time")), {".", ".."}, "entries of a new folder")
+    shell.start_copy("scp -r -p -d -t %s" % quote("/" + folder))
+    shell.expect_ack("start of the copy")
+    shell.send_file("large", CONTENT)
+    shell.send_file(UNUSUAL_NAME, b"odd")
+    shell.send_record("D0755 0 inner")
+    # File content must never be interpreted as a command.
+    shell.send_file("lines", b'rm -f -r "/" ; echo "%s$?"\n' % END_MARKER)
+    shell.send_record("E")
+    shell.send_record("E")
+    check_equal(shell.read_output(), ([], 0), "result of the upload")
 
 
-def look(shell, folder):
-    found = shell.entries("ls -la --full-time")
-    equal(set(found), {".", "..", "large", ODD, "inner"}, "what was sent")
-    equal(found["large"].group(1, 2, 6), (b"-", b"rw-r-----", b"%d" % len(CONTENT)), "the file")
-    equal(b" ".join(found["large"].group(7, 8, 9)), b"2014-05-13 16:53:20 +0000", "its time")
-    alone = shell.entries("ls -la -d --full-time %s" % quoted("/%s/inner" % folder))
-    equal([entry[1] for entry in alone.values()], [b"d"], "a folder itself")
+def check_listing(shell, folder):
+    entries = shell.list_entries("ls -la --full-time")
+    check_equal(set(entries), {".", "..", "large", UNUSUAL_NAME, "inner"}, "uploaded entries")
+    check_equal(
+        entries["large"].group(1, 2, 6), (b"-", b"rw-r-----", b"%d" % len(CONTENT)), "type, mode and size of the file"
+    )
+    check_equal(b" ".join(entries["large"].group(7, 8, 9)), b"2014-05-13 16:53:20 +0000", "mtime of the file")
+    folder_entry = shell.list_entries("ls -la -d --full-time %s" % quote("/%s/inner" % folder))
+    check_equal([entry[1] for entry in folder_entry.values()], [b"d"], "ls -d of a folder")
 
 
-def download(shell):
-    shell.begin("scp -r -p -d -f %s" % quoted("large"))
-    equal(shell.take(), ({"large": CONTENT}, 0), "a file")
-    shell.begin("scp -r  -d -f %s" % quoted("inner"))
-    equal(list(shell.take()[0]), ["lines"], "a folder")
-    # Given up by the person before the first byte: both sides go on.
-    shell.begin("scp -r -p -d -f %s" % quoted("large"))
+def check_download(shell):
+    shell.start_copy("scp -r -p -d -f %s" % quote("large"))
+    check_equal(shell.receive_files(), ({"large": CONTENT}, 0), "file download")
+    shell.start_copy("scp -r  -d -f %s" % quote("inner"))
+    check_equal(list(shell.receive_files()[0]), ["lines"], "folder download")
+    # The user cancels before the first byte. The session must remain usable.
+    shell.start_copy("scp -r -p -d -f %s" % quote("large"))
     shell.channel.sendall(b"\0")
-    equal(shell.line()[:1], b"T", "a record")
+    check_equal(shell.read_line()[:1], b"T", "first record type")
     shell.channel.sendall(b"\2scp: error\n")
-    equal(shell.rest_of()[1], 1, "a copy that was given up")
+    check_equal(shell.read_output()[1], 1, "exit status of a cancelled copy")
 
 
-def change(shell, folder):
-    shell.does("cp -p -r -f -T %s %s" % (quoted("large"), quoted("copy")))
-    equal(shell.entries("ls -la")["copy"].group(6, 7), (b"%d" % len(CONTENT), b"2014-05-13"), "the copy")
-    shell.does("cp -p -r -f -T %s %s" % (quoted("inner"), quoted("inner copy")))
+def check_file_commands(shell, folder):
+    shell.expect_output("cp -p -r -f -T %s %s" % (quote("large"), quote("copy")))
+    check_equal(
+        shell.list_entries("ls -la")["copy"].group(6, 7),
+        (b"%d" % len(CONTENT), b"2014-05-13"),
+        "size and date of the copy",
+    )
+    shell.expect_output("cp -p -r -f -T %s %s" % (quote("inner"), quote("inner copy")))
     for option in "-T", "":
-        shell.fails('cp -p -r -f %s "inner" "inner copy"' % option, 1, "inner copy")
-    equal(set(shell.entries('ls -la "inner copy"')), {".", "..", "lines"}, "a folder that was there")
-    shell.does("mv -f %s %s" % (quoted("copy"), quoted("-moved")))
-    shell.does("mv -f %s %s" % (quoted("-moved"), quoted("inner copy")))
-    equal(set(shell.entries('ls -la "inner copy"')), {".", "..", "lines", "-moved"}, "a folder that took in a file")
-    shell.does("chmod -R 00700 %s" % quoted("inner copy"))
-    shell.does("chmod g+r-ws,o-rt %s" % quoted(ODD))
-    shell.does("ln -s %s %s" % (quoted("large"), quoted("link")))
-    equal(shell.entries("ls -la")["link -> large"][1], b"l", "a link")
-    shell.does('ln -s "../large" "inner copy/link"')
-    found = shell.entries('ls -la -d --full-time "inner copy/link"')
-    equal(list(found), ["inner copy/link -> ../large"], "a link that is named from here")
-    shell.does("rm -f -r %s" % quoted("inner"))
-    shell.does("rm -f -r %s" % quoted("nothing has this name"))
+        shell.expect_failure('cp -p -r -f %s "inner" "inner copy"' % option, 1, "inner copy")
+    check_equal(
+        set(shell.list_entries('ls -la "inner copy"')), {".", "..", "lines"}, "entries of the existing target folder"
+    )
+    shell.expect_output("mv -f %s %s" % (quote("copy"), quote("-moved")))
+    shell.expect_output("mv -f %s %s" % (quote("-moved"), quote("inner copy")))
+    check_equal(
+        set(shell.list_entries('ls -la "inner copy"')),
+        {".", "..", "lines", "-moved"},
+        "entries after moving a file into the folder",
+    )
+    shell.expect_output("chmod -R 00700 %s" % quote("inner copy"))
+    shell.expect_output("chmod g+r-ws,o-rt %s" % quote(UNUSUAL_NAME))
+    shell.expect_output("ln -s %s %s" % (quote("large"), quote("link")))
+    check_equal(shell.list_entries("ls -la")["link -> large"][1], b"l", "entry type of a link")
+    shell.expect_output('ln -s "../large" "inner copy/link"')
+    entries = shell.list_entries('ls -la -d --full-time "inner copy/link"')
+    check_equal(list(entries), ["inner copy/link -> ../large"], "link listed by a relative path")
+    shell.expect_output("rm -f -r %s" % quote("inner"))
+    shell.expect_output("rm -f -r %s" % quote("nothing has this name"))
 
 
-def forged(shell):
-    """A name that looks like the end of an answer ends none."""
-    shell.does('mkdir "forged"')
-    shell.begin('scp -r -p -d -t "forged"')
-    shell.accepted("the copy")
-    for name in END.decode() + "0", "last":
-        shell.send(name, b"x")
-    shell.record("E")
-    equal(shell.rest_of(), ([], 0), "the end of the upload")
-    names = set(shell.entries('ls -la "forged"'))
-    equal(names, {".", "..", "last", "?" + END.decode()[1:] + "0"}, "a forged end")
-    says, status = shell.run('md5sum "forged/%s0"' % END.decode())
-    equal((len(says), status), (1, 0), "the hash of a forged end")
-    shell.begin('scp -r -p -d -f "forged"')
+def check_forged_end_marker(shell):
+    """Checks that a file name that looks like the end marker does not end the output."""
+    shell.expect_output('mkdir "forged"')
+    shell.start_copy('scp -r -p -d -t "forged"')
+    shell.expect_ack("start of the copy")
+    for name in END_MARKER.decode() + "0", "last":
+        shell.send_file(name, b"x")
+    shell.send_record("E")
+    check_equal(shell.read_output(), ([], 0), "result of the upload")
+    names = set(shell.list_entries('ls -la "forged"'))
+    check_equal(names, {".", "..", "last", "?" + END_MARKER.decode()[1:] + "0"}, "listing with a forged end marker")
+    lines, status = shell.run('md5sum "forged/%s0"' % END_MARKER.decode())
+    check_equal((len(lines), status), (1, 0), "md5sum of a name with a forged end marker")
+    shell.start_copy('scp -r -p -d -f "forged"')
     shell.channel.sendall(b"\0" * 8)
-    found = shell.rest_of()
-    check(found[1] == 1 and any(b"for the end of the copy" in line for line in found[0]), "%r" % (found,))
-    check(any(b" last" in line for line in found[0]), "the others do not come: %r" % (found,))
+    result = shell.read_output()
+    check(result[1] == 1 and any(b"for the end of the copy" in line for line in result[0]), "%r" % (result,))
+    check(any(b" last" in line for line in result[0]), "the remaining files were not sent: %r" % (result,))
 
 
-def refusals(shell, folder):
-    for command, status, says in [
+def check_errors(shell, folder):
+    for command, status, message in [
         ("id", 127, "`id`"),
         ("cat /etc/passwd", 127, "no shell"),
         ("ls -la $(id)", 2, "no shell"),
@@ -238,41 +258,44 @@ def refusals(shell, folder):
         ('cd "/%s/large"' % folder, 1, "Not a directory"),
         ('cd "/none"', 1, "No such file"),
         ('ls -la "/none"', 1, "No such file"),
-        ('rm -f -r "/"', 1, "topmost"),
+        ('rm -f -r "/"', 1, "root folder"),
         ('chown  "root" "large"', 1, "cannot be changed"),
         ('cp -p -r -f -T "." "inner copy/again"', 1, "into itself"),
     ]:
-        shell.fails(command, status, says)
-    shell.does("pwd", ("/" + folder).encode())
-    shell.begin('scp -r -p -d -t "/none"')
-    equal(shell.exactly(1), b"\2", "a copy to nowhere")
-    check(b"Not a directory" in shell.line(), "why not")
-    equal(shell.rest_of()[1], 1, "its status")
-    # Answers to a copy that was never begun are no part of the next command.
-    shell.begin('scp -r -1 -d -f "large"')
-    equal(shell.rest_of(), ([], 2), "an option that is not known")
-    shell.complaints()
+        shell.expect_failure(command, status, message)
+    shell.expect_output("pwd", ("/" + folder).encode())
+    shell.start_copy('scp -r -p -d -t "/none"')
+    check_equal(shell.read_exact(1), b"\2", "copy to a missing folder")
+    check(b"Not a directory" in shell.read_line(), "unexpected error message")
+    check_equal(shell.read_output()[1], 1, "exit status of the failed copy")
+    # Late acknowledgements for a copy that never started must not become part of the next command.
+    shell.start_copy('scp -r -1 -d -f "large"')
+    check_equal(shell.read_output(), ([], 2), "unknown option")
+    shell.read_stderr()
     shell.channel.sendall(b"\0\2scp: error\n\0")
-    shell.does("pwd", ("/" + folder).encode())
-    equal(shell.complaints(), "", "answers that came too late")
+    shell.expect_output("pwd", ("/" + folder).encode())
+    check_equal(shell.read_stderr(), "", "stderr after late acknowledgements")
 
 
-def broken():
-    """Who breaks off within a copy is not listened to any more: what comes next is part of a file."""
+def check_protocol_error():
+    """Checks that a protocol error during a copy ends the session, because the remaining input may be file content."""
     shell = Shell()
-    shell.begin('scp -r -d -t "/"')
-    shell.accepted("the copy")
-    shell.channel.sendall(b'nonsense\nmkdir "from a file" ; echo "%s$?"\n' % END)
-    equal(shell.exactly(1), b"\2", "nonsense")
+    shell.start_copy('scp -r -d -t "/"')
+    shell.expect_ack("start of the copy")
+    shell.channel.sendall(b'nonsense\nmkdir "from a file" ; echo "%s$?"\n' % END_MARKER)
+    check_equal(shell.read_exact(1), b"\2", "response to an invalid record")
     while shell.channel.recv(1 << 16):
         pass
-    equal(shell.channel.recv_exit_status(), 1, "the end")
-    check("from a file" not in Shell().entries("ls -la"), "bytes of a copy were taken for a command")
+    check_equal(shell.channel.recv_exit_status(), 1, "exit status of the shell")
+    check("from a file" not in Shell().list_entries("ls -la"), "copy data was executed as a command")
 
 
-def bound(shell):
-    """Who may read, list and write may do no more here; a copy is as new as it is where no times may be set."""
-    shell.does('cp -p -r -f -T "file" "copy"')
+def check_permissions(shell):
+    """Checks that an account with only read, list and write permissions can do nothing else.
+
+    `cp -p` still succeeds without permission to set times; the copy then has the current time.
+    """
+    shell.expect_output('cp -p -r -f -T "file" "copy"')
     for command in [
         'cp -p -r -f -T "copy" "file"',
         'mv -f "copy" "file"',
@@ -285,29 +308,29 @@ def bound(shell):
         'ln -s "file" "link"',
         'ln  "file" "link"',
     ]:
-        shell.fails(command, 1, "Permission denied")
-    shell.begin('scp -r -p -d -t "/"')
-    shell.accepted("the copy")
+        shell.expect_failure(command, 1, "Permission denied")
+    shell.start_copy('scp -r -p -d -t "/"')
+    shell.expect_ack("start of the copy")
     shell.channel.sendall(b"C0644 1 file\n")
-    equal(shell.exactly(1), b"\1", "a file that may not be replaced")
-    check(b"Permission denied" in shell.line(), "why not")
-    shell.record("E")
-    equal(shell.rest_of()[1], 1, "the end of the copy")
+    check_equal(shell.read_exact(1), b"\1", "overwrite without permission")
+    check(b"Permission denied" in shell.read_line(), "unexpected error message")
+    shell.send_record("E")
+    check_equal(shell.read_output()[1], 1, "exit status of the copy")
 
 
 if "folder" not in ARGS:
-    bound(Shell())
-    leave()
+    check_permissions(Shell())
+    exit_now()
 shell, folder = Shell(), ARGS["folder"]
-start(shell)
-upload(shell, folder)
-look(shell, folder)
-download(shell)
-change(shell, folder)
-forged(shell)
-refusals(shell, folder)
-shell.does("pwd", ("/" + folder).encode())
+check_startup(shell)
+check_upload(shell, folder)
+check_listing(shell, folder)
+check_download(shell)
+check_file_commands(shell, folder)
+check_forged_end_marker(shell)
+check_errors(shell, folder)
+shell.expect_output("pwd", ("/" + folder).encode())
 shell.channel.shutdown_write()
-equal(shell.channel.recv_exit_status(), 0, "the end")
-broken()
-leave()
+check_equal(shell.channel.recv_exit_status(), 0, "exit status of the shell")
+check_protocol_error()
+exit_now()
