@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use self::http_client::{Server, exchange, trusting};
+use self::http_client::{Server, send_request, tls_config};
 use super::limits;
 
 /// Client for the admin API of one node, with an optional bearer token.
@@ -38,9 +38,9 @@ impl AdminClient {
         Self {
             server: Server {
                 address,
-                tls: trusting(ca).unwrap(),
-                connect_max: limits::LINE,
-                within: limits::RESPONSE,
+                tls: tls_config(ca).unwrap(),
+                connect_timeout: limits::LINE,
+                io_timeout: limits::RESPONSE,
             },
             authorization: bearer(token),
         }
@@ -57,7 +57,7 @@ impl AdminClient {
     /// Returns a copy with a different response timeout.
     pub fn with_timeout(&self, timeout: Duration) -> Self {
         let server = Server {
-            within: timeout,
+            io_timeout: timeout,
             ..self.server.clone()
         };
         Self { server, ..self.clone() }
@@ -113,7 +113,7 @@ impl AdminClient {
     ) -> Result<ApiResponse, String> {
         let authorization = self.authorization.as_deref().map(|value| ("authorization", value));
         let headers: Vec<_> = authorization.into_iter().chain(headers.iter().copied()).collect();
-        let received = exchange(&self.server, method, path, &headers, body).map_err(|error| error.to_string())?;
+        let received = send_request(&self.server, method, path, &headers, body).map_err(|error| error.to_string())?;
         Ok(ApiResponse {
             request: format!("{method} {path} at {}", self.server.address),
             status: received.status,

@@ -64,7 +64,7 @@ impl Rpc {
             Self::PreVote => "pre-vote",
             Self::Transfer => "transfer",
             Self::Report => "report",
-            Self::Repair => "mend",
+            Self::Repair => "repair",
         }
     }
 

@@ -41,7 +41,7 @@ async fn wait_until(description: &str, condition: impl Fn() -> bool) {
         }
         sleep(10).await;
     }
-    panic!("{what}: timed out after 10 s");
+    panic!("{description}: timed out after 10 s");
 }
 
 fn is_repaired(core: &SimCore) -> bool {

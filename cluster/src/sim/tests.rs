@@ -35,7 +35,7 @@ fn acknowledged_writes_survive_faults() {
                 total.snapshots += report.snapshots;
             }
             Err(error) => panic!(
-                "seed {seed}: {wrong}\nreplay: ARGOSY_SIM_SEED={seed} cargo test --workspace \
+                "seed {seed}: {error}\nreplay: ARGOSY_SIM_SEED={seed} cargo test --workspace \
                  acknowledged_writes_survive_faults -- --nocapture"
             ),
         }

@@ -317,7 +317,7 @@ mod tests {
         for len in [0, 7, 11, 40, bytes.len() / 2, bytes.len() - 1] {
             assert!(
                 read(&bytes[..len], on_disk, |_, _| Ok(())).is_err(),
-                "accepted a snapshot truncated to {keep}"
+                "accepted a snapshot truncated to {len} bytes"
             );
         }
     }

@@ -101,7 +101,7 @@ pub(crate) enum CallError {
     #[error("no response: {0}")]
     Broken(String),
     /// The peer returned an error status.
-    #[error("rejected ({status}): {text}")]
+    #[error("rejected ({status}): {message}")]
     Rejected {
         /// HTTP status code.
         status: u16,

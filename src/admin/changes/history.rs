@@ -91,7 +91,7 @@ pub async fn revision_records(api: &AdminApi, revision: u64) -> Result<Vec<Index
     }
     if records.is_empty() {
         ensure_retained(api, revision).await?;
-        let ban_note = match revision < api.cluster.view().bans_told_after {
+        let ban_note = match revision < api.cluster.view().ban_history_complete_after {
             true => ", or only automatic bans, whose history is retained for less time",
             false => "",
         };

@@ -142,7 +142,7 @@ async fn read_backlog(
     })?;
     changes.since(until).map_err(|too_old| gone_error(from, too_old))?;
     // Check after reading the history, so that bans pruned during the read are detected.
-    let oldest = api.cluster.view().bans_told_after;
+    let oldest = api.cluster.view().ban_history_complete_after;
     if from < oldest && kinds.contains(&Kind::Ban) {
         return Err(gone_error(from, RevisionTooOldError { oldest }));
     }

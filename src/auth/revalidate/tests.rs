@@ -175,7 +175,7 @@ fn rejects_inactive_account() {
     let idle = |last_used_day: Option<u32>, max_days: Option<u32>| {
         move |view: &mut View| {
             if let Some(day) = last_used_day {
-                view.seen.insert(name("alice"), day);
+                view.last_used.insert(name("alice"), day);
             }
             let settings = Settings {
                 max_inactivity: max_days.map(|days| TimeSpan::days(days.into())),

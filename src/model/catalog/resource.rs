@@ -231,11 +231,11 @@ macro_rules! registry {
             pub revision: u64,
             $(pub $field: registry!(@store $type $(, $store)?),)*
             /// The day on which each account was last used on any node, in days since 1970-01-01 UTC.
-            pub seen: imbl::OrdMap<Name, u32>,
+            pub last_used: imbl::OrdMap<Name, u32>,
             /// WebDAV locks and revoked web sessions.
-            pub held: EphemeralState,
+            pub ephemeral: EphemeralState,
             /// The history of automatic bans, of which less is retained, is complete after this revision.
-            pub bans_told_after: u64,
+            pub ban_history_complete_after: u64,
             /// Recently deleted objects.
             pub deleted: Tombstones,
         }

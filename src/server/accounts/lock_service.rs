@@ -150,7 +150,7 @@ impl LockService {
             Outcome::Applied => Ok(()),
             Outcome::Rejected(Rejection::Locked { token }) => {
                 // The conflicting lock may have been released in the meantime.
-                let conflicting = (self.views)().held.lock(token).cloned();
+                let conflicting = (self.views)().ephemeral.lock(token).cloned();
                 Err(conflicting.map_or(LockError::TransientConflict, |lock| {
                     LockError::Conflict(Box::new(Lock::clone(&lock)))
                 }))
@@ -179,7 +179,7 @@ impl LockService {
 
 impl Locks for LockService {
     fn locks_on(&self, path: &StoragePath, recursive: bool) -> Vec<Arc<Lock>> {
-        (self.views)().held.locks_on(path, recursive, self.clock.now())
+        (self.views)().ephemeral.locks_on(path, recursive, self.clock.now())
     }
 
     fn catch_up(&self) -> BoxFuture<'_, bool> {
@@ -205,13 +205,13 @@ impl Locks for LockService {
 
 impl SignOuts for LockService {
     fn is_signed_out(&self, session: u128) -> bool {
-        self.pending.contains(session) || (self.views)().held.is_signed_out(session)
+        self.pending.contains(session) || (self.views)().ephemeral.is_signed_out(session)
     }
 
     fn sign_out(&self, session: u128, account: Name, until: UnixMillis) -> BoxFuture<'_, Result<(), LockError>> {
         let revoked = RevokedSession { account, until };
         Box::pin(async move {
-            let within_limit = (self.views)().held.check_sign_out_limit(&revoked.account);
+            let within_limit = (self.views)().ephemeral.check_sign_out_limit(&revoked.account);
             within_limit.map_err(|rejection| LockError::Rejected(rejection.to_string()))?;
             self.pending.insert(session, revoked.clone());
             self.replicate_sign_out(session, revoked).await
@@ -244,7 +244,7 @@ pub async fn remove_expired(cluster: Cluster<Catalog>, clock: Clock, node: Strin
             _ = stop.wait_for(|stop| *stop) => return,
         }
         let now = clock.now_lower_bound();
-        let ops = cluster.view().held.cleanup_ops(now, MAX_EPHEMERAL_OPS);
+        let ops = cluster.view().ephemeral.cleanup_ops(now, MAX_EPHEMERAL_OPS);
         if ops.len() < MAX_EPHEMERAL_OPS || cluster.status().role != "leader" {
             continue;
         }

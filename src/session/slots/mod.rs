@@ -63,7 +63,7 @@ pub struct SessionSlot {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SlotRequest {
     /// The requested slot.
-    #[serde(rename = "place")]
+    
     pub slot: SessionSlot,
     /// The account's session limit.
     pub max: u32,
@@ -75,7 +75,7 @@ pub struct SlotRequest {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SlotUpdate {
     /// The slot.
-    #[serde(rename = "place")]
+    
     pub slot: SessionSlot,
     /// `true` if the node holds the slot, `false` if it has released it.
     pub is_held: bool,

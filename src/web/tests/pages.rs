@@ -171,7 +171,8 @@ async fn rejects_expired_and_invalid_cookies() {
     assert_eq!(get(&fixture, "/files/", &expired).await.status, 401, "expired");
     let fixture = Fixture::new();
     let good = sign_in(&fixture).await;
-    let tampered = format!("{}A{}", &good[..20], &good[21..]);
+    let other = if &good[20..21] == "A" { "B" } else { "A" };
+    let tampered = format!("{}{other}{}", &good[..20], &good[21..]);
     for (case, invalid) in [
         ("tampered", &*tampered),
         ("truncated", &good[..good.len() - 1]),

@@ -40,14 +40,13 @@ pub struct FailureReport {
     /// The count for the username.
     pub account: Option<FailureCount<String>>,
     /// Replaces `account` if the client is outside the account's allowed networks. These failures are counted
-    /// separately and never ban the account. Older releases omit this field.
+    /// separately and never ban the account.
     #[serde(default)]
     pub outside: Option<FailureCount<String>>,
     /// The number of the account's failures that have already caused a ban, so that no leader bans it again for them.
-    /// Older releases omit this field.
     #[serde(default)]
     pub settled: u32,
-    /// The counts for the client's /64 and its enclosing IPv6 prefixes, longest first. Older releases omit this field.
+    /// The counts for the client's /64 and its enclosing IPv6 prefixes, longest first.
     #[serde(default)]
     pub prefixes: Vec<FailureCount<PrefixWindow>>,
     /// Whether this report follows a successful login. If so, the counts have decreased, and failures from before the
@@ -63,7 +62,7 @@ pub struct FailureTotals {
     /// Failed logins to the account, or those from outside its allowed networks if the report counted these.
     pub account: u32,
     /// Like `account`, but includes failures that have already caused a ban. They still add to the delay, so that it
-    /// matches the delay for a nonexistent account, which is never banned. Older releases omit this field.
+    /// matches the delay for a nonexistent account, which is never banned.
     #[serde(default)]
     pub account_delaying: u32,
     /// Whether the report caused a ban of the address.

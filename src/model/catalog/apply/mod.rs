@@ -71,9 +71,9 @@ impl StateMachine for Catalog {
                 catalog.history.restore(revision, index);
             } else if let Some(account) = codec::parse_last_used_key(key) {
                 let day = codec::decode("day of last use", row)?;
-                catalog.view.seen.insert(account, day);
+                catalog.view.last_used.insert(account, day);
             } else if let Some(key) = codec::parse_ephemeral_key(key) {
-                codec::restore_ephemeral(&mut catalog.view.held, key, row)?;
+                codec::restore_ephemeral(&mut catalog.view.ephemeral, key, row)?;
             } else {
                 let key = codec::parse_row_key(key)?;
                 let object = codec::decode_row(key.kind, row)?;
@@ -102,7 +102,7 @@ impl StateMachine for Catalog {
     fn view(&self, revision: u64) -> View {
         View {
             revision,
-            bans_told_after: self.history.bans_complete_after(),
+            ban_history_complete_after: self.history.bans_complete_after(),
             ..self.view.clone()
         }
     }
@@ -135,14 +135,14 @@ impl Catalog {
         let mut changes = Vec::new();
         for (key, _) in touched.iter().filter(|(_, put)| put.is_none()) {
             self.view.deleted.add(revision, key.clone());
-            if key.kind == Kind::Account && self.view.seen.remove(&key.name).is_some() {
+            if key.kind == Kind::Account && self.view.last_used.remove(&key.name).is_some() {
                 let key = codec::last_used_key(&key.name);
                 changes.push(Change { key, value: None });
             }
         }
         changes.extend(ephemeral.into_iter().map(|key| Change {
             key: codec::ephemeral_key(key),
-            value: codec::encode_ephemeral(&self.view.held, key).map(Into::into),
+            value: codec::encode_ephemeral(&self.view.ephemeral, key).map(Into::into),
         }));
         changes.extend(self.record_history(revision, command, &before, touched));
         changes.extend(self.record_usage(&command.transaction.last_used));
@@ -191,8 +191,8 @@ impl Catalog {
     fn record_usage(&mut self, last_used: &[(Name, u32)]) -> Vec<Change> {
         let mut changes = Vec::new();
         for (account, day) in last_used {
-            if self.view.accounts.contains_key(account) && self.view.seen.get(account) < Some(day) {
-                self.view.seen.insert(account.clone(), *day);
+            if self.view.accounts.contains_key(account) && self.view.last_used.get(account) < Some(day) {
+                self.view.last_used.insert(account.clone(), *day);
                 changes.push(Change {
                     key: codec::last_used_key(account),
                     value: Some(codec::encode(day).into()),
@@ -241,14 +241,14 @@ fn change_ephemeral(
 ) -> Result<BTreeSet<EphemeralKey>, Rejection> {
     let mut changed = BTreeSet::new();
     for operation in &command.transaction.ephemeral_ops {
-        changed.extend(next.held.apply(operation, command.at)?);
+        changed.extend(next.ephemeral.apply(operation, command.at)?);
     }
     if !changed.is_empty() {
-        changed.extend(next.held.purge_expired(command.at, limits::PURGE_BATCH_SIZE));
+        changed.extend(next.ephemeral.purge_expired(command.at, limits::PURGE_BATCH_SIZE));
     }
     for (key, put) in touched {
         if key.kind == Kind::Account && put.is_none() {
-            changed.extend(next.held.release_all(&key.name));
+            changed.extend(next.ephemeral.release_all(&key.name));
         }
     }
     Ok(changed)

@@ -168,7 +168,7 @@ pub enum RequiredAuth {
 #[serde(default, deny_unknown_fields)]
 pub struct PasswordState {
     /// The password must be changed at the next login.
-    #[serde(skip_serializing_if = "std::ops::Running::not")]
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub must_change: bool,
     /// When the password was set. If that is unknown, it never expires.
     #[serde(skip_serializing_if = "Option::is_none")]

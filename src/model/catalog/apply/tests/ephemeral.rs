@@ -49,15 +49,15 @@ fn locks_are_per_account_skip_history_and_cascade() {
     // Restoring from the stored rows yields the same state.
     let rows = || fixture.rows.iter().map(|(key, value)| (&key[..], value));
     assert_eq!(
-        Catalog::restore(&mut rows()).unwrap().view.held,
-        fixture.catalog.view.held
+        Catalog::restore(&mut rows()).unwrap().view.ephemeral,
+        fixture.catalog.view.ephemeral
     );
     let delete = Transaction {
         deletes: vec![key(Kind::Account, "alice")],
         ..Transaction::default()
     };
     assert_eq!(fixture.apply_as_root(delete), Outcome::Applied);
-    assert!(fixture.catalog.view.held.lock(1).is_none() && fixture.catalog.view.held.is_signed_out(7));
+    assert!(fixture.catalog.view.ephemeral.lock(1).is_none() && fixture.catalog.view.ephemeral.is_signed_out(7));
     assert!(!fixture.rows.keys().any(|key| key.starts_with(b"lock/")));
     assert_eq!(fixture.apply_as(actor("bob"), acquire("bob", 2)), Outcome::Applied);
 }
