@@ -1,5 +1,4 @@
-"""Three argosy nodes on one machine, each on an address of its own, and the load of writers on them; for the benchmarks
-that change the configuration."""
+"""A three-node Argosy cluster on loopback addresses and a write load generator, for the configuration benchmarks."""
 
 import http.client
 import json
@@ -11,12 +10,12 @@ import subprocess
 import sys
 import time
 
-from servers import ARGOSY, proportional_bytes, run
+from servers import ARGOSY, pss_bytes, run
 
 ADMIN_PORT, PEER_PORT, SFTP_PORT = 7443, 7401, 7422
 
-# Each writer asks for the next change once the last one is answered.
-WRITES = """
+# Each writer sends its next request after it receives the previous response.
+WRK_SCRIPT = """
 local n = 0
 local base = %d * 1000000
 request = function()
@@ -31,111 +30,113 @@ end
 """
 
 
-def until(what, probe, seconds=60, every=0.1):
-    end = time.time() + seconds
-    while time.time() < end:
+def wait_until(condition, probe, seconds=60, interval=0.1):
+    deadline = time.time() + seconds
+    while time.time() < deadline:
         try:
             if probe():
                 return
         except (subprocess.CalledProcessError, OSError, http.client.HTTPException):
             pass
-        time.sleep(every)
-    sys.exit("not within %d s: %s" % (seconds, what))
+        time.sleep(interval)
+    sys.exit("timed out after %d s waiting for %s" % (seconds, condition))
 
 
 class Argosy:
     name = "argosy"
 
     def __init__(self, folder, network="127.0.9"):
-        self.folder, self.running = folder, []
-        self.addresses = ["%s.%d" % (network, number) for number in (1, 2, 3)]
-        made = run(ARGOSY, "init", *self.flags(0), "--sftp-port", SFTP_PORT)
-        self.token = next(line[7:].strip() for line in made.stdout.splitlines() if line.startswith("token: "))
-        self.running.append(self.serve(0))
-        self.answers(0)
-        for number in (1, 2):
-            join = run(ARGOSY, "join-token", "create", "--data", self.data(0)).stdout.split()[-1]
-            run(ARGOSY, "join", *self.flags(number), "--token-stdin", input=join)
-            self.running.append(self.serve(number))
-            self.answers(number)
-        until("three voters", lambda: sum(
-            member["voter"] for member in self.ask("GET", "/api/v1/nodes")["nodes"]) == 3)
-        for number in (1, 2):
-            until("node %d opens its admin port" % number, lambda: self.is_ready(number))
+        self.folder, self.processes = folder, []
+        self.addresses = ["%s.%d" % (network, index) for index in (1, 2, 3)]
+        init = run(ARGOSY, "init", *self.node_flags(0), "--sftp-port", SFTP_PORT)
+        self.token = next(line[7:].strip() for line in init.stdout.splitlines() if line.startswith("token: "))
+        self.processes.append(self.start_node(0))
+        self.wait_until_up(0)
+        for index in (1, 2):
+            join_token = run(ARGOSY, "join-token", "create", "--data", self.data_dir(0)).stdout.split()[-1]
+            run(ARGOSY, "join", *self.node_flags(index), "--token-stdin", input=join_token)
+            self.processes.append(self.start_node(index))
+            self.wait_until_up(index)
+        wait_until("three voters", lambda: sum(
+            member["voter"] for member in self.request_json("GET", "/api/v1/nodes")["nodes"]) == 3)
+        for index in (1, 2):
+            wait_until("node %d to open its admin port" % index, lambda: self.is_ready(index))
 
-    def data(self, number):
-        return self.folder / ("n%d" % (number + 1))
+    def data_dir(self, index):
+        return self.folder / ("n%d" % (index + 1))
 
-    def flags(self, number):
-        address = self.addresses[number]
-        return ["--data", self.data(number), "--name", "n%d" % (number + 1),
+    def node_flags(self, index):
+        address = self.addresses[index]
+        return ["--data", self.data_dir(index), "--name", "n%d" % (index + 1),
                 "--peer", "%s:%d" % (address, PEER_PORT), "--service-address", address,
                 "--admin", "%s:%d" % (address, ADMIN_PORT)]
 
-    def serve(self, number):
-        log = open(self.folder / ("n%d.log" % (number + 1)), "a")
-        return subprocess.Popen([ARGOSY, "serve", "--data", self.data(number)], stdout=log, stderr=log)
+    def start_node(self, index):
+        log = open(self.folder / ("n%d.log" % (index + 1)), "a")
+        return subprocess.Popen([ARGOSY, "serve", "--data", self.data_dir(index)], stdout=log, stderr=log)
 
-    def answers(self, number):
-        until("node %d answers" % number, lambda: run(ARGOSY, "status", "--data", self.data(number)))
+    def wait_until_up(self, index):
+        wait_until("node %d to start" % index, lambda: run(ARGOSY, "status", "--data", self.data_dir(index)))
 
-    def connect(self, number):
-        context = ssl.create_default_context(cafile=self.data(0) / "cluster/ca.crt")
-        return http.client.HTTPSConnection(self.addresses[number], ADMIN_PORT, timeout=60, context=context)
+    def connect(self, index):
+        context = ssl.create_default_context(cafile=self.data_dir(0) / "cluster/ca.crt")
+        return http.client.HTTPSConnection(self.addresses[index], ADMIN_PORT, timeout=60, context=context)
 
-    def request(self, method, path, body=None, number=0, connection=None):
-        """The status and the body of the answer; over a connection of its own, or over one that is kept."""
-        connection = connection or self.connect(number)
+    def request(self, method, path, body=None, index=0, connection=None):
+        """Returns the status and body of the response. Opens a new connection unless `connection` is given."""
+        connection = connection or self.connect(index)
         headers = {"authorization": "Bearer " + self.token, "content-type": "application/json"}
         connection.request(method, path, body and json.dumps(body), headers)
-        answer = connection.getresponse()
-        return answer.status, answer.read()
+        response = connection.getresponse()
+        return response.status, response.read()
 
-    def ask(self, method, path, body=None):
+    def request_json(self, method, path, body=None):
         status, text = self.request(method, path, body)
         if status != 200:
             sys.exit("%s %s: %d %s" % (method, path, status, text))
         return json.loads(text)
 
-    def is_ready(self, number):
-        return self.request("GET", "/health/ready", number=number)[0] == 200
+    def is_ready(self, index):
+        return self.request("GET", "/health/ready", number=index)[0] == 200
 
-    def apply(self, objects, together=500):
-        """Makes the objects, so many in one transaction."""
-        for begin in range(0, len(objects), together):
-            self.ask("POST", "/api/v1/apply", {"objects": objects[begin:begin + together]})
+    def apply(self, objects, batch_size=500):
+        """Applies the objects in transactions of at most `batch_size` objects."""
+        for start in range(0, len(objects), batch_size):
+            self.request_json("POST", "/api/v1/apply", {"objects": objects[start:start + batch_size]})
 
-    def memory(self, number):
-        return proportional_bytes(self.running[number].pid)
+    def memory(self, index):
+        return pss_bytes(self.processes[index].pid)
 
-    def end(self, number, how=signal.SIGTERM):
-        self.running[number].send_signal(how)
-        self.running[number].wait(60)
+    def stop_node(self, index, signum=signal.SIGTERM):
+        self.processes[index].send_signal(signum)
+        self.processes[index].wait(60)
 
     def stop(self):
-        for process in self.running:
+        for process in self.processes:
             process.send_signal(signal.SIGTERM)
-        for process in self.running:
+        for process in self.processes:
             process.wait(60)
 
-    def target(self, number):
-        return "https://%s:%d" % (self.addresses[number], ADMIN_PORT)
+    def target(self, index):
+        return "https://%s:%d" % (self.addresses[index], ADMIN_PORT)
 
-    def script(self, number):
-        return WRITES % (number + 1, self.token)
+    def script(self, index):
+        return WRK_SCRIPT % (index + 1, self.token)
 
 
-def load(system, folder, writers, seconds):
-    """Writes a second in all, and the median latency in milliseconds. One writer asks the first node; more are spread
-    over the three."""
+def run_write_load(system, folder, writers, seconds):
+    """Returns the total writes per second and the median latency in milliseconds.
+
+    A single writer uses the first node; multiple writers are spread over all three.
+    """
     nodes = [0] if writers == 1 else [0, 1, 2]
     clients = []
-    for number in nodes:
-        script = folder / ("%s-%d.lua" % (system.name, number))
-        script.write_text(system.script(number))
-        connections = writers // len(nodes) + (number < writers % len(nodes))
+    for index in nodes:
+        script = folder / ("%s-%d.lua" % (system.name, index))
+        script.write_text(system.script(index))
+        connections = writers // len(nodes) + (index < writers % len(nodes))
         clients.append(subprocess.Popen(
-            ["wrk", "-t1", "-c%d" % connections, "-d%ds" % seconds, "--latency", "-s", script, system.target(number)],
+            ["wrk", "-t1", "-c%d" % connections, "-d%ds" % seconds, "--latency", "-s", script, system.target(index)],
             stdout=subprocess.PIPE, text=True))
     rate, medians = 0.0, []
     for client in clients:

@@ -1,5 +1,6 @@
-"""The servers that the FTP benchmark compares: Argosy, vsftpd, ProFTPD, and nginx for handshakes; each on an address of
-its own, with the same certificate, and stopped by the one who started it.
+"""Servers for the FTP benchmark: Argosy, vsftpd, ProFTPD, and nginx for TLS handshakes.
+
+Each server has its own address, and all use the same certificate. The caller must stop the servers that it starts.
 """
 
 import json
@@ -9,33 +10,33 @@ import signal
 import subprocess
 import sys
 
-from servers import ADMIN_PORT, ARGOSY, OURS, PEER_PORT, cpu_of_tree, proportional_bytes, run, until
+from servers import ADMIN_PORT, ARGOSY, ARGOSY_HOST, PEER_PORT, tree_cpu_seconds, pss_bytes, run, wait_until
 
-ADDRESSES = {"argosy": OURS, "vsftpd": "127.0.7.3", "ProFTPD": "127.0.7.4", "nginx": "127.0.7.5"}
+ADDRESSES = {"argosy": ARGOSY_HOST, "vsftpd": "127.0.7.3", "ProFTPD": "127.0.7.4", "nginx": "127.0.7.5"}
 FTPS_PORT, FTP_PORT, IMPLICIT_PORT = 7621, 7622, 7623
 USER, PASSWORD = "bench", "a password for benchmarks only"
-# Without rights, and with a home that is there: vsftpd goes there first.
+# An unprivileged user whose home directory exists, because vsftpd first changes into it.
 OWNER = "daemon"
 PROGRAMS = {"vsftpd": os.environ.get("VSFTPD", "/usr/sbin/vsftpd"), "ProFTPD": "/usr/sbin/proftpd",
             "nginx": "/usr/sbin/nginx"}
 INSTALL = "apt-get install --no-install-recommends "
-# Debian installs one FTP server at a time: the other is unpacked.
-ADVICE = {"vsftpd": "apt-get download vsftpd && dpkg -x vsftpd_*.deb FOLDER, then VSFTPD=FOLDER/usr/sbin/vsftpd",
-          "ProFTPD": INSTALL + "proftpd-core proftpd-mod-crypto", "nginx": INSTALL + "nginx-light"}
+# Debian's FTP server packages conflict with each other, so vsftpd is extracted instead of installed.
+INSTALL_HINTS = {"vsftpd": "apt-get download vsftpd && dpkg -x vsftpd_*.deb FOLDER, then VSFTPD=FOLDER/usr/sbin/vsftpd",
+                 "ProFTPD": INSTALL + "proftpd-core proftpd-mod-crypto", "nginx": INSTALL + "nginx-light"}
 
 
 def check_programs(names):
     for name in names:
         if name == "argosy":
-            found, advice = ARGOSY, "cargo build --profile dist"
+            program, hint = ARGOSY, "cargo build --profile dist"
         else:
-            found, advice = PROGRAMS[name], ADVICE[name]
-        if not os.path.exists(found):
-            sys.exit("%s is missing: %s" % (found, advice))
+            program, hint = PROGRAMS[name], INSTALL_HINTS[name]
+        if not os.path.exists(program):
+            sys.exit("%s not found; run: %s" % (program, hint))
 
 
-def make_certificate(folder):
-    """A self-signed P-256 certificate for all of them: its file and its key's."""
+def create_certificate(folder):
+    """Creates a self-signed P-256 certificate for all servers and returns the certificate and key paths."""
     chain, key = folder / "chain.pem", folder / "key.pem"
     names = ",".join("IP:" + address for address in ADDRESSES.values())
     run("openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-days", "30",
@@ -44,7 +45,7 @@ def make_certificate(folder):
 
 
 class Server:
-    """What all have: a process, started and stopped by its id."""
+    """Base class for a server that runs as a child process."""
 
     def __init__(self, name, folder, root):
         self.name, self.folder, self.address = name, folder / name, ADDRESSES[name]
@@ -53,19 +54,19 @@ class Server:
         self.root.mkdir()
         self.process = None
 
-    def start(self, *words):
+    def start(self, *args):
         with open(self.folder / "log", "w") as log:
-            self.process = subprocess.Popen([str(word) for word in words], stdout=log, stderr=log,
+            self.process = subprocess.Popen([str(arg) for arg in args], stdout=log, stderr=log,
                                             stdin=subprocess.DEVNULL)
 
     def credentials(self, _durability):
         return USER, PASSWORD
 
     def cpu(self):
-        return cpu_of_tree(self.process.pid)
+        return tree_cpu_seconds(self.process.pid)
 
     def memory(self):
-        return proportional_bytes(self.process.pid)
+        return pss_bytes(self.process.pid)
 
     def stop(self):
         if self.process is None or self.process.poll() is not None:
@@ -79,15 +80,15 @@ class Server:
 
 
 class Argosy(Server):
-    """One node with an account for each durability."""
+    """A single Argosy node with one account per durability mode."""
 
     def __init__(self, folder, root, certificate, connections):
         super().__init__("argosy", folder, root)
         data = self.folder / "node"
-        run(ARGOSY, "init", "--data", data, "--name", "bench", "--peer", "%s:%d" % (OURS, PEER_PORT),
-            "--service-address", OURS, "--admin", "%s:%d" % (OURS, ADMIN_PORT))
+        run(ARGOSY, "init", "--data", data, "--name", "bench", "--peer", "%s:%d" % (ARGOSY_HOST, PEER_PORT),
+            "--service-address", ARGOSY_HOST, "--admin", "%s:%d" % (ARGOSY_HOST, ADMIN_PORT))
         self.start(ARGOSY, "serve", "--data", data)
-        until("the node answers", lambda: run(ARGOSY, "status", "--data", data))
+        wait_until("the node to start", lambda: run(ARGOSY, "status", "--data", data))
         objects = [{"kind": "certificate", "name": "bench", "spec": {
             "chain": certificate[0].read_text(), "private": certificate[1].read_text()}}]
         limits = {"max_sessions": connections, "max_unauthenticated": connections,
@@ -113,8 +114,10 @@ class Argosy(Server):
 
 
 class Vsftpd(Server):
-    """vsftpd for its anonymous user, so that no account of the machine is touched; two processes would be needed for
-    two ports, so one listens where FTPS is and clear connections come to it as well."""
+    """vsftpd with anonymous login, so that no system account has to be modified.
+
+    A second port would need a second process, so the FTPS port also accepts plaintext sessions.
+    """
 
     def __init__(self, folder, root, certificate, connections):
         super().__init__("vsftpd", folder, root)
@@ -139,19 +142,19 @@ class Vsftpd(Server):
 
 
 class Proftpd(Server):
-    """ProFTPD by itself, with a password file of its own; TLS and clear on one port."""
+    """Standalone ProFTPD with its own password file. Accepts TLS and plaintext sessions on the same port."""
 
     def __init__(self, folder, root, certificate, connections):
         super().__init__("ProFTPD", folder, root)
         self.files, self.prefix = self.root / "files", ""
         self.files.mkdir()
         run("chown", OWNER, self.files)
-        owner = run("id", "-u", OWNER).stdout.strip()
+        uid = run("id", "-u", OWNER).stdout.strip()
         group = run("id", "-gn", OWNER).stdout.strip()
-        hashed = run("openssl", "passwd", "-6", PASSWORD).stdout.strip()
+        password_hash = run("openssl", "passwd", "-6", PASSWORD).stdout.strip()
         users = self.folder / "users"
         users.write_text("%s:%s:%s:%s::%s:/bin/sh\n" % (
-            USER, hashed, owner, run("id", "-g", OWNER).stdout.strip(), self.files))
+            USER, password_hash, uid, run("id", "-g", OWNER).stdout.strip(), self.files))
         users.chmod(0o600)
         config = self.folder / "proftpd.conf"
         config.write_text("\n".join([
@@ -169,7 +172,7 @@ class Proftpd(Server):
 
 
 class Nginx(Server):
-    """nginx with one worker: handshakes only."""
+    """nginx with a single worker, used only for TLS handshakes."""
 
     def __init__(self, folder, root, certificate):
         super().__init__("nginx", folder, root)
@@ -183,11 +186,12 @@ class Nginx(Server):
         self.start(PROGRAMS["nginx"], "-e", self.folder / "errors", "-c", config)
 
 
-def port_of(server, clear):
-    return FTP_PORT if clear and server.name == "argosy" else FTPS_PORT
+def control_port(server, plaintext):
+    return FTP_PORT if plaintext and server.name == "argosy" else FTPS_PORT
 
 
-def wait_for(server, port):
+def wait_for_port(server, port):
     import socket
 
-    until("%s answers" % server.name, lambda: socket.create_connection((server.address, port), 1).close() or True)
+    wait_until("%s to accept connections" % server.name,
+               lambda: socket.create_connection((server.address, port), 1).close() or True)

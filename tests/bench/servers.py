@@ -1,4 +1,4 @@
-"""The two servers that the SFTP benchmarks compare, each on a port and an address of its own, and their CPU time."""
+"""Argosy and OpenSSH servers for the SFTP benchmarks, each on its own address and port, and CPU and memory probes."""
 
 import json
 import os
@@ -12,75 +12,75 @@ import time
 
 REPOSITORY = pathlib.Path(__file__).resolve().parents[2]
 ARGOSY = pathlib.Path(os.environ.get("ARGOSY", REPOSITORY / "target/dist/argosy"))
-OURS, THEIRS = "127.0.7.1", "127.0.7.2"
-ADMIN_PORT, PEER_PORT, OUR_PORT, THEIR_PORT = 7443, 7401, 7422, 7423
-TICKS = os.sysconf("SC_CLK_TCK")
+ARGOSY_HOST, SSHD_HOST = "127.0.7.1", "127.0.7.2"
+ADMIN_PORT, PEER_PORT, ARGOSY_PORT, SSHD_PORT = 7443, 7401, 7422, 7423
+CLOCK_TICKS = os.sysconf("SC_CLK_TCK")
 
 
-def run(*words, **options):
-    return subprocess.run([str(word) for word in words], check=True, capture_output=True, text=True, **options)
+def run(*args, **options):
+    return subprocess.run([str(arg) for arg in args], check=True, capture_output=True, text=True, **options)
 
 
-def until(what, probe, seconds=30):
-    end = time.time() + seconds
-    while time.time() < end:
+def wait_until(condition, probe, seconds=30):
+    deadline = time.time() + seconds
+    while time.time() < deadline:
         try:
             if probe():
                 return
         except (subprocess.CalledProcessError, OSError):
             pass
         time.sleep(0.1)
-    sys.exit("not within %d s: %s" % (seconds, what))
+    sys.exit("timed out after %d s waiting for %s" % (seconds, condition))
 
 
 def check_programs():
     if not ARGOSY.exists():
-        sys.exit("%s is missing: cargo build --profile dist" % ARGOSY)
+        sys.exit("%s not found; run `cargo build --profile dist`" % ARGOSY)
     if not os.path.exists("/usr/sbin/sshd"):
-        sys.exit("sshd is missing: apt-get install --no-install-recommends openssh-server")
+        sys.exit("sshd not found; run `apt-get install --no-install-recommends openssh-server`")
 
 
-def load_client():
-    """Makes the Python clients that `tests/run` installs importable."""
-    found = list((REPOSITORY / "target/test-venv").glob("lib/python3*/site-packages"))
-    if not found:
-        sys.exit("the client is missing: tests/run installs it")
-    sys.path.insert(0, str(found[0]))
+def use_test_venv():
+    """Adds the Python client libraries that `tests/run` installs to `sys.path`."""
+    site_packages = list((REPOSITORY / "target/test-venv").glob("lib/python3*/site-packages"))
+    if not site_packages:
+        sys.exit("Python client libraries not found; run `tests/run` to install them")
+    sys.path.insert(0, str(site_packages[0]))
 
 
-def cpu_of(pid):
-    """CPU seconds of a process and of its children that were waited for."""
+def cpu_seconds(pid):
+    """Returns the CPU seconds used by a process and its reaped children."""
     fields = pathlib.Path("/proc/%d/stat" % pid).read_text().rpartition(")")[2].split()
-    return sum(int(field) for field in fields[11:15]) / TICKS
+    return sum(int(field) for field in fields[11:15]) / CLOCK_TICKS
 
 
-def tree_of(pid):
-    """The process and all that come from it and still run."""
-    found = [pid]
+def process_tree(pid):
+    """Returns the PIDs of a process and its running descendants."""
+    pids = [pid]
     try:
         for child in pathlib.Path("/proc/%d/task/%d/children" % (pid, pid)).read_text().split():
-            found += tree_of(int(child))
+            pids += process_tree(int(child))
     except OSError:
         pass
-    return found
+    return pids
 
 
-def cpu_of_tree(pid):
+def tree_cpu_seconds(pid):
     total = 0
-    for one in tree_of(pid):
+    for member_pid in process_tree(pid):
         try:
-            total += cpu_of(one)
+            total += cpu_seconds(member_pid)
         except OSError:
             pass
     return total
 
 
-def proportional_bytes(pid):
-    """Memory of a process and of all that come from it; a page that several share is divided among them."""
+def pss_bytes(pid):
+    """Returns the proportional set size (PSS) of a process and its descendants, in bytes."""
     total = 0
-    for one in tree_of(pid):
+    for member_pid in process_tree(pid):
         try:
-            text = pathlib.Path("/proc/%d/smaps_rollup" % one).read_text()
+            text = pathlib.Path("/proc/%d/smaps_rollup" % member_pid).read_text()
         except OSError:
             continue
         total += sum(int(line.split()[1]) for line in text.splitlines() if line.startswith("Pss:")) * 1024
@@ -88,65 +88,66 @@ def proportional_bytes(pid):
 
 
 def start_sftp(key, target, port, cipher, batch):
-    """Starts one of OpenSSH's clients with a file of commands."""
-    words = ["sftp", "-q", "-F", "none", "-b", batch, "-P", port, "-i", key, "-o", "Ciphers=%s" % cipher,
+    """Starts OpenSSH's `sftp` client with a batch file."""
+    args = ["sftp", "-q", "-F", "none", "-b", batch, "-P", port, "-i", key, "-o", "Ciphers=%s" % cipher,
              "-o", "StrictHostKeyChecking=no", "-o", "UserKnownHostsFile=/dev/null", "-o", "LogLevel=ERROR",
              "-o", "IdentitiesOnly=yes", "-o", "Compression=no", target]
-    return subprocess.Popen([str(word) for word in words], stdout=subprocess.DEVNULL, stderr=subprocess.PIPE)
+    return subprocess.Popen([str(arg) for arg in args], stdout=subprocess.DEVNULL, stderr=subprocess.PIPE)
 
 
-def peak_bytes(pid, act):
-    """A process's memory before `act`, and the most that it had until its end."""
+def measure_peak_rss(pid, action):
+    """Runs `action` and returns the process's RSS before it and the peak RSS during it, in bytes."""
     status = pathlib.Path("/proc/%d/status" % pid)
-    figure = lambda name: int(re.search(r"%s:\s+(\d+) kB" % name, status.read_text())[1]) << 10
+    read_bytes = lambda name: int(re.search(r"%s:\s+(\d+) kB" % name, status.read_text())[1]) << 10
     pathlib.Path("/proc/%d/clear_refs" % pid).write_text("5")
-    before = figure("VmRSS")
-    act()
-    return before, figure("VmHWM")
+    before = read_bytes("VmRSS")
+    action()
+    return before, read_bytes("VmHWM")
 
 
-def accounts(key, roots):
-    """A storage and an account for each root and durability, all with the same key."""
-    public, objects = pathlib.Path(str(key) + ".pub").read_text().strip(), []
-    for place, root in roots.items():
+def account_objects(key, roots):
+    """Returns a storage and an account for each root and durability mode. All accounts use the same key."""
+    public_key, objects = pathlib.Path(str(key) + ".pub").read_text().strip(), []
+    for filesystem, root in roots.items():
         for durability in ("strict", "relaxed"):
-            name = "%s-%s" % (place, durability)
+            name = "%s-%s" % (filesystem, durability)
             objects.append({"kind": "storage", "name": name, "spec": {
                 "root": str(root), "durability": durability, "reserve": 0}})
             objects.append({"kind": "account", "name": name, "spec": {
-                "keys": [{"key": public}], "home": {"storage": name, "folder": "/ours"}}})
+                "keys": [{"key": public_key}], "home": {"storage": name, "folder": "/ours"}}})
     return objects
 
 
-class Ours:
-    """One node in a folder, with an account for each storage."""
+class ArgosyServer:
+    """A single Argosy node with one account per storage."""
 
     name = "argosy"
 
     def __init__(self, folder, key, roots, max_unauthenticated=None):
         data = folder / "node"
-        run(ARGOSY, "init", "--data", data, "--name", "bench", "--peer", "%s:%d" % (OURS, PEER_PORT),
-            "--service-address", OURS, "--admin", "%s:%d" % (OURS, ADMIN_PORT), "--sftp-port", OUR_PORT)
+        run(ARGOSY, "init", "--data", data, "--name", "bench", "--peer", "%s:%d" % (ARGOSY_HOST, PEER_PORT),
+            "--service-address", ARGOSY_HOST, "--admin", "%s:%d" % (ARGOSY_HOST, ADMIN_PORT),
+            "--sftp-port", ARGOSY_PORT)
         log = open(folder / "node.log", "w")
         self.process = subprocess.Popen([ARGOSY, "serve", "--data", data], stdout=log, stderr=log)
-        until("the node answers", lambda: run(ARGOSY, "status", "--data", data))
-        objects = accounts(key, roots)
+        wait_until("the node to start", lambda: run(ARGOSY, "status", "--data", data))
+        objects = account_objects(key, roots)
         if max_unauthenticated:
-            found = json.loads(run(ARGOSY, "get", "service", "sftp", "--output", "json", "--data", data).stdout)
-            spec = found["spec"]
+            service = json.loads(run(ARGOSY, "get", "service", "sftp", "--output", "json", "--data", data).stdout)
+            spec = service["spec"]
             spec["max_sessions"] = spec["max_connections_per_address"] = 10_000
             spec["max_unauthenticated"] = spec["max_unauthenticated_per_address"] = max_unauthenticated
             objects.append({"kind": "service", "name": "sftp", "spec": spec})
         run(ARGOSY, "apply", "-f", "-", "--wait", "--data", data, input=json.dumps({"objects": objects}))
 
-    def target(self, place, durability):
-        return "%s-%s@%s" % (place, durability, OURS), OUR_PORT, "/"
+    def target(self, filesystem, durability):
+        return "%s-%s@%s" % (filesystem, durability, ARGOSY_HOST), ARGOSY_PORT, "/"
 
     def cpu(self):
-        return cpu_of(self.process.pid)
+        return cpu_seconds(self.process.pid)
 
     def memory(self):
-        return proportional_bytes(self.process.pid)
+        return pss_bytes(self.process.pid)
 
     def descriptors(self):
         return len(os.listdir("/proc/%d/fd" % self.process.pid))
@@ -156,8 +157,8 @@ class Ours:
         self.process.wait(30)
 
 
-class Theirs:
-    """OpenSSH's sshd with its in-process SFTP server, on a port of its own."""
+class OpenSshServer:
+    """OpenSSH's sshd with `internal-sftp`, on a dedicated port."""
 
     name = "OpenSSH"
 
@@ -168,20 +169,20 @@ class Theirs:
         shutil.copy(str(key) + ".pub", folder / "authorized")
         config = folder / "sshd_config"
         config.write_text("\n".join([
-            "Port %d" % THEIR_PORT, "ListenAddress %s" % THEIRS, "HostKey %s" % (folder / "host-key"),
+            "Port %d" % SSHD_PORT, "ListenAddress %s" % SSHD_HOST, "HostKey %s" % (folder / "host-key"),
             "AuthorizedKeysFile %s" % (folder / "authorized"), "PermitRootLogin yes", "StrictModes no", "UsePAM no",
             "MaxStartups %d" % max_unauthenticated, "PidFile none", "Subsystem sftp internal-sftp", ""]))
         self.process = subprocess.Popen(["/usr/sbin/sshd", "-D", "-f", config, "-E", folder / "sshd.log"])
         time.sleep(0.5)
 
-    def target(self, place, _durability):
-        return "root@%s" % THEIRS, THEIR_PORT, "%s/theirs/" % self.roots[place]
+    def target(self, filesystem, _durability):
+        return "root@%s" % SSHD_HOST, SSHD_PORT, "%s/theirs/" % self.roots[filesystem]
 
     def cpu(self):
-        return cpu_of_tree(self.process.pid)
+        return tree_cpu_seconds(self.process.pid)
 
     def memory(self):
-        return proportional_bytes(self.process.pid)
+        return pss_bytes(self.process.pid)
 
     def stop(self):
         self.process.terminate()

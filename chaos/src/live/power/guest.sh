@@ -1,6 +1,6 @@
 #!/bin/busybox sh
-# All that runs in a machine under power cuts: mounts the disk, makes a node where there is none, runs it.
-# The kernel hands over NODE, ADDRESS, VERB, TOKEN and EAGER from its command line.
+# Init script of a VM in the power-cut tests. Mounts the disk, creates a node on first boot, and runs it.
+# The kernel passes NODE, ADDRESS, VERB, TOKEN and EAGER from its command line as environment variables.
 /bin/busybox --install -s /bin
 mount -t proc proc /proc
 mount -t sysfs sys /sys
@@ -11,7 +11,8 @@ done
 ip link set lo up
 ip address add "$ADDRESS/24" dev eth0
 ip link set eth0 up
-# Eager: what nobody synced goes to the disk soon, and is torn there; else it stays in memory, and is gone.
+# With eager writeback, unsynced data reaches the disk quickly, so a power cut leaves torn writes. Otherwise the data
+# stays in the page cache and is lost.
 if [ "$EAGER" = 1 ]; then
     echo 20 >/proc/sys/vm/dirty_expire_centisecs
     echo 20 >/proc/sys/vm/dirty_writeback_centisecs
@@ -29,7 +30,7 @@ if [ ! -f /disk/node/argosy.toml ]; then
         argosy init "$@" --sftp-port 7422
     fi
     mkdir -p /disk/files
-    # What one did by hand once is on the disk before anything is judged.
+    # Flush the one-time setup to disk so that a power cut cannot affect it.
     sync
     echo "GUEST authority"
     cat /disk/node/cluster/ca.crt
