@@ -95,7 +95,7 @@ mod tests {
             let reported = delay.on_probe(readiness, now).reasons;
             assert!(
                 reported.last().is_some_and(|reason| reason.contains("shutting down")),
-                "{case}: {reason:?}"
+                "{case}: {reported:?}"
             );
         };
         let default_secs = limits::DEFAULT_SHUTDOWN_DELAY.as_secs();

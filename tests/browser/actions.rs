@@ -129,7 +129,7 @@ fn cancelled_upload_is_removed_from_server() {
     let upload_url =
         "performance.getEntriesByType('resource').findLast((entry) => entry.name.includes('/uploads/'))?.name";
     let head_status = format!(
-        "fetch({place} ?? location.href, {{ method: 'HEAD', headers: {{ 'Tus-Resumable': '1.0.0' }} }})\
+        "fetch({upload_url} ?? location.href, {{ method: 'HEAD', headers: {{ 'Tus-Resumable': '1.0.0' }} }})\
          .then((response) => response.status)"
     );
     eventually("the partial upload is removed", limits::CLIENT, || {

@@ -211,6 +211,8 @@ async fn reseal_all(api: &Arc<AdminApi>, caller: &Caller) -> Value {
         let label = reseal_label(&object);
         let result = match reseal_one(api, caller, &object).await {
             Ok(()) => "resealed".to_owned(),
+            // The leader reseals in the background too, and may have been faster.
+            Err(_) if is_resealed(api, &object).await => "resealed".to_owned(),
             Err(problem) => {
                 tracing::error!(object = label, error = %problem.detail, "failed to reseal secrets");
                 format!("failed: {}", problem.detail)
@@ -221,6 +223,14 @@ async fn reseal_all(api: &Arc<AdminApi>, caller: &Caller) -> Value {
     Value::Object(results)
 }
 
+/// Returns whether the cluster confirms that `object` no longer uses an old data key.
+async fn is_resealed(api: &AdminApi, object: &Object<Spec>) -> bool {
+    api.cluster.linearize(limits::PROPOSE_DEADLINE).await.is_ok()
+        && !reseal::stale_objects(&api.cluster.view(), api.cluster.data_key_id())
+            .iter()
+            .any(|stale| reseal_label(stale) == reseal_label(object))
+}
+
 fn reseal_label(object: &Object<Spec>) -> String {
     format!("{}/{}", object.spec.kind(), object.name)
 }
@@ -229,7 +239,7 @@ async fn reseal_one(api: &Arc<AdminApi>, caller: &Caller, object: &Object<Spec>)
     let transaction = reseal::transaction(&*api.cluster, object).await;
     let transaction = transaction.map_err(|error| Problem::new(ProblemKind::NodeOperationFailed, error.to_string()))?;
     let request = crypto::random().map(RequestId);
-    let request = request.map_err(|error| Problem::new(ProblemKind::Internal, error.to_string().to_string()))?;
+    let request = request.map_err(|error| Problem::new(ProblemKind::Internal, error.to_string()))?;
     let request = RequestFingerprint::new(api, request, caller, &[b"reseal", reseal_label(object).as_bytes()]).await?;
     propose::commit(api, caller, transaction, request).await.map(|_| ())
 }

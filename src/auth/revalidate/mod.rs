@@ -92,7 +92,10 @@ fn check_inactivity(view: &View, account: &Object<Account>, timestamp: UnixMilli
     // Round up, so that an account is never rejected too early.
     let max_days = max_inactivity.signed_millis().saturating_add(MILLIS_PER_DAY - 1) / MILLIS_PER_DAY;
     let day_of = |time: UnixMillis| time.0.div_euclid(MILLIS_PER_DAY);
-    let last_used_day = view.last_used.get(&account.name).map_or(i64::MIN, |day| i64::from(*day));
+    let last_used_day = view
+        .last_used
+        .get(&account.name)
+        .map_or(i64::MIN, |day| i64::from(*day));
     let last_active_day = last_used_day.max(day_of(account.changed_at));
     if day_of(timestamp).saturating_sub(last_active_day) > max_days {
         return Err(AuthError::AccountInactive(max_days));

@@ -63,7 +63,6 @@ pub struct SessionSlot {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SlotRequest {
     /// The requested slot.
-    
     pub slot: SessionSlot,
     /// The account's session limit.
     pub max: u32,
@@ -75,7 +74,6 @@ pub struct SlotRequest {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SlotUpdate {
     /// The slot.
-    
     pub slot: SessionSlot,
     /// `true` if the node holds the slot, `false` if it has released it.
     pub is_held: bool,

@@ -135,7 +135,7 @@ async fn file_published_while_name_is_being_freed_survives() {
             assert_eq!(fixture.read_file("b").unwrap(), b"12345");
         }
         alice.settle().await;
-        assert_eq!(fixture.read_file("a").unwrap(), b"new", "aborted: {is_given_up}");
+        assert_eq!(fixture.read_file("a").unwrap(), b"new", "aborted: {is_aborted}");
         assert!(fixture.staged_files().is_empty());
     }
 }

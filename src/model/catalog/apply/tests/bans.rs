@@ -40,7 +40,10 @@ fn automatic_bans_do_not_evict_regular_history() {
     let (regular_rows, ban_rows) = history_rows.split_at(3);
     assert_eq!(regular_rows.last(), Some(&(regular_revision, 0)));
     assert_eq!(ban_rows.len(), limits::MAX_HISTORY_BANS);
-    assert_eq!(fixture.catalog.view(fixture.revision).ban_history_complete_after, ban_rows[0].0);
+    assert_eq!(
+        fixture.catalog.view(fixture.revision).ban_history_complete_after,
+        ban_rows[0].0
+    );
     fixture.check_restored();
 }
 
