@@ -14,7 +14,8 @@ pub fn page(title: &str, body: &str) -> String {
     format!(
         "<!doctype html><html lang=en><meta charset=utf-8><title>{title}</title><style>body{{font:15px/1.5 \
          sans-serif;margin:2em;max-width:{WIDTH}px}}table{{border-collapse:collapse}}td,th{{padding:.2em \
-         1em;text-align:left;border-bottom:1px solid #ddd}}.broken{{color:#c22}}.kept{{color:#2a7}}.doubtful{{color:#b60}}\
+         1em;text-align:left;border-bottom:1px solid #ddd}}\
+         .violated{{color:#c22}}.passed{{color:#2a7}}.inconclusive{{color:#b60}}\
          </style>\n{body}</html>\n"
     )
 }

@@ -271,7 +271,7 @@ fn first_per_invariant(violations: &[Violation]) -> Vec<&Violation> {
 /// Prints the violations and the inconclusive checks.
 fn print_findings(violations: &[Violation], inconclusive: &[Violation]) {
     for violation in first_per_invariant(violations) {
-        println!("  BROKEN {violation}");
+        println!("  VIOLATED {violation}");
     }
     for finding in first_per_invariant(inconclusive) {
         println!("  INCONCLUSIVE {finding}");

@@ -27,7 +27,12 @@ pub const ALL: &[(&str, &[Fault], &[Nemesis])] = &[
     ),
     (
         "network partition",
-        &[Fault::LeaderCutOff, Fault::NodeCutOff, Fault::Halves, Fault::Ring],
+        &[
+            Fault::LeaderIsolated,
+            Fault::NodeIsolated,
+            Fault::PartitionHalves,
+            Fault::PartitionRing,
+        ],
         &[
             Nemesis::PartitionLeader,
             Nemesis::PartitionHalves,
@@ -36,7 +41,7 @@ pub const ALL: &[(&str, &[Fault], &[Nemesis])] = &[
     ),
     (
         "one-way partition",
-        &[Fault::LeaderMute, Fault::LeaderDeaf],
+        &[Fault::LeaderOutboundBlocked, Fault::LeaderInboundBlocked],
         &[Nemesis::PartitionOneWay],
     ),
     (
@@ -47,7 +52,7 @@ pub const ALL: &[(&str, &[Fault], &[Nemesis])] = &[
     (
         "slow network",
         &[Fault::Delay],
-        &[Nemesis::SlowLinks, Nemesis::LateLinks],
+        &[Nemesis::SlowLinks, Nemesis::LinkLatency],
     ),
     ("slow or stalled log disk", &[Fault::SlowDisk, Fault::StalledDisk], &[]),
     (
@@ -57,15 +62,15 @@ pub const ALL: &[(&str, &[Fault], &[Nemesis])] = &[
     ),
     ("stalled storage", &[Fault::StalledStorage], &[Nemesis::StalledStorage]),
     ("clock skew", &[Fault::ClockSkew], &[Nemesis::ClockJump]),
-    ("membership change", &[Fault::Replacement], &[Nemesis::Membership]),
+    ("membership change", &[Fault::NodeReplacement], &[Nemesis::Membership]),
     (
         "leadership transfer or rolling restart",
-        &[Fault::HandOver],
+        &[Fault::LeadershipTransfer],
         &[Nemesis::RollingRestart],
     ),
     ("key and certificate rotation", &[], &[Nemesis::Certificate]),
     ("snapshots under load", &[Fault::Snapshots], &[]),
-    ("no fault", &[], &[Nemesis::Nothing]),
+    ("no fault", &[], &[Nemesis::NoFault]),
 ];
 
 #[cfg(test)]

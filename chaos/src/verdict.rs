@@ -39,9 +39,9 @@ impl RunVerdict {
     /// Returns the CSS class that colours the verdict in reports.
     pub fn css_class(self) -> &'static str {
         match self {
-            Self::Passed => "kept",
-            Self::Inconclusive | Self::NotRun => "doubtful",
-            Self::Violated => "broken",
+            Self::Passed => "passed",
+            Self::Inconclusive | Self::NotRun => "inconclusive",
+            Self::Violated => "violated",
         }
     }
 }

@@ -48,7 +48,7 @@ fn found_bugs_reference_existing_scenarios_and_tests() {
     for folder in ["src", "cluster/src", "chaos/src", "chaos/tests"] {
         read_sources(&root.join(folder), &mut text);
     }
-    let section = README.split("\n## ").find(|section| section.starts_with("Found"));
+    let section = README.split("\n## ").find(|section| section.starts_with("Bugs found"));
     let rows = section.unwrap().lines().filter(|line| line.starts_with("| "));
     let mut row_count = 0;
     for row in rows.skip(1) {

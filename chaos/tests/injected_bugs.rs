@@ -42,21 +42,21 @@ fn detection_plan(bug: Bug) -> (&'static [Fault], &'static [&'static str]) {
         Bug::ForgetVote => (&[Fault::AllLosePower, Fault::LeaderLosesPower, Fault::Delay], &["run"]),
         Bug::VotesTwice => (&[Fault::LeaderKilled], &["one-leader"]),
         Bug::ReadWithoutQuorum => (&Fault::ALL, &["linearizable"]),
-        Bug::RetryAppliedTwice => (&[Fault::Loss, Fault::LeaderDeaf], &["applied-once"]),
-        Bug::UnknownReportedAsFailed => (&[Fault::Loss, Fault::LeaderDeaf], &["never-called-failed"]),
-        Bug::ApplyDiverges => (&[Fault::Loss], &["same-state"]),
-        Bug::NeverVotesForOthers => (&[Fault::LeaderKilled], &["back-again"]),
-        Bug::LogWaitsForStorage => (&[Fault::StalledStorage], &["no-needless-election"]),
-        Bug::StaleLeaderAcks => (&[Fault::LeaderPaused], &["woken-leader"]),
-        Bug::StopsOnElection => (&[Fault::LeaderKilled], &["goes-on"]),
-        Bug::SpuriousElection => (&[Fault::Snapshots], &["no-needless-election"]),
+        Bug::RetryAppliedTwice => (&[Fault::Loss, Fault::LeaderInboundBlocked], &["applied-once"]),
+        Bug::UnknownReportedAsFailed => (&[Fault::Loss, Fault::LeaderInboundBlocked], &["no-false-failure"]),
+        Bug::ApplyDiverges => (&[Fault::Loss], &["convergence"]),
+        Bug::NeverVotesForOthers => (&[Fault::LeaderKilled], &["recovery-time"]),
+        Bug::LogWaitsForStorage => (&[Fault::StalledStorage], &["leader-stability"]),
+        Bug::StaleLeaderAcks => (&[Fault::LeaderPaused], &["stale-leader"]),
+        Bug::StopsOnElection => (&[Fault::LeaderKilled], &["no-crash"]),
+        Bug::SpuriousElection => (&[Fault::Snapshots], &["leader-stability"]),
     }
 }
 
 /// Returns text that the violation message must contain, for invariants that check more than one condition.
 fn expected_message(bug: &str) -> &'static str {
     match bug {
-        "wants-to-lead" => "the term went from ",
+        "spurious-election" => "the term went from ",
         "late-port" => ": FTPS: ",
         "leak-handles" => " open files ",
         "leak-memory" => " bytes in memory ",
@@ -67,22 +67,22 @@ fn expected_message(bug: &str) -> &'static str {
 
 /// Bugs that are tested on real nodes: name, scenario, and the invariant that must catch the bug.
 const LIVE_BUGS: &[(&str, &str, &str)] = &[
-    ("skip-rename", "nothing", "whole-files"),
-    ("lose-the-end", "nothing", "whole-files"),
-    ("publish-early", "nothing", "whole-files"),
-    ("login-asks-the-leader", "partition-leader", "logins-go-on"),
-    ("forget-eviction", "nothing", "revoked"),
-    ("let-disabled-in", "nothing", "revoked"),
-    ("leak-handles", "nothing", "back-at-level"),
-    ("leak-memory", "nothing", "back-at-level"),
-    ("leak-disk", "nothing", "back-at-level"),
-    ("forget-staged", "nothing", "back-at-level"),
-    ("drop-at-new-keys", "certificate", "undisturbed"),
-    ("torn-journal", "nothing", "recorded"),
-    ("late-port", "kill-leader", "back-again"),
-    ("retry-applied-twice", "nothing", "applied-once"),
-    ("unknown-called-failed", "kill-leader", "never-called-failed"),
-    ("woken-leader-answers", "pause-leader", "woken-leader"),
+    ("skip-rename", "no-fault", "atomic-uploads"),
+    ("lose-file-tail", "no-fault", "atomic-uploads"),
+    ("publish-early", "no-fault", "atomic-uploads"),
+    ("login-waits-for-leader", "partition-leader", "login-availability"),
+    ("forget-eviction", "no-fault", "revoked"),
+    ("admit-disabled-account", "no-fault", "revoked"),
+    ("leak-handles", "no-fault", "no-leaks"),
+    ("leak-memory", "no-fault", "no-leaks"),
+    ("leak-disk", "no-fault", "no-leaks"),
+    ("forget-staged", "no-fault", "no-leaks"),
+    ("drop-on-host-key-change", "certificate", "transfers-survive"),
+    ("torn-journal", "no-fault", "journal-complete"),
+    ("late-port", "kill-leader", "recovery-time"),
+    ("retry-applied-twice", "no-fault", "applied-once"),
+    ("unknown-reported-as-failed", "kill-leader", "no-false-failure"),
+    ("stale-leader-acks", "pause-leader", "stale-leader"),
 ];
 
 fn plan_with_faults(seed: u64, faults: &[Fault]) -> Plan {
@@ -175,7 +175,7 @@ fn check_on_real_nodes(program: &Path, (bug, scenario, invariant): (&str, &str, 
         let (run_output, code) = run_live(program, bug, scenario);
         output = run_output;
         let elapsed = started.elapsed().as_secs_f64();
-        let mut violations = output.lines().filter_map(|line| line.trim().strip_prefix("BROKEN "));
+        let mut violations = output.lines().filter_map(|line| line.trim().strip_prefix("VIOLATED "));
         let caught = |violation: &&str| {
             violation.starts_with(&format!("{invariant}: ")) && violation.contains(expected_message(bug))
         };
@@ -240,7 +240,7 @@ fn readme_lists_all_invariants_and_injected_bugs() {
             .iter()
             .map(|(bug, _, invariant)| ((*bug).to_owned(), (*invariant).to_owned())),
     );
-    let rows = readme_rows("It can fail").into_iter();
+    let rows = readme_rows("Injected bugs").into_iter();
     let documented: BTreeSet<_> = rows
         .flat_map(|(bug, expected_invariants)| {
             expected_invariants

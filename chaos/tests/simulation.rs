@@ -22,13 +22,13 @@ fn same_seed_gives_same_run() {
 
 #[test]
 fn leader_keeps_quorum_at_40_ms_latency() {
-    let (result, _) = run(&Scenario::FarLeaderKeepsItsQuorum.plan(2));
+    let (result, _) = run(&Scenario::HighLatencyShort.plan(2));
     assert_eq!(result.unwrap().terms, 1);
 }
 
 #[test]
 #[ignore = "full: simulates an hour"]
 fn default_timeouts_cause_no_election_at_40_ms_latency() {
-    let (result, _) = run(&Scenario::FarHour.plan(1));
+    let (result, _) = run(&Scenario::HighLatency.plan(1));
     assert_eq!(result.unwrap().terms, 1);
 }

@@ -54,18 +54,18 @@ impl Bug {
     /// Returns the name used on the command line and in reports.
     pub fn name(self) -> &'static str {
         match self {
-            Self::AckBeforeFsync => "answer-before-fsync",
+            Self::AckBeforeFsync => "ack-before-fsync",
             Self::ForgetVote => "forget-vote",
             Self::ReadWithoutQuorum => "read-without-quorum",
             Self::RetryAppliedTwice => "retry-applied-twice",
-            Self::UnknownReportedAsFailed => "unknown-called-failed",
-            Self::ApplyDiverges => "apply-differs",
+            Self::UnknownReportedAsFailed => "unknown-reported-as-failed",
+            Self::ApplyDiverges => "apply-diverges",
             Self::NeverVotesForOthers => "never-votes-for-others",
             Self::LogWaitsForStorage => "log-waits-for-storage",
-            Self::StaleLeaderAcks => "woken-leader-answers",
-            Self::StopsOnElection => "stops-at-an-election",
+            Self::StaleLeaderAcks => "stale-leader-acks",
+            Self::StopsOnElection => "stops-on-election",
             Self::VotesTwice => "votes-twice",
-            Self::SpuriousElection => "wants-to-lead",
+            Self::SpuriousElection => "spurious-election",
         }
     }
 }

@@ -25,7 +25,7 @@ pub struct FinalFileState {
 pub fn check(torn: &[String], files: &[FinalFileState]) -> Vec<Violation> {
     let mut violations: Vec<Violation> = torn
         .iter()
-        .map(|message| Violation::new("whole-files", message.clone()))
+        .map(|message| Violation::new("atomic-uploads", message.clone()))
         .collect();
     for file in files {
         let message = match &file.found {
@@ -49,7 +49,7 @@ pub fn check(torn: &[String], files: &[FinalFileState]) -> Vec<Violation> {
             .as_ref()
             .map(|origin| format!("; last acknowledged upload: {origin}"));
         let message = format!("{}: {message}{}", file.name, origin.unwrap_or_default());
-        violations.push(Violation::new("whole-files", message));
+        violations.push(Violation::new("atomic-uploads", message));
     }
     violations
 }

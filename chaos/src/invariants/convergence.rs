@@ -18,7 +18,7 @@ impl StateHashes {
         let (other, expected) = first.or_insert_with(|| (node.to_owned(), hash));
         (*expected != hash).then(|| {
             let message = format!("at index {index} {node} has state {hash:032x}, {other} had {expected:032x}");
-            Violation::new("same-state", message)
+            Violation::new("convergence", message)
         })
     }
 }

@@ -14,7 +14,7 @@ pub fn check(node: &str, lines: &[(Option<u64>, bool)]) -> Option<Violation> {
     for (index, (number, last_of_file)) in lines.iter().enumerate() {
         let violation = |message: String| {
             Some(Violation::new(
-                "recorded",
+                "journal-complete",
                 format!("{node}, journal line {index}: {message}"),
             ))
         };

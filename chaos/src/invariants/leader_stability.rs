@@ -13,7 +13,7 @@ pub fn check(during: &str, before: u64, after: u64) -> Vec<Violation> {
         return Vec::new();
     }
     let message = format!("the term went from {before} to {after} during {during}");
-    vec![Violation::new("no-needless-election", message)]
+    vec![Violation::new("leader-stability", message)]
 }
 
 /// Maximum time without an acknowledged write while the only fault is a stalled storage.
@@ -25,7 +25,7 @@ pub fn check_gap(during: &str, gap: Duration) -> Vec<Violation> {
         return Vec::new();
     }
     let message = format!("no write was acknowledged for {gap:?} during {during}");
-    vec![Violation::new("no-needless-election", message)]
+    vec![Violation::new("leader-stability", message)]
 }
 
 #[cfg(test)]
@@ -39,12 +39,12 @@ mod tests {
             (check("loss", 4, 4), ""),
             (
                 check("loss", 4, 5),
-                "no-needless-election: the term went from 4 to 5 during loss",
+                "leader-stability: the term went from 4 to 5 during loss",
             ),
             (check_gap("loss", MAX_WRITE_GAP), ""),
             (
                 check_gap("loss", MAX_WRITE_GAP * 2),
-                "no-needless-election: no write was acknowledged for 2s during loss",
+                "leader-stability: no write was acknowledged for 2s during loss",
             ),
         ] {
             assert_eq!(render(found), expected);

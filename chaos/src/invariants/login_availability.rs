@@ -40,7 +40,7 @@ pub fn check(attempts: &[LoginAttempt], downtimes: &[Downtime]) -> Vec<Violation
             let reason = attempt.error.as_ref()?;
             let at = attempt.at.as_secs_f64();
             Some(Violation::new(
-                "logins-go-on",
+                "login-availability",
                 format!("{} at {at:.1} s: {reason}", attempt.node),
             ))
         })

@@ -26,7 +26,7 @@ pub fn check(operations: &[Operation], settled: &[AppliedWrites]) -> Vec<Violati
                     "operation {number} was rejected ({rejection}), but {} applied it at revision {revision}",
                     node.node
                 );
-                violations.push(Violation::new("never-called-failed", message).with_operations(vec![number]));
+                violations.push(Violation::new("no-false-failure", message).with_operations(vec![number]));
             }
         }
     }

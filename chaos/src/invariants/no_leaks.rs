@@ -69,12 +69,12 @@ pub fn check(nodes: &[(String, ResourceUsage, ResourceUsage)], operations: u64) 
         ] {
             if found > limit {
                 let message = format!("{node}: {found} {resource} after the load exceed the limit of {limit}");
-                violations.push(Violation::new("back-at-level", message));
+                violations.push(Violation::new("no-leaks", message));
             }
         }
         if !after.unfinished.is_empty() {
             let message = format!("{node}: unfinished files: {}", after.unfinished.join(", "));
-            violations.push(Violation::new("back-at-level", message));
+            violations.push(Violation::new("no-leaks", message));
         }
     }
     violations
@@ -84,7 +84,7 @@ pub fn check(nodes: &[(String, ResourceUsage, ResourceUsage)], operations: u64) 
 pub fn check_storage(staged: StagedUploads) -> Option<Violation> {
     let StagedUploads { open, retained, failed } = staged;
     let message = format!("storage: {open} uploads are open, {retained} are retained, {failed} failed");
-    (open > 0 || retained > failed).then(|| Violation::new("back-at-level", message))
+    (open > 0 || retained > failed).then(|| Violation::new("no-leaks", message))
 }
 
 #[cfg(test)]

@@ -18,7 +18,7 @@ pub fn check(recovery_times: &[(String, Option<Duration>)]) -> Vec<Violation> {
         .filter(|(_, elapsed)| elapsed.is_none_or(|elapsed| elapsed > MAX_RECOVERY_TIME));
     late.map(|(probe, elapsed)| {
         Violation::new(
-            "back-again",
+            "recovery-time",
             format!("{probe}: recovery took {elapsed:?} after the faults ended"),
         )
     })
@@ -32,7 +32,7 @@ const MAX_WRITE_GAP: Duration = Duration::from_secs(3);
 pub fn check_gap(at: Duration, gap: Duration) -> Option<Violation> {
     let at = at.as_secs_f64();
     let message = format!("no change was acknowledged for {gap:?} when one node was lost at {at:.1} s");
-    (gap > MAX_WRITE_GAP).then(|| Violation::new("back-again", message))
+    (gap > MAX_WRITE_GAP).then(|| Violation::new("recovery-time", message))
 }
 
 /// Maximum median of those gaps.
@@ -51,7 +51,7 @@ pub fn check_median_gap(gaps: &[Duration]) -> Option<Violation> {
         "the median write gap was {median:?} over {} losses of a single node",
         sorted.len()
     );
-    (*median > MAX_MEDIAN_WRITE_GAP).then(|| Violation::new("back-again", message))
+    (*median > MAX_MEDIAN_WRITE_GAP).then(|| Violation::new("recovery-time", message))
 }
 
 #[cfg(test)]

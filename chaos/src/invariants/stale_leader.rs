@@ -31,7 +31,7 @@ impl AppliedTerms {
         let (other_index, other_term) = conflict?;
         let message =
             format!("{node} applied index {index} with term {term}, but index {other_index} has term {other_term}");
-        Some(Violation::new("woken-leader", message))
+        Some(Violation::new("stale-leader", message))
     }
 }
 
@@ -62,7 +62,7 @@ pub fn check(operations: &[Operation]) -> Vec<Violation> {
                 was requested, has the later revision {other_revision}",
                 operation.number, operation.node
             );
-            violations.push(Violation::new("woken-leader", message).with_operations(vec![*other, operation.number]));
+            violations.push(Violation::new("stale-leader", message).with_operations(vec![*other, operation.number]));
         }
     }
     violations
@@ -77,7 +77,7 @@ fn duplicate_revisions(written: &[(&Operation, u64)]) -> Vec<Violation> {
                 "operations {other} and {} both have revision {revision}",
                 operation.number
             );
-            violations.push(Violation::new("woken-leader", message).with_operations(vec![other, operation.number]));
+            violations.push(Violation::new("stale-leader", message).with_operations(vec![other, operation.number]));
         }
     }
     violations

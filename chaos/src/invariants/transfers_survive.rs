@@ -13,7 +13,7 @@ pub fn check(failed_uploads: u64, failed_downloads: u64, errors: &[String]) -> O
         "{failed_uploads} uploads and {failed_downloads} downloads failed{}",
         first.unwrap_or_default()
     );
-    (failed_uploads + failed_downloads > 0).then(|| Violation::new("undisturbed", message))
+    (failed_uploads + failed_downloads > 0).then(|| Violation::new("transfers-survive", message))
 }
 
 #[cfg(test)]

@@ -50,7 +50,7 @@ impl CheckContext<'_> {
             }
             if Instant::now() > deadline {
                 let message = format!("the nodes did not converge: {states:?}");
-                result.violations.push(Violation::new("same-state", message));
+                result.violations.push(Violation::new("convergence", message));
                 break;
             }
             std::thread::sleep(Duration::from_millis(100));
@@ -69,7 +69,7 @@ impl CheckContext<'_> {
         });
         match records::check_histories(self.load) {
             Ok(violations) => result.violations.extend(violations),
-            Err(error) => result.violations.push(Violation::new("back-again", error)),
+            Err(error) => result.violations.push(Violation::new("recovery-time", error)),
         }
     }
 
@@ -102,7 +102,7 @@ impl CheckContext<'_> {
             let log = std::fs::read_to_string(&node.log).unwrap_or_default();
             if let Some(line) = log.lines().find(|line| line.contains("panicked at")) {
                 let message = format!("{} panicked: {line}", node.name);
-                result.violations.push(Violation::new("goes-on", message));
+                result.violations.push(Violation::new("no-crash", message));
             }
             let journal = resource_usage::read_journal(&node.data);
             result.violations.extend(journal_complete::check(&node.name, &journal));

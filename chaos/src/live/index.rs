@@ -140,7 +140,7 @@ mod tests {
         };
         index.add(Nemesis::Loss, 1, &Ok(result));
         let result = RunResult {
-            violations: violations("whole-files"),
+            violations: violations("atomic-uploads"),
             ..RunResult::default()
         };
         index.add(Nemesis::Loss, 2, &Ok(result));
@@ -155,7 +155,7 @@ mod tests {
         assert_eq!(lines, expected);
         let page = index.page();
         assert!(page.contains("<a href='kill-leader-1/report.html'>"), "{page}");
-        assert!(page.contains("<span class=kept>passed<"), "{page}");
+        assert!(page.contains("<span class=passed>passed<"), "{page}");
         assert!(page.contains("could not be run: no &lt;strace&gt;"), "{page}");
     }
 }

@@ -156,7 +156,7 @@ mod tests {
         );
         check(
             &[(10, "mark-1"), (11, "register-0"), (12, "mark-4")],
-            &["never-called-failed"],
+            &["no-false-failure"],
         );
     }
 

@@ -41,8 +41,13 @@ fn page(options: &RunOptions, result: &RunResult) -> String {
         format_seconds(result.host_load.longest_stall),
         result.host_load.other_cpu_percent,
         result.not_run.as_deref().map_or_else(String::new, render_not_run),
-        render_violations(&result.operations, &result.violations, "broken", ""),
-        render_violations(&result.operations, &result.inconclusive, "doubtful", "Inconclusive: "),
+        render_violations(&result.operations, &result.violations, "violated", ""),
+        render_violations(
+            &result.operations,
+            &result.inconclusive,
+            "inconclusive",
+            "Inconclusive: "
+        ),
         timeline.render_chart(),
         render_faults(result),
         timeline.render_outcomes(),
@@ -74,7 +79,7 @@ fn node_names(nodes: &[usize]) -> String {
 
 fn render_not_run(reason: &str) -> String {
     format!(
-        "<h2 class=doubtful>The run could not be completed: {}</h2>\n",
+        "<h2 class=inconclusive>The run could not be completed: {}</h2>\n",
         escape(reason)
     )
 }
@@ -187,17 +192,23 @@ mod tests {
     fn inconclusive_run_is_not_shown_as_passed() {
         let late = || vec![Violation::new("revoked", "late".to_owned())];
         let mut result = RunResult::default();
-        assert!(render(&result).contains("<span class=kept>invariants passed"));
+        assert!(render(&result).contains("<span class=passed>invariants passed"));
         result.inconclusive = late();
         let page = render(&result);
-        assert!(page.contains("<span class=doubtful>invariants inconclusive"), "{page}");
+        assert!(
+            page.contains("<span class=inconclusive>invariants inconclusive"),
+            "{page}"
+        );
         assert!(page.contains("revoked: late"), "{page}");
         result.not_run = Some("no strace".to_owned());
         let page = render(&result);
-        assert!(page.contains("<span class=doubtful>invariants not checked"), "{page}");
+        assert!(
+            page.contains("<span class=inconclusive>invariants not checked"),
+            "{page}"
+        );
         assert!(page.contains("could not be completed: no strace"), "{page}");
         result.violations = late();
-        assert!(render(&result).contains("<span class=broken>invariants violated"));
+        assert!(render(&result).contains("<span class=violated>invariants violated"));
     }
 
     #[test]

@@ -26,7 +26,7 @@ use crate::oracle::{Operation, Outcome};
 /// Account that is disabled after the faults have ended.
 const REVOKED_ACCOUNT: &str = "leaver";
 /// Invariants that depend on timing and are inconclusive on a busy host.
-const TIMING_INVARIANTS: [&str; 4] = ["back-again", "logins-go-on", "revoked", "no-needless-election"];
+const TIMING_INVARIANTS: [&str; 4] = ["recovery-time", "login-availability", "revoked", "leader-stability"];
 
 /// Options of a live run.
 #[derive(Debug, Clone)]
@@ -95,7 +95,7 @@ impl RunResult {
         for (node, at) in &observations.stopped {
             let at = at.as_secs_f64();
             let message = format!("{node} was stopped at {at:.1} s by a signal from outside the harness");
-            self.inconclusive.push(Violation::new("goes-on", message));
+            self.inconclusive.push(Violation::new("no-crash", message));
         }
     }
 
@@ -131,7 +131,7 @@ impl RunResult {
 
     /// Returns the number of violations that mean acknowledged data was lost or corrupt.
     pub fn lost(&self) -> u64 {
-        let lost = |violation: &&Violation| ["acknowledged", "whole-files"].contains(&violation.invariant);
+        let lost = |violation: &&Violation| ["acknowledged", "atomic-uploads"].contains(&violation.invariant);
         self.violations.iter().filter(lost).count() as u64
     }
 
@@ -248,7 +248,7 @@ fn check_revocation(context: &CheckContext<'_>, result: &mut RunResult) {
             result.inconclusive.extend(findings.inconclusive);
         }
         Err(error) => result.violations.push(Violation::new(
-            "back-again",
+            "recovery-time",
             format!("failed to disable an account after the faults: {error}"),
         )),
     }
@@ -306,13 +306,13 @@ mod tests {
     fn busy_host_preserves_earlier_inconclusive_checks() {
         let violation = |invariant| Violation::new(invariant, "late".to_owned());
         let mut result = RunResult {
-            violations: vec![violation("revoked"), violation("whole-files")],
+            violations: vec![violation("revoked"), violation("atomic-uploads")],
             inconclusive: vec![violation("linearizable")],
             ..RunResult::default()
         };
         result.host_load.longest_stall = MAX_HOST_STALL * 2;
         result.account_for_interference(&NodeObservations::default());
-        assert_eq!(result.violations, [violation("whole-files")]);
+        assert_eq!(result.violations, [violation("atomic-uploads")]);
         let messages: Vec<String> = result.inconclusive.iter().map(Violation::to_string).collect();
         assert_eq!(messages, ["linearizable: late", "revoked: late, on a busy machine"]);
     }

@@ -24,17 +24,17 @@ pub enum Fault {
     /// A random node is paused and later resumed.
     NodePaused,
     /// The leader is isolated from all other nodes.
-    LeaderCutOff,
+    LeaderIsolated,
     /// A random node is isolated from all other nodes.
-    NodeCutOff,
+    NodeIsolated,
     /// Messages from the leader are dropped, but it still receives messages.
-    LeaderMute,
+    LeaderOutboundBlocked,
     /// Messages to the leader are dropped, but it can still send messages.
-    LeaderDeaf,
+    LeaderInboundBlocked,
     /// The cluster is partitioned into a majority and a minority that contains the leader.
-    Halves,
+    PartitionHalves,
     /// Each node can reach only its neighbours in a ring.
-    Ring,
+    PartitionRing,
     /// Random messages are dropped.
     Loss,
     /// Random messages are delayed, so that they arrive out of order.
@@ -50,9 +50,9 @@ pub enum Fault {
     /// Clocks run at different rates.
     ClockSkew,
     /// Leadership is transferred to a random node.
-    HandOver,
+    LeadershipTransfer,
     /// A node is removed and a new one joins.
-    Replacement,
+    NodeReplacement,
     /// All nodes take snapshots under load.
     Snapshots,
 }
@@ -66,12 +66,12 @@ impl Fault {
         Self::AllLosePower,
         Self::LeaderPaused,
         Self::NodePaused,
-        Self::LeaderCutOff,
-        Self::NodeCutOff,
-        Self::LeaderMute,
-        Self::LeaderDeaf,
-        Self::Halves,
-        Self::Ring,
+        Self::LeaderIsolated,
+        Self::NodeIsolated,
+        Self::LeaderOutboundBlocked,
+        Self::LeaderInboundBlocked,
+        Self::PartitionHalves,
+        Self::PartitionRing,
         Self::Loss,
         Self::Reorder,
         Self::Delay,
@@ -79,8 +79,8 @@ impl Fault {
         Self::StalledDisk,
         Self::StalledStorage,
         Self::ClockSkew,
-        Self::HandOver,
-        Self::Replacement,
+        Self::LeadershipTransfer,
+        Self::NodeReplacement,
         Self::Snapshots,
     ];
 
@@ -116,16 +116,16 @@ pub async fn inject(fault: Fault, cluster: &SimCluster, rng: &mut SimRng, next_i
         Fault::AllLosePower => all.iter().for_each(|id| cluster.crash(*id, true)),
         Fault::LeaderPaused => cluster.pause(leader),
         Fault::NodePaused => cluster.pause(random_node),
-        Fault::LeaderCutOff => cluster.net.isolate(leader),
-        Fault::NodeCutOff => cluster.net.isolate(random_node),
-        Fault::LeaderMute => others.iter().for_each(|id| cluster.net.cut_one_way(leader, *id)),
-        Fault::LeaderDeaf => others.iter().for_each(|id| cluster.net.cut_one_way(*id, leader)),
-        Fault::Halves => {
+        Fault::LeaderIsolated => cluster.net.isolate(leader),
+        Fault::NodeIsolated => cluster.net.isolate(random_node),
+        Fault::LeaderOutboundBlocked => others.iter().for_each(|id| cluster.net.cut_one_way(leader, *id)),
+        Fault::LeaderInboundBlocked => others.iter().for_each(|id| cluster.net.cut_one_way(*id, leader)),
+        Fault::PartitionHalves => {
             let followers = others.iter().take(all.len().div_ceil(2).saturating_sub(2));
             let minority: Vec<u64> = followers.copied().chain([leader]).collect();
             cut_links(cluster, |from, to| minority.contains(&from) != minority.contains(&to));
         }
-        Fault::Ring => {
+        Fault::PartitionRing => {
             let position = |id| all.iter().position(|node| *node == id).unwrap_or(0);
             let count = all.len();
             cut_links(cluster, |from, to| {
@@ -154,8 +154,8 @@ pub async fn inject(fault: Fault, cluster: &SimCluster, rng: &mut SimRng, next_i
         Fault::ClockSkew => all
             .iter()
             .for_each(|id| cluster.set_clock_rate(*id, 850 + rng.below(300))),
-        Fault::HandOver => drop(cluster.transfer_leadership(leader, random_node).await),
-        Fault::Replacement => {
+        Fault::LeadershipTransfer => drop(cluster.transfer_leadership(leader, random_node).await),
+        Fault::NodeReplacement => {
             let removed = rng.pick(&others).copied().unwrap_or(random_node);
             *next_id += 1;
             replace(cluster, leader, removed, *next_id).await;

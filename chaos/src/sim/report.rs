@@ -93,8 +93,8 @@ pub fn page(result: &SearchResult, replay: impl Fn(u64) -> String) -> String {
         };
         body += &format!(
             "<h1>Seed {seed}</h1>\n{}{}{}",
-            render_findings(&result.failures, "broken", ""),
-            render_findings(&result.inconclusive, "doubtful", "Inconclusive: "),
+            render_findings(&result.failures, "violated", ""),
+            render_findings(&result.inconclusive, "inconclusive", "Inconclusive: "),
             trace.to_html(),
         );
     }
@@ -136,7 +136,7 @@ mod tests {
         };
         let page = page(&result, |_| String::new());
         for text in [
-            "<h2 class=broken>linearizable: stuck",
+            "<h2 class=violated>linearizable: stuck",
             "<td>3<td>node 2<td>register 5<td>1.00 s<td>2.00 s<td>read",
             "<td>1.00 s<td>4.00 s<td>leader-killed",
             "node 7 leads",

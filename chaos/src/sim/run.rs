@@ -66,12 +66,12 @@ pub enum Scenario {
     /// One minute of random faults.
     Minute,
     /// One hour without faults, on three nodes in three datacenters with 40 ms one-way latency.
-    FarHour,
-    /// Like `far-hour`, but with five nodes.
-    FarHourFive,
+    HighLatency,
+    /// Like `high-latency`, but with five nodes.
+    HighLatencyFiveNodes,
     /// Thirty seconds without faults at 40 ms one-way latency. Regression test: heartbeats used to time out after 75
     /// ms, so an idle leader considered itself isolated.
-    FarLeaderKeepsItsQuorum,
+    HighLatencyShort,
     /// One minute with stalled storage as the only fault.
     StalledStorage,
 }
@@ -91,9 +91,9 @@ impl Scenario {
         };
         match self {
             Self::Minute => Plan::minute(seed),
-            Self::FarHour => fault_free(3, 3_600),
-            Self::FarHourFive => fault_free(5, 3_600),
-            Self::FarLeaderKeepsItsQuorum => fault_free(3, 30),
+            Self::HighLatency => fault_free(3, 3_600),
+            Self::HighLatencyFiveNodes => fault_free(5, 3_600),
+            Self::HighLatencyShort => fault_free(3, 30),
             Self::StalledStorage => Plan {
                 faults: vec![Fault::StalledStorage],
                 ..Plan::minute(seed)
@@ -336,7 +336,7 @@ impl Run {
             let leader = self.cluster.leader().and_then(|id| self.cluster.status(id));
             if leader.is_none_or(|status| !status.quorum) && self.violations.len() < 5 {
                 let message = format!("no leader with a quorum at {:?} although no fault was injected", now());
-                self.violations.push(Violation::new("no-needless-election", message));
+                self.violations.push(Violation::new("leader-stability", message));
             }
             return Ok(());
         };

@@ -166,8 +166,8 @@ impl FaultLoop<'_> {
         if !self.options.nemesis.is_partition() || !result.records.is_empty() {
             return None;
         }
-        let started = RevocationTarget::start(self.cluster, self.files, "cut-off");
-        let record_failure = |error| result.violations.push(Violation::new("logins-go-on", error));
+        let started = RevocationTarget::start(self.cluster, self.files, "isolated");
+        let record_failure = |error| result.violations.push(Violation::new("login-availability", error));
         started.map_err(record_failure).ok()
     }
 
@@ -199,7 +199,7 @@ impl FaultLoop<'_> {
             Ok(sessions) => result.sessions.extend(sessions),
             Err(error) => {
                 let message = format!("failed to disable an account during a partition: {error}");
-                result.violations.push(Violation::new("back-again", message));
+                result.violations.push(Violation::new("recovery-time", message));
             }
         }
     }

@@ -51,7 +51,7 @@ pub fn degrade_links(
     let link_fault = match nemesis {
         Nemesis::Loss => LinkFault::Loss(2 + rng.below(10)),
         Nemesis::SlowLinks => LinkFault::Throttle((6 + rng.below(30)) * 1024),
-        Nemesis::LateLinks => LinkFault::Delay(20 + rng.below(21)),
+        Nemesis::LinkLatency => LinkFault::Delay(20 + rng.below(21)),
         _ => LinkFault::Cut,
     };
     fault.affected = (0..count).collect();

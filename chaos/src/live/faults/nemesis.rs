@@ -45,7 +45,7 @@ pub enum Nemesis {
     /// Limit the bandwidth of all links.
     SlowLinks,
     /// Add latency to all links, as between distant datacenters.
-    LateLinks,
+    LinkLatency,
     /// Restart the nodes one at a time.
     RollingRestart,
     /// Fail the leader's fsync calls.
@@ -65,7 +65,7 @@ pub enum Nemesis {
     /// Rotate host keys and certificates, offering the old and new keys together for a while.
     Certificate,
     /// Run the load without any fault.
-    Nothing,
+    NoFault,
 }
 
 impl Nemesis {
@@ -83,7 +83,7 @@ impl Nemesis {
         Self::PartitionOneWay,
         Self::Loss,
         Self::SlowLinks,
-        Self::LateLinks,
+        Self::LinkLatency,
         Self::RollingRestart,
         Self::FailedFsync,
         Self::Eio,
@@ -93,7 +93,7 @@ impl Nemesis {
         Self::ClockJump,
         Self::Membership,
         Self::Certificate,
-        Self::Nothing,
+        Self::NoFault,
     ];
 
     /// Returns the name used on the command line.
@@ -131,7 +131,7 @@ impl Nemesis {
     /// Returns `true` if the fault needs the harness's proxies, because the kernel's packet filter cannot delay
     /// packets.
     pub fn needs_proxies(self) -> bool {
-        self == Self::LateLinks
+        self == Self::LinkLatency
     }
 
     /// Returns `true` if the fault is a network partition.
@@ -146,7 +146,7 @@ impl Nemesis {
     pub fn spares_leader(self) -> bool {
         matches!(
             self,
-            Self::LateLinks | Self::EioFiles | Self::StalledStorage | Self::Certificate | Self::Nothing
+            Self::LinkLatency | Self::EioFiles | Self::StalledStorage | Self::Certificate | Self::NoFault
         )
     }
 
@@ -162,7 +162,7 @@ impl Nemesis {
 
     /// Returns `true` if no transfer may fail during the fault.
     pub fn spares_transfers(self) -> bool {
-        matches!(self, Self::Certificate | Self::Nothing)
+        matches!(self, Self::Certificate | Self::NoFault)
     }
 }
 
@@ -232,7 +232,7 @@ pub fn inject(
         Nemesis::PartitionLeader | Nemesis::PartitionHalves | Nemesis::PartitionOneWay => {
             links::partition_leader(nemesis, cluster, leader(), fault)?;
         }
-        Nemesis::PartitionRing | Nemesis::Loss | Nemesis::SlowLinks | Nemesis::LateLinks => {
+        Nemesis::PartitionRing | Nemesis::Loss | Nemesis::SlowLinks | Nemesis::LinkLatency => {
             links::degrade_links(nemesis, cluster, rng, fault)?;
         }
         Nemesis::RollingRestart => rolling_restart(cluster, fault)?,
@@ -244,14 +244,14 @@ pub fn inject(
         Nemesis::ClockJump => clock_jump(cluster, random_node, rng, fault)?,
         Nemesis::Membership => *fault = remove_member(cluster, random_node, rng).unwrap_or_else(failed_injection),
         Nemesis::Certificate => *fault = rotate_keys(cluster, random_node, rng).unwrap_or_else(failed_injection),
-        Nemesis::Nothing => {}
+        Nemesis::NoFault => {}
     }
     Ok(())
 }
 
 /// Reports an operation that a node should have completed as a violation rather than a harness error.
 fn availability_violation(error: impl ToString) -> Violation {
-    Violation::new("back-again", error)
+    Violation::new("recovery-time", error)
 }
 
 /// Returns the state of a fault that could not be injected because the cluster failed a request.
@@ -480,7 +480,7 @@ fn exit_violation(node: &Node) -> Violation {
     let last_line = log.lines().last().unwrap_or_default();
     let status = node.exit_status().map(|status| status.to_string()).unwrap_or_default();
     let message = format!("{} exited unexpectedly ({status}): {last_line}", node.name);
-    Violation::new("goes-on", message)
+    Violation::new("no-crash", message)
 }
 
 #[cfg(test)]

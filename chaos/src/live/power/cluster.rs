@@ -75,7 +75,7 @@ impl VmCluster {
             0 => NodeSetup::Init,
             _ => NodeSetup::Join(self.join_token()?),
         };
-        let flush_lag = (config.injected_bug == Some(PowerCutBug::ForgetfulDisk)).then_some(FORGETFUL_FLUSH_LAG);
+        let flush_lag = (config.injected_bug == Some(PowerCutBug::AckBeforeFlush)).then_some(FORGETFUL_FLUSH_LAG);
         let machine_config = MachineConfig {
             name: &format!("n{}", index + 1),
             address: self.namespaces.address(index),

@@ -105,7 +105,7 @@ fn split_offset(offset: u64) -> (u64, usize) {
 
 impl Disk {
     /// Creates an empty disk. With `flush_lag`, the disk acknowledges flushes early; see
-    /// [`super::Planted::ForgetfulDisk`].
+    /// [`super::PowerCutBug::AckBeforeFlush`].
     pub fn new(size: u64, flush_lag: Option<Duration>) -> Self {
         Self {
             size,
@@ -413,7 +413,7 @@ mod tests {
     }
 
     #[test]
-    fn forgetful_disk_loses_flushed_writes() {
+    fn flush_lag_loses_flushed_writes() {
         let mut disk = Disk::new(1 << 20, Some(Duration::from_secs(60)));
         disk.write(0, sector(3));
         disk.flush();

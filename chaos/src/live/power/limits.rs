@@ -34,7 +34,7 @@ pub const MIN_LOAD_MS: u64 = 6_000;
 pub const LOAD_JITTER_MS: u64 = 20_000;
 /// Maximum delay from power-on to a power cut during startup, in milliseconds.
 pub const MAX_STARTUP_CUT_DELAY_MS: u64 = 14_000;
-/// Minimum age of a write before the `forgetful-disk` bug persists it.
+/// Minimum age of a write before the `ack-before-flush` bug persists it.
 pub const FORGETFUL_FLUSH_LAG: Duration = Duration::from_millis(1_500);
 /// Number of uploads per SFTP session.
 pub const UPLOADS_PER_LOGIN: usize = 6;

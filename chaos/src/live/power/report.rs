@@ -24,8 +24,13 @@ fn page(config: &PowerCutConfig, report: &PowerCutReport) -> String {
         config.nodes,
         report.summary()
     );
-    text += &render_violations(&report.operations, &report.violations, "broken", "");
-    text += &render_violations(&report.operations, &report.inconclusive, "doubtful", "Inconclusive: ");
+    text += &render_violations(&report.operations, &report.violations, "violated", "");
+    text += &render_violations(
+        &report.operations,
+        &report.inconclusive,
+        "inconclusive",
+        "Inconclusive: ",
+    );
     let timeline = build_timeline(report);
     text += &timeline.render_chart();
     text += "<h2>Power cuts</h2><table><tr><th>cut<th>time<th>loss mode<th>writeback<th>unflushed KiB<th>sectors \

@@ -26,7 +26,7 @@ const UPLOAD_CLIENTS: u64 = 2;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub enum PowerCutBug {
     /// The disk acknowledges flushes before the data is durable, as if the node replied before syncing.
-    ForgetfulDisk,
+    AckBeforeFlush,
     /// The storage uses `relaxed` durability and does not sync uploads, but clients still expect them to be durable.
     RelaxedStorage,
 }
@@ -311,7 +311,7 @@ fn restart_and_verify(
 /// Returns the violation for a node that does not start or does not respond.
 fn recovery_failure(error: String) -> Findings {
     Findings {
-        violations: vec![Violation::new("back-again", error)],
+        violations: vec![Violation::new("recovery-time", error)],
         ..Findings::default()
     }
 }

@@ -41,7 +41,7 @@ pub fn after_cut(
             .lines()
             .find(|line| line.contains("panicked at"))
         {
-            violations.push(Violation::new("goes-on", format!("{} panicked: {line}", machine.name)));
+            violations.push(Violation::new("no-crash", format!("{} panicked: {line}", machine.name)));
         }
     }
     Ok(findings)
