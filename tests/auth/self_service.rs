@@ -258,7 +258,7 @@ fn key_added_on_web_page_works_for_sftp() {
         "the key was accepted before it was added"
     );
     let line = account::public_key(second);
-    let added = web.post_form(1, "/account/keys", &cookie, &[("key", &line), ("key-ends", "30")]);
+    let added = web.post_form(1, "/account/keys", &cookie, &[("key", &line), ("key-expiry", "30")]);
     assert_eq!(added.status, 303, "{added:?}");
     eventually("the key is accepted", limits::ENFORCED, || {
         let output = login.sftp("ls /");
@@ -297,14 +297,14 @@ fn password_change_on_web_page_applies_to_all_nodes() {
         0,
         "/account",
         &here,
-        &[("password", "wrong"), ("new", new), ("again", new)],
+        &[("password", "wrong"), ("new", new), ("confirmation", new)],
     );
     assert_eq!(wrong.status, 422, "{wrong:?}");
     let changed = web.post_form(
         0,
         "/account",
         &here,
-        &[("password", &old), ("new", new), ("again", new)],
+        &[("password", &old), ("new", new), ("confirmation", new)],
     );
     assert_eq!(changed.status, 303, "{changed:?}");
     let fresh = changed.cookie();
@@ -342,7 +342,12 @@ fn password_change_on_web_page_applies_to_all_nodes() {
         "{prompt:?}"
     );
     let third = "and a third one";
-    let fields = [("name", &*name), ("password", new), ("new", third), ("again", third)];
+    let fields = [
+        ("name", &*name),
+        ("password", new),
+        ("new", third),
+        ("confirmation", third),
+    ];
     let changed = web.post_form(1, "/sign-in", "X: y", &fields);
     assert_eq!(changed.status, 303, "{changed:?}");
     assert_eq!(web.request(2, "/files/", &["-H", &changed.cookie()]).status, 200);

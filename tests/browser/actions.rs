@@ -33,23 +33,25 @@ fn upload_can_be_paused_resumed_and_retried() {
     fixture
         .account
         .update(&shared, 0, json!({"restrictions": {"session_upload_rate": 8_000_000}}));
-    fixture.browser.pick_files("[data-do=upload]", &[&paths[0]]);
-    let progress = "document.querySelector('.loads .whole progress')?.value";
+    fixture.browser.pick_files("[data-action=upload]", &[&paths[0]]);
+    let progress = "document.querySelector('.uploads .total progress')?.value";
     fixture.browser.wait_until(&format!("{progress} > 0.1"));
     fixture
         .browser
-        .wait_until("/B\\/s, .+ left$/.test(document.querySelector('.loads .whole span').textContent)");
+        .wait_until("/B\\/s, .+ left$/.test(document.querySelector('.uploads .total span').textContent)");
     // Pause and resume immediately.
-    let pause_and_resume = "(() => { const button = document.querySelector('.loads header button'); \
+    let pause_and_resume = "(() => { const button = document.querySelector('.uploads header button'); \
                 button.click(); button.click(); })()";
     fixture.browser.evaluate(pause_and_resume);
     let sent = fixture.browser.evaluate(progress).as_f64().unwrap();
     fixture.browser.wait_until(&format!("{progress} > {}", sent + 0.02));
-    fixture.browser.click(".loads header button");
+    fixture.browser.click(".uploads header button");
     fixture.wait_for_upload_status("Paused: 0 of 1");
     audit_page(&mut fixture.browser, "upload-paused");
     // Once the row is marked as paused, the request in flight has ended.
-    fixture.browser.wait_until("document.querySelector('.loads li.paused')");
+    fixture
+        .browser
+        .wait_until("document.querySelector('.uploads li.paused')");
     let before = fixture.browser.evaluate(progress);
     std::thread::sleep(std::time::Duration::from_millis(500));
     assert!(
@@ -62,7 +64,7 @@ fn upload_can_be_paused_resumed_and_retried() {
         "the upload continued while paused"
     );
     assert!(!fixture.account.home.join("large.bin").exists());
-    fixture.browser.click(".loads header button");
+    fixture.browser.click(".uploads header button");
     fixture.wait_for_upload_status("Uploaded: 1 of 1");
     assert!(std::fs::read(fixture.account.home.join("large.bin")).unwrap() == large);
     fixture.account.update(&shared, 0, json!({"restrictions": {}}));
@@ -70,7 +72,7 @@ fn upload_can_be_paused_resumed_and_retried() {
     let folder = local.path().join("whole folder");
     std::fs::create_dir_all(folder.join("in it")).unwrap();
     write_files(&folder, &[("one", b"1"), ("in it/two", b"22")]);
-    fixture.browser.pick_files("[data-do=upload-folder]", &[&folder]);
+    fixture.browser.pick_files("[data-action=upload-folder]", &[&folder]);
     fixture.wait_for_upload_status("Uploaded: 2 of 2");
     assert_same_tree(
         &folder,
@@ -84,20 +86,26 @@ fn upload_can_be_paused_resumed_and_retried() {
         local.path(),
         &[("small.txt", b"small"), ("too large.txt", &large[..5_000])],
     );
-    fixture.browser.pick_files("[data-do=upload]", &[&paths[0], &paths[1]]);
+    fixture
+        .browser
+        .pick_files("[data-action=upload]", &[&paths[0], &paths[1]]);
     fixture.wait_for_upload_status("Upload incomplete: 1 of 2");
     audit_page(&mut fixture.browser, "upload-failed");
     assert!(!fixture.account.home.join("too large.txt").exists());
-    fixture.browser.evaluate("document.querySelector('.loads ul').focus()");
+    fixture
+        .browser
+        .evaluate("document.querySelector('.uploads ul').focus()");
     fixture.browser.press("ArrowDown", 40);
-    let keeps_focus = fixture.browser.evaluate("document.activeElement.matches('.loads ul')");
+    let keeps_focus = fixture
+        .browser
+        .evaluate("document.activeElement.matches('.uploads ul')");
     assert_eq!(
         keeps_focus,
         json!(true),
         "the upload list must keep the focus to be scrollable by keyboard"
     );
     fixture.service.update(&body_limit(0));
-    fixture.browser.click(".loads li.failed button");
+    fixture.browser.click(".uploads li.failed button");
     fixture.wait_for_upload_status("Uploaded: 2 of 2");
     assert!(std::fs::read(fixture.account.home.join("too large.txt")).unwrap() == large[..5_000]);
     let errors = fixture.browser.page_errors();
@@ -121,11 +129,11 @@ fn cancelled_upload_is_removed_from_server() {
                   if (options.method !== 'OPTIONS' || window.failedOnce) return send(url, options); \
                   window.failedOnce = true; return Promise.reject(new TypeError('broken')); }; })()";
     fixture.browser.evaluate(fail_first_options);
-    fixture.browser.pick_files("[data-do=upload]", &[&paths[0]]);
+    fixture.browser.pick_files("[data-action=upload]", &[&paths[0]]);
     fixture
         .browser
-        .wait_until("document.querySelector('.loads .whole progress')?.value > 0.1");
-    fixture.browser.click(".loads li.runs button");
+        .wait_until("document.querySelector('.uploads .total progress')?.value > 0.1");
+    fixture.browser.click(".uploads li.running button");
     let upload_url =
         "performance.getEntriesByType('resource').findLast((entry) => entry.name.includes('/uploads/'))?.name";
     let head_status = format!(
@@ -137,13 +145,17 @@ fn cancelled_upload_is_removed_from_server() {
         (status == json!(404)).then_some(()).ok_or_else(|| status.to_string())
     });
     // Cancelling a paused upload must not leave later uploads paused.
-    fixture.browser.pick_files("[data-do=upload]", &[&paths[0]]);
-    fixture.browser.wait_until("document.querySelector('.loads li.runs')");
-    fixture.browser.click(".loads header button");
-    fixture.browser.wait_until("document.querySelector('.loads li.paused')");
-    fixture.browser.click(".loads li.paused button");
+    fixture.browser.pick_files("[data-action=upload]", &[&paths[0]]);
+    fixture
+        .browser
+        .wait_until("document.querySelector('.uploads li.running')");
+    fixture.browser.click(".uploads header button");
+    fixture
+        .browser
+        .wait_until("document.querySelector('.uploads li.paused')");
+    fixture.browser.click(".uploads li.paused button");
     fixture.wait_for_upload_status("Nothing was uploaded");
-    fixture.browser.pick_files("[data-do=upload]", &[&paths[1]]);
+    fixture.browser.pick_files("[data-action=upload]", &[&paths[1]]);
     fixture.wait_for_upload_status("Uploaded: 1 of 1");
 }
 
@@ -180,7 +192,7 @@ fn name_conflict_prompts_to_replace_keep_or_skip() {
                   if (window.failedOnce || !String(url).includes('%282%29')) return send(url, ...more); \
                   window.failedOnce = true; return Promise.reject(new TypeError('broken')); }; })()";
     fixture.browser.evaluate(fail_name_probe);
-    fixture.browser.pick_files("[data-do=upload]", &paths[..3]);
+    fixture.browser.pick_files("[data-action=upload]", &paths[..3]);
     conflicting_name(&mut fixture.browser);
     audit_page(&mut fixture.browser, "name-exists");
     // The uploads run concurrently, so the prompts appear in any order.
@@ -194,7 +206,7 @@ fn name_conflict_prompts_to_replace_keep_or_skip() {
     }
     fixture.wait_for_upload_status("Uploaded: 2 of 2");
     assert_eq!(fixture.browser.evaluate("window.failedOnce"), json!(true));
-    fixture.browser.pick_files("[data-do=upload]", &paths[3..]);
+    fixture.browser.pick_files("[data-action=upload]", &paths[3..]);
     conflicting_name(&mut fixture.browser);
     fixture.browser.click("dialog[open] input[type=checkbox]");
     click_dialog_button(&mut fixture.browser, "Replace");
@@ -229,7 +241,9 @@ fn files_picked_with_same_name_can_both_be_kept() {
         std::fs::create_dir(path.parent().unwrap()).unwrap();
         std::fs::write(path, content).unwrap();
     }
-    fixture.browser.pick_files("[data-do=upload]", &[&paths[0], &paths[1]]);
+    fixture
+        .browser
+        .pick_files("[data-action=upload]", &[&paths[0], &paths[1]]);
     assert_eq!(conflicting_name(&mut fixture.browser), "scan.bin");
     click_dialog_button(&mut fixture.browser, "Keep both");
     fixture.wait_for_upload_status("Uploaded: 2 of 2");
@@ -253,10 +267,10 @@ fn resumed_upload_prompts_if_name_was_taken_meanwhile() {
     fixture
         .account
         .update(&shared, 0, json!({"restrictions": {"session_upload_rate": 8_000_000}}));
-    fixture.browser.pick_files("[data-do=upload]", &[&paths[0]]);
+    fixture.browser.pick_files("[data-action=upload]", &[&paths[0]]);
     fixture
         .browser
-        .wait_until("document.querySelector('.loads .whole progress')?.value > 0.1");
+        .wait_until("document.querySelector('.uploads .total progress')?.value > 0.1");
     fixture.account.write_file("large.bin", &theirs);
     fixture.balancer.fail_over();
     assert_eq!(conflicting_name(&mut fixture.browser), "large.bin");
@@ -277,7 +291,7 @@ fn row_names(browser: &mut Browser) -> String {
 }
 
 fn checkbox_selector(path: &str) -> String {
-    format!("{} .pick input", row(path))
+    format!("{} .select-cell input", row(path))
 }
 
 #[test]
@@ -311,20 +325,21 @@ fn search_sort_select_move_copy_and_download() {
 
     // Select the range from r1 to r5 in the current sort order, then add r2.
     browser.click(&checkbox_selector("/r1"));
-    let button_rect = "JSON.stringify(document.querySelector('.picked [data-do=delete]').getBoundingClientRect())";
+    let button_rect =
+        "JSON.stringify(document.querySelector('.selection-bar [data-action=delete]').getBoundingClientRect())";
     let rect_before = browser.evaluate(button_rect);
     browser.shift_click(&checkbox_selector("/r5"));
     browser.click(&checkbox_selector("/r2"));
-    let count = "document.querySelector('.picked .count').textContent";
+    let count = "document.querySelector('.selection-bar .count').textContent";
     assert_eq!(browser.evaluate(count), "4 selected");
     assert_eq!(
         browser.evaluate(button_rect),
         rect_before,
         "the delete button moved when the selection grew"
     );
-    browser.click(".picked [data-do=move]");
-    browser.wait_until("document.querySelector('dialog[open] .places button')");
-    browser.click("dialog[open] .places button");
+    browser.click(".selection-bar [data-action=move]");
+    browser.wait_until("document.querySelector('dialog[open] .folder-list button')");
+    browser.click("dialog[open] .folder-list button");
     browser.wait_until("document.querySelector('dialog[open] input').value === '/archive'");
     browser.click("dialog[open] button.main");
     browser.wait_until(&format!(
@@ -337,15 +352,15 @@ fn search_sort_select_move_copy_and_download() {
     }
 
     browser.click(&checkbox_selector("/r4"));
-    browser.click(".picked [data-do=copy]");
-    browser.wait_until("document.querySelector('dialog[open] .places button')");
+    browser.click(".selection-bar [data-action=copy]");
+    browser.wait_until("document.querySelector('dialog[open] .folder-list button')");
     browser.click("dialog[open] button.main");
     browser.wait_until(&find_row("/r4%20%28copy%29"));
     assert_eq!(std::fs::read(home.join("r4 (copy)")).unwrap(), random_bytes(20, 20));
 
     // A context menu applies to its own row, unless other rows were selected explicitly.
     let open_menu = "dispatchEvent(new MouseEvent('contextmenu', { bubbles: true }))";
-    let selected_paths = "[...document.querySelectorAll('main tr.on')].map((row) => row.dataset.path).join(' ')";
+    let selected_paths = "[...document.querySelectorAll('main tr.selected')].map((row) => row.dataset.path).join(' ')";
     for path in ["/r4", "/other"] {
         browser.evaluate(&format!("{}.{open_menu}", find_row(path)));
         assert_eq!(browser.evaluate(selected_paths), path);
@@ -359,7 +374,7 @@ fn search_sort_select_move_copy_and_download() {
     let local = crate::support::temp_dir();
     browser.set_download_dir(local.path());
     browser.click(&checkbox_selector("/r4"));
-    browser.click(".picked [data-do=download]");
+    browser.click(".selection-bar [data-action=download]");
     // Clicking the name of a file that cannot be previewed downloads it.
     browser.click(&format!("{} .name a", row("/other")));
     for (name, bytes) in [("r4", 20), ("other", 5)] {
@@ -377,9 +392,9 @@ fn search_sort_select_move_copy_and_download() {
     browser.click("#q");
     browser.type_text("other");
     browser.press("Enter", 13);
-    browser.wait_until("document.querySelector('.empty .ways a')");
+    browser.wait_until("document.querySelector('.empty .search-links a')");
     audit_page(browser, "nothing-found");
-    browser.click(".empty .ways a");
+    browser.click(".empty .search-links a");
     browser.wait_until(&find_row("/other"));
     assert_eq!(browser.evaluate("document.querySelector('#q').value"), "other");
     browser.evaluate(&format!("{}.{open_menu}", find_row("/other")));
@@ -412,9 +427,9 @@ fn keyboard_navigates_and_selects_rows() {
         browser.wait_until(&format!("document.activeElement.closest('{}')", row(path)));
     }
     browser.press(" ", 32);
-    browser.wait_until("document.querySelector('.picked .count').textContent === '1 selected'");
+    browser.wait_until("document.querySelector('.selection-bar .count').textContent === '1 selected'");
     browser.press("Escape", 27);
-    browser.wait_until("document.querySelector('.picked').hidden");
+    browser.wait_until("document.querySelector('.selection-bar').hidden");
     browser.press("Home", 36);
     browser.wait_until(&format!("document.activeElement.closest('{}')", row(first)));
     browser.press("Delete", 46);
@@ -436,8 +451,8 @@ fn cancelling_bulk_delete_keeps_remaining_files() {
     let browser = &mut fixture.browser;
     browser.click("#all");
     browser.press("Delete", 46);
-    browser.wait_until("document.querySelector('dialog[open] button.grave')");
-    let confirm_and_cancel = "(() => { const [back, go] = document.querySelectorAll('dialog[open] .ends button'); \
+    browser.wait_until("document.querySelector('dialog[open] button.danger')");
+    let confirm_and_cancel = "(() => { const [back, go] = document.querySelectorAll('dialog[open] .dialog-buttons button'); \
                 go.click(); back.click(); })()";
     browser.evaluate(confirm_and_cancel);
     // The deletion that was already in flight completes.
@@ -463,7 +478,7 @@ fn finished_upload_does_not_cancel_pending_navigation() {
     fixture.browser.click(&format!("{} .name a", row("/next")));
     let local = crate::support::temp_dir();
     let paths = write_files(local.path(), &[("a.txt", b"x")]);
-    fixture.browser.pick_files("[data-do=upload]", &[&paths[0]]);
+    fixture.browser.pick_files("[data-action=upload]", &[&paths[0]]);
     fixture.wait_for_upload_status("Uploaded: 1 of 1");
     fixture.browser.wait_until("window.release");
     fixture.browser.evaluate("window.release()");
@@ -482,7 +497,7 @@ fn failed_upload_stays_listed_after_navigation_errors() {
     std::fs::remove_dir(fixture.account.home.join("gone")).unwrap();
     let local = crate::support::temp_dir();
     let paths = write_files(local.path(), &[("a.txt", b"x")]);
-    fixture.browser.pick_files("[data-do=upload]", &[&paths[0]]);
+    fixture.browser.pick_files("[data-action=upload]", &[&paths[0]]);
     fixture.browser.wait_until("location.pathname === '/files/'");
     fixture.wait_for_upload_status("Upload incomplete: 0 of 1");
     // Simulate a load balancer that has lost its backend.
@@ -509,7 +524,7 @@ fn oversized_folder_is_unsorted_but_searchable() {
     }
     fixture.sign_in();
     let browser = &mut fixture.browser;
-    let summary = browser.evaluate("document.querySelector('.sum').textContent");
+    let summary = browser.evaluate("document.querySelector('.summary-text').textContent");
     let text = summary.as_str().unwrap();
     assert!(
         text.starts_with("50,001 items") && text.contains("limited to 50,000"),

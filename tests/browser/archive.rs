@@ -26,11 +26,11 @@ fn selected_rows_download_as_one_archive() {
     ));
     let select_rows = |browser: &mut Browser| {
         for name in ["papers", "photos"] {
-            browser.click(&format!("{} .pick input", row(&format!("{folder}/{name}"))));
+            browser.click(&format!("{} .select-cell input", row(&format!("{folder}/{name}"))));
         }
     };
     select_rows(browser);
-    browser.click(".picked [data-do=download]");
+    browser.click(".selection-bar [data-action=download]");
     let archive = eventually("the archive is downloaded", Duration::from_secs(30), || {
         let files = std::fs::read_dir(local.path())
             .unwrap()
@@ -56,17 +56,17 @@ fn selected_rows_download_as_one_archive() {
 
     // The download clears the selection, so that it cannot be deleted by accident. If a download is rejected, the page
     // stays open and shows the error.
-    browser.wait_until("document.querySelector('.picked').hidden");
+    browser.wait_until("document.querySelector('.selection-bar').hidden");
     std::fs::remove_dir_all(home.join("papers")).unwrap();
     select_rows(browser);
-    browser.click(".picked [data-do=download]");
+    browser.click(".selection-bar [data-action=download]");
     browser.wait_until("document.body.textContent.includes('no such file or folder')");
 
     // The page does not know whether a symlink points to a file or a folder.
     browser.click(".crumbs a");
     browser.wait_until(&format!("document.querySelector('{}')", row("/link")));
-    browser.click(&format!("{} .pick input", row("/link")));
-    browser.click(".picked [data-do=download]");
+    browser.click(&format!("{} .select-cell input", row("/link")));
+    browser.click(".selection-bar [data-action=download]");
     browser.wait_until("document.body.textContent.includes('Downloading \u{201c}link.zip\u{201d}.')");
     eventually(
         "the symlink's target folder is downloaded",
@@ -83,8 +83,8 @@ fn selected_rows_download_as_one_archive() {
     assert_eq!(browser.evaluate("window.notReloaded"), true);
 
     // A download that gets no response must not be reported as started.
-    browser.click(&format!("{} .pick input", row("/link/photos")));
+    browser.click(&format!("{} .select-cell input", row("/link/photos")));
     fixture.balancer.shut_down();
-    browser.click(".picked [data-do=download]");
+    browser.click(".selection-bar [data-action=download]");
     browser.wait_until("document.body.textContent.includes('The server cannot be reached')");
 }

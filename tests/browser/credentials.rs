@@ -13,7 +13,7 @@ fn add_key_then_create_and_delete_token() {
     let shared = shared_cluster();
     let mut fixture = BrowserFixture::new(&shared, "https", 0);
     fixture.sign_in();
-    fixture.browser.click(".bar .who");
+    fixture.browser.click(".bar .account-link");
     fixture.browser.wait_until("document.querySelector('#key')");
     fixture.browser.evaluate("document.querySelector('#key').focus()");
     fixture.browser.type_text(&account::public_key(account::test_key(1)));

@@ -178,7 +178,7 @@ impl<'a> BrowserFixture<'a> {
     pub fn wait_for_upload_status(&mut self, text: &str) {
         let text = json!(text);
         self.browser.wait_until(&format!(
-            "document.querySelector('.loads h2')?.textContent.startsWith({text})"
+            "document.querySelector('.uploads h2')?.textContent.startsWith({text})"
         ));
     }
 }

@@ -58,15 +58,15 @@ fn full_workflow_works_without_mouse() {
     for file in &files {
         std::fs::write(file, b"x").unwrap();
     }
-    fixture.browser.tab_to("[data-do=upload]");
+    fixture.browser.tab_to("[data-action=upload]");
     let press_enter = |browser: &mut Browser| browser.press("Enter", 13);
     fixture.browser.pick_files_with(&[&files[0], &files[1]], press_enter);
     fixture.wait_for_upload_status("Uploaded: 2 of 2");
     let browser = &mut fixture.browser;
     browser.wait_until(&find_row("/b.txt"));
-    browser.wait_until("document.activeElement.matches('[data-do=upload]')");
+    browser.wait_until("document.activeElement.matches('[data-action=upload]')");
 
-    browser.tab_to("[data-do=make-folder]");
+    browser.tab_to("[data-action=create-folder]");
     browser.press("Enter", 13);
     submit_dialog(browser, "new");
     wait_for_row_focus(browser, "/new");
@@ -77,13 +77,13 @@ fn full_workflow_works_without_mouse() {
 
     search(browser, "txt", 2);
     browser.press_with_control("a", 65);
-    browser.wait_until("document.querySelector('.picked .count').textContent === '2 selected'");
-    browser.tab_back_to(".picked [data-do=move]");
+    browser.wait_until("document.querySelector('.selection-bar .count').textContent === '2 selected'");
+    browser.tab_back_to(".selection-bar [data-action=move]");
     browser.press("Enter", 13);
-    browser.wait_until("document.querySelector('dialog[open] .places button')");
-    browser.tab_to("dialog[open] .places button");
+    browser.wait_until("document.querySelector('dialog[open] .folder-list button')");
+    browser.tab_to("dialog[open] .folder-list button");
     browser.press("Enter", 13);
-    browser.wait_until("document.querySelector('dialog[open] .places').textContent.includes('No subfolders')");
+    browser.wait_until("document.querySelector('dialog[open] .folder-list').textContent.includes('No subfolders')");
     browser.tab_to("dialog[open] button.main");
     browser.press("Enter", 13);
     // The search includes subfolders, so the moved files are still listed. The focused row no longer exists, so the
@@ -104,8 +104,8 @@ fn full_workflow_works_without_mouse() {
     browser.wait_until("location.pathname === '/files/'");
     wait_for_row_focus(browser, "/outbox");
     browser.press("Delete", 46);
-    browser.wait_until("document.querySelector('dialog[open] button.grave')");
-    browser.tab_to("dialog[open] button.grave");
+    browser.wait_until("document.querySelector('dialog[open] button.danger')");
+    browser.tab_to("dialog[open] button.danger");
     browser.press("Enter", 13);
     browser.wait_until(&format!(
         "!document.querySelector('dialog[open]') && !{}",
@@ -124,8 +124,8 @@ fn skip_link_focuses_content_without_reloading() {
     let mut fixture = BrowserFixture::new(&shared, "https", 0);
     fixture.account.write_file("a.txt", b"x");
     fixture.sign_in();
-    let selected_count = "document.querySelectorAll('main tr.on').length";
-    fixture.browser.click(&format!("{} .pick input", row("/a.txt")));
+    let selected_count = "document.querySelectorAll('main tr.selected').length";
+    fixture.browser.click(&format!("{} .select-cell input", row("/a.txt")));
     for (path, selected) in [("/files/", 1), ("/account", 0)] {
         if path == "/account" {
             fixture.browser.navigate(&fixture.url(path));

@@ -7,7 +7,7 @@ mod archive;
 mod credentials;
 mod fixture;
 mod keyboard;
-mod rights;
+mod permissions;
 mod screen_reader;
 mod visual;
 
@@ -79,12 +79,16 @@ fn upload_folder_then_rename_and_delete() {
     assert_eq!(fixture.browser.evaluate("location.pathname"), "/files/");
     // The page must not download the other account's file of the same name either.
     fixture.browser.evaluate("document.querySelector('.toast')?.remove()");
-    fixture.browser.click(&format!("{} .pick input", row("/send%20me")));
-    fixture.browser.click(".picked [data-do=download]");
+    fixture
+        .browser
+        .click(&format!("{} .select-cell input", row("/send%20me")));
+    fixture.browser.click(".selection-bar [data-action=download]");
     fixture
         .browser
         .wait_until("document.querySelector('.toast')?.textContent.includes('has signed in with this browser')");
-    fixture.browser.click(&format!("{} .pick input", row("/send%20me")));
+    fixture
+        .browser
+        .click(&format!("{} .select-cell input", row("/send%20me")));
     let late = local.path().join("late.txt");
     std::fs::write(&late, b"for the first account only").unwrap();
     fixture.browser.drop_files(&[&late]);
@@ -106,7 +110,7 @@ fn upload_folder_then_rename_and_delete() {
     browser.wait_until("location.pathname === '/files/send%20me/photos/'");
     let old_path = "/send%20me/photos/%D7%A9%D7%9C%D7%95%D7%9D%20%22x%22%20%27y%27.txt";
     browser.click(&format!("{} input", row(old_path)));
-    browser.click(".picked [data-do=rename]");
+    browser.click(".selection-bar [data-action=rename]");
     browser.wait_until("document.querySelector('dialog[open] input')");
     browser.evaluate("document.querySelector('dialog input').select()");
     browser.type_text("<b>\"bold\"</b> & so.txt".replace('/', "").as_str());
@@ -120,14 +124,14 @@ fn upload_folder_then_rename_and_delete() {
     browser.wait_until(&format!("document.activeElement.closest('{}')", row(new_path)));
     browser.press("Delete", 46);
     browser.wait_until("document.querySelector('dialog[open]')?.textContent.includes('bold')");
-    browser.click("dialog button.grave");
+    browser.click("dialog button.danger");
     browser.wait_until(&format!("!{}", find_row(new_path)));
     assert!(!home.join("send me/photos/<b>\"bold\"<b> & so.txt").exists());
     browser.evaluate("history.back()");
     browser.wait_until("location.pathname === '/files/send%20me/'");
     browser.wait_until(&find_row("/send%20me/papers"));
 
-    browser.click("[data-do=make-folder]");
+    browser.click("[data-action=create-folder]");
     browser.wait_until("document.querySelector('dialog[open] input')");
     browser.type_text("new \u{202e}one");
     browser.press("Enter", 13);
@@ -163,7 +167,7 @@ fn upload_resumes_on_other_node_after_connection_loss() {
     fixture.browser.drop_files(&[&local.path().join("large.bin")]);
     fixture
         .browser
-        .wait_until("document.querySelector('.loads .whole progress')?.value > 0.15");
+        .wait_until("document.querySelector('.uploads .total progress')?.value > 0.15");
     fixture.balancer.fail_over();
     audit_page(&mut fixture.browser, "upload");
     fixture.wait_for_upload_status("Uploaded: 1 of 1");
@@ -189,7 +193,7 @@ fn upload_completes_on_other_node_after_leader_is_killed() {
     fixture.browser.drop_files(&[&dir]);
     fixture
         .browser
-        .wait_until("document.querySelector('.loads .whole progress')?.value > 0.2");
+        .wait_until("document.querySelector('.uploads .total progress')?.value > 0.2");
     cluster.nodes[leader].kill();
     fixture.wait_for_upload_status("Uploaded: 6 of 6");
     assert!(std::fs::read(fixture.account.home.join("deliveries/large.bin")).unwrap() == content);

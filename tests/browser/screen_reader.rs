@@ -43,17 +43,17 @@ fn actions_are_announced_and_dialogs_are_accessible() {
         std::fs::write(file, b"x").unwrap();
     }
     let paths: Vec<&Path> = files.iter().map(AsRef::as_ref).collect();
-    fixture.browser.pick_files("[data-do=upload]", &paths);
+    fixture.browser.pick_files("[data-action=upload]", &paths);
     fixture.wait_for_upload_status("Uploaded: 8 of 8");
     let browser = &mut fixture.browser;
     wait_for_announcement(browser, "8 files uploaded");
     // The upload panel closes automatically unless it has the focus.
-    browser.evaluate("document.querySelector('.loads header button.quiet').focus()");
+    browser.evaluate("document.querySelector('.uploads header button.quiet').focus()");
     audit_both_schemes(browser, "upload-done");
-    browser.click(".loads header button.quiet");
-    browser.wait_until("!document.querySelector('.loads')");
+    browser.click(".uploads header button.quiet");
+    browser.wait_until("!document.querySelector('.uploads')");
 
-    browser.click("[data-do=make-folder]");
+    browser.click("[data-action=create-folder]");
     browser.wait_until("document.querySelector('dialog[open] input')");
     audit_both_schemes(browser, "new-folder");
     browser.type_text("0.txt");
@@ -63,8 +63,8 @@ fn actions_are_announced_and_dialogs_are_accessible() {
     browser.press("Escape", 27);
     browser.wait_until("!document.querySelector('dialog[open]')");
 
-    browser.click(&format!("{} .pick input", row("/0.txt")));
-    browser.click(".picked [data-do=rename]");
+    browser.click(&format!("{} .select-cell input", row("/0.txt")));
+    browser.click(".selection-bar [data-action=rename]");
     browser.wait_until("document.querySelector('dialog[open] input')");
     audit_both_schemes(browser, "rename");
     browser.evaluate("document.querySelector('dialog input').select()");
@@ -72,10 +72,13 @@ fn actions_are_announced_and_dialogs_are_accessible() {
     browser.press("Enter", 13);
     wait_for_announcement(browser, "Renamed to \u{201c}done.txt\u{201d}.");
     // The renamed row is also highlighted for sighted users.
-    browser.wait_until(&format!("document.activeElement.closest('{}.fresh')", row("/done.txt")));
+    browser.wait_until(&format!(
+        "document.activeElement.closest('{}.highlighted')",
+        row("/done.txt")
+    ));
     browser.press("Delete", 46);
-    browser.wait_until("document.querySelector('dialog[open] button.grave')");
-    browser.click("dialog[open] button.grave");
+    browser.wait_until("document.querySelector('dialog[open] button.danger')");
+    browser.click("dialog[open] button.danger");
     wait_for_announcement(browser, "Deleted \u{201c}done.txt\u{201d}.");
     browser.wait_until("document.querySelectorAll('main tbody tr').length === 21");
     browser.click("#all");
@@ -94,7 +97,9 @@ fn error_and_password_change_pages_are_accessible() {
     fixture.sign_in();
     for (name, path) in [("folder-not-found", "/files/none/"), ("page-not-found", "/nothing")] {
         fixture.browser.navigate(&fixture.url(path));
-        fixture.browser.wait_until("document.querySelector('main.gate h1')");
+        fixture
+            .browser
+            .wait_until("document.querySelector('main.standalone h1')");
         audit_both_schemes(&mut fixture.browser, name);
     }
     fixture
@@ -103,7 +108,7 @@ fn error_and_password_change_pages_are_accessible() {
     fixture.browser.navigate(&fixture.url("/files/"));
     fixture
         .browser
-        .wait_until("document.querySelector('.said[role=alert]')");
+        .wait_until("document.querySelector('.alert[role=alert]')");
     audit_both_schemes(&mut fixture.browser, "signed-out");
     fixture.submit_sign_in();
     fixture.browser.wait_until("document.querySelector('#new')");

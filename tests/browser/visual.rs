@@ -84,12 +84,14 @@ fn pages_are_accessible_in_light_dark_and_narrow_layouts() {
             .browser
             .evaluate("document.documentElement.scrollWidth - document.documentElement.clientWidth");
         assert_eq!(overflow, json!(0), "{name}: the page overflows horizontally");
-        fixture.browser.click(&format!("{} .pick input", row("/readme.txt")));
-        audit_page(&mut fixture.browser, &format!("picked-{name}"));
-        fixture.browser.click(".picked [data-do=move]");
         fixture
             .browser
-            .wait_until("document.querySelector('dialog[open] .places button')");
+            .click(&format!("{} .select-cell input", row("/readme.txt")));
+        audit_page(&mut fixture.browser, &format!("picked-{name}"));
+        fixture.browser.click(".selection-bar [data-action=move]");
+        fixture
+            .browser
+            .wait_until("document.querySelector('dialog[open] .folder-list button')");
         audit_page(&mut fixture.browser, &format!("move-{name}"));
         fixture.browser.press("Escape", 27);
         fixture.browser.wait_until("!document.querySelector('dialog[open]')");
@@ -100,8 +102,12 @@ fn pages_are_accessible_in_light_dark_and_narrow_layouts() {
         audit_page(&mut fixture.browser, &format!("text-{name}"));
         fixture.browser.press("Escape", 27);
         fixture.browser.wait_until("!document.querySelector('dialog[open]')");
-        fixture.browser.click(&format!("{} .pick input", row("/readme.txt")));
-        fixture.browser.wait_until("document.querySelector('.picked').hidden");
+        fixture
+            .browser
+            .click(&format!("{} .select-cell input", row("/readme.txt")));
+        fixture
+            .browser
+            .wait_until("document.querySelector('.selection-bar').hidden");
     }
     fixture.browser.set_viewport(1280, 800, false);
     for (path, element) in [("/sail.svg", "img"), ("/small.pdf", "iframe"), ("/page.pdf", "iframe")] {
@@ -124,7 +130,7 @@ fn pages_are_accessible_in_light_dark_and_narrow_layouts() {
     fixture.browser.click(&format!("{} .name a", row("/no-picture.png")));
     fixture
         .browser
-        .wait_until("document.querySelector('dialog[open] .said')?.textContent.includes('valid image')");
+        .wait_until("document.querySelector('dialog[open] .alert')?.textContent.includes('valid image')");
     fixture.browser.navigate(&fixture.url("/account"));
     for (name, width, height, dark) in layouts {
         fixture.browser.set_viewport(width, height, dark);

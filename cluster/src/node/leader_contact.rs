@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::envelope::wire::{Framed, framed};
 
-const FILE: &str = "confirmed";
+const FILE: &str = "leader-contact";
 
 /// On-disk record of the last leader contact.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -32,7 +32,7 @@ use crate::{NodeId, StateMachine, store};
 
 /// Marker file that exists from `init` until the first start has bootstrapped the cluster. A node with an empty log
 /// bootstraps only if it exists, so that a lost log cannot create a second cluster.
-const BOOTSTRAP_MARKER_FILE: &str = "founding";
+const BOOTSTRAP_MARKER_FILE: &str = "bootstrapping";
 
 /// The Raft core on the production runtime.
 pub(super) type NodeCore<M> = Core<TokioRuntime, M>;

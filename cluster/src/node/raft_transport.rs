@@ -19,7 +19,7 @@ pub(super) const RAFT_CONFIRMED: &str = "/raft-confirmed/";
 /// Path prefix for all other Raft messages.
 pub(super) const RAFT: &str = "/raft/";
 /// Path of the AppendEntries stream.
-pub(super) const APPENDS: &str = "/converse/appends";
+pub(super) const APPENDS: &str = "/duplex/appends";
 /// Path for snapshot uploads.
 pub(super) const SNAPSHOT: &str = "/stream/snapshot";
 

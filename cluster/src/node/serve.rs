@@ -25,9 +25,9 @@ use crate::transport::{
 use crate::{NodeId, StateMachine};
 
 /// Liveness check.
-pub(super) const PING: &str = "/node/hello";
+pub(super) const PING: &str = "/node/ping";
 /// Liveness check that also fails if the node cannot take over leadership.
-pub(super) const SUCCESSOR: &str = "/node/heir";
+pub(super) const SUCCESSOR: &str = "/node/successor";
 /// Forwarded proposals.
 pub(super) const PROPOSE: &str = "/node/propose";
 /// ReadIndex request.
@@ -43,7 +43,7 @@ pub(super) const MEMBERSHIP: &str = "/node/membership";
 /// Status for an unknown route, which a node running a different release may return.
 pub(super) const NO_SUCH_ROUTE: u16 = 404;
 /// Prefix of the application's routes.
-pub(super) const APP_PREFIX: &str = "/product/";
+pub(super) const APP_PREFIX: &str = "/app/";
 
 /// Runs application RPCs on the application's runtime, so that they never delay Raft.
 pub(super) struct AppDispatcher {

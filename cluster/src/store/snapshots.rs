@@ -22,9 +22,9 @@ use crate::raft::{
 const SNAPSHOT_SUFFIX: &str = ".snapshot";
 const TEMP_SUFFIX: &str = ".part";
 /// Suffix of a quarantined state that diverged from the majority.
-const DIVERGED_SUFFIX: &str = ".different";
+const DIVERGED_SUFFIX: &str = ".diverged";
 /// Suffix of a snapshot that could not be read.
-const CORRUPT_SUFFIX: &str = ".broken";
+const CORRUPT_SUFFIX: &str = ".corrupt";
 
 /// A directory of snapshot files.
 #[derive(Clone)]

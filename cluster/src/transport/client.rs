@@ -199,7 +199,7 @@ impl Client {
         self.disconnect_if_not_member(peer, lane, result)
     }
 
-    /// Opens a bidirectional message stream on a `/converse/` path of `peer`. Sends `messages` as they become available
+    /// Opens a bidirectional message stream on a `/duplex/` path of `peer`. Sends `messages` as they become available
     /// and returns the peer's messages.
     ///
     /// `connect_timeout` limits the time to connect, and `response_timeout` the time until the response headers arrive.

@@ -112,7 +112,7 @@ pub(crate) enum CallError {
 
 /// Handler for incoming requests.
 ///
-/// Paths under `/stream/` are routed to [`stream`](Self::stream), paths under `/converse/` to [`duplex`](Self::duplex),
+/// Paths under `/stream/` are routed to [`stream`](Self::stream), paths under `/duplex/` to [`duplex`](Self::duplex),
 /// `/join` requests without a certificate to [`join`](Self::join), and all others to [`call`](Self::call).
 pub(crate) trait Service: Send + Sync + 'static {
     /// Handles a unary request from a member. The body is complete and within the size limit.

@@ -255,7 +255,7 @@ impl Server {
                         .stream(node, &path, head, rest)
                         .await
                         .map(ResponseBody::Left)
-                } else if path.starts_with("/converse/") {
+                } else if path.starts_with("/duplex/") {
                     let messages = self.service.duplex(node, &path, IncomingMessages::new(body))?;
                     Ok(ResponseBody::Right(response_body(messages)))
                 } else {

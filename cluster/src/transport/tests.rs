@@ -56,7 +56,7 @@ impl Service for Echo {
 
     /// Echoes messages until it receives `end`.
     fn duplex(&self, _from: NodeId, path: &str, messages: IncomingMessages) -> Result<OutgoingMessages, StatusError> {
-        if path != "/converse/echo" {
+        if path != "/duplex/echo" {
             return Err(StatusError::new(404, "unknown path"));
         }
         let next = |mut messages: IncomingMessages| async move {
@@ -153,7 +153,7 @@ async fn duplex_stream_runs_until_one_side_ends_it() {
     let target = (b.id, Lane::Consensus);
     let mut incoming = a
         .client
-        .open_duplex(target, "/converse/echo", outgoing, TIMEOUT, TIMEOUT)
+        .open_duplex(target, "/duplex/echo", outgoing, TIMEOUT, TIMEOUT)
         .await
         .unwrap();
     for message in [&b"one"[..], b"", &[7; 300_000]] {
@@ -166,10 +166,7 @@ async fn duplex_stream_runs_until_one_side_ends_it() {
     // When the server ends the stream, the client drops its outgoing stream.
     sender.closed().await;
     let empty = futures_util::stream::empty();
-    let rejected = a
-        .client
-        .open_duplex(target, "/converse/x", empty, TIMEOUT, TIMEOUT)
-        .await;
+    let rejected = a.client.open_duplex(target, "/duplex/x", empty, TIMEOUT, TIMEOUT).await;
     assert!(matches!(rejected, Err(CallError::Rejected { status: 404, .. })));
 }
 

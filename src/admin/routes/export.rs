@@ -98,7 +98,7 @@ async fn export(
                 export
                     .omitted
                     .iter()
-                    .map(|description| json!({ "kind": kind, "name": name, "what": description })),
+                    .map(|description| json!({ "kind": kind, "name": name, "description": description })),
             );
             if let Some(mut spec) = export.spec {
                 unseal(&api, &object, &mut spec).await?;

@@ -58,7 +58,10 @@ async fn export_omits_keys_and_applies_after_import() {
         let omitted = |name: &str| {
             let all = document["omitted"].as_array().unwrap().iter();
             let is_match = |entry: &&Value| entry["kind"] == "certificate" && entry["name"] == name;
-            all.clone().find(is_match).unwrap()["what"].as_str().unwrap().to_owned()
+            all.clone().find(is_match).unwrap()["description"]
+                .as_str()
+                .unwrap()
+                .to_owned()
         };
         assert!(
             omitted("main").contains("argosy certificate import"),

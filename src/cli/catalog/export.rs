@@ -59,7 +59,7 @@ impl Run for ExportArgs {
         }
         for object in &omitted {
             let cell = |field: &str| output::format_scalar(&object[field]);
-            eprintln!("omitted: {} `{}`: {}", cell("kind"), cell("name"), cell("what"));
+            eprintln!("omitted: {} `{}`: {}", cell("kind"), cell("name"), cell("description"));
         }
         eprintln!("exported {count} objects at revision {}", revision.unwrap_or_default());
         Ok(())

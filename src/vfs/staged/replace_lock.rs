@@ -21,7 +21,7 @@ use crate::local::{FaultPoint, Faults, stat_uncached};
 use crate::pool::Pool;
 
 /// Folder for lock files. It is next to the per-account staging folders because several accounts may write to one file.
-const LOCK_FOLDER: &[u8] = b"/turns";
+const LOCK_FOLDER: &[u8] = b"/locks";
 
 /// Guard held from checking the existing file until it has been replaced.
 pub(crate) struct ReplaceLock<'a> {

@@ -51,7 +51,7 @@ async fn only_one_concurrent_conditional_replace_succeeds() {
     let third = conditional_upload(&other, b"third").await;
     assert_eq!(third.commit().await, Err(VfsError::Exists));
     assert_eq!(fixture.read_file("a").unwrap(), b"first");
-    let lock_folder = fixture.root().join(".argosy-staging/turns");
+    let lock_folder = fixture.root().join(".argosy-staging/locks");
     assert_eq!(
         std::fs::read_dir(lock_folder).unwrap().count(),
         0,

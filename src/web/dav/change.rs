@@ -69,12 +69,12 @@ pub async fn put(ctx: &RequestContext<'_>, body: &mut Incoming) -> Result<Respon
     let reject = |error| match error {
         VfsError::Exists if create_only => problem(
             StatusCode::PRECONDITION_FAILED,
-            "stale",
+            "precondition-failed",
             "a file or folder with this name already exists",
         ),
         VfsError::Exists if conditions::is_conditional(headers) => problem(
             StatusCode::PRECONDITION_FAILED,
-            "stale",
+            "precondition-failed",
             "precondition failed; fetch the current state of the resource and try again",
         ),
         error => ctx.error_response(&error),
@@ -459,7 +459,7 @@ fn temp_sibling(path: &VirtualPath, purpose: &str) -> Result<VirtualPath, ErrorR
     if aws_lc_rs::rand::fill(&mut random).is_err() {
         return Err(problem(
             StatusCode::INTERNAL_SERVER_ERROR,
-            "random",
+            "internal",
             "the random number generator failed",
         ));
     }

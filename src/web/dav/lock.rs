@@ -178,7 +178,7 @@ pub async fn lock(ctx: &RequestContext<'_>, body: &mut Incoming) -> Result<Respo
         let detail = "the random number generator failed";
         return Err(Box::new(response::problem(
             StatusCode::INTERNAL_SERVER_ERROR,
-            "random",
+            "internal",
             detail,
         )));
     };

@@ -105,7 +105,11 @@ impl RequestContext<'_> {
             Ok(attributes) if attributes.file_type == FileType::Folder => Ok(()),
             Ok(_) | Err(VfsError::NotFound | VfsError::NotFolder) => {
                 let detail = format!("the folder `{parent}` does not exist; create it first");
-                Err(Box::new(response::problem(StatusCode::CONFLICT, "no-folder", &detail)))
+                Err(Box::new(response::problem(
+                    StatusCode::CONFLICT,
+                    "parent-not-found",
+                    &detail,
+                )))
             }
             Err(error) => Err(self.error_response(&error)),
         }

@@ -204,7 +204,7 @@ pub async fn check(ctx: &RequestContext<'_>, changes: &[Change<'_>]) -> Result<(
             "the conditions in the `If` header are not met; fetch the current state of the resource and try again";
         return Err(Box::new(response::problem(
             StatusCode::PRECONDITION_FAILED,
-            "stale",
+            "precondition-failed",
             detail,
         )));
     }
@@ -231,7 +231,7 @@ async fn check_http_preconditions(ctx: &RequestContext<'_>) -> Result<(), ErrorR
     let detail = "precondition failed; fetch the current state of the resource and try again";
     Err(Box::new(response::problem(
         StatusCode::PRECONDITION_FAILED,
-        "stale",
+        "precondition-failed",
         detail,
     )))
 }

@@ -68,7 +68,7 @@ pub(super) fn precondition_failed(exists: bool) -> Response {
         true => "the resource does not match the precondition; fetch it again",
         false => "the precondition requires a resource that does not exist",
     };
-    response::problem(StatusCode::PRECONDITION_FAILED, "stale", detail)
+    response::problem(StatusCode::PRECONDITION_FAILED, "precondition-failed", detail)
 }
 
 /// Handles `DELETE`.

@@ -121,7 +121,11 @@ pub fn file_response(
     let mut response = match verdict {
         PreconditionOutcome::NotModified => response::empty(StatusCode::NOT_MODIFIED),
         PreconditionOutcome::Failed => {
-            return response::problem(StatusCode::PRECONDITION_FAILED, "stale", "the file has changed");
+            return response::problem(
+                StatusCode::PRECONDITION_FAILED,
+                "precondition-failed",
+                "the file has changed",
+            );
         }
         PreconditionOutcome::Proceed => {
             let ranges = match head.method {
@@ -218,7 +222,7 @@ fn multipart_response(file: Arc<OpenFile>, guard: &Arc<SessionGuard>, size: u64,
     if aws_lc_rs::rand::fill(&mut random).is_err() {
         return response::problem(
             StatusCode::INTERNAL_SERVER_ERROR,
-            "random",
+            "internal",
             "failed to generate random bytes",
         );
     }

@@ -78,7 +78,7 @@ pub(super) async fn put(
     let to_response = |error| match error {
         VfsError::Exists if create_only => Box::new(response::problem(
             StatusCode::PRECONDITION_FAILED,
-            "stale",
+            "precondition-failed",
             "a file or folder with this name already exists",
         )),
         VfsError::Exists if conditions::is_conditional(&head.headers) => Box::new(precondition_failed(true)),
@@ -164,7 +164,7 @@ pub async fn receive_body(
     }
     let interrupted = |reason: &str| {
         let detail = format!("the request body was interrupted: {reason}");
-        UploadError::Body(StatusCode::BAD_REQUEST, "broken-body", detail)
+        UploadError::Body(StatusCode::BAD_REQUEST, "incomplete-body", detail)
     };
     let mut writer = UploadWriter::new(file, connection, 0);
     loop {

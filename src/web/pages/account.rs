@@ -110,7 +110,7 @@ impl<'a> AccountContext<'a> {
         let form = read_form(connection, body).await?;
         let current = context.guard.session().account();
         if form
-            .get("of")
+            .get("account")
             .is_some_and(|expected| expected != current.as_str().as_bytes())
         {
             return Err(Box::new(other_account_page(connection, current)));
@@ -174,7 +174,7 @@ pub(super) async fn change_password(connection: &Connection, head: &Parts, body:
     let account = context.guard.session().account().clone();
     let empty_form = Query::default();
     let new = Zeroizing::new(field(&form, "new"));
-    if *new != field(&form, "again") {
+    if *new != field(&form, "confirmation") {
         let message = "The new passwords don’t match. Your password wasn’t changed.";
         return context.render_invalid(message, &empty_form).await;
     }

@@ -81,7 +81,7 @@ pub(super) async fn post(connection: &Connection, head: &Parts, body: Incoming) 
             let deleted = authenticator.delete_key(session, &node.name, &id).await;
             deleted.map(|()| "/account?done=key-deleted")
         }
-        _ => match parse_expiry(&form, "key-ends", now) {
+        _ => match parse_expiry(&form, "key-expiry", now) {
             Ok(expires_at) => {
                 let new = NewKey {
                     line: field(&form, "key"),
@@ -104,9 +104,9 @@ pub(super) async fn post(connection: &Connection, head: &Parts, body: Incoming) 
 /// response.
 async fn create_token(context: &AccountContext<'_>, form: &Query) -> Response {
     let node = &context.connection.service.node;
-    let scope_name = field(form, "rights");
+    let scope_name = field(form, "scope");
     let scope = TokenRights::ALL.into_iter().find(|scope| scope.as_str() == scope_name);
-    let new = parse_expiry(form, "token-ends", node.clock.now()).and_then(|expires_at| {
+    let new = parse_expiry(form, "token-expiry", node.clock.now()).and_then(|expires_at| {
         let scope = scope.ok_or_else(|| SelfServiceError::Invalid("Select the token’s permissions".to_owned()))?;
         parse_new_token(&field(form, "token"), scope, &field(form, "folder"), expires_at)
     });

@@ -234,7 +234,10 @@ impl FolderPage<'_> {
         let (kind, href, size) = match attributes.file_type {
             FileType::Folder => ("folder", Some(folder_url(&path)), String::new()),
             FileType::File => {
-                let href = format!("/files{encoded_path}?of={}", encode(self.account.as_str().as_bytes()));
+                let href = format!(
+                    "/files{encoded_path}?account={}",
+                    encode(self.account.as_str().as_bytes())
+                );
                 ("file", Some(href), format_size(attributes.size))
             }
             FileType::Link => ("link", Some(format!("/files{encoded_path}")), String::new()),

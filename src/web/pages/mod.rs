@@ -140,10 +140,10 @@ fn other_account_page(connection: &Connection, current: &Name) -> Response {
     render(&OtherAccountPage { layout, text }, StatusCode::UNAUTHORIZED)
 }
 
-/// Returns the `of` query parameter, which names the account whose page contained the link. Only links to files have
+/// Returns the `account` query parameter, which names the account whose page contained the link. Only links to files have
 /// it.
 fn link_account(head: &Parts) -> Option<Vec<u8>> {
-    Query::parse(head.uri.query()).ok()?.get("of").map(<[u8]>::to_vec)
+    Query::parse(head.uri.query()).ok()?.get("account").map(<[u8]>::to_vec)
 }
 
 /// Authenticates a page request by its cookie. On failure, returns the response to send instead.

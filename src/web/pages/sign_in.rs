@@ -95,7 +95,7 @@ pub(super) async fn post(connection: &Connection, body: Incoming) -> Response {
     let authenticated = if fields.get("new").is_some() {
         form.change_password = true;
         let new = Zeroizing::new(field(&fields, "new"));
-        if *new != field(&fields, "again") {
+        if *new != field(&fields, "confirmation") {
             form.message = "The new passwords don’t match.";
             return form.to_response(connection, StatusCode::UNPROCESSABLE_ENTITY);
         }

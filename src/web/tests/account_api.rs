@@ -263,7 +263,7 @@ async fn account_page_manages_keys_tokens_and_sessions() {
     let cookie = sign_in(&fixture).await;
     let headers = [SAME_ORIGIN, ("Cookie", &*cookie)];
     let body = format!(
-        "key={}+%3Cb%3Elaptop&comment=&key-ends=30",
+        "key={}+%3Cb%3Elaptop&comment=&key-expiry=30",
         KEY.replace('+', "%2B").replace(' ', "+")
     );
     let added = post_form(&fixture, "/account/keys", &headers, &body).await;
@@ -284,7 +284,7 @@ async fn account_page_manages_keys_tokens_and_sessions() {
         &fixture,
         "/account/keys",
         &headers,
-        "key=no+%22key%22&comment=mine&key-ends=",
+        "key=no+%22key%22&comment=mine&key-expiry=",
     )
     .await;
     assert_eq!(invalid.status, 422);
@@ -295,7 +295,7 @@ async fn account_page_manages_keys_tokens_and_sessions() {
     ] {
         assert!(invalid.text().contains(part), "{part}: {}", invalid.text());
     }
-    let body = "token=nightly&rights=read&folder=%2F&token-ends=90";
+    let body = "token=nightly&scope=read&folder=%2F&token-expiry=90";
     let created = post_form(&fixture, "/account/tokens", &headers, body).await;
     assert_eq!(
         (created.status, created.header("cache-control")),

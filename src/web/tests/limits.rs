@@ -86,7 +86,7 @@ async fn check_html_pagination(fixture: &Fixture, cookie: &str) {
     super::pages::get(fixture, "/files/d/", cookie).await;
     backdate_folder(fixture);
     let row = |name: &str, bytes: usize| {
-        format!("<tr data-path=\"/d/{name}\" data-kind=\"file\" data-may=\"rnd\" data-bytes=\"{bytes}\">")
+        format!("<tr data-path=\"/d/{name}\" data-kind=\"file\" data-permissions=\"rnd\" data-bytes=\"{bytes}\">")
     };
     for (after, first, bytes, last) in [
         ("", "000000", 0, "000499"),

@@ -33,7 +33,7 @@ const API_REQUESTS: [(&str, &str, &str); 15] = [
 const PAGE_REQUESTS: [(&str, &str, &str); 7] = [
     ("GET", "/files/", ""),
     ("GET", "/account", ""),
-    ("POST", "/account", "new=x&again=x"),
+    ("POST", "/account", "new=x&confirmation=x"),
     ("POST", "/account/keys", "id=x"),
     ("POST", "/account/tokens", "id=x"),
     ("POST", "/account/tokens/delete", "id=x"),

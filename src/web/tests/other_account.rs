@@ -64,20 +64,23 @@ async fn stale_form_cannot_change_another_account() {
     let headers = [SAME_ORIGIN, ("Cookie", &*cookie)];
     let page = get(&fixture, "/account", &cookie).await.text();
     let forms = page.matches("action=\"/account").count();
-    let with_account = page.matches("name=\"of\" value=\"b\u{f6}b\"></form>").count();
+    let with_account = page.matches("name=\"account\" value=\"b\u{f6}b\"></form>").count();
     assert!(
         forms > 0 && with_account == forms,
         "only {with_account} of {forms} forms name their account: {page}"
     );
     for (target, fields) in [
-        ("/account", "password=secret&new=a+new+secret+1&again=a+new+secret+1"),
+        (
+            "/account",
+            "password=secret&new=a+new+secret+1&confirmation=a+new+secret+1",
+        ),
         ("/account/keys", "key=x"),
         ("/account/keys/delete", "id=x"),
-        ("/account/tokens", "token=laptop&rights=all&folder=/&token-ends="),
+        ("/account/tokens", "token=laptop&scope=all&folder=/&token-expiry="),
         ("/account/tokens/delete", "id=x"),
         ("/account/sessions", "id=x"),
     ] {
-        let response = post_form(&fixture, target, &headers, &format!("{fields}&of=alice")).await;
+        let response = post_form(&fixture, target, &headers, &format!("{fields}&account=alice")).await;
         assert_eq!(response.status, 401, "{target}: {response:?}");
         assert!(response.text().contains(ACCOUNT_CHANGED), "{target}: {response:?}");
     }
@@ -85,7 +88,7 @@ async fn stale_form_cannot_change_another_account() {
         &fixture,
         "/account/tokens",
         &headers,
-        "token=laptop&rights=all&of=b%C3%B6b",
+        "token=laptop&scope=all&account=b%C3%B6b",
     )
     .await;
     assert_eq!(
@@ -101,13 +104,13 @@ async fn stale_link_does_not_open_file_of_another_account() {
     std::fs::write(fixture.file("kept"), b"x").unwrap();
     let cookie = sign_in_as(&fixture, "b\u{f6}b").await;
     let page = get(&fixture, "/files/", &cookie).await.text();
-    assert!(page.contains("href=\"/files/kept?of=b%C3%B6b\""), "{page}");
+    assert!(page.contains("href=\"/files/kept?account=b%C3%B6b\""), "{page}");
     let file = Some("/api/files/v1/tree/kept");
     for (target, site, status, location) in [
-        ("/files/kept?of=b%C3%B6b", "same-origin", 303, file),
-        ("/files/kept?of=alice", "same-origin", 401, None),
+        ("/files/kept?account=b%C3%B6b", "same-origin", 303, file),
+        ("/files/kept?account=alice", "same-origin", 401, None),
         // A link that was shared, rather than followed from a page, is treated like any other link.
-        ("/files/kept?of=alice", "none", 303, Some("/files/kept")),
+        ("/files/kept?account=alice", "none", 303, Some("/files/kept")),
         ("/files/kept", "none", 303, file),
     ] {
         let headers = [("Sec-Fetch-Site", site), ("Cookie", &*cookie)];

@@ -296,7 +296,7 @@ async fn escapes_file_names_and_encodes_links() {
     let text = page.text();
     for part in [
         "<bdi>&#34;&#62;&#60;script&#62;alert(1)&#60;\u{fffd}</bdi>",
-        "href=\"/files/%22%3E%3Cscript%3Ealert%281%29%3C%FF?of=alice\"",
+        "href=\"/files/%22%3E%3Cscript%3Ealert%281%29%3C%FF?account=alice\"",
         "<bdi>annual⟨U+202E⟩gpj.exe</bdi>",
         "<bdi>it&#39;s &#38; so.txt</bdi>",
         "<bdi>&#60;img src=x onerror=alert(1)&#62;</bdi>",
@@ -342,7 +342,7 @@ async fn shows_escaped_portal_name_once_configured() {
     for (target, cookie) in pages {
         let page = get(&fixture, target, cookie).await.text();
         assert!(page.contains(" - Argosy</title>"), "{target}: {page}");
-        assert!(!page.contains("class=\"whose\""), "{target}: {page}");
+        assert!(!page.contains("class=\"portal-name\""), "{target}: {page}");
     }
     fixture.change_service(|service| {
         service.http.portal_name = "</title><script>Smith & \u{202e}Sons\"".to_owned();
@@ -424,11 +424,11 @@ async fn hides_actions_that_account_cannot_perform() {
     std::fs::create_dir(fixture.file("shut")).unwrap();
     let full_access = get(&fixture, "/files/", &cookie).await.text();
     assert!(
-        full_access.contains("data-do=\"upload\"") && full_access.contains("data-may=\"rnd\""),
+        full_access.contains("data-action=\"upload\"") && full_access.contains("data-permissions=\"rnd\""),
         "{full_access}"
     );
     assert!(
-        full_access.contains("data-folder=\"\" data-may=\"wmc\""),
+        full_access.contains("data-folder=\"\" data-permissions=\"wmc\""),
         "the folder must be offered as a copy destination: {full_access}"
     );
     fixture.change_alice(|alice| {
@@ -445,15 +445,19 @@ async fn hides_actions_that_account_cannot_perform() {
         ]);
     });
     let read_only = get(&fixture, "/files/", &cookie).await.text();
-    for absent in ["data-do=\"upload\"", "data-do=\"make-folder\"", "data-may=\"rnd\""] {
+    for absent in [
+        "data-action=\"upload\"",
+        "data-action=\"create-folder\"",
+        "data-permissions=\"rnd\"",
+    ] {
         assert!(!read_only.contains(absent), "{absent}: {read_only}");
     }
     for present in [
-        "data-may=\"r\"",
+        "data-permissions=\"r\"",
         // There is no writable destination for copies.
-        "data-folder=\"\" data-may=\"\"",
+        "data-folder=\"\" data-permissions=\"\"",
         // The folder can be listed, but its files cannot be downloaded.
-        "data-path=\"/shut\" data-kind=\"folder\" data-may=\"\"",
+        "data-path=\"/shut\" data-kind=\"folder\" data-permissions=\"\"",
         "href=\"/files/shut/\"",
     ] {
         assert!(read_only.contains(present), "{present}: {read_only}");
@@ -466,7 +470,7 @@ async fn hides_actions_that_account_cannot_perform() {
     });
     let write_only = get(&fixture, "/files/", &cookie).await.text();
     assert!(
-        write_only.contains("data-do=\"upload\"")
+        write_only.contains("data-action=\"upload\"")
             && write_only.contains("but not see")
             && !write_only.contains("data-path"),
         "{write_only}"

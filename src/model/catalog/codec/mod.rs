@@ -25,7 +25,7 @@ use crate::schema;
 const VERSION: u8 = 1;
 
 /// Key prefix of the rows that hold the day of an account's last use. The account's name follows.
-const LAST_USED_PREFIX: &str = "seen/";
+const LAST_USED_PREFIX: &str = "last-used/";
 /// Key prefix of lock rows. The token follows in hexadecimal.
 const LOCK_PREFIX: &str = "lock/";
 /// Key prefix of the rows of revoked web sessions. The session ID follows in hexadecimal.

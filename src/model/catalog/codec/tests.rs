@@ -463,7 +463,7 @@ fn history_and_usage_rows_round_trip_and_sort() {
     let alice = Name::parse("alice").unwrap();
     assert_eq!(parse_last_used_key(&last_used_key(&alice)), Some(alice));
     assert_eq!(decode::<u32>("day", &encode(&20_000)).unwrap(), 20_000);
-    for other in [&b"account/alice"[..], b"history/short", b"seen/"] {
+    for other in [&b"account/alice"[..], b"history/short", b"last-used/"] {
         assert_eq!(
             (history::parse_row_key(other), parse_last_used_key(other)),
             (None, None)

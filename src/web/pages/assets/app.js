@@ -1,7 +1,7 @@
 // Entry point of the web client: maps mouse and keyboard events to actions. Browsing, sorting, searching and
 // downloading also work without JavaScript.
 
-import { notify } from './ask.js';
+import { notify } from './dialogs.js';
 import * as files from './files.js';
 import * as preview from './preview.js';
 import * as rows from './rows.js';
@@ -24,11 +24,11 @@ async function refresh(focus, highlight = []) {
   return loaded;
 }
 
-/** The handler for each value of `data-do`. */
+/** The handler for each value of `data-action`. */
 const actions = {
   upload: () => uploads.openPicker(rows.currentFolder(), false),
   'upload-folder': () => uploads.openPicker(rows.currentFolder(), true),
-  'make-folder': async () => {
+  'create-folder': async () => {
     const path = await files.createFolder(rows.currentFolder());
     if (path) await refresh(path, [path]);
   },
@@ -79,19 +79,19 @@ function isAllowed(letter, single = false) {
 }
 
 document.addEventListener('click', (event) => {
-  const button = event.target.closest('button[data-do]');
-  if (button) return runAction(button.dataset.do);
+  const button = event.target.closest('button[data-action]');
+  if (button) return runAction(button.dataset.action);
   if (event.target.id === 'all') return rows.selectAll(event.target.checked);
   const row = rows.closestRow(event.target);
   if (row && event.target.type === 'checkbox') return rows.select(row, event.target.checked, event.shiftKey);
   // Ignore the second click of a double-click. The first one opened the item, so another row may be there now.
-  if (row && event.detail > 1 && !event.target.closest('.pick')) return event.preventDefault();
+  if (row && event.detail > 1 && !event.target.closest('.select-cell')) return event.preventDefault();
   const link = event.target.closest('main[data-folder] a[href]');
   const isPlainClick = event.button === 0 && !event.ctrlKey && !event.metaKey && !event.shiftKey && !event.altKey;
   if (!link || !isPlainClick) {
     if (!row || link || !isPlainClick || String(getSelection())) return undefined;
     // A click in the checkbox cell toggles the checkbox. A click anywhere else in the row opens the item.
-    if (event.target.closest('.pick')) rows.select(row, !row.querySelector('input').checked);
+    if (event.target.closest('.select-cell')) rows.select(row, !row.querySelector('input').checked);
     else row.querySelector('.name a')?.click();
     return undefined;
   }
@@ -147,7 +147,7 @@ document.addEventListener('search', (event) => event.target.id === 'q' && !event
 
 document.addEventListener('keydown', (event) => {
   // In the upload panel, the arrow keys scroll its list.
-  if (rows.currentFolder() === null || document.querySelector('dialog[open]') || event.target.closest?.('.loads')) return;
+  if (rows.currentFolder() === null || document.querySelector('dialog[open]') || event.target.closest?.('.uploads')) return;
   const typing = event.target.matches('input:not([type=checkbox]), select');
   const hasModifier = event.ctrlKey || event.metaKey;
   if (event.altKey || (typing && event.key !== 'Escape')) return;

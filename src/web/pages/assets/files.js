@@ -1,6 +1,6 @@
 // File operations: rename, move, copy, delete, create folder and download.
 
-import { promptFolder, promptName, element, nameElement, showDialog, notify, displayName } from './ask.js';
+import { promptFolder, promptName, element, nameElement, showDialog, notify, displayName } from './dialogs.js';
 import { API, TREE, request, encodeName, encodePath, dirname, stat, basename, parseProblem, decodePath } from './server.js';
 
 const label = (path) => displayName(decodePath(basename(path)));

@@ -18,7 +18,7 @@ const SVG: &str = "image/svg+xml";
 /// File name, content type and content of each asset.
 const ASSETS: &[(&str, &str, &str)] = &[
     ("app.js", JAVASCRIPT, include_str!("app.js")),
-    ("ask.js", JAVASCRIPT, include_str!("ask.js")),
+    ("dialogs.js", JAVASCRIPT, include_str!("dialogs.js")),
     ("files.js", JAVASCRIPT, include_str!("files.js")),
     ("preview.js", JAVASCRIPT, include_str!("preview.js")),
     ("queue.js", JAVASCRIPT, include_str!("queue.js")),

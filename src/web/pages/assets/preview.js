@@ -4,7 +4,7 @@
 // explicit media type, so it can only open in the browser's isolated PDF viewer. Its frame has no `sandbox` attribute,
 // because browsers would disable the viewer, but it inherits this page's Content Security Policy.
 
-import { element, nameElement } from './ask.js';
+import { element, nameElement } from './dialogs.js';
 import { TREE, request, basename, decodePath } from './server.js';
 
 const MAX_TEXT_BYTES = 256 * 1024;
@@ -37,10 +37,10 @@ export function show(items, index, download) {
     try {
       status.textContent = await download([items[index]]);
     } catch (error) {
-      body.replaceChildren(element('p', { class: 'said' }, error.message));
+      body.replaceChildren(element('p', { class: 'alert' }, error.message));
     }
   };
-  const actions = element('div', { class: 'acts' }, ...navButtons, button('Download', downloadCurrent), button('Close', () => dialog.close()));
+  const actions = element('div', { class: 'actions' }, ...navButtons, button('Download', downloadCurrent), button('Close', () => dialog.close()));
   dialog.append(element('header', {}, title, actions), status, body);
   let objectUrl = null;
   let controller = null;
@@ -65,7 +65,7 @@ export function show(items, index, download) {
       const content = await loadContent(item, signal, (url) => (objectUrl = url));
       if (!signal.aborted) body.replaceChildren(...content);
     } catch (error) {
-      if (!signal.aborted) body.replaceChildren(element('p', { class: 'said' }, error.message));
+      if (!signal.aborted) body.replaceChildren(element('p', { class: 'alert' }, error.message));
     }
   };
   dialog.addEventListener('keydown', (event) => {

@@ -1,9 +1,9 @@
 // The folder listing: selection, keyboard focus, and navigation without a page load, so that uploads continue.
 
-import { element, notify } from './ask.js';
+import { element, notify } from './dialogs.js';
 import { ACCOUNT, ACCOUNT_HEADER, basename, decodePath } from './server.js';
 
-/** The letter that each action requires in a row's `data-may`. */
+/** The letter that each action requires in a row's `data-permissions`. */
 const PERMISSION_LETTERS = { download: 'r', rename: 'n', move: 'n', copy: 'r', delete: 'd' };
 
 /** The path of the row that was toggled last, where a Shift-click range starts. */
@@ -15,10 +15,10 @@ const checkbox = (row) => row.querySelector('input[type=checkbox]');
 /** Returns the element of a row that receives the focus. */
 const focusTarget = (row) => row && (row.querySelector('.name a') || checkbox(row));
 
-const toItem = (row) => ({ path: row.dataset.path, kind: row.dataset.kind, permissions: row.dataset.may, bytes: Number(row.dataset.bytes) });
+const toItem = (row) => ({ path: row.dataset.path, kind: row.dataset.kind, permissions: row.dataset.permissions, bytes: Number(row.dataset.bytes) });
 
 export const currentFolder = () => main()?.dataset.folder ?? null;
-export const folderAllows = (letter) => Boolean(main()?.dataset.may.includes(letter));
+export const folderAllows = (letter) => Boolean(main()?.dataset.permissions.includes(letter));
 export const items = () => rows().map(toItem);
 export const selectedItems = () => rows().filter((row) => checkbox(row).checked).map(toItem);
 export const closestRow = (node) => node.closest?.('main[data-folder] .list tbody tr');
@@ -52,31 +52,31 @@ export function selectAll(checked) {
 export function updateSelection() {
   const selected = selectedItems();
   const allRows = rows();
-  for (const row of allRows) row.classList.toggle('on', checkbox(row).checked);
+  for (const row of allRows) row.classList.toggle('selected', checkbox(row).checked);
   const headerCheckbox = document.querySelector('#all');
   if (headerCheckbox) {
     headerCheckbox.checked = selected.length > 0 && selected.length === allRows.length;
     headerCheckbox.indeterminate = selected.length > 0 && selected.length < allRows.length;
   }
-  const toolbar = document.querySelector('.picked');
+  const toolbar = document.querySelector('.selection-bar');
   if (!toolbar) return;
   const losesFocus = selected.length === 0 && toolbar.contains(document.activeElement);
   toolbar.hidden = selected.length === 0;
   if (losesFocus) (focusTarget(allRows.find((row) => row.dataset.path === lastToggled)) || main()).focus({ preventScroll: true });
   toolbar.querySelector('.count').textContent = selected.length ? `${selected.length} selected` : '';
   for (const button of toolbar.querySelectorAll('button')) {
-    const action = button.dataset.do;
+    const action = button.dataset.action;
     const allows = (letters) => action === 'clear' || letters.includes(PERMISSION_LETTERS[action]);
     // Hide an action that no row allows. If only this selection does not allow it, disable it instead, so that the
     // other buttons do not move under the pointer.
-    button.hidden = !allRows.some((row) => allows(row.dataset.may)) || (action === 'copy' && !folderAllows('c'));
+    button.hidden = !allRows.some((row) => allows(row.dataset.permissions)) || (action === 'copy' && !folderAllows('c'));
     button.disabled = !selected.every((entry) => allows(entry.permissions)) || (action === 'rename' && selected.length > 1);
   }
 }
 
 /** Adds a hint next to the item count that names the actions available for a selection. */
 function showHint() {
-  const isAvailable = (action) => rows().some((row) => row.dataset.may.includes(PERMISSION_LETTERS[action]));
+  const isAvailable = (action) => rows().some((row) => row.dataset.permissions.includes(PERMISSION_LETTERS[action]));
   const editActions = ['rename', 'move', 'delete'].filter(isAvailable);
   const available = editActions.length ? editActions : ['download'].filter(isAvailable);
   const list = new Intl.ListFormat('en-GB', { type: 'disjunction' }).format(available);
@@ -88,7 +88,7 @@ function highlightRows(paths) {
   const byPath = new Map(rows().map((row) => [row.dataset.path, row]));
   const prefix = `${currentFolder()}/`;
   const directChild = (path) => path.startsWith(prefix) && prefix + path.slice(prefix.length).split('/')[0];
-  for (const path of paths) (byPath.get(path) || byPath.get(directChild(path)))?.classList.add('fresh');
+  for (const path of paths) (byPath.get(path) || byPath.get(directChild(path)))?.classList.add('highlighted');
 }
 
 /** Reveals the controls that need JavaScript and converts timestamps to the local time zone. */
@@ -141,7 +141,7 @@ export async function load(href, { preserveState = false, focus = null, push = t
   if (!newMain && (response.status >= 500 || (account && account !== ACCOUNT))) {
     // Stay on this page so that its uploads can continue. A server error is temporary, and if another account has
     // signed in, the uploads can resume once this page's account signs in again.
-    notify(page.querySelector('main.gate h1 + p')?.textContent || 'This folder couldn’t be loaded. Try again in a moment.');
+    notify(page.querySelector('main.standalone h1 + p')?.textContent || 'This folder couldn’t be loaded. Try again in a moment.');
     return false;
   }
   if (!newMain) return null;
@@ -170,7 +170,7 @@ export async function load(href, { preserveState = false, focus = null, push = t
   window.scrollTo(0, scrollTop);
   if (focus !== null || !preserveState) focusRow(focus);
   else restoreFocus?.();
-  if (!preserveState) notify(`${decodePath(basename(currentFolder())) || 'Files'}: ${document.querySelector('.sum')?.textContent || ''}`, false);
+  if (!preserveState) notify(`${decodePath(basename(currentFolder())) || 'Files'}: ${document.querySelector('.summary-text')?.textContent || ''}`, false);
   return true;
 }
 
@@ -180,7 +180,7 @@ function saveFocus() {
   const path = closestRow(active)?.dataset.path;
   if (!main().contains(active)) return null;
   if (path) return () => focusRow(path);
-  const selector = active.id ? `#${active.id}` : active.dataset.do ? `main [data-do=${active.dataset.do}]` : null;
+  const selector = active.id ? `#${active.id}` : active.dataset.action ? `main [data-action=${active.dataset.action}]` : null;
   const searchText = active.id === 'q' ? active.value : null;
   return () => {
     const replacement = selector && document.querySelector(selector);

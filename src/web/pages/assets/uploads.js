@@ -1,6 +1,6 @@
 // The upload panel, the file picker, and drag and drop of files and folders.
 
-import { element, nameElement, showDialog, notify, displayName } from './ask.js';
+import { element, nameElement, showDialog, notify, displayName } from './dialogs.js';
 import { Queue } from './queue.js';
 import { ACCOUNT, decodePath, formatSize } from './server.js';
 
@@ -180,7 +180,7 @@ function createPanel() {
     list: element('ul', { tabindex: '0', 'aria-labelledby': 'uploads-title' }),
     rows: new Map(),
   };
-  parts.root = element('section', { class: 'loads', 'aria-labelledby': 'uploads-title' }, element('header', {}, parts.title, parts.pause, parts.close), element('div', { class: 'whole' }, parts.text, parts.progress), parts.list);
+  parts.root = element('section', { class: 'uploads', 'aria-labelledby': 'uploads-title' }, element('header', {}, parts.title, parts.pause, parts.close), element('div', { class: 'total' }, parts.text, parts.progress), parts.list);
   document.body.append(parts.root);
   return parts;
 }
@@ -233,7 +233,7 @@ function renderRows() {
     const row = panel.rows.get(job) || createRow(job);
     rows.set(job, row);
     const labels = { queued: 'Waiting', paused: 'Paused', conflict: 'Name already exists' };
-    row.root.className = job.state === 'running' ? (job.message ? 'queued' : 'runs') : job.state;
+    row.root.className = job.state === 'running' ? (job.message ? 'queued' : 'running') : job.state;
     row.status.textContent = job.message || labels[job.state] || `${formatSize(job.sent)} of ${formatSize(job.bytes)}`;
     row.bar.hidden = job.state !== 'running' && job.state !== 'paused';
     row.bar.value = job.bytes ? job.sent / job.bytes : 0;

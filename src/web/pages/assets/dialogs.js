@@ -52,14 +52,14 @@ let lastId = 0;
 export function showDialog({ title, fields = [], submitLabel, cancelLabel = 'Cancel', destructive = false, extraButtons = [], onSubmit = () => true }) {
   const id = `dialog-${(lastId += 1)}`;
   const errorMessage = element('p', { class: 'error', role: 'alert' });
-  const buttons = element('div', { class: 'ends' });
+  const buttons = element('div', { class: 'dialog-buttons' });
   const form = element('form', { method: 'dialog' }, element('h2', { id }, title), ...fields, errorMessage, buttons);
   const dialog = element('dialog', { 'aria-labelledby': id }, form);
   return new Promise((resolve) => {
     let result = null;
     let pending = null;
     const cancel = element('button', { type: 'button', onclick: () => dialog.close() }, cancelLabel);
-    const submit = element('button', { class: destructive ? 'main grave' : 'main' }, submitLabel);
+    const submit = element('button', { class: destructive ? 'main danger' : 'main' }, submitLabel);
     const extras = extraButtons.map(([text, value]) => element('button', { type: 'button', onclick: () => closeWith(value) }, text));
     buttons.append(cancel, ...extras, submit);
     const closeWith = (value) => {
@@ -119,7 +119,7 @@ export function promptName({ title, label, value = '', submitLabel, isFile = fal
 export function promptFolder({ title, submitLabel, start, encode, onSubmit }) {
   const id = `folder-${(lastId += 1)}`;
   const input = element('input', { type: 'text', id, autocomplete: 'off', spellcheck: 'false', autocapitalize: 'none' });
-  const folderList = element('div', { class: 'places', role: 'group', 'aria-label': 'Folders' });
+  const folderList = element('div', { class: 'folder-list', role: 'group', 'aria-label': 'Folders' });
   let current = start;
   let edited = false;
   input.addEventListener('input', () => (edited = true));

@@ -6,8 +6,8 @@ use super::fixture::{BrowserFixture, row};
 use crate::support::shared_cluster;
 
 /// A JavaScript expression that lists the visible action buttons in order. Disabled buttons are in parentheses.
-const VISIBLE_ACTIONS: &str = "[...document.querySelectorAll('main button[data-do]')].filter((b) => b.checkVisibility())\
-                       .map((b) => b.disabled ? `(${b.dataset.do})` : b.dataset.do).join(' ')";
+const VISIBLE_ACTIONS: &str = "[...document.querySelectorAll('main button[data-action]')].filter((b) => b.checkVisibility())\
+                       .map((b) => b.disabled ? `(${b.dataset.action})` : b.dataset.action).join(' ')";
 
 #[test]
 #[ignore = "full: slow browser test"]
@@ -29,17 +29,17 @@ fn offers_only_permitted_actions() {
             "with no selection: {grants}"
         );
         for (path, expected) in [("/file.txt", file_selected), ("/folder", folder_selected)] {
-            let checkbox = format!("{} .pick input", row(path));
+            let checkbox = format!("{} .select-cell input", row(path));
             browser.click(&checkbox);
-            browser.wait_until("!document.querySelector('.picked').hidden");
+            browser.wait_until("!document.querySelector('.selection-bar').hidden");
             assert_eq!(browser.evaluate(VISIBLE_ACTIONS), expected, "{path}: {grants}");
             browser.click(&checkbox);
-            browser.wait_until("document.querySelector('.picked').hidden");
+            browser.wait_until("document.querySelector('.selection-bar').hidden");
         }
     };
     let read_only = json!({"path": "/", "allow": ["read", "list"]});
     let all = "download rename move copy delete clear";
-    let (upload, download_and_copy) = ("upload upload-folder make-folder", "download copy clear");
+    let (upload, download_and_copy) = ("upload upload-folder create-folder", "download copy clear");
     check(
         json!([{"path": "/", "allow": ["all"]}]),
         upload,
