@@ -62,7 +62,11 @@ pub fn reuse_violation(rules: &PasswordRules) -> String {
 
 /// Returns the hashes that a new password must not match: the current one and up to `history_count` previous ones.
 pub fn recent_hashes<'a>(rules: &PasswordRules, account: &'a Account) -> impl Iterator<Item = &'a PasswordHash> {
-    let previous = account.password_state.former.iter().take(rules.history_count as usize);
+    let previous = account
+        .password_state
+        .previous_hashes
+        .iter()
+        .take(rules.history_count as usize);
     account.password.iter().chain(previous)
 }
 

@@ -12,7 +12,7 @@ const TRANSFERS: [&str; 5] = [
     "file-uploaded",
     "file-downloaded",
     "upload-aborted",
-    "upload-continued",
+    "upload-appended",
     "download-aborted",
 ];
 
@@ -24,7 +24,7 @@ pub struct Counters {
     transfer_duration: HistogramVec<1>,
     operation_duration: HistogramVec<1>,
     fsync_duration: HistogramVec<1>,
-    connections_refused: Counter,
+    connections_rejected: Counter,
     bytes_in: Counter,
     bytes_out: Counter,
     changes: Counter,
@@ -71,8 +71,10 @@ impl Counters {
                 "Duration of fsync calls on files and folders in a storage.",
                 ["storage"],
             ),
-            connections_refused: metrics
-                .counter("argosy_connections_refused_total", "Connections rejected before login."),
+            connections_rejected: metrics.counter(
+                "argosy_connections_rejected_total",
+                "Connections rejected before login.",
+            ),
             bytes_in: bytes.with(["in"]),
             bytes_out: bytes.with(["out"]),
             changes: metrics.counter(
@@ -89,8 +91,8 @@ impl Counters {
     pub(super) fn count(&self, event: &Event) {
         match event {
             Event::LoginAccepted { method, .. } => self.logins.with([method, "accepted"]).add(1),
-            Event::LoginFailed { method, .. } => self.logins.with([method, "refused"]).add(1),
-            Event::ConnectionRefused { .. } | Event::ConnectionBanned { .. } => self.connections_refused.add(1),
+            Event::LoginFailed { method, .. } => self.logins.with([method, "failed"]).add(1),
+            Event::ConnectionRejected { .. } | Event::ConnectionBanned { .. } => self.connections_rejected.add(1),
             Event::FileOperation(operation) => {
                 let name = operation.verb.into();
                 self.operations.with([name, operation.outcome.as_str()]).add(1);
@@ -137,7 +139,7 @@ impl Counters {
             transfers: self.transfer_duration.values(),
             durations: self.operation_duration.values(),
             fsyncs: self.fsync_duration.values(),
-            connections_refused: self.connections_refused.get(),
+            connections_rejected: self.connections_rejected.get(),
             bytes_in: self.bytes_in.get(),
             bytes_out: self.bytes_out.get(),
             journal_failures: self.journal_failures.get(),
@@ -160,7 +162,7 @@ pub struct Counts {
     /// Count and total seconds of fsyncs, by storage.
     pub fsyncs: std::collections::BTreeMap<[&'static str; 1], (u64, f64)>,
     /// Connections rejected before login.
-    pub connections_refused: u64,
+    pub connections_rejected: u64,
     /// Bytes written to files.
     pub bytes_in: u64,
     /// Bytes of files sent to clients.

@@ -420,14 +420,14 @@ mod tests {
             outcome,
         };
         journal.record(Event::JoinTokenIssued {
-            valid_seconds: 60,
+            ttl_seconds: 60,
             request: request(EventOutcome::Success),
         });
         journal.record(Event::NodeRemoved {
             target: "node-2".to_owned(),
             request: request(EventOutcome::Error("no\nquorum".to_owned())),
         });
-        journal.record(Event::LeadershipMoved {
+        journal.record(Event::LeadershipTransferred {
             target: "node-2".to_owned(),
             request: request(EventOutcome::Success),
         });
@@ -444,7 +444,7 @@ mod tests {
         let expected = [
             (42, "join-token-issued"),
             (43, "node-removed"),
-            (44, "leadership-moved"),
+            (44, "leadership-transferred"),
             (45, "session-close-requested"),
         ];
         assert_eq!(recorded, expected);
@@ -455,7 +455,7 @@ mod tests {
             );
         }
         assert_eq!(
-            (&lines[0]["outcome"], &lines[0]["valid_seconds"]),
+            (&lines[0]["outcome"], &lines[0]["ttl_seconds"]),
             (&"success".into(), &60.into())
         );
         assert_eq!(

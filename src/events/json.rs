@@ -55,11 +55,6 @@ pub(super) fn optional_rfc3339<S: Serializer>(time: &Option<UnixMillis>, seriali
     time.map(UnixMillis::to_rfc3339).serialize(serializer)
 }
 
-/// Writes the fields `millis` and `duration_us`.
-pub(super) fn duration<S: Serializer>(micros: &u64, serializer: S) -> Result<S::Ok, S::Error> {
-    serializer.collect_map([("millis", micros / 1000), ("duration_us", *micros)])
-}
-
 /// Writes the field `peer`, and its IP address as `from`, which every event about a change has.
 pub(super) fn peer_and_ip<S: Serializer>(peer: &SocketAddr, serializer: S) -> Result<S::Ok, S::Error> {
     serializer.collect_map([("from", peer.ip().to_string()), ("peer", peer.to_string())])
@@ -123,7 +118,7 @@ mod tests {
     fn file_events_preserve_hostile_and_non_utf8_paths() {
         let shared = concat!(
             r#"{"time":"now","node":"n1","number":23,"event":"renamed","account":"alice","peer":"192.0.2.7:50000","#,
-            r#""protocol":"sftp","session":"00000000000000000000000000000001","bytes":5,"millis":2,"duration_us":2500,"#,
+            r#""protocol":"sftp","session":"00000000000000000000000000000001","bytes":5,"duration_us":2500,"#,
         );
         for (event, expected) in [
             (

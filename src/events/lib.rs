@@ -71,7 +71,7 @@ pub enum Event {
         bytes_out: u64,
     },
     /// A connection was rejected or closed before login.
-    ConnectionRefused {
+    ConnectionRejected {
         peer: SocketAddr,
         service: Name,
         #[serde(serialize_with = "json::truncated")]
@@ -108,7 +108,7 @@ pub enum Event {
     JoinTokenIssued {
         #[serde(flatten)]
         request: AdminRequest,
-        valid_seconds: u64,
+        ttl_seconds: u64,
     },
     /// The removal of the node `target` was requested.
     NodeRemoved {
@@ -118,7 +118,7 @@ pub enum Event {
         target: String,
     },
     /// A leadership transfer to the node `target` was requested.
-    LeadershipMoved {
+    LeadershipTransferred {
         #[serde(flatten)]
         request: AdminRequest,
         #[serde(serialize_with = "json::truncated")]
@@ -192,7 +192,7 @@ pub enum Event {
     /// A certificate or CRL expires in `days` days, or has expired (0).
     CertificateExpiring {
         /// `certificate`, `host-certificate`, `authority` or `revocation-list`.
-        what: &'static str,
+        kind: &'static str,
         /// The name of the certificate, host key or authority in the catalog.
         name: Name,
         /// The certificate's subject, or the key ID of an SSH host certificate.
@@ -246,10 +246,10 @@ pub enum Event {
     },
     /// This node lost contact with the quorum. Changes are rejected; logins and transfers continue.
     QuorumLost,
-    /// This node regained contact with the quorum after `millis` milliseconds.
-    QuorumRegained { millis: u64 },
+    /// This node regained contact with the quorum after `duration_ms` milliseconds.
+    QuorumRegained { duration_ms: u64 },
     /// A request to join the cluster was rejected. `name` is the name that the peer sent.
-    JoinRefused {
+    JoinRejected {
         #[serde(serialize_with = "json::truncated")]
         name: String,
         peer: SocketAddr,
@@ -270,14 +270,14 @@ impl Event {
             Self::LoginAccepted { .. } => 10,
             Self::LoginFailed { .. } => 11,
             Self::SessionEnded { .. } => 12,
-            Self::ConnectionRefused { .. } => 13,
+            Self::ConnectionRejected { .. } => 13,
             Self::ConnectionBanned { .. } => 14,
             Self::FileOperation(operation) => operation.verb as u32,
             Self::CatalogChanged { .. } => 40,
             Self::ChangeRejected { .. } => 41,
             Self::JoinTokenIssued { .. } => 42,
             Self::NodeRemoved { .. } => 43,
-            Self::LeadershipMoved { .. } => 44,
+            Self::LeadershipTransferred { .. } => 44,
             Self::SessionCloseRequested { .. } => 45,
             Self::CredentialChanged { .. } => 46,
             Self::ChangeOutcomeUnknown { .. } => 47,
@@ -296,7 +296,7 @@ impl Event {
             Self::LeaderChanged { .. } => 73,
             Self::QuorumLost => 74,
             Self::QuorumRegained { .. } => 75,
-            Self::JoinRefused { .. } => 76,
+            Self::JoinRejected { .. } => 76,
         }
     }
 }
@@ -353,7 +353,6 @@ pub struct FileOperation {
     /// Bytes moved, for transfers.
     pub bytes: u64,
     /// The duration in microseconds; for a transfer, from open to close.
-    #[serde(flatten, serialize_with = "json::duration")]
     pub duration_us: u64,
     #[serde(flatten)]
     pub outcome: EventOutcome,
@@ -382,7 +381,7 @@ pub enum FileVerb {
     /// A file could not be opened. A successful open is recorded as a transfer when the file is closed.
     OpenFailed = 30,
     /// A resumable upload received a chunk and is waiting for the next.
-    UploadContinued = 31,
+    UploadAppended = 31,
     DownloadAborted = 32,
     /// A client requested the checksum of a file by its path.
     Hashed = 33,
@@ -403,7 +402,7 @@ impl From<FileVerb> for &'static str {
             FileVerb::Linked => "linked",
             FileVerb::UploadAborted => "upload-aborted",
             FileVerb::OpenFailed => "file-open-failed",
-            FileVerb::UploadContinued => "upload-continued",
+            FileVerb::UploadAppended => "upload-appended",
             FileVerb::DownloadAborted => "download-aborted",
             FileVerb::Hashed => "file-hashed",
         }

@@ -72,7 +72,7 @@ fn client_events() -> Vec<(u32, &'static str, Event)> {
         bytes_in: 0,
         bytes_out: 0,
     };
-    let connection = Event::ConnectionRefused {
+    let connection = Event::ConnectionRejected {
         peer: peer(),
         service: service.clone(),
         reason: text(),
@@ -86,7 +86,7 @@ fn client_events() -> Vec<(u32, &'static str, Event)> {
         (10, "login-accepted", login),
         (11, "login-failed", rejected),
         (12, "session-ended", ended),
-        (13, "connection-refused", connection),
+        (13, "connection-rejected", connection),
         (14, "connection-banned", banned),
         (20, "file-uploaded", operation(FileVerb::Uploaded)),
         (21, "file-downloaded", operation(FileVerb::Downloaded)),
@@ -99,7 +99,7 @@ fn client_events() -> Vec<(u32, &'static str, Event)> {
         (28, "linked", operation(FileVerb::Linked)),
         (29, "upload-aborted", operation(FileVerb::UploadAborted)),
         (30, "file-open-failed", operation(FileVerb::OpenFailed)),
-        (31, "upload-continued", operation(FileVerb::UploadContinued)),
+        (31, "upload-appended", operation(FileVerb::UploadAppended)),
         (32, "download-aborted", operation(FileVerb::DownloadAborted)),
         (33, "file-hashed", operation(FileVerb::Hashed)),
     ]
@@ -122,13 +122,13 @@ fn change_events() -> Vec<(u32, &'static str, Event)> {
     };
     let token = Event::JoinTokenIssued {
         request: request(),
-        valid_seconds: 1,
+        ttl_seconds: 1,
     };
     let removed = Event::NodeRemoved {
         request: request(),
         target: text(),
     };
-    let moved = Event::LeadershipMoved {
+    let moved = Event::LeadershipTransferred {
         request: request(),
         target: text(),
     };
@@ -156,7 +156,7 @@ fn change_events() -> Vec<(u32, &'static str, Event)> {
         (41, "change-rejected", rejected),
         (42, "join-token-issued", token),
         (43, "node-removed", removed),
-        (44, "leadership-moved", moved),
+        (44, "leadership-transferred", moved),
         (45, "session-close-requested", closed),
         (46, "credential-changed", credential),
         (47, "change-outcome-unknown", unknown),
@@ -193,7 +193,7 @@ fn node_events() -> Vec<(u32, &'static str, Event)> {
         reason: "x",
     };
     let expiring = Event::CertificateExpiring {
-        what: "certificate",
+        kind: "certificate",
         name: name(),
         subject: text(),
         not_after: UnixMillis(0),
@@ -222,7 +222,7 @@ fn node_events() -> Vec<(u32, &'static str, Event)> {
         leader: text(),
         term: 1,
     };
-    let join = Event::JoinRefused {
+    let join = Event::JoinRejected {
         name: text(),
         peer: peer(),
         reason: text(),
@@ -244,8 +244,8 @@ fn node_events() -> Vec<(u32, &'static str, Event)> {
         (72, "node-left", Event::NodeLeft { target, target_id }),
         (73, "leader-changed", leader),
         (74, "quorum-lost", Event::QuorumLost),
-        (75, "quorum-regained", Event::QuorumRegained { millis: 1 }),
-        (76, "join-refused", join),
+        (75, "quorum-regained", Event::QuorumRegained { duration_ms: 1 }),
+        (76, "join-rejected", join),
     ]
 }
 

@@ -67,7 +67,7 @@
 //! certificate, of the chain above it, of an authority's certificate, and at the end (`days` is 0). A node that starts
 //! tells again what holds then. Revocation lists are told likewise, but no earlier than in the second half of their own
 //! time. For a monitoring `argosy_certificate_expiry_timestamp_seconds` has the first end of each, and
-//! `argosy_revocation_list_next_update_seconds` when an authority's next list is due; `argosy certificate list` has the
+//! `argosy_crl_next_update_timestamp_seconds` when an authority's next list is due; `argosy certificate list` has the
 //! days left. At the end nothing is switched off: clients refuse an expired certificate themselves, and those that don't
 //! look go on.
 //!

@@ -80,7 +80,7 @@ impl ListenerCounters {
                 ["service"],
             ),
             rejected: metrics.counter_vec(
-                "argosy_listener_refused_total",
+                "argosy_listener_rejected_total",
                 "Connections rejected before they reached a protocol handler.",
                 ["reason", "service"],
             ),
@@ -159,7 +159,7 @@ impl ConnectionRecorder {
         self.limiter
             .record(&self.journal, rejection.to_string(), |reason| match rejection {
                 RejectReason::Banned(_) => Event::ConnectionBanned { peer, service, reason },
-                _ => Event::ConnectionRefused { peer, service, reason },
+                _ => Event::ConnectionRejected { peer, service, reason },
             });
     }
 }
@@ -194,7 +194,7 @@ impl LogLimiter {
 
     /// Records that a connection closed before login, subject to the rate limit.
     pub fn record_rejected_connection(&self, journal: &Journal, service: &Name, peer: SocketAddr, reason: &str) {
-        self.record(journal, reason.to_owned(), |reason| Event::ConnectionRefused {
+        self.record(journal, reason.to_owned(), |reason| Event::ConnectionRejected {
             peer,
             service: service.clone(),
             reason,
@@ -243,7 +243,7 @@ mod tests {
         }
         assert_eq!(counters.rejected.values(), [(["proxy", "sftp"], 300)].into());
         assert_eq!(counters.proxy_errors.values(), [(["untrusted"], 300)].into());
-        assert_eq!(journal.counters().counts().connections_refused, 300);
+        assert_eq!(journal.counters().counts().connections_rejected, 300);
     }
 
     #[test]
@@ -272,7 +272,7 @@ mod tests {
         for _ in 0..1_000 {
             limiter.record_rejected_connection(&journal, &service, "192.0.2.1:5".parse().unwrap(), "no SSH handshake");
         }
-        assert_eq!(journal.counters().counts().connections_refused, 1_000);
+        assert_eq!(journal.counters().counts().connections_rejected, 1_000);
         let files = std::fs::read_dir(folder.path()).unwrap();
         let text: String = files
             .map(|file| std::fs::read_to_string(file.unwrap().path()).unwrap())

@@ -22,7 +22,7 @@ pub fn report_metrics(samples: &mut Samples, view: &View) {
     }
     for (kind, name, expires_at) in crl_expiries(view) {
         samples.gauge(
-            "argosy_revocation_list_next_update_seconds",
+            "argosy_crl_next_update_timestamp_seconds",
             "Earliest next update of the revocation lists of an authority, as Unix time.",
             &[(kind, name.as_str())],
             expires_at as f64,
@@ -133,7 +133,7 @@ mod tests {
             let text = metrics.render();
             for (metric, expires_at) in [
                 ("argosy_certificate_expiry_timestamp_seconds", certificate),
-                ("argosy_revocation_list_next_update_seconds", crl),
+                ("argosy_crl_next_update_timestamp_seconds", crl),
             ] {
                 let series = format!("{metric}{{authority=\"partners\"}} ");
                 let found = text.lines().find_map(|line| line.strip_prefix(&series)?.parse().ok());

@@ -202,7 +202,7 @@ impl ResumableUpload {
     /// # Errors
     /// Fails if the storage fails. A later state query shows how much data was retained.
     pub async fn release(self) -> Result<UploadState, VfsError> {
-        self.release_with_event(FileVerb::UploadContinued).await
+        self.release_with_event(FileVerb::UploadAppended).await
     }
 
     /// Like [`release`](Self::release), but records the request as aborted by the client.

@@ -37,7 +37,7 @@ fn membership_leader_and_quorum_changes_are_journaled() {
     let mut duplicate = cluster.next_node();
     duplicate.name = "n2".to_owned();
     cluster.run_join(&duplicate, &cluster.join_token(0)).assert_failed();
-    let rejected = wait_for_event(&cluster, 0, "join-refused", &json!({"number": 76, "name": "n2"}));
+    let rejected = wait_for_event(&cluster, 0, "join-rejected", &json!({"number": 76, "name": "n2"}));
     assert!(
         rejected["reason"].as_str().unwrap().contains("has this name"),
         "{rejected}"
@@ -62,7 +62,7 @@ fn membership_leader_and_quorum_changes_are_journaled() {
     std::thread::sleep(Duration::from_secs(1));
     cluster.nodes[other].start();
     let regained = wait_for_event(&cluster, last, "quorum-regained", &json!({"number": 75}));
-    assert!(regained["millis"].as_u64().unwrap() >= 2_000, "{regained}");
+    assert!(regained["duration_ms"].as_u64().unwrap() >= 2_000, "{regained}");
 
     cluster.wait_ready(other);
     let removed = &cluster.nodes[old_leader].name;

@@ -43,7 +43,7 @@ fn metrics_match_client_activity() {
         .python("failed_logins.py", arguments)
         .assert_ok();
     check(key_logins, 2.0);
-    check("argosy_logins_total{method=\"password\",result=\"refused\"}", 1.0);
+    check("argosy_logins_total{method=\"password\",result=\"failed\"}", 1.0);
     check("argosy_transferred_bytes_total{direction=\"in\"}", UPLOAD_BYTES as f64);
     check(
         "argosy_transferred_bytes_total{direction=\"out\"}",

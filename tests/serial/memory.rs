@@ -45,7 +45,7 @@ fn stalled_clients_use_bounded_memory_and_free_their_slots() {
     let mut session = login.spawn_python("idle.py", json!({}));
     session.expect("started");
     let before = memory_kib(cluster, 1);
-    let rejections_metric = "argosy_listener_refused_total{reason=\"unauthenticated\",service=\"sftp\"}";
+    let rejections_metric = "argosy_listener_rejected_total{reason=\"unauthenticated\",service=\"sftp\"}";
     let rejected = metric(cluster, 1, rejections_metric);
     let mut connections = Vec::new();
     for _ in 0..25 {

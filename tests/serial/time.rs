@@ -27,7 +27,7 @@ fn junk_connections_from_one_address_do_not_delay_logins() {
     let before = metric(
         cluster,
         0,
-        "argosy_listener_refused_total{reason=\"unauthenticated-per-address\",service=\"sftp\"}",
+        "argosy_listener_rejected_total{reason=\"unauthenticated-per-address\",service=\"sftp\"}",
     );
     let mut connections = Vec::new();
     for number in 0..300 {
@@ -48,7 +48,7 @@ fn junk_connections_from_one_address_do_not_delay_logins() {
     let after = metric(
         cluster,
         0,
-        "argosy_listener_refused_total{reason=\"unauthenticated-per-address\",service=\"sftp\"}",
+        "argosy_listener_rejected_total{reason=\"unauthenticated-per-address\",service=\"sftp\"}",
     );
     assert!(
         after - before >= 200.0,

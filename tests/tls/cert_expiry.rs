@@ -27,7 +27,7 @@ pub fn find_event(cluster: &Cluster, node: usize, number: u64, fields: &[(&str, 
 #[track_caller]
 fn assert_expiry_reported(cluster: &Cluster, kind: &str, label: &str) {
     for node in 0..cluster.nodes.len() {
-        let fields = [("what", json!(kind)), ("name", json!("soon")), ("days", json!(7))];
+        let fields = [("kind", json!(kind)), ("name", json!("soon")), ("days", json!(7))];
         eventually("the event", limits::START, || find_event(cluster, node, 57, &fields));
         let text = cluster.api(node).get("/metrics").text();
         let line = format!("argosy_certificate_expiry_timestamp_seconds{{{label}=\"soon\"}} ");

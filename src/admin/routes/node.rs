@@ -251,7 +251,7 @@ async fn transfer_leader(
 ) -> Result<Response, Problem> {
     let task = async move {
         let result = transfer_leadership(&api, &caller, &segment).await;
-        api.journal.record(Event::LeadershipMoved {
+        api.journal.record(Event::LeadershipTransferred {
             request: caller.audit(&result),
             target: result.as_ref().map_or_else(|_| truncate(&segment), String::clone),
         });
@@ -295,7 +295,7 @@ async fn create_join_token(
         let token = issue_token(&api, &caller, Duration::from_secs(seconds)).await;
         api.journal.record(Event::JoinTokenIssued {
             request: caller.audit(&token),
-            valid_seconds: seconds,
+            ttl_seconds: seconds,
         });
         token
     };

@@ -9,7 +9,7 @@ use argosy_model::catalog::limits::MAX_INHERITED;
 use argosy_model::catalog::testing::object;
 use argosy_model::catalog::{
     Account, Grant, GrantScope, Group, Kind, Mount, ObjectKey, Operation, Operations, Restrictions, Service, Spec,
-    TokenRights, TokenScope, View,
+    TokenAccess, TokenScope, View,
 };
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
@@ -431,7 +431,7 @@ fn case_insensitive_storage_ignores_case_in_grants() {
             let mut scoped = access.clone();
             let folder = path("/in");
             scoped.set_scope(TokenScope {
-                rights: TokenRights::All,
+                access: TokenAccess::All,
                 folder,
             });
             let expected = if is_sensitive {

@@ -156,7 +156,7 @@ async fn token_flood_is_fully_counted_but_partly_journaled() {
     let recorded = std::fs::read_to_string(file.path()).unwrap().lines().count();
     assert!((1..REQUESTS).contains(&recorded), "{recorded}");
     let counts = journal.counters().counts();
-    assert_eq!(counts.logins[&("token", "refused")], REQUESTS as u64);
+    assert_eq!(counts.logins[&("token", "failed")], REQUESTS as u64);
 }
 
 #[tokio::test]

@@ -284,7 +284,7 @@ async fn export_and_apply_reproduce_catalog() {
     let (source, target) = (node.cluster.view(), other.cluster.view());
     let carol = |view: &argosy_model::catalog::View| view.accounts.get("carol").unwrap().spec.clone();
     assert_eq!(carol(&source), carol(&target));
-    assert_eq!(carol(&target).password_state.former.len(), 1);
+    assert_eq!(carol(&target).password_state.previous_hashes.len(), 1);
     let public = |view: &argosy_model::catalog::View| view.host_keys.get("main").unwrap().spec.public.clone();
     assert_eq!(public(&source), public(&target));
     assert_eq!(

@@ -6,7 +6,7 @@
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
-use argosy_model::catalog::{Account, Object, OwnCredential};
+use argosy_model::catalog::{Account, CredentialKind, Object};
 use argosy_model::ids::Name;
 use argosy_session::{Credential, Principal};
 use futures_util::future::BoxFuture;
@@ -145,7 +145,7 @@ impl Authenticator {
             .spec
             .password_state
             .requires_change(policy.max_age, self.inner.clock.now());
-        if account.spec.locked_credentials.contains(&OwnCredential::Password) && !must_change {
+        if account.spec.locked_credentials.contains(&CredentialKind::Password) && !must_change {
             let violation = "cannot be set: only an administrator can change this account's password";
             return Err(PasswordChangeError::Policy(vec![violation.to_owned()]));
         }

@@ -163,10 +163,10 @@ async fn expired_password_must_be_changed() {
 
 #[tokio::test]
 async fn new_password_must_satisfy_policy_and_history() {
-    let former = |password: &str| hash_password(password).unwrap();
+    let hash_of = |password: &str| hash_password(password).unwrap();
     let account = Account {
         password_state: PasswordState {
-            former: vec![former("one before"), former("two before")],
+            previous_hashes: vec![hash_of("one before"), hash_of("two before")],
             ..PasswordState::default()
         },
         ..with_password("the present one")
@@ -200,7 +200,7 @@ async fn new_password_must_satisfy_policy_and_history() {
     // The history holds one password, so the one before it can be reused.
     fixture.change("the present one", "two before").await.unwrap();
     let requests = writer.requests.lock();
-    assert_eq!(requests[0].spec.password_state.former.len(), 1);
+    assert_eq!(requests[0].spec.password_state.previous_hashes.len(), 1);
 }
 
 #[tokio::test]

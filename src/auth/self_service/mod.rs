@@ -13,7 +13,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use argosy_model::catalog::limits::{MAX_KEYS, MAX_TEXT_BYTES, MAX_TOKENS};
-use argosy_model::catalog::{Account, AccountToken, AuthorizedKey, Object, OwnCredential, TokenScope};
+use argosy_model::catalog::{Account, AccountToken, AuthorizedKey, CredentialKind, Object, TokenScope};
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
 use argosy_session::{Credential, Principal, Session};
@@ -75,7 +75,7 @@ pub struct NewKey {
 
 /// A description of a change, for the permission check and the journal.
 struct ChangeDescription {
-    credential: OwnCredential,
+    credential: CredentialKind,
     action: &'static str,
     subject: String,
 }
@@ -86,7 +86,7 @@ pub fn key_fingerprint(key: &AuthorizedKey) -> String {
 }
 
 /// Fails if an administrator has locked this type of credential against self-service changes.
-pub fn check_not_locked(account: &Account, credential: OwnCredential) -> Result<(), SelfServiceError> {
+pub fn check_not_locked(account: &Account, credential: CredentialKind) -> Result<(), SelfServiceError> {
     if account.locked_credentials.contains(&credential) {
         let label = credential.as_str();
         let message = format!("Only an administrator can change the {label} of this account");
@@ -148,7 +148,7 @@ impl Authenticator {
         check_expiry_in_future(new.expires_at, now)?;
         let secret = new_secret(session.account()).map_err(|error| SelfServiceError::Unavailable(error.to_string()))?;
         let description = ChangeDescription {
-            credential: OwnCredential::Tokens,
+            credential: CredentialKind::Tokens,
             action: "token-created",
             subject: new.name.to_string(),
         };
@@ -186,7 +186,7 @@ impl Authenticator {
     /// See [`SelfServiceError`].
     pub async fn delete_token(&self, session: &Session, node: &str, name: &str) -> Result<(), SelfServiceError> {
         let description = ChangeDescription {
-            credential: OwnCredential::Tokens,
+            credential: CredentialKind::Tokens,
             action: "token-deleted",
             subject: super::sanitize_for_log(name),
         };
@@ -225,7 +225,7 @@ impl Authenticator {
         };
         let fingerprint = key_fingerprint(&key);
         let description = ChangeDescription {
-            credential: OwnCredential::Keys,
+            credential: CredentialKind::Keys,
             action: "key-added",
             subject: fingerprint.clone(),
         };
@@ -251,7 +251,7 @@ impl Authenticator {
     /// See [`SelfServiceError`].
     pub async fn delete_key(&self, session: &Session, node: &str, fingerprint: &str) -> Result<(), SelfServiceError> {
         let description = ChangeDescription {
-            credential: OwnCredential::Keys,
+            credential: CredentialKind::Keys,
             action: "key-deleted",
             subject: super::sanitize_for_log(fingerprint),
         };

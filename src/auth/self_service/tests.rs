@@ -1,6 +1,6 @@
 use std::net::SocketAddr;
 
-use argosy_model::catalog::{RequiredAuth, TokenRights, View};
+use argosy_model::catalog::{RequiredAuth, TokenAccess, View};
 use argosy_model::path::VirtualPath;
 use argosy_session::{NewSession, Registry};
 
@@ -109,7 +109,7 @@ impl Harness {
         let new = NewToken {
             name: Name::parse(name).unwrap(),
             scope: TokenScope {
-                rights: TokenRights::Read,
+                access: TokenAccess::Read,
                 folder: VirtualPath::root(),
             },
             expires_at,
@@ -298,12 +298,12 @@ async fn changes_retry_on_conflict_and_reject_token_sessions() {
 #[tokio::test]
 async fn rejects_changes_to_locked_credentials() {
     let harness = Harness::new(Account {
-        locked_credentials: vec![OwnCredential::Tokens],
+        locked_credentials: vec![CredentialKind::Tokens],
         ..with_key()
     });
     let result = harness.create_token("laptop", None).await;
     assert!(matches!(result, Err(SelfServiceError::Forbidden(_))), "{result:?}");
-    harness.update_account(|alice| alice.locked_credentials = vec![OwnCredential::Keys]);
+    harness.update_account(|alice| alice.locked_credentials = vec![CredentialKind::Keys]);
     harness.create_token("laptop", None).await.unwrap();
 }
 

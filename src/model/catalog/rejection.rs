@@ -9,7 +9,7 @@ use super::limits::{
     MAX_BANS, MAX_EPHEMERAL_OPS, MAX_INHERITED, MAX_LOCK_OWNER_BYTES, MAX_LOCKS, MAX_LOCKS_PER_ACCOUNT,
     MAX_REVOKED_SESSIONS_PER_ACCOUNT, MAX_TRANSACTION_STEPS, MAX_USAGE_REPORT_ACCOUNTS,
 };
-use super::{AdminRole, AuthorityKind, Kind, ObjectKey, OwnCredential};
+use super::{AdminRole, AuthorityKind, CredentialKind, Kind, ObjectKey};
 use crate::ids::Name;
 
 /// The reason why a command was rejected.
@@ -92,7 +92,7 @@ pub enum Denial {
     #[error("account `{account}` may change only its own password, keys and tokens")]
     NotSelfService { account: Name },
     #[error("account `{account}` may not change its own {}", credential.as_str())]
-    CredentialLocked { account: Name, credential: OwnCredential },
+    CredentialLocked { account: Name, credential: CredentialKind },
     #[error("account `{account}` would have too many keys or tokens")]
     TooManyCredentials { account: Name },
 }

@@ -194,7 +194,7 @@ impl PeerService for PeerDispatcher {
     fn on_join_rejected(&self, rejected: RejectedJoin) {
         let RejectedJoin { from, name, reason } = rejected;
         self.join_rejections
-            .record(&self.journal, reason, |reason| Event::JoinRefused {
+            .record(&self.journal, reason, |reason| Event::JoinRejected {
                 name,
                 peer: from,
                 reason,

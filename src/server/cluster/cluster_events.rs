@@ -74,8 +74,8 @@ impl StatusTracker {
         let since_quorum = now.saturating_duration_since(self.last_quorum_contact);
         if status.quorum {
             if std::mem::take(&mut self.quorum_lost) {
-                let millis = u64::try_from(since_quorum.as_millis()).unwrap_or(u64::MAX);
-                events.push(Event::QuorumRegained { millis });
+                let duration_ms = u64::try_from(since_quorum.as_millis()).unwrap_or(u64::MAX);
+                events.push(Event::QuorumRegained { duration_ms });
             }
             self.last_quorum_contact = now;
         } else if since_quorum >= limits::QUORUM_LOSS_THRESHOLD && !self.quorum_lost {
@@ -189,7 +189,7 @@ pub(in crate::server) mod tests {
         check(9_000, status(&both, None, 2, false), &[]);
         let regained = [
             "LeaderChanged { leader: \"n2\", term: 3",
-            "QuorumRegained { millis: 8000 }",
+            "QuorumRegained { duration_ms: 8000 }",
         ];
         check(9_200, status(&both, Some(2), 3, true), &regained);
         check(

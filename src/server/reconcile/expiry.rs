@@ -86,7 +86,7 @@ impl ExpiryMonitor {
             }
         }
         self.journal.record(Event::CertificateExpiring {
-            what: kind,
+            kind,
             name: item.name.clone(),
             subject: item.subject.clone(),
             not_after: item.expires_at,
@@ -272,7 +272,7 @@ mod tests {
                         (&line["number"], &line["event"]),
                         (&57.into(), &"certificate-expiring".into())
                     );
-                    assert_eq!((&line["what"], &line["name"]), (&kind.into(), &"main".into()));
+                    assert_eq!((&line["kind"], &line["name"]), (&kind.into(), &"main".into()));
                     assert!(line["subject"].as_str().unwrap().contains(subject), "{line}");
                     days.push(line["days"].as_u64().unwrap());
                 }

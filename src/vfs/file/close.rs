@@ -99,7 +99,7 @@ impl OpenFileInner {
             true => (upload_verb, written),
             false => (download_verb, read),
         };
-        if verb == FileVerb::UploadContinued && bytes == 0 {
+        if verb == FileVerb::UploadAppended && bytes == 0 {
             return;
         }
         let path = match &self.staged {

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 
 use argosy_model::catalog::Operation::{List, Read, Write};
-use argosy_model::catalog::{AccountToken, TokenRights, TokenScope};
+use argosy_model::catalog::{AccountToken, TokenAccess, TokenScope};
 use argosy_model::clock::{Clock, UnixMillis};
 use argosy_session::Credential;
 use bytes::Bytes;
@@ -77,7 +77,7 @@ async fn survives_name_conflict_and_publishes_once_name_is_free() {
 async fn records_continued_aborted_and_uploaded_events() {
     let fixture = Fixture::new();
     let alice = User::alice(&fixture);
-    let mut expected = vec![("upload-continued", "success")];
+    let mut expected = vec![("upload-appended", "success")];
     let events = || {
         let operations = alice.vfs.inner.journal.counters().counts().operations;
         assert!(operations.values().all(|count| *count == 1), "{operations:?}");
@@ -228,17 +228,17 @@ async fn token_cannot_query_or_abort_upload_outside_its_scope() {
     let alice = User::alice(&fixture);
     alice.create_folder("/in").await.unwrap();
     let id = alice.stage_resumable("/in/a", b"all of it").await;
-    for (rights, folder, allowed) in [
-        (TokenRights::Read, "/", false),
-        (TokenRights::All, "/out", false),
-        (TokenRights::Upload, "/in", true),
+    for (access, folder, allowed) in [
+        (TokenAccess::Read, "/", false),
+        (TokenAccess::All, "/out", false),
+        (TokenAccess::Upload, "/in", true),
     ] {
         let mut spec = account("/alice");
         spec.tokens = vec![AccountToken {
             name: name("program"),
             secret_hash: [7; 32],
             scope: TokenScope {
-                rights,
+                access,
                 folder: path(folder),
             },
             created_at: UnixMillis(0),
@@ -255,13 +255,13 @@ async fn token_cannot_query_or_abort_upload_outside_its_scope() {
         assert_eq!(
             exists,
             if allowed { Ok(true) } else { Err(out_of_scope.clone()) },
-            "{rights:?}"
+            "{access:?}"
         );
         let aborted = vfs.abort_resumable(&session, id).await;
         assert_eq!(
             aborted,
             if allowed { Ok(true) } else { Err(out_of_scope) },
-            "{rights:?}"
+            "{access:?}"
         );
     }
     assert!(fixture.staged_files().is_empty());

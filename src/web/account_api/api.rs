@@ -26,7 +26,7 @@ use std::sync::Arc;
 
 use argosy_auth::self_service::key_fingerprint;
 use argosy_auth::{NewKey, PasswordChangeError, SelfServiceError};
-use argosy_model::catalog::{Account, AccountToken, AuthorizedKey, Object, TokenRights};
+use argosy_model::catalog::{Account, AccountToken, AuthorizedKey, Object, TokenAccess};
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::SessionId;
 use argosy_service::account_sessions::AccountSession;
@@ -55,7 +55,7 @@ type ErrorResponse = Box<Response>;
 struct CreateTokenRequest {
     name: String,
     #[serde(default)]
-    scope: TokenRights,
+    scope: TokenAccess,
     #[serde(default)]
     folder: String,
     expires_at: Option<String>,
@@ -321,7 +321,7 @@ fn expiry_to_json(time: Option<UnixMillis>) -> Value {
 fn token_to_json(token: &AccountToken) -> Value {
     json!({
         "name": token.name,
-        "scope": token.scope.rights,
+        "scope": token.scope.access,
         "folder": String::from_utf8_lossy(token.scope.folder.as_bytes()),
         "created_at": token.created_at.to_rfc3339(),
         "expires_at": expiry_to_json(token.expires_at),

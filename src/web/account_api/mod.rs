@@ -6,7 +6,7 @@ pub mod api;
 mod openapi;
 
 use argosy_auth::{NewToken, SelfServiceError};
-use argosy_model::catalog::{TokenRights, TokenScope};
+use argosy_model::catalog::{TokenAccess, TokenScope};
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::{Name, SessionId};
 use argosy_model::path::VirtualPath;
@@ -29,7 +29,7 @@ pub fn error_status(error: &SelfServiceError) -> (StatusCode, &'static str) {
 /// Validates the fields of a new token. An empty `folder` means the root folder.
 pub fn parse_new_token(
     name: &str,
-    rights: TokenRights,
+    access: TokenAccess,
     folder: &str,
     expires_at: Option<UnixMillis>,
 ) -> Result<NewToken, SelfServiceError> {
@@ -49,7 +49,7 @@ pub fn parse_new_token(
     })?;
     Ok(NewToken {
         name,
-        scope: TokenScope { rights, folder: path },
+        scope: TokenScope { access, folder: path },
         expires_at,
     })
 }

@@ -1,6 +1,6 @@
 //! OpenAPI 3.1 document of the account API. A test checks that a running service accepts exactly these operations.
 
-use argosy_model::catalog::TokenRights;
+use argosy_model::catalog::TokenAccess;
 use argosy_model::openapi::{
     Document, OperationDoc, array_schema, object_schema, problem_schema, schema_ref, type_schema,
 };
@@ -107,7 +107,7 @@ fn expiry_schema() -> Value {
 }
 
 fn scope_schema() -> Value {
-    json!({ "type": "string", "enum": TokenRights::ALL })
+    json!({ "type": "string", "enum": TokenAccess::ALL })
 }
 
 fn create_token_schema() -> Value {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use argosy_auth::self_service::{check_not_locked, key_fingerprint};
 use argosy_auth::{PasswordChangeError, SelfServiceError};
-use argosy_model::catalog::{Account, OwnCredential};
+use argosy_model::catalog::{Account, CredentialKind};
 use argosy_model::ids::Name;
 use argosy_service::account_sessions::{AccountSession, AccountSessionList};
 use askama::Template;
@@ -68,7 +68,7 @@ struct AccountPage<'a> {
 
 impl AccountPage<'_> {
     /// Returns the reason why the account cannot change this type of credential, if there is one.
-    fn locked(&self, credential: OwnCredential) -> Option<SelfServiceError> {
+    fn locked(&self, credential: CredentialKind) -> Option<SelfServiceError> {
         check_not_locked(self.account, credential).err()
     }
 

@@ -3,7 +3,7 @@
 //! `argosy_auth` validates the changes.
 
 use argosy_auth::{NewKey, SelfServiceError};
-use argosy_model::catalog::{AuthorizedKey, TokenRights};
+use argosy_model::catalog::{AuthorizedKey, TokenAccess};
 use argosy_model::clock::UnixMillis;
 use http::StatusCode;
 use http::request::Parts;
@@ -27,17 +27,17 @@ pub(super) const EXPIRY_OPTIONS: [(&str, &str); 4] = [
 ];
 
 /// Returns the user-facing label of a token scope.
-pub(super) fn scope_label(scope: TokenRights) -> &'static str {
+pub(super) fn scope_label(scope: TokenAccess) -> &'static str {
     match scope {
-        TokenRights::Read => "View and download",
-        TokenRights::Upload => "Upload new files only",
-        TokenRights::All => "Full access",
+        TokenAccess::Read => "View and download",
+        TokenAccess::Upload => "Upload new files only",
+        TokenAccess::All => "Full access",
     }
 }
 
 /// Returns the value and label of each scope that a new token can have.
 pub(super) fn scope_options() -> Vec<(&'static str, &'static str)> {
-    TokenRights::ALL
+    TokenAccess::ALL
         .map(|scope| (scope.as_str(), scope_label(scope)))
         .into()
 }
@@ -105,7 +105,7 @@ pub(super) async fn post(connection: &Connection, head: &Parts, body: Incoming) 
 async fn create_token(context: &AccountContext<'_>, form: &Query) -> Response {
     let node = &context.connection.service.node;
     let scope_name = field(form, "scope");
-    let scope = TokenRights::ALL.into_iter().find(|scope| scope.as_str() == scope_name);
+    let scope = TokenAccess::ALL.into_iter().find(|scope| scope.as_str() == scope_name);
     let new = parse_expiry(form, "token-expiry", node.clock.now()).and_then(|expires_at| {
         let scope = scope.ok_or_else(|| SelfServiceError::Invalid("Select the token’s permissions".to_owned()))?;
         parse_new_token(&field(form, "token"), scope, &field(form, "folder"), expires_at)

@@ -1,6 +1,6 @@
 //! Tests of account self-service, through the account page and the account API.
 
-use argosy_model::catalog::OwnCredential;
+use argosy_model::catalog::CredentialKind;
 use serde_json::{Value, json};
 
 use super::fixture::{Fixture, TREE, TestResponse, basic_auth};
@@ -248,7 +248,7 @@ async fn api_changes_password_even_when_change_is_required() {
             .status,
         200
     );
-    fixture.change_alice(|alice| alice.locked_credentials = vec![OwnCredential::Password]);
+    fixture.change_alice(|alice| alice.locked_credentials = vec![CredentialKind::Password]);
     let again = change_password(&fixture, "a new secret", "another one").await;
     assert_eq!(
         (again.status, again.text().contains("only an administrator")),
@@ -345,7 +345,7 @@ async fn account_page_manages_keys_tokens_and_sessions() {
             .status,
         401
     );
-    fixture.change_alice(|alice| alice.locked_credentials = OwnCredential::ALL.to_vec());
+    fixture.change_alice(|alice| alice.locked_credentials = CredentialKind::ALL.to_vec());
     let locked = get(&fixture, "/account", &cookie).await.text();
     assert!(
         !locked.contains("/account/keys") && !locked.contains("/account/tokens") && !locked.contains("new-password")

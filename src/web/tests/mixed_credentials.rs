@@ -109,7 +109,7 @@ async fn records_failed_login_when_client_disconnects_early() {
     let fixture = Fixture::new();
     let failed_logins = || {
         let logins = fixture.journal.counters().counts().logins;
-        logins.get(&("password", "refused")).copied().unwrap_or_default()
+        logins.get(&("password", "failed")).copied().unwrap_or_default()
     };
     let wrong = basic_auth("alice", "wrong");
     let response = fixture

@@ -3,7 +3,7 @@
 use argosy_auth::ssh_algorithms::DSA;
 use argosy_auth::{parse_user_key, password_policy};
 use argosy_model::catalog::limits::{MAX_KEYS, MAX_PASSWORD_HISTORY, MAX_TEXT_BYTES, MAX_TOKENS};
-use argosy_model::catalog::{Account, AccountToken, AuthorizedKey, PasswordState, TokenRights, TokenScope};
+use argosy_model::catalog::{Account, AccountToken, AuthorizedKey, PasswordState, TokenAccess, TokenScope};
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
@@ -51,7 +51,7 @@ struct PasswordHistory {
     /// Hashes of previous passwords, newest first.
     #[serde(default)]
     #[schemars(length(max = MAX_PASSWORD_HISTORY))]
-    former: Vec<String>,
+    previous_hashes: Vec<String>,
 }
 
 #[derive(Deserialize, JsonSchema)]
@@ -81,7 +81,7 @@ struct TokenFields {
     name: Name,
     /// The operations that the token allows, within the account's permissions.
     #[serde(default)]
-    scope: TokenRights,
+    scope: TokenAccess,
     /// The token works only in this folder.
     #[serde(default)]
     folder: VirtualPath,
@@ -152,7 +152,7 @@ impl Extension for Account {
         };
         let token = |token: &AccountToken| TokenFields {
             name: token.name.clone(),
-            scope: token.scope.rights,
+            scope: token.scope.access,
             folder: token.scope.folder.clone(),
             created_at: Some(token.created_at),
             expires_at: token.expires_at,
@@ -170,7 +170,8 @@ impl Extension for Account {
         export.password(self.password.as_ref());
         let state = &self.password_state;
         if let (true, Some(spec)) = (export.with_credentials, &mut export.spec) {
-            spec["password_state"] = json!({ "changed_at": state.changed_at, "former": state.former });
+            spec["password_state"] =
+                json!({ "changed_at": state.changed_at, "previous_hashes": state.previous_hashes });
             for (index, token) in self.tokens.iter().enumerate() {
                 spec["tokens"][index]["secret_hash"] = hex::encode(token.secret_hash).into();
             }
@@ -217,9 +218,14 @@ fn import_history(history: PasswordHistory, state: &mut PasswordState, request: 
     request.require_owner("password_state", "the hashes of previous passwords")?;
     let parse = |(index, hash): (usize, &String)| {
         crypto::import_password_hash(hash)
-            .map_err(|error| request.invalid(&format!("password_state.former[{index}]"), error))
+            .map_err(|error| request.invalid(&format!("password_state.previous_hashes[{index}]"), error))
     };
-    state.former = history.former.iter().enumerate().map(parse).collect::<Result<_, _>>()?;
+    state.previous_hashes = history
+        .previous_hashes
+        .iter()
+        .enumerate()
+        .map(parse)
+        .collect::<Result<_, _>>()?;
     state.changed_at = history.changed_at;
     Ok(())
 }
@@ -307,7 +313,7 @@ fn parse_tokens(
                         name: token.name,
                         secret_hash,
                         scope: TokenScope {
-                            rights: token.scope,
+                            access: token.scope,
                             folder: token.folder,
                         },
                         created_at: token.created_at.unwrap_or(request.context.now),

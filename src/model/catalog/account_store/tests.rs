@@ -84,7 +84,7 @@ fn accounts() -> impl Strategy<Value = Account> {
             expires_at: rest.1.map(UnixMillis),
             max_sessions: rest.2,
             password_state: PasswordState {
-                former: password.iter().cloned().map(PasswordHash).collect(),
+                previous_hashes: password.iter().cloned().map(PasswordHash).collect(),
                 ..PasswordState::default()
             },
             password: password.map(PasswordHash),

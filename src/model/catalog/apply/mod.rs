@@ -13,7 +13,7 @@ use argosy_cluster::{Applied, ApplyContext, Change, CodecError, RestoreError, St
 use super::ephemeral::EphemeralKey;
 use super::history::{self, HistoryRetention, Record};
 use super::{
-    Account, Actor, AdminRole, Ban, Command, Denial, EncodedCommand, Kind, Object, ObjectKey, Outcome, OwnCredential,
+    Account, Actor, AdminRole, Ban, Command, CredentialKind, Denial, EncodedCommand, Kind, Object, ObjectKey, Outcome,
     Precondition, Rejection, Spec, Tombstones, Transaction, View, Violation, codec, feature_level, limits,
 };
 use crate::clock::UnixMillis;
@@ -356,9 +356,9 @@ fn authorize_account(view: &View, name: &Name, transaction: &Transaction, at: Un
         .requires_change(view.settings().passwords.max_age, at);
     let password_changed = (&spec.password, &spec.password_state) != (&before.password, &before.password_state);
     for (credential, changed) in [
-        (OwnCredential::Password, password_changed && !must_change),
-        (OwnCredential::Keys, spec.keys != before.keys),
-        (OwnCredential::Tokens, spec.tokens != before.tokens),
+        (CredentialKind::Password, password_changed && !must_change),
+        (CredentialKind::Keys, spec.keys != before.keys),
+        (CredentialKind::Tokens, spec.tokens != before.tokens),
     ] {
         if changed && before.locked_credentials.contains(&credential) {
             return Err(Denial::CredentialLocked { account, credential });

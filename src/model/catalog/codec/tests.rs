@@ -48,7 +48,7 @@ pub fn one_of_each() -> Vec<Object<Spec>> {
         password_state: PasswordState {
             must_change: true,
             changed_at: Some(UnixMillis(9)),
-            former: vec![PasswordHash("$argon2id$former".to_owned())],
+            previous_hashes: vec![PasswordHash("$argon2id$previous".to_owned())],
         },
         principals: vec!["alice@example.org".to_owned()],
         groups: vec![name("partners").into()],
@@ -63,13 +63,13 @@ pub fn one_of_each() -> Vec<Object<Spec>> {
             name: name("laptop"),
             secret_hash: [8; 32],
             scope: TokenScope {
-                rights: TokenRights::Upload,
+                access: TokenAccess::Upload,
                 folder: path("/in"),
             },
             created_at: UnixMillis(2),
             expires_at: Some(UnixMillis(3)),
         }],
-        locked_credentials: vec![OwnCredential::Password, OwnCredential::Tokens],
+        locked_credentials: vec![CredentialKind::Password, CredentialKind::Tokens],
     };
     let mut service = Service::sftp(2022, vec![name("main")]);
     service.banner = "Welcome".to_owned();

@@ -32,7 +32,7 @@ pub struct AccountToken {
 #[serde(deny_unknown_fields)]
 pub struct TokenScope {
     /// The permitted operations.
-    pub rights: TokenRights,
+    pub access: TokenAccess,
     /// The token is limited to this folder and everything below it.
     pub folder: VirtualPath,
 }
@@ -40,7 +40,7 @@ pub struct TokenScope {
 /// The access level of a token.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
-pub enum TokenRights {
+pub enum TokenAccess {
     /// Read files and list folders.
     Read,
     /// Create new files and folders, but not read, replace or delete anything.
@@ -50,7 +50,7 @@ pub enum TokenRights {
     All,
 }
 
-impl TokenRights {
+impl TokenAccess {
     /// All access levels, most restrictive first.
     pub const ALL: [Self; 3] = [Self::Read, Self::Upload, Self::All];
 
@@ -76,7 +76,7 @@ impl TokenRights {
 impl TokenScope {
     /// Returns whether the scope permits `operation` on `path`.
     pub fn allows(&self, operation: Operation, path: &VirtualPath) -> bool {
-        self.rights.operations().contains(operation) && path.is_within(&self.folder)
+        self.access.operations().contains(operation) && path.is_within(&self.folder)
     }
 
     /// Returns whether `path` is within the scope's folder or is one of its ancestors.
@@ -88,7 +88,7 @@ impl TokenScope {
 /// A type of credential that an account can change itself, unless it is locked.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
-pub enum OwnCredential {
+pub enum CredentialKind {
     /// The password. If a password change is required, it is allowed even when the password is locked.
     Password,
     /// SSH public keys.
@@ -97,7 +97,7 @@ pub enum OwnCredential {
     Tokens,
 }
 
-impl OwnCredential {
+impl CredentialKind {
     /// All credential types.
     pub const ALL: [Self; 3] = [Self::Password, Self::Keys, Self::Tokens];
 
@@ -118,30 +118,30 @@ mod tests {
     #[test]
     fn scope_limits_operations_and_paths() {
         let path = |text: &str| VirtualPath::parse(text.as_bytes()).unwrap();
-        let scope = |rights| TokenScope {
-            rights,
+        let scope = |access| TokenScope {
+            access,
             folder: path("/in"),
         };
-        for (rights, operation, target, allowed) in [
-            (TokenRights::Read, Operation::Read, "/in/a", true),
-            (TokenRights::Read, Operation::List, "/in", true),
-            (TokenRights::Read, Operation::Write, "/in/a", false),
-            (TokenRights::Read, Operation::Read, "/inside", false),
-            (TokenRights::Read, Operation::List, "/", false),
-            (TokenRights::Upload, Operation::Write, "/in/a/b", true),
-            (TokenRights::Upload, Operation::Overwrite, "/in/a", false),
-            (TokenRights::Upload, Operation::Read, "/in/a", false),
-            (TokenRights::All, Operation::Delete, "/in/a", true),
-            (TokenRights::All, Operation::Delete, "/out", false),
+        for (access, operation, target, allowed) in [
+            (TokenAccess::Read, Operation::Read, "/in/a", true),
+            (TokenAccess::Read, Operation::List, "/in", true),
+            (TokenAccess::Read, Operation::Write, "/in/a", false),
+            (TokenAccess::Read, Operation::Read, "/inside", false),
+            (TokenAccess::Read, Operation::List, "/", false),
+            (TokenAccess::Upload, Operation::Write, "/in/a/b", true),
+            (TokenAccess::Upload, Operation::Overwrite, "/in/a", false),
+            (TokenAccess::Upload, Operation::Read, "/in/a", false),
+            (TokenAccess::All, Operation::Delete, "/in/a", true),
+            (TokenAccess::All, Operation::Delete, "/out", false),
         ] {
             assert_eq!(
-                scope(rights).allows(operation, &path(target)),
+                scope(access).allows(operation, &path(target)),
                 allowed,
-                "{rights:?} {target}"
+                "{access:?} {target}"
             );
         }
         for (target, overlaps) in [("/", true), ("/in", true), ("/in/a", true), ("/out", false)] {
-            assert_eq!(scope(TokenRights::All).overlaps(&path(target)), overlaps, "{target}");
+            assert_eq!(scope(TokenAccess::All).overlaps(&path(target)), overlaps, "{target}");
         }
     }
 }

@@ -10,7 +10,7 @@ mod reference;
 mod restrictions;
 mod secret;
 
-pub use account_token::{AccountToken, OwnCredential, TokenRights, TokenScope};
+pub use account_token::{AccountToken, CredentialKind, TokenAccess, TokenScope};
 pub use boxed_default::{BoxedDefault, StaticDefault};
 pub use mount::{Grant, GrantScope, Mount};
 pub(super) use mount::{Home, validate_mounts};

@@ -9,7 +9,7 @@ use crate::catalog::limits::{
     MAX_CONNECTION_LIMIT, MAX_GRANTS, MAX_KEYS, MAX_MEMBERSHIPS, MAX_MOUNTS, MAX_NETWORKS, MAX_PRINCIPALS,
 };
 use crate::catalog::{
-    AccountToken, AdminRole, BoxedDefault, FieldError, Grant, Group, KindMetadata, Mount, Network, OwnCredential,
+    AccountToken, AdminRole, BoxedDefault, CredentialKind, FieldError, Grant, Group, KindMetadata, Mount, Network,
     PasswordHash, Ref, Resource, Restrictions, Role,
 };
 use crate::clock::UnixMillis;
@@ -79,7 +79,7 @@ pub struct Account {
     pub tokens: Vec<AccountToken>,
     /// Credentials that the account may not change itself.
     #[schemars(length(max = 3))]
-    pub locked_credentials: Vec<OwnCredential>,
+    pub locked_credentials: Vec<CredentialKind>,
 }
 
 impl Resource for Account {
@@ -175,7 +175,7 @@ pub struct PasswordState {
     pub changed_at: Option<UnixMillis>,
     /// Hashes of previous passwords, newest first.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub former: Vec<PasswordHash>,
+    pub previous_hashes: Vec<PasswordHash>,
 }
 
 impl PasswordState {
@@ -192,11 +192,11 @@ impl PasswordState {
     /// Returns the state after `previous` is replaced at `now`, with at most `history_count` previous hashes.
     #[must_use]
     pub fn after_change(&self, previous: Option<&PasswordHash>, now: UnixMillis, history_count: u32) -> Self {
-        let former = previous.into_iter().chain(&self.former);
+        let hashes = previous.into_iter().chain(&self.previous_hashes);
         Self {
             must_change: false,
             changed_at: Some(now),
-            former: former.take(history_count as usize).cloned().collect(),
+            previous_hashes: hashes.take(history_count as usize).cloned().collect(),
         }
     }
 }

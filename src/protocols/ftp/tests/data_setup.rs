@@ -177,7 +177,7 @@ async fn untrusted_proxy_header_is_recorded_once() {
         stream.write_all(header).await.unwrap();
         let _ = stream.read_to_end(&mut Vec::new()).await;
         fixture.listener.take().unwrap().stop().await.closed().await;
-        assert_eq!(fixture.journal.counters().counts().connections_refused, 1, "{kind:?}");
+        assert_eq!(fixture.journal.counters().counts().connections_rejected, 1, "{kind:?}");
     }
 }
 

@@ -166,7 +166,7 @@ impl Fixture {
     /// Returns the number of failed logins per method.
     fn failed_logins(&self) -> Vec<(&'static str, u64)> {
         let logins = self.journal.counters().counts().logins.into_iter();
-        let failed = logins.filter(|((_, result), _)| *result == "refused");
+        let failed = logins.filter(|((_, result), _)| *result == "failed");
         failed.map(|((method, _), count)| (method, count)).collect()
     }
 
@@ -246,7 +246,7 @@ async fn untrusted_proxy_header_is_counted_once() {
     stream.write_all(header).await.unwrap();
     let _ = stream.read_to_end(&mut Vec::new()).await;
     fixture.listener.take().unwrap().stop().await.closed().await;
-    assert_eq!(fixture.journal.counters().counts().connections_refused, 1);
+    assert_eq!(fixture.journal.counters().counts().connections_rejected, 1);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -419,7 +419,7 @@ async fn repeated_key_offers_do_not_flood_journal() {
     let recorded = std::fs::read_to_string(file.path()).unwrap().lines().count();
     assert!((1..OFFERS).contains(&recorded), "{recorded}");
     let counts = journal.counters().counts();
-    assert_eq!(counts.logins[&("publickey", "refused")], OFFERS as u64);
+    assert_eq!(counts.logins[&("publickey", "failed")], OFFERS as u64);
 }
 
 /// Runs `command` and returns its exit status, or `None` if no channel could be opened.

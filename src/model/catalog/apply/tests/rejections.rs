@@ -67,7 +67,7 @@ fn rejects_unauthorized_actor_with_reason() {
         unreachable!();
     };
     let alice = Account {
-        locked_credentials: vec![OwnCredential::Keys],
+        locked_credentials: vec![CredentialKind::Keys],
         ..plain.clone()
     };
     let idle = Account {
@@ -106,7 +106,7 @@ fn rejects_unauthorized_actor_with_reason() {
         name: name("laptop"),
         secret_hash: [1; 32],
         scope: TokenScope {
-            rights: TokenRights::All,
+            access: TokenAccess::All,
             folder: VirtualPath::root(),
         },
         created_at: UnixMillis(0),

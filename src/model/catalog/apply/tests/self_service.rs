@@ -25,7 +25,7 @@ fn account_can_change_only_own_unlocked_credentials() {
             name: name("laptop"),
             secret_hash: [1; 32],
             scope: TokenScope {
-                rights: TokenRights::All,
+                access: TokenAccess::All,
                 folder: VirtualPath::root(),
             },
             created_at: UnixMillis(0),
@@ -77,11 +77,11 @@ fn account_can_change_only_own_unlocked_credentials() {
         unreachable!();
     };
     for (credential, changed) in [
-        (OwnCredential::Password, with_password.clone()),
-        (OwnCredential::Keys, with_key),
-        (OwnCredential::Tokens, with_token),
+        (CredentialKind::Password, with_password.clone()),
+        (CredentialKind::Keys, with_key),
+        (CredentialKind::Tokens, with_token),
     ] {
-        for (must_change, allowed) in [(false, false), (true, credential == OwnCredential::Password)] {
+        for (must_change, allowed) in [(false, false), (true, credential == CredentialKind::Password)] {
             let with_lock = |account: &Account| Account {
                 locked_credentials: vec![credential],
                 ..account.clone()
@@ -90,7 +90,7 @@ fn account_can_change_only_own_unlocked_credentials() {
             before.password_state.must_change = must_change;
             fixture.apply_as_root(put("alice", Spec::Account(before.clone())));
             let mut after = with_lock(&changed);
-            after.password_state.must_change = must_change && credential != OwnCredential::Password;
+            after.password_state.must_change = must_change && credential != CredentialKind::Password;
             let outcome = fixture.apply_as(
                 Actor::Account { name: name("alice") },
                 put("alice", Spec::Account(after)),
