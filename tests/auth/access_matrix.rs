@@ -128,7 +128,7 @@ fn sftp_and_scp_follow_access_matrix() {
         let is_supported = |(name, _): &(&str, _)| supported.is_empty() || supported.contains(name);
         let operations: Vec<_> = OPERATIONS.into_iter().filter(is_supported).collect();
         check_matrix(&shared, protocol, &operations, |account, node| {
-            Login::new(&shared, account, node).spawn_python("matrix.py", json!({"over": protocol}))
+            Login::new(&shared, account, node).spawn_python("matrix.py", json!({"protocol": protocol}))
         });
     }
 }
@@ -141,7 +141,7 @@ fn ftp_and_ftps_follow_access_matrix() {
         let service = Service::create_with_tls(&shared, kind, &json!({}));
         check_matrix(&shared, kind, &operations, |account, node| {
             let login = service.login(account, node).with_password();
-            login.spawn_python("ftp_matrix.py", json!({"over": kind}))
+            login.spawn_python("ftp_matrix.py", json!({"protocol": kind}))
         });
     }
 }
@@ -167,7 +167,7 @@ fn check_matrix_over_http(shared: &Cluster, kind: &str, interface: &str) {
     let service = Service::create_with_tls(shared, kind, &json!({}));
     check_matrix(shared, &format!("{kind}-{interface}"), &operations, |account, node| {
         let login = service.login(account, node).with_password();
-        login.spawn_python("http_matrix.py", json!({"over": kind, "face": interface}))
+        login.spawn_python("http_matrix.py", json!({"protocol": kind, "interface": interface}))
     });
 }
 
@@ -204,7 +204,7 @@ fn check_matrix(
         for (operation, precondition) in operations {
             prepare(&disk_path, *precondition);
             client.send(&format!("{operation} {path}"));
-            let denied = client.expect("did")["denied"].clone();
+            let denied = client.expect("command")["denied"].clone();
             let allowed = row["allow"].as_array().unwrap().contains(&json!(operation));
             if denied != json!(!allowed) {
                 mismatches.push(format!("{account}: {operation} {path}: denied: {denied}"));
@@ -244,7 +244,7 @@ fn group_changes_apply_to_open_sessions() {
     let mut check = |line: &str, expected: [bool; 3]| {
         for (client, expected) in clients.iter_mut().zip(expected) {
             client.send(line);
-            let report = client.expect("did");
+            let report = client.expect("command");
             assert_eq!(report["error"].is_null(), expected, "{report}");
         }
     };

@@ -17,7 +17,7 @@ fn account_requiring(cluster: &Cluster, required_auth: &str) -> Account {
 #[track_caller]
 fn run_auth_steps(login: &Login, steps: Value) {
     let extra = json!({"steps": steps, "password": login.account.password});
-    login.python("proofs.py", extra).assert_ok();
+    login.python("auth_steps.py", extra).assert_ok();
 }
 
 #[test]
@@ -30,11 +30,14 @@ fn accepts_only_required_method() {
         for node in 0..shared.nodes.len() {
             let login = Login::new(&shared, &account, node);
             assert_eq!(login.succeeds(), accepts_key, "{required_auth}: public key login");
-            let outcome = |is_accepted: bool| if is_accepted { "in" } else { "refused" };
-            run_auth_steps(&login, json!([{"by": "password", "expect": outcome(accepts_password)}]));
+            let outcome = |is_accepted: bool| if is_accepted { "accepted" } else { "rejected" };
             run_auth_steps(
                 &login,
-                json!([{"by": "interactive", "expect": outcome(accepts_password)}]),
+                json!([{"method": "password", "expect": outcome(accepts_password)}]),
+            );
+            run_auth_steps(
+                &login,
+                json!([{"method": "interactive", "expect": outcome(accepts_password)}]),
             );
         }
     }
@@ -55,7 +58,7 @@ fn requires_password_and_key_in_either_order() {
         ] {
             run_auth_steps(
                 &login,
-                json!([{"by": first, "expect": remaining}, {"by": second, "expect": "in"}]),
+                json!([{"method": first, "expect": remaining}, {"method": second, "expect": "accepted"}]),
             );
         }
     }
@@ -63,18 +66,18 @@ fn requires_password_and_key_in_either_order() {
     run_auth_steps(
         &login,
         json!([
-            {"by": "key", "expect": passwords},
-            {"by": "key", "expect": "refused"},
-            {"by": "password", "wrong": true, "expect": "refused"},
-            {"by": "password", "expect": "in"},
+            {"method": "key", "expect": passwords},
+            {"method": "key", "expect": "rejected"},
+            {"method": "password", "wrong": true, "expect": "rejected"},
+            {"method": "password", "expect": "accepted"},
         ]),
     );
     run_auth_steps(
         &login,
         json!([
-            {"by": "password", "expect": ["publickey"]},
-            {"by": "interactive", "expect": "refused"},
-            {"by": "key", "expect": "in"},
+            {"method": "password", "expect": ["publickey"]},
+            {"method": "interactive", "expect": "rejected"},
+            {"method": "key", "expect": "accepted"},
         ]),
     );
 }
@@ -91,11 +94,11 @@ fn partial_success_does_not_carry_to_other_account() {
     run_auth_steps(
         &login,
         json!([
-            {"by": "key", "user": bob.name, "expect": ["password", "keyboard-interactive"]},
-            {"by": "password", "expect": ["publickey"]},
-            {"by": "key", "user": bob.name, "expect": ["password", "keyboard-interactive"]},
-            {"by": "key", "expect": ["password", "keyboard-interactive"]},
-            {"by": "password", "expect": "in"},
+            {"method": "key", "user": bob.name, "expect": ["password", "keyboard-interactive"]},
+            {"method": "password", "expect": ["publickey"]},
+            {"method": "key", "user": bob.name, "expect": ["password", "keyboard-interactive"]},
+            {"method": "key", "expect": ["password", "keyboard-interactive"]},
+            {"method": "password", "expect": "accepted"},
         ]),
     );
 }
@@ -107,22 +110,22 @@ fn first_factor_is_revalidated_during_and_after_login() {
     let login = Login::new(&shared, &account, 2);
     let start_partial_login = |login: &Login| {
         let extra = json!({"password": login.account.password, "key": login.account.key});
-        let mut client = login.spawn_python("half_proof.py", extra);
-        client.expect("half");
+        let mut client = login.spawn_python("partial_auth.py", extra);
+        client.expect("remaining_methods");
         client
     };
     let mut client = start_partial_login(&login);
     account.update(&shared, 0, json!({"keys": [public_key(test_key(1))]}));
     client.send("go");
     assert_eq!(
-        client.expect("ended")["in_"],
+        client.expect("ended")["authenticated"],
         false,
         "the login succeeded although the key was removed between the steps"
     );
     account.update(&shared, 0, json!({"keys": [public_key(test_key(0))]}));
     let mut client = start_partial_login(&login);
     client.send("go");
-    client.expect("in");
+    client.expect("logged_in");
     let sessions = account.sessions(&shared, 0);
     assert_eq!(sessions.len(), 1, "{sessions:?}");
     let credential = sessions[0]["credential"].as_str().unwrap();
@@ -248,7 +251,11 @@ fn accepts_security_key_only_for_its_application() {
             .python("security_key.py", json!({"kind": kind, "show": true}))
             .assert_ok();
         account.update(&shared, 0, json!({"keys": [output.stdout.trim()]}));
-        for (flags, application, expected) in [(1, "ssh:", "in"), (5, "ssh:", "in"), (1, "ssh:other", "refused")] {
+        for (flags, application, expected) in [
+            (1, "ssh:", "accepted"),
+            (5, "ssh:", "accepted"),
+            (1, "ssh:other", "rejected"),
+        ] {
             let extra = json!({"kind": kind, "flags": flags, "application": application, "expect": expected});
             login.python("security_key.py", extra).assert_ok();
         }
@@ -324,12 +331,12 @@ fn forced_password_change_requires_key_first() {
     let login = Login::new(&shared, &alice, 0);
     // With either password method, the server asks only for the key, not for a new password.
     let password_only =
-        json!({"by": "interactive", "expect": "refused", "left": ["publickey"], "asked": ["Password: "]});
-    let by_key = json!({"by": "key", "expect": ["password", "keyboard-interactive"]});
-    let by_bobs_key = json!({"by": "key", "user": bob.name, "expect": ["password", "keyboard-interactive"]});
+        json!({"method": "interactive", "expect": "rejected", "remaining": ["publickey"], "prompts": ["Password: "]});
+    let by_key = json!({"method": "key", "expect": ["password", "keyboard-interactive"]});
+    let by_bobs_key = json!({"method": "key", "user": bob.name, "expect": ["password", "keyboard-interactive"]});
     run_auth_steps(
         &login,
-        json!([{"by": "password", "expect": "refused", "left": ["publickey"]}, password_only]),
+        json!([{"method": "password", "expect": "rejected", "remaining": ["publickey"]}, password_only]),
     );
     run_auth_steps(&login, json!([by_bobs_key, password_only]));
     // Switching to another user name and back discards the accepted key.
@@ -343,9 +350,9 @@ fn forced_password_change_requires_key_first() {
         &login,
         json!([
             by_key,
-            {"by": "password", "expect": "refused", "left": ["keyboard-interactive"]},
+            {"method": "password", "expect": "rejected", "remaining": ["keyboard-interactive"]},
             // Now the server prompts for a new password. The client repeats the old one, which the policy rejects.
-            {"by": "interactive", "expect": "refused", "asked": expected_prompts},
+            {"method": "interactive", "expect": "rejected", "prompts": expected_prompts},
         ]),
     );
     let spec = shared.api(1).get(&alice.api_path()).assert_ok().json();
@@ -382,6 +389,6 @@ fn forced_password_change_succeeds_after_key() {
     let login = Login::new(&shared, &account, 0);
     run_auth_steps(
         &login,
-        json!([{"by": "password", "expect": ["publickey"]}, {"by": "key", "expect": "in"}]),
+        json!([{"method": "password", "expect": ["publickey"]}, {"method": "key", "expect": "accepted"}]),
     );
 }

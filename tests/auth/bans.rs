@@ -137,7 +137,7 @@ fn account_ban_blocks_passwords_but_not_keys() {
     }
     idle.send("list /");
     assert!(
-        idle.expect("did")["error"].is_null(),
+        idle.expect("command")["error"].is_null(),
         "the ban affected an existing session"
     );
     let path = format!("/api/v1/bans/{name}?wait=enforced");
@@ -156,10 +156,13 @@ fn concurrent_guesses_exceed_limit_only_by_in_flight() {
     let hosts: Vec<_> = cluster.nodes.iter().map(|node| node.address).collect();
     let total_guessers = GUESSERS * hosts.len();
     let attacker = Login::new(&cluster, &account, 0);
-    let args = json!({"hosts": hosts, "guessers": GUESSERS, "tries": 10 * MAX_FAILURES});
-    let output = attacker.python("guess_together.py", args).assert_ok();
+    let args = json!({"hosts": hosts, "threads": GUESSERS, "tries": 10 * MAX_FAILURES});
+    let output = attacker.python("parallel_guessing.py", args).assert_ok();
     let report: Value = serde_json::from_str(output.stdout.trim()).unwrap();
-    assert_eq!(report["away"], total_guessers, "number of guessers that were blocked");
+    assert_eq!(
+        report["blocked"], total_guessers,
+        "number of guessers that were blocked"
+    );
     // Count the guesses that were checked, not those rejected because of the ban.
     let count_wrong_passwords = |node| {
         let events = read_events(node).into_iter();

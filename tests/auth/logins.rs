@@ -47,7 +47,7 @@ pub fn failed_logins(login: &Login, attempts: u32, names: &[&str]) -> Vec<(f64, 
         .map(|report| {
             (
                 report["seconds"].as_f64().unwrap(),
-                report["answer"].as_str().unwrap().to_owned(),
+                report["outcome"].as_str().unwrap().to_owned(),
             )
         })
         .inspect(|(_, response)| assert_ne!(response, "accepted"))
@@ -184,7 +184,7 @@ fn login_grace_closes_trickling_connection() {
     idle.expect("started");
     std::thread::sleep(Duration::from_secs(9));
     idle.send("list /");
-    assert!(idle.expect("did")["error"].is_null());
+    assert!(idle.expect("command")["error"].is_null());
     shared
         .api(0)
         .delete("/api/v1/services/grace?wait=enforced")
@@ -231,7 +231,7 @@ fn closes_session_that_ignores_keepalives() {
     });
     // The other client was equally idle, but responded to the keepalives.
     responsive_client.send("list /");
-    assert!(responsive_client.expect("did")["error"].is_null());
+    assert!(responsive_client.expect("command")["error"].is_null());
     shared
         .api(0)
         .delete("/api/v1/services/alive?wait=enforced")

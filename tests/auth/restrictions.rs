@@ -12,7 +12,7 @@ use crate::support::{Account, Cluster, Login, Service, limits, shared_cluster};
 const RATE: u64 = 512 * 1024;
 
 fn start_client(cluster: &Cluster, account: &Account, node: usize) -> BackgroundClient {
-    let mut client = Login::new(cluster, account, node).spawn_python("carry.py", json!({}));
+    let mut client = Login::new(cluster, account, node).spawn_python("sftp_commands.py", json!({}));
     client.expect("started");
     client
 }
@@ -22,7 +22,7 @@ fn start_client(cluster: &Cluster, account: &Account, node: usize) -> Background
 #[track_caller]
 fn check(client: &mut BackgroundClient, line: &str, expected_error: Option<&str>) -> f64 {
     client.send(line);
-    let report = client.expect_within("did", limits::CLIENT);
+    let report = client.expect_within("command", limits::CLIENT);
     match (report["error"].as_str(), expected_error) {
         (None, None) => {}
         (Some(error), Some(expected_error)) if error.contains(expected_error) => {}
@@ -44,7 +44,11 @@ fn oversized_upload_is_rejected_and_not_published() {
         check(&mut client, "put /over 100001", Some("must not exceed 100000 bytes"));
         check(&mut client, "size /over 1", Some("Errno 2"));
         check(&mut client, "append /fits 1", Some("must not exceed 100000 bytes"));
-        check(&mut client, "into /old 100001", Some("must not exceed 100000 bytes"));
+        check(
+            &mut client,
+            "overwrite /old 100001",
+            Some("must not exceed 100000 bytes"),
+        );
         check(
             &mut client,
             "truncate /fits 100001",
@@ -90,7 +94,7 @@ fn file_filters_apply_to_transfers_and_renames() {
 /// Waits for the client's current command, asserts that it succeeded and returns its duration in seconds.
 #[track_caller]
 fn await_success(client: &mut BackgroundClient) -> f64 {
-    let report = client.expect_within("did", limits::CLIENT);
+    let report = client.expect_within("command", limits::CLIENT);
     assert!(report["error"].is_null(), "{report}");
     report["seconds"].as_f64().unwrap()
 }
@@ -172,7 +176,7 @@ fn network_ban_closes_sessions_and_rejects_logins() {
     let shared = shared_cluster();
     let account = Account::create(&shared);
     let banned = Login::new(&shared, &account, 0);
-    let mut client = banned.spawn_python("carry.py", json!({}));
+    let mut client = banned.spawn_python("sftp_commands.py", json!({}));
     client.expect("started");
     let mut other = start_client(&shared, &account, 0);
     let path = format!("/api/v1/bans/net-{}", account.name);
@@ -212,7 +216,7 @@ fn service_admits_and_restricts_listed_accounts_and_groups() {
     };
     assert!(!login(&unlisted).succeeds(), "an unlisted account logged in");
     for account in [&listed, &member] {
-        let mut client = login(account).spawn_python("carry.py", json!({}));
+        let mut client = login(account).spawn_python("sftp_commands.py", json!({}));
         client.expect("started");
         check(&mut client, "put /a 1000", None);
         check(&mut client, "put /a 1001", Some("must not exceed 1000 bytes"));
@@ -220,8 +224,8 @@ fn service_admits_and_restricts_listed_accounts_and_groups() {
     }
     // Leaving the group closes the member's session. Other sessions stay open.
     let (mut member_client, mut listed_client) = (
-        login(&member).spawn_python("carry.py", json!({})),
-        login(&listed).spawn_python("carry.py", json!({})),
+        login(&member).spawn_python("sftp_commands.py", json!({})),
+        login(&listed).spawn_python("sftp_commands.py", json!({})),
     );
     member_client.expect("started");
     listed_client.expect("started");
@@ -269,7 +273,7 @@ fn rate_limits_apply_per_session_and_per_account() {
     client.send(&format!("put /long {}", 40 * RATE));
     std::thread::sleep(std::time::Duration::from_millis(500));
     account.update(&shared, 0, json!({"restrictions": null}));
-    let report = client.expect_within("did", limits::CLIENT);
+    let report = client.expect_within("command", limits::CLIENT);
     assert!(report["seconds"].as_f64().unwrap() < 35.0, "{report}");
 }
 
@@ -302,7 +306,7 @@ fn service_enforces_session_and_connection_limits() {
         );
         client.send("list /");
         assert!(
-            client.expect("did")["error"].is_null(),
+            client.expect("command")["error"].is_null(),
             "{field}: the first session stopped working"
         );
     }
@@ -314,7 +318,7 @@ fn service_rate_and_hours_apply_only_to_its_sessions() {
     let accounts = [(), ()].map(|()| Account::create(&shared));
     let mut service = Service::create(&shared, &json!({"restrictions": {"upload_rate": RATE}}));
     let mut clients = accounts.each_ref().map(|account| {
-        let mut client = service.login(account, 2).spawn_python("carry.py", json!({}));
+        let mut client = service.login(account, 2).spawn_python("sftp_commands.py", json!({}));
         client.expect("started");
         client
     });

@@ -32,7 +32,7 @@ fn assert_all_closed(clients: &mut [BackgroundClient], description: &str) {
 fn assert_all_open(clients: &mut [BackgroundClient], description: &str) {
     for (node, client) in clients.iter_mut().enumerate() {
         client.send("get /file");
-        let report = client.expect("did");
+        let report = client.expect("command");
         assert!(report["error"].is_null(), "{description} at node {node}: {report}");
     }
 }
@@ -168,10 +168,10 @@ fn revoked_grant_applies_to_open_sessions_and_transfers() {
     for client in &mut clients {
         client.expect("started");
         client.send("put /before");
-        assert!(client.expect("did")["error"].is_null());
+        assert!(client.expect("command")["error"].is_null());
     }
     reader.expect("bytes");
-    writer.expect("holding");
+    writer.expect("paused");
     let only_list = home_with_grants(&account, json!([{"path": "/", "allow": ["list"]}]));
     account.update(&shared, 0, only_list);
     reader.expect_within("ended", limits::ENFORCED);
@@ -190,7 +190,7 @@ fn revoked_grant_applies_to_open_sessions_and_transfers() {
             ("remove /before", false),
         ] {
             client.send(line);
-            let report = client.expect("did");
+            let report = client.expect("command");
             assert_eq!(report["error"].is_null(), allowed, "{report}");
         }
     }
@@ -198,7 +198,7 @@ fn revoked_grant_applies_to_open_sessions_and_transfers() {
     account.update(&shared, 1, reads_again);
     for client in &mut clients {
         client.send("get /before");
-        assert!(client.expect("did")["error"].is_null());
+        assert!(client.expect("command")["error"].is_null());
     }
 }
 
@@ -252,19 +252,22 @@ fn grants_are_inherited_deny_wins_and_default_is_deny() {
 #[test]
 fn login_in_progress_fails_if_account_is_disabled() {
     let shared = shared_cluster();
-    for stop in ["before-proof", "before-channel"] {
+    for stop in ["before-auth", "before-channel"] {
         let mut account = Account::create(&shared);
         let mut clients: Vec<_> = [0, 1, 2]
-            .map(|node| Login::new(&shared, &account, node).spawn_python("half_login.py", json!({"stop": stop})))
+            .map(|node| Login::new(&shared, &account, node).spawn_python("paused_login.py", json!({"stop": stop})))
             .into();
         for client in &mut clients {
-            client.expect("at");
+            client.expect("paused_at");
         }
         account.update(&shared, 1, json!({"enabled": false}));
         for (node, client) in clients.iter_mut().enumerate() {
             client.send("go on");
             let ended = client.expect("ended");
-            assert_eq!(ended["in_"], false, "{stop}, node {node}: a disabled account logged in");
+            assert_eq!(
+                ended["authenticated"], false,
+                "{stop}, node {node}: a disabled account logged in"
+            );
         }
         account.await_no_sessions(&shared, 0);
     }

@@ -1,11 +1,11 @@
-"""Code shared by the conformance test drivers. Reads one JSON step per line of stdin and reports {"answer"} for each.
+"""Code shared by the conformance test drivers. Reads one JSON step per line of stdin and reports {"result"} for each.
 
-A step is {"do": NAME, ...}, where NAME is a driver method and the other fields are its arguments. Paths are absolute.
+A step is {"method": NAME, ...}, where NAME is a driver method and the other fields are its arguments. Paths are absolute.
 Paths and returned names are Latin-1 strings, with one character per byte. File content is exchanged through local
-files: `source` is uploaded, and downloads are written to `into`.
+files: `source` is uploaded, and downloads are written to `destination`.
 
-The result is one of {"done"}, {"got"}, {"entries": [[name, kind, size]]}, {"names"}, {"is": [kind, size]}, {"time"},
-{"mode"}, {"hash"} or {"refused": [code, text]}. {"failed"} indicates an error in the driver itself. The expected
+The result is one of {"done"}, {"downloaded"}, {"entries": [[name, kind, size]]}, {"names"}, {"stat": [kind, size]}, {"time"},
+{"mode"}, {"hash"} or {"rejected": [code, text]}. {"failed"} indicates an error in the driver itself. The expected
 results are defined in tests/conformance.
 """
 
@@ -49,9 +49,9 @@ def serve(driver):
     for line in sys.stdin:
         step = json.loads(line)
         try:
-            result = getattr(driver, step.pop("do"))(**step)
+            result = getattr(driver, step.pop("method"))(**step)
         except RejectedError as error:
-            result = {"refused": [error.code, error.text]}
+            result = {"rejected": [error.code, error.text]}
         except Exception:
             result = {"failed": traceback.format_exc()}
-        report(answer=result)
+        report(result=result)

@@ -1,4 +1,4 @@
-"""Conformance test driver for WebDAV. Argument: over (the service kind)."""
+"""Conformance test driver for WebDAV. Argument: protocol (the service kind)."""
 
 import email.utils
 import json
@@ -32,28 +32,28 @@ class WebDav:
             self.request("PUT", path, body=file.read())
         return DONE
 
-    def put_dated(self, path, source, time):
+    def put_with_mtime(self, path, source, time):
         with open(source, "rb") as file:
             _, response_headers, _ = self.request("PUT", path, {"X-OC-MTime": str(time)}, file.read())
         assert response_headers["X-OC-MTime"] == "accepted", response_headers
         return DONE
 
-    def get(self, path, into):
+    def get(self, path, destination):
         _, _, content = self.request("GET", path)
-        with open(into, "wb") as file:
+        with open(destination, "wb") as file:
             file.write(content)
-        return {"got": True}
+        return {"downloaded": True}
 
-    def get_from(self, path, into, offset):
+    def get_from(self, path, destination, offset):
         status, response_headers, content = self.request(
             "GET", path, {"Range": "bytes=%d-" % offset}, allowed_statuses=[416]
         )
         if status == 416:
             assert response_headers["Content-Range"] == "bytes */%d" % offset, response_headers["Content-Range"]
             content = b""
-        with open(into, "wb") as file:
+        with open(destination, "wb") as file:
             file.write(content)
-        return {"got": True}
+        return {"downloaded": True}
 
     def move(self, path, to, overwrite):
         self.request("MOVE", path, {"Destination": self.url_path(to), "Overwrite": overwrite})
@@ -69,11 +69,11 @@ class WebDav:
         self.request("DELETE", path)
         return DONE
 
-    def make_folder(self, path):
+    def create_folder(self, path):
         self.request("MKCOL", path.rstrip("/") + "/")
         return DONE
 
-    make_new_folder = make_folder
+    create_new_folder = create_folder
 
     def propfind(self, path, depth):
         """Returns (href, kind, size, modification time) for each resource in the PROPFIND response."""
@@ -97,7 +97,7 @@ class WebDav:
 
     def stat(self, path):
         [(_, kind, size, _)] = self.propfind(path, "0")
-        return {"is": [kind, size]}
+        return {"stat": [kind, size]}
 
     def modified(self, path):
         [(_, _, _, time)] = self.propfind(path, "0")

@@ -1,4 +1,4 @@
-"""Conformance test driver for any FTP or FTPS server. Argument: over (the service kind)."""
+"""Conformance test driver for any FTP or FTPS server. Argument: protocol (the service kind)."""
 
 import datetime
 import ftplib
@@ -25,7 +25,7 @@ def parse_time(text):
 def connect():
     # Latin-1 maps each byte to one character, so names need not be UTF-8. The password is sent as its UTF-8 bytes.
     password = ARGS["password"].encode().decode("latin-1")
-    login = (ARGS["over"], ARGS["host"], ARGS["port"], ARGS["account"], password)
+    login = (ARGS["protocol"], ARGS["host"], ARGS["port"], ARGS["account"], password)
     return log_in(*login, encoding="latin-1", source_address=(ARGS["from"], 0))
 
 
@@ -59,18 +59,18 @@ class Ftp:
     def append(self, path, source):
         return self.upload("APPE", path, source)
 
-    def put_dated(self, path, source, time):
+    def put_with_mtime(self, path, source, time):
         self.upload("STOR", path, source)
         self.ftp.voidcmd("MFMT %s %s" % (format_time(time), path))
         return DONE
 
-    def get(self, path, into):
-        return self.get_from(path, into, None)
+    def get(self, path, destination):
+        return self.get_from(path, destination, None)
 
-    def get_from(self, path, into, offset):
-        with open(into, "wb") as file:
+    def get_from(self, path, destination, offset):
+        with open(destination, "wb") as file:
             self.ftp.retrbinary("RETR " + path, file.write, rest=offset)
-        return {"got": True}
+        return {"downloaded": True}
 
     def rename(self, path, to):
         self.ftp.rename(path, to)
@@ -80,11 +80,11 @@ class Ftp:
         self.ftp.delete(path)
         return DONE
 
-    def make_folder(self, path):
+    def create_folder(self, path):
         self.ftp.voidcmd("MKD " + path)
         return DONE
 
-    make_new_folder = make_folder
+    create_new_folder = create_folder
 
     def remove_folder(self, path):
         self.ftp.rmd(path)
@@ -132,11 +132,11 @@ class Ftp:
         facts = self.mlst(path)
         kind = KINDS[facts["type"]]
         if kind != "file":
-            return {"is": [kind, 0]}
+            return {"stat": [kind, 0]}
         self.ftp.voidcmd("TYPE I")
         size = self.ftp.size(path)
         assert size == int(facts["size"]), "SIZE returned %s but MLST returned %s" % (size, facts["size"])
-        return {"is": [kind, size]}
+        return {"stat": [kind, size]}
 
     def modified(self, path):
         return {"time": parse_time(self.ftp.sendcmd("MDTM " + path)[4:])}

@@ -1,4 +1,4 @@
-"""Conformance test driver for the file API. Argument: over (the service kind)."""
+"""Conformance test driver for the file API. Argument: protocol (the service kind)."""
 
 import datetime
 import json
@@ -32,26 +32,26 @@ class FileApi:
             self.request("PUT", path, body=file.read())
         return DONE
 
-    def put_dated(self, path, source, time):
+    def put_with_mtime(self, path, source, time):
         self.put(path, source)
         return self.set_modified(path, time)
 
-    def get(self, path, into):
+    def get(self, path, destination):
         _, _, content = self.request("GET", path)
-        with open(into, "wb") as file:
+        with open(destination, "wb") as file:
             file.write(content)
-        return {"got": True}
+        return {"downloaded": True}
 
-    def get_from(self, path, into, offset):
+    def get_from(self, path, destination, offset):
         headers = {"Range": "bytes=%d-" % offset}
         status, response_headers, content = self.request("GET", path, headers=headers, allowed_statuses=[416])
         if status == 416:
             # Like curl and other clients, treat this as a download that is already complete.
             assert response_headers["Content-Range"] == "bytes */%d" % offset, response_headers["Content-Range"]
             content = b""
-        with open(into, "wb") as file:
+        with open(destination, "wb") as file:
             file.write(content)
-        return {"got": True}
+        return {"downloaded": True}
 
     def rename(self, path, to):
         self.request("POST", path, "overwrite&move-to=" + percent_encode(to))
@@ -65,11 +65,11 @@ class FileApi:
         self.request("DELETE", path)
         return DONE
 
-    def make_folder(self, path):
+    def create_folder(self, path):
         self.request("POST", path, "mkdir")
         return DONE
 
-    make_new_folder = make_folder
+    create_new_folder = create_folder
 
     def remove_folder(self, path):
         self.request("DELETE", path.rstrip("/") + "/")
@@ -96,7 +96,7 @@ class FileApi:
 
     def stat(self, path):
         entry = self.get_metadata(path)
-        return {"is": [entry["type"], entry.get("size", 0)]}
+        return {"stat": [entry["type"], entry.get("size", 0)]}
 
     def modified(self, path):
         text = self.get_metadata(path)["modified"]

@@ -104,10 +104,10 @@ class Scp:
     def put(self, path, source):
         return self.upload(path, b"", self.file_records(path, source))
 
-    def put_dated(self, path, source, time):
+    def put_with_mtime(self, path, source, time):
         return self.upload(path, b"-p", [b"T%d 0 %d 0\n" % (time, time)] + self.file_records(path, source))
 
-    def make_folder(self, path):
+    def create_folder(self, path):
         name = to_bytes(path).rpartition(b"/")[2]
         return self.upload(path, b"-r", [b"D0755 0 %s\n" % name, b"E\n"])
 
@@ -142,11 +142,11 @@ class Scp:
                 channel.channel.sendall(b"\0")
         return records
 
-    def get(self, path, into):
+    def get(self, path, destination):
         records = self.download(path, b"")
-        with open(into, "wb") as file:
+        with open(destination, "wb") as file:
             file.write(records[0].content)
-        return {"got": True}
+        return {"downloaded": True}
 
     def children(self, path):
         return [record for record in self.download(path, b"-r") if record.depth == 1]
@@ -162,7 +162,7 @@ class Scp:
 
     def stat(self, path):
         record = self.stat_record(path)
-        return {"is": [record.kind, record.size]}
+        return {"stat": [record.kind, record.size]}
 
     def modified(self, path):
         return {"time": self.stat_record(path).modified}

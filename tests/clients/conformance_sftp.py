@@ -54,13 +54,13 @@ class Sftp:
     def append(self, path, source):
         return self.upload(path, source, FOR_WRITE | CREATE | APPEND)
 
-    def put_dated(self, path, source, time):
+    def put_with_mtime(self, path, source, time):
         self.put(path, source)
         return self.set_modified(path, time)
 
-    def get_from(self, path, into, offset):
+    def get_from(self, path, destination, offset):
         handle = self.open(path, FOR_READ)
-        with open(into, "wb") as file:
+        with open(destination, "wb") as file:
             while True:
                 response_kind, response = self.request(READ, handle + struct.pack(">QI", offset, CHUNK_SIZE))
                 if response_kind != DATA:
@@ -69,10 +69,10 @@ class Sftp:
                 offset += len(chunk)
                 file.write(chunk)
         self.request(CLOSE, handle)
-        return {"got": True}
+        return {"downloaded": True}
 
-    def get(self, path, into):
-        return self.get_from(path, into, 0)
+    def get(self, path, destination):
+        return self.get_from(path, destination, 0)
 
     def rename(self, path, to):
         """Renames with OpenSSH's posix-rename extension, which replaces an existing target."""
@@ -86,10 +86,10 @@ class Sftp:
     def delete(self, path):
         return self.execute(REMOVE, ssh_string(to_bytes(path)))
 
-    def make_folder(self, path):
+    def create_folder(self, path):
         return self.execute(MKDIR, ssh_string(to_bytes(path)) + b"\0\0\0\0")
 
-    make_new_folder = make_folder
+    create_new_folder = create_folder
 
     def remove_folder(self, path):
         return self.execute(RMDIR, ssh_string(to_bytes(path)))
@@ -151,7 +151,7 @@ class Sftp:
     def stat(self, path):
         size, mode, _ = self.get_attributes(path)
         kind = kind_from_mode(mode)
-        return {"is": [kind, size if kind == "file" else 0]}
+        return {"stat": [kind, size if kind == "file" else 0]}
 
     def modified(self, path):
         return {"time": self.get_attributes(path)[2]}

@@ -1,4 +1,4 @@
-"""Runs commands over one SSH connection, each on its own channel. Reports {"did", "out", "err", "status"} for each.
+"""Runs commands over one SSH connection, each on its own channel. Reports {"command", "out", "err", "status"} for each.
 
 Arguments: {"commands": [{"command", "send", "keep"}]}. `send` is written to the command's stdin as Latin-1, followed by
 EOF unless `keep` is set.
@@ -35,5 +35,5 @@ for case in ARGS["commands"]:
     status = channel.recv_exit_status()
     sender.join(20)
     channel.close()
-    report(did=case["command"], out=out.decode("latin-1"), err=err.decode("latin-1"), status=status)
+    report(command=case["command"], out=out.decode("latin-1"), err=err.decode("latin-1"), status=status)
 exit_now()

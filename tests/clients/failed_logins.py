@@ -12,10 +12,10 @@ for attempt in range(ARGS["tries"]):
         connection = connect_ssh(auth=False)
         start_time = time.time()
         connection.auth_password(name, "wrong %d" % attempt, fallback=False)
-        report(seconds=time.time() - start_time, name=name, answer="accepted")
+        report(seconds=time.time() - start_time, name=name, outcome="accepted")
     except paramiko.AuthenticationException as error:
-        report(seconds=time.time() - start_time, name=name, answer=type(error).__name__ + ": " + str(error))
+        report(seconds=time.time() - start_time, name=name, outcome=type(error).__name__ + ": " + str(error))
     except Exception as error:
-        report(seconds=time.time() - start_time, name=name, answer="ended: %s" % error)
+        report(seconds=time.time() - start_time, name=name, outcome="ended: %s" % error)
     connection.close()
 exit_now()

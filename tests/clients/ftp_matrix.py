@@ -1,8 +1,8 @@
 """FTP version of matrix.py: logs in, reports {"started"}, then attempts each `OPERATION PATH` line from stdin.
 
-Reports {"did", "denied"} for each line. `denied` is true, false, or the message of an error other than a denial.
+Reports {"command", "denied"} for each line. `denied` is true, false, or the message of an error other than a denial.
 
-Argument: over (the service kind).
+Argument: protocol (the service kind).
 """
 
 import ftplib
@@ -12,7 +12,7 @@ import sys
 from client import ARGS, report
 from ftp_client import log_in
 
-login = [ARGS[name] for name in ("over", "host", "port", "account", "password")]
+login = [ARGS[name] for name in ("protocol", "host", "port", "account", "password")]
 client = log_in(*login, source_address=(ARGS["from"], 0))
 report(started=True)
 
@@ -42,4 +42,4 @@ for line in sys.stdin:
         reply = str(error)
         is_denial = reply.startswith("550") and ("may not" in reply or "leads outside" in reply)
         denied = True if is_denial else reply
-    report(did=line.strip(), denied=denied)
+    report(command=line.strip(), denied=denied)

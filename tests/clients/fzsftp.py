@@ -2,7 +2,7 @@
 
 File content passes through memory shared with FileZilla, so this script does not test transfers.
 
-Arguments: ppk (the key in PuTTY format), home (a writable folder for fzsftp), folder, by ("key" or "password"),
+Arguments: ppk (the key in PuTTY format), home (a writable folder for fzsftp), folder, method ("key" or "password"),
 account_password.
 """
 
@@ -81,20 +81,20 @@ read_until("start", (REPLY,))
 # Disable the speed limit in both directions.
 send_line("-0-")
 send_line("-1-")
-if ARGS["by"] == "key":
+if ARGS["method"] == "key":
     run_command('keyfile "%s"' % ARGS["ppk"])
 send_line('open "%s@%s" %d' % (ARGS["account"], ARGS["host"], ARGS["port"]))
 read_until("host key prompt", (HOST_KEY,))
 send_line("-y")
-if ARGS["by"] == "password":
+if ARGS["method"] == "password":
     read_until("password prompt", (PROMPT,))
     send_line(ARGS["account_password"])
 login_output = read_until("login", (DONE,))
 check_equal(login_output[-1], DONE + "1", "login: %r" % login_output)
-parent, child = ARGS["folder"], "in \u00fc " + ARGS["by"]
-if ARGS["by"] == "key":
+parent, child = ARGS["folder"], "in \u00fc " + ARGS["method"]
+if ARGS["method"] == "key":
     run_command('mkdir "/%s"' % parent)
-check("planted" in list_folder(), "an existing file is missing from the listing")
+check("existing" in list_folder(), "an existing file is missing from the listing")
 run_command('cd "/%s"' % parent)
 run_command('mkdir "%s"' % child)
 # DONE does not indicate whether chmod succeeded, so check the preceding message.
@@ -103,7 +103,7 @@ check("0755 -> 0700" in read_until("chmod", (DONE,))[-2], "chmod did not change 
 run_command('chmtime 1700000000 "/%s/%s"' % (parent, child))
 check_equal(run_command('mtime "/%s/%s"' % (parent, child))[-1], REPLY + "1700000000", "mtime after chmtime")
 check_equal(list_folder().get(child), 1700000000, "mtime in the listing")
-run_command('mkdir "kept"', expect_success=ARGS["by"] == "key")
+run_command('mkdir "kept"', expect_success=ARGS["method"] == "key")
 run_command('mv "%s" "moved"' % child)
 check(child not in list_folder(), "the old name is still listed after mv")
 run_command('rmdir "moved"')

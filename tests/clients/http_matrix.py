@@ -1,8 +1,8 @@
 """HTTP version of matrix.py: reports {"started"}, then attempts each `OPERATION PATH` line from stdin.
 
-Reports {"did", "denied"} for each line. `denied` is true, false, or the message of an error other than a denial.
+Reports {"command", "denied"} for each line. `denied` is true, false, or the message of an error other than a denial.
 
-Arguments: over (the service kind), face (`api` or `dav`).
+Arguments: protocol (the service kind), interface (`api` or `dav`).
 """
 
 import sys
@@ -11,7 +11,7 @@ from client import ARGS, report
 from http_client import HttpClient, percent_encode
 
 client = HttpClient()
-PREFIX = {"api": "/api/files/v1/tree", "dav": "/dav"}[ARGS["face"]]
+PREFIX = {"api": "/api/files/v1/tree", "dav": "/dav"}[ARGS["interface"]]
 report(started=True)
 
 
@@ -24,7 +24,7 @@ def request(method, path, query="", body=None, **headers):
 
 
 def set_attributes(path):
-    if ARGS["face"] == "api":
+    if ARGS["interface"] == "api":
         return request("PATCH", path, body='{"mode": "0600"}')
     proppatch_body = """<?xml version="1.0"?><propertyupdate xmlns="DAV:"><set><prop>
         <Win32LastModifiedTime xmlns="urn:schemas-microsoft-com:">Tue, 24 Nov 2026 08:00:00 GMT</Win32LastModifiedTime>
@@ -53,10 +53,10 @@ OPERATIONS = {
     "overwrite": lambda path: request("PUT", path, body="content"),
     "delete": lambda path: request("DELETE", path),
     "set-attributes": set_attributes,
-    **{"api": API, "dav": DAV}[ARGS["face"]],
+    **{"api": API, "dav": DAV}[ARGS["interface"]],
 }
 for line in sys.stdin:
     operation, path = line.rstrip("\n").split(" ", 1)
     status, _, content = OPERATIONS[operation](path)
     denied = status == 403 if status in (200, 201, 204, 207, 403) else "%d %s" % (status, content[:200].decode())
-    report(did=line.strip(), denied=denied)
+    report(command=line.strip(), denied=denied)

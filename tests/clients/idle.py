@@ -1,6 +1,6 @@
 """Logs in over SFTP, reports {"started"}, then runs one command per line of stdin.
 
-Reports {"did", "error"} for each command, and {"ended"} when the server closes the session.
+Reports {"command", "error"} for each command, and {"ended"} when the server closes the session.
 
 Commands: `stat PATH`, `list PATH`, `put PATH`, `get PATH`, `mkdir PATH`, `remove PATH`.
 """
@@ -35,6 +35,6 @@ for line in sys.stdin:
     verb, path = line.rstrip("\n").split(" ", 1)
     try:
         COMMANDS[verb](path)
-        report(did=line.strip(), error=None)
+        report(command=line.strip(), error=None)
     except Exception as error:
-        report(did=line.strip(), error="%s: %s" % (type(error).__name__, error))
+        report(command=line.strip(), error="%s: %s" % (type(error).__name__, error))

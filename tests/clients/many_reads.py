@@ -1,7 +1,7 @@
 """Sends 2,000 READ requests on one handle before reading any response, then verifies all responses.
 
 Arguments: path, content (a local file with the expected bytes). Reports {"ready"}, starts after a line on stdin, and
-reports {"taken"}, the total number of bytes received.
+reports {"received"}, the total number of bytes received.
 """
 
 import sys
@@ -31,5 +31,5 @@ for request_id, offset, length in requests:
     check(data == content[offset : offset + length], "READ of %d bytes at %d returned wrong data" % (length, offset))
     received += len(data)
 check_equal(raw.close(handle), OK, "CLOSE")
-report(taken=received)
+report(received=received)
 exit_now()

@@ -1,9 +1,9 @@
 """Client for the permission matrix: logs in, reports {"started"}, then attempts each `OPERATION PATH` line from stdin.
 
-OPERATION is the name of a permission. Reports {"did", "denied"} for each line. `denied` is true, false, or the message
+OPERATION is the name of a permission. Reports {"command", "denied"} for each line. `denied` is true, false, or the message
 of an error other than a denial.
 
-Argument: over (the protocol, "sftp" or "scp").
+Argument: protocol ("sftp" or "scp").
 """
 
 import errno
@@ -69,7 +69,7 @@ SFTP = {
     "set-attributes": lambda path: client.chmod(path, 0o600),
     "links": lambda path: client.symlink("target", path),
 }
-OPERATIONS = {"sftp": SFTP, "scp": SCP}[ARGS["over"]]
+OPERATIONS = {"sftp": SFTP, "scp": SCP}[ARGS["protocol"]]
 for line in sys.stdin:
     operation, path = line.rstrip("\n").split(" ", 1)
     try:
@@ -78,4 +78,4 @@ for line in sys.stdin:
     except Exception as error:
         is_denial = isinstance(error, IOError) and error.errno == errno.EACCES
         denied = True if is_denial else "%s: %s" % (type(error).__name__, error)
-    report(did=line.strip(), denied=denied)
+    report(command=line.strip(), denied=denied)

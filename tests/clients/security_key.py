@@ -5,7 +5,7 @@ Arguments:
     flags: the authenticator flags in the signature (1: user present, 4: user verified by PIN)
     application: the application string to sign
     show: print the public key in authorized_keys format and exit
-    expect: `in` or `refused`
+    expect: `accepted` or `rejected`
 """
 
 import base64
@@ -75,10 +75,10 @@ if ARGS.get("show"):
 connection = connect_ssh(auth=False)
 try:
     connection.auth_publickey(ARGS["account"], key)
-    outcome = "in"
+    outcome = "accepted"
 except paramiko.AuthenticationException:
-    outcome = "refused"
+    outcome = "rejected"
 check_equal(outcome, ARGS["expect"], "flags %d" % ARGS["flags"])
-if outcome == "in":
+if outcome == "accepted":
     check(RawSftp(connection).is_alive(), "SFTP does not work")
 exit_now()

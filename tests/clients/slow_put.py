@@ -1,7 +1,7 @@
 """Uploads a file slowly. Reports {"bytes"} after each write, then {"closed"} on success or {"ended"} on failure.
 
 Arguments: path, mode (the open mode), pause (seconds between 32 KiB writes), count (number of writes), hold (report
-{"holding"} and wait for a line on stdin before closing).
+{"paused"} and wait for a line on stdin before closing).
 """
 
 import sys
@@ -18,7 +18,7 @@ try:
         report(bytes=(number + 1) * 32768)
         time.sleep(ARGS.get("pause", 0.02))
     if ARGS.get("hold"):
-        report(holding=True)
+        report(paused=True)
         sys.stdin.readline()
     close_checked(client, handle)
     report(closed=True)

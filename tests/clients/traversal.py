@@ -86,7 +86,7 @@ for number, path in enumerate(ARGS["outside"]):
             raw.close(handle)
 
 # Symlinks created directly on the storage, bypassing the server.
-for name in ("planted-file", "planted-folder", "planted-relative"):
+for name in ("link-to-file", "link-to-folder", "relative-link"):
     check_inaccessible(b"/" + name.encode(), "a pre-existing link")
     check_inaccessible(b"/" + name.encode() + b"/outside-marker", "a pre-existing link")
     status = raw.status(MKDIR, ssh_string(b"/" + name.encode() + b"/made") + b"\0\0\0\0")

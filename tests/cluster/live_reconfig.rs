@@ -84,7 +84,7 @@ fn upload_of_disabled_account_is_not_published() {
     writer.expect("bytes");
     let hold_arguments = json!({"path": "/new", "count": 3, "hold": true});
     let mut holder = Login::new(&shared, &account, 0).spawn_python("slow_put.py", hold_arguments);
-    holder.expect("holding");
+    holder.expect("paused");
     account.update(&shared, 2, json!({"enabled": false}));
     writer.expect_within("ended", limits::ENFORCED);
     holder.send("close it");
@@ -127,7 +127,7 @@ fn unrelated_change_does_not_disturb_session() {
     assert!(to > from);
     assert!(reader.drain().iter().all(|report| report.get("ended").is_none()));
     idle.send("list /");
-    assert!(idle.expect("did")["error"].is_null());
+    assert!(idle.expect("command")["error"].is_null());
 }
 
 #[test]
@@ -168,7 +168,7 @@ fn sessions_are_listed_and_closed_from_any_node() {
     });
     for client in [0, 2] {
         clients[client].send("list /");
-        assert!(clients[client].expect("did")["error"].is_null());
+        assert!(clients[client].expect("command")["error"].is_null());
     }
 }
 

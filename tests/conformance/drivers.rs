@@ -130,7 +130,7 @@ impl Protocol {
             (Self::Dav, Step::Hash(_)) => Some("WebDAV has no checksums"),
             (Self::Http | Self::Dav, Step::ListLong(_)) => Some("HTTP listings are only machine-readable"),
             (Self::Http | Self::Dav, Step::Link(..)) => Some("HTTP cannot create links"),
-            (Self::Scp, Step::MakeNewFolder(_)) => Some("SCP enters an existing folder instead of failing"),
+            (Self::Scp, Step::CreateNewFolder(_)) => Some("SCP enters an existing folder instead of failing"),
             _ => None,
         }
     }
@@ -169,7 +169,7 @@ pub struct Driver {
 impl Driver {
     /// Starts one client for each login. `service_kind` is the kind of the service, such as `ftps`.
     pub fn start(protocol: Protocol, service_kind: &str, logins: &[Login]) -> Self {
-        let start = |login: &Login| login.spawn_python(protocol.script(), json!({"over": service_kind}));
+        let start = |login: &Login| login.spawn_python(protocol.script(), json!({"protocol": service_kind}));
         let mut clients: Vec<_> = logins.iter().map(start).collect();
         for client in &mut clients {
             client.expect("started");
@@ -184,12 +184,12 @@ impl Driver {
 
     /// Executes `step` on the next node and returns the response.
     pub fn execute(&mut self, step: Step, folder: &str) -> StepResponse {
-        let download_path = self.folder.path().join("got");
+        let download_path = self.folder.path().join("downloaded");
         let line = encode_step(step, folder, &self.folder.path().join("source"), &download_path);
         let node = self.next_client % self.clients.len();
         self.next_client += 1;
         self.clients[node].send(&line.to_string());
-        let json = self.clients[node].expect("answer")["answer"].clone();
+        let json = self.clients[node].expect("result")["result"].clone();
         StepResponse {
             protocol: self.protocol,
             request: line.to_string(),
@@ -214,14 +214,14 @@ fn encode_step(step: Step, folder: &str, source: &Path, download_path: &Path) ->
     }
     let name = match step {
         Step::Put(_, content)
-        | Step::PutDated(_, content, _)
+        | Step::PutWithMtime(_, content, _)
         | Step::PutAt(_, _, content)
         | Step::Append(_, content) => {
             set("source", write_source(content));
             match step {
-                Step::PutDated(_, _, time) => {
+                Step::PutWithMtime(_, _, time) => {
                     set("time", json!(time));
-                    "put_dated"
+                    "put_with_mtime"
                 }
                 Step::PutAt(_, offset, _) => {
                     set("offset", json!(offset));
@@ -232,11 +232,11 @@ fn encode_step(step: Step, folder: &str, source: &Path, download_path: &Path) ->
             }
         }
         Step::Get(_) => {
-            set("into", json!(download_path));
+            set("destination", json!(download_path));
             "get"
         }
         Step::GetFrom(_, offset) => {
-            set("into", json!(download_path));
+            set("destination", json!(download_path));
             set("offset", json!(offset));
             "get_from"
         }
@@ -255,8 +255,8 @@ fn encode_step(step: Step, folder: &str, source: &Path, download_path: &Path) ->
         Step::Rename(..) => "rename",
         Step::RenameNew(..) => "rename_new",
         Step::Delete(_) => "delete",
-        Step::MakeFolder(_) => "make_folder",
-        Step::MakeNewFolder(_) => "make_new_folder",
+        Step::CreateFolder(_) => "create_folder",
+        Step::CreateNewFolder(_) => "create_new_folder",
         Step::RemoveFolder(_) => "remove_folder",
         Step::List(_) => "list",
         Step::ListLong(_) => "list_long",
@@ -266,7 +266,7 @@ fn encode_step(step: Step, folder: &str, source: &Path, download_path: &Path) ->
         Step::Mode(_) => "mode",
         Step::Hash(_) => "hash",
     };
-    set("do", json!(name));
+    set("method", json!(name));
     line
 }
 
@@ -308,7 +308,7 @@ impl StepResponse {
             return self.expect_error(*kind);
         }
         let expected_json = match expected {
-            Outcome::Downloaded(content) if !self.json["got"].is_null() => {
+            Outcome::Downloaded(content) if !self.json["downloaded"].is_null() => {
                 let downloaded = std::fs::read(&self.download_path).unwrap();
                 return if downloaded == content.bytes() {
                     Ok(())
@@ -317,13 +317,13 @@ impl StepResponse {
                 };
             }
             Outcome::Success => json!({"done": true}),
-            Outcome::Downloaded(_) => json!({"got": true}),
+            Outcome::Downloaded(_) => json!({"downloaded": true}),
             Outcome::Entries(entries) => {
                 let entry = |(name, kind, size): &Entry| json!([latin1(name), kind_name(*kind), size]);
                 json!({"entries": entries.iter().map(entry).collect::<Vec<_>>()})
             }
             Outcome::NameList(names) => json!({"names": names.iter().map(|name| latin1(name)).collect::<Vec<_>>()}),
-            Outcome::Metadata(kind, size) => json!({"is": [kind_name(*kind), size]}),
+            Outcome::Metadata(kind, size) => json!({"stat": [kind_name(*kind), size]}),
             Outcome::Mtime(time) => json!({"time": time}),
             Outcome::ModeBits(mode) => json!({"mode": mode}),
             Outcome::HashOf(content) => {
@@ -340,11 +340,11 @@ impl StepResponse {
 
     /// Checks that both the code and the message indicate `kind`.
     fn expect_error(&self, kind: ErrorKind) -> Result<(), String> {
-        let text = self.json["refused"][1].as_str().unwrap_or_default();
+        let text = self.json["rejected"][1].as_str().unwrap_or_default();
         let code_matches = self
             .protocol
             .code(kind)
-            .is_none_or(|code| self.json["refused"][0] == code);
+            .is_none_or(|code| self.json["rejected"][0] == code);
         if code_matches && classify_error(text) == Some(kind) {
             Ok(())
         } else {
@@ -354,7 +354,7 @@ impl StepResponse {
 
     /// Returns the error code, or `None` if the server reported no error.
     pub fn code(&self) -> Option<u64> {
-        self.json["refused"][0].as_u64()
+        self.json["rejected"][0].as_u64()
     }
 
     /// Returns the response as JSON text.

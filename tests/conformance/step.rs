@@ -55,7 +55,7 @@ pub enum Step {
     /// Uploads a complete file, replacing any existing one.
     Put(RowPath, Content),
     /// Like `Put`, and sets the modification time (seconds since the epoch).
-    PutDated(RowPath, Content, i64),
+    PutWithMtime(RowPath, Content, i64),
     /// Writes at an offset in an existing file.
     PutAt(RowPath, u64, Content),
     /// Appends to a file.
@@ -67,9 +67,9 @@ pub enum Step {
     /// Renames, and fails if the target exists.
     RenameNew(RowPath, RowPath),
     Delete(RowPath),
-    MakeFolder(RowPath),
+    CreateFolder(RowPath),
     /// Creates a folder, and fails if the name exists.
-    MakeNewFolder(RowPath),
+    CreateNewFolder(RowPath),
     RemoveFolder(RowPath),
     /// Lists a folder in a machine-readable format.
     List(RowPath),
@@ -93,14 +93,14 @@ impl Step {
         match self {
             Self::Rename(path, to) | Self::RenameNew(path, to) => (path, Some(to)),
             Self::Put(path, _)
-            | Self::PutDated(path, ..)
+            | Self::PutWithMtime(path, ..)
             | Self::PutAt(path, ..)
             | Self::Append(path, _)
             | Self::Get(path)
             | Self::GetFrom(path, _)
             | Self::Delete(path)
-            | Self::MakeFolder(path)
-            | Self::MakeNewFolder(path)
+            | Self::CreateFolder(path)
+            | Self::CreateNewFolder(path)
             | Self::RemoveFolder(path)
             | Self::List(path)
             | Self::ListLong(path)

@@ -82,9 +82,9 @@ fn paths_and_links_cannot_escape_account() {
     let file = outside.join("outside-marker");
     std::fs::write(&file, marker).unwrap();
     let neighbour_file = neighbour.write_file("outside-marker", marker.as_bytes());
-    symlink(&file, account.home.join("planted-file")).unwrap();
-    symlink(&outside, account.home.join("planted-folder")).unwrap();
-    symlink(format!("../{}", neighbour.name), account.home.join("planted-relative")).unwrap();
+    symlink(&file, account.home.join("link-to-file")).unwrap();
+    symlink(&outside, account.home.join("link-to-folder")).unwrap();
+    symlink(format!("../{}", neighbour.name), account.home.join("relative-link")).unwrap();
     let arguments = json!({"marker": marker, "outside": [file, neighbour_file]});
     Login::new(&shared, &account, 0)
         .python("traversal.py", arguments)

@@ -36,8 +36,8 @@ fn upload_is_invisible_until_complete() {
     let paused_upload = |path: &str| json!({"path": path, "count": 4, "hold": true});
     let mut new = Login::new(&shared, &account, 0).spawn_python("slow_put.py", paused_upload("/new"));
     let mut replacing = Login::new(&shared, &account, 1).spawn_python("slow_put.py", paused_upload("/replaced"));
-    new.expect("holding");
-    replacing.expect("holding");
+    new.expect("paused");
+    replacing.expect("paused");
     let other = Login::new(&shared, &account, 2);
     assert!(!account.home.join("new").exists());
     other.sftp("get /new /dev/null").assert_failed();
@@ -63,8 +63,8 @@ fn last_close_wins_among_concurrent_uploads() {
     let paused_upload = |count: u32| json!({"path": "/same", "count": count, "hold": true});
     let mut first = Login::new(&shared, &account, 0).spawn_python("slow_put.py", paused_upload(2));
     let mut second = Login::new(&shared, &account, 2).spawn_python("slow_put.py", paused_upload(5));
-    first.expect("holding");
-    second.expect("holding");
+    first.expect("paused");
+    second.expect("paused");
     second.send("close");
     second.expect("closed");
     assert_eq!(std::fs::read(account.home.join("same")).unwrap().len(), 5 * 32768);
@@ -133,7 +133,7 @@ fn resume_does_not_append_new_data_to_old_file() {
     let (new_path, longer_path) = (local("new", &new), local("longer", &[&new[..], b"more"].concat()));
     let paused_upload = json!({"path": "/replaced", "count": 2, "hold": true});
     let mut interrupted = Login::new(&shared, &account, 0).spawn_python("slow_put.py", paused_upload);
-    interrupted.expect("holding");
+    interrupted.expect("paused");
     drop(interrupted);
     eventually("the upload is aborted", limits::LINE, || {
         let events = read_journal(&shared, 0);

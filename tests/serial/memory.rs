@@ -26,7 +26,7 @@ fn unread_responses_use_bounded_memory_and_are_delivered() {
     cluster.nodes[0].process().as_ref().unwrap().reset_peak_memory();
     let before = status("VmRSS");
     reader.send("ask");
-    let received = reader.expect("taken")["taken"].as_u64().unwrap();
+    let received = reader.expect("received")["received"].as_u64().unwrap();
     let growth = status("VmHWM").saturating_sub(before);
     assert!(
         received / 1024 > 4 * MAX_UNREAD_KIB,
@@ -67,7 +67,7 @@ fn stalled_clients_use_bounded_memory_and_free_their_slots() {
         "{rejected} of 501 connections were rejected"
     );
     session.send("list /");
-    assert!(session.expect("did")["error"].is_null());
+    assert!(session.expect("command")["error"].is_null());
     drop(connections);
     eventually("a login succeeds again", Duration::from_secs(30), || login.attempt());
 }

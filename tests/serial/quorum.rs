@@ -240,7 +240,7 @@ fn returning_node_enforces_missed_revocation() {
         }
         unaffected_session.send("list /");
         assert!(
-            unaffected_session.expect("did")["error"].is_null(),
+            unaffected_session.expect("command")["error"].is_null(),
             "an unrelated session was interrupted"
         );
         assert!(Login::new(&cluster, &unaffected, offline).succeeds());

@@ -97,7 +97,7 @@ fn stalled_sftp_clients_use_bounded_memory_and_block_no_others() {
     let connections: Vec<_> = runtime.block_on(stream::iter(downloads).buffer_unordered(CONCURRENT_LOGINS).collect());
     std::thread::sleep(Duration::from_secs(1));
     session.send("list /");
-    assert!(session.expect("did")["error"].is_null());
+    assert!(session.expect("command")["error"].is_null());
     assert!(
         other_login.succeeds(),
         "another account cannot log in while the clients are stalled"

@@ -21,7 +21,7 @@ fn shell_exec_and_forwarding_are_rejected() {
     let shared = shared_cluster();
     let account = Account::create(&shared);
     let login = Login::new(&shared, &account, 1);
-    login.python("refusals.py", json!({})).assert_ok();
+    login.python("unsupported_requests.py", json!({})).assert_ok();
     for args in [
         &["id"][..],
         &["-T"],

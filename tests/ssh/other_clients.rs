@@ -268,11 +268,11 @@ fn fzsftp_logs_in_and_manages_folders_on_every_node() {
     let (key, _) = putty_key_and_fingerprint(&shared, &account, &local);
     for (node, login) in logins.iter().enumerate() {
         let folder = format!("at-{node}");
-        account.write_file("planted", b"12345");
+        account.write_file("existing", b"12345");
         let extra = json!({"ppk": key, "home": local, "folder": folder, "account_password": account.password});
         for method in ["key", "password"] {
             let mut extra = extra.clone();
-            extra["by"] = Value::from(method);
+            extra["method"] = Value::from(method);
             login.python("fzsftp.py", extra).assert_ok();
         }
         assert!(account.home.join(folder).join("kept").is_dir());

@@ -211,7 +211,7 @@ pub fn attributes() -> Vec<Row> {
             "upload preserves the mtime",
             &[],
             &[
-                (PutDated(b"f", SMALL, TIME), Success),
+                (PutWithMtime(b"f", SMALL, TIME), Success),
                 (Modified(b"f"), Mtime(TIME)),
                 (Get(b"f"), Downloaded(SMALL)),
             ],
@@ -220,7 +220,10 @@ pub fn attributes() -> Vec<Row> {
         row(
             "replacing upload preserves the mtime",
             &[File(b"f", OTHER)],
-            &[(PutDated(b"f", SMALL, TIME), Success), (Modified(b"f"), Mtime(TIME))],
+            &[
+                (PutWithMtime(b"f", SMALL, TIME), Success),
+                (Modified(b"f"), Mtime(TIME)),
+            ],
             &[File(b"f", SMALL)],
         ),
         unchanged(

@@ -31,7 +31,7 @@ pub fn rows() -> Vec<Row> {
             "create a folder",
             &[],
             &[
-                (MakeFolder(b"d"), Success),
+                (CreateFolder(b"d"), Success),
                 (Stat(b"d"), Metadata(EntryKind::Folder, 0)),
                 (List(b"d"), Entries(Vec::new())),
             ],
@@ -41,8 +41,8 @@ pub fn rows() -> Vec<Row> {
             "create a subfolder and a file in a new folder",
             &[],
             &[
-                (MakeFolder(b"d"), Success),
-                (MakeFolder(b"d/e"), Success),
+                (CreateFolder(b"d"), Success),
+                (CreateFolder(b"d/e"), Success),
                 (Put(b"d/e/f", SMALL), Success),
             ],
             &[Folder(b"d"), Folder(b"d/e"), File(b"d/e/f", SMALL)],
@@ -51,14 +51,14 @@ pub fn rows() -> Vec<Row> {
             "cannot create an existing folder",
             &[Folder(b"d"), File(b"d/f", SMALL)],
             &[
-                (MakeNewFolder(b"d"), Rejected(AlreadyExists)),
+                (CreateNewFolder(b"d"), Rejected(AlreadyExists)),
                 (Get(b"d/f"), Downloaded(SMALL)),
             ],
         ),
         unchanged(
             "cannot create a folder in a missing folder",
             &[],
-            &[(MakeFolder(b"d/e"), Rejected(NotFound))],
+            &[(CreateFolder(b"d/e"), Rejected(NotFound))],
         ),
         row(
             "remove an empty folder",
@@ -135,17 +135,21 @@ pub fn type_mismatches() -> Vec<Row> {
         rejected("cannot remove a file as a folder", RemoveFolder(b"f"), NotFolder),
         rejected("cannot rename a file over a folder", Rename(b"f", b"d"), IsFolder),
         rejected("cannot rename a folder over a file", Rename(b"d", b"f"), NotFolder),
-        rejected("cannot create a folder over a file", MakeNewFolder(b"f"), AlreadyExists),
+        rejected(
+            "cannot create a folder over a file",
+            CreateNewFolder(b"f"),
+            AlreadyExists,
+        ),
         rejected("cannot list a file as a folder", List(b"f"), NotFolder)
             .skip_for(Scp, "the command that lists a folder also copies a file"),
         rejected("cannot download from a path below a file", Get(b"f/g"), NotFolder),
         rejected("cannot upload to a path below a file", Put(b"f/g", SMALL), NotFolder),
-        rejected("cannot create a folder below a file", MakeFolder(b"f/g"), NotFolder),
+        rejected("cannot create a folder below a file", CreateFolder(b"f/g"), NotFolder),
         rejected("cannot upload to a missing folder", Put(b"none/f", SMALL), NotFound),
         rejected("cannot download the root folder", Get(b"/"), IsFolder).skip_for(Http, HTTP_GET_LISTS),
         rejected("cannot delete the root folder as a file", Delete(b"/"), IsFolder).skip_for(Http, HTTP_DELETES_BOTH),
         rejected("cannot remove the root folder", RemoveFolder(b"/"), Denied),
-        rejected("cannot create the root folder", MakeNewFolder(b"/"), AlreadyExists),
+        rejected("cannot create the root folder", CreateNewFolder(b"/"), AlreadyExists),
         rejected("cannot rename the root folder", Rename(b"/", b"e"), Denied),
     ]
 }
@@ -186,7 +190,7 @@ pub fn read_only() -> Vec<Row> {
             &[(Rename(b"f", b"g"), denied.clone())],
         ),
         read_only_row("read-only folder denies delete", &[(Delete(b"f"), denied.clone())]),
-        read_only_row("read-only folder denies mkdir", &[(MakeFolder(b"e"), denied.clone())]),
+        read_only_row("read-only folder denies mkdir", &[(CreateFolder(b"e"), denied.clone())]),
         read_only_row("read-only folder denies rmdir", &[(RemoveFolder(b"d"), denied.clone())]),
         read_only_row(
             "read-only folder denies setting the mtime",

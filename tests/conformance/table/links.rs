@@ -142,7 +142,7 @@ fn escaping() -> Vec<Row> {
         ),
         rejected(
             "cannot create a folder through an escaping link",
-            &[MakeFolder(b"folder/new"), MakeFolder(b"up/new")],
+            &[CreateFolder(b"folder/new"), CreateFolder(b"up/new")],
         ),
         rejected(
             "cannot remove a folder through an escaping link",

@@ -21,7 +21,7 @@ const DAV_SAME_TARGET: &str = "source and destination must differ (RFC 4918, 9.9
 const DAV_GET_LISTS: &str = "GET on a folder returns a listing";
 
 /// Rows for which WebDAV specifies a different outcome, with the reason. litmus tests that behavior.
-const DAV_EXCEPTIONS: [(&str, &str); 16] = [
+const DAV_EXCEPTIONS: [(&str, &str); 15] = [
     ("rename a file to its own name", DAV_SAME_TARGET),
     ("cannot rename the root folder", DAV_SAME_TARGET),
     ("cannot create an existing folder", DAV_TARGET_EXISTS),
@@ -47,10 +47,6 @@ const DAV_EXCEPTIONS: [(&str, &str); 16] = [
     ),
     (
         "listing shows a link as a link",
-        "PROPFIND describes the target of a link",
-    ),
-    (
-        "listing includes a dangling link",
         "PROPFIND describes the target of a link",
     ),
 ];

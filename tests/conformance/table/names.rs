@@ -56,7 +56,7 @@ pub fn rows() -> Vec<Row> {
         unchanged(
             "cannot create a folder with an overlong name",
             &[],
-            &[(MakeFolder(OVERLONG), Rejected(InvalidName))],
+            &[(CreateFolder(OVERLONG), Rejected(InvalidName))],
         ),
         unchanged(
             "cannot rename to an overlong name",
@@ -65,7 +65,7 @@ pub fn rows() -> Vec<Row> {
         ),
         reserved("cannot download a reserved name", Get(RESERVED)),
         reserved("cannot upload to a reserved name", Put(RESERVED, SMALL)),
-        reserved("cannot create a folder with a reserved name", MakeFolder(RESERVED)),
+        reserved("cannot create a folder with a reserved name", CreateFolder(RESERVED)),
         reserved("cannot rename to a reserved name", Rename(b"f", RESERVED)),
         reserved("cannot list a reserved name", List(RESERVED)),
     ]
@@ -149,9 +149,9 @@ pub fn renames_and_deletes() -> Vec<Row> {
                 (ListLong(b"."), Entries(vec![file(name, SMALL)])),
                 (Append(name, SMALL), Success),
                 (Delete(name), Success),
-                (MakeFolder(name), Success),
+                (CreateFolder(name), Success),
                 (RemoveFolder(name), Success),
-                (MakeFolder(other), Success),
+                (CreateFolder(other), Success),
             ],
             &[Folder(other)],
         )

@@ -1,8 +1,8 @@
 """Logs in over SFTP, reports {"started"}, then runs one file command per line of stdin.
 
-Reports {"did", "error", "seconds"} for each command, and {"ended"} when the server closes the session.
+Reports {"command", "error", "seconds"} for each command, and {"ended"} when the server closes the session.
 
-Commands: `put PATH BYTES`, `append PATH BYTES`, `into PATH BYTES` (overwrites in place from offset 0), `truncate PATH
+Commands: `put PATH BYTES`, `append PATH BYTES`, `overwrite PATH BYTES` (in place, from offset 0), `truncate PATH
 BYTES`, `get PATH`, `rename PATH PATH`, `link PATH PATH`, `size PATH BYTES` (checks the file size).
 """
 
@@ -39,7 +39,7 @@ def check_size(path, expected):
 COMMANDS = {
     "put": make_uploader("wb"),
     "append": make_uploader("ab"),
-    "into": make_uploader("r+b"),
+    "overwrite": make_uploader("r+b"),
     "truncate": lambda path, size: client.truncate(path, int(size)),
     "get": get,
     "rename": client.rename,
@@ -54,4 +54,4 @@ for line in sys.stdin:
         error = None
     except (Exception, SystemExit) as exception:
         error = "%s: %s" % (type(exception).__name__, exception)
-    report(did=line.strip(), error=error, seconds=time.monotonic() - start_time)
+    report(command=line.strip(), error=error, seconds=time.monotonic() - start_time)

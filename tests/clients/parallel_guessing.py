@@ -1,6 +1,6 @@
 """Guesses passwords on several nodes concurrently. Each thread stops when its connection is rejected.
 
-Arguments: hosts (list), guessers (threads per host), tries (maximum attempts per thread). Reports {"away"}, the number
+Arguments: hosts (list), threads (per host), tries (maximum attempts per thread). Reports {"blocked"}, the number
 of threads that were rejected.
 """
 
@@ -32,11 +32,11 @@ def guess(host, number):
 
 
 threads = [
-    threading.Thread(target=guess, args=(host, number)) for host in ARGS["hosts"] for number in range(ARGS["guessers"])
+    threading.Thread(target=guess, args=(host, number)) for host in ARGS["hosts"] for number in range(ARGS["threads"])
 ]
 for thread in threads:
     thread.start()
 for thread in threads:
     thread.join()
-report(away=len(rejected))
+report(blocked=len(rejected))
 exit_now()

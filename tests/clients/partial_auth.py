@@ -1,6 +1,6 @@
 """Authenticates with the key, waits for a line on stdin, then authenticates with the password.
 
-Reports {"half"} (the remaining methods), {"in"} after a successful login, and {"ended"}.
+Reports {"remaining_methods"} (the remaining methods), {"logged_in"} after a successful login, and {"ended"}.
 """
 
 import sys
@@ -13,14 +13,14 @@ from rawsftp import RawSftp
 connection = connect_multi_step()
 key = paramiko.Ed25519Key.from_private_key_file(ARGS["key"])
 remaining_methods = connection.auth_publickey(ARGS["account"], key)
-report(half=remaining_methods)
+report(remaining_methods=remaining_methods)
 sys.stdin.readline()
 try:
     connection.auth_password(ARGS["account"], ARGS["password"], fallback=False)
-    report(**{"in": RawSftp(connection).is_alive()})
+    report(logged_in=RawSftp(connection).is_alive())
 except paramiko.SSHException as error:
-    report(ended=str(error), in_=False)
+    report(ended=str(error), authenticated=False)
     exit_now()
 connection.join()
-report(ended="", in_=True)
+report(ended="", authenticated=True)
 exit_now()
