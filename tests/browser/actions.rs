@@ -452,7 +452,8 @@ fn cancelling_bulk_delete_keeps_remaining_files() {
     browser.click("#all");
     browser.press("Delete", 46);
     browser.wait_until("document.querySelector('dialog[open] button.danger')");
-    let confirm_and_cancel = "(() => { const [back, go] = document.querySelectorAll('dialog[open] .dialog-buttons button'); \
+    let confirm_and_cancel = "(() => { const [back, go] = \
+                              document.querySelectorAll('dialog[open] .dialog-buttons button'); \
                 go.click(); back.click(); })()";
     browser.evaluate(confirm_and_cancel);
     // The deletion that was already in flight completes.

@@ -6,7 +6,8 @@ use super::fixture::{BrowserFixture, row};
 use crate::support::shared_cluster;
 
 /// A JavaScript expression that lists the visible action buttons in order. Disabled buttons are in parentheses.
-const VISIBLE_ACTIONS: &str = "[...document.querySelectorAll('main button[data-action]')].filter((b) => b.checkVisibility())\
+const VISIBLE_ACTIONS: &str = "[...document.querySelectorAll('main button[data-action]')]\
+                       .filter((b) => b.checkVisibility())\
                        .map((b) => b.disabled ? `(${b.dataset.action})` : b.dataset.action).join(' ')";
 
 #[test]

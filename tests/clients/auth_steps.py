@@ -26,7 +26,7 @@ def respond(password, fields):
 
 
 def run_step(step):
-    """Runs one step. Returns the outcome ("accepted", "rejected" or the remaining methods) and the methods in a rejection."""
+    """Runs one step. Returns its outcome (see `expect`) and the methods listed in a rejection."""
     prompts.clear()
     user = step.get("user", ARGS["account"])
     password = "not " + ARGS["password"] if step.get("wrong") else ARGS["password"]

@@ -1,12 +1,12 @@
 """Code shared by the conformance test drivers. Reads one JSON step per line of stdin and reports {"result"} for each.
 
-A step is {"method": NAME, ...}, where NAME is a driver method and the other fields are its arguments. Paths are absolute.
+In a step, "method" names a driver method and the other fields are its arguments. Paths are absolute.
 Paths and returned names are Latin-1 strings, with one character per byte. File content is exchanged through local
 files: `source` is uploaded, and downloads are written to `destination`.
 
-The result is one of {"done"}, {"downloaded"}, {"entries": [[name, kind, size]]}, {"names"}, {"stat": [kind, size]}, {"time"},
-{"mode"}, {"hash"} or {"rejected": [code, text]}. {"failed"} indicates an error in the driver itself. The expected
-results are defined in tests/conformance.
+The result is one of {"done"}, {"downloaded"}, {"entries": [[name, kind, size]]}, {"names"}, {"stat": [kind, size]},
+{"time"}, {"mode"}, {"hash"} or {"rejected": [code, text]}. {"failed"} indicates an error in the driver itself.
+The expected results are defined in tests/conformance.
 """
 
 import json

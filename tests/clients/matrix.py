@@ -1,7 +1,7 @@
 """Client for the permission matrix: logs in, reports {"started"}, then attempts each `OPERATION PATH` line from stdin.
 
-OPERATION is the name of a permission. Reports {"command", "denied"} for each line. `denied` is true, false, or the message
-of an error other than a denial.
+OPERATION is the name of a permission. Reports {"command", "denied"} for each line. `denied` is true, false, or the
+message of an error other than a denial.
 
 Argument: protocol ("sftp" or "scp").
 """

@@ -1,6 +1,6 @@
 """Authenticates with the key, waits for a line on stdin, then authenticates with the password.
 
-Reports {"remaining_methods"} (the remaining methods), {"logged_in"} after a successful login, and {"ended"}.
+Reports {"remaining_methods"} after the key, {"logged_in"} after a successful login, and {"ended"}.
 """
 
 import sys

@@ -1,4 +1,6 @@
-"""Pauses during a login, reports {"paused_at"}, and continues after a line on stdin. Finally reports {"ended", "authenticated"}.
+"""Pauses during a login, reports {"paused_at"}, and continues after a line on stdin.
+
+Finally reports {"ended", "authenticated"}.
 
 Argument: stop, either `before-auth` (after key exchange, before authentication) or `before-channel` (after
 authentication, before opening a channel).

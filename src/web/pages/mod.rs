@@ -140,8 +140,8 @@ fn other_account_page(connection: &Connection, current: &Name) -> Response {
     render(&OtherAccountPage { layout, text }, StatusCode::UNAUTHORIZED)
 }
 
-/// Returns the `account` query parameter, which names the account whose page contained the link. Only links to files have
-/// it.
+/// Returns the `account` query parameter, which names the account whose page contained the link. Only links to files
+/// have it.
 fn link_account(head: &Parts) -> Option<Vec<u8>> {
     Query::parse(head.uri.query()).ok()?.get("account").map(<[u8]>::to_vec)
 }
