@@ -15,7 +15,10 @@ use serde::Deserialize;
 pub const FILE_NAME: &str = "argosy.toml";
 
 /// Default log filter: `info` for Argosy, and only warnings and errors for noisy dependencies.
-pub const DEFAULT_LOG_FILTER: &str = "info,openraft=warn,russh=warn,sled=warn,raft_log=warn";
+///
+/// openraft warns about every failed heartbeat, vote request and snapshot transfer. Argosy logs each outage of a peer once instead.
+pub const DEFAULT_LOG_FILTER: &str =
+    "info,openraft=error,openraft::replication::snapshot_transmitter=off,russh=warn,sled=warn,raft_log=warn";
 
 /// Maximum value of `shutdown_delay`.
 pub const MAX_SHUTDOWN_DELAY: TimeSpan = TimeSpan(Duration::from_secs(600));

@@ -70,3 +70,28 @@ fn membership_leader_and_quorum_changes_are_journaled() {
     wait_for_event(&cluster, last, "node-left", &json!({"number": 72, "target": removed}));
     cluster.assert_no_panics();
 }
+
+#[test]
+fn peer_outage_is_logged_once() {
+    let _guard = concurrent_guard();
+    let cluster = Cluster::start(3);
+    let leader = cluster.leader(0);
+    let peer = &cluster.nodes[(leader + 1) % 3];
+    let offset = cluster.nodes[leader].log_text().len();
+    let log = || cluster.nodes[leader].log_text().split_off(offset);
+    let wait_for_line = |message: &str| {
+        let line = format!("{message} node={}", peer.name);
+        eventually(&line, limits::START, || {
+            log().contains(&line).then_some(()).ok_or_else(log)
+        });
+        line
+    };
+
+    peer.kill();
+    let down = wait_for_line("peer unreachable");
+    std::thread::sleep(Duration::from_secs(2));
+    assert_eq!(log().matches(&down).count(), 1, "{}", log());
+    peer.start();
+    wait_for_line("peer reachable again");
+    assert!(!log().contains("openraft"), "{}", log());
+}

@@ -13,6 +13,7 @@ pub(crate) mod limits;
 mod membership;
 mod messages;
 mod orphans;
+mod peer_log;
 mod raft_transport;
 mod read;
 mod replication;

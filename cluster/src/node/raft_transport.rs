@@ -8,8 +8,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::Stream;
+use futures_util::{Stream, StreamExt};
 
+use super::peer_log::PeerLog;
 use super::{limits, replication};
 use crate::raft::{self, AppendStream, PeerTransport, ReplyStream, Rpc, SnapshotData};
 use crate::transport::{CallError, Client, Lane, NOT_A_MEMBER};
@@ -29,6 +30,7 @@ pub(super) struct RaftTransport {
     client: Arc<Client>,
     /// Set while this node is the leader and has recently heard from a quorum. Sent to followers with every append.
     leads_with_quorum: Arc<AtomicBool>,
+    peer_log: Arc<PeerLog>,
 }
 
 impl RaftTransport {
@@ -36,6 +38,7 @@ impl RaftTransport {
         Self {
             client,
             leads_with_quorum,
+            peer_log: Arc::default(),
         }
     }
 }
@@ -54,16 +57,23 @@ impl PeerTransport for RaftTransport {
             if leads_with_quorum { RAFT_CONFIRMED } else { RAFT },
             rpc.name()
         );
-        self.client
-            .call(peer.id, Lane::Consensus, &path, body, timeout)
-            .await
-            .map_err(raft_error)
+        let result = self.client.call(peer.id, Lane::Consensus, &path, body, timeout).await;
+        // A peer that rejects one request, for example because it is still starting, has not gone down.
+        let was_rejected = matches!(result, Err(CallError::Rejected { .. }));
+        let result = result.map_err(raft_error);
+        if !was_rejected {
+            self.peer_log.record(peer, &result);
+        }
+        result
     }
 
     fn stream_appends(&self, peer: &raft::Peer, appends: AppendStream, timeout: Duration) -> ReplyStream {
         let (client, leads_with_quorum, node) = (self.client.clone(), self.leads_with_quorum.clone(), peer.id);
         let leads_with_quorum = move || leads_with_quorum.load(Ordering::Relaxed);
+        let (peer_log, peer) = (self.peer_log.clone(), peer.clone());
         replication::send_appends(client, node, (appends, leads_with_quorum), timeout)
+            .inspect(move |reply| peer_log.record(&peer, reply))
+            .boxed()
     }
 
     async fn send_snapshot(
