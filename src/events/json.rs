@@ -38,7 +38,7 @@ pub(super) fn render(node: &str, time: &str, event: &Event) -> serde_json::Resul
     Ok(json)
 }
 
-/// Writes at most [`limits::TEXT_BYTES_MAX`] bytes of `text`.
+/// Writes at most [`limits::MAX_TEXT_BYTES`] bytes of `text`.
 pub(super) fn truncated<S: Serializer>(text: &str, serializer: S) -> Result<S::Ok, S::Error> {
     serializer.serialize_str(&text[..text.floor_char_boundary(limits::MAX_TEXT_BYTES)])
 }

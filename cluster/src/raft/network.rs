@@ -274,7 +274,7 @@ impl<RT: AsyncRuntime, T: PeerTransport> RaftNetworkV2<TypeConfig<RT>> for Conne
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<TypeConfig<RT>>, RPCError<TypeConfig<RT>>> {
         // The request size is limited where the entries are read: the log's `limited_get_log_entries` returns at most
-        // APPEND_BYTES_MAX at a time.
+        // MAX_APPEND_BYTES at a time.
         let reply: AppendReplyV1 = self
             .send_request(Rpc::Append, &convert::append_to_wire(&rpc), &option)
             .await?;

@@ -108,11 +108,11 @@ fn imports_only_strong_unencrypted_keys() {
         (Ok(_), None) => {}
         (Err(error), Some(fragment)) => {
             assert!(error.to_string().contains(fragment), "{error}");
-            assert!(!error.to_string().contains("planted"), "{error}");
+            assert!(!error.to_string().contains("hunter2"), "{error}");
         }
         (result, _) => panic!("{:?}, expected {expected:?}", result.err()),
     };
-    let section = |label: &str| format!("-----BEGIN {label}-----\nplanted\n-----END {label}-----\n");
+    let section = |label: &str| format!("-----BEGIN {label}-----\nhunter2\n-----END {label}-----\n");
     check(RSA.1, None);
     check(&format!("{}{}", RSA.0, RSA.1), None);
     for algorithm in ["ecdsa-p256", "ecdsa-p384", "ed25519"] {
@@ -122,12 +122,12 @@ fn imports_only_strong_unencrypted_keys() {
     check(WEAK.1, Some("RSA with at least 2048 bits"));
     check(P521.1, Some("uses an unsupported algorithm"));
     check(RSA.0, Some("is not a private key"));
-    check("planted", Some("is not a private key"));
+    check("hunter2", Some("is not a private key"));
     check("", Some("is not a private key"));
     check(&section("PRIVATE KEY"), Some("is not a"));
     check(&section("ENCRYPTED PRIVATE KEY"), Some("openssl pkey"));
     check(&section("OPENSSH PRIVATE KEY"), Some("is an SSH key"));
-    check(&"planted ".repeat(100_000), Some("over the limit"));
+    check(&"hunter2 ".repeat(100_000), Some("over the limit"));
     assert!(issue::generate("rsa-1024").is_err_and(|error| error.to_string().contains("must be one of")));
 }
 

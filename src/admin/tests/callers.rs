@@ -210,7 +210,7 @@ async fn rejects_disabled_administrator_and_deleted_token() {
 #[tokio::test]
 async fn responses_never_contain_secrets() {
     let node = TestNode::new();
-    let password = "planted password";
+    let password = "hunter2 password";
     node.put("accounts/alice", json!({ "password": password })).await;
     node.put("administrators/anna", json!({ "role": "owner", "password": password }))
         .await;
@@ -238,7 +238,7 @@ async fn responses_never_contain_secrets() {
     // An error response must not echo a secret from the request either.
     let body = json!({ "spec": { "password": password, "passwort": password } }).to_string();
     let rejected = node.request("PUT", "/api/v1/accounts/alice", &[], &body).await;
-    assert!(!rejected.text.contains("planted"), "{}", rejected.text);
+    assert!(!rejected.text.contains("hunter2"), "{}", rejected.text);
 }
 
 #[tokio::test]

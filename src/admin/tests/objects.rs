@@ -182,7 +182,7 @@ async fn rejects_malformed_requests_with_reason() {
     let put = async |path: &str, body: &str| node.request("PUT", path, &[], body).await;
     let alice = "/api/v1/accounts/alice";
     assert_problem(
-        &put(alice, "{\"spec\": planted").await,
+        &put(alice, "{\"spec\": hunter2").await,
         400,
         "malformed",
         "line 1, column 10",

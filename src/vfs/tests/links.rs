@@ -251,20 +251,20 @@ async fn authorizes_link_target() {
     fixture.write_file("pub/x", b"");
     fixture.write_file("secret/file", b"s");
     fixture.set_grants(vec![grant("/pub", &Operation::ALL)]);
-    symlink("../secret", fixture.on_disk("pub/door")).unwrap();
+    symlink("../secret", fixture.on_disk("pub/link")).unwrap();
     symlink("../secret/file", fixture.on_disk("pub/file")).unwrap();
     let alice = User::alice(&fixture);
     let denied = Err(VfsError::Denied(Read));
-    assert_eq!(alice.download("/pub/door/file").await, denied.clone());
+    assert_eq!(alice.download("/pub/link/file").await, denied.clone());
     assert_eq!(alice.download("/pub/file").await, denied);
-    assert_eq!(alice.list("/pub/door").await.err(), Some(VfsError::Denied(List)));
+    assert_eq!(alice.list("/pub/link").await.err(), Some(VfsError::Denied(List)));
     assert!(matches!(
-        alice.upload("/pub/door/new", b"").await,
+        alice.upload("/pub/link/new", b"").await,
         Err(VfsError::Denied(_))
     ));
-    assert!(matches!(alice.remove("/pub/door/file").await, Err(VfsError::Denied(_))));
+    assert!(matches!(alice.remove("/pub/link/file").await, Err(VfsError::Denied(_))));
     assert!(matches!(
-        alice.create_folder("/pub/door/sub").await,
+        alice.create_folder("/pub/link/sub").await,
         Err(VfsError::Denied(_))
     ));
 }
@@ -279,16 +279,16 @@ async fn link_does_not_reveal_existence_of_denied_paths() {
     let alice = User::alice(&fixture);
     for below in ["", "/x", "/y", "/x/y", "/../../pub/x", "/../x"] {
         for name in ["folder", "file", "missing"] {
-            create_link(&alice, &format!("../secret/{name}{below}"), "/pub/door")
+            create_link(&alice, &format!("../secret/{name}{below}"), "/pub/link")
                 .await
                 .unwrap();
-            let attributes = alice.vfs.attributes(&alice.session, &path("/pub/door"), true).await;
-            let space = alice.vfs.space(&alice.session, &path("/pub/door")).await;
-            let errors = (attributes.err(), space.err(), alice.download("/pub/door").await.err());
+            let attributes = alice.vfs.attributes(&alice.session, &path("/pub/link"), true).await;
+            let space = alice.vfs.space(&alice.session, &path("/pub/link")).await;
+            let errors = (attributes.err(), space.err(), alice.download("/pub/link").await.err());
             let denied = |operation| Some(VfsError::Denied(operation));
             let expected = (denied(List), denied(List), denied(Read));
             assert_eq!(errors, expected, "{name}{below}");
-            alice.remove("/pub/door").await.unwrap();
+            alice.remove("/pub/link").await.unwrap();
         }
     }
 }

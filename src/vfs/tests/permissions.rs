@@ -149,7 +149,7 @@ async fn denied_open_does_not_reveal_what_exists() {
     fixture.write_file("secret/file", b"s");
     fixture.write_file("secret/folder/file", b"s");
     fixture.write_file("pub/file", b"p");
-    symlink("../secret", fixture.on_disk("pub/door")).unwrap();
+    symlink("../secret", fixture.on_disk("pub/link")).unwrap();
     fixture.set_grants(vec![grant("/pub", &Operation::ALL)]);
     let alice = User::alice(&fixture);
     let exclusive = OpenOptions {
@@ -161,9 +161,9 @@ async fn denied_open_does_not_reveal_what_exists() {
         "/secret/file",
         "/secret/folder",
         "/secret/file/below",
-        "/pub/door/missing",
-        "/pub/door/file",
-        "/pub/door/folder",
+        "/pub/link/missing",
+        "/pub/link/file",
+        "/pub/link/folder",
     ] {
         for (options, permission) in [
             (reading(), Read),

@@ -292,8 +292,8 @@ async fn staged_names_are_unique_and_unreachable_by_clients() {
             "{target}"
         );
     }
-    std::os::unix::fs::symlink(".argosy-staging", fixture.root().join("door")).unwrap();
-    assert_eq!(root.list("/door").await.err(), Some(VfsError::NotFound));
+    std::os::unix::fs::symlink(".argosy-staging", fixture.root().join("link")).unwrap();
+    assert_eq!(root.list("/link").await.err(), Some(VfsError::NotFound));
 }
 
 #[tokio::test]

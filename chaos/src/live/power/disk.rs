@@ -105,7 +105,7 @@ fn split_offset(offset: u64) -> (u64, usize) {
 
 impl Disk {
     /// Creates an empty disk. With `flush_lag`, the disk acknowledges flushes early; see
-    /// [`super::Planted::ForgetfulDisk`].
+    /// [`super::PowerCutBug::ForgetfulDisk`].
     pub fn new(size: u64, flush_lag: Option<Duration>) -> Self {
         Self {
             size,

@@ -179,7 +179,7 @@ fn invalid_spec_reports_field_and_reason() {
         assert_eq!(problem.kind.status().as_u16(), 422, "{spec}");
         assert_eq!(problem.fields["field"], field, "{spec}: {}", problem.detail);
         assert!(problem.detail.contains(fragment), "{spec}: {}", problem.detail);
-        assert!(!problem.detail.contains("planted"), "{}", problem.detail);
+        assert!(!problem.detail.contains("hunter2"), "{}", problem.detail);
     };
     let line = public_key();
     let account = |spec: Value, field: &str, fragment: &str| check(Kind::Account, spec, field, fragment);
@@ -189,7 +189,7 @@ fn invalid_spec_reports_field_and_reason() {
     account(json!({ "expires_at": "tomorrow" }), "spec.expires_at", "not a time");
     account(json!({ "expires_at": 17 }), "spec.expires_at", "must be a string");
     account(
-        json!({ "password": "planted" }),
+        json!({ "password": "hunter2" }),
         "spec.password",
         "has 7 characters, but at least 8 are required",
     );
@@ -198,9 +198,9 @@ fn invalid_spec_reports_field_and_reason() {
         "spec.password",
         "from 1 to 1024 bytes",
     );
-    account(json!({ "password": "planted\nplanted" }), "spec.password", "line break");
+    account(json!({ "password": "hunter2\nhunter2" }), "spec.password", "line break");
     account(
-        json!({ "password": ["planted secret"] }),
+        json!({ "password": ["hunter2 secret"] }),
         "spec.password",
         "must be a string, not a list",
     );
@@ -211,7 +211,7 @@ fn invalid_spec_reports_field_and_reason() {
         "must begin with the key's algorithm",
     );
     account(
-        json!({ "keys": ["ssh-ed25519 planted"] }),
+        json!({ "keys": ["ssh-ed25519 hunter2"] }),
         "spec.keys[0].key",
         "failed to parse the key",
     );
@@ -332,7 +332,7 @@ fn invalid_spec_reports_field_and_reason() {
     );
     check(
         Kind::ApiToken,
-        json!({ "administrator": "a", "secret": "planted" }),
+        json!({ "administrator": "a", "secret": "hunter2" }),
         "spec.secret",
         "not a known field",
     );
@@ -395,7 +395,7 @@ fn invalid_spec_reports_field_and_reason() {
     );
     check(
         Kind::HostKey,
-        json!({ "private": "planted" }),
+        json!({ "private": "hunter2" }),
         "spec.private",
         "not a private key",
     );
