@@ -249,3 +249,46 @@ fn repository_has_no_forbidden_words() {
     }
     assert_none(&violations, "forbidden words");
 }
+
+/// Returns the files that the inline links and images of a Markdown text refer to, without URLs and fragments.
+fn relative_links(text: &str) -> Vec<&str> {
+    let mut links = Vec::new();
+    // Every second part is a fenced code block.
+    for prose in text.split("```").step_by(2) {
+        for rest in prose.split("](").skip(1) {
+            let target = rest.split([')', '#']).next().unwrap();
+            if !target.is_empty() && !target.contains(':') {
+                links.push(target);
+            }
+        }
+    }
+    links
+}
+
+#[test]
+fn documentation_links_resolve() {
+    let roots = ["docs", "README.md", "CONTRIBUTING.md", "SECURITY.md", "CHANGELOG.md"];
+    let mut violations = Vec::new();
+    for source in sources(&roots, &[".md"]) {
+        let page = repository_root().join(&source.path);
+        for link in relative_links(&source.text) {
+            if !page.parent().unwrap().join(link).is_file() {
+                violations.push(format!("{}: `{link}`", source.path));
+            }
+        }
+    }
+    assert_none(&violations, "links to missing files");
+}
+
+#[test]
+fn summary_lists_every_page() {
+    let listed = relative_links(include_str!("../docs/SUMMARY.md"));
+    let mut violations = Vec::new();
+    for source in sources(&["docs"], &[".md"]) {
+        let page = source.path.strip_prefix("docs/").unwrap();
+        if page != "SUMMARY.md" && !listed.contains(&page) {
+            violations.push(page.to_owned());
+        }
+    }
+    assert_none(&violations, "pages that are missing from docs/SUMMARY.md");
+}

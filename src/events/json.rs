@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn readme_command_finds_failed_logins_and_operations() {
+    fn documented_command_finds_failed_logins_and_operations() {
         let login = Event::LoginFailed {
             account: "alice".to_owned(),
             peer: peer(),
@@ -164,7 +164,7 @@ mod tests {
             reason: "the account is disabled".to_owned(),
         };
         let upload = |outcome| operation(FileVerb::Uploaded, b"/a", None, outcome);
-        let readme = include_str!("../../README.md");
+        let guide = include_str!("../../docs/troubleshooting.md");
         for (event, pattern) in [
             (login, r#""login-failed""#),
             (upload(EventOutcome::Denied(String::new())), r#""outcome":"denied""#),
@@ -173,7 +173,7 @@ mod tests {
             let line = line(&event);
             for needle in [r#""account":"alice""#, pattern] {
                 assert!(line.contains(needle), "{needle} is not in {line}");
-                assert!(readme.contains(needle), "{needle} is not in the README");
+                assert!(guide.contains(needle), "{needle} is not in the troubleshooting guide");
             }
         }
     }
