@@ -4,5 +4,4 @@
 //! crates of the workspace. `docs/architecture.md` describes the code.
 
 pub mod cli;
-pub mod manual;
 pub mod server;
