@@ -161,7 +161,7 @@ mod tests {
         let router = Router::new()
             .route("/fast", get(async || "fast"))
             .route("/slow", get(slow));
-        let server = tokio::spawn(serve(server_io, router, Origin::Local, idle, stop));
+        let server = tokio::spawn(serve(server_io, router, Origin::Local { uid: 0 }, idle, stop));
         let (sender, connection) = hyper::client::conn::http2::handshake(TokioExecutor::new(), TokioIo::new(client_io))
             .await
             .unwrap();
@@ -223,7 +223,7 @@ mod tests {
         let (_stop, stopped) = watch::channel(false);
         let (client_io, server_io) = tokio::io::duplex(64 * 1024);
         let router = Router::new().route("/", axum::routing::post(async || "unread").get(async || "next"));
-        tokio::spawn(serve(server_io, router, Origin::Local, LONG, stopped));
+        tokio::spawn(serve(server_io, router, Origin::Local { uid: 0 }, LONG, stopped));
         let (mut reader, mut writer) = tokio::io::split(client_io);
         let reading = tokio::spawn(async move {
             let mut responses = Vec::new();
@@ -265,7 +265,7 @@ mod tests {
             let (_stop, stopped) = watch::channel(false);
             let (mut client_io, server_io) = tokio::io::duplex(64 * 1024);
             let router = Router::new().route("/", axum::routing::post(async || "one").get(async || "next"));
-            tokio::spawn(serve(server_io, router, Origin::Local, LONG, stopped));
+            tokio::spawn(serve(server_io, router, Origin::Local { uid: 0 }, LONG, stopped));
             let next = "GET / HTTP/1.1\r\nhost: n\r\n\r\n";
             let sent = format!("POST / HTTP/1.1\r\nhost: n\r\n{lengths}\r\n\r\n3\r\nabc\r\n0\r\n\r\n{next}");
             client_io.write_all(sent.as_bytes()).await.unwrap();

@@ -174,6 +174,12 @@ fn schemas() -> Map<String, Value> {
         ]);
         object["properties"]["changed_by"] = text();
         object["properties"]["changed_at"] = json!({ "type": "string", "format": "date-time" });
+        if kind == Kind::Account {
+            let description =
+                "The last day (UTC) with a session, which can lag by a minute. The ETag does not cover it.";
+            let last_login = json!({ "type": ["string", "null"], "format": "date", "description": description });
+            object["properties"]["status"] = object_schema(&[("last_login", last_login)]);
+        }
         schemas.insert(name.clone(), object);
         let mut put = schema::object(Map::from_iter([(
             "spec".to_owned(),
@@ -184,7 +190,7 @@ fn schemas() -> Map<String, Value> {
             put["properties"][read_only] = json!({ "type": ["string", "null"],
                 "description": "Optional; must match the path" });
         }
-        for read_only in ["revision", "changed_by", "changed_at"] {
+        for read_only in ["revision", "changed_by", "changed_at", "status"] {
             put["properties"][read_only] = json!({ "description": "Ignored" });
         }
         schemas.insert(format!("{name}Put"), put);

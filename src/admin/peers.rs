@@ -2,14 +2,16 @@
 //!
 //! Requests and responses are JSON. The cluster crate transports them and accepts them only from members.
 
+use std::collections::BTreeMap;
 use std::future::Future;
+use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use argosy_cluster::{NodeId, PeerService, PeerServiceError};
-use argosy_model::ids::SessionId;
+use argosy_model::ids::{Name, SessionId};
 use argosy_session::{CloseReason, Registry, Session};
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
@@ -52,9 +54,12 @@ pub const CLOSE_ACCOUNT_SESSION: &str = "close-own-session";
 pub struct EnforcementReport {
     /// The latest revision for which the node has swapped its view, closed sessions and tried to open and close ports.
     pub revision: u64,
-    /// Descriptions of the steps that failed, such as `service sftp: port 22 is in use`.
+    /// The reason for each object that could not be enforced, by `KIND/NAME`.
     #[serde(default)]
-    pub failures: Vec<String>,
+    pub failures: BTreeMap<String, String>,
+    /// The address of each open port, by service.
+    #[serde(default)]
+    pub listening: BTreeMap<Name, SocketAddr>,
     /// Other problems that need an operator's attention, such as clock skew or a failing worker.
     #[serde(default)]
     pub advice: Vec<String>,

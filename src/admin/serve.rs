@@ -1,4 +1,5 @@
-//! The listeners of the admin API: a TLS port for clients with a token, and a local socket for root.
+//! The listeners of the admin API: a TLS port for clients with a token, and a local socket for root and the
+//! user that runs the node.
 //!
 //! For the TLS port, `argosy_net` accepts connections and handles PROXY headers and the handshake.
 
@@ -111,14 +112,17 @@ pub async fn serve_socket(listener: Arc<UnixListener>, router: Router, mut stop:
                 continue;
             }
         };
-        if let Err(reason) = check_peer(&stream) {
-            tracing::warn!(%reason, "rejected a connection to the admin socket");
-            continue;
-        }
+        let uid = match check_peer(&stream) {
+            Ok(uid) => uid,
+            Err(reason) => {
+                tracing::warn!(%reason, "rejected a connection to the admin socket");
+                continue;
+            }
+        };
         let (router, alive, stop) = (router.clone(), alive.clone(), stop.clone());
         tokio::spawn(async move {
             let _guard = (permit, alive);
-            connection::serve(stream, router, Origin::Local, limits::IDLE_DEADLINE, stop).await;
+            connection::serve(stream, router, Origin::Local { uid }, limits::IDLE_DEADLINE, stop).await;
         });
     }
     drain(alive, closed).await;
@@ -153,10 +157,11 @@ enum SocketPeerError {
     OtherUser { peer_uid: u32, node_uid: u32 },
 }
 
-fn check_peer(stream: &UnixStream) -> Result<(), SocketPeerError> {
+/// Returns the peer's UID if the peer may use the socket.
+fn check_peer(stream: &UnixStream) -> Result<u32, SocketPeerError> {
     let (peer_uid, node_uid) = (stream.peer_cred()?.uid(), rustix::process::geteuid().as_raw());
     match peer_uid == 0 || peer_uid == node_uid {
-        true => Ok(()),
+        true => Ok(peer_uid),
         false => Err(SocketPeerError::OtherUser { peer_uid, node_uid }),
     }
 }

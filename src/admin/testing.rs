@@ -431,7 +431,7 @@ impl TestNode {
             let (name, value) = header.split_once(": ").unwrap();
             request = request.header(name, value);
         }
-        self.send(request.body(body.to_owned()).unwrap(), Some(Origin::Local))
+        self.send(request.body(body.to_owned()).unwrap(), Some(Origin::Local { uid: 0 }))
             .await
     }
 

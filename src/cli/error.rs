@@ -13,7 +13,8 @@ Exit codes:
   3  conflict: the object already exists, is in use or was modified concurrently
   4  outcome unknown; retry with the --request-id from the error message
   5  unavailable: no node is reachable or the cluster has no quorum; nothing was changed
-  6  partial success: some nodes have not enforced the change yet or did not respond";
+  6  partial success: some nodes have not enforced the change yet or did not respond
+  7  degraded (`status` only): the cluster has a quorum, but a node is down or unhealthy";
 
 /// The exit code of a command that did not succeed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -30,6 +31,8 @@ pub enum Exit {
     Unavailable = 5,
     /// The command succeeded only in part, for example not on every node.
     Partial = 6,
+    /// The cluster has a quorum, but a node is down or unhealthy.
+    Degraded = 7,
 }
 
 /// The error of a failed command.

@@ -1,68 +1,128 @@
 //! `argosy status`: shows the state of the cluster as reported by one node.
 
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::Context;
-use super::error::CliError;
-use super::output::{self, Column, Format};
+use super::error::{CliError, Exit};
+use super::output::{self, Column, Format, describe, format_scalar};
 
 const COLUMNS: &[Column] = &[
     ("ID", "id"),
     ("NODE", "name"),
-    ("VOTER", "voter"),
-    ("LEADER", "leader"),
+    ("STATE", "state"),
+    ("ROLE", "role"),
     ("PEER ADDRESS", "peer_address"),
-    ("ENFORCED", "enforced"),
-    ("UNREACHABLE", "unreachable"),
+    ("ENFORCED REVISION", "enforced"),
 ];
 
-/// Fetches and prints the cluster status.
+/// Fetches and prints the cluster status. Fails unless the cluster is healthy.
 pub async fn run(context: &Context) -> Result<(), CliError> {
     let status = context.client.get("/api/v1/status").await?.body;
-    if context.format != Format::Table {
-        return output::print_value(context.format, &status);
+    match context.format {
+        Format::Table => print(&status)?,
+        format => output::print_value(format, &status)?,
     }
-    let text = |value: &Value| match value {
-        Value::String(text) => text.clone(),
-        Value::Null => "-".to_owned(),
-        other => other.to_string(),
-    };
-    let quorum = if status["quorum"] == true {
-        "yes"
-    } else {
-        "NO (changes are rejected; transfers continue)"
-    };
-    let summary = format!(
-        "Cluster {}, reported by node {} ({}), version {}\nQuorum: {quorum}\nLeader: {}, term {}\n\
-         Applied revision: {}, committed: {}\nSessions on this node: {}\n\n",
-        text(&status["cluster"]),
-        text(&status["node"]["name"]),
-        text(&status["role"]),
-        text(&status["version"]),
-        text(&status["leader"]),
-        text(&status["term"]),
-        text(&status["applied"]),
-        text(&status["committed"]),
-        text(&status["sessions"]),
-    );
-    output::emit(&output::sanitize(&summary))?;
-    let health = &status["health"];
-    let warnings = [
-        health["not_ready"].as_str(),
-        (health["no_majority"] == true)
-            .then_some("node states have diverged and none has a majority; changes are blocked"),
-        (health["low_space"] == true).then_some("the data directory of this node is low on space"),
+    check(&status)
+}
+
+fn print(status: &Value) -> Result<(), CliError> {
+    let text = |field: &str| format_scalar(&status[field]);
+    let node = format_scalar(&status["node"]["name"]);
+    let leader = status["leader"].as_str().unwrap_or("none");
+    let summary = [
+        ("State", text("state").replace('-', " ")),
+        ("Cluster", text("cluster")),
+        ("Leader", format!("{leader} (term {})", text("term"))),
+        (
+            "Revision",
+            format!("{} (committed: {})", text("applied"), text("committed")),
+        ),
+        ("Reported by", format!("{node} (version {})", text("version"))),
+        ("Sessions", format!("{} on {node}", text("sessions"))),
     ];
-    for reason in warnings.into_iter().flatten() {
-        output::emit(&output::sanitize(&format!("WARNING: {reason}\n\n")))?;
+    output::emit(&(describe::align(&summary, "") + "\n"))?;
+    let rows: Vec<_> = nodes(status).map(|node| node_row(status, node)).collect();
+    output::print_rows(Format::Table, COLUMNS, &rows, status)?;
+    let problems = status["problems"].as_array().into_iter().flatten();
+    let problems: String = problems
+        .map(|problem| format!("  {}\n", format_scalar(problem)))
+        .collect();
+    match problems.is_empty() {
+        true => Ok(()),
+        false => output::emit(&format!("\nProblems:\n{problems}")),
     }
-    let nodes = status["nodes"].as_array().map_or(&[][..], Vec::as_slice);
-    output::print_rows(Format::Table, COLUMNS, nodes, &status)?;
-    for node in nodes {
-        for failure in node["failures"].as_array().into_iter().flatten() {
-            let line = format!("\n{}: {}\n", text(&node["name"]), text(failure));
-            output::emit(&output::sanitize(&line))?;
-        }
+}
+
+fn nodes(status: &Value) -> impl Iterator<Item = &Value> {
+    status["nodes"].as_array().into_iter().flatten()
+}
+
+fn node_state(status: &Value, node: &Value) -> &'static str {
+    // Each problem of a reachable node starts with the node's name.
+    let prefix = format!("{}: ", format_scalar(&node["name"]));
+    let mut problems = status["problems"]
+        .as_array()
+        .into_iter()
+        .flatten()
+        .filter_map(Value::as_str);
+    if node["unreachable"].is_string() {
+        "unreachable"
+    } else if problems.any(|problem| problem.starts_with(&prefix)) {
+        "unhealthy"
+    } else {
+        "healthy"
     }
-    Ok(())
+}
+
+fn node_row(status: &Value, node: &Value) -> Value {
+    let mut row = node.clone();
+    row["state"] = node_state(status, node).into();
+    row["role"] = json!(match (node["leader"] == true, node["voter"] == true) {
+        (true, _) => "leader",
+        (false, true) => "voter",
+        (false, false) => "learner",
+    });
+    row
+}
+
+/// Converts the state of the cluster to an exit code and a one-line summary.
+fn check(status: &Value) -> Result<(), CliError> {
+    let states = nodes(status).map(|node| (format_scalar(&node["name"]), node_state(status, node)));
+    let is_degraded = status["state"] == "degraded";
+    let states = states.filter(|(_, state)| *state == "unreachable" || (is_degraded && *state == "unhealthy"));
+    let causes: Vec<_> = states.map(|(name, state)| format!("{name} is {state}")).collect();
+    let causes = match causes.is_empty() {
+        true => String::new(),
+        false => format!(": {}", causes.join(", ")),
+    };
+    match status["state"].as_str() {
+        Some("no-quorum") => Err(CliError::unavailable(format!(
+            "the cluster has no quorum{causes}; changes are rejected, but transfers continue"
+        ))),
+        Some("degraded") => Err(CliError::new(
+            Exit::Degraded,
+            format!("the cluster is degraded{causes}"),
+        )),
+        _ => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn summary_names_the_affected_nodes() {
+        let status = json!({
+            "state": "degraded",
+            "problems": ["n2: service/sftp: port in use", "n3 is unreachable: timeout"],
+            "nodes": [{ "name": "n1" }, { "name": "n2" }, { "name": "n3", "unreachable": "timeout" }],
+        });
+        let error = check(&status).unwrap_err();
+        assert_eq!(error.exit, Exit::Degraded);
+        assert_eq!(
+            error.message,
+            "the cluster is degraded: n2 is unhealthy, n3 is unreachable"
+        );
+    }
 }

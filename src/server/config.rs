@@ -126,10 +126,12 @@ impl NodeConfig {
     pub fn load(data_dir: &Path, environment: &dyn Fn(&str) -> Option<String>) -> Result<Self, ConfigError> {
         let path = data_dir.join(FILE_NAME);
         let text = std::fs::read_to_string(&path).map_err(|error| {
-            let advice = if is_unfinished(data_dir) {
+            let advice = if error.kind() == std::io::ErrorKind::PermissionDenied {
+                "run the node as the user that owns the data directory, or select another directory with --data"
+            } else if is_unfinished(data_dir) {
                 UNFINISHED_INIT_HINT
             } else {
-                "run `argosy init` or `argosy join` to create it"
+                "select another directory with --data, or run `argosy init` or `argosy join` to create it"
             };
             let path = path.clone();
             ConfigError::Read { path, error, advice }
@@ -193,7 +195,7 @@ impl NodeConfig {
         self.data_dir.join("events")
     }
 
-    /// Returns the path of the admin API's Unix socket, which is for root on this machine.
+    /// Returns the path of the admin API's Unix socket, which is for root and the user that runs the node.
     pub fn admin_socket(&self) -> PathBuf {
         self.data_dir.join("admin.sock")
     }

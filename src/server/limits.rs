@@ -76,7 +76,7 @@ pub const CRL_RETRY_DELAY: Duration = Duration::from_secs(300);
 /// Timeout for the proposal that installs a CRL.
 pub const CRL_PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Interval between reports of the accounts that were used on this node.
-pub const USAGE_REPORT_INTERVAL: Duration = Duration::from_secs(180);
+pub const USAGE_REPORT_INTERVAL: Duration = Duration::from_secs(30);
 /// Timeout for one usage report.
 pub const USAGE_REPORT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout for the final usage report, which delays shutdown.

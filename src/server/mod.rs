@@ -58,7 +58,10 @@ pub enum StartError {
     AdminSocket(#[source] std::io::Error),
     #[error(transparent)]
     AdminName(#[from] argosy_model::ids::NameError),
-    #[error("failed to bind the admin port {address}: {error}; check `admin_address` in argosy.toml")]
+    #[error(
+        "failed to bind the admin port {address}: {error}{}; check `admin_address` in argosy.toml",
+        reconcile::ports::bind_hint(.address, .error)
+    )]
     AdminPort {
         address: std::net::SocketAddr,
         #[source]
@@ -93,7 +96,8 @@ impl Node {
         let registry = Arc::new(Registry::default());
         let (enforced_tx, enforced_rx) = watch::channel(EnforcementStatus::default());
         let supervisor = Supervisor::new(RestartPolicy::default(), &metrics);
-        let enforcement = enforcement_source(enforced_rx.clone(), clocks.clone(), supervisor.clone());
+        let (replica_problems, problems_rx) = watch::channel(Vec::new());
+        let enforcement = enforcement_source(enforced_rx.clone(), problems_rx, clocks.clone(), supervisor.clone());
 
         let options = StartOptions {
             passphrase,
@@ -220,6 +224,7 @@ impl Node {
             vfs,
             locks: lock_service,
             enforced: enforced_rx,
+            replica_problems,
         };
         tasks.extend(workers::start_housekeeping(&supervisor, context, stopped));
 
@@ -322,20 +327,19 @@ fn build_ban_check(view: &ViewSource, clock: &Clock) -> BanCheck {
 /// Builds the source of the enforcement report that this node sends to other members.
 fn enforcement_source(
     enforced: watch::Receiver<EnforcementStatus>,
+    replica_problems: watch::Receiver<Vec<String>>,
     clocks: cluster::clock_skew::Clocks,
     supervisor: Supervisor,
 ) -> EnforcementSource {
     Arc::new(move || {
+        let mut advice = replica_problems.borrow().clone();
+        advice.extend(clocks.skew_warning().into_iter().chain(supervisor.failures()));
         let current = enforced.borrow();
-        let failures = current
-            .failures
-            .iter()
-            .map(|(object, reason)| format!("{object}: {reason}"))
-            .collect();
         EnforcementReport {
             revision: current.revision,
-            failures,
-            advice: clocks.skew_warning().into_iter().chain(supervisor.failures()).collect(),
+            failures: current.failures.clone(),
+            listening: current.listening.clone(),
+            advice,
         }
     })
 }

@@ -62,6 +62,7 @@ mod tests {
             let enforced = EnforcementStatus {
                 revision,
                 failures: failed.iter().map(failure).collect(),
+                ..EnforcementStatus::default()
             };
             let found = not_ready_reasons(&view, &enforced, "node-1", || Duration::from_secs(61));
             assert_eq!(found.len(), expected.len(), "{found:?}");

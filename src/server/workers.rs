@@ -32,6 +32,7 @@ pub struct WorkerContext {
     pub vfs: Vfs,
     pub locks: Arc<LockService>,
     pub enforced: watch::Receiver<EnforcementStatus>,
+    pub replica_problems: watch::Sender<Vec<String>>,
 }
 
 /// Starts the housekeeping workers and returns them in the order in which shutdown waits for them.
@@ -59,7 +60,7 @@ pub fn start_housekeeping(supervisor: &Supervisor, context: WorkerContext, stop:
         CrlRefresher::new(cx.cluster, cx.clocks.cluster, cx.journal, &cx.node).run(stop)
     });
     workers.spawn("cluster-events", |cx, stop| {
-        cluster_events::record(cx.cluster, cx.journal, cx.enforced, stop)
+        cluster_events::record(cx.cluster, cx.journal, cx.enforced, cx.replica_problems, stop)
     });
     workers.spawn("lock-expiry", |cx, stop| {
         lock_service::remove_expired(cx.cluster, cx.clocks.cluster, cx.node, stop)

@@ -76,7 +76,7 @@ class Argosy:
         return subprocess.Popen([ARGOSY, "serve", "--data", self.data_dir(index)], stdout=log, stderr=log)
 
     def wait_until_up(self, index):
-        wait_until("node %d to start" % index, lambda: run(ARGOSY, "status", "--data", self.data_dir(index)))
+        wait_until("node %d to start" % index, lambda: run(ARGOSY, "node", "list", "--data", self.data_dir(index)))
 
     def connect(self, index):
         context = ssl.create_default_context(cafile=self.data_dir(0) / "cluster/ca.crt")

@@ -88,7 +88,7 @@ class Argosy(Server):
         run(ARGOSY, "init", "--data", data, "--name", "bench", "--peer", "%s:%d" % (ARGOSY_HOST, PEER_PORT),
             "--service-address", ARGOSY_HOST, "--admin", "%s:%d" % (ARGOSY_HOST, ADMIN_PORT))
         self.start(ARGOSY, "serve", "--data", data)
-        wait_until("the node to start", lambda: run(ARGOSY, "status", "--data", data))
+        wait_until("the node to start", lambda: run(ARGOSY, "node", "list", "--data", data))
         objects = [{"kind": "certificate", "name": "bench", "spec": {
             "chain": certificate[0].read_text(), "private": certificate[1].read_text()}}]
         limits = {"max_sessions": connections, "max_unauthenticated": connections,

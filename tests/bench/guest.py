@@ -34,7 +34,7 @@ argosy init --data /files/node --name bench --peer 127.0.0.1:7401 --service-addr
     --sftp-port PORT >/dev/null
 argosy serve --data /files/node &
 node=$!
-until argosy status --data /files/node >/dev/null 2>&1; do sleep 1; done
+until argosy node list --data /files/node >/dev/null 2>&1; do sleep 1; done
 argosy apply -f /objects.json --wait --data /files/node
 argosy service set sftp --max-sessions 10000 --max-connections-per-address 10000 --max-unauthenticated 1000 \\
     --max-unauthenticated-per-address 1000 --login-grace 1h --idle 0s --keepalive 0s --wait --data /files/node

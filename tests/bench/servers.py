@@ -130,7 +130,7 @@ class ArgosyServer:
             "--sftp-port", ARGOSY_PORT)
         log = open(folder / "node.log", "w")
         self.process = subprocess.Popen([ARGOSY, "serve", "--data", data], stdout=log, stderr=log)
-        wait_until("the node to start", lambda: run(ARGOSY, "status", "--data", data))
+        wait_until("the node to start", lambda: run(ARGOSY, "node", "list", "--data", data))
         objects = account_objects(key, roots)
         if max_unauthenticated:
             service = json.loads(run(ARGOSY, "get", "service", "sftp", "--output", "json", "--data", data).stdout)

@@ -66,6 +66,7 @@ fn rollback_reverts_change_but_not_credentials() {
         .stdout;
     assert_eq!(table.lines().count(), 3, "{table}");
     assert!(table.contains("root@n1"), "{table}");
+    assert!(table.ends_with("  password\n"), "{table}");
     let details = run(&shared, &["history", &changed]).assert_ok().stdout;
     assert!(
         details.contains("+ 192.0.2.0/24") && details.contains("max_sessions"),
@@ -107,6 +108,7 @@ fn rollback_reverts_change_but_not_credentials() {
     assert_eq!(run_json(&shared, &["account", "show", name])["spec"]["max_sessions"], 3);
     let result = run(&shared, &["rollback", &before, "--object", &object, "--yes", "--wait"]).assert_ok();
     assert!(result.stdout.contains("keeps enabled"), "{}", result.stdout);
+    assert!(!result.combined().contains("Dry run"), "{}", result.combined());
     let current = run_json(&shared, &["account", "show", name]);
     assert_eq!(current["spec"]["max_sessions"], Value::Null);
     assert_eq!(current["spec"]["enabled"], false);

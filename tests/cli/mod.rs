@@ -3,4 +3,5 @@
 mod command_line;
 mod demo;
 mod history;
+mod ordinary_user;
 mod profiles;

@@ -126,6 +126,18 @@ fn bind_failure_is_reported_and_other_services_keep_running() {
     let reason = response["enforced"]["n2"]["reason"].as_str().unwrap_or_default();
     assert!(reason.contains(&port.to_string()), "{response}");
     assert!(Login::new(&cluster, &account, 1).succeeds());
+    let unrelated = ["service", "set", "sftp", "--max-sessions", "70", "--wait"];
+    cluster.cli(0, &unrelated, b"").assert_ok();
+    assert_eq!(cluster.cli(0, &["status"], b"").status.code(), Some(7));
+    let listed = cluster
+        .cli(0, &["service", "list", "--name", "second"], b"")
+        .assert_ok()
+        .stdout;
+    let listening = format!("n1    listening  {}", cluster.nodes[0].socket_addr(port));
+    assert!(
+        listed.contains(&listening) && listed.contains("n2    failed"),
+        "{listed}"
+    );
     let set = ["service", "set", "second", "--max-sessions", "7", "--wait"];
     let result = cluster.cli(0, &set, b"").assert_failed();
     assert_eq!(

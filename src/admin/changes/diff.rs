@@ -47,6 +47,21 @@ impl ObjectDiff {
         }
     }
 
+    /// Returns the paths of the changed fields and secrets, without the fields that only describe a changed secret.
+    pub fn field_names(&self) -> Vec<String> {
+        let describes_secret = |path: &str| {
+            let suffix = self
+                .secrets
+                .iter()
+                .find_map(|secret| path.strip_prefix(secret.as_str()));
+            matches!(suffix, Some("_set" | "_changed_at"))
+        };
+        let fields = self.fields.iter();
+        let paths = fields.filter_map(|field| field["field"].as_str()?.strip_prefix("spec."));
+        let paths = paths.filter(|path| !describes_secret(path)).map(str::to_owned);
+        paths.chain(self.secrets.iter().cloned()).collect()
+    }
+
     /// Returns the JSON form used in responses.
     pub fn to_json(&self) -> Value {
         let mut value = json!({ "kind": self.key.kind.as_str(), "name": self.key.name, "action": self.action });

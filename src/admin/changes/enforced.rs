@@ -2,11 +2,12 @@
 //!
 //! A timeout affects only the reported member states, never the HTTP status, because the change is already committed.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use argosy_cluster::{NodeId, PeerError};
-use argosy_model::catalog::{Kind, Transaction};
+use argosy_model::catalog::{Kind, Spec, Transaction, View};
 use futures_util::future::join_all;
 use serde_json::{Map, Value, json};
 use tokio::time::Instant;
@@ -15,25 +16,33 @@ use crate::peers::{ENFORCED, EnforcedRequest, EnforcementReport, decode, encode}
 use crate::{AdminApi, limits};
 
 /// The condition to wait for.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone)]
 pub struct EnforcementTarget {
     /// The revision that members must have enforced.
     pub revision: u64,
-    /// Whether a listener that fails to open makes a member's state `failed`.
-    pub check_listeners: bool,
+    /// The objects, as `KIND/NAME`, whose failure makes a member's state `failed`.
+    pub objects: BTreeSet<String>,
 }
 
-/// Returns whether a change affects listeners or the keys and certificates that they use.
+/// Returns the objects, as `KIND/NAME`, that a change touches, and the services in `view` that use a key, certificate
+/// or CA among them.
 ///
-/// Any other change counts as enforced even on a node where a listener has failed. Otherwise a revoked account would be
-/// reported as still having access.
-pub fn affects_listeners(transaction: &Transaction) -> bool {
-    let puts = transaction.puts.iter().map(|(_, spec)| spec.kind());
-    let deletes = transaction.deletes.iter().map(|key| key.kind);
+/// A service also refers to groups, but its port does not depend on them. Otherwise a revoked account would be reported
+/// as still having access because a port is in use.
+pub fn affected_objects(view: &View, transaction: &Transaction) -> BTreeSet<String> {
+    let puts = transaction.puts.iter().map(|(name, spec)| (spec.kind(), name));
     // Includes the objects that an applied file lists but does not change.
-    let expected = transaction.expected.iter().map(|(key, _)| key.kind);
-    let mut kinds = puts.chain(deletes).chain(expected);
-    kinds.any(|kind| [Kind::Service, Kind::HostKey, Kind::Authority, Kind::Certificate].contains(&kind))
+    let expected = transaction.expected.iter().map(|(key, _)| key);
+    let others = transaction.deletes.iter().chain(expected);
+    let mut objects: BTreeSet<_> = puts.chain(others.map(|key| (key.kind, &key.name))).collect();
+    for (name, service) in &view.services {
+        let references = Spec::from(service.spec.clone()).references();
+        let mut dependencies = references.iter().filter(|key| key.kind != Kind::Group);
+        if dependencies.any(|key| objects.contains(&(key.kind, &key.name))) {
+            objects.insert((Kind::Service, name));
+        }
+    }
+    objects.iter().map(|(kind, name)| format!("{kind}/{name}")).collect()
 }
 
 /// The enforcement state of one member.
@@ -61,7 +70,7 @@ impl MemberState {
 }
 
 /// Waits until every member has enforced `target`, for at most `timeout`. Returns their states, keyed by node name.
-pub async fn wait_for_members(api: &Arc<AdminApi>, target: EnforcementTarget, timeout: Duration) -> Value {
+pub async fn wait_for_members(api: &Arc<AdminApi>, target: &EnforcementTarget, timeout: Duration) -> Value {
     let expires_at = Instant::now() + timeout;
     let members = api.cluster.status().members;
     let states = join_all(members.into_iter().map(|(id, member)| async move {
@@ -71,7 +80,7 @@ pub async fn wait_for_members(api: &Arc<AdminApi>, target: EnforcementTarget, ti
     Value::Object(states.await.into_iter().collect::<Map<_, _>>())
 }
 
-async fn member_state(api: &AdminApi, node: NodeId, target: EnforcementTarget, expires_at: Instant) -> MemberState {
+async fn member_state(api: &AdminApi, node: NodeId, target: &EnforcementTarget, expires_at: Instant) -> MemberState {
     loop {
         let remaining = expires_at.saturating_duration_since(Instant::now());
         let state = query_member(api, node, target, remaining).await;
@@ -85,11 +94,8 @@ async fn member_state(api: &AdminApi, node: NodeId, target: EnforcementTarget, e
     }
 }
 
-async fn query_member(api: &AdminApi, node: NodeId, target: EnforcementTarget, remaining: Duration) -> MemberState {
-    let EnforcementTarget {
-        revision,
-        check_listeners,
-    } = target;
+async fn query_member(api: &AdminApi, node: NodeId, target: &EnforcementTarget, remaining: Duration) -> MemberState {
+    let revision = target.revision;
     // The member waits for only half of the deadline, so that it responds before the call times out.
     let deadline = limits::PEER_DEADLINE.min(remaining.max(limits::RETRY_DELAY));
     let request = EnforcedRequest {
@@ -107,10 +113,15 @@ async fn query_member(api: &AdminApi, node: NodeId, target: EnforcementTarget, r
         Err(PeerError::Unreachable(reason)) => return MemberState::Unreachable(reason),
     };
     if report.revision < revision {
-        MemberState::Pending(format!("has only enforced revision {}", report.revision))
-    } else if report.failures.is_empty() || !check_listeners {
-        MemberState::Enforced
-    } else {
-        MemberState::Failed(report.failures.join("; "))
+        return MemberState::Pending(format!("has only enforced revision {}", report.revision));
+    }
+    let failures = report
+        .failures
+        .iter()
+        .filter(|(object, _)| target.objects.contains(*object));
+    let failures: Vec<_> = failures.map(|(object, reason)| format!("{object}: {reason}")).collect();
+    match failures.is_empty() {
+        true => MemberState::Enforced,
+        false => MemberState::Failed(failures.join("; ")),
     }
 }

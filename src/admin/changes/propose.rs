@@ -250,7 +250,7 @@ fn check_self_ban(api: &AdminApi, caller: &Caller, transaction: &Transaction) ->
     let detail = format!(
         "ban `{name}` would lock out your own address {address}, and you could not lift it; choose a network \
              that excludes the address, have an owner add it to `throttle.allow` in the settings, or run the \
-             command as root on a node"
+             command on a node"
     );
     Err(Problem::new(ProblemKind::Invalid, detail))
 }
@@ -318,7 +318,7 @@ pub async fn commit_and_respond_with(
     change: Change,
     mut body: Map<String, Value>,
 ) -> Result<Response, Problem> {
-    let check_listeners = enforced::affects_listeners(&change.transaction);
+    let waited_for = change.wait.map(|wait| (wait, change.transaction.clone()));
     let revision = propose(api, caller, change.transaction, change.request, change.will_retry).await?;
     body.insert("revision".to_owned(), revision.into());
     body.insert("request".to_owned(), change.request.original_id.to_string().into());
@@ -327,14 +327,12 @@ pub async fn commit_and_respond_with(
         let secrets: Vec<_> = change.secrets.iter().map(|new| secret_to_json(new, &view)).collect();
         body.insert("secrets".to_owned(), secrets.into());
     }
-    if let Some(wait) = change.wait {
-        let target = EnforcementTarget {
-            revision,
-            check_listeners,
-        };
+    if let Some((wait, transaction)) = waited_for {
+        let objects = enforced::affected_objects(&api.cluster.view(), &transaction);
+        let target = EnforcementTarget { revision, objects };
         body.insert(
             "enforced".to_owned(),
-            enforced::wait_for_members(api, target, wait).await,
+            enforced::wait_for_members(api, &target, wait).await,
         );
     }
     let mut response = json_response(StatusCode::OK, &Value::Object(body));

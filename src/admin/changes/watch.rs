@@ -3,7 +3,7 @@
 //! It stores object keys rather than objects, so a watcher receives the current state of each changed object.
 //! `routes::watch` streams the changes to clients.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -32,6 +32,17 @@ impl Default for WatchTiming {
     }
 }
 
+/// A change to one object.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct LoggedChange {
+    /// The revision of the change.
+    pub revision: u64,
+    /// The changed object.
+    pub key: ObjectKey,
+    /// Whether the object was created, by this change or by an earlier one that this entry also stands for.
+    pub created: bool,
+}
+
 /// The most recent changes since this node started recording them.
 #[derive(Debug)]
 pub struct ChangeLog {
@@ -43,7 +54,7 @@ pub struct ChangeLog {
 struct Ring {
     /// Sorted by the revision of each change, not the revision at which it was recorded. This lets a watch resume on
     /// another node, which records at different times.
-    entries: VecDeque<(u64, ObjectKey)>,
+    entries: VecDeque<LoggedChange>,
     /// Every change after this revision is in the ring.
     complete_after: u64,
 }
@@ -75,21 +86,26 @@ impl ChangeLog {
 
     /// Returns the objects changed after `revision`, oldest first and each once, and the revision up to which the
     /// result is complete.
-    pub fn since(&self, revision: u64) -> Result<(Vec<(u64, ObjectKey)>, u64), RevisionTooOldError> {
+    pub fn since(&self, revision: u64) -> Result<(Vec<LoggedChange>, u64), RevisionTooOldError> {
         let ring = self.ring.lock();
         if revision < ring.complete_after {
             return Err(RevisionTooOldError {
                 oldest: ring.complete_after,
             });
         }
-        let start = ring.entries.partition_point(|(changed, _)| *changed <= revision);
-        let mut visited = std::collections::BTreeSet::new();
-        let mut entries: Vec<_> = ring
-            .entries
-            .range(start..)
-            .rev()
-            .filter(|(_, key)| visited.insert(key))
-            .cloned()
+        let start = ring.entries.partition_point(|change| change.revision <= revision);
+        let recent = || ring.entries.range(start..);
+        let created: BTreeSet<_> = recent()
+            .filter(|change| change.created)
+            .map(|change| &change.key)
+            .collect();
+        let mut visited = BTreeSet::new();
+        let latest = recent().rev().filter(|change| visited.insert(&change.key));
+        let mut entries: Vec<_> = latest
+            .map(|change| LoggedChange {
+                created: created.contains(&change.key),
+                ..change.clone()
+            })
             .collect();
         entries.reverse();
         Ok((entries, *self.newest.borrow()))
@@ -108,13 +124,21 @@ impl ChangeLog {
             for (name, revision) in before.changed(after, kind) {
                 let key = ObjectKey { kind, name };
                 let deleted_at = deletions.remove(&key);
-                changed.push((revision.or(deleted_at).unwrap_or(after.revision), key));
+                changed.push(LoggedChange {
+                    revision: revision.or(deleted_at).unwrap_or(after.revision),
+                    created: revision.is_some() && (deleted_at.is_some() || !before.contains(kind, &key.name)),
+                    key,
+                });
             }
         }
         // Include objects that were both created and deleted since the previous view. A client may have listed them in
         // between, on this or another node.
-        changed.extend(deletions.into_iter().map(|(key, revision)| (revision, key)));
-        changed.sort_by_key(|(revision, _)| *revision);
+        changed.extend(deletions.into_iter().map(|(key, revision)| LoggedChange {
+            revision,
+            key,
+            created: false,
+        }));
+        changed.sort_by_key(|change| change.revision);
         let mut ring = self.ring.lock();
         if !is_complete {
             ring.entries.clear();
@@ -123,8 +147,8 @@ impl ChangeLog {
         }
         ring.entries.extend(changed);
         while ring.entries.len() > limits::MAX_WATCH_CHANGES {
-            if let Some((revision, _)) = ring.entries.pop_front() {
-                ring.complete_after = revision;
+            if let Some(oldest) = ring.entries.pop_front() {
+                ring.complete_after = oldest.revision;
             }
         }
         // Updated under the lock, so that no reader sees the new entries with the old revision.
@@ -200,7 +224,7 @@ mod tests {
         let (entries, _) = changes.since(since).unwrap();
         entries
             .into_iter()
-            .map(|(revision, key)| (revision, key.name.to_string()))
+            .map(|change| (change.revision, change.key.name.to_string()))
             .collect()
     }
 
@@ -215,6 +239,13 @@ mod tests {
         let four = with_storage(&with_storage(&two, "b", 3), "a", 4);
         changes.record(&one, &two);
         changes.record(&two, &four);
+        for (since, expected) in [(1, [true, true]), (2, [true, false])] {
+            let (entries, _) = changes.since(since).unwrap();
+            assert_eq!(
+                entries.iter().map(|change| change.created).collect::<Vec<_>>(),
+                expected
+            );
+        }
         let mut five = View {
             revision: 5,
             ..four.clone()

@@ -148,11 +148,20 @@ fn parse_cursor(text: &str) -> Result<(u64, u32), Problem> {
         })
 }
 
-fn entry_to_json(record: &Record) -> Value {
-    let action = match (&record.before, &record.after) {
+fn action(record: &Record) -> &'static str {
+    match (&record.before, &record.after) {
         (None, _) => "create",
         (_, None) => "delete",
         _ => "update",
+    }
+}
+
+fn entry_to_json(record: &Record) -> Value {
+    let changed_fields = match (&record.before, &record.after) {
+        (Some(before), Some(after)) => {
+            ObjectDiff::between(record.key.clone(), Some(&before.spec), Some(&after.spec)).field_names()
+        }
+        _ => Vec::new(),
     };
     json!({
         "revision": record.revision,
@@ -161,7 +170,8 @@ fn entry_to_json(record: &Record) -> Value {
         "from": record.from,
         "kind": record.key.kind.as_str(),
         "name": record.key.name,
-        "action": action,
+        "action": action(record),
+        "changed_fields": changed_fields,
     })
 }
 
@@ -226,7 +236,7 @@ fn change_to_json(record: &Record) -> Value {
         spec(&record.after).as_ref(),
     );
     let mut value = difference.to_json();
-    value["action"] = entry_to_json(record)["action"].take();
+    value["action"] = action(record).into();
     value["before"] = record.before.as_ref().map(dto::to_json).into();
     value["after"] = record.after.as_ref().map(dto::to_json).into();
     value

@@ -94,7 +94,10 @@ async fn list(
 ) -> Result<Response, Problem> {
     let (selection, read) = ListQuery::parse(pairs, &dto::filters(kind))?;
     let view = query::read_view(&api, &read).await?;
-    let page = dto::page(&view, kind, &selection);
+    let mut page = dto::page(&view, kind, &selection);
+    page.objects
+        .iter_mut()
+        .for_each(|object| add_status(&view, kind, object));
     let body = json!({ "revision": view.revision, "objects": page.objects, "next": page.next });
     Ok(propose::json_response(StatusCode::OK, &body))
 }
@@ -111,7 +114,8 @@ async fn read(
         name: segment.name()?,
     };
     let view = query::read_view(&api, &query).await?;
-    let object = object_json(&view, &key)?;
+    let mut object = object_json(&view, &key)?;
+    add_status(&view, kind, &mut object);
     let revision = object["revision"].as_u64().unwrap_or(0);
     let mut response = if etag::not_modified(&headers, revision) {
         StatusCode::NOT_MODIFIED.into_response()
@@ -122,6 +126,16 @@ async fn read(
         response.headers_mut().insert(header::ETAG, tag);
     }
     Ok(response)
+}
+
+/// Adds the `status` of an account. It is not part of the object's revision, so the ETag does not cover it.
+fn add_status(view: &View, kind: Kind, object: &mut Value) {
+    if kind == Kind::Account {
+        let day = object["name"].as_str().and_then(|name| view.last_used.get(name));
+        let since_epoch = day.map(|day| jiff::SignedDuration::from_hours(24 * i64::from(*day)));
+        let date = since_epoch.and_then(|time| jiff::civil::date(1970, 1, 1).checked_add(time).ok());
+        object["status"] = json!({ "last_login": date.map(|date| date.to_string()) });
+    }
 }
 
 /// Returns the JSON representation of an object.
@@ -328,7 +342,7 @@ fn extract_spec(key: &ObjectKey, body: Value) -> Result<Value, Problem> {
 
 /// Skips the read-only fields of a response, so that a client can send an object back unchanged.
 pub fn ignore_read_only_fields(fields: &mut FieldReader) {
-    for name in ["revision", "changed_by", "changed_at"] {
+    for name in ["revision", "changed_by", "changed_at", "status"] {
         fields.ignore(name);
     }
 }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use argosy_cluster::{ClusterStatus, Member, NodeId};
+use argosy_model::catalog::{Object, Service};
 use axum::extract::State;
 use axum::response::Response;
 use axum::routing::get;
@@ -33,6 +34,13 @@ pub fn routes() -> Vec<Route> {
         ("restarts", number()),
         ("last_error", json!({ "type": ["string", "null"] })),
     ]);
+    let states = ["listening", "disabled", "failed", "pending", "unreachable"];
+    let mut service = object_schema(&[("state", json!({ "type": "string", "enum": states }))]);
+    for field in ["address", "reason"] {
+        service["properties"][field] = json!({ "type": ["string", "null"] });
+    }
+    let services = json!({ "type": "object", "additionalProperties": service });
+    let member = object_schema(&[("id", number()), ("name", text()), ("services", services)]);
     let schema = object_schema(&[
         ("version", text()),
         ("cluster", text()),
@@ -40,13 +48,18 @@ pub fn routes() -> Vec<Route> {
         ("role", text()),
         ("leader", json!({ "type": ["string", "null"] })),
         ("quorum", type_schema("boolean")),
+        (
+            "state",
+            json!({ "type": "string", "enum": ["healthy", "degraded", "no-quorum"] }),
+        ),
+        ("problems", array_schema(text())),
         ("term", number()),
         ("committed", number()),
         ("applied", number()),
         ("health", type_schema("object")),
         ("sessions", number()),
         ("workers", array_schema(worker)),
-        ("nodes", array_schema(type_schema("object"))),
+        ("nodes", array_schema(member)),
     ]);
     let doc = OperationDoc::new(
         "Get the cluster status as seen by this node, even without a quorum",
@@ -62,20 +75,37 @@ async fn status(State(api): State<Arc<AdminApi>>) -> Response {
         wait_millis: 0,
     };
     let reports: Vec<MemberResponse<EnforcementReport>> = broadcast(&api, ENFORCED, &request).await;
-    let nodes: Vec<_> = reports
-        .into_iter()
-        .map(|response| {
-            let mut value = member_to_json(&status, response.id, &response.member);
-            match response.result {
-                Ok(report) => {
-                    value["enforced"] = report.revision.into();
-                    value["failures"] = report.failures.into_iter().chain(report.advice).collect();
-                }
-                Err(reason) => value["unreachable"] = reason.to_string().into(),
+    let view = api.cluster.view();
+    let (mut nodes, mut problems) = (Vec::new(), Vec::new());
+    for MemberResponse { id, member, result } in reports {
+        let mut node = member_to_json(&status, id, &member);
+        let services = view.services.iter().map(|(name, service)| {
+            let state = service_state(service, &member.name, result.as_ref().ok());
+            (name.to_string(), state)
+        });
+        node["services"] = Value::Object(services.collect());
+        match result {
+            Ok(report) => {
+                let failures = report.failures.iter();
+                let failures = failures.map(|(object, reason)| format!("{object}: {reason}"));
+                let starting = (report.revision == 0).then(|| "waiting for the initial configuration".to_owned());
+                let failures: Vec<_> = failures.chain(report.advice).chain(starting).collect();
+                problems.extend(failures.iter().map(|failure| format!("{}: {failure}", member.name)));
+                node["enforced"] = report.revision.into();
+                node["failures"] = failures.into();
             }
-            value
-        })
-        .collect();
+            Err(reason) => {
+                problems.push(format!("{} is unreachable: {reason}", member.name));
+                node["unreachable"] = reason.to_string().into();
+            }
+        }
+        nodes.push(node);
+    }
+    let state = match (status.quorum, problems.is_empty()) {
+        (false, _) => "no-quorum",
+        (true, false) => "degraded",
+        (true, true) => "healthy",
+    };
     let body = json!({
         "version": env!("CARGO_PKG_VERSION"),
         "cluster": status.cluster,
@@ -83,6 +113,8 @@ async fn status(State(api): State<Arc<AdminApi>>) -> Response {
         "role": status.role,
         "leader": status.leader.map(|leader| member_name(&status, leader)),
         "quorum": status.quorum,
+        "state": state,
+        "problems": problems,
         "term": status.term,
         "committed": status.committed,
         "applied": status.applied,
@@ -95,6 +127,23 @@ async fn status(State(api): State<Arc<AdminApi>>) -> Response {
         "nodes": nodes,
     });
     propose::json_response(StatusCode::OK, &body)
+}
+
+/// Returns the state of a service on `node`. `report` is `None` if the node did not respond.
+fn service_state(service: &Object<Service>, node: &str, report: Option<&EnforcementReport>) -> Value {
+    let Some(report) = report else {
+        return json!({ "state": "unreachable" });
+    };
+    let address = report.listening.get(&service.name);
+    let failure = report.failures.get(&format!("service/{}", service.name));
+    let (state, reason) = match failure {
+        _ if report.revision < service.revision => ("pending", None),
+        _ if !service.spec.is_enabled_on(node) => ("disabled", None),
+        Some(reason) => ("failed", Some(reason)),
+        None if address.is_some() => ("listening", None),
+        None => ("pending", None),
+    };
+    json!({ "state": state, "address": address, "reason": reason })
 }
 
 /// Returns the JSON representation of a member.

@@ -3,11 +3,13 @@
 //! ```text
 //! event: put
 //! id: 12
-//! data: {"revision": 12, "kind": "account", "name": "alice", "object": {...}}
+//! data: {"revision": 12, "kind": "account", "name": "alice", "created": true, "object": {...}}
 //! ```
 //!
 //! An event ID means that all changes up to that revision have been sent. A client resumes by passing it as
 //! `Last-Event-ID` or `from`. An object that changes faster than the client reads is sent once, in its latest state.
+//!
+//! The last event is `end`. Its `code` is `revoked`, `slow-reader`, `lagged` or `shutting-down`.
 //!
 //! Recent changes come from the in-memory change log in `changes::watch`. Older ones are read from the history.
 
@@ -15,7 +17,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use argosy_model::catalog::apply::actor_role;
-use argosy_model::catalog::{AdminRole, Kind, ObjectKey};
+use argosy_model::catalog::{AdminRole, Kind};
 use axum::Extension;
 use axum::body::Body;
 use axum::extract::State;
@@ -29,7 +31,7 @@ use tokio::sync::{OwnedSemaphorePermit, mpsc, watch};
 
 use super::Route;
 use crate::changes::history;
-use crate::changes::watch::{ChangeLog, RevisionTooOldError};
+use crate::changes::watch::{ChangeLog, LoggedChange, RevisionTooOldError};
 use crate::connection::ShutdownSignal;
 use crate::openapi::{OperationDoc, type_schema};
 use crate::problem::{Problem, ProblemKind};
@@ -148,7 +150,11 @@ async fn read_backlog(
     }
     let mut backlog: Vec<_> = changed_objects
         .into_iter()
-        .map(|(key, object)| (object.last_revision, key))
+        .map(|(key, object)| LoggedChange {
+            revision: object.last_revision,
+            key,
+            created: object.original.is_none(),
+        })
         .collect();
     backlog.sort();
     Ok((backlog, until))
@@ -188,7 +194,7 @@ fn last_event_id(headers: &HeaderMap) -> Result<Option<u64>, Problem> {
 }
 
 /// The changes to send first, and the revision after which the change log takes over.
-type Backlog = (Vec<(u64, ObjectKey)>, u64);
+type Backlog = (Vec<LoggedChange>, u64);
 
 /// The reason why a watch ends, which is sent as its last event.
 enum EndReason {
@@ -224,23 +230,26 @@ impl Watcher {
                 EndReason::ShuttingDown
             }
         };
-        let (reason, advice) = match end {
+        let (code, reason, advice) = match end {
             EndReason::Disconnected => return,
-            EndReason::Revoked(reason) => (reason, "watch again with a valid token"),
+            EndReason::Revoked(reason) => ("revoked", reason, "watch again with a valid token"),
             EndReason::SlowReader => (
+                "slow-reader",
                 format!("the client read nothing for {:?}", self.api.watch_timing.send_deadline),
                 "watch again from `revision`, and read faster",
             ),
             EndReason::Lagged => (
+                "lagged",
                 "the client fell too far behind the change log".to_owned(),
                 "list again and watch from the revision of the list",
             ),
             EndReason::ShuttingDown => (
+                "shutting-down",
                 "the node is shutting down".to_owned(),
                 "watch on another node from `revision`",
             ),
         };
-        let data = json!({ "reason": reason, "advice": advice, "revision": self.cursor });
+        let data = json!({ "code": code, "reason": reason, "advice": advice, "revision": self.cursor });
         end_slot.send(Bytes::from(format_event("end", None, &data)));
     }
 
@@ -290,14 +299,14 @@ impl Watcher {
         }
     }
 
-    async fn send_changes(&mut self, changed: Vec<(u64, ObjectKey)>) -> Result<(), EndReason> {
+    async fn send_changes(&mut self, changed: Vec<LoggedChange>) -> Result<(), EndReason> {
         let view = self.api.cluster.view();
         let mut text = String::new();
         // Advance the cursor only past sent events, so that a watch that ends while waiting to send reports the correct
         // revision to resume from.
         let mut complete_until = self.cursor;
-        for (index, (revision, key)) in changed.iter().enumerate() {
-            let is_last_of_revision = changed.get(index + 1).is_none_or(|(next, _)| next != revision);
+        for (index, LoggedChange { revision, key, created }) in changed.iter().enumerate() {
+            let is_last_of_revision = changed.get(index + 1).is_none_or(|next| next.revision != *revision);
             if self.kinds.contains(&key.kind) {
                 // Only the last event of a revision carries the ID, so that a client that resumes from it misses
                 // nothing.
@@ -306,6 +315,7 @@ impl Watcher {
                 match dto::object_to_json(&view, key) {
                     Some(object) => {
                         data["revision"] = object["revision"].clone();
+                        data["created"] = (*created).into();
                         data["object"] = object;
                         text += &format_event("put", id, &data);
                     }

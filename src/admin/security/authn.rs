@@ -15,6 +15,7 @@ use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use http::{HeaderMap, HeaderValue, header};
 
+use super::local_user;
 use super::route_authz::{self, Requirement};
 use crate::crypto::{TOKEN_PREFIX, sha256};
 use crate::problem::{Problem, ProblemKind};
@@ -27,7 +28,10 @@ pub const SERVICE_NAME: &str = "admin";
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Origin {
     /// The local socket. The peer has been verified to be root or the user that runs the node.
-    Local,
+    Local {
+        /// The peer's user ID.
+        uid: u32,
+    },
     /// The TLS port.
     Remote(SocketAddr),
 }
@@ -36,7 +40,7 @@ impl Origin {
     /// Returns the caller's IP address, or `None` for the local socket.
     pub fn address(self) -> Option<IpAddr> {
         match self {
-            Self::Local => None,
+            Self::Local { .. } => None,
             Self::Remote(peer) => Some(peer.ip().to_canonical()),
         }
     }
@@ -45,7 +49,7 @@ impl Origin {
 impl std::fmt::Display for Origin {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            Self::Local => f.write_str("local socket"),
+            Self::Local { .. } => f.write_str("local socket"),
             Self::Remote(address) => write!(f, "{address}"),
         }
     }
@@ -103,7 +107,7 @@ impl Caller {
         api.cluster.linearize(limits::READ_DEADLINE).await.map_err(|error| {
             let detail = format!(
                 "nothing was done: cannot confirm that {self} is still authorized: {error}; try another node, \
-                     or connect as root to the local socket"
+                     or use the local socket"
             );
             Problem::new(ProblemKind::NotConfirmed, detail)
         })?;
@@ -120,7 +124,7 @@ impl Caller {
 impl std::fmt::Display for Caller {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match &self.actor {
-            Actor::Root { node } => write!(f, "root@{node}"),
+            Actor::Root { .. } => write!(f, "{}", self.actor),
             Actor::Administrator { name, .. } | Actor::Account { name } => write!(f, "{name}"),
         }
     }
@@ -185,12 +189,12 @@ async fn authenticate(api: &AdminApi, origin: Option<Origin>, credential: Creden
     // Bans are checked only here, so a banned load balancer can still reach the health and metrics routes.
     if let (Origin::Remote(peer), Some(reason)) = (origin, api.ban_reason(origin)) {
         throttle_failure(api, peer, reason).await?;
-        let detail = "this address is banned; connect from another address, or as root on the node itself";
+        let detail = "this address is banned; connect from another address, or use the local socket on a node";
         return Err(Problem::new(ProblemKind::Banned, detail));
     }
-    if origin == Origin::Local && credential == Credential::Missing {
+    if let (Origin::Local { uid }, Credential::Missing) = (origin, &credential) {
         return Ok(Caller {
-            actor: Actor::Root { node: api.node.clone() },
+            actor: local_user::socket_actor(&api.node, uid),
             role: AdminRole::Owner,
             origin,
         });

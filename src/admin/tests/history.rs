@@ -57,6 +57,11 @@ async fn history_records_actor_source_and_diff() {
         (&first["action"], &first["actor"], &first["from"]),
         (&json!("delete"), &json!("root@node-1"), &Value::Null)
     );
+    assert_eq!(first["changed_fields"], json!([]));
+    assert_eq!(
+        all["entries"][2]["changed_fields"],
+        json!(["enabled", "max_sessions", "password"])
+    );
     let page = get(&node, "history?limit=2").await;
     assert_eq!(page["next"], "4-0");
     let page = get(&node, "history?limit=9&after=4-0").await;

@@ -55,3 +55,46 @@ async fn paginates_and_filters_lists() {
         assert_problem(&response, 400, "malformed", fragment);
     }
 }
+
+#[tokio::test]
+async fn accounts_have_a_description_and_an_email_address() {
+    let node = TestNode::new();
+    let alice = json!({ "description": "Acme Ltd", "email": "alice+edi@Acme.example" });
+    node.put("accounts/alice", alice).await;
+    node.put("accounts/bob", json!({})).await;
+    for filter in ["email=@acme.example", "description=acme"] {
+        assert_eq!(names(&node, &format!("accounts?{filter}")).await, ["alice"]);
+    }
+    for email in [
+        "",
+        "bob",
+        "bob@",
+        "@example.org",
+        "b b@example.org",
+        "a@b@c",
+        "bob@example..org",
+    ] {
+        let body = spec(&json!({ "email": email }));
+        let response = node.request("PUT", "/api/v1/accounts/bob", &[], &body).await;
+        assert_problem(&response, 422, "invalid", "e-mail address");
+    }
+}
+
+#[tokio::test]
+async fn accounts_report_their_last_login() {
+    let node = TestNode::new();
+    node.put("accounts/alice", json!({})).await;
+    node.put("accounts/bob", json!({})).await;
+    let usage = Transaction {
+        last_used: vec![(Name::parse("alice").unwrap(), 20_000)],
+        ..Transaction::default()
+    };
+    commit_as_node(&node, usage).await;
+    let list = node.request("GET", "/api/v1/accounts", &[], "").await.body;
+    assert_eq!(list["objects"][0]["status"], json!({ "last_login": "2024-10-04" }));
+    assert_eq!(list["objects"][1]["status"], json!({ "last_login": null }));
+    let alice = node.request("GET", "/api/v1/accounts/alice", &[], "").await;
+    assert_eq!(alice.body, list["objects"][0]);
+    let written_back = node.request("PUT", "/api/v1/accounts/alice", &[], &alice.text).await;
+    assert_eq!(written_back.status, 200, "{}", written_back.text);
+}

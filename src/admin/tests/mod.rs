@@ -63,6 +63,7 @@ async fn create_administrator(node: &TestNode, name: &str, role: &str) -> String
 async fn commit_as_node(node: &TestNode, transaction: Transaction) -> u64 {
     let actor = Actor::Root {
         node: "node-1".to_owned(),
+        user: None,
     };
     let command = Command {
         actor,

@@ -89,12 +89,24 @@ async fn wait_reports_enforcement_per_member() {
     assert_eq!(pending["node-1"]["state"], "pending");
     *node.enforced.lock() = EnforcementReport {
         revision: 100,
-        failures: vec!["service `sftp`: port 22 is in use".to_owned()],
+        failures: [("service/sftp".to_owned(), "port 22 is in use".to_owned())].into(),
         advice: vec!["clock: ahead of the other nodes".to_owned()],
+        ..EnforcementReport::default()
     };
+    node.put("host-keys/main", json!({})).await;
+    node.put("groups/staff", json!({})).await;
+    let service = json!({ "port": 22, "host_keys": ["main"], "groups": ["staff"] });
+    node.put("services/sftp", service).await;
     let failed = put("host-keys/main", 1).await;
     assert_eq!(failed["node-1"]["state"], "failed");
-    assert_eq!(failed["node-1"]["reason"], "service `sftp`: port 22 is in use");
+    assert_eq!(failed["node-1"]["reason"], "service/sftp: port 22 is in use");
+    for unrelated in ["host-keys/other", "groups/staff"] {
+        assert_eq!(
+            put(unrelated, 1).await["node-1"],
+            json!({ "state": "enforced" }),
+            "{unrelated}"
+        );
+    }
     // A port failure is irrelevant to an account change.
     assert_eq!(wait().await["node-1"], json!({ "state": "enforced" }));
     *node.enforced.lock() = EnforcementReport::default();
@@ -238,4 +250,42 @@ async fn removal_is_journaled_after_client_disconnects() {
         }
     };
     tokio::time::timeout(Duration::from_secs(60), journaled).await.unwrap();
+}
+
+#[tokio::test]
+async fn status_reports_cluster_state_and_services_per_node() {
+    let node = TestNode::new();
+    for (name, port) in [("open", 80), ("broken", 81), ("off", 82), ("new", 83)] {
+        let service = json!({ "kind": "http", "port": port, "enabled": name != "off" });
+        node.put(&format!("services/{name}"), service).await;
+    }
+    *node.enforced.lock() = EnforcementReport {
+        revision: 3,
+        failures: [("service/broken".to_owned(), "in use".to_owned())].into(),
+        listening: [(Name::parse("open").unwrap(), "10.0.0.1:80".parse().unwrap())].into(),
+        advice: Vec::new(),
+    };
+    let get = async || node.request("GET", "/api/v1/status", &[], "").await.body;
+    let status = get().await;
+    let expected = json!({
+        "open": { "state": "listening", "address": "10.0.0.1:80", "reason": null },
+        "broken": { "state": "failed", "address": null, "reason": "in use" },
+        "off": { "state": "disabled", "address": null, "reason": null },
+        "new": { "state": "pending", "address": null, "reason": null },
+    });
+    assert_eq!(status["nodes"][0]["services"], expected);
+    assert_eq!(status["nodes"][1]["services"]["open"]["state"], "unreachable");
+    assert_eq!(status["state"], "degraded");
+    let problems = [
+        "node-1: service/broken: in use",
+        "node-2 is unreachable: connection refused",
+    ];
+    assert_eq!(status["problems"], json!(problems));
+
+    node.enforced.lock().failures.clear();
+    let local_peer = node.cluster.peers.lock()[&NodeId(1)].clone();
+    node.cluster.peers.lock().insert(NodeId(2), local_peer);
+    assert_eq!(get().await["state"], "healthy");
+    node.cluster.quorum.store(false, Ordering::SeqCst);
+    assert_eq!(get().await["state"], "no-quorum");
 }

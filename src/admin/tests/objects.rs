@@ -124,9 +124,10 @@ async fn retries_after_concurrent_delete() {
     let caller = Caller {
         actor: Actor::Root {
             node: "node-1".to_owned(),
+            user: None,
         },
         role: AdminRole::Owner,
-        origin: Origin::Local,
+        origin: Origin::Local { uid: 0 },
     };
     let name = Name::parse("alice").unwrap();
     let kind = Kind::Account;

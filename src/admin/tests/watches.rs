@@ -28,7 +28,7 @@ impl Watch {
             .extensions_mut()
             .insert(Origin::Remote("192.0.2.7:40000".parse().unwrap()));
         if headers.iter().all(|(name, _)| *name != "authorization") {
-            request.extensions_mut().insert(Origin::Local);
+            request.extensions_mut().insert(Origin::Local { uid: 0 });
         }
         let response = node.api.router().oneshot(request).await.unwrap();
         let (parts, body) = response.into_parts();
@@ -97,7 +97,7 @@ async fn streams_changes_and_resumes_from_revision() {
     assert_eq!(data["object"]["spec"]["root"], "/srv");
     node.put("accounts/alice", json!({ "password": "correct horse" })).await;
     let data = Watch::assert_event(watch.next().await, "put", Some(2), "alice");
-    assert_eq!(data["kind"], "account");
+    assert_eq!((&data["kind"], &data["created"]), (&json!("account"), &json!(true)));
     assert!(!data.to_string().contains("argon2"));
     node.request("DELETE", "/api/v1/accounts/alice", &[], "").await;
     Watch::assert_event(watch.next().await, "delete", Some(3), "alice");
@@ -252,6 +252,7 @@ async fn watch_ends_when_token_is_deleted() {
     node.put("storages/files", json!({ "root": "/srv" })).await;
     let (event, _, data) = watch.next().await.unwrap();
     assert_eq!(event, "end");
+    assert_eq!(data["code"], "revoked");
     assert!(data["reason"].as_str().unwrap().contains("was deleted"), "{data}");
     assert!(watch.next().await.is_none());
 }

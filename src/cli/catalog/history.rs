@@ -18,6 +18,7 @@ const COLUMNS: &[Column] = &[
     ("ACTION", "action"),
     ("KIND", "kind"),
     ("NAME", "name"),
+    ("CHANGED FIELDS", "changed_fields"),
 ];
 
 /// Arguments of `argosy history`.
@@ -32,7 +33,7 @@ pub struct HistoryArgs {
     /// Filter by object name; `*` matches any characters and `?` matches one
     #[arg(long, value_name = "PATTERN")]
     name: Option<String>,
-    /// Filter by administrator; root on a node is recorded as root@NODE
+    /// Filter by administrator; a user of the local socket is recorded as USER@NODE
     #[arg(long, value_name = "NAME")]
     actor: Option<String>,
     /// Maximum number of entries to list, newest first

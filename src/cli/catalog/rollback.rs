@@ -75,7 +75,7 @@ impl Run for RollbackArgs {
             .await?
             .body;
         if context.format == Format::Table {
-            plan::print(context.format, &response)?;
+            output::emit(&diff::render_plan(&response["plan"]))?;
             print_skipped(&response["skipped"], self.with_credentials)?;
         }
         edit::print_result(

@@ -151,7 +151,7 @@ async fn follow(context: &Context, mut body: Incoming, last_revision: &mut Optio
                 "begin" | "heartbeat" => {}
                 "end" => {
                     let text = |field: &str| data[field].as_str().unwrap_or_default().to_owned();
-                    if text("reason").contains("shutting down") {
+                    if data["code"] == "shutting-down" {
                         return Ok(StreamEnd::Interrupted(text("reason")));
                     }
                     let message = format!("the watch ended: {}; {}", text("reason"), text("advice"));
@@ -211,7 +211,11 @@ fn format_change(name: &str, data: &Value) -> String {
         Some(by) => format!(" by {by}, {}", output::format_scalar(&object["changed_at"])),
         None => String::new(),
     };
-    let action = if name == "delete" { "deleted" } else { "changed" };
+    let action = match name {
+        "delete" => "deleted",
+        _ if data["created"] == true => "created",
+        _ => "updated",
+    };
     let line = format!(
         "{:>8}  {action} {} `{}`{by}",
         data["revision"].as_u64().unwrap_or_default(),
@@ -261,8 +265,10 @@ mod tests {
         });
         assert_eq!(
             format_change("put", &data),
-            "      12  changed account `a\u{FFFD}` by anna, 2027-01-31 12:00:00 UTC"
+            "      12  updated account `a\u{FFFD}` by anna, 2027-01-31 12:00:00 UTC"
         );
+        let created = json!({ "revision": 11, "kind": "account", "name": "a", "created": true });
+        assert_eq!(format_change("put", &created), "      11  created account `a`");
         let deleted = json!({ "revision": 13, "kind": "account", "name": "a" });
         assert_eq!(format_change("delete", &deleted), "      13  deleted account `a`");
     }

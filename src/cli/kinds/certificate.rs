@@ -17,11 +17,11 @@ use crate::cli::resource::edit::{self, WriteArgs};
 use crate::cli::resource::{self, Fields, NameArg, ToPatch, put, read};
 use crate::cli::{Context, Run, input};
 
-/// Adds the `days_left` cell to a row of `certificate list`.
-pub fn add_days_left(row: &mut Value) {
-    let not_after = row["spec"]["not_after"].as_str();
+/// Returns the number of days until the certificate in `spec` expires, or null if it has not been issued.
+pub fn days_until_expiry(spec: &Value) -> Value {
+    let not_after = spec["not_after"].as_str();
     let not_after = not_after.and_then(|text| UnixMillis::from_rfc3339(text).ok());
-    row["days_left"] = json!(not_after.map(|not_after| days_left(not_after, Clock::system().now())));
+    json!(not_after.map(|not_after| days_left(not_after, Clock::system().now())))
 }
 
 /// Returns the number of days from `now` to `not_after`, rounded down. Negative after expiry.

@@ -144,7 +144,7 @@ impl GrantCommand {
     }
 }
 
-fn grant_rows(spec: &Value) -> Vec<Value> {
+pub(super) fn grant_rows(spec: &Value) -> Vec<Value> {
     let home = spec["home"].is_object().then_some(&spec["home"]);
     let mounts = home.into_iter().chain(spec["mounts"].as_array().into_iter().flatten());
     let mut rows = Vec::new();

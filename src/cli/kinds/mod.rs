@@ -7,6 +7,7 @@ mod account_token;
 mod api_token;
 mod authority;
 mod certificate;
+mod display;
 mod grant;
 mod group;
 mod host_key;
@@ -43,7 +44,6 @@ pub fn extension(kind: Kind) -> Extension {
             extension.create = CustomFlags::of::<certificate::SelfSignedArgs>();
             extension.set = CustomFlags::of::<certificate::SelfSignedArgs>();
             extension.verbs = CustomVerbs::of::<certificate::CertificateCommand>();
-            extension.row = certificate::add_days_left;
         }
         Kind::Group => extension.verbs = CustomVerbs::of::<group::GroupCommand>(),
         Kind::HostKey => {
@@ -59,5 +59,6 @@ pub fn extension(kind: Kind) -> Extension {
         }
         _ => {}
     }
+    display::customize(kind, &mut extension);
     extension
 }

@@ -112,7 +112,7 @@ impl MountCommand {
 }
 
 /// Returns the rows of `mount list`: the home at `/`, followed by the other mounts.
-fn mount_rows(spec: &Value) -> Vec<Value> {
+pub(super) fn mount_rows(spec: &Value) -> Vec<Value> {
     let mut home = spec["home"].clone();
     if home.is_object() {
         home["path"] = "/".into();

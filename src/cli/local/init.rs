@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use argosy_cluster::{Cluster, InitOptions, Passphrase, StartOptions};
 use argosy_model::catalog::{
-    Actor, AdminRole, Administrator, ApiToken, Catalog, Command, HostKey, Kind, Outcome, SETTINGS_NAME, Secret,
-    Service, Settings, Spec, Transaction,
+    AdminRole, Administrator, ApiToken, Catalog, Command, HostKey, Kind, Outcome, SETTINGS_NAME, Secret, Service,
+    Settings, Spec, Transaction,
 };
 use argosy_model::clock::Clock;
 use argosy_model::ids::Name;
@@ -80,7 +80,7 @@ impl NewNodeArgs {
             passphrase_file: self.unlock.absolute_passphrase_file()?,
             shutdown_delay: None,
         };
-        sys::create_private_dir(data)?;
+        create_data_dir(data)?;
         // Lock first, so that a node that another command is still creating is not reported as unfinished.
         let lock = lock_data_dir(data)?;
         if config::is_unfinished(data) {
@@ -99,6 +99,23 @@ impl NewNodeArgs {
         }
         Ok((config, lock))
     }
+}
+
+/// Creates the data directory, and checks that this user can write to it.
+fn create_data_dir(data: &Path) -> Result<(), CliError> {
+    let is_denied = match sys::create_private_dir(data) {
+        Ok(()) => rustix::fs::access(data, rustix::fs::Access::WRITE_OK) == Err(rustix::io::Errno::ACCESS),
+        Err(sys::SysError::CreateDir(_, error)) if error.kind() == std::io::ErrorKind::PermissionDenied => true,
+        Err(error) => return Err(error.into()),
+    };
+    if !is_denied {
+        return Ok(());
+    }
+    let data = data.display();
+    Err(CliError::failed(format!(
+        "cannot write to the data directory {data}: permission denied; choose another directory with --data or \
+         ARGOSY_DATA, or create this one with `sudo install -d -m 700 -o \"$USER\" {data}`"
+    )))
 }
 
 /// Prevents other commands from creating a node in `data` until the returned file is dropped.
@@ -237,9 +254,7 @@ async fn propose_initial_objects(
         (token_name, Spec::ApiToken(token)),
     ];
     let command = Command {
-        actor: Actor::Root {
-            node: config.name.clone(),
-        },
+        actor: argosy_admin::security::local_user::node_actor(&config.name),
         from: None,
         at: now,
         transaction: Transaction {

@@ -114,9 +114,9 @@ fn is_blank(value: &Value) -> bool {
 }
 
 fn format_value(value: &Value) -> String {
-    match value {
-        Value::Array(_) | Value::Object(_) => value.to_string(),
-        scalar => output::format_scalar(scalar),
+    match output::describe::is_empty(value) {
+        true => "-".to_owned(),
+        false => output::describe::inline(value),
     }
 }
 
@@ -148,7 +148,7 @@ mod tests {
              + c\n    \
              home.folder   /y\n    \
              home.storage  s\n    \
-             keys          - {\"key\":1}\n    \
+             keys          - key=1\n    \
              expires_at    2027-01-31 12:00:00 UTC\n    \
              sources       1, 2 -> 2, 1\n    \
              password      (changed)\n"

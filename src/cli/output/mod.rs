@@ -1,5 +1,6 @@
 //! Formats command output as human-readable tables or as exact JSON or YAML.
 
+pub mod describe;
 pub mod diff;
 mod yaml;
 
@@ -51,7 +52,7 @@ pub fn document_separator(format: Format) -> &'static str {
 /// Renders one value as text.
 pub fn render(format: Format, value: &Value) -> Result<String, CliError> {
     match format {
-        Format::Table => Ok(render_details(value)),
+        Format::Table => Ok(describe::render(value)),
         Format::Json => serde_json::to_string_pretty(value)
             .map(|text| text + "\n")
             .map_err(|error| CliError::failed("failed to serialize the output as JSON").with_source(error)),
@@ -98,7 +99,7 @@ fn terminal_width() -> Option<usize> {
         .filter(|columns| *columns > 0)
 }
 
-fn render_table(columns: &[Column], rows: &[Value], max_width: Option<usize>) -> String {
+fn render_table(columns: &[(&str, &str)], rows: &[Value], max_width: Option<usize>) -> String {
     let cells: Vec<Vec<String>> = rows
         .iter()
         .map(|row| {
@@ -153,11 +154,10 @@ fn value_at<'a>(row: &'a Value, path: &str) -> &'a Value {
 
 fn format_cell(value: &Value) -> String {
     match value {
-        Value::Array(values) if values.is_empty() => "-".to_owned(),
+        value if describe::is_empty(value) => "-".to_owned(),
         Value::Array(values) if values.iter().all(Value::is_object) => values.len().to_string(),
         Value::Array(values) => values.iter().map(format_cell).collect::<Vec<_>>().join(","),
-        Value::Object(_) => sanitize(&value.to_string()),
-        scalar => format_scalar(scalar),
+        other => describe::inline(other),
     }
 }
 
@@ -181,41 +181,6 @@ fn format_timestamp(text: &str) -> Option<String> {
         .to_rfc3339();
     let (day, time) = utc.split_once('T')?;
     Some(format!("{day} {} UTC", time.get(..8)?))
-}
-
-/// Renders a value with one field per line and aligned values.
-fn render_details(value: &Value) -> String {
-    let mut lines = Vec::new();
-    flatten("", value, &mut lines);
-    let width = lines.iter().map(|(name, _)| name.chars().count()).max().unwrap_or(0);
-    let line = |(name, text): &(String, String)| format!("{}\n", format!("{name:<width$}  {text}").trim_end());
-    lines.iter().map(line).collect()
-}
-
-/// Flattens a value into pairs of field path and text. An empty list or object yields one line with `-`.
-fn flatten(name: &str, value: &Value, lines: &mut Vec<(String, String)>) {
-    let child_path = |field: &str| match name {
-        "" => field.to_owned(),
-        name => format!("{name}.{field}"),
-    };
-    match value {
-        Value::Object(fields) if !fields.is_empty() => {
-            for (field, value) in fields {
-                flatten(&child_path(&sanitize(field)), value, lines);
-            }
-        }
-        Value::Array(values) if values.iter().any(|value| value.is_object() || value.is_array()) => {
-            for (index, value) in values.iter().enumerate() {
-                flatten(&format!("{name}[{index}]"), value, lines);
-            }
-        }
-        Value::Array(values) if !values.is_empty() => {
-            let items: Vec<_> = values.iter().map(format_scalar).collect();
-            lines.push((name.to_owned(), items.join(", ")));
-        }
-        Value::Array(_) | Value::Object(_) => lines.push((name.to_owned(), "-".to_owned())),
-        scalar => lines.push((name.to_owned(), format_scalar(scalar))),
-    }
 }
 
 #[cfg(test)]
@@ -284,21 +249,5 @@ mod tests {
         let json = render_all(Format::Json);
         let parsed = serde_json::Deserializer::from_str(&json).into_iter::<Value>();
         assert_eq!(parsed.map(Result::unwrap).collect::<Vec<_>>(), values);
-    }
-
-    #[test]
-    fn details_have_one_line_per_field() {
-        let object = json!({
-            "name": "alice",
-            "spec": { "home": { "folder": "/a" }, "keys": [{ "comment": "x\ny" }], "sources": ["a", "b"], "mounts": [] },
-        });
-        assert_eq!(
-            render_details(&object),
-            "name                  alice\n\
-             spec.home.folder      /a\n\
-             spec.keys[0].comment  x y\n\
-             spec.mounts           -\n\
-             spec.sources          a, b\n"
-        );
     }
 }

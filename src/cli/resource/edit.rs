@@ -177,6 +177,9 @@ async fn write_back(context: &Context, kind: Kind, change: &ChangeArgs, objects:
     let expected_revision =
         |object: &Value| json!({ "kind": kind.as_str(), "name": object["name"], "revision": object["revision"] });
     let expected: Vec<_> = objects.iter().map(expected_revision).collect();
+    // A retry must send the same body, so the status, which changes without a new revision, is not included.
+    let desired = |object: &Value| json!({ "kind": kind.as_str(), "name": object["name"], "spec": object["spec"] });
+    let objects: Vec<_> = objects.iter().map(desired).collect();
     let body = json!({ "objects": objects, "expected": expected });
     let path = with_query(apply::PATH, &change.query());
     let response = context

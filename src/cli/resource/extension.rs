@@ -24,8 +24,12 @@ pub struct Extension {
     pub verbs: CustomVerbs,
     /// Fills in fields of a new object that the flags left out and that depend on other objects.
     pub complete: for<'a> fn(&'a Context, &'a mut Fields) -> Task<'a>,
-    /// Adds computed cells to a table row of `list`.
-    pub row: fn(&mut Value),
+    /// Adds a `status` to the objects of `list` and `show`, if that takes another request.
+    pub add_status: for<'a> fn(&'a Context, &'a mut [Value]) -> Task<'a>,
+    /// Converts an object to its table rows in `list`, with any computed cells.
+    pub rows: fn(Value) -> Vec<Value>,
+    /// Adjusts the fields that `show` prints, which are those of the object's spec and status.
+    pub describe: fn(&mut Value),
 }
 
 impl Default for Extension {
@@ -38,7 +42,9 @@ impl Default for Extension {
                 run: |_, _| Box::pin(async { Err(CliError::usage("unknown subcommand")) }),
             },
             complete: |_, _| Box::pin(async { Ok(()) }),
-            row: |_| {},
+            add_status: |_, _| Box::pin(async { Ok(()) }),
+            rows: |object| vec![object],
+            describe: |_| {},
         }
     }
 }

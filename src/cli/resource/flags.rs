@@ -281,6 +281,7 @@ fn scalar_parser(schema: &Value) -> (&'static str, ScalarParser) {
         (Some("ip"), _) => ("ADDRESS", parse_normalized::<IpAddr>),
         (Some("date-time"), _) => ("TIME", |_, text| parse::timestamp(text)),
         (Some("network"), _) => ("NETWORK", unchecked),
+        (Some("email"), _) => ("ADDRESS", unchecked),
         (Some("path"), _) => ("PATH", unchecked),
         (format, _) if format == Some("name") || schema["x-ref"].is_string() => {
             ("NAME", |_, text| parse::name(text).map(Value::from))

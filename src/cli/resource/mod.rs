@@ -208,9 +208,10 @@ async fn set_enabled(
 
 /// Prints the objects of a kind that match `filter`.
 pub async fn list(context: &Context, kind: Kind, filter: &ListArgs) -> Result<(), CliError> {
-    let objects = read::list_all(context, kind, filter).await?;
-    let mut rows = objects.clone();
-    rows.iter_mut().for_each(kinds::extension(kind).row);
+    let extension = kinds::extension(kind);
+    let mut objects = read::list_all(context, kind, filter).await?;
+    (extension.add_status)(context, &mut objects).await?;
+    let rows: Vec<_> = objects.iter().cloned().flat_map(extension.rows).collect();
     output::print_rows(context.format, kind.metadata().columns, &rows, &Value::Array(objects))
 }
 

@@ -8,8 +8,9 @@ use super::edit::{object_path, with_query};
 use crate::cli::client::endpoint::ApiResponse;
 use crate::cli::client::percent_encode;
 use crate::cli::error::CliError;
+use crate::cli::output::Format;
 use crate::cli::parse::ValueError;
-use crate::cli::{Context, limits, output};
+use crate::cli::{Context, kinds, limits, output};
 
 /// Options of every read command.
 #[derive(Debug, Clone, Copy, Default, Args)]
@@ -164,5 +165,25 @@ pub async fn for_each_page(
 /// Prints one object.
 pub async fn show(context: &Context, kind: Kind, name: &str, options: ReadArgs) -> Result<(), CliError> {
     let path = with_query(&object_path(kind, name), &options.query());
-    output::print_value(context.format, &context.client.get(&path).await?.body)
+    let mut object = context.client.get(&path).await?.body;
+    (kinds::extension(kind).add_status)(context, std::slice::from_mut(&mut object)).await?;
+    match context.format {
+        Format::Table => output::emit(&describe(kind, &object)),
+        format => output::print_value(format, &object),
+    }
+}
+
+/// Renders an object for reading.
+pub fn describe(kind: Kind, object: &Value) -> String {
+    let mut fields = object["spec"].clone();
+    if kind.metadata().singleton.is_none() {
+        fields["name"] = object["name"].clone();
+    }
+    fields["status"] = object["status"].clone();
+    fields["revision"] = object["revision"].clone();
+    if let Some(actor) = object["changed_by"].as_str() {
+        fields["last_change"] = format!("{} by {actor}", output::format_scalar(&object["changed_at"])).into();
+    }
+    (kinds::extension(kind).describe)(&mut fields);
+    output::describe::render(&fields)
 }

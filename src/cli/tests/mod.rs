@@ -340,7 +340,8 @@ async fn basic_commands_update_catalog() {
         .quorum
         .store(false, std::sync::atomic::Ordering::SeqCst);
     server.run("account enable alice", 5);
-    server.run("status", 0);
+    server.run("status", 5);
+    server.run("service list --local", 0);
     server.run("export", 5);
     let file = server.path("catalog.yaml");
     server.run(&format!("export --local --with-credentials --file {file}"), 0);

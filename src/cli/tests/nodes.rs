@@ -18,6 +18,15 @@ async fn node_removal_is_partial_until_host_keys_are_resealed() {
     server.run("node remove 2", 6);
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn status_fails_when_a_node_is_down() {
+    let server = TestServer::new().await;
+    server.run("status", 0);
+    server.node.cluster.peers.lock().remove(&NodeId(2));
+    server.run("status", 7);
+    server.run("status --output json", 7);
+}
+
 #[test]
 fn init_and_join_reject_existing_node() {
     let dir = tempfile::tempdir().unwrap();

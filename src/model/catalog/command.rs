@@ -26,10 +26,13 @@ pub struct Command {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
 pub enum Actor {
-    /// The root user of a node, acting through the local socket, `init` or the node's background tasks.
+    /// Root or the user that runs a node, acting through the local socket, `init` or the node's background tasks.
     Root {
         /// The node's name.
         node: String,
+        /// The name or UID of the operating system user, unless it is root.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        user: Option<String>,
     },
     /// An administrator who authenticated with a bearer token.
     Administrator {
@@ -97,7 +100,7 @@ pub enum Outcome {
 impl std::fmt::Display for Actor {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            Self::Root { node } => write!(f, "root@{node}"),
+            Self::Root { node, user } => write!(f, "{}@{node}", user.as_deref().unwrap_or("root")),
             Self::Administrator { name, .. } => write!(f, "{name}"),
             Self::Account { name } => write!(f, "account {name}"),
         }

@@ -85,7 +85,7 @@ impl KindMetadata {
             singleton: None,
             is_credential: false,
             since: 1,
-            columns: &[("NAME", "name"), ("REVISION", "revision")],
+            columns: &[("NAME", "name")],
             example: "",
         }
     }

@@ -35,7 +35,7 @@ pub struct Object<T> {
     pub spec: T,
     /// The revision of the last change, which also serves as the ETag.
     pub revision: u64,
-    /// The author of the last change: an administrator's name, or `root@NODE`.
+    /// The author of the last change: an administrator's name, or `USER@NODE`.
     pub changed_by: String,
     /// The time of the last change, by the clock of the proposing node.
     pub changed_at: UnixMillis,

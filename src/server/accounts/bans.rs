@@ -14,7 +14,7 @@ use argosy_cluster::{Cluster, NodeId, PeerService, PeerServiceError, RejectedJoi
 use argosy_events::metrics::Samples;
 use argosy_events::{Event, Journal};
 use argosy_model::catalog::{
-    Actor, Ban, BanTarget, Catalog, Command, Kind, ObjectKey, Outcome, Precondition, Rejection, Spec, Transaction, View,
+    Ban, BanTarget, Catalog, Command, Kind, ObjectKey, Outcome, Precondition, Rejection, Spec, Transaction, View,
 };
 use argosy_model::clock::{Clock, UnixMillis};
 use argosy_model::ids::Name;
@@ -273,7 +273,7 @@ pub(in crate::server) async fn propose(
     deadline: Duration,
 ) -> Result<(u64, Outcome), NodeChangeError> {
     let command = Command {
-        actor: Actor::Root { node: node.to_owned() },
+        actor: argosy_admin::security::local_user::node_actor(node),
         from: None,
         at: timestamp,
         transaction,

@@ -1,5 +1,5 @@
-//! Periodically records in the catalog which accounts were used on this node, so that every node can detect inactive
-//! accounts.
+//! Periodically records in the catalog which accounts were used on this node, so that every node can report the last
+//! login and detect inactive accounts. An account is recorded at most once a day.
 //!
 //! `auth` decides what happens to an inactive account.
 
@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use argosy_cluster::{Cluster, RequestId};
 use argosy_model::catalog::limits::MAX_USAGE_REPORT_ACCOUNTS;
-use argosy_model::catalog::{Actor, Catalog, Command, Outcome, Transaction, View};
+use argosy_model::catalog::{Catalog, Command, Outcome, Transaction, View};
 use argosy_model::clock::{Clock, UnixMillis};
 use argosy_model::ids::Name;
 use argosy_session::Registry;
@@ -48,7 +48,7 @@ pub async fn run(
         let (day, unreported) = unreported_accounts(&cluster.view(), registry.take_used(), now);
         for batch in unreported.chunks(MAX_USAGE_REPORT_ACCOUNTS) {
             let command = Command {
-                actor: Actor::Root { node: node.clone() },
+                actor: argosy_admin::security::local_user::node_actor(&node),
                 from: None,
                 at: now,
                 transaction: Transaction {

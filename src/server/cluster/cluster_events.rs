@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use argosy_cluster::{Cluster, ClusterStatus, Member, NodeId};
+use argosy_cluster::{Cluster, ClusterStatus, Member, NodeHealth, NodeId};
 use argosy_events::{Event, Journal};
 use argosy_model::catalog::Catalog;
 use tokio::sync::watch;
@@ -18,10 +18,13 @@ use crate::server::reconcile::EnforcementStatus;
 ///
 /// The baseline is the membership at the time the first revision is enforced. Changes made while this node was down are
 /// in the other nodes' journals.
+///
+/// Also publishes the problems of this node's replica in `problems`, for the report that other members request.
 pub async fn record(
     cluster: Cluster<Catalog>,
     journal: Journal,
     mut enforced: watch::Receiver<EnforcementStatus>,
+    problems: watch::Sender<Vec<String>>,
     mut stop: watch::Receiver<bool>,
 ) {
     tokio::select! {
@@ -30,7 +33,9 @@ pub async fn record(
     }
     let mut tracker = StatusTracker::new(Instant::now(), &cluster.status());
     loop {
-        for event in tracker.update(Instant::now(), &cluster.status()) {
+        let status = cluster.status();
+        problems.send_replace(replica_problems(&status.health));
+        for event in tracker.update(Instant::now(), &status) {
             journal.record(event);
         }
         tokio::select! {
@@ -38,6 +43,16 @@ pub async fn record(
             _ = stop.wait_for(|stop| *stop) => return,
         }
     }
+}
+
+fn replica_problems(health: &NodeHealth) -> Vec<String> {
+    let diverged = "node states have diverged and none has a majority; changes are blocked";
+    let problems = [
+        health.not_ready.as_deref(),
+        health.no_majority.then_some(diverged),
+        health.low_space.then_some("the data directory is low on space"),
+    ];
+    problems.into_iter().flatten().map(str::to_owned).collect()
 }
 
 /// The cluster state as last recorded in the journal.

@@ -13,8 +13,10 @@ pub mod sessions;
 pub mod tls;
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 
 use argosy_model::catalog::{View, ViewSource};
+use argosy_model::ids::Name;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -25,6 +27,8 @@ pub struct EnforcementStatus {
     pub revision: u64,
     /// Error messages by service or key, for example for a port that is in use.
     pub failures: BTreeMap<String, String>,
+    /// The address of each open port, by service.
+    pub listening: BTreeMap<Name, SocketAddr>,
 }
 
 /// Brings the node in line with the latest view until it is stopped.
@@ -64,6 +68,7 @@ impl Reconciler {
             let attempted = EnforcementStatus {
                 revision: view.revision,
                 failures: self.pass(&view).await,
+                listening: self.ports.listening(),
             };
             loop {
                 publish(&self.enforced, &attempted, *sessions_checked.borrow_and_update());
@@ -104,7 +109,7 @@ impl Reconciler {
 fn publish(enforced: &watch::Sender<EnforcementStatus>, attempted: &EnforcementStatus, sessions_revision: u64) {
     let status = EnforcementStatus {
         revision: attempted.revision.min(sessions_revision),
-        failures: attempted.failures.clone(),
+        ..attempted.clone()
     };
     enforced.send_if_modified(|current| {
         let changed = *current != status;

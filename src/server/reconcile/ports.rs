@@ -24,12 +24,20 @@ use super::{host_keys, limits};
 pub enum OpenPortError {
     #[error(transparent)]
     Random(#[from] argosy_auth::password::RandomError),
-    #[error("failed to bind {address}: {error}")]
+    #[error("failed to bind {address}: {error}{}", bind_hint(.address, .error))]
     Bind {
         address: SocketAddr,
         #[source]
         error: std::io::Error,
     },
+}
+
+/// Returns advice to append to a bind error if the port needs a privilege that the node lacks, or else an empty string.
+pub fn bind_hint(address: &SocketAddr, error: &std::io::Error) -> &'static str {
+    match error.kind() == std::io::ErrorKind::PermissionDenied && address.port() < 1024 {
+        true => "; use a port from 1024 up, or give the node the capability CAP_NET_BIND_SERVICE",
+        false => "",
+    }
 }
 
 /// The current host keys of a service. Read for each new connection.
@@ -103,6 +111,12 @@ impl PortReconciler {
             remaining_connections: Vec::new(),
             failed: BTreeMap::new(),
         }
+    }
+
+    /// Returns the address of each open port, by service.
+    pub fn listening(&self) -> BTreeMap<Name, SocketAddr> {
+        let ports = self.open.iter();
+        ports.map(|(name, port)| (name.clone(), port.address)).collect()
     }
 
     /// Closes the ports of services that are disabled on this node and drains their connections. Does not need any
@@ -403,6 +417,7 @@ mod tests {
         let first = view(&[("sftp", Service::sftp(22, vec![main.clone()]))]);
         assert_eq!(ports.pass(&first, &keys).await, BTreeMap::new());
         assert_eq!(addresses(&opener), [address(22)]);
+        assert_eq!(ports.listening()["sftp"], address(22));
         assert_eq!(ports.pass(&first, &keys).await, BTreeMap::new());
 
         let before = opener.open.lock()[&address(22)].load_full();

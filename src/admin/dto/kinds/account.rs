@@ -13,8 +13,9 @@ use serde_json::json;
 
 use crate::crypto::{self, fingerprint};
 use crate::dto::credentials::{Password, Plaintext, TokenHash, Update};
-use crate::dto::{Credential, Export, Extension, Request};
+use crate::dto::{Credential, CustomFilter, Export, Extension, Request};
 use crate::problem::Problem;
+use crate::request::list_query::FilterType;
 
 #[derive(Default, Deserialize, JsonSchema)]
 #[serde(default)]
@@ -115,6 +116,14 @@ impl Extension for Account {
     type Input = Input;
     type Output = Output;
     const QUICK: bool = true;
+    const FILTERS: &'static [CustomFilter<Self>] = &[
+        ("description", FilterType::Text, |account, part| {
+            contains(&account.description, part)
+        }),
+        ("email", FilterType::Text, |account, part| {
+            account.email.as_ref().is_some_and(|email| contains(email, part))
+        }),
+    ];
 
     fn build(input: Input, request: &mut Request<'_>) -> Result<Self, Problem> {
         let mut account: Self = request.parse()?;
@@ -188,6 +197,11 @@ impl Extension for Account {
     fn credentials(&self) -> Option<Vec<Credential<'_>>> {
         Some(vec![("password", self.password.as_ref().map(|hash| hash.0.as_bytes()))])
     }
+}
+
+/// Returns whether `text` contains `part`, ignoring case.
+fn contains(text: &str, part: &str) -> bool {
+    text.to_lowercase().contains(&part.to_lowercase())
 }
 
 /// Checks `password` against the policy. If the policy forbids reuse, the current password is still accepted, so that a

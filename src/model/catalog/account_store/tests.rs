@@ -250,7 +250,7 @@ proptest! {
         for (step, revision) in sequence.iter().zip(1..) {
             let before = catalog.view(revision - 1);
             let command = Command {
-                actor: Actor::Root { node: "node-1".to_owned() },
+                actor: Actor::Root { node: "node-1".to_owned(), user: None, },
                 from: None,
                 at: UnixMillis(5),
                 transaction: transaction(step),
@@ -354,6 +354,7 @@ fn bulk_insert_and_restore_fill_btree_nodes() {
     let command = Command {
         actor: Actor::Root {
             node: "node-1".to_owned(),
+            user: None,
         },
         from: None,
         at: UnixMillis(5),

@@ -13,6 +13,8 @@ pub fn one_of_each() -> Vec<Object<Spec>> {
     let name = |text: &str| Name::parse(text).unwrap();
     let path = |text: &str| VirtualPath::parse(text.as_bytes()).unwrap();
     let account = Account {
+        description: String::new(),
+        email: None,
         enabled: true,
         expires_at: Some(UnixMillis(1_900_000_000_000)),
         password: Some(PasswordHash("$argon2id$v=19$m=19456,t=2,p=1$c2FsdA$aGFzaA".to_owned())),

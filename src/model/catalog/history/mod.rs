@@ -16,7 +16,7 @@ use crate::x509::RevocationList;
 pub struct Record {
     /// The revision that the change created.
     pub revision: u64,
-    /// The actor: an administrator's name, `root@NODE` or an account's name.
+    /// The actor: an administrator's name, `USER@NODE` or an account's name.
     pub actor: String,
     /// The actor's IP address, or `None` if the change originated on the node itself.
     pub from: Option<IpAddr>,

@@ -7,6 +7,7 @@ use smart_default::SmartDefault;
 use crate::catalog::fields::{Home, validate_mounts};
 use crate::catalog::limits::{
     MAX_CONNECTION_LIMIT, MAX_GRANTS, MAX_KEYS, MAX_MEMBERSHIPS, MAX_MOUNTS, MAX_NETWORKS, MAX_PRINCIPALS,
+    MAX_TEXT_BYTES,
 };
 use crate::catalog::{
     AccountToken, AdminRole, BoxedDefault, FieldError, Grant, Group, KindMetadata, Mount, Network, OwnCredential,
@@ -21,6 +22,12 @@ use crate::x509::{self, ClientCertificate};
 #[derive(Debug, Clone, PartialEq, Eq, SmartDefault, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Account {
+    /// Free-form description, such as the name of the person or company.
+    #[schemars(length(max = MAX_TEXT_BYTES), extend("x-multiline" = true))]
+    pub description: String,
+    /// The e-mail address of the person who is responsible for the account.
+    #[schemars(length(max = 254), extend("format" = "email"))]
+    pub email: Option<String>,
     /// A disabled account cannot log in, and its sessions are closed.
     #[default(true)]
     #[schemars(extend("x-filter" = true))]
@@ -87,14 +94,13 @@ impl Resource for Account {
         write_role: AdminRole::Operator,
         columns: &[
             ("NAME", "name"),
-            ("ENABLED", "spec.enabled"),
-            ("PASSWORD", "spec.password_set"),
-            ("KEYS", "spec.keys"),
+            ("STATE", "state"),
+            ("CREDENTIALS", "credentials"),
+            ("HOME", "home"),
             ("GROUPS", "spec.groups"),
-            ("STORAGE", "spec.home.storage"),
-            ("FOLDER", "spec.home.folder"),
-            ("EXPIRES", "spec.expires_at"),
-            ("REVISION", "revision"),
+            ("LAST LOGIN", "status.last_login"),
+            ("EMAIL", "spec.email"),
+            ("DESCRIPTION", "spec.description"),
         ],
         example: "\
 An account without a home folder or a mount sees no files.

@@ -52,7 +52,6 @@ impl Resource for Administrator {
             ("ROLE", "spec.role"),
             ("ENABLED", "spec.enabled"),
             ("PASSWORD", "spec.password_set"),
-            ("REVISION", "revision"),
         ],
         example: "Example:\n  argosy administrator create anna --role operator",
         ..KindMetadata::new("administrator", "administrators", "Manage administrators")

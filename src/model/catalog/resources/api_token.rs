@@ -28,7 +28,6 @@ impl Resource for ApiToken {
             ("NAME", "name"),
             ("ADMINISTRATOR", "spec.administrator"),
             ("EXPIRES", "spec.expires_at"),
-            ("REVISION", "revision"),
         ],
         example: "\
 Example that writes the secret to a file that only you can read:

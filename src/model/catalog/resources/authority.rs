@@ -84,12 +84,10 @@ impl Resource for Authority {
         columns: &[
             ("NAME", "name"),
             ("KIND", "spec.kind"),
-            ("KEYS", "spec.keys"),
+            ("KEYS", "keys"),
             ("CERTIFICATES", "spec.certificate_summaries"),
             ("CRLS", "spec.crl_summaries"),
-            ("REVOKED SERIALS", "spec.revoked_serials"),
-            ("REVOKED IDS", "spec.revoked_ids"),
-            ("REVISION", "revision"),
+            ("REVOKED", "revoked"),
         ],
         example: "\
 Examples:

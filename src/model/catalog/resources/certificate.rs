@@ -65,7 +65,6 @@ impl Resource for Certificate {
             ("ISSUER", "spec.issuer"),
             ("NOT AFTER", "spec.not_after"),
             ("DAYS LEFT", "days_left"),
-            ("REVISION", "revision"),
         ],
         example: "\
 The key is generated and encrypted in the cluster, and is never shown. For a certificate that a CA signs, use `import`,

@@ -38,7 +38,6 @@ impl Resource for Group {
             ("ROLES", "spec.roles"),
             ("MEMBER OF", "spec.groups"),
             ("DESCRIPTION", "spec.description"),
-            ("REVISION", "revision"),
         ],
         example: "\
 A folder that one group reads and another writes:

@@ -33,7 +33,6 @@ impl Resource for HostKey {
             ("ALGORITHM", "spec.algorithm"),
             ("FINGERPRINT", "spec.fingerprint"),
             ("CREATED", "spec.created_at"),
-            ("REVISION", "revision"),
         ],
         example: "\
 The private key is encrypted before it is stored, and is never shown.

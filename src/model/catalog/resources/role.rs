@@ -28,7 +28,6 @@ impl Resource for Role {
             ("GRANTS", "spec.grants"),
             ("ROLES", "spec.roles"),
             ("DESCRIPTION", "spec.description"),
-            ("REVISION", "revision"),
         ],
         example: "\
 Example:

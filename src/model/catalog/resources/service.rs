@@ -121,11 +121,11 @@ impl Resource for Service {
         columns: &[
             ("NAME", "name"),
             ("KIND", "spec.kind"),
-            ("ENABLED", "spec.enabled"),
-            ("ADDRESS", "spec.address"),
-            ("PORT", "spec.port"),
-            ("HOST KEYS", "spec.host_keys"),
-            ("REVISION", "revision"),
+            ("PORT", "port"),
+            ("NODE", "node.name"),
+            ("STATE", "node.state"),
+            ("ADDRESS", "node.address"),
+            ("REASON", "node.reason"),
         ],
         example: "\
 Examples:

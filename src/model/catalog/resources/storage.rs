@@ -48,7 +48,6 @@ impl Resource for Storage {
             ("ROOT", "spec.root"),
             ("DURABILITY", "spec.durability"),
             ("RESERVE", "spec.reserve"),
-            ("REVISION", "revision"),
         ],
         example: "Example:\n  argosy storage create files --root /srv/files/argosy --wait",
         ..KindMetadata::new("storage", "storages", "Manage the storages that hold files")

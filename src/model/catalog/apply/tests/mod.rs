@@ -125,6 +125,7 @@ impl Fixture {
 fn root() -> Actor {
     Actor::Root {
         node: "node-1".to_owned(),
+        user: None,
     }
 }
 

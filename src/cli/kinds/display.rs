@@ -1,0 +1,279 @@
+//! What `list` and `show` print for the kinds that need more than their fields.
+
+use argosy_model::catalog::Kind;
+use argosy_model::clock::{Clock, UnixMillis};
+use serde_json::{Value, json};
+
+use super::certificate::days_until_expiry;
+use super::grant::grant_rows;
+use super::mount::mount_rows;
+use crate::cli::Context;
+use crate::cli::error::CliError;
+use crate::cli::output::format_scalar;
+use crate::cli::resource::Extension;
+
+/// Sets the parts of `extension` that control the output of `list` and `show`.
+pub fn customize(kind: Kind, extension: &mut Extension) {
+    match kind {
+        Kind::Account => (extension.rows, extension.describe) = (account_rows, describe_account),
+        Kind::Authority => (extension.rows, extension.describe) = (authority_rows, describe_authority),
+        Kind::Certificate => (extension.rows, extension.describe) = (certificate_rows, describe_certificate),
+        Kind::Group => extension.describe = describe_mounts,
+        Kind::HostKey => extension.describe = |fields| remove(fields, &["private_set"]),
+        Kind::Service => {
+            (extension.rows, extension.describe) = (service_rows, describe_service);
+            extension.add_status = |context, services| Box::pin(add_service_status(context, services));
+        }
+        _ => {}
+    }
+}
+
+fn remove(object: &mut Value, names: &[&str]) {
+    if let Value::Object(fields) = object {
+        fields.retain(|name, _| !names.contains(&name.as_str()));
+    }
+}
+
+fn items(list: &Value) -> &[Value] {
+    list.as_array().map_or(&[], Vec::as_slice)
+}
+
+fn account_state(spec: &Value) -> &'static str {
+    let expires_at = spec["expires_at"].as_str();
+    match expires_at.and_then(|text| UnixMillis::from_rfc3339(text).ok()) {
+        _ if spec["enabled"] == false => "disabled",
+        Some(expires_at) if expires_at <= Clock::system().now() => "expired",
+        _ => "enabled",
+    }
+}
+
+fn last_login(status: &Value) -> Value {
+    status["last_login"].as_str().unwrap_or("never").into()
+}
+
+fn account_rows(mut row: Value) -> Vec<Value> {
+    let spec = row["spec"].clone();
+    let credentials = [
+        ("password", spec["password_set"] == true),
+        ("key", !items(&spec["keys"]).is_empty()),
+        ("certificate", !items(&spec["certificates"]).is_empty()),
+        ("token", !items(&spec["tokens"]).is_empty()),
+    ];
+    let credentials = credentials.into_iter().filter(|(_, is_set)| *is_set);
+    row["credentials"] = credentials.map(|(name, _)| name).collect();
+    row["state"] = account_state(&spec).into();
+    row["status"]["last_login"] = last_login(&row["status"]);
+    if let Some(storage) = spec["home"]["storage"].as_str() {
+        row["home"] = format!("{storage}:{}", format_scalar(&spec["home"]["folder"])).into();
+    }
+    vec![row]
+}
+
+fn describe_account(fields: &mut Value) {
+    fields["state"] = account_state(fields).into();
+    fields["last_login"] = last_login(&fields["status"]);
+    let mut password = match (fields["password_set"] == true, &fields["password_changed_at"]) {
+        (false, _) => "not set".to_owned(),
+        (true, Value::Null) => "set".to_owned(),
+        (true, changed_at) => format!("set on {}", format_scalar(changed_at)),
+    };
+    if fields["password_must_change"] == true {
+        password += "; must be changed at the next login";
+    }
+    fields["password"] = password.into();
+    for key in fields["keys"].as_array_mut().into_iter().flatten() {
+        key["algorithm"] = json!(key["key"].as_str().and_then(|key| key.split(' ').next()));
+        remove(key, &["key"]);
+    }
+    describe_mounts(fields);
+    remove(
+        fields,
+        &[
+            "enabled",
+            "status",
+            "password_set",
+            "password_changed_at",
+            "password_must_change",
+        ],
+    );
+}
+
+/// Lists the home folder with the mounts, and the grants of all of them in one table.
+fn describe_mounts(fields: &mut Value) {
+    let (mut mounts, grants) = (mount_rows(fields), grant_rows(fields));
+    mounts.iter_mut().for_each(|mount| remove(mount, &["grants"]));
+    (fields["mounts"], fields["grants"]) = (mounts.into(), grants.into());
+    remove(fields, &["home"]);
+}
+
+fn authority_rows(mut row: Value) -> Vec<Value> {
+    let spec = &row["spec"];
+    let listed = ["revoked_serials", "revoked_ids", "revoked_keys"].map(|field| items(&spec[field]).len() as u64);
+    let in_crls = items(&spec["crl_summaries"])
+        .iter()
+        .filter_map(|crl| crl["revoked"].as_u64());
+    let (keys, revoked) = (items(&spec["keys"]).len(), in_crls.chain(listed).sum::<u64>());
+    row["keys"] = json!((keys > 0).then_some(keys));
+    row["revoked"] = revoked.into();
+    vec![row]
+}
+
+fn describe_authority(fields: &mut Value) {
+    fields["certificates"] = fields["certificate_summaries"].take();
+    fields["crls"] = fields["crl_summaries"].take();
+    for field in ["keys", "revoked_keys"] {
+        let lines: Vec<_> = items(&fields[field]).iter().map(format_scalar).collect();
+        fields[field] = lines.join("\n").into();
+    }
+    if fields["kind"] != "tls" {
+        remove(fields, &["allow_stale_crl"]);
+    }
+}
+
+fn certificate_rows(mut row: Value) -> Vec<Value> {
+    row["days_left"] = days_until_expiry(&row["spec"]);
+    vec![row]
+}
+
+fn describe_certificate(fields: &mut Value) {
+    fields["days_left"] = days_until_expiry(fields);
+    fields["state"] = json!(match (fields["days_left"].as_i64(), fields["csr"].is_string()) {
+        (None, _) => "waiting for the signed certificate",
+        (Some(..0), _) => "expired",
+        (Some(_), true) => "issued; a renewal has been requested",
+        (Some(_), false) => "issued",
+    });
+    remove(fields, &["chain", "issued"]);
+}
+
+/// Sets `status.nodes` of each service to its state on every node.
+async fn add_service_status(context: &Context, services: &mut [Value]) -> Result<(), CliError> {
+    let cluster = context.client.get("/api/v1/status").await?.body;
+    for service in services {
+        let name = service["name"].as_str().unwrap_or_default();
+        let nodes = items(&cluster["nodes"]).iter().map(|node| {
+            // After a failover, the responding node may not know the service yet.
+            let unknown = || json!({ "state": "pending" });
+            let mut state = node["services"].get(name).cloned().unwrap_or_else(unknown);
+            state["name"] = node["name"].clone();
+            state
+        });
+        service["status"] = json!({ "nodes": nodes.collect::<Vec<_>>() });
+    }
+    Ok(())
+}
+
+/// Returns one row for each node.
+fn service_rows(service: Value) -> Vec<Value> {
+    let spec = &service["spec"];
+    let rows = items(&service["status"]["nodes"]).iter().map(|node| {
+        let overrides = &spec["nodes"][node["name"].as_str().unwrap_or_default()];
+        let mut row = service.clone();
+        row["port"] = json!(overrides["port"].as_u64().or(spec["port"].as_u64()));
+        row["node"] = node.clone();
+        row
+    });
+    rows.collect()
+}
+
+fn describe_service(fields: &mut Value) {
+    let overrides = fields["nodes"].as_object().into_iter().flatten();
+    let overrides = overrides.map(|(node, overrides)| {
+        let mut row = overrides.clone();
+        row["node"] = node.as_str().into();
+        row
+    });
+    fields["overrides"] = overrides.collect();
+    fields["nodes"] = fields["status"]["nodes"].take();
+
+    let kind = format_scalar(&fields["kind"]);
+    let has_certificate = !items(&fields["tls"]["certificates"]).is_empty();
+    if kind != "sftp" {
+        remove(fields, &["ssh", "host_keys", "user_authorities", "keepalive"]);
+    }
+    if !kind.starts_with("ftp") {
+        remove(fields, &["ftp"]);
+    }
+    if !kind.starts_with("http") {
+        remove(fields, &["http"]);
+    } else if kind == "http" {
+        remove(&mut fields["http"], &["hsts"]);
+    }
+    if kind == "sftp" || kind == "http" || !has_certificate {
+        remove(fields, &["tls"]);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cli::resource::read::describe;
+
+    #[test]
+    fn service_shows_its_nodes_and_only_its_own_protocol() {
+        let service = json!({
+            "name": "web", "revision": 4,
+            "spec": {
+                "kind": "http", "port": 80, "keepalive": "1m", "nodes": { "n2": { "port": 81, "address": null } },
+                "ssh": { "policy": "standard" }, "ftp": { "active": true }, "tls": { "min_version": "1.2" },
+                "http": { "webdav": true, "hsts": "365d" },
+            },
+            "status": { "nodes": [
+                { "name": "n1", "state": "listening", "address": "10.0.0.1:80" },
+                { "name": "n2", "state": "failed", "reason": "in use" },
+            ] },
+        });
+        let expected = "\
+Name:      web
+Kind:      http
+Port:      80
+Revision:  4
+
+Nodes:
+  NAME  STATE      ADDRESS      REASON
+  n1    listening  10.0.0.1:80  -
+  n2    failed     -            in use
+
+HTTP:
+  WebDAV:  yes
+
+Overrides:
+  NODE  PORT
+  n2    81
+";
+        assert_eq!(describe(Kind::Service, &service), expected);
+        let rows = service_rows(service);
+        assert_eq!([&rows[0]["port"], &rows[1]["port"]], [80, 81]);
+    }
+
+    #[test]
+    fn account_shows_its_effective_state_and_access() {
+        let account = json!({
+            "name": "alice", "revision": 2, "status": { "last_login": null },
+            "spec": {
+                "enabled": true, "expires_at": "2001-01-01T00:00:00Z", "password_set": true, "keys": [],
+                "home": { "storage": "files", "folder": "/alice", "grants": null },
+            },
+        });
+        let expected = "\
+Name:        alice
+State:       expired
+Expires at:  2001-01-01 00:00:00 UTC
+Last login:  never
+Password:    set
+Revision:    2
+
+Mounts:
+  PATH  STORAGE  FOLDER
+  /     files    /alice
+
+Grants:
+  IN    PATH  ALLOW
+  home  /     all
+";
+        assert_eq!(describe(Kind::Account, &account), expected);
+        let row = &account_rows(account)[0];
+        assert_eq!([&row["state"], &row["home"]], ["expired", "files:/alice"]);
+        assert_eq!(row["credentials"], json!(["password"]));
+    }
+}
