@@ -66,7 +66,7 @@ fn expiring_certificate_appears_in_journal_and_metrics() {
     assert_expiry_reported(cluster, "certificate", "certificate");
     let listed = cluster.cli(1, &["certificate", "list"], b"").assert_ok().stdout;
     let row = listed.lines().find(|line| line.starts_with("soon ")).unwrap();
-    assert!(row.contains("soon.example") && row.contains(" UTC  4 "), "{listed}");
+    assert!(row.contains("soon.example") && row.ends_with(" UTC  4"), "{listed}");
     cluster.api(0).delete("/api/v1/certificates/soon").assert_ok();
 }
 

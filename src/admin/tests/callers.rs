@@ -105,7 +105,7 @@ async fn banned_address_reaches_only_health_and_metrics() {
         assert_eq!(banned(path).await.status, 200, "{path}");
     }
     for path in ["/api/v1/status", "/api/v1/openapi.json", "/api/v1/nothing"] {
-        assert_problem(&banned(path).await, 403, "banned", "as root");
+        assert_problem(&banned(path).await, 403, "banned", "local socket");
     }
     assert_eq!(
         remote_request(&node, "GET", "/api/v1/status", &[&token]).await.status,
