@@ -37,6 +37,8 @@ pub struct FakeCluster {
     pub lose_outcomes: AtomicBool,
     /// If true, the next removal of a node loses the quorum.
     pub lose_quorum_on_removal: AtomicBool,
+    /// If true, the removal of a node takes effect but reports an error.
+    pub interrupt_removal: AtomicBool,
     /// While a test holds this lock, a removal takes effect but does not return.
     pub removal_gate: tokio::sync::Mutex<()>,
     /// ID of the current data key. Removing a node increments it.
@@ -69,6 +71,7 @@ impl FakeCluster {
             quorum: AtomicBool::new(true),
             lose_outcomes: AtomicBool::new(false),
             lose_quorum_on_removal: AtomicBool::new(false),
+            interrupt_removal: AtomicBool::new(false),
             removal_gate: tokio::sync::Mutex::default(),
             data_key: 1.into(),
             oldest_data_key: 1.into(),
@@ -263,6 +266,10 @@ impl ClusterHandle for FakeCluster {
 
     fn remove_node(&self, node: NodeId) -> BoxFuture<'_, Result<(), NodeError>> {
         Box::pin(async move {
+            if self.interrupt_removal.load(Ordering::SeqCst) {
+                self.members.lock().remove(&node);
+                return Err(NodeError("the connection to the leader was lost".to_owned()));
+            }
             // Node 7 represents a node whose removal was interrupted.
             if self.members.lock().remove(&node).is_none() && node != NodeId(7) {
                 return Err(NodeError(format!("node {node} is not a member")));

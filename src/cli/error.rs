@@ -11,9 +11,13 @@ Exit codes:
   1  the command failed or the request was rejected
   2  usage error; no request was sent
   3  conflict: the object already exists, is in use or was modified concurrently
-  4  outcome unknown; retry with the --request-id from the error message
+  4  outcome unknown; the change may have been applied (see the hint)
   5  unavailable: no node is reachable or the cluster has no quorum; nothing was changed
   6  partial success: some nodes have not enforced the change yet or did not respond";
+
+/// The verbs that start the advice in an error message. The advice is printed on its own `hint:` line.
+const HINT_VERBS: &str =
+    "apply check choose create omit pass reload remove retry review run see select send set start stop use wait";
 
 /// The exit code of a command that did not succeed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -38,7 +42,7 @@ pub enum Exit {
 pub struct CliError {
     /// The process exit code.
     pub exit: Exit,
-    /// The message for the user: what failed, why, and what to do about it.
+    /// What failed and why, optionally followed by a semicolon and advice that starts with one of the [`HINT_VERBS`].
     pub message: String,
     /// The underlying cause.
     pub source: Option<Box<dyn Error + Send + Sync>>,
@@ -87,14 +91,8 @@ impl CliError {
     /// Converts a node's error response (RFC 9457 problem details).
     pub fn from_problem(status: u16, problem: &Value) -> Self {
         let text = |name: &str| problem.get(name).and_then(Value::as_str);
-        let mut message = match (text("title"), text("detail")) {
-            (Some(title), Some(detail)) => format!("{title}: {detail}"),
-            (Some(text), None) | (None, Some(text)) => text.to_owned(),
-            (None, None) => format!("the node responded with status {status}"),
-        };
-        if text("alternative") == Some("consistency=local") {
-            message.push_str("; on the command line, pass --local to `list`, `show` or `export`");
-        }
+        let mut message =
+            describe_problem(problem).unwrap_or_else(|| format!("the node responded with status {status}"));
         for node in problem["unreachable"].as_array().into_iter().flatten() {
             message.push_str(&format!(
                 "\n  {}: {}",
@@ -115,18 +113,67 @@ impl CliError {
     }
 }
 
+/// Returns the message for a problem, with advice for the command line instead of the API.
+fn describe_problem(problem: &Value) -> Option<String> {
+    let detail = problem["detail"].as_str().or(problem["title"].as_str())?;
+    let (what, _) = split_hint(detail);
+    let key = |member: &str| Some((problem[member]["kind"].as_str()?, problem[member]["name"].as_str()?));
+    let code = problem["type"].as_str().and_then(|urn| urn.rsplit(':').next());
+    let related = key("used_by").or(key("refers_to")).or(key("object"));
+    Some(match (code.unwrap_or_default(), related) {
+        ("not-found", Some((kind, _))) => format!("{what}; run `argosy {kind} list` to see the existing names"),
+        ("precondition-failed", Some((kind, name))) if problem["exists"] == true => {
+            format!("{kind} `{name}` already exists; choose another name, or change it with `argosy {kind} set {name}`")
+        }
+        ("in-use", Some((kind, name))) => {
+            format!("{what}; remove the reference first; `argosy {kind} show {name}` shows it")
+        }
+        ("missing-reference", Some((kind, name))) => {
+            format!("{what}; create it with `argosy {kind} create {name}`, or choose one from `argosy {kind} list`")
+        }
+        ("unauthorized", _) => "the API token was rejected; check ARGOSY_TOKEN, --token-file or the profile, and that \
+                                the token has not expired (`argosy api-token list` on a node)"
+            .to_owned(),
+        ("unavailable", _) if what == detail => {
+            format!("{what}; run `argosy status`; if there is no quorum, see docs/operations/quorum-loss.md")
+        }
+        ("not-confirmed", _) if problem["alternative"] == "consistency=local" => {
+            format!("{what}; use `list`, `show` or `export` with --local to read this node's copy, which may be stale")
+        }
+        // The client adds the advice, because it knows whether the request can be retried.
+        ("outcome-unknown", _) => what.to_owned(),
+        _ => detail.to_owned(),
+    })
+}
+
+/// Splits one line of a message into what failed and the advice that follows it.
+pub fn split_hint(line: &str) -> (&str, Option<&str>) {
+    let is_advice = |text: &str| HINT_VERBS.split(' ').any(|verb| text.split(' ').next() == Some(verb));
+    let mut splits = line
+        .match_indices("; ")
+        .map(|(index, _)| (&line[..index], &line[index + 2..]));
+    let split = splits.find(|(_, rest)| is_advice(rest));
+    split.map_or((line, None), |(what, hint)| (what, Some(hint)))
+}
+
 fn str_or_placeholder(value: &Value) -> &str {
     value.as_str().unwrap_or("?")
 }
 
-/// Formats an error and its causes, one per line, without control characters that could affect the terminal.
+/// Formats an error, its causes and its hint, one per line, without control characters that could affect the terminal.
 pub fn format_chain(error: &(dyn Error + 'static)) -> String {
-    let mut text = format!("error: {error}");
+    let message = error.to_string();
+    let (first_line, details) = message.split_at(message.find('\n').unwrap_or(message.len()));
+    let (what, hint) = split_hint(first_line);
+    let mut text = format!("error: {what}{details}");
     let mut next = error.source();
     while let Some(cause) = next {
-        text.push_str(&format!("\n  caused by: {cause}"));
+        if !message.contains(&cause.to_string()) {
+            text.push_str(&format!("\n  caused by: {cause}"));
+        }
         next = cause.source();
     }
+    text.extend(hint.map(|hint| format!("\n  hint: {hint}")));
     super::output::sanitize(&text)
 }
 
@@ -139,9 +186,34 @@ mod tests {
     #[test]
     fn no_quorum_error_suggests_local_flag() {
         let message = |problem: Value| CliError::from_problem(503, &problem).message;
-        let with_alternative = json!({ "detail": "use `consistency=local`", "alternative": "consistency=local" });
+        let with_alternative = argosy_admin::problem::Problem::from_read(&argosy_cluster::ReadError {
+            reason: "no leader".to_owned(),
+        })
+        .to_json();
         assert!(message(with_alternative).contains("--local"));
         assert!(!message(json!({ "detail": "the cluster has no quorum" })).contains("--local"));
+    }
+
+    #[test]
+    fn prints_failure_once_and_hint_last() {
+        let exists = json!({ "type": "urn:argosy:problem:precondition-failed", "title": "Precondition failed",
+            "detail": "d", "exists": true, "object": { "kind": "account", "name": "bob" } });
+        for (error, expected) in [
+            (
+                CliError::from_problem(412, &exists),
+                "error: account `bob` already exists\n  hint: choose another name, or change it with `argosy account set bob`",
+            ),
+            (
+                CliError::from_problem(500, &json!({ "title": "t", "detail": "d" })),
+                "error: d",
+            ),
+            (
+                CliError::failed("a; b; check c; use d\n  e").with_source("f g"),
+                "error: a; b\n  e\n  caused by: f g\n  hint: check c; use d",
+            ),
+        ] {
+            assert_eq!(format_chain(&error), expected);
+        }
     }
 
     #[test]

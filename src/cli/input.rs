@@ -18,7 +18,7 @@ pub struct PasswordArgs {
     password: bool,
     /// Read the password from the first line of standard input
     #[arg(long)]
-    password_stdin: bool,
+    pub password_stdin: bool,
 }
 
 impl ToPatch for PasswordArgs {

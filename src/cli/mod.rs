@@ -6,8 +6,10 @@ mod catalog;
 mod client;
 mod cluster;
 mod completion;
+mod confirm;
 mod demo;
 pub mod error;
+mod help;
 mod input;
 mod kinds;
 mod limits;
@@ -23,6 +25,7 @@ use std::error::Error;
 use std::ffi::OsString;
 use std::process::ExitCode;
 
+use clap::error::ErrorKind;
 use clap::{Parser, Subcommand};
 
 use self::catalog::{apply, export, get, history, rollback, watch};
@@ -38,28 +41,29 @@ pub const DEFAULT_DATA_DIR: &str = "/var/lib/argosy";
 /// File name of the admin socket in the data directory.
 pub const SOCKET_NAME: &str = "admin.sock";
 
-const GETTING_STARTED: &str = "\
-Getting started:
-  argosy demo                                   run a three-node cluster on this machine
-  argosy init --help                            learn how to create a production cluster
+const EXAMPLES: &str = "\
+Examples:
+  # Try Argosy on this machine
+  argosy demo
+
+  # On a node, create a storage and an account
   argosy storage create files --root /srv/files/argosy
   argosy account create alice --home-storage files --home-folder /alice --password
 
-Remote access:
-  ARGOSY_TOKEN=... argosy --server https://10.0.0.2:8443 --ca ca.crt account list
-  argosy profile add prod --server https://10.0.0.1:8443 --server https://10.0.0.2:8443 --ca ca.crt --use
+  # Administer a remote cluster
+  argosy profile add prod --server https://10.0.0.1:8443 --ca ca.crt --use
   argosy account list";
 
 /// Argosy is a clustered managed file transfer server.
 ///
-/// Changes can be made on any node and are enforced on all nodes. On a node, commands use the local admin socket, so
-/// root needs no credentials. For remote access, use --server with an API token and the cluster's CA certificate.
+/// Changes can be made on any node and are enforced on all nodes. On a node, commands use the local admin socket and
+/// need no credentials. For remote access, use --profile, or --server with an API token and the cluster's CA.
 #[derive(Debug, Parser)]
 #[command(
     name = "argosy",
     version,
     max_term_width = 110,
-    after_help = format!("{GETTING_STARTED}\n\n{EXIT_CODES}")
+    after_help = format!("{EXAMPLES}\n\n{EXIT_CODES}")
 )]
 pub struct Cli {
     #[command(flatten)]
@@ -76,7 +80,9 @@ enum Command {
     Join(join::JoinArgs),
     /// Run the node on this machine
     Serve(unlock::UnlockArgs),
-    /// Manage the passphrase of this node's key file (the node must be stopped)
+    /// Manage the passphrase of this node's key file
+    ///
+    /// The node must be stopped.
     #[command(subcommand)]
     NodeKey(node_key::NodeKeyCommand),
     /// Run a three-node demo cluster on this machine
@@ -97,53 +103,32 @@ enum Command {
     /// Create or update objects atomically from a JSON or YAML file
     Apply(apply::ApplyArgs),
     /// Print objects in the format that `argosy apply` accepts
-    #[command(after_help = "\
-Examples:
-  argosy get service
-  argosy get account alice > bob.yaml             copy an account; then edit `name` and the home's `folder`
-  argosy apply -f bob.yaml
-
-A copy includes the public keys but not the password. Remove `tokens` from it, because a token belongs to one account.
-To rename an account, keep `folder` unchanged, apply the copy and delete the old account. Its files are not deleted.")]
+    ///
+    /// A copy of an account includes the public keys but not the password. Remove `tokens` from it, because a token
+    /// belongs to one account. To rename an account, keep `folder` unchanged, apply the copy and delete the old
+    /// account. Its files are not deleted.
     Get(get::GetArgs),
     /// Stream changes to objects until interrupted
-    #[command(after_help = "\
-Examples:
-  argosy watch --kind account,group
-  argosy watch --from 120 --output json | jq .name
-
-With --output json, each change is one line. If the connection is lost, the watch resumes on the next server.")]
+    ///
+    /// With `-o json`, each change is one line. If the connection is lost, the watch resumes on the next server.
     Watch(watch::WatchArgs),
-    /// Export the catalog as a file for `argosy apply`
-    #[command(after_help = "\
-Examples:
-  argosy export > catalog.yaml
-  argosy export --with-credentials --file catalog.yaml
-  argosy apply -f catalog.yaml --batched         import into another cluster
-
-Without --with-credentials, the importing cluster generates its own host keys, so host certificates are omitted too
-and must be signed again. Omitted data is listed on standard error.
-
-Use --local to export without a quorum, for example from the last surviving node of a cluster.")]
+    /// Export the configuration as a file for `argosy apply`
+    ///
+    /// Without --with-credentials, the importing cluster generates its own host keys, so host certificates are omitted
+    /// too and must be signed again. Omitted data is listed on standard error.
+    ///
+    /// Use --local to export without a quorum, for example from the last surviving node of a cluster.
     Export(export::ExportArgs),
     /// Show the history of changes
-    #[command(after_help = "\
-Examples:
-  argosy history --kind account --name 'a*'
-  argosy history 120                              show the changes made by revision 120")]
     History(history::HistoryArgs),
     /// Compare an object at two revisions, or at one revision and now
-    #[command(after_help = "Example:\n  argosy diff account alice 120")]
     Diff(history::DiffArgs),
     /// Restore objects to their state at a revision, as a new change
-    #[command(after_help = "\
-Examples:
-  argosy rollback 120 --dry-run
-  argosy rollback 120 --object account/alice --object group/partners
-
-The changes made by revision 120 are preserved. To undo them too, roll back to 119.
-Passwords, keys, tokens, bans, `enabled` flags and the CAs that a service trusts are only rolled back with
---with-credentials.")]
+    ///
+    /// The changes made by the given revision are preserved. To undo revision 120, roll back to 119.
+    ///
+    /// Passwords, keys, tokens, bans, `enabled` flags and the CAs that a service trusts are only rolled back with
+    /// --with-credentials.
     Rollback(rollback::RollbackArgs),
     /// Print the OpenAPI description of the admin API
     Openapi,
@@ -151,12 +136,11 @@ Passwords, keys, tokens, bans, `enabled` flags and the CAs that a service trusts
     #[command(subcommand)]
     Profile(profile::ProfileCommand),
     /// Generate shell completions
-    #[command(after_help = "\
-Examples:
-  argosy completion bash > /etc/bash_completion.d/argosy
-  argosy completion zsh > ~/.zfunc/_argosy
-  argosy completion fish > ~/.config/fish/completions/argosy.fish")]
     Completion(completion::CompletionArgs),
+    /// Generate man pages
+    Man(help::ManArgs),
+    /// Print the version of this program
+    Version,
 }
 
 /// State shared by all commands that use the admin API.
@@ -178,10 +162,18 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
 }
 
 fn execute(arguments: impl IntoIterator<Item = OsString>) -> u8 {
-    let cli = match Cli::try_parse_from(arguments) {
+    let arguments: Vec<_> = arguments.into_iter().collect();
+    let cli = match Cli::try_parse_from(&arguments) {
         Ok(cli) => cli,
+        Err(error) if error.kind() == ErrorKind::DisplayHelp => {
+            return u8::from(output::emit(&help::screen(&arguments)).is_err());
+        }
+        Err(error) if error.kind() == ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => {
+            eprint!("{}", help::screen(&arguments));
+            return 2;
+        }
         Err(error) => {
-            // clap reports `--help` and `--version` as errors too; they exit with code 0.
+            // clap reports `--version` as an error too; it exits with code 0.
             let _ = error.print();
             return if error.use_stderr() { 2 } else { 0 };
         }
@@ -212,6 +204,16 @@ fn dispatch(cli: Cli) -> Result<(), Box<dyn Error>> {
         Command::NodeKey(command) => Ok(node_key::run(&data_dir, &command, global.output)?),
         Command::Demo(args) => Ok(demo::run(&args)?),
         Command::Completion(args) => Ok(completion::run(&args)?),
+        Command::Man(args) => Ok(help::write_man_pages(&args, global.output)?),
+        Command::Version => {
+            let version = env!("CARGO_PKG_VERSION");
+            let document = serde_json::json!({ "version": version });
+            Ok(output::print_message(
+                global.output,
+                &format!("argosy {version}"),
+                &document,
+            )?)
+        }
         Command::Profile(command) => {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
             Ok(runtime.block_on(profile::run(&global, command))?)
@@ -235,6 +237,8 @@ async fn run_api_command(context: &Context, command: Command) -> Result<(), CliE
         | Command::NodeKey(_)
         | Command::Demo(_)
         | Command::Profile(_)
+        | Command::Man(_)
+        | Command::Version
         | Command::Completion(_) => Ok(()),
         Command::Status => status::run(context).await,
         Command::Resource(command) => command.run(context).await,

@@ -16,6 +16,9 @@ pub enum ValueError {
     /// The value does not have the described form.
     #[error("expected {0}")]
     Expected(&'static str),
+    /// A size or duration has a fractional part.
+    #[error("fractions are not supported; use a smaller unit, such as 1536MiB for 1.5GiB or 90m for 1.5h")]
+    Fraction,
     /// An integer is outside its inclusive range.
     #[error("{value} is not between {min} and {max}")]
     OutOfRange { value: i128, min: i128, max: i128 },

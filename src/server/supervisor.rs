@@ -142,11 +142,18 @@ impl Supervisor {
         let scraped = supervisor.clone();
         metrics.on_scrape("workers", move |samples| {
             for worker in scraped.status() {
-                let labels = [("worker", worker.name)];
-                let help = "1 if the background worker is running and not crash-looping.";
-                samples.gauge("argosy_worker_up", help, &labels, worker.state == WorkerState::Running);
-                let help = "Restarts of the background worker after a failure.";
-                samples.counter("argosy_worker_restarts_total", help, &labels, worker.restarts.into());
+                samples.gauge(
+                    "argosy_worker_up",
+                    "1 if the background worker is running and not crash-looping.",
+                    &[("worker", worker.name)],
+                    worker.state == WorkerState::Running,
+                );
+                samples.counter(
+                    "argosy_worker_restarts_total",
+                    "Restarts of the background worker after a failure.",
+                    &[("worker", worker.name)],
+                    worker.restarts.into(),
+                );
             }
         });
         supervisor

@@ -60,7 +60,7 @@ fn manages_full_account_lifecycle() {
     assert!(Login::new(&shared, &account, 1).succeeds());
     run(
         1,
-        &["account", "password", &name, "--stdin", "--wait"],
+        &["account", "password", &name, "--password-stdin", "--wait"],
         "changed by stdin\n",
     )
     .assert_ok();
@@ -106,6 +106,26 @@ fn manages_full_account_lifecycle() {
     run(1, &["account", "delete", &name, "--wait"], "").assert_ok();
     assert!(!Login::new(&shared, &account, 1).with_password().succeeds());
     run(1, &["get", "account", &name], "").assert_failed();
+}
+
+#[test]
+fn delete_prompts_on_a_terminal() {
+    let shared = shared_cluster();
+    let data = shared.nodes[0].data_dir.display().to_string();
+    let on_terminal = |arguments: &[&str], steps: serde_json::Value| {
+        let command = [
+            &[env!("CARGO_BIN_EXE_argosy"), "--data", &data, "account", "delete"],
+            arguments,
+        ]
+        .concat();
+        let arguments = json!({"command": command, "steps": steps}).to_string();
+        process::run(client::python_command("terminal.py", &arguments), b"").assert_ok();
+    };
+    let (first, second) = (Account::create(&shared), Account::create(&shared));
+    let question = format!("Delete account `{}`? [y/N] ", first.name);
+    on_terminal(&[&first.name], json!([[question, ""], ["nothing was changed", null]]));
+    on_terminal(&[&first.name], json!([[question, "y"], ["deleted", null]]));
+    on_terminal(&[&second.name, "-y"], json!([["deleted", null]]));
 }
 
 #[test]

@@ -47,7 +47,7 @@ fn rollback_reverts_change_but_not_credentials() {
     shared
         .cli(
             1,
-            &["account", "password", name, "--stdin"],
+            &["account", "password", name, "--password-stdin"],
             format!("{secret}\n").as_bytes(),
         )
         .assert_ok();

@@ -81,7 +81,7 @@ fn add_canaries(cluster: &Cluster) -> (Canaries, Account) {
     cluster
         .cli(
             1,
-            &["account", "password", &account.name, "--stdin"],
+            &["account", "password", &account.name, "--password-stdin"],
             cli_password.as_bytes(),
         )
         .assert_ok();

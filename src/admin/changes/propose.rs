@@ -378,6 +378,7 @@ pub fn rejection_to_problem(rejection: &Rejection, transaction: &Transaction) ->
             |row: &(argosy_model::catalog::ObjectKey, Precondition)| row.0 == *key && row.1 == Precondition::Absent;
         if transaction.expected.iter().any(absent) {
             problem.detail = format!("{key} already exists at revision {revision}");
+            return problem.with("exists", true);
         }
     }
     problem

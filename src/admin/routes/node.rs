@@ -197,11 +197,20 @@ async fn remove_node(api: &AdminApi, caller: &Caller, segment: &PathSegment) -> 
         .known_nodes()
         .remove(&id)
         .unwrap_or_else(|| truncate(segment));
-    api.cluster
-        .remove_node(id)
-        .await
-        .map_err(|error| operation_failed(&error))?;
-    Ok((id, name))
+    // Wait for a live leader. If there is none, the removal has not started.
+    let confirm_leader = || api.cluster.linearize(limits::PROPOSE_DEADLINE);
+    confirm_leader().await.map_err(|error| {
+        let detail = format!("cannot remove node `{name}`: {}; nothing was changed", error.reason);
+        Problem::new(ProblemKind::Unavailable, detail)
+    })?;
+    let Err(error) = api.cluster.remove_node(id).await else {
+        return Ok((id, name));
+    };
+    // A removal has several steps, and the leader can fail between them or before it responds.
+    if confirm_leader().await.is_ok() && api.cluster.status().members.contains_key(&id) {
+        return Err(operation_failed(&error));
+    }
+    Err(Problem::new(ProblemKind::OutcomeUnknown, error.to_string()).with("outcome", "unknown"))
 }
 
 /// Reseals every secret with the newest data key, and returns the result for each object.

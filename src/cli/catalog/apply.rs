@@ -10,6 +10,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::plan;
+use crate::cli::confirm::ConfirmArgs;
 use crate::cli::error::{CliError, Exit};
 use crate::cli::limits::{BATCH_SIZE, MAX_MANIFEST_BYTES, MAX_NAMES_IN_SUMMARY};
 use crate::cli::resource::edit::{self, ChangeArgs};
@@ -27,6 +28,8 @@ pub struct ApplyArgs {
     /// Split a large file into several changes; if one is rejected, the earlier ones remain applied
     #[arg(long, conflicts_with_all = ["dry_run", "request_id"])]
     batched: bool,
+    #[command(flatten)]
+    confirm: ConfirmArgs,
     #[command(flatten)]
     change: ChangeArgs,
 }
@@ -51,7 +54,13 @@ impl Run for ApplyArgs {
             })?;
         let body = json!({ "objects": manifest.objects, "deletes": manifest.deletes, "expected": manifest.expected });
         if self.dry_run {
-            return plan::print(context.format, &plan::fetch(context, PATH, &body).await?);
+            let planned = plan::fetch(context, PATH, &body).await;
+            return plan::print(context.format, &planned.map_err(|error| name_object(error, &body))?);
+        }
+        if !manifest.deletes.is_empty() {
+            let count = manifest.deletes.len();
+            self.confirm
+                .confirm(&format!("The file deletes {count} object(s). Apply it?"))?;
         }
         let steps = manifest.objects.len() + manifest.deletes.len();
         if self.batched && (manifest.objects.len() > BATCH_SIZE || steps > MAX_TRANSACTION_STEPS) {
@@ -59,7 +68,8 @@ impl Run for ApplyArgs {
         }
         let path = edit::with_query(PATH, &self.change.query());
         let headers = [self.change.request_id_header()?];
-        let response = context.client.send(Method::POST, &path, &headers, Some(&body)).await?;
+        let response = context.client.send(Method::POST, &path, &headers, Some(&body)).await;
+        let response = response.map_err(|error| name_object(error, &body))?;
         edit::print_result(context, &manifest.summary(), &response.body)
     }
 }
@@ -89,7 +99,7 @@ async fn apply_in_batches(context: &Context, manifest: Manifest, change: &Change
         let body = json!({ "objects": objects, "deletes": deletes });
         let headers = [change.request_id_header()?];
         let response = context.client.send(Method::POST, &path, &headers, Some(&body)).await;
-        let response = response.map_err(batch_error)?;
+        let response = response.map_err(|error| batch_error(name_object(error, &body)))?;
         let summary = match deletes.len() {
             0 => format!("{} objects applied", objects.len()),
             count => format!("{count} objects deleted"),
@@ -102,6 +112,20 @@ async fn apply_in_batches(context: &Context, manifest: Manifest, change: &Change
         }
     }
     unenforced.map_or(Ok(()), Err)
+}
+
+/// Replaces the position of an invalid object in the request `body` with its kind and name, which the file shows.
+fn name_object(error: CliError, body: &Value) -> CliError {
+    let rewrite = || {
+        let (index, rest) = error.message.strip_prefix("`objects[")?.split_once("].")?;
+        let object = &body["objects"][index.parse::<usize>().ok()?];
+        let (kind, name) = (object["kind"].as_str()?, object["name"].as_str()?);
+        Some(format!("{kind} `{name}`: `{rest}"))
+    };
+    match rewrite() {
+        Some(message) => CliError { message, ..error },
+        None => error,
+    }
 }
 
 /// Replaces the `--request-id` hint of an unknown outcome. Each batch has its own request ID, so the user has to apply
@@ -229,6 +253,14 @@ impl Manifest {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn error_names_invalid_object() {
+        let body = json!({ "objects": [{}, { "kind": "account", "name": "bob" }] });
+        let message = |text: &str| name_object(CliError::failed(text), &body).message;
+        assert_eq!(message("`objects[1].spec.x` is bad"), "account `bob`: `spec.x` is bad");
+        assert_eq!(message("`objects[0].kind` is missing"), "`objects[0].kind` is missing");
+    }
 
     #[track_caller]
     fn check(text: &str, expected: Result<&[&str], &str>) {

@@ -1,7 +1,5 @@
 //! `argosy rollback REVISION`: restores objects to their state at a revision, as a new change.
 
-use std::io::{BufRead, IsTerminal, Read};
-
 use clap::Args;
 use http::Method;
 use serde_json::{Value, json};
@@ -11,11 +9,9 @@ use crate::cli::error::CliError;
 use crate::cli::output::{self, Format, diff};
 use crate::cli::parse::{self, ValueError};
 use crate::cli::resource::edit::{self, ChangeArgs};
-use crate::cli::{Context, Run};
+use crate::cli::{Context, Run, confirm};
 
 const PATH: &str = "/api/v1/rollback";
-/// Maximum number of bytes read at the confirmation prompt.
-const MAX_CONFIRMATION_BYTES: u64 = 100;
 
 /// Arguments of `argosy rollback`.
 #[derive(Debug, Args)]
@@ -31,8 +27,8 @@ pub struct RollbackArgs {
     /// Show the changes without applying them
     #[arg(long)]
     dry_run: bool,
-    /// Skip the confirmation prompt; required when standard input is not a terminal
-    #[arg(long)]
+    /// Do not prompt for confirmation; required without a terminal
+    #[arg(short, long)]
     yes: bool,
     #[command(flatten)]
     change: ChangeArgs,
@@ -56,16 +52,13 @@ impl Run for RollbackArgs {
             return plan::print(context.format, &plan::fetch(context, PATH, &body).await?);
         }
         if !self.yes {
-            if !std::io::stdin().is_terminal() {
+            if !confirm::is_interactive() {
                 let message = "cannot prompt for confirmation without a terminal; review the rollback with --dry-run, then \
                      pass --yes";
                 return Err(CliError::usage(message));
             }
             let planned = plan::fetch(context, PATH, &body).await?;
-            eprint!("{}Proceed? [y/N] ", diff::render_plan(&planned["plan"]));
-            if !read_confirmation() {
-                return Err(CliError::failed("rollback cancelled; nothing was changed"));
-            }
+            confirm::prompt(&format!("{}Proceed?", diff::render_plan(&planned["plan"])))?;
         }
         let path = edit::with_query(PATH, &self.change.query());
         let headers = [self.change.request_id_header()?];
@@ -84,15 +77,6 @@ impl Run for RollbackArgs {
             &response,
         )
     }
-}
-
-fn read_confirmation() -> bool {
-    let mut line = String::new();
-    let read = std::io::stdin()
-        .lock()
-        .take(MAX_CONFIRMATION_BYTES)
-        .read_line(&mut line);
-    read.is_ok() && matches!(line.trim(), "y" | "Y" | "yes")
 }
 
 /// Prints the fields that were not rolled back. Some are skipped even with `--with-credentials`.

@@ -154,11 +154,11 @@ impl Endpoint {
         match self {
             Self::Socket(path) => {
                 let stream = with_timeout(connect_timeout, UnixStream::connect(path)).await;
-                let stream = stream.map_err(|error| RequestError::NotSent(self.connect_error(error.into())))?;
+                let stream = stream.map_err(|error| RequestError::NotSent(self.connect_error(error)))?;
                 self.exchange(stream, http_request).await
             }
             Self::Server { authority, name } => {
-                let not_sent = |error: std::io::Error| RequestError::NotSent(self.connect_error(error.into()));
+                let not_sent = |error: std::io::Error| RequestError::NotSent(self.connect_error(error));
                 let remote = remote.ok_or_else(|| not_sent(std::io::Error::other("no API token is configured")))?;
                 let connect = async {
                     let stream = TcpStream::connect(authority).await?;
@@ -224,25 +224,23 @@ impl Endpoint {
             .map_err(|error| CliError::failed("failed to build the request").with_source(error))
     }
 
-    fn connect_error(&self, error: BoxError) -> CliError {
-        let message = match self {
-            Self::Socket(path) => format!(
-                "cannot connect to the admin socket {}; check that `argosy serve` is running, that you are \
-                     root and that --data is correct, or use --server or --profile for a remote node",
-                path.display()
-            ),
-            Self::Server { authority, .. } => {
-                let is_certificate_error = error.to_string().contains("certificate");
-                let hint = if is_certificate_error {
-                    "; its certificate could not be verified with --ca; check that the CA and the host name \
-                         match the cluster"
-                } else {
-                    "; check that the node is running and that this is its admin port"
-                };
-                format!("cannot connect to {authority}{hint}")
+    fn connect_error(&self, error: std::io::Error) -> CliError {
+        let tls_error = error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>());
+        let hint = match (self, tls_error) {
+            (Self::Socket(_), _) if error.kind() == std::io::ErrorKind::PermissionDenied => {
+                "run the command as root or as the user who runs the node, or use --profile or --server"
             }
+            (Self::Socket(_), _) => {
+                "check that `argosy serve` is running and that --data names its data directory; for a remote node, \
+                 use --profile or --server"
+            }
+            (_, Some(rustls::Error::InvalidCertificate(_))) => {
+                "check that the CA is this cluster's (DATA/cluster/ca.crt on any node) and that the node's \
+                 certificate covers the host name"
+            }
+            _ => "check that the node is running and that this is its admin port",
         };
-        CliError::unavailable(message).with_source(error)
+        CliError::unavailable(format!("cannot connect to {self}; {hint}")).with_source(error)
     }
 
     fn no_response_error(&self, error: BoxError) -> CliError {

@@ -16,7 +16,7 @@ use hyper::body::Incoming;
 use serde_json::Value;
 
 use self::endpoint::{ApiRequest, ApiResponse, Endpoint, RemoteConfig, RequestError};
-use crate::cli::error::{CliError, Exit};
+use crate::cli::error::{CliError, Exit, split_hint};
 use crate::cli::limits;
 
 /// The header with a change's request ID, which lets the cluster recognize retries.
@@ -189,9 +189,10 @@ impl Attempts {
 }
 
 fn message_with_cause(error: &CliError) -> String {
+    let (what, _) = split_hint(&error.message);
     match &error.source {
-        Some(source) => format!("{}: {source}", error.message),
-        None => error.message.clone(),
+        Some(source) => format!("{what}: {source}"),
+        None => what.to_owned(),
     }
 }
 

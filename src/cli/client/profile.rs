@@ -11,6 +11,7 @@ use super::endpoint::{ApiRequest, RemoteConfig, RequestError};
 use super::profile_store::{Profile, ProfileStore};
 use super::target::{GlobalArgs, parse_endpoints};
 use super::trust::{self, Fingerprint, TrustAnchor, TrustSource};
+use crate::cli::confirm::ConfirmArgs;
 use crate::cli::error::{CliError, Exit};
 use crate::cli::output::{self, Column};
 use crate::cli::{input, limits, parse};
@@ -31,10 +32,7 @@ pub enum ProfileCommand {
     /// The profile is stored in ~/.config/argosy/profiles.toml and the token in a separate file. Only you can read
     /// them.
     #[command(after_help = "\
-Examples:
-  argosy profile add prod --server https://10.0.0.1:8443 --server https://10.0.0.2:8443 --ca ca.crt
-  argosy profile add prod --server https://10.0.0.1:8443 --ca sha256:1f0c... --token-command 'pass show argosy'
-  argosy profile add lab --server https://10.9.0.1:8443 --trust-first-use --token-stdin --use < token
+This command takes the servers, the CA and the token file from the global options --server, --ca and --token-file.
 
 To get the CA fingerprint, run on any node:
   openssl x509 -noout -fingerprint -sha256 -in /var/lib/argosy/cluster/ca.crt")]
@@ -56,6 +54,8 @@ To get the CA fingerprint, run on any node:
         /// Name of the profile
         #[arg(value_parser = parse::name)]
         name: String,
+        #[command(flatten)]
+        confirm: ConfirmArgs,
     },
 }
 
@@ -112,7 +112,8 @@ pub async fn run(global: &GlobalArgs, command: ProfileCommand) -> Result<(), Cli
             store.save(&profiles)?;
             output::print_message(global.output, &message, &json!({ "current": profiles.current }))
         }
-        ProfileCommand::Remove { name } => {
+        ProfileCommand::Remove { name, confirm } => {
+            confirm.confirm(&format!("Remove profile `{name}` and its stored token?"))?;
             store.remove(&name)?;
             output::print_message(
                 global.output,

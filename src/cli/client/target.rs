@@ -24,7 +24,7 @@ pub struct GlobalArgs {
     #[arg(long, global = true, value_name = "URL", help_heading = "Global options")]
     pub server: Vec<String>,
     /// The cluster's CA: a certificate file (DATA/cluster/ca.crt on any node) or its fingerprint (sha256:...)
-    #[arg(long, global = true, value_name = "FILE|FINGERPRINT", value_parser = TrustSource::parse, help_heading = "Global options")]
+    #[arg(long, global = true, value_name = "CA", value_parser = TrustSource::parse, help_heading = "Global options")]
     pub ca: Option<TrustSource>,
     /// Read the API token from this file instead of ARGOSY_TOKEN
     #[arg(long, global = true, value_name = "FILE", help_heading = "Global options")]
@@ -33,7 +33,7 @@ pub struct GlobalArgs {
     #[arg(long, global = true, value_name = "NAME", help_heading = "Global options")]
     pub profile: Option<String>,
     /// Output format: table, json or yaml
-    #[arg(long, global = true, value_enum, default_value_t = Format::Table, value_name = "FORMAT", hide_possible_values = true, help_heading = "Global options")]
+    #[arg(short, long, global = true, value_enum, default_value_t = Format::Table, value_name = "FORMAT", hide_possible_values = true, help_heading = "Global options")]
     pub output: Format,
 }
 
@@ -133,8 +133,8 @@ impl GlobalArgs {
 fn prompt_required_token(label: &str) -> Result<Zeroizing<String>, CliError> {
     input::prompt_token(label)?.ok_or_else(|| {
         CliError::usage(format!(
-            "an API token is required for {label}; set ARGOSY_TOKEN or use --token-file FILE (tokens are not \
-                 accepted as arguments, which other users can read)"
+            "an API token is required for {label}; set ARGOSY_TOKEN or use --token-file FILE; `argosy api-token \
+             create` on a node creates a token"
         ))
     })
 }

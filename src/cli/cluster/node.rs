@@ -5,6 +5,7 @@ use http::Method;
 use serde_json::Value;
 
 use crate::cli::client::percent_encode;
+use crate::cli::confirm::ConfirmArgs;
 use crate::cli::error::{CliError, Exit};
 use crate::cli::output::{self, Column};
 use crate::cli::{Context, Run};
@@ -22,13 +23,19 @@ const COLUMNS: &[Column] = &[
 pub enum NodeCommand {
     /// List the nodes of the cluster
     List,
-    /// Remove a node permanently; it can only rejoin as a new node with `argosy join`
+    /// Remove a node permanently
+    ///
+    /// The machine can only rejoin as a new node, with `argosy join`.
     #[command(alias = "delete")]
     Remove {
         /// Node ID or name, as shown by `node list`
         node: String,
+        #[command(flatten)]
+        confirm: ConfirmArgs,
     },
-    /// Transfer leadership to a node, for example before restarting the current leader
+    /// Transfer leadership to a node
+    ///
+    /// Use this before restarting the current leader.
     TransferLeader {
         /// Node ID or name, as shown by `node list`
         node: String,
@@ -43,7 +50,10 @@ impl Run for NodeCommand {
                 let nodes = response["nodes"].as_array().map_or(&[][..], Vec::as_slice);
                 output::print_rows(context.format, COLUMNS, nodes, &response)
             }
-            Self::Remove { node } => {
+            Self::Remove { node, confirm } => {
+                confirm.confirm(&format!(
+                    "Remove node `{node}` from the cluster? This cannot be undone."
+                ))?;
                 let path = format!("/api/v1/nodes/{}", percent_encode(&node));
                 let response = context.client.send(Method::DELETE, &path, &[], None).await?.body;
                 let name = response["name"].as_str().unwrap_or(&node);

@@ -21,15 +21,16 @@ use crate::cli::{Context, Run};
 /// Additional subcommands of `argosy account`.
 #[derive(Debug, Subcommand)]
 pub enum AccountCommand {
-    /// Set or remove the password and close the sessions that used the old one
+    /// Set or remove an account's password
+    ///
+    /// Prompts for the password by default. Sessions that used the old password are closed.
     Password {
         #[command(flatten)]
         target: NameArg,
-        /// Read the password from the first line of standard input instead of prompting
-        #[arg(long)]
-        stdin: bool,
+        #[command(flatten)]
+        source: PasswordArgs,
         /// Remove the password, which disables password login
-        #[arg(long, conflicts_with = "stdin")]
+        #[arg(long, conflicts_with_all = ["password", "password_stdin"])]
         remove: bool,
         #[command(flatten)]
         write: WriteArgs,
@@ -56,8 +57,7 @@ pub enum AccountCommand {
 pub struct AccountArgs {
     #[command(flatten)]
     password: PasswordArgs,
-    /// File with public keys, one per line (`.pub`, or `authorized_keys` without options); can be repeated. With `set`,
-    /// replaces the existing keys; use `account key add` to keep them
+    /// File with public keys (`.pub`, or `authorized_keys` without options); can be repeated; replaces existing keys
     #[arg(long, value_name = "FILE")]
     key_file: Vec<PathBuf>,
     #[command(flatten)]
@@ -90,14 +90,15 @@ impl Run for AccountCommand {
         match self {
             Self::Password {
                 target,
-                stdin,
+                source,
                 remove,
                 write,
             } => {
                 let (password, outcome) = if remove {
                     (Value::Null, "updated: password removed")
                 } else {
-                    let password = input::read_new_password(stdin, &resource::label(Kind::Account, &target.name))?;
+                    let password =
+                        input::read_new_password(source.password_stdin, &resource::label(Kind::Account, &target.name))?;
                     (password.as_str().into(), "updated: password changed")
                 };
                 let fields = Fields::from_iter([("password".to_owned(), password)]);

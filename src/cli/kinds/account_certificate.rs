@@ -27,9 +27,6 @@ pub enum CertificateCommand {
         target: NameArg,
     },
     /// Accept matching certificates that are signed by a CA that the service trusts
-    #[command(after_help = "Examples:\n  \
-        argosy account certificate add alice --subject CN=alice,O=Example\n  \
-        argosy account certificate add alice --alternative-name email:alice@example.org")]
     Add {
         #[command(flatten)]
         target: NameArg,

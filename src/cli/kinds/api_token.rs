@@ -11,7 +11,9 @@ use crate::cli::{Context, Run};
 /// Additional subcommands of `argosy api-token`.
 #[derive(Debug, Subcommand)]
 pub enum ApiTokenCommand {
-    /// Replace a token's secret and print the new one once; the old secret stops working
+    /// Replace a token's secret
+    ///
+    /// The new secret is printed once, and the old one stops working.
     Rotate {
         #[command(flatten)]
         target: NameArg,

@@ -133,7 +133,9 @@ pub enum AuthorityCommand {
         #[command(flatten)]
         write: WriteArgs,
     },
-    /// Upload a CRL, replacing the one from the same issuer; it applies to the next handshake on every node
+    /// Upload a certificate revocation list (CRL)
+    ///
+    /// It replaces the CRL from the same issuer and applies to the next handshake on every node.
     RevocationList {
         #[command(flatten)]
         target: NameArg,

@@ -102,11 +102,9 @@ impl CertificateParamsArgs {
 /// Additional subcommands of `argosy certificate`.
 #[derive(Debug, Subcommand)]
 pub enum CertificateCommand {
-    /// Import a certificate and its key, replacing one with the same name without interrupting connections
-    #[command(
-        after_help = "Examples:\n  argosy certificate import main --chain fullchain.pem --private privkey.pem\n  \
-                      argosy certificate import main --pkcs12 main.p12"
-    )]
+    /// Import a certificate and its key
+    ///
+    /// A certificate with the same name is replaced without interrupting connections.
     Import {
         #[command(flatten)]
         target: NameArg,
@@ -115,12 +113,9 @@ pub enum CertificateCommand {
         #[command(flatten)]
         write: WriteArgs,
     },
-    /// Generate a key and print a certificate signing request (CSR); an existing certificate stays in use until the
-    /// signed chain is installed
-    #[command(
-        after_help = "Example:\n  argosy certificate request main --name ftp.example.org > main.csr\n  \
-                      argosy certificate chain main --chain signed.pem"
-    )]
+    /// Generate a key and print a certificate signing request (CSR)
+    ///
+    /// An existing certificate stays in use until the signed chain is installed.
     Request {
         #[command(flatten)]
         target: NameArg,
@@ -153,7 +148,10 @@ pub struct ImportArgs {
     /// PKCS#12 file (.p12, .pfx) with the chain and the private key
     #[arg(long, value_name = "FILE", conflicts_with_all = ["chain", "private"])]
     pkcs12: Option<PathBuf>,
-    /// Read the PKCS#12 password from the first line of standard input instead of prompting
+    /// Prompt for the PKCS#12 password (the default)
+    #[arg(long, requires = "pkcs12", conflicts_with = "password_stdin")]
+    password: bool,
+    /// Read the PKCS#12 password from the first line of standard input
     #[arg(long, requires = "pkcs12")]
     password_stdin: bool,
 }
@@ -163,7 +161,8 @@ impl ToPatch for ImportArgs {
         let mut fields = Fields::new();
         if let Some(file) = &self.pkcs12 {
             let bytes = input::read_bytes(file)?;
-            let password = input::read_existing_password(self.password_stdin, &file.display().to_string())?;
+            let password =
+                input::read_existing_password(self.password_stdin && !self.password, &file.display().to_string())?;
             put(&mut fields, "pkcs12", Some(STANDARD.encode(bytes)));
             put(&mut fields, "pkcs12_password", Some(password.as_str()));
         }

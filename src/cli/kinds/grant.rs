@@ -20,17 +20,6 @@ const COLUMNS: &[Column] = &[
     ("DENY", "deny"),
 ];
 
-const EXAMPLES: &str = "\
-Deny takes precedence over allow, and operations that no grant allows are denied. As an exception, an account's home
-allows everything until it has a path grant, so grant `/` first and then allow or deny paths below it.
-
-Operations: all, read, list, write, overwrite, append, rename, delete, mkdir, rmdir, set-attributes, links
-
-Examples:
-  argosy account grant add alice --path /inbox --allow read,list --deny delete
-  argosy account grant add alice --glob '/**/*.exe' --deny write
-  argosy group grant add partners --path /shared --allow read,list";
-
 /// The `grant` subcommands of accounts, groups and roles.
 #[derive(Debug, Subcommand)]
 pub enum GrantCommand {
@@ -40,7 +29,11 @@ pub enum GrantCommand {
         target: NameArg,
     },
     /// Add a grant, replacing any grant for the same path or pattern
-    #[command(after_help = EXAMPLES)]
+    ///
+    /// Deny takes precedence over allow, and operations that no grant allows are denied. As an exception, an account's
+    /// home allows everything until it has a path grant, so grant `/` first and then allow or deny paths below it.
+    ///
+    /// Operations: all, read, list, write, overwrite, append, rename, delete, mkdir, rmdir, set-attributes, links
     Add {
         #[command(flatten)]
         target: NameArg,

@@ -11,7 +11,7 @@ const DAYS: [&str; 7] = ["mon", "tue", "wed", "thu", "fri", "sat", "sun"];
 /// The times at which access is allowed.
 #[derive(Debug, Args)]
 pub struct HoursArgs {
-    /// Allowed access hours, such as 'mon-fri 08:00-18:00 Europe/Berlin'; can be repeated; `none` allows any time
+    /// Allowed access hours, such as 'mon-fri 08:00-18:00 Europe/Berlin'; can be repeated
     #[arg(long, value_name = "HOURS", value_parser = parse_hours, help_heading = "Restrictions")]
     hours: Vec<Value>,
 }

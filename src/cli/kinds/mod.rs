@@ -20,6 +20,29 @@ use argosy_model::catalog::Kind;
 use super::input::PasswordArgs;
 use super::resource::{CustomFlags, CustomVerbs, Extension};
 
+const ACCOUNT_HEADINGS: &[(&str, &str)] = &[
+    ("Files and permissions", "home-storage home-folder group role"),
+    (
+        "Authentication",
+        "password password-stdin password-must-change key-file principal required-auth locked-credential",
+    ),
+    ("Restrictions", "expires-at allowed-network hours max-sessions"),
+];
+
+const SERVICE_HEADINGS: &[(&str, &str)] = &[
+    ("Options", "kind port address reset-address enabled banner"),
+    ("Access", "account group allowed-network proxy-network hours"),
+    (
+        "Connection limits",
+        "max-sessions max-connections max-connections-per-address max-unauthenticated \
+         max-unauthenticated-per-address max-login-attempts",
+    ),
+    ("Timeouts", "login-grace idle keepalive drain"),
+    ("SSH", "host-key user-authority ssh-policy"),
+];
+
+const SETTINGS_HEADINGS: &[(&str, &str)] = &[("Failed logins", "login-delay max-login-delay failure-window")];
+
 /// Returns the additions to the derived commands of `kind`.
 pub fn extension(kind: Kind) -> Extension {
     let mut extension = Extension::default();
@@ -27,6 +50,7 @@ pub fn extension(kind: Kind) -> Extension {
         Kind::Account => {
             extension.create = CustomFlags::of::<account::AccountArgs>();
             extension.set = CustomFlags::of::<account::AccountArgs>();
+            extension.headings = ACCOUNT_HEADINGS;
             extension.verbs = CustomVerbs::of::<account::AccountCommand>();
         }
         Kind::Administrator => {
@@ -54,9 +78,11 @@ pub fn extension(kind: Kind) -> Extension {
         Kind::Service => {
             extension.create = CustomFlags::of::<service::ServiceArgs>();
             extension.set = CustomFlags::of::<service::ServiceArgs>();
+            extension.headings = SERVICE_HEADINGS;
             extension.verbs = CustomVerbs::of::<service::ServiceCommand>();
             extension.complete = |context, spec| Box::pin(service::add_defaults(context, spec));
         }
+        Kind::Settings => extension.headings = SETTINGS_HEADINGS,
         _ => {}
     }
     extension

@@ -26,11 +26,9 @@ pub enum MountCommand {
         #[command(flatten)]
         target: NameArg,
     },
-    /// Mount a storage folder at a virtual path; operations that no grant allows are denied
-    #[command(after_help = "\
-Examples:
-  argosy account mount add alice --path /shared --storage files --folder /shared --allow read,list
-  argosy group mount add partners --path /shared --storage files --folder /shared --allow all")]
+    /// Mount a storage folder at a virtual path
+    ///
+    /// Operations that no grant allows are denied.
     Add {
         #[command(flatten)]
         target: NameArg,

@@ -17,9 +17,6 @@ use crate::cli::{Context, Run};
 #[derive(Debug, Subcommand)]
 pub enum ServiceCommand {
     /// Override the service's settings on one node, or disable it there
-    #[command(
-        after_help = "Example:\n  argosy service override sftp n2 --port 2222\n  argosy service override sftp n2 --clear"
-    )]
     Override {
         #[command(flatten)]
         target: NameArg,
@@ -43,8 +40,8 @@ pub struct OverrideArgs {
     /// Port to listen on
     #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
     port: Option<u16>,
-    /// Enable the service on this node; true or false
-    #[arg(long, value_name = "BOOL")]
+    /// Enable the service on this node
+    #[arg(long, value_name = "true|false", hide_possible_values = true)]
     enabled: Option<bool>,
     /// Network of a trusted load balancer (PROXY protocol); can be repeated; `none` trusts no network
     #[arg(long, value_name = "NETWORK")]
@@ -98,7 +95,7 @@ pub struct ServiceArgs {
     /// Clear the address so that each node listens on its own service address
     #[arg(long, conflicts_with = "spec.address")]
     reset_address: bool,
-    /// Passive address advertised to clients in one network; can be repeated; `none` empties the list
+    /// Passive address advertised to clients in one network; can be repeated
     #[arg(long, value_name = "NETWORK=ADDRESS", value_parser = parse_passive_network, help_heading = "FTP")]
     passive_network: Vec<Value>,
     #[command(flatten)]

@@ -22,10 +22,6 @@ pub enum NodeKeyCommand {
 Prompts for the new passphrase unless --new-file or --new-stdin is given. If the key file is already sealed, the
 current passphrase is read from the same sources as in `argosy serve`.
 
-Examples:
-  argosy node-key seal
-  argosy node-key seal --new-file /etc/argosy/unlock
-
 Provide the passphrase at every start in one of these ways:
   LoadCredential=argosy-node-key:/etc/argosy/unlock       in the systemd unit, or LoadCredentialEncrypted=
   passphrase_file = \"/etc/argosy/unlock\"                  in argosy.toml
@@ -33,7 +29,9 @@ Provide the passphrase at every start in one of these ways:
 
 Earlier copies of the key file, in backups or in free disk blocks, are not sealed by this command.")]
     Seal(SealArgs),
-    /// Remove the passphrase and store the key unencrypted, in a file readable only by its owner
+    /// Remove the passphrase from the key file
+    ///
+    /// The key is then stored unencrypted, in a file that only its owner can read.
     Unseal(UnlockArgs),
 }
 

@@ -90,7 +90,7 @@ pub fn sanitize(text: &str) -> String {
 }
 
 /// Returns the terminal width in characters, or `None` if standard output is not a terminal or its width is unknown.
-fn terminal_width() -> Option<usize> {
+pub fn terminal_width() -> Option<usize> {
     let out = std::io::stdout();
     let size = out.is_terminal().then(|| rustix::termios::tcgetwinsize(&out).ok());
     size.flatten()

@@ -20,6 +20,8 @@ pub struct Extension {
     pub create: CustomFlags,
     /// Additional flags of `set`.
     pub set: CustomFlags,
+    /// Help headings of `create` and `set`, each with the names of its flags. Other flags keep their own heading.
+    pub headings: &'static [(&'static str, &'static str)],
     /// Additional verbs.
     pub verbs: CustomVerbs,
     /// Fills in fields of a new object that the flags left out and that depend on other objects.
@@ -33,6 +35,7 @@ impl Default for Extension {
         Self {
             create: CustomFlags::default(),
             set: CustomFlags::default(),
+            headings: &[],
             verbs: CustomVerbs {
                 add_to: |command| command,
                 run: |_, _| Box::pin(async { Err(CliError::usage("unknown subcommand")) }),

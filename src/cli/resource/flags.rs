@@ -19,7 +19,7 @@ use std::sync::OnceLock;
 
 use argosy_admin::dto::input_schema;
 use argosy_model::catalog::Kind;
-use argosy_model::units::{ByteSize, TimeSpan};
+use argosy_model::units::{ByteSize, TimeSpan, UnitError};
 use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser, ValueParser};
 use clap::{Arg, ArgAction, ArgMatches};
 use serde_json::{Number, Value};
@@ -29,7 +29,7 @@ use crate::cli::parse::{self, NONE, ValueError};
 use crate::cli::{input, output};
 
 /// Prefix of every derived flag's argument ID, which prevents collisions with other arguments.
-const ID_PREFIX: &str = "spec.";
+pub const ID_PREFIX: &str = "spec.";
 
 /// A flag that sets one field.
 pub struct Flag {
@@ -44,7 +44,7 @@ pub struct Flag {
     scalar: &'static Value,
 }
 
-/// Returns the flags of a kind in declaration order.
+/// Returns the flags of a kind.
 pub fn for_kind(kind: Kind) -> &'static [Flag] {
     // clap needs names with a static lifetime.
     static FLAGS: [OnceLock<Vec<Flag>>; Kind::ALL.len()] = [const { OnceLock::new() }; Kind::ALL.len()];
@@ -59,12 +59,7 @@ fn derive(schema: &'static Value) -> Vec<Flag> {
 }
 
 fn collect(object: &'static Value, id: &str, prefix: &str, heading: Option<&'static str>, flags: &mut Vec<Flag>) {
-    let mut fields: Vec<_> = object["properties"].as_object().into_iter().flatten().collect();
-    fields.sort_by_key(|(name, field)| {
-        let position = strings(&object["x-order"]).position(|other| other == name.as_str());
-        (position, field["x-order"].as_u64())
-    });
-    for (name, field) in fields {
+    for (name, field) in argosy_model::schema::properties(object) {
         if field["readOnly"] == true || field["x-flag"] == false {
             continue;
         }
@@ -119,7 +114,8 @@ pub fn strings(list: &Value) -> impl Iterator<Item = &str> {
     list.as_array().into_iter().flatten().filter_map(Value::as_str)
 }
 
-fn singular(name: &str) -> String {
+/// Returns the singular of a field's name.
+pub fn singular(name: &str) -> String {
     let endings = [("ies", "y"), ("sses", "ss"), ("ss", "ss"), ("s", "")];
     let replace = |(plural, singular): &(&str, &str)| Some(name.strip_suffix(plural)?.to_owned() + singular);
     endings.iter().find_map(replace).unwrap_or_else(|| name.to_owned())
@@ -182,18 +178,12 @@ impl Flag {
         let secret = is_secret(self.field);
         let notes = [
             (secret, "read from this file, or from standard input for `-`"),
-            (self.scalar["type"] == "boolean", "true or false"),
             (
                 self.scalar["format"] == "date-time",
                 "RFC 3339, or a duration from now such as 30d",
             ),
             (self.field["x-comma"] == true, "comma-separated"),
             (self.is_list(), "can be repeated"),
-            (self.is_list() && !secret, "`none` empties the list"),
-            (
-                self.field["x-optional"] == true && !create && !secret,
-                "`none` clears it",
-            ),
         ];
         let mut help = summary(&self.field["description"]);
         for (_, note) in notes.iter().filter(|(applies, _)| *applies) {
@@ -240,7 +230,7 @@ impl Flag {
                 _ if is_boolean => Value::Bool(text == "true"),
                 _ => Value::String(text),
             });
-            return (if is_boolean { "BOOL" } else { "VALUE" }, parser.into());
+            return (if is_boolean { "true|false" } else { "VALUE" }, parser.into());
         }
         let (value_name, parse) = scalar_parser(schema);
         // `create` has nothing to clear, and an object can be named `none`.
@@ -276,8 +266,8 @@ type ScalarParser = fn(&Value, &str) -> Result<Value, ValueError>;
 fn scalar_parser(schema: &Value) -> (&'static str, ScalarParser) {
     let unchecked: ScalarParser = |_, text| Ok(text.into());
     match (schema["format"].as_str(), schema["type"].as_str()) {
-        (Some("duration"), _) => ("DURATION", parse_normalized::<TimeSpan>),
-        (Some("size"), _) => ("SIZE", parse_normalized::<ByteSize>),
+        (Some("duration"), _) => ("DURATION", parse_quantity::<TimeSpan>),
+        (Some("size"), _) => ("SIZE", parse_quantity::<ByteSize>),
         (Some("ip"), _) => ("ADDRESS", parse_normalized::<IpAddr>),
         (Some("date-time"), _) => ("TIME", |_, text| parse::timestamp(text)),
         (Some("network"), _) => ("NETWORK", unchecked),
@@ -291,6 +281,16 @@ fn scalar_parser(schema: &Value) -> (&'static str, ScalarParser) {
         }),
         _ => ("TEXT", unchecked),
     }
+}
+
+fn parse_quantity<T: std::str::FromStr<Err = UnitError> + ToString>(
+    schema: &Value,
+    text: &str,
+) -> Result<Value, ValueError> {
+    if text.contains('.') && text.replacen('.', "", 1).parse::<T>().is_ok() {
+        return Err(ValueError::Fraction);
+    }
+    parse_normalized::<T>(schema, text)
 }
 
 fn parse_normalized<T>(_schema: &Value, text: &str) -> Result<Value, ValueError>
@@ -335,7 +335,7 @@ mod tests {
         let properties = json!({
             "port": { "type": "integer", "format": "uint16", "minimum": 1, "description": "The TCP\nport.\n\nMore." },
             "limit": { "type": "integer", "format": "uint64", "x-optional": true },
-            "active": { "type": "boolean", "default": true },
+            "active": { "type": "boolean", "default": true, "description": "Serve clients." },
             "mode": { "type": "string", "enum": ["fast", "none"], "x-optional": true },
             "idle": { "type": "string", "format": "duration" },
             "reserve": { "type": "string", "format": "size" },
@@ -424,8 +424,8 @@ mod tests {
         assert!(command(true).try_get_matches_from(["--port", "1"]).is_ok());
         let help = |long: &str, create| FLAGS.iter().find(|flag| flag.long == long).unwrap().help(create);
         assert_eq!(help("port", true), "The TCP port");
-        assert_eq!(help("active", true), "true or false [default: true]");
-        assert_eq!(help("active", false), "true or false");
+        assert_eq!(help("active", true), "Serve clients [default: true]");
+        assert_eq!(help("active", false), "Serve clients");
     }
 
     #[test]

@@ -5,6 +5,7 @@
 
 pub mod edit;
 mod extension;
+mod field_names;
 mod flags;
 pub mod read;
 
@@ -18,6 +19,7 @@ use argosy_admin::dto::input_schema;
 use argosy_model::catalog::Kind;
 
 use self::read::{ListArgs, ReadArgs};
+use super::confirm::ConfirmArgs;
 use super::error::CliError;
 use super::output::{self, Column};
 use super::{Context, Run, kinds, parse};
@@ -87,7 +89,8 @@ impl FromArgMatches for ResourceCommand {
 ///
 /// `about` is always set last, because clap's `augment_*` functions overwrite it with their type's doc comment.
 fn add_verbs(group: Command) -> Command {
-    const SET: &str = "Update the given fields; a repeatable flag replaces the whole list";
+    const SET_NOTES: &str = "Only the given fields change. A repeatable flag replaces the whole list. The value `none` \
+                             empties a list or clears an optional field.";
     let Some(kind) = Kind::parse(group.get_name()) else {
         return group;
     };
@@ -100,13 +103,23 @@ fn add_verbs(group: Command) -> Command {
         None => NameArg::augment_args(Command::new(verb)),
     };
     let show = ReadArgs::augment_args(named("show"));
-    let set = WriteArgs::augment_args(extension.set.add_to(named("set"), kind, false)).about(SET);
+    let set = WriteArgs::augment_args(extension.set.add_to(named("set"), kind, false));
+    let updated = if metadata.singleton.is_some() {
+        format!("the {plural}")
+    } else {
+        with_article.clone()
+    };
+    let set = group_flags(set, extension.headings)
+        .about(format!("Update {updated}"))
+        .long_about(format!("Update {updated}\n\n{SET_NOTES}"));
     let mut verbs = Vec::new();
     if metadata.singleton.is_some() {
         verbs.extend([show.about(format!("Show the {plural}")), set]);
     } else {
         let create = ChangeArgs::augment_args(extension.create.add_to(named("create"), kind, true));
-        let create = create.alias("add").after_help(metadata.example);
+        let create = group_flags(create, extension.headings)
+            .alias("add")
+            .after_help(metadata.example);
         verbs.extend([
             ListArgs::augment_args(Command::new("list")).about(format!("List {plural}")),
             show.about(format!("Show {with_article}")),
@@ -123,10 +136,46 @@ fn add_verbs(group: Command) -> Command {
         verbs.push(delete.about(format!("Delete {with_article}")));
     }
     let group = (extension.verbs.add_to)(group.subcommands(verbs));
-    describe_names(group, &singular)
+    add_confirmation(describe_names(group, &singular))
         .about(metadata.summary)
         .subcommand_required(true)
         .arg_required_else_help(true)
+}
+
+/// Puts the flags that `headings` lists under their headings, in that order and before all other flags.
+fn group_flags(command: Command, headings: &[(&'static str, &'static str)]) -> Command {
+    let listed: Vec<_> = headings
+        .iter()
+        .flat_map(|(heading, flags)| flags.split_whitespace().map(move |flag| (*heading, flag)))
+        .collect();
+    command.mut_args(
+        |arg| match listed.iter().position(|(_, flag)| arg.get_long() == Some(*flag)) {
+            Some(index) => arg.help_heading(listed[index].0).display_order(index),
+            None => {
+                let order = listed.len() + arg.get_display_order();
+                arg.display_order(order)
+            }
+        },
+    )
+}
+
+/// Returns how the confirmation prompt of a destructive verb starts, or `None` if the verb needs no confirmation.
+fn destructive_action(verb: &str) -> Option<&'static str> {
+    match verb {
+        "delete" => Some("Delete"),
+        "remove" => Some("Remove"),
+        "rotate" => Some("Replace the secret of"),
+        _ => None,
+    }
+}
+
+/// Adds `--yes` to every destructive verb below `command`.
+fn add_confirmation(command: Command) -> Command {
+    if destructive_action(command.get_name()).is_none() {
+        return command.mut_subcommands(add_confirmation);
+    }
+    let flags = ConfirmArgs::augment_args(Command::new("confirm"));
+    command.args(flags.get_arguments().cloned())
 }
 
 /// Sets the help text of every [`NameArg`] in `command` and its subcommands.
@@ -141,6 +190,33 @@ fn describe_names(command: Command, singular: &str) -> Command {
 
 impl Run for ResourceCommand {
     async fn run(self, context: &Context) -> Result<(), CliError> {
+        let (mut verbs, mut matches) = (Vec::new(), &self.matches);
+        while let Some((verb, inner)) = matches.subcommand() {
+            verbs.push(verb);
+            matches = inner;
+        }
+        if let Some(action) = verbs.last().and_then(|verb| destructive_action(verb)) {
+            let label = label(self.kind, &extract_args::<NameArg>(matches)?.name);
+            extract_args::<ConfirmArgs>(matches)?.confirm(&match verbs[..] {
+                [part, _] => format!("{action} this {part} from {label}?"),
+                _ => format!("{action} {label}?"),
+            })?;
+        }
+        self.run_verb(context).await.map_err(|mut error| {
+            let group = add_verbs(Command::new(self.kind.as_str()));
+            if let Some(command) = verbs
+                .iter()
+                .try_fold(&group, |command, verb| command.find_subcommand(verb))
+            {
+                error.message = field_names::to_flags(&error.message, command, matches);
+            }
+            error
+        })
+    }
+}
+
+impl ResourceCommand {
+    async fn run_verb(&self, context: &Context) -> Result<(), CliError> {
         let (kind, metadata, extension) = (self.kind, self.kind.metadata(), kinds::extension(self.kind));
         let Some((verb, matches)) = self.matches.subcommand() else {
             return Err(CliError::usage("a subcommand is required"));

@@ -4,16 +4,11 @@ use super::*;
 
 /// Returns the `after_help` text of every command.
 fn help_texts() -> Vec<String> {
-    fn collect(command: &clap::Command, texts: &mut Vec<String>) {
-        texts.extend(command.get_after_help().map(ToString::to_string));
-        command
-            .get_subcommands()
-            .for_each(|subcommand| collect(subcommand, texts));
-    }
-    let (mut root, mut texts) = (Cli::command(), Vec::new());
-    root.build();
-    collect(&root, &mut texts);
-    texts
+    let root = crate::cli::help::command_tree();
+    let commands = crate::cli::help::descendants(&root).into_iter();
+    commands
+        .filter_map(|command| command.get_after_help().map(ToString::to_string))
+        .collect()
 }
 
 /// Extracts the indented `argosy` commands from `text`, joining continuation lines and dropping trailing explanations.
@@ -54,6 +49,28 @@ fn documented_commands_parse() {
                 assert!(!error.use_stderr(), "{line}: {error}");
             }
         }
+    }
+}
+
+#[test]
+fn every_leaf_command_has_an_example() {
+    let root = crate::cli::help::command_tree();
+    for command in crate::cli::help::descendants(&root) {
+        let name = crate::cli::help::full_name(command);
+        let examples = extract_commands(&command.get_after_help().unwrap().to_string());
+        let is_own = |line: &String| format!("{line} ").starts_with(&format!("{name} "));
+        assert!(
+            command.has_subcommands() || examples.iter().any(is_own),
+            "{name} has no example"
+        );
+    }
+}
+
+#[test]
+fn every_written_example_is_shown() {
+    let shown = help_texts().join("\n");
+    for line in include_str!("../help/examples.txt").lines() {
+        assert!(shown.contains(line), "no command shows `{line}`");
     }
 }
 

@@ -1,6 +1,7 @@
 //! Tests that help texts are accurate and consistent.
 
 use super::*;
+use crate::cli::help::{SUBJECTS, command_tree, descendants, full_name, screen};
 
 /// Calls `visit` for `command` and all of its descendants. `path` is the full name of `command`.
 fn walk(command: &clap::Command, path: &str, visit: &mut dyn FnMut(&str, &clap::Command)) {
@@ -43,7 +44,7 @@ fn set_help_mentions_that_lists_are_replaced() {
             .any(|option| help(option).contains("can be repeated"));
         if command.get_name() == "set" && repeated {
             lists += 1;
-            let about = command.get_about().map(ToString::to_string).unwrap_or_default();
+            let about = command.get_long_about().map(ToString::to_string).unwrap_or_default();
             assert!(about.to_lowercase().contains("replace"), "{path}: {about}");
         }
     });
@@ -61,4 +62,80 @@ fn remove_and_delete_are_aliases() {
         count += usize::from(found[0]);
     });
     assert!(count > 15, "only {count} commands have `remove` and `delete`");
+}
+
+#[test]
+fn summaries_are_one_imperative_line() {
+    let root = command_tree();
+    for command in &descendants(&root)[1..] {
+        let summary = command.get_about().unwrap().to_string();
+        let verb = summary.split(' ').next().unwrap();
+        let is_imperative =
+            verb.starts_with(char::is_uppercase) && !verb.ends_with('s') && !["A", "An", "The"].contains(&verb);
+        assert!(
+            is_imperative && summary.len() <= 80,
+            "{}: {summary}",
+            full_name(command)
+        );
+    }
+}
+
+#[test]
+fn headings_list_existing_commands_and_flags() {
+    let root = command_tree();
+    for name in SUBJECTS.iter().flat_map(|(_, names)| names.split_whitespace()) {
+        assert!(root.find_subcommand(name).is_some(), "{name}");
+    }
+    for kind in argosy_model::catalog::Kind::ALL {
+        let set = root
+            .find_subcommand(kind.as_str())
+            .unwrap()
+            .find_subcommand("set")
+            .unwrap();
+        let headings = kinds::extension(kind).headings.iter();
+        for flag in headings.flat_map(|(_, flags)| flags.split_whitespace()) {
+            assert!(
+                set.get_arguments().any(|arg| arg.get_long() == Some(flag)),
+                "{kind:?} --{flag}"
+            );
+        }
+    }
+}
+
+#[test]
+fn shows_screen_of_named_command() {
+    for (line, usage) in [
+        ("argosy --help", "argosy [OPTIONS] <COMMAND>"),
+        (
+            "argosy --profile node -o json account add status -h",
+            "argosy account create ",
+        ),
+        ("argosy help account key", "argosy account key "),
+    ] {
+        let text = screen(&line.split(' ').map(OsString::from).collect::<Vec<_>>());
+        assert!(text.contains(&format!("Usage: {usage}")), "{line}: {text}");
+        assert_eq!(text.contains("Global options:"), line == "argosy --help");
+    }
+}
+
+#[test]
+fn destructive_and_password_flags_are_uniform() {
+    let root = command_tree();
+    for command in descendants(&root) {
+        let has = |flag: &str| command.get_arguments().any(|arg| arg.get_long() == Some(flag));
+        let name = full_name(command);
+        assert!(
+            has("yes") || !["delete", "remove"].contains(&command.get_name()),
+            "{name}"
+        );
+        assert_eq!(has("password"), has("password-stdin"), "{name}");
+    }
+}
+
+#[test]
+fn writes_man_pages() {
+    let dir = tempfile::tempdir().unwrap();
+    execute_line(&format!("argosy man {}/man1", dir.path().display()), 0);
+    let page = std::fs::read_to_string(dir.path().join("man1/argosy-account-key-add.1")).unwrap();
+    assert!(page.contains("argosy account key add alice"), "{page}");
 }

@@ -7,6 +7,7 @@ mod flags;
 mod help;
 mod members;
 mod nodes;
+mod reference;
 mod tls;
 
 use std::ffi::OsString;
@@ -61,7 +62,7 @@ fn validates_arguments_before_sending() {
     check("argosy account create a --password secret", Err("unexpected argument"));
     check("argosy account create a --expires soon", Err("neither a time"));
     check("argosy account create a --max-sessions many", Err("whole number"));
-    check("argosy account password a --stdin", Ok(()));
+    check("argosy account password a --password-stdin", Ok(()));
     check(
         "argosy account key add alice --file k.pub --expires 30d --wait --wait-timeout 60",
         Ok(()),
@@ -95,6 +96,7 @@ fn validates_arguments_before_sending() {
     );
     check("argosy account set a --required-auth luck", Err("password+key"));
     check("argosy account set a --upload-rate fast", Err("expected a size"));
+    check("argosy account set a --max-upload-size 1.5GiB", Err("fractions"));
     check("argosy group member add g a b c", Ok(()));
     check("argosy group member add g", Err("required"));
     check("argosy role grant add r --regex .* --allow all", Ok(()));

@@ -18,6 +18,16 @@ async fn node_removal_is_partial_until_host_keys_are_resealed() {
     server.run("node remove 2", 6);
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn node_removal_is_unavailable_only_if_nothing_was_changed() {
+    let server = TestServer::new().await;
+    server.node.cluster.quorum.store(false, Ordering::SeqCst);
+    server.run("node remove 2 --yes", 5);
+    server.node.cluster.quorum.store(true, Ordering::SeqCst);
+    server.node.cluster.interrupt_removal.store(true, Ordering::SeqCst);
+    server.run("node remove 2 -y", 4);
+}
+
 #[test]
 fn init_and_join_reject_existing_node() {
     let dir = tempfile::tempdir().unwrap();

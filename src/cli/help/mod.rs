@@ -1,0 +1,213 @@
+//! Help screens and man pages.
+//!
+//! clap defines the commands and parses the arguments. The screens are laid out here, because clap cannot group
+//! subcommands and puts long flag lists on several lines per flag.
+
+mod examples;
+
+use std::ffi::OsString;
+use std::path::PathBuf;
+
+use clap::{Arg, Args, Command, CommandFactory};
+use serde_json::json;
+
+use super::Cli;
+use super::error::CliError;
+use super::output::{self, Format};
+
+/// The headings of `argosy --help`, each with its commands. A command that is not listed appears under the last one.
+pub(super) const SUBJECTS: &[(&str, &str)] = &[
+    ("Setup commands", "demo init join serve node-key"),
+    ("Cluster commands", "status node join-token"),
+    ("Account commands", "account group role session ban"),
+    (
+        "Service commands",
+        "service storage host-key certificate authority settings",
+    ),
+    ("Configuration commands", "apply get export history diff rollback watch"),
+    ("Admin access commands", "administrator api-token profile"),
+    ("Other commands", ""),
+];
+
+/// Maximum width of a help screen on a terminal.
+const MAX_WIDTH: usize = 120;
+/// Descriptions are not wrapped into a column narrower than this.
+const MIN_DESCRIPTION_WIDTH: usize = 30;
+
+/// Returns the complete command tree, with each command's examples appended to its `after_help`.
+///
+/// This builds the flags of every kind, so it is too slow for parsing.
+pub fn command_tree() -> Command {
+    fn add_examples(command: Command) -> Command {
+        let notes = command.get_after_help().map(ToString::to_string);
+        let parts: Vec<_> = notes.into_iter().chain(examples::section(&command)).collect();
+        let command = command.after_help(parts.join("\n\n").trim_start().to_owned());
+        command.mut_subcommands(add_examples)
+    }
+    let mut root = Cli::command().disable_help_subcommand(true);
+    root.build();
+    add_examples(root)
+}
+
+/// Returns `command` and all commands below it, parents first.
+pub fn descendants(command: &Command) -> Vec<&Command> {
+    let below = command.get_subcommands().flat_map(descendants);
+    [command].into_iter().chain(below).collect()
+}
+
+/// Returns the full name of a command in the [`command_tree`], such as `argosy account create`.
+pub fn full_name(command: &Command) -> &str {
+    command.get_bin_name().unwrap_or(command.get_name())
+}
+
+/// Returns the help screen of the command that `arguments` name.
+///
+/// Descriptions are wrapped only on a terminal, so that `grep` finds a flag together with its description.
+pub fn screen(arguments: &[OsString]) -> String {
+    let root = command_tree();
+    let (mut command, mut arguments) = (&root, arguments.iter().skip(1));
+    while let Some(argument) = arguments.next() {
+        let takes_value = |arg: &Arg| {
+            let long = arg.get_long().map(|long| format!("--{long}"));
+            let mut names = long.into_iter().chain(arg.get_short().map(|short| format!("-{short}")));
+            arg.get_action().takes_values() && names.any(|name| *argument == *name)
+        };
+        if let Some(subcommand) = command.find_subcommand(argument) {
+            command = subcommand;
+        } else if command.get_arguments().any(takes_value) {
+            arguments.next();
+        }
+    }
+    let width = output::terminal_width().map_or(usize::MAX, |width| width.min(MAX_WIDTH));
+    render(command, width)
+}
+
+/// Lays out the help screen of a command in the [`command_tree`].
+pub fn render(command: &Command, width: usize) -> String {
+    let is_root = !full_name(command).contains(' ');
+    let about = command.get_long_about().or(command.get_about());
+    let about = about.map(ToString::to_string).unwrap_or_default();
+    let mut parts: Vec<_> = about.split("\n\n").map(|text| wrap(text, 0, width)).collect();
+    parts.push(command.clone().render_usage().to_string());
+    for (heading, rows) in sections(command, is_root) {
+        let column = rows.iter().map(|(name, _)| name.len()).max().unwrap_or_default();
+        let lines = rows
+            .iter()
+            .map(|(name, text)| format!("\n  {name:column$}  {}", wrap(text, column + 4, width)));
+        parts.push(format!("{heading}:{}", lines.collect::<String>()));
+    }
+    parts.extend(command.get_after_help().map(ToString::to_string));
+    parts.push(match command.has_subcommands() {
+        true => format!("Run `{} COMMAND --help` for flags and examples.", full_name(command)),
+        false => "Run `argosy --help` for the global options, such as --output, --data and --profile.".to_owned(),
+    });
+    parts.retain(|part| !part.is_empty());
+    parts.join("\n\n") + "\n"
+}
+
+/// Returns the subcommands, arguments and flags of a command as names and descriptions under headings.
+fn sections(command: &Command, is_root: bool) -> Vec<(&str, Vec<(String, String)>)> {
+    let mut rows = Vec::new();
+    let listed = SUBJECTS.iter().filter(|_| is_root);
+    let listed: Vec<_> = listed
+        .flat_map(|(heading, names)| names.split(' ').map(move |name| (*heading, name)))
+        .collect();
+    let other = listed.last().map_or("Commands", |(heading, _)| heading);
+    let position = |command: &Command| listed.iter().position(|(_, name)| *name == command.get_name());
+    let mut subcommands: Vec<_> = command.get_subcommands().collect();
+    subcommands.sort_by_key(|subcommand| position(subcommand).unwrap_or(usize::MAX));
+    for subcommand in subcommands {
+        let heading = position(subcommand).map_or(other, |index| listed[index].0);
+        let about = subcommand.get_about().map(ToString::to_string).unwrap_or_default();
+        rows.push((heading, subcommand.get_name().to_owned(), about));
+    }
+    let is_shown = |arg: &&Arg| !arg.is_hide_set() && arg.get_id() != "help" && (is_root || !arg.is_global_set());
+    let mut args: Vec<_> = command.get_arguments().filter(is_shown).collect();
+    args.sort_by_key(|arg| match arg.is_positional() {
+        true => (0, 0),
+        false => (1 + u8::from(arg.get_help_heading().is_some()), arg.get_display_order()),
+    });
+    for arg in args {
+        let heading = match arg.get_help_heading() {
+            Some(heading) => heading,
+            None if arg.is_positional() => "Arguments",
+            None if is_root => "Global options",
+            None => "Options",
+        };
+        let short = arg.get_short().map(|short| format!("-{short}, ")).unwrap_or_default();
+        rows.push((heading, format!("{short}{arg}"), describe(arg)));
+    }
+    let mut sections: Vec<(&str, Vec<_>)> = Vec::new();
+    for (heading, name, text) in rows {
+        match sections.iter_mut().find(|(other, _)| *other == heading) {
+            Some((_, rows)) => rows.push((name, text)),
+            None => sections.push((heading, vec![(name, text)])),
+        }
+    }
+    sections
+}
+
+/// Returns the description of an argument, with its possible and default values.
+fn describe(arg: &Arg) -> String {
+    let mut text = arg.get_help().map(ToString::to_string).unwrap_or_default();
+    if !arg.get_action().takes_values() {
+        return text;
+    }
+    let values = arg.get_possible_values();
+    let values = values.iter().filter(|value| !value.is_hide_set());
+    let values: Vec<_> = values.map(|value| value.get_name()).collect();
+    if !values.is_empty() && !arg.is_hide_possible_values_set() {
+        text += &format!(" [values: {}]", values.join(", "));
+    }
+    if let [default] = arg.get_default_values() {
+        text += &format!(" [default: {}]", default.to_string_lossy());
+    }
+    text
+}
+
+/// Wraps `text`, which starts at column `indent`, so that it ends at column `width`.
+fn wrap(text: &str, indent: usize, width: usize) -> String {
+    let available = width.saturating_sub(indent).max(MIN_DESCRIPTION_WIDTH);
+    let mut lines: Vec<String> = Vec::new();
+    for word in text.split_whitespace() {
+        match lines.last_mut() {
+            Some(line) if line.len() + word.len() < available => *line += &format!(" {word}"),
+            _ => lines.push(word.to_owned()),
+        }
+    }
+    lines.join(&format!("\n{:indent$}", ""))
+}
+
+/// Arguments of `argosy man`.
+#[derive(Debug, Args)]
+pub struct ManArgs {
+    /// Directory to write the pages to; created if necessary
+    dir: PathBuf,
+}
+
+/// Writes one man page for each command.
+pub fn write_man_pages(args: &ManArgs, format: Format) -> Result<(), CliError> {
+    let dir = args.dir.display();
+    let failed = |error: std::io::Error| CliError::failed(format!("cannot write to {dir}")).with_source(error);
+    std::fs::create_dir_all(&args.dir).map_err(failed)?;
+    let root = command_tree();
+    let commands = descendants(&root);
+    for &command in &commands {
+        let page = clap_mangen::Man::new(command.clone()).source(concat!("argosy ", env!("CARGO_PKG_VERSION")));
+        page.generate_to(&args.dir).map_err(failed)?;
+    }
+    let message = format!("{} man pages written to {dir}", commands.len());
+    output::print_message(format, &message, &json!({ "pages": commands.len() }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn wraps_with_hanging_indent() {
+        let text = "one two three four five six seven eight";
+        assert_eq!(wrap(text, 2, 33), "one two three four five six\n  seven eight");
+        assert_eq!(wrap(text, 2, usize::MAX), text);
+    }
+}
