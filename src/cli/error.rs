@@ -42,7 +42,7 @@ pub enum Exit {
 pub struct CliError {
     /// The process exit code.
     pub exit: Exit,
-    /// What failed and why, optionally followed by a semicolon and advice that starts with one of the [`HINT_VERBS`].
+    /// What failed and why, optionally followed by a semicolon and advice that starts with one of the `HINT_VERBS`.
     pub message: String,
     /// The underlying cause.
     pub source: Option<Box<dyn Error + Send + Sync>>,
@@ -85,6 +85,13 @@ impl CliError {
     #[must_use]
     pub fn with_source(mut self, source: impl Into<Box<dyn Error + Send + Sync>>) -> Self {
         self.source = Some(source.into());
+        self
+    }
+
+    /// Replaces a term of the API in the message with the command line's term.
+    #[must_use]
+    pub fn rename(mut self, api_term: &str, term: &str) -> Self {
+        self.message = self.message.replace(api_term, term);
         self
     }
 

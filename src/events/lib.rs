@@ -367,22 +367,32 @@ pub struct FileOperation {
 /// The type of a [`FileOperation`]. The discriminant is the event's number.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(into = "&'static str")]
-#[expect(missing_docs, reason = "the names are self-explanatory")]
 pub enum FileVerb {
+    /// An upload ended.
     Uploaded = 20,
+    /// A download ended.
     Downloaded = 21,
+    /// A folder was listed.
     Listed = 22,
+    /// A file or folder was renamed.
     Renamed = 23,
+    /// A file was deleted.
     Deleted = 24,
+    /// A folder was created.
     FolderCreated = 25,
+    /// A folder was removed.
     FolderRemoved = 26,
+    /// The attributes of a file or folder were changed.
     AttributesSet = 27,
+    /// A hard or symbolic link was created.
     Linked = 28,
+    /// An upload was interrupted.
     UploadAborted = 29,
     /// A file could not be opened. A successful open is recorded as a transfer when the file is closed.
     OpenFailed = 30,
     /// A resumable upload received a chunk and is waiting for the next.
     UploadContinued = 31,
+    /// A download was interrupted.
     DownloadAborted = 32,
     /// A client requested the checksum of a file by its path.
     Hashed = 33,

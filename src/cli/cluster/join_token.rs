@@ -27,7 +27,8 @@ impl Run for JoinTokenCommand {
         let response = context
             .client
             .send(Method::POST, "/api/v1/join-tokens", &[], Some(&body))
-            .await?
+            .await
+            .map_err(|error| error.rename("`ttl`", "--ttl"))?
             .body;
         match context.format {
             Format::Table => output::emit(&format!("{}\n", response["token"].as_str().unwrap_or_default())),

@@ -112,7 +112,7 @@ fn sections(command: &Command, is_root: bool) -> Vec<(&str, Vec<(String, String)
     let listed: Vec<_> = listed
         .flat_map(|(heading, names)| names.split(' ').map(move |name| (*heading, name)))
         .collect();
-    let other = listed.last().map_or("Commands", |(heading, _)| heading);
+    let other = listed.last().map_or("Commands", |(heading, _)| *heading);
     let position = |command: &Command| listed.iter().position(|(_, name)| *name == command.get_name());
     let mut subcommands: Vec<_> = command.get_subcommands().collect();
     subcommands.sort_by_key(|subcommand| position(subcommand).unwrap_or(usize::MAX));

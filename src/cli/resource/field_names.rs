@@ -23,6 +23,8 @@ pub fn to_flags(message: &str, command: &Command, matches: &ArgMatches) -> Strin
         };
         derived(&segments[..=last].join(".")).or_else(|| flags().find(is_hand_written))
     });
+    // Otherwise the value came from the command's input file, if it has one.
+    let flag = flag.or_else(|| flags().find(|arg| arg.get_id() == "file"));
     let mut text = flag.map_or_else(|| format!("`{subject}`"), name);
     // The reason can quote other fields, by their full path or as siblings of the subject.
     let parent = subject.rfind('.').map_or("", |dot| &subject[..=dot]);

@@ -284,7 +284,8 @@ async fn set_enabled(
 
 /// Prints the objects of a kind that match `filter`.
 pub async fn list(context: &Context, kind: Kind, filter: &ListArgs) -> Result<(), CliError> {
-    let objects = read::list_all(context, kind, filter).await?;
+    let objects = read::list_all(context, kind, filter).await;
+    let objects = objects.map_err(|error| error.rename("invalid query: unknown field", "--where: unknown filter"))?;
     let mut rows = objects.clone();
     rows.iter_mut().for_each(kinds::extension(kind).row);
     output::print_rows(context.format, kind.metadata().columns, &rows, &Value::Array(objects))

@@ -24,7 +24,7 @@ fn find_all<const N: usize>(pattern: &str, text: &str) -> Vec<[String; N]> {
 
 /// Returns the first group of the first match of `pattern`.
 fn find(pattern: &str, text: &str) -> Option<String> {
-    find_all(pattern, text).into_iter().next().map(|[group]| group)
+    find_all::<1>(pattern, text).into_iter().next().map(|[group]| group)
 }
 
 /// Matches the doc comments and attributes before a variant or field.
@@ -37,7 +37,7 @@ fn definition(source: &str, name: &str) -> [String; 2] {
 }
 
 fn doc(preamble: &str) -> String {
-    let lines = find_all("/// (.*)", preamble).into_iter().map(|[line]| line);
+    let lines = find_all::<1>("/// (.*)", preamble).into_iter().map(|[line]| line);
     lines.collect::<Vec<_>>().join(" ")
 }
 
@@ -45,14 +45,14 @@ fn doc(preamble: &str) -> String {
 fn fields(source: &str, body: &str) -> Vec<(String, String)> {
     let mut found = Vec::new();
     let pattern = format!("{PREAMBLE} *(?:pub )?([a-z_0-9]+): ([^,\n]+)");
-    for [preamble, name, type_name] in find_all(&pattern, body) {
+    for [preamble, name, type_name] in find_all::<3>(&pattern, body) {
         let undocumented = |[key]: [String; 1]| (key, String::new());
         if preamble.contains("rename = \"event\"") {
             continue;
         } else if preamble.contains("serde(flatten)") {
             let [attributes, body] = definition(source, &type_name);
             found.extend(
-                find_all("(?:tag|content) = \"([a-z_]+)\"", &attributes)
+                find_all::<1>("(?:tag|content) = \"([a-z_]+)\"", &attributes)
                     .into_iter()
                     .map(undocumented),
             );
@@ -60,7 +60,7 @@ fn fields(source: &str, body: &str) -> Vec<(String, String)> {
             continue;
         } else if let Some(function) = find("flatten, serialize_with = \"json::([a-z_]+)\"", &preamble) {
             let body = find(&format!(r"fn {function}<((?s:.*?))\n\}}"), source).unwrap();
-            let keys = find_all(r#"\("([a-z_]+)","#, &body).into_iter();
+            let keys = find_all::<1>(r#"\("([a-z_]+)","#, &body).into_iter();
             found.extend(keys.filter(|[key]| *key != name).map(undocumented));
         }
         found.push((name, doc(&preamble)));
@@ -86,10 +86,10 @@ pub fn page() -> String {
     let read = |file: &str| std::fs::read_to_string(repository_path("src/events").join(file)).unwrap();
     let source = read("lib.rs") + &read("json.rs");
     let ([_, events], mut rows) = (definition(&source, "Event"), Vec::new());
-    for [variant, number] in find_all(r"Self::([A-Za-z]+)(?: \{ \.\. \})? => ([0-9]+),", &source) {
+    for [variant, number] in find_all::<2>(r"Self::([A-Za-z]+)(?: \{ \.\. \})? => ([0-9]+),", &source) {
         let pattern = format!(r"(?m)^{PREAMBLE}    {variant}(?:,| \{{([^}}]*)\}})");
-        let [preamble, body] = find_all(&pattern, &events).remove(0);
-        let words = find_all("([A-Z][a-z]*)", &variant).into_iter();
+        let [preamble, body] = find_all::<2>(&pattern, &events).remove(0);
+        let words = find_all::<1>("([A-Z][a-z]*)", &variant).into_iter();
         let name = words.map(|[word]| word.to_lowercase()).collect::<Vec<_>>().join("-");
         rows.push(row(&name, &number, &doc(&preamble), &fields(&source, &body)));
     }
@@ -97,7 +97,7 @@ pub fn page() -> String {
     assert_eq!(rows.len() + 1, find_all::<1>("(?m)^    ([A-Z])", &events).len());
 
     let [_, verbs] = definition(&source, "FileVerb");
-    for [preamble, variant, number] in find_all(&format!("{PREAMBLE} *([A-Za-z]+) = ([0-9]+),"), &verbs) {
+    for [preamble, variant, number] in find_all::<3>(&format!("{PREAMBLE} *([A-Za-z]+) = ([0-9]+),"), &verbs) {
         let name = find(&format!("FileVerb::{variant} => \"(.*)\""), &source).unwrap();
         let mut row = row(&name, &number, &doc(&preamble), &[]);
         row.1[3] = "[file operation](#fields-of-file-operations)".to_owned();
