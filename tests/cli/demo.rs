@@ -3,6 +3,7 @@
 use std::net::{SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::Duration;
 
 use serde_json::json;
@@ -14,25 +15,38 @@ use crate::support::{client, eventually, limits, temp_dir};
 /// Time limit for creating three nodes in a debug build while other tests are running.
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// Returns three ports that are currently free.
-fn free_ports() -> [u16; 3] {
-    let listeners = [0; 3].map(|_| TcpListener::bind("127.0.0.1:0").unwrap());
-    listeners.map(|listener| listener.local_addr().unwrap().port())
+const SFTP_PORT: u16 = 2022;
+const ADMIN_PORT: u16 = 8443;
+/// All default ports of the demo.
+const PORTS: [u16; 7] = [SFTP_PORT, 2121, 2990, 7400, 8080, ADMIN_PORT, 8444];
+
+fn check_ports_free(offset: u16) -> Result<(), String> {
+    for node in 1..=3_u8 {
+        for port in PORTS {
+            let address = SocketAddr::from(([127, 0, 0, node], port + offset));
+            TcpListener::bind(address).map_err(|error| format!("{address}: {error}"))?;
+        }
+    }
+    Ok(())
 }
 
-fn demo_command(dir: &Path, ports: [u16; 3]) -> Command {
-    let mut command = temporary_demo_command(ports);
+/// Returns a port offset that no other test uses. It avoids the default ports, which a real demo may be using.
+fn free_offset() -> u16 {
+    static NEXT: AtomicU16 = AtomicU16::new(0);
+    let base = 10_000 + (std::process::id() % 200) as u16 * 40;
+    let mut offsets = std::iter::repeat_with(|| base + NEXT.fetch_add(2, Ordering::Relaxed));
+    offsets.find(|offset| check_ports_free(*offset).is_ok()).unwrap()
+}
+
+fn demo_command(dir: &Path, offset: u16) -> Command {
+    let mut command = temporary_demo_command(offset);
     command.arg("--dir").arg(dir);
     command
 }
 
-/// Builds the command for a demo in a temporary directory. It avoids the default ports, which a real demo may be using.
-fn temporary_demo_command(ports: [u16; 3]) -> Command {
+fn temporary_demo_command(offset: u16) -> Command {
     let mut command = argosy();
-    command.arg("demo");
-    for (option, port) in ["--sftp-port", "--admin-port", "--peer-port"].iter().zip(ports) {
-        command.arg(option).arg(port.to_string());
-    }
+    command.args(["demo", "--port-offset", &offset.to_string()]);
     command
 }
 
@@ -52,7 +66,7 @@ fn start(demo: Command, log: &Path) -> Process {
     eventually("the demo is ready", STARTUP_TIMEOUT, || {
         let output = std::fs::read_to_string(log).unwrap_or_default();
         assert!(demo.exit_status().is_none(), "the demo exited: {output}");
-        if output.contains("Ctrl-C stops the demo.") {
+        if output.contains("Press Ctrl-C to stop the demo.") {
             Ok(())
         } else {
             Err(output)
@@ -63,15 +77,9 @@ fn start(demo: Command, log: &Path) -> Process {
 
 /// Waits until the ports of a stopped demo are free. The demo first finishes any setup step in progress.
 #[track_caller]
-fn wait_for_nodes_to_exit(ports: [u16; 3]) {
+fn wait_for_nodes_to_exit(offset: u16) {
     eventually("the demo's nodes have exited", STARTUP_TIMEOUT, || {
-        for node in 1..=3_u8 {
-            for port in ports {
-                let address = SocketAddr::from(([127, 0, 0, node], port));
-                TcpListener::bind(address).map_err(|error| format!("{address}: {error}"))?;
-            }
-        }
-        Ok(())
+        check_ports_free(offset)
     });
 }
 
@@ -92,21 +100,16 @@ fn cargo_run_defaults_to_argosy() {
 fn demo_serves_three_nodes_and_survives_restart() {
     let temp = temp_dir();
     let dir = temp.path().join("demo");
-    let ports = free_ports();
+    let offset = free_offset();
     let upload = temp.path().join("sent");
     std::fs::write(&upload, b"survives a restart").unwrap();
 
     let first_log = temp.path().join("first.log");
-    let mut demo = start(demo_command(&dir, ports), &first_log);
-    sftp(&dir, 2, ports[0], &format!("put {} file\n", upload.display())).assert_ok();
-    let output = std::fs::read_to_string(&first_log).unwrap();
-    for line in ["sftp -P", "account create alice", "account disable alice", "kill -9"] {
-        assert!(
-            output.contains(line),
-            "the demo's instructions lack `{line}`:\n{output}"
-        );
-    }
-    let [new_port, ..] = self::free_ports();
+    let mut demo = start(demo_command(&dir, offset), &first_log);
+    sftp(&dir, 2, SFTP_PORT + offset, &format!("put {} file\n", upload.display())).assert_ok();
+    // A second demo in the same directory fails, and must not stop the nodes of the first.
+    process::run(demo_command(&dir, offset), b"").assert_failed();
+    let new_port = SFTP_PORT + free_offset();
     let mut command = argosy();
     command.args(["service", "set", "sftp", "--wait", "--port", &new_port.to_string()]);
     command.arg("--data").arg(dir.join("node-2"));
@@ -118,117 +121,110 @@ fn demo_serves_three_nodes_and_survives_restart() {
         "a node is still running after the demo stopped"
     );
 
-    let [sftp_port, admin, peer] = ports;
-    let rejected = process::run(demo_command(&dir, [sftp_port, peer, admin]), b"").assert_failed();
-    let expected = format!("uses port {admin}; omit --admin-port");
+    let rejected = process::run(demo_command(&dir, offset + 1), b"").assert_failed();
+    let expected = format!("uses port offset {offset}");
     assert!(rejected.stderr.contains(&expected), "{}", rejected.stderr);
     let mut restart = argosy();
     restart.arg("demo").arg("--dir").arg(&dir);
     let second_log = temp.path().join("second.log");
     let mut demo = start(restart, &second_log);
     let output = std::fs::read_to_string(&second_log).unwrap();
-    let address = format!("127.0.0.3:{new_port}");
+    let address = format!("sftp://127.0.0.1:{new_port}");
     assert!(
-        output.contains("Found the cluster") && output.contains(&address),
+        output.contains("Starting the cluster") && output.contains(&address),
         "{output}"
     );
     let download = temp.path().join("back");
     sftp(&dir, 3, new_port, &format!("get file {}\n", download.display())).assert_ok();
     assert_eq!(std::fs::read(download).unwrap(), b"survives a restart");
     assert!(demo.stop().success());
-    let rejected = process::run(demo_command(&dir, ports), b"").assert_failed();
-    let expected = format!("uses port {new_port}; omit --sftp-port");
-    assert!(rejected.stderr.contains(&expected), "{}", rejected.stderr);
 }
 
-/// Builds a command that runs `line` in a shell, as if it were pasted into a terminal.
-fn shell_command(line: &str) -> Command {
+/// Builds a command that runs `line` in a shell in `dir`, as if it were pasted into a terminal.
+fn shell_command(dir: &Path, line: &str) -> Command {
     let mut command = process::command("sh");
-    command.args(["-c", line]);
+    // With `exec`, signals reach the command instead of the shell. `kill` is a shell builtin.
+    let prefix = if line.starts_with("kill ") { "" } else { "exec " };
+    command.arg("-c").arg(format!("{prefix}{line}")).current_dir(dir);
     command
 }
 
-/// Runs the commands in the demo's `output` verbatim. `dir` is the demo's directory, and `temp` holds the client's
-/// files.
-fn run_printed_commands(output: &str, dir: &Path, temp: &Path, ports: [u16; 3]) {
-    // Join continuation lines as a shell does.
-    let joined = output.replace("\\\n", "");
-    let commands: Vec<_> = joined.lines().filter_map(|line| line.strip_prefix("       ")).collect();
-    let [transfer, create, log_in, disable, kill, status, serve] = commands[..] else {
-        panic!("the demo printed unexpected commands: {commands:#?}");
-    };
-    let (sent, download) = (temp.join("sent"), temp.join("back"));
-    std::fs::write(&sent, b"as printed").unwrap();
-    let put = format!("put {} sent", sent.display());
-    let get = format!("get sent {}\n", download.display());
-    let check_uploaded = |account: &str| {
-        let found = std::fs::read(dir.join("files").join(account).join("sent")).unwrap_or_default();
-        let matches = found == b"as printed";
-        matches.then_some(()).ok_or_else(|| format!("{} bytes", found.len()))
-    };
-    let result = process::run(shell_command(transfer), format!("{put}\n").as_bytes()).assert_ok();
-    assert_eq!(check_uploaded("demo"), Ok(()), "{}", result.combined());
-
-    process::run(shell_command(create), b"").assert_ok();
-    let password = create.split('\'').nth(1).unwrap();
-    let steps = json!([["assword: ", password], ["sftp> ", put], ["closed", null]]);
-    let args = ["sh", "-c", log_in];
-    let arguments = json!({"command": args, "steps": steps, "seconds": limits::CLIENT.as_secs()}).to_string();
-    let screen = temp.join("screen");
-    let mut session = Process::start("sftp", client::python_command("terminal.py", &arguments), &screen);
-    eventually("alice's file is uploaded", limits::LINE, || {
-        check_uploaded("alice")
-            .map_err(|reason| format!("{reason}; {}", std::fs::read_to_string(&screen).unwrap_or_default()))
-    });
-    assert!(
-        session.exit_status().is_none(),
-        "the session ended before the account was disabled"
-    );
-    process::run(shell_command(disable), b"").assert_ok();
-    let exit_status = session.wait(limits::LINE);
-    assert!(exit_status.success(), "{}", std::fs::read_to_string(&screen).unwrap());
-
-    process::run(shell_command(kill), b"").assert_ok();
-    let result = process::run(shell_command(transfer), get.as_bytes()).assert_ok();
-    let found = std::fs::read(&download).unwrap_or_default();
-    assert_eq!(found, b"as printed", "{}", result.combined());
-    process::run(shell_command(status), b"").assert_ok();
-    // Use `exec` so that signals reach the node instead of the shell.
-    let mut node_3 = Process::start(
-        "node-3",
-        shell_command(&format!("exec {serve}")),
-        &temp.join("node-3.log"),
-    );
-    eventually("node-3 serves again", STARTUP_TIMEOUT, || {
-        let result = sftp(dir, 3, ports[0], &get);
-        if result.status.success() {
-            Ok(())
+/// Runs the demo's printed `commands` verbatim in `dir`, and returns the node that the last one restarts.
+fn run_printed_commands(commands: &[&str], dir: &Path, offset: u16) -> Process {
+    let (serve, commands) = commands.split_last().unwrap();
+    let (mut session, mut transcript) = (None, String::new());
+    for line in commands {
+        if line.starts_with("sftp ") {
+            let steps = json!([["sftp> ", "put cert.pem by-sftp"], ["closed", null]]);
+            let args = ["sh", "-c", line];
+            let arguments = json!({"command": args, "steps": steps, "seconds": limits::CLIENT.as_secs()});
+            let mut terminal = client::python_command("terminal.py", &arguments.to_string());
+            terminal.current_dir(dir);
+            session = Some(Process::start("sftp", terminal, &dir.join("screen")));
+            eventually("the SFTP upload has finished", limits::LINE, || {
+                std::fs::metadata(dir.join("files/demo/by-sftp")).map_err(|error| error.to_string())
+            });
+        } else if line.contains(" account disable ") {
+            let mut session = session.take().unwrap();
+            assert!(session.exit_status().is_none(), "the session ended too early");
+            process::run(shell_command(dir, line), b"").assert_ok();
+            assert!(session.wait(limits::LINE).success(), "the session was not closed");
+        } else if line.contains(" status ") {
+            // The exit code depends on whether the cluster has noticed the killed node.
+            let output = process::run(shell_command(dir, line), b"");
+            assert!(matches!(output.status.code(), Some(0 | 7)), "{}", output.combined());
         } else {
-            Err(result.combined())
+            transcript += &process::run(shell_command(dir, line), b"").assert_ok().stdout;
         }
+    }
+    // The results of WebDAV and explicit FTPS, implicit FTPS, HTTP, and `history`.
+    for expected in [
+        "cert.pem",
+        "sku,description",
+        "Welcome to the Argosy demo",
+        "account/demo",
+    ] {
+        assert!(transcript.contains(expected), "`{expected}` is missing:\n{transcript}");
+    }
+    assert!(std::fs::read(dir.join("INV-1041.pdf")).unwrap().starts_with(b"%PDF"));
+
+    let list = |node| sftp(dir, node, SFTP_PORT + offset, "ls by-sftp\n");
+    list(1).assert_ok();
+    list(3).assert_failed();
+    let node_3 = Process::start("node-3", shell_command(dir, serve), &dir.join("restarted.log"));
+    eventually("node-3 serves again", STARTUP_TIMEOUT, || {
+        let result = list(3);
+        result.status.success().then_some(()).ok_or_else(|| result.combined())
     });
-    assert!(node_3.interrupt().success());
+    node_3
 }
 
 #[test]
 fn printed_commands_work_and_ctrl_c_cleans_up() {
     let temp = temp_dir();
-    let (log, ports) = (temp.path().join("demo.log"), free_ports());
-    let mut demo = start(temporary_demo_command(ports), &log);
+    let (log, offset) = (temp.path().join("demo.log"), free_offset());
+    let mut demo = start(temporary_demo_command(offset), &log);
     let output = std::fs::read_to_string(&log).unwrap();
-    let printed_dir = output
-        .lines()
-        .find_map(|line| line.strip_prefix("Creating a cluster of 3 nodes in "));
-    let dir = PathBuf::from(printed_dir.unwrap().trim_end_matches(" ..."));
     // Stop the demo gracefully even if a step fails. Killing it would orphan its nodes.
-    let outcome = std::panic::catch_unwind(|| run_printed_commands(&output, &dir, temp.path(), ports));
+    let outcome = std::panic::catch_unwind(|| {
+        let (_, instructions) = output.split_once("\n  cd ").unwrap();
+        let dir = PathBuf::from(instructions.lines().next().unwrap());
+        let commands: Vec<_> = instructions
+            .lines()
+            .filter_map(|line| line.strip_prefix("  "))
+            .collect();
+        (run_printed_commands(&commands, &dir, offset), dir)
+    });
     let exit_status = demo.interrupt();
-    if let Err(failure) = outcome {
-        std::panic::resume_unwind(failure);
-    }
+    let (mut node_3, dir) = outcome.unwrap_or_else(|failure| std::panic::resume_unwind(failure));
     assert!(exit_status.success());
+    let node_3_status = node_3.exit_status();
+    assert!(
+        node_3_status.is_some_and(|status| status.success()),
+        "the restarted node was not stopped"
+    );
     assert!(!dir.exists(), "{} was not removed", dir.display());
-    wait_for_nodes_to_exit(ports);
+    wait_for_nodes_to_exit(offset);
 }
 
 #[test]
@@ -236,11 +232,11 @@ fn printed_commands_work_and_ctrl_c_cleans_up() {
 fn demo_recovers_from_kill_during_setup() {
     let temp = temp_dir();
     let dir = temp.path().join("demo");
-    let ports = free_ports();
+    let offset = free_offset();
     // Simulate a kill during `init`.
     std::fs::create_dir_all(dir.join("node-1/cluster")).unwrap();
     std::fs::write(dir.join("node-1/cluster/node.key.new"), b"half").unwrap();
-    let mut demo = start(demo_command(&dir, ports), &temp.path().join("first.log"));
+    let mut demo = start(demo_command(&dir, offset), &temp.path().join("first.log"));
     assert!(demo.stop().success());
 
     // Simulate a kill while node 3 was joining, and before the token and password that the cluster had already stored
@@ -253,12 +249,12 @@ fn demo_recovers_from_kill_during_setup() {
     std::fs::remove_file(dir.join("admin-token")).unwrap();
     std::fs::remove_file(dir.join("demo-password")).unwrap();
     let second_log = temp.path().join("second.log");
-    let mut demo = start(demo_command(&dir, ports), &second_log);
+    let mut demo = start(demo_command(&dir, offset), &second_log);
     let output = std::fs::read_to_string(&second_log).unwrap();
     assert!(output.contains("node-3 has joined"), "{output}");
     assert!(dir.join("demo-password").exists());
-    sftp(&dir, 3, ports[0], "ls\n").assert_ok();
-    let server = format!("https://127.0.0.1:{}", ports[1]);
+    sftp(&dir, 3, SFTP_PORT + offset, "ls\n").assert_ok();
+    let server = format!("https://127.0.0.1:{}", ADMIN_PORT + offset);
     let mut command = argosy();
     command.args(["account", "list", "--server", &server, "--token-file"]);
     command.arg(dir.join("admin-token")).arg("--ca");
@@ -270,41 +266,44 @@ fn demo_recovers_from_kill_during_setup() {
 #[test]
 fn stopping_demo_during_setup_leaves_no_nodes() {
     let temp = temp_dir();
-    let (log, ports) = (temp.path().join("demo.log"), free_ports());
-    let mut demo = Process::start("demo", demo_command(&temp.path().join("demo"), ports), &log);
+    let (log, offset) = (temp.path().join("demo.log"), free_offset());
+    let mut demo = Process::start("demo", demo_command(&temp.path().join("demo"), offset), &log);
     eventually("the second node has joined", STARTUP_TIMEOUT, || {
         let output = std::fs::read_to_string(&log).unwrap_or_default();
         let joined = output.contains("node-2 has joined");
         joined.then_some(()).ok_or(output)
     });
     assert!(demo.stop().success());
-    wait_for_nodes_to_exit(ports);
+    wait_for_nodes_to_exit(offset);
 }
 
 #[test]
 fn closing_terminal_leaves_no_nodes() {
     let temp = temp_dir();
-    let ports = free_ports();
-    let command = demo_command(&temp.path().join("demo"), ports);
+    let offset = free_offset();
+    let command = demo_command(&temp.path().join("demo"), offset);
     // Strip the wrapper before `--`, which would kill the demo together with its terminal.
     let args = command.get_args().skip_while(|arg| *arg != "--").skip(1);
     let args: Vec<_> = args.map(|arg| arg.to_str().unwrap()).collect();
     let steps = json!([["node-2 has joined", null]]);
     let arguments = json!({"command": args, "steps": steps, "seconds": STARTUP_TIMEOUT.as_secs()}).to_string();
     process::run(client::python_command("terminal.py", &arguments), b"").assert_ok();
-    wait_for_nodes_to_exit(ports);
+    wait_for_nodes_to_exit(offset);
 }
 
 #[test]
 fn demo_reports_port_in_use_and_creates_nothing() {
     let temp = temp_dir();
-    let ports = free_ports();
-    let occupied = TcpListener::bind(("127.0.0.2", ports[0])).unwrap();
+    let offset = free_offset();
+    let occupied = TcpListener::bind(("127.0.0.2", SFTP_PORT + offset)).unwrap();
     let dir = temp.path().join("demo");
-    let result = process::run(demo_command(&dir, ports), b"").assert_failed();
+    let result = process::run(demo_command(&dir, offset), b"").assert_failed();
     let output = result.combined();
-    assert!(output.contains(&format!("port {} on 127.0.0.2", ports[0])), "{output}");
-    assert!(output.contains("--sftp-port"), "{output}");
+    assert!(
+        output.contains(&format!("127.0.0.2:{}", SFTP_PORT + offset)),
+        "{output}"
+    );
+    assert!(output.contains("--port-offset"), "{output}");
     assert!(!dir.join("node-1").exists());
     drop(occupied);
 }

@@ -1,6 +1,7 @@
-//! Tests of the command-line interface and `argosy demo`.
+//! Tests of the command-line interface, `argosy demo` and the tutorial.
 
 mod command_line;
 mod demo;
 mod history;
 mod profiles;
+mod tutorial;

@@ -1,56 +1,74 @@
-//! Creates the demo's nodes, storage, account and key on the first start.
+//! Creates the demo's nodes, objects and sample files on the first start.
 //!
 //! A kill or power loss can interrupt this at any point. The next start detects the existing state and continues.
 
 use argosy_auth::generate_host_key;
-use serde_json::json;
+use serde_json::{Value, json};
 
-use super::{Demo, DemoError, LOG_FILE, node_name, run_to_completion};
+use super::nodes::LOG_FILE;
+use super::{ADMIN_PORT, Demo, DemoError, PEER_PORT, PORTS, Variables, node_name, render};
 use crate::cli::sys;
 use crate::server::config::{self, NodeConfig};
 
+/// The file in the demo directory that stores the account's password.
+pub const PASSWORD_FILE: &str = "demo-password";
 /// The file in the demo directory that stores the first administrator's token.
 const TOKEN_FILE: &str = "admin-token";
+/// The input of `argosy apply`.
+const OBJECTS: &str = include_str!("objects.yaml");
+/// Replaces the token that `init` printed, if the demo was interrupted before saving it.
+const ROTATE_TOKEN: &str = "- { kind: api-token, name: first, spec: { administrator: admin, rotate: true } }\n";
+
+macro_rules! samples {
+    ($($path:literal),* $(,)?) => { &[$(($path, include_bytes!(concat!("samples/", $path)))),*] };
+}
+
+/// The path and content of each file in the account's home folder.
+const SAMPLES: &[(&str, &[u8])] = samples![
+    "invoices/INV-1041.pdf",
+    "orders/PO-7730.csv",
+    "orders/PO-7731.csv",
+    "reports/stock-levels.json",
+    "price-list.csv",
+    "shipments.svg",
+    "welcome.txt",
+];
 
 impl Demo {
-    fn node_args(&self, number: u8) -> Vec<String> {
-        let address = format!("127.0.0.{number}");
-        let [_, admin, peer] = self.ports;
-        vec![
-            "--data".to_owned(),
-            self.data_dir(number).display().to_string(),
-            "--name".to_owned(),
-            node_name(number),
-            "--peer".to_owned(),
-            format!("{address}:{peer}"),
-            "--service-address".to_owned(),
-            address.clone(),
-            "--admin".to_owned(),
-            format!("{address}:{admin}"),
-        ]
+    /// Runs `init` or `join` for a node.
+    fn create_node(&self, number: u8, arguments: &[&str], input: Option<&str>) -> Result<Value, DemoError> {
+        let (peer, admin) = (self.address(number, PEER_PORT), self.address(number, ADMIN_PORT));
+        let options = [
+            format!("--name={}", node_name(number)),
+            format!("--peer={peer}"),
+            format!("--admin={admin}"),
+            format!("--service-address={}", peer.ip()),
+        ];
+        let options = options.each_ref().map(String::as_str);
+        self.run_client(number, &[arguments, &options].concat(), input)
     }
 
-    pub(super) fn init_first_node(&mut self) -> Result<(), DemoError> {
+    /// Returns the initial port of each service.
+    fn initial_ports(&self) -> Variables {
+        let ports = PORTS
+            .iter()
+            .map(|(name, port)| (*name, self.address(1, *port).port().to_string()));
+        ports.collect()
+    }
+
+    /// Creates node 1 without starting it.
+    pub(super) fn init_first_node(&self) -> Result<(), DemoError> {
         self.clean_up_unfinished_node(1)?;
-        self.save_ports()?;
-        let port = self.ports[0].to_string();
-        let mut command = self.command(&["init", "--sftp-port", &port]);
-        command.args(self.node_args(1));
-        let stdout = run_to_completion(command, None)?;
-        let token = stdout
-            .lines()
-            .find_map(|line| line.strip_prefix("token: "))
-            .unwrap_or_default();
-        self.save_token(token)?;
-        self.start(1)?;
-        self.wait_until_ready(1)
+        let port = render("--sftp-port={{sftp}}", &self.initial_ports());
+        self.save_token(&self.create_node(1, &["init", &port], None)?["token"])
     }
 
+    /// Creates and starts another node.
     pub(super) fn add_node(&mut self, number: u8) -> Result<(), DemoError> {
         self.clean_up_unfinished_node(number)?;
         if let Err(join_error) = self.join(number) {
             // An interrupted join may have registered the node's name although its key is lost. Remove it and retry.
-            run_to_completion(self.client_command(1, &["node", "remove", &node_name(number)]), None)
+            self.run_client(1, &["node", "remove", &node_name(number)], None)
                 .map_err(|_| join_error)?;
             self.join(number)?;
         }
@@ -60,15 +78,9 @@ impl Demo {
         Ok(())
     }
 
-    fn join(&self, number: u8) -> Result<(), DemoError> {
-        let stdout = run_to_completion(self.client_command(1, &["join-token", "create"]), None)?;
-        let token = stdout
-            .split_whitespace()
-            .find(|word| word.starts_with("argosy-join-"))
-            .unwrap_or_default();
-        let mut command = self.command(&["join", "--token-stdin"]);
-        command.args(self.node_args(number));
-        run_to_completion(command, Some(token)).map(|_| ())
+    fn join(&self, number: u8) -> Result<Value, DemoError> {
+        let response = self.run_client(1, &["join-token", "create"], None)?;
+        self.create_node(number, &["join", "--token-stdin"], response["token"].as_str())
     }
 
     /// Removes the remains of an interrupted `init` or `join`, which would make the next attempt fail.
@@ -89,50 +101,42 @@ impl Demo {
             .map_err(|error| DemoError::Io(format!("failed to remove {}", cluster_dir.display()), error))
     }
 
-    /// Creates the storage, the account and its key in one change, unless they already exist. The password file is
-    /// written last, so an interrupted attempt is repeated in full.
-    pub(super) fn create_account(&mut self) -> Result<(), DemoError> {
-        let password_file = self.dir.join("demo-password");
-        if password_file.exists() {
+    /// Creates the sample files and applies [`OBJECTS`], unless that has been done. The password file is written last,
+    /// so an interrupted attempt is repeated in full.
+    pub(super) fn create_objects(&self) -> Result<(), DemoError> {
+        if self.dir.join(PASSWORD_FILE).exists() {
             return Ok(());
         }
-        let files = self.dir.join("files");
-        sys::create_private_dir(&files)?;
-        let (public, private) = generate_host_key("ssh-ed25519").map_err(|error| DemoError::Key(error.into()))?;
-        sys::write_file(&self.dir.join("demo-key"), private.as_bytes(), 0o600)?;
-        let public = format!("{public} demo\n");
-        sys::write_file(&self.dir.join("demo-key.pub"), public.as_bytes(), 0o644)?;
-        let password = sys::generate_password()?;
-        let home = json!({ "storage": "files", "folder": "/demo" });
-        let account = json!({ "home": home, "keys": [public.trim_end()], "password": *password });
-        let mut objects = vec![
-            json!({ "kind": "storage", "name": "files", "spec": { "root": files.display().to_string() } }),
-            json!({ "kind": "account", "name": "demo", "spec": account }),
-        ];
-        // If the demo was interrupted before saving the token that `init` printed, rotate the token.
-        let has_token = self.dir.join(TOKEN_FILE).exists();
-        if !has_token {
-            let token = json!({ "administrator": "admin", "rotate": true });
-            objects.push(json!({ "kind": "api-token", "name": "first", "spec": token }));
+        let home = self.dir.join("files/demo");
+        sys::create_private_dir(&home.join("uploads"))?;
+        for (path, content) in SAMPLES {
+            let path = home.join(path);
+            sys::create_private_dir(path.parent().unwrap_or(&home))?;
+            sys::write_file(&path, content, 0o644)?;
         }
-        let objects = json!(objects).to_string();
+        let (public, private) = generate_host_key("ssh-ed25519").map_err(|error| DemoError::Key(error.into()))?;
+        self.write_private_file("demo-key", &private)?;
+        self.write_private_file("demo-key.pub", &format!("{public} demo-key\n"))?;
+        let password = sys::generate_password()?;
+
+        let mut variables = self.initial_ports();
+        // JSON strings are valid in YAML.
+        variables.extend([
+            ("files", json!(self.dir.join("files").to_string_lossy()).to_string()),
+            ("public-key", json!(format!("{public} demo-key")).to_string()),
+            ("password", json!(*password).to_string()),
+        ]);
+        let has_token = self.dir.join(TOKEN_FILE).exists();
+        let objects = render(OBJECTS, &variables) + if has_token { "" } else { ROTATE_TOKEN };
         let response = self.run_client(1, &["apply", "--file", "-", "--wait"], Some(&objects))?;
         if !has_token {
-            let token = response["secrets"][0]["secret"].as_str();
-            self.save_token(token.ok_or(DemoError::MissingToken)?)?;
+            self.save_token(&response["secrets"][0]["secret"])?;
         }
-        Ok(sys::write_file(
-            &password_file,
-            format!("{}\n", *password).as_bytes(),
-            0o600,
-        )?)
+        self.write_private_file(PASSWORD_FILE, &format!("{}\n", *password))
     }
 
-    fn save_token(&self, token: &str) -> Result<(), DemoError> {
-        Ok(sys::write_file(
-            &self.dir.join(TOKEN_FILE),
-            format!("{token}\n").as_bytes(),
-            0o600,
-        )?)
+    fn save_token(&self, token: &Value) -> Result<(), DemoError> {
+        let token = token.as_str().ok_or(DemoError::MissingToken)?;
+        self.write_private_file(TOKEN_FILE, &format!("{token}\n"))
     }
 }

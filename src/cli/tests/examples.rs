@@ -1,4 +1,4 @@
-//! Tests of the example commands in the README and the help texts.
+//! Tests of the example commands in the help texts.
 
 use super::*;
 
@@ -44,15 +44,12 @@ fn split_args(line: &str) -> Vec<String> {
 
 #[test]
 fn documented_commands_parse() {
-    let readme = include_str!("../../../README.md");
-    for (text, min_count) in [(readme.to_owned(), 20), (help_texts().join("\n"), 50)] {
-        let examples = extract_commands(&text);
-        assert!(examples.len() > min_count, "too few examples found: {examples:?}");
-        // `...` is a placeholder for a value that the user supplies.
-        for line in examples.iter().filter(|line| !line.contains("...")) {
-            if let Err(error) = Cli::try_parse_from(split_args(line)) {
-                assert!(!error.use_stderr(), "{line}: {error}");
-            }
+    let examples = extract_commands(&help_texts().join("\n"));
+    assert!(examples.len() > 50, "too few examples found: {examples:?}");
+    // `...` is a placeholder for a value that the user supplies.
+    for line in examples.iter().filter(|line| !line.contains("...")) {
+        if let Err(error) = Cli::try_parse_from(split_args(line)) {
+            assert!(!error.use_stderr(), "{line}: {error}");
         }
     }
 }

@@ -5,6 +5,7 @@ mod copies;
 mod examples;
 mod flags;
 mod help;
+mod markdown;
 mod members;
 mod nodes;
 mod tls;

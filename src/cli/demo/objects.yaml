@@ -1,0 +1,41 @@
+# The demo's objects, in the format of `argosy apply`. bootstrap.rs fills in the placeholders.
+# `argosy init` has already created the `sftp` service.
+- kind: storage
+  name: files
+  spec:
+    root: {{files}}
+- kind: account
+  name: demo
+  spec:
+    home: { storage: files, folder: /demo }
+    password: {{password}}
+    keys:
+      - {{public-key}}
+- kind: certificate
+  name: demo
+  spec:
+    self_signed:
+      names: [localhost, 127.0.0.1, 127.0.0.2, 127.0.0.3]
+- kind: service
+  name: ftps
+  spec:
+    kind: ftps
+    port: {{ftps}}
+    tls: { certificates: [demo] }
+- kind: service
+  name: ftps-implicit
+  spec:
+    kind: ftps-implicit
+    port: {{ftps-implicit}}
+    tls: { certificates: [demo] }
+- kind: service
+  name: http
+  spec:
+    kind: http
+    port: {{http}}
+- kind: service
+  name: https
+  spec:
+    kind: https
+    port: {{https}}
+    tls: { certificates: [demo] }
