@@ -182,7 +182,7 @@ fn run_printed_commands(commands: &[&str], dir: &Path, offset: u16) -> Process {
         "cert.pem",
         "sku,description",
         "Welcome to the Argosy demo",
-        "account/demo",
+        "REVISION",
     ] {
         assert!(transcript.contains(expected), "`{expected}` is missing:\n{transcript}");
     }

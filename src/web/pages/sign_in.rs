@@ -120,7 +120,7 @@ pub(super) async fn post(connection: &Connection, body: Incoming) -> Response {
         match auth::verify_credentials(connection, &name, &password).await {
             Ok(AuthOutcome::Authenticated(principal, method)) => Ok((principal, method)),
             Ok(AuthOutcome::MustChange(reason)) => {
-                let text = format!("Choose a new password to continue: {reason}.");
+                let text = format!("You can’t sign in yet: {reason}.");
                 form.change_password = true;
                 form.message = &text;
                 return form.to_response(connection, StatusCode::OK);
