@@ -303,12 +303,12 @@ mod tests {
         });
         assert_eq!(unknown.fields["outcome"], "unknown");
         assert_eq!(unknown.fields["request"], "ab".repeat(16));
-        check(unknown, 504, "outcome-unknown", "not known whether");
+        check(unknown, 504, "outcome-unknown", "outcome of the change is unknown");
         check(
             failed(ProposeError::RequestReused { request }),
             422,
             "request-reused",
-            "used before",
+            "already used",
         );
         check(
             failed(ProposeError::TooLarge { bytes: 5_000_000 }),

@@ -481,7 +481,7 @@ fn sign_in_and_reads_work_without_quorum() {
     }
     let page = web.request(2, "/account", &["-H", &after]);
     assert_eq!(
-        (page.status, page.body.contains("is not known: no answer came")),
+        (page.status, page.body.contains("because there was no response")),
         (200, true),
         "{page:?}"
     );

@@ -1,7 +1,8 @@
-//! Tests of the command-line interface and `argosy demo`.
+//! Tests of the command-line interface, `argosy demo` and the tutorial.
 
 mod command_line;
 mod demo;
 mod history;
 mod ordinary_user;
 mod profiles;
+mod tutorial;

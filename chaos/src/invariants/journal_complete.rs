@@ -1,4 +1,4 @@
-//! Every event is recorded (guarantee 8): a node's journal consists of complete, consecutively numbered lines.
+//! Every event is recorded: a node's journal consists of complete, consecutively numbered lines.
 //!
 //! A file may end in a partial line if the node was killed. The next start removes that line and reuses its number.
 

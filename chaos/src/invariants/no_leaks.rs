@@ -1,4 +1,4 @@
-//! Resource usage is bounded (guarantee 10): after the load, memory, file handles and disk usage return to their
+//! Resource usage is bounded (guarantee 9): after the load, memory, file handles and disk usage return to their
 //! baseline.
 //!
 //! A data directory may contain only a bounded log and the data that the run's operations need, and no unfinished file.

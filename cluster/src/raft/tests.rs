@@ -148,7 +148,7 @@ fn rebuilds_state_from_snapshot_and_purged_log() {
         let error = store::open(folder.path(), on_disk::<Ledger>, &FatalLatch::default())
             .err()
             .unwrap();
-        for advice in ["join a new one", "apply the last export"] {
+        for advice in ["join a new one", "apply the latest export"] {
             assert!(error.0.contains(advice), "{error}");
         }
     });
@@ -170,7 +170,7 @@ fn fails_to_open_with_snapshot_but_no_log() {
         for _ in 0..2 {
             let opened = store::open(folder.path(), on_disk::<Ledger>, &FatalLatch::default());
             let error = opened.err().unwrap();
-            assert!(error.0.contains("is gone"), "{error}");
+            assert!(error.0.contains("is missing"), "{error}");
             wait_for_log_unlock(folder.path()).await;
         }
     });

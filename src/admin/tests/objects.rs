@@ -378,7 +378,7 @@ async fn unknown_outcome_returns_request_id_for_retry() {
     let put = node
         .request("PUT", "/api/v1/accounts/alice", &[&header], &spec(&json!({})))
         .await;
-    assert_problem(&put, 504, "outcome-unknown", "not known whether");
+    assert_problem(&put, 504, "outcome-unknown", "outcome of the change is unknown");
     assert_eq!(put.body["outcome"], "unknown");
     assert_eq!(put.body["request"], ID);
     node.cluster.lose_outcomes.store(false, Ordering::SeqCst);
@@ -398,7 +398,7 @@ async fn unknown_outcome_is_not_journaled_as_rejection() {
     let put = node
         .request("PUT", "/api/v1/accounts/alice", &[], &spec(&json!({})))
         .await;
-    assert_problem(&put, 504, "outcome-unknown", "not known whether");
+    assert_problem(&put, 504, "outcome-unknown", "outcome of the change is unknown");
     let file = std::fs::read_dir(folder.path()).unwrap().next().unwrap().unwrap();
     let events = std::fs::read_to_string(file.path()).unwrap();
     assert!(

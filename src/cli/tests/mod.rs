@@ -5,6 +5,7 @@ mod copies;
 mod examples;
 mod flags;
 mod help;
+mod markdown;
 mod members;
 mod nodes;
 mod reference;
@@ -76,13 +77,13 @@ fn validates_arguments_before_sending() {
     );
     check(
         "argosy account grant add a --path /x --allow fly",
-        Err("known operations"),
+        Err("valid operations"),
     );
     check("argosy account grant add a --glob /**/*.exe --deny write", Ok(()));
     check("argosy account grant add a --allow read", Err("required"));
     check(
         "argosy account grant add a --path x --allow read",
-        Err("begin with `/`"),
+        Err("starts with `/`"),
     );
     check(
         "argosy account grant add a --path /x --glob /y --allow read",
@@ -112,7 +113,7 @@ fn validates_arguments_before_sending() {
     check("argosy authority revoke ca", Err("required"));
     check("argosy authority revoke ca --serial 7 --id laptop", Ok(()));
     check("argosy watch --kind account,group --from 7", Ok(()));
-    check("argosy watch --kind robots", Err("known kinds"));
+    check("argosy watch --kind robots", Err("valid kinds"));
     check("argosy administrator create anna --role owner", Ok(()));
     check(
         "argosy administrator create anna --role god",
@@ -144,7 +145,7 @@ fn validates_arguments_before_sending() {
     check("argosy settings set --login-delay 100ms", Ok(()));
     check("argosy apply -f objects.yaml --wait", Ok(()));
     check("argosy get account alice --output json", Ok(()));
-    check("argosy get robot", Err("known kinds"));
+    check("argosy get robot", Err("valid kinds"));
     check("argosy session close 1", Err("32 hexadecimal"));
     check("argosy session close 00112233445566778899aabbccddeeff", Ok(()));
     check("argosy join-token create --ttl 15m", Ok(()));

@@ -28,7 +28,7 @@ pub struct Settings {
     #[default(TimeSpan::mins(15))]
     #[schemars(extend("x-min" = "1s", "x-max" = "7d"))]
     pub failure_window: TimeSpan,
-    /// Unfinished uploads of a node that has left the cluster are removed after this time.
+    /// Partial uploads, and unfinished uploads of a node that has left the cluster, are removed after this time.
     #[default(TimeSpan::days(7))]
     #[schemars(extend("x-min" = "1h", "x-max" = "3650d"))]
     pub max_staged_age: TimeSpan,
