@@ -355,8 +355,7 @@ pub fn check_enforced(response: &Value) -> Result<(), CliError> {
     Err(CliError::new(
         Exit::Partial,
         format!(
-            "the change was committed but is not yet enforced on {}; these nodes will enforce it as soon as \
-                 they can",
+            "the change was committed but is not enforced on {}; run `argosy status` to see what these nodes report",
             lagging.join(", ")
         ),
     ))

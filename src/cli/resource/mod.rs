@@ -286,7 +286,8 @@ async fn set_enabled(
 pub async fn list(context: &Context, kind: Kind, filter: &ListArgs) -> Result<(), CliError> {
     let extension = kinds::extension(kind);
     let objects = read::list_all(context, kind, filter).await;
-    let mut objects = objects.map_err(|error| error.rename("invalid query: unknown field", "--where: unknown filter"))?;
+    let mut objects =
+        objects.map_err(|error| error.rename("invalid query: unknown field", "--where: unknown filter"))?;
     (extension.add_status)(context, &mut objects).await?;
     let rows: Vec<_> = objects.iter().cloned().flat_map(extension.rows).collect();
     output::print_rows(context.format, kind.metadata().columns, &rows, &Value::Array(objects))

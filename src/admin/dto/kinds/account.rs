@@ -79,6 +79,7 @@ struct TokenInput {
 
 #[derive(Serialize, Deserialize, JsonSchema)]
 struct TokenFields {
+    /// The token's name, unique within the account.
     name: Name,
     /// The operations that the token allows, within the account's permissions.
     #[serde(default)]
@@ -86,7 +87,9 @@ struct TokenFields {
     /// The token works only in this folder.
     #[serde(default)]
     folder: VirtualPath,
+    /// When the token was created.
     created_at: Option<UnixMillis>,
+    /// When the token expires. By default it does not expire.
     expires_at: Option<UnixMillis>,
 }
 

@@ -37,16 +37,23 @@ pub(in crate::dto) struct Output {
 
 #[derive(Serialize, JsonSchema)]
 struct CertificateSummary {
+    /// The certificate's subject.
     subject: String,
+    /// The certificate's SHA-256 fingerprint.
     fingerprint: String,
+    /// When the certificate expires.
     not_after: UnixMillis,
 }
 
 #[derive(Serialize, JsonSchema)]
 struct CrlSummary {
+    /// The CA that issued the list.
     issuer: String,
+    /// The CRL number, if the list has one.
     number: Option<String>,
+    /// When the list was issued.
     this_update: UnixMillis,
+    /// When the next list is due.
     next_update: Option<UnixMillis>,
     /// The number of revoked certificates.
     revoked: usize,

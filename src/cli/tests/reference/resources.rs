@@ -72,7 +72,15 @@ fn collect(schema: &Value, path: &str, rows: &mut Vec<[String; 5]>) {
         }
     }
     for variant in schema["anyOf"].as_array().into_iter().flatten() {
+        let first = rows.len();
         collect(variant, path, rows);
+        // Each variant with a single field is an alternative to the others, and the variant describes that field.
+        if let [[_, _, default, _, text]] = &mut rows[first..] {
+            default.clear();
+            if text.is_empty() {
+                *text = description(variant);
+            }
+        }
     }
 }
 

@@ -84,10 +84,12 @@ impl Restrictions {
 enum FilePattern {
     Short(#[schemars(extend("format" = "glob"))] String),
     Glob {
+        /// Matches the file names that fit this glob, such as `*.csv`.
         #[schemars(extend("format" = "glob"))]
         glob: String,
     },
     Regex {
+        /// Matches the file names that fit this regular expression.
         #[schemars(extend("format" = "byte-regex"))]
         regex: String,
     },
