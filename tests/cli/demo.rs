@@ -178,12 +178,7 @@ fn run_printed_commands(commands: &[&str], dir: &Path, offset: u16) -> Process {
         }
     }
     // The results of WebDAV and explicit FTPS, implicit FTPS, HTTP, and `history`.
-    for expected in [
-        "cert.pem",
-        "sku,description",
-        "Welcome to the Argosy demo",
-        "REVISION",
-    ] {
+    for expected in ["cert.pem", "sku,description", "Welcome to the Argosy demo", "REVISION"] {
         assert!(transcript.contains(expected), "`{expected}` is missing:\n{transcript}");
     }
     assert!(std::fs::read(dir.join("INV-1041.pdf")).unwrap().starts_with(b"%PDF"));

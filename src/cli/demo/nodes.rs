@@ -143,6 +143,10 @@ async fn listener_pid(socket: &Path) -> Option<Pid> {
 }
 
 /// Sends SIGTERM and waits for the process to exit. Sends SIGKILL after [`STOP_TIMEOUT`].
+#[expect(
+    deprecated,
+    reason = "the replacement is unsafe, and `with_interest` is sound for an `OwnedFd`"
+)]
 async fn terminate(pidfd: OwnedFd) -> Option<()> {
     let pidfd = AsyncFd::with_interest(pidfd, Interest::READABLE).ok()?;
     for signal in [Signal::TERM, Signal::KILL] {
