@@ -37,7 +37,7 @@ pub fn violations(rules: &PasswordRules, password: &str, account: &str) -> Vec<S
     let length = password.chars().count();
     if length < rules.min_length as usize {
         violations.push(format!(
-            "is too short: at least {} characters are required",
+            "has {length} characters, but at least {} are required",
             rules.min_length
         ));
     }

@@ -1,6 +1,6 @@
 //! Confirmation of destructive commands.
 
-use std::io::{BufRead, IsTerminal, Read};
+use std::io::{BufRead, IsTerminal, Read, Write};
 
 use clap::Args;
 
@@ -28,15 +28,20 @@ impl ConfirmArgs {
     }
 }
 
-/// Returns whether a user can see a prompt and reply to it.
+/// Returns whether a user can reply to a prompt. Redirecting the output does not skip confirmations.
 pub fn is_interactive() -> bool {
     // Unit tests run commands in a process that may have the developer's terminal.
-    !cfg!(test) && std::io::stdin().is_terminal() && std::io::stderr().is_terminal()
+    !cfg!(test) && std::io::stdin().is_terminal()
 }
 
 /// Prompts with `question`. Fails unless the reply is yes.
 pub fn prompt(question: &str) -> Result<(), CliError> {
-    eprint!("{} [y/N] ", output::sanitize(question));
+    let text = format!("{} [y/N] ", output::sanitize(question));
+    // Standard error may be redirected, and the user must see what they are confirming.
+    let terminal = std::fs::File::options().write(true).open("/dev/tty");
+    if terminal.and_then(|mut tty| tty.write_all(text.as_bytes())).is_err() {
+        eprint!("{text}");
+    }
     let mut reply = String::new();
     let read = std::io::stdin().lock().take(MAX_REPLY_BYTES).read_line(&mut reply);
     match reply.trim().to_lowercase().as_str() {

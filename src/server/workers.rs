@@ -60,7 +60,7 @@ pub fn start_housekeeping(supervisor: &Supervisor, context: WorkerContext, stop:
         CrlRefresher::new(cx.cluster, cx.clocks.cluster, cx.journal, &cx.node).run(stop)
     });
     workers.spawn("cluster-events", |cx, stop| {
-        cluster_events::record(cx.cluster, cx.journal, cx.enforced, cx.replica_problems, stop)
+        cluster_events::record(cx.cluster, cx.vfs, cx.journal, cx.enforced, cx.replica_problems, stop)
     });
     workers.spawn("lock-expiry", |cx, stop| {
         lock_service::remove_expired(cx.cluster, cx.clocks.cluster, cx.node, stop)

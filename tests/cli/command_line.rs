@@ -245,12 +245,10 @@ fn status_nodes_and_sessions_are_listed_on_every_node() {
             .assert_ok()
             .stdout;
         assert!(out.contains(&account.name), "{out}");
-        let json: Value = serde_json::from_str(
-            &run_local_or_remote(&shared, index, &["status", "--output", "json"], b"")
-                .assert_ok()
-                .stdout,
-        )
-        .unwrap();
+        let status = run_local_or_remote(&shared, index, &["status", "--output", "json"], b"");
+        // Another test may have broken a service or a storage of the shared cluster on purpose.
+        assert!(matches!(status.status.code(), Some(0 | 7)), "{}", status.combined());
+        let json: Value = serde_json::from_str(&status.stdout).unwrap();
         assert!(json.is_object(), "{json}");
     }
     let session = account.sessions(&shared, 0).remove(0);

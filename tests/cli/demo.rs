@@ -1,6 +1,7 @@
 //! Tests of `argosy demo`, the first command in the README, which runs three nodes on one machine.
 
 use std::net::{SocketAddr, TcpListener};
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::atomic::{AtomicU16, Ordering};
@@ -284,6 +285,22 @@ fn closing_terminal_leaves_no_nodes() {
     let arguments = json!({"command": args, "steps": steps, "seconds": STARTUP_TIMEOUT.as_secs()}).to_string();
     process::run(client::python_command("terminal.py", &arguments), b"").assert_ok();
     wait_for_nodes_to_exit(offset);
+}
+
+#[test]
+fn demo_rejects_directory_that_others_can_write_to() {
+    let temp = temp_dir();
+    let (shared, foreign) = (temp.path().join("shared"), temp.path().join("foreign"));
+    for dir in [&shared, &foreign] {
+        std::fs::create_dir(dir).unwrap();
+    }
+    std::fs::set_permissions(&shared, std::fs::Permissions::from_mode(0o777)).unwrap();
+    std::os::unix::fs::chown(&foreign, Some(65534), None).unwrap();
+    for dir in [shared, foreign] {
+        let output = process::run(demo_command(&dir, free_offset()), b"").assert_failed();
+        assert!(output.stderr.contains("another user can write to"), "{}", output.stderr);
+        assert_eq!(dir.read_dir().unwrap().count(), 0);
+    }
 }
 
 #[test]

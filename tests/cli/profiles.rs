@@ -153,10 +153,10 @@ fn pins_ca_by_fingerprint_or_explicit_first_use() {
         .assert_ok();
     assert!(first.stderr.contains("sha256:"), "{}", first.stderr);
     for profile in ["by-fingerprint", "first"] {
-        home.run(&["status", "--profile", profile], "").assert_ok();
+        home.run(&["node", "list", "--profile", profile], "").assert_ok();
     }
     // The pin identifies the CA, so it works for every node of the cluster.
-    let mut other_node = home.command(&["status", "--server", &url(&shared, 1), "--ca", pin]);
+    let mut other_node = home.command(&["node", "list", "--server", &url(&shared, 1), "--ca", pin]);
     other_node.env("ARGOSY_TOKEN", &shared.token);
     process::run(other_node, b"").assert_ok();
     // A wrong token is detected before anything is saved.
@@ -193,7 +193,7 @@ fn ca_read_from_pipe_is_saved() {
     let add = ["profile", "add", "piped", "--server", &server, "--ca", "/dev/stdin"];
     run(&[&add[..], &["--token-env", "ARGOSY_T"]].concat(), &ca_pem);
     assert_eq!(std::fs::read(home.config_file("piped.ca.crt")).unwrap(), ca_pem);
-    run(&["status", "--profile", "piped"], b"");
+    run(&["node", "list", "--profile", "piped"], b"");
 }
 
 #[test]

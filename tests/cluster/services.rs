@@ -239,3 +239,19 @@ fn service_supports_per_node_overrides() {
     assert!(!is_listening(cluster.nodes[1].socket_addr(override_port)));
     assert!(is_listening(cluster.nodes[0].socket_addr(cluster::SFTP_PORT)));
 }
+
+#[test]
+fn status_reports_missing_storage_root() {
+    let _guard = concurrent_guard();
+    let cluster = Cluster::start(1);
+    cluster.create_storage("unmounted", "strict");
+    let mut account = Account::create(&cluster);
+    account.update(&cluster, 0, json!({"home": {"storage": "unmounted", "folder": "/a"}}));
+    std::fs::remove_dir_all(cluster.path("unmounted")).unwrap();
+    Login::new(&cluster, &account, 0).sftp("mkdir new\n").assert_failed();
+    eventually("the cluster is degraded", limits::START, || {
+        let output = cluster.cli(0, &["status"], b"");
+        let reported = output.status.code() == Some(7) && output.combined().contains("storage/unmounted: unhealthy");
+        reported.then_some(()).ok_or_else(|| output.combined())
+    });
+}

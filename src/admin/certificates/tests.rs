@@ -120,11 +120,11 @@ fn imports_only_strong_unencrypted_keys() {
         check(std::str::from_utf8(&pair.private).unwrap(), None);
     }
     check(WEAK.1, Some("RSA with at least 2048 bits"));
-    check(P521.1, Some("is not usable for TLS"));
+    check(P521.1, Some("uses an unsupported algorithm"));
     check(RSA.0, Some("is not a private key"));
     check("hunter2", Some("is not a private key"));
     check("", Some("is not a private key"));
-    check(&section("PRIVATE KEY"), Some("is not a"));
+    check(&section("PRIVATE KEY"), Some("is not usable for TLS"));
     check(&section("ENCRYPTED PRIVATE KEY"), Some("openssl pkey"));
     check(&section("OPENSSH PRIVATE KEY"), Some("is an SSH key"));
     check(&"hunter2 ".repeat(100_000), Some("over the limit"));
@@ -285,5 +285,5 @@ fn validates_chain_order_validity_key_and_usage() {
         Some("weak or unknown signature algorithm"),
     );
     check(fixture(WEAK.0), Some("1024 bits"));
-    check(fixture(P521.0), Some("is not usable for TLS"));
+    check(fixture(P521.0), Some("uses an unsupported algorithm"));
 }

@@ -9,7 +9,8 @@ mod nodes;
 use std::collections::BTreeMap;
 use std::io::{IsTerminal, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
-use std::path::PathBuf;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus, Output, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -74,6 +75,12 @@ pub enum DemoError {
          create a new demo with `--port-offset 100`"
     )]
     PortUnavailable { address: SocketAddr, error: std::io::Error },
+    #[error(
+        "another user can write to {}\n  hint: choose a directory that does not exist yet, or one that only you can \
+         write to",
+        .0.display()
+    )]
+    UntrustedDir(PathBuf),
     #[error("the demo was interrupted")]
     Interrupted,
     #[error("`{command}` failed: {stderr}")]
@@ -108,6 +115,18 @@ pub struct DemoArgs {
     port_offset: Option<u16>,
 }
 
+/// Resolves `dir` and checks that no other user can write to it. The demo follows links in its directory, stops the
+/// processes behind the sockets there, and tells the user to run a program from it.
+fn trusted_dir(dir: &Path) -> Result<PathBuf, DemoError> {
+    let fail = |error| DemoError::Io(dir.display().to_string(), error);
+    let resolved = dir.canonicalize().map_err(fail)?;
+    let metadata = resolved.metadata().map_err(fail)?;
+    if metadata.uid() != rustix::process::geteuid().as_raw() || metadata.mode() & 0o022 != 0 {
+        return Err(DemoError::UntrustedDir(resolved));
+    }
+    Ok(resolved)
+}
+
 /// Runs the demo until it receives a shutdown signal.
 pub fn run(args: &DemoArgs) -> Result<(), DemoError> {
     let program = std::env::current_exe()
@@ -121,6 +140,7 @@ pub fn run(args: &DemoArgs) -> Result<(), DemoError> {
         None => random_temp_dir()?,
     };
     sys::create_private_dir(&dir)?;
+    let dir = trusted_dir(&dir)?;
     let mut demo = Demo {
         dir,
         temporary: args.dir.is_none(),
@@ -327,6 +347,12 @@ impl Demo {
     fn command(&self, number: u8, arguments: &[&str]) -> Command {
         let mut command = Command::new(&self.program);
         command.args(arguments).arg("--data").arg(self.data_dir(number));
+        // Settings meant for a real node, such as ARGOSY_SERVICE_ADDRESS, must not move the demo off the loopback.
+        for (name, _) in std::env::vars_os() {
+            if name.to_string_lossy().starts_with("ARGOSY_") {
+                command.env_remove(name);
+            }
+        }
         std::os::unix::process::CommandExt::process_group(&mut command, 0);
         command
     }

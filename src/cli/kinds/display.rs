@@ -102,7 +102,10 @@ fn describe_account(fields: &mut Value) {
 fn describe_mounts(fields: &mut Value) {
     let (mut mounts, grants) = (mount_rows(fields), grant_rows(fields));
     mounts.iter_mut().for_each(|mount| remove(mount, &["grants"]));
-    (fields["mounts"], fields["grants"]) = (mounts.into(), grants.into());
+    // Without a grant, a mount allows nothing, so the absence is worth showing.
+    let lacks_grants = grants.is_empty() && !mounts.is_empty();
+    fields["grants"] = if lacks_grants { "none".into() } else { grants.into() };
+    fields["mounts"] = mounts.into();
     remove(fields, &["home"]);
 }
 

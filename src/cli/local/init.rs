@@ -166,7 +166,7 @@ pub fn run(data: &Path, args: &InitArgs, passphrase: Option<Passphrase>, format:
     if let Some(fingerprint) = &authority {
         message += &format!("authority: {fingerprint}\n");
     }
-    message += "The token will not be shown again. For remote commands, pass the authority to --ca. To start the node, \
+    message += "The token will not be shown again. For remote commands, pass the fingerprint above to --ca. To start the node, \
          run:\n";
     message += &format!("  argosy serve --data {data}");
     let output_value = json!({

@@ -79,11 +79,12 @@ pub fn emit(text: &str) -> Result<(), CliError> {
     }
 }
 
-/// Replaces control characters other than line feeds, so that the text cannot manipulate the terminal.
+/// Replaces bidirectional overrides and control characters other than line feeds, so that the text cannot manipulate the terminal.
 pub fn sanitize(text: &str) -> String {
     text.chars()
         .map(|character| match character {
             '\n' => '\n',
+            '\u{202A}'..='\u{202E}' | '\u{2066}'..='\u{2069}' => '\u{FFFD}',
             character if character.is_control() => '\u{FFFD}',
             character => character,
         })

@@ -124,7 +124,7 @@ fn validates_arguments_before_sending() {
         Ok(()),
     );
     check("argosy service create sftp --port 22 --host-key main", Ok(()));
-    check("argosy service create sftp --port 0", Err("0 is not in"));
+    check("argosy service create sftp --port 0", Err("0 is not between 1 and"));
     check(
         "argosy service set sftp --address 10.0.0.1 --reset-address",
         Err("cannot be used with"),

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use argosy_cluster::{Cluster, ClusterStatus, Member, NodeHealth, NodeId};
 use argosy_events::{Event, Journal};
 use argosy_model::catalog::Catalog;
+use argosy_vfs::Vfs;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -19,9 +20,10 @@ use crate::server::reconcile::EnforcementStatus;
 /// The baseline is the membership at the time the first revision is enforced. Changes made while this node was down are
 /// in the other nodes' journals.
 ///
-/// Also publishes the problems of this node's replica in `problems`, for the report that other members request.
+/// Also publishes the problems of this node's replica and storages in `problems`, for the report that other members request.
 pub async fn record(
     cluster: Cluster<Catalog>,
+    vfs: Vfs,
     journal: Journal,
     mut enforced: watch::Receiver<EnforcementStatus>,
     problems: watch::Sender<Vec<String>>,
@@ -34,7 +36,13 @@ pub async fn record(
     let mut tracker = StatusTracker::new(Instant::now(), &cluster.status());
     loop {
         let status = cluster.status();
-        problems.send_replace(replica_problems(&status.health));
+        let mut current = replica_problems(&status.health);
+        for storage in vfs.unhealthy_storages() {
+            if cluster.view().storages.contains_key(&storage) {
+                current.push(format!("storage/{storage}: unhealthy; the node's log has the cause"));
+            }
+        }
+        problems.send_replace(current);
         for event in tracker.update(Instant::now(), &status) {
             journal.record(event);
         }

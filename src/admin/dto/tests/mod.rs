@@ -191,7 +191,7 @@ fn invalid_spec_reports_field_and_reason() {
     account(
         json!({ "password": "hunter2" }),
         "spec.password",
-        "at least 8 characters are required",
+        "has 7 characters, but at least 8 are required",
     );
     account(
         json!({ "password": "p".repeat(1025) }),

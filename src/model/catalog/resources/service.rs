@@ -129,7 +129,7 @@ impl Resource for Service {
         ],
         example: "\
 Examples:
-  argosy service create sftp --port 22 --host-key main --wait
+  argosy service create partners --port 2222 --host-key ed25519 --wait
   argosy service create ftps --kind ftps --port 21 --certificate main --passive-ports 50000-50100",
         ..KindMetadata::new("service", "services", "Manage the SFTP, FTP and HTTP services")
     };
@@ -300,7 +300,7 @@ pub struct ServiceOverride {
 #[derive(Debug, Clone, PartialEq, Eq, SmartDefault, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct SshSettings {
-    /// The set of algorithms to use for each list that is empty.
+    /// The preset of SSH algorithms. A list of ciphers, MACs or other algorithms overrides its part of the preset.
     #[schemars(extend("x-flag" = "ssh-policy"))]
     pub policy: SshPolicy,
     /// Key exchange methods, in order of preference.

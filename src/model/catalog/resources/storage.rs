@@ -17,7 +17,8 @@ pub struct Storage {
     /// exists when nothing is mounted.
     #[schemars(length(max = 4096), extend("format" = "path", "pattern" = "^/"))]
     pub root: String,
-    /// The failures that an acknowledged upload survives.
+    /// With `strict`, an acknowledged upload survives a power failure. `relaxed` is faster and survives only a crash of
+    /// the node's process.
     pub durability: Durability,
     /// Keep interrupted uploads so that they can be resumed.
     #[default(true)]
