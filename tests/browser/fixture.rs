@@ -184,7 +184,7 @@ impl<'a> BrowserFixture<'a> {
 }
 
 /// A JavaScript condition that is true once a folder page has loaded and its scripts have run.
-pub const FOLDER_READY: &str = "document.querySelector('main[data-folder] .acts:not([hidden])')";
+pub const FOLDER_READY: &str = "document.querySelector('main[data-folder] .actions:not([hidden])')";
 
 /// Returns the CSS selector of the row for a percent-encoded `path`.
 pub fn row(path: &str) -> String {
