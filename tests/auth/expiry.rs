@@ -173,7 +173,7 @@ fn fetches_crl_periodically_from_url() {
     for node in 0..cluster.nodes.len() {
         await_crl(node, 1, limits::START);
         let text = cluster.api(node).get("/metrics").text();
-        for family in ["certificate_expiry_timestamp", "revocation_list_next_update"] {
+        for family in ["certificate_expiry_timestamp", "crl_next_update_timestamp"] {
             let line = format!("argosy_{family}_seconds{{authority=\"publishers\"}} ");
             assert!(text.contains(&line), "{text}");
         }
