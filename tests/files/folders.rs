@@ -4,7 +4,7 @@ use std::os::unix::fs::symlink;
 
 use serde_json::{Value, json};
 
-use crate::support::{Account, Login, exclusive_guard, shared_cluster};
+use crate::support::{Account, Cluster, Login, concurrent_guard, exclusive_guard, shared_cluster};
 
 /// Maximum extra memory that a node may use to list a folder three times as large. The additional names alone are about
 /// twice this size.
@@ -48,13 +48,14 @@ fn large_folder_is_listed_completely_in_many_packets() {
 #[test]
 #[ignore = "full: lists very large folders"]
 fn listing_memory_does_not_grow_with_folder_size() {
-    let shared = shared_cluster();
-    let cluster = shared.cluster();
+    // A separate node, because the shared ones allocate memory for background work that other tests have caused.
+    let concurrent = concurrent_guard();
+    let cluster = &Cluster::start(1);
     let account = Account::create(cluster);
     fill(&account, "many", 20_000);
     fill(&account, "more", 60_000);
     // Take the exclusive lock only now, so that other tests can run while the files are created.
-    drop(shared);
+    drop(concurrent);
     let _exclusive = exclusive_guard();
     let login = Login::new(cluster, &account, 0);
     let status = |field| cluster.nodes[0].process().as_ref().unwrap().status_kib(field);
