@@ -94,7 +94,10 @@ impl Disk {
     /// # Errors
     /// Fails if the filler file cannot be removed.
     pub fn free(&self) -> Result<(), HarnessError> {
-        match std::fs::remove_file(self.mount.join(FILLER)) {
+        // Removing the file is not enough: a child process that another thread is spawning may still have it open.
+        let filler = self.mount.join(FILLER);
+        let truncated = File::options().write(true).truncate(true).open(&filler);
+        match truncated.and_then(|_| std::fs::remove_file(&filler)) {
             Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
                 Err(harness_error!("cannot free space in {}: {error}", self.mount.display()))
             }
