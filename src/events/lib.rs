@@ -385,7 +385,7 @@ pub enum FileVerb {
     AttributesSet = 27,
     /// A hard or symbolic link was created.
     Linked = 28,
-    /// An upload was interrupted.
+    /// An upload was interrupted, or its client never closed the file.
     UploadAborted = 29,
     /// A file could not be opened. A successful open is recorded as a transfer when the file is closed.
     OpenFailed = 30,

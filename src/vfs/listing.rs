@@ -215,7 +215,7 @@ impl FolderReader {
         Ok(entries)
     }
 
-    /// Returns the next partial uploads in name order, skipping names that are already in use.
+    /// Returns the next partial uploads in name order if the storage lists them, skipping names that are in use.
     ///
     /// They are looked up again for every batch, because an account may have many partial uploads and many open
     /// listings.
@@ -223,6 +223,10 @@ impl FolderReader {
         let (Some(folder), Some((mounted, _))) = (&mut self.folder, &self.location) else {
             return Ok(Vec::new());
         };
+        if !mounted.storage.spec.list_partial_uploads {
+            self.folder = None;
+            return Ok(Vec::new());
+        }
         let after = folder.partials_after.get_or_insert_default();
         let fd = folder
             .entries

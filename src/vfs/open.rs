@@ -287,7 +287,7 @@ impl Opener<'_> {
     fn open_missing(self, resolved: ResolvedPath, exclusive: bool) -> Result<OpenFileInner, VfsError> {
         let options = self.options;
         if !options.write {
-            // A partial upload appears in listings, so report it as unreadable rather than missing.
+            // A stat finds a partial upload, so report it as unreadable rather than missing.
             return Err(match partial::visible_at(self.context, &resolved)? {
                 Some(_) => VfsError::Denied(Operation::Read),
                 None => VfsError::NotFound,

@@ -191,7 +191,10 @@ pub(super) fn remove_folder(context: &OpContext, mounted: MountedPath) -> Result
     match rustix::fs::unlinkat(resolved.parent_fd()?, resolved.name(), AtFlags::REMOVEDIR) {
         Err(Errno::EXIST) => Err(VfsError::NotEmpty),
         Err(errno) => Err(map_errno("removing the folder", errno)),
-        Ok(()) => context.sync_parent(&resolved),
+        Ok(()) => {
+            partial::remove_retained_in(context, &resolved);
+            context.sync_parent(&resolved)
+        }
     }
 }
 

@@ -403,6 +403,7 @@ mod tests {
             root: "/srv".to_owned(),
             durability: Durability::Strict,
             keep_partial_uploads: true,
+            list_partial_uploads: false,
             reserve: ByteSize(0),
             case_insensitive: false,
         };

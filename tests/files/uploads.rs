@@ -105,7 +105,7 @@ fn interrupted_upload_is_unpublished_and_resumable_on_other_node() {
     );
     let other = Login::new(&shared, &account, 1);
     // The account can see the size of the partial upload but cannot read it.
-    eventually("the partial upload is listed", limits::LINE, || {
+    eventually("the partial upload is visible", limits::LINE, || {
         let output = other.sftp("ls -l /resumed");
         if output.status.success() {
             Ok(())
@@ -114,6 +114,13 @@ fn interrupted_upload_is_unpublished_and_resumable_on_other_node() {
         }
     });
     other.sftp("get /resumed /dev/null").assert_failed();
+    // A pattern matches only complete files.
+    let complete = account.write_file("result", b"complete");
+    let download = shared.path(&format!("{}-download", account.name));
+    std::fs::create_dir(&download).unwrap();
+    other.sftp(&format!("get res* {}", download.display())).assert_ok();
+    assert_eq!(names(&download), ["result"]);
+    std::fs::remove_file(complete).unwrap();
     other.sftp(&format!("reput {} /resumed", local.display())).assert_ok();
     assert!(
         std::fs::read(account.home.join("resumed")).unwrap() == content,

@@ -216,7 +216,7 @@ fn killed_client_publishes_nothing_and_leaves_no_files() {
     let truncated = json!({"command": "scp -t .", "send": "C0644 100 kept\n0123456789"});
     assert_eq!(run_all(&login, &[truncated])[0].2, 1);
     assert!(!other_account.home.join("kept").exists());
-    let listing = eventually("the partial upload is listed", limits::LINE, || {
+    let listing = eventually("the partial upload is visible", limits::LINE, || {
         let output = login.sftp("ls -l /kept");
         if output.status.success() {
             Ok(output.stdout)

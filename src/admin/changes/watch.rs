@@ -209,6 +209,7 @@ mod tests {
                 root: format!("/{revision}"),
                 durability: Durability::Strict,
                 keep_partial_uploads: true,
+                list_partial_uploads: false,
                 reserve: ByteSize(0),
                 case_insensitive: false,
             },

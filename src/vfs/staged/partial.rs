@@ -213,6 +213,17 @@ pub(crate) fn remove_retained_at(context: &OpContext, resolved: &ResolvedPath) {
     }
 }
 
+/// Removes the account's retained partial uploads into a folder that was just removed. Nothing could resume them.
+pub(crate) fn remove_retained_in(context: &OpContext, removed: &ResolvedPath) {
+    let Ok(Some(folder)) = staging_folder(&removed.root, context.session.account()) else {
+        return;
+    };
+    let id = FolderId::new(&removed.rel, removed.stat.as_ref().map(|stat| &stat.metadata));
+    for name in names_in(&folder, |name| name.retained && name.target.folder.matches(id)).unwrap_or_default() {
+        let _ = rustix::fs::unlinkat(&folder, name.to_bytes(), AtFlags::empty());
+    }
+}
+
 /// Takes over the account's newest staged file for this target, whichever session holds it. The file is renamed with a
 /// higher generation, so the old writer finds its name gone. Returns `Ok(Err(resolved))` if there is no such file.
 ///

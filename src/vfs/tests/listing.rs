@@ -32,6 +32,7 @@ async fn lists_in_batches_without_dot_entries() {
 #[tokio::test]
 async fn partial_uploads_are_listed_last_and_looked_up_lazily() {
     let fixture = Fixture::new();
+    fixture.update_storage(|storage| storage.list_partial_uploads = true);
     let alice = User::alice(&fixture);
     for number in 0..7 {
         let file = alice.start_upload(&format!("/part-{number}"), b"123").await;

@@ -24,6 +24,7 @@ async fn shared_home(fixture: &Fixture) -> (User, User) {
 #[tokio::test]
 async fn partial_follows_renamed_folder_for_all_accounts_and_nodes() {
     let fixture = Fixture::new();
+    fixture.update_storage(|storage| storage.list_partial_uploads = true);
     let (alice, eve) = shared_home(&fixture).await;
     for user in [&alice, &eve] {
         let file = user.start_upload("/in/deep/big", b"12345").await;
@@ -51,6 +52,7 @@ async fn partial_follows_renamed_folder_for_all_accounts_and_nodes() {
 #[tokio::test]
 async fn open_upload_follows_folder_renamed_by_any_account() {
     let fixture = Fixture::new();
+    fixture.update_storage(|storage| storage.list_partial_uploads = true);
     let (alice, eve) = shared_home(&fixture).await;
     let files = [
         alice.start_upload("/in/a", b"hers").await,

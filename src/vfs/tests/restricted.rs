@@ -56,6 +56,7 @@ fn assert_limit_error<T>(result: Result<T, VfsError>) {
 #[tokio::test]
 async fn group_mount_is_listed_usable_and_revocable() {
     let fixture = Fixture::new();
+    fixture.update_storage(|storage| storage.list_partial_uploads = true);
     set_group_mount(&fixture, Some(vec![grant("/team/box", &Operation::ALL)]));
     let alice = User::alice(&fixture);
     assert_eq!(alice.names("/").await, [("team".to_owned(), 0)]);

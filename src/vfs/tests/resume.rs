@@ -13,6 +13,7 @@ use crate::{CleanupStats, OpenOptions, VfsError};
 #[tokio::test]
 async fn partial_is_visible_only_to_its_account() {
     let fixture = Fixture::new();
+    fixture.update_storage(|storage| storage.list_partial_uploads = true);
     let mut shared = super::fixture::account("/alice");
     shared.enabled = true;
     fixture.set_account("eve", shared);
@@ -60,6 +61,23 @@ async fn cancelled_open_is_cleaned_up_off_session_thread() {
 }
 
 #[tokio::test]
+async fn partial_is_not_listed_by_default_and_is_removed_with_its_folder() {
+    let fixture = Fixture::new();
+    fixture.write_file("in/whole", b"1");
+    let alice = User::alice(&fixture);
+    for target in ["/in/big", "/other"] {
+        let file = alice.start_upload(target, b"12345").await;
+        alice.interrupt(file).await;
+    }
+    assert_eq!(alice.size("/in/big").await, Ok(5));
+    assert_eq!(alice.names("/in").await, [("whole".to_owned(), 1)]);
+    alice.remove("/in/whole").await.unwrap();
+    let folder = super::fixture::path("/in");
+    alice.vfs.remove_folder(&alice.session, &folder).await.unwrap();
+    assert_eq!((fixture.staged_files().len(), alice.size("/other").await), (1, Ok(5)));
+}
+
+#[tokio::test]
 async fn rejects_reading_partial() {
     let fixture = Fixture::new();
     let alice = User::alice(&fixture);
@@ -72,6 +90,7 @@ async fn rejects_reading_partial() {
 #[tokio::test]
 async fn published_file_hides_partial() {
     let fixture = Fixture::new();
+    fixture.update_storage(|storage| storage.list_partial_uploads = true);
     let alice = User::alice(&fixture);
     let file = alice.start_upload("/big", b"12345").await;
     alice.interrupt(file).await;
@@ -218,6 +237,7 @@ async fn idle_upload_becomes_visible_as_partial() {
 #[tokio::test]
 async fn idle_upload_with_gap_is_listed_and_resumed_at_gap() {
     let mut fixture = Fixture::new();
+    fixture.update_storage(|storage| storage.list_partial_uploads = true);
     let alice = User::alice(&fixture);
     let file = alice.start_upload("/big", &[1; 65_536]).await;
     file.write_at(16 << 20, Bytes::from_static(b"ahead")).await.unwrap();
@@ -234,6 +254,7 @@ async fn idle_upload_with_gap_is_listed_and_resumed_at_gap() {
 #[tokio::test]
 async fn takeover_on_same_node_resumes_at_sub_block_gap() {
     let mut fixture = Fixture::new();
+    fixture.update_storage(|storage| storage.list_partial_uploads = true);
     fixture.clock = Clock::fixed(UnixMillis(Clock::system().now().0 + 60_000));
     let alice = User::alice(&fixture);
     let file = alice.start_upload("/big", b"12345").await;

@@ -93,7 +93,7 @@ impl RequestContext<'_> {
         }
     }
 
-    /// Like [`lookup`](Self::lookup), but ignores partial uploads, which are listed but never block an operation.
+    /// Like [`lookup`](Self::lookup), but ignores partial uploads, which never block an operation.
     async fn lookup_complete(&self, path: &VirtualPath) -> Result<Option<Attributes>, ErrorResponse> {
         Ok(self.lookup(path).await?.filter(|attributes| !attributes.partial))
     }

@@ -71,6 +71,7 @@ fn storage(folder: &TempDir) -> Storage {
         root: folder.path().display().to_string(),
         durability: Durability::Strict,
         keep_partial_uploads: false,
+        list_partial_uploads: false,
         reserve: ByteSize(0),
         case_insensitive: false,
     }
@@ -223,9 +224,12 @@ impl Fixture {
         *latest = Arc::new(view);
     }
 
-    /// Makes the storage keep interrupted uploads, which is the default outside these tests.
+    /// Makes the storage keep interrupted uploads and list them, so that recursive operations encounter them.
     pub(super) fn keep_partial_uploads(&self) {
-        self.change_storage(|storage| storage.keep_partial_uploads = true);
+        self.change_storage(|storage| {
+            storage.keep_partial_uploads = true;
+            storage.list_partial_uploads = true;
+        });
     }
 
     /// Makes the storage behave as if it were full.

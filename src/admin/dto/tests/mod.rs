@@ -86,7 +86,7 @@ fn specs_round_trip() {
             Kind::Storage,
             "files",
             json!({ "root": "/srv/files", "durability": "relaxed", "keep_partial_uploads": false, "reserve": "0B",
-                    "case_insensitive": true }),
+                    "list_partial_uploads": true, "case_insensitive": true }),
         ),
         (
             Kind::Settings,

@@ -159,6 +159,7 @@ pub fn one_of_each() -> Vec<Object<Spec>> {
                 root: "/srv/files".to_owned(),
                 durability: Durability::Relaxed,
                 keep_partial_uploads: true,
+                list_partial_uploads: false,
                 reserve: ByteSize(1 << 40),
                 case_insensitive: false,
             }),

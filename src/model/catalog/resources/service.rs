@@ -328,6 +328,9 @@ pub struct SshSettings {
     #[default(TimeSpan::hours(1))]
     #[schemars(extend("x-min" = "10s", "x-max" = "1d"))]
     pub rekey_interval: TimeSpan,
+    /// Publish uploads that an SFTP client has not closed when it logs out. A client that is cancelled can then leave a
+    /// truncated file.
+    pub publish_unclosed_uploads: bool,
 }
 
 /// A named set of SSH algorithms.

@@ -23,6 +23,9 @@ pub struct Storage {
     /// Keep interrupted uploads so that they can be resumed.
     #[default(true)]
     pub keep_partial_uploads: bool,
+    /// Show an account its interrupted uploads in listings, for clients that look there before they resume. These
+    /// entries cannot be downloaded.
+    pub list_partial_uploads: bool,
     /// Reject uploads when the free space is below this. With 0, uploads can fill the disk, which also blocks
     /// configuration changes if a node's data directory is on it.
     #[default(ByteSize(1 << 30))]

@@ -79,6 +79,7 @@ impl Fixture {
             root: folder.path().display().to_string(),
             durability: Durability::Strict,
             keep_partial_uploads: true,
+            list_partial_uploads: false,
             reserve: ByteSize(0),
             case_insensitive: false,
         };

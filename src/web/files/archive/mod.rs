@@ -216,8 +216,8 @@ impl ArchiveStreamer {
         Ok(true)
     }
 
-    /// Opens a file and writes its local header. Returns `None` for a partial upload, which appears in the account's
-    /// listings but cannot be read.
+    /// Opens a file and writes its local header. Returns `None` for a partial upload, which a storage can show in
+    /// listings but which cannot be read.
     async fn start_file(&mut self, item: &ArchiveItem) -> Result<Option<(FileState, ContentStream)>, VfsError> {
         let options = OpenOptions {
             read: true,
