@@ -12,6 +12,8 @@
 // See the License for the specific language governing permissions and
 // limitations under the License.
 //
+// Modified for Argosy: see ../../README.md.
+//
 use core::str;
 use std::cell::RefCell;
 use std::time::SystemTime;
@@ -102,6 +104,17 @@ impl Session {
                     )?;
                     *accepted = true;
                     enc.state = EncryptedState::WaitingAuthRequest(auth_request);
+                }
+                Ok(())
+            }
+            // Paramiko requests the service again before every attempt. Accept it as OpenSSH
+            // does, and keep the state so that the count of rejected attempts is not reset.
+            (EncryptedState::WaitingAuthRequest(_), Some((&msg::SERVICE_REQUEST, r))) => {
+                let mut r = map_err!(Decoder::new(r))?;
+                let request = map_err!(String::decode(&mut r))?;
+                map_err!(ensure_end(&r))?;
+                if request == "ssh-userauth" {
+                    server_accept_service(self.common.config.methods.clone(), &mut enc.write)?;
                 }
                 Ok(())
             }
