@@ -189,7 +189,7 @@ pub enum AuthError {
     SessionCertificateMissing,
     #[error("no credential was provided")]
     NoCredential,
-    #[error("signature algorithm {0} is not accepted")]
+    #[error("signature algorithm {0} is not accepted; use another key type, or change the service's SSH policy")]
     SignatureAlgorithm(russh::keys::Algorithm),
 }
 

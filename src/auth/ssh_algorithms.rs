@@ -1,18 +1,20 @@
 //! Supported SSH algorithms, the named policies, and validation of a service's algorithm settings.
 //!
 //! This module handles only names. russh implements the algorithms, and the SSH server offers them. These can never be
-//! enabled: `none`, CBC, 3DES, RC4, anything with SHA-1, and DSA host keys. DSA user keys require `legacy_dsa`.
+//! enabled: `none`, CBC, 3DES, RC4, key exchanges and MACs with SHA-1, and DSA host keys. DSA user keys require
+//! `legacy_dsa`, and RSA signatures with SHA-1 require the policy `legacy`.
 //!
 //! | Policy | Key exchange | Ciphers | MACs | Host keys |
 //! |---|---|---|---|---|
 //! | `modern` | ML-KEM with X25519 | AEAD | encrypt-then-MAC | Ed25519, RSA |
-//! | `standard` | adds X25519 | adds AES-CTR | encrypt-then-MAC | adds ECDSA |
-//! | `compatible` | adds NIST curves and finite-field DH | as above | adds encrypt-and-MAC | as above |
+//! | `standard` | adds X25519 and P-256 | adds AES-CTR | adds encrypt-and-MAC | adds ECDSA |
+//! | `compatible` | adds P-384, P-521 and finite-field DH | as above | as above | as above |
+//! | `legacy` | as above | as above | as above | adds RSA with SHA-1, also for user keys |
 //! | `fips-names` | NIST curves and finite-field DH | AES | HMAC with SHA-2 | ECDSA, RSA |
 //!
-//! Finite-field Diffie-Hellman costs the server many times more than the client (CVE-2002-20001), so only the two
-//! policies for older partners offer it. The post-quantum exchange on a NIST curve (`mlkem768nistp256-sha256`) is not
-//! offered, because OpenSSH does not support it.
+//! Finite-field Diffie-Hellman costs the server many times more than the client (CVE-2002-20001), so the default
+//! policy does not offer it. The post-quantum exchange on a NIST curve (`mlkem768nistp256-sha256`) is not offered,
+//! because OpenSSH does not support it.
 
 use std::collections::BTreeSet;
 
@@ -25,6 +27,8 @@ enum AlgorithmError {
     AlwaysOn(String),
     #[error("contains `{0}`, which is too weak; set `legacy_dsa` if a partner supports only DSA")]
     Dsa(String),
+    #[error("contains `{RSA_SHA1}`, which is too weak; set the policy `legacy` if a partner supports nothing else")]
+    RsaSha1,
     #[error("contains `{name}`, which is too weak; supported algorithms: {known}")]
     Weak { name: String, known: String },
     #[error("contains `{name}`, which is unknown; supported algorithms: {known}")]
@@ -33,6 +37,8 @@ enum AlgorithmError {
 
 /// The SSH name of the DSA algorithm.
 pub const DSA: &str = "ssh-dss";
+/// The SSH name of RSA signatures with SHA-1.
+const RSA_SHA1: &str = "ssh-rsa";
 
 /// One of the algorithm lists in [`SshSettings`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -94,6 +100,7 @@ const HOST_KEYS: &[&str] = &[
     "ecdsa-sha2-nistp256",
     "ecdsa-sha2-nistp384",
     "ecdsa-sha2-nistp521",
+    RSA_SHA1,
 ];
 
 const SIGNATURES: &[&str] = &[
@@ -105,6 +112,7 @@ const SIGNATURES: &[&str] = &[
     "ecdsa-sha2-nistp256",
     "ecdsa-sha2-nistp384",
     "ecdsa-sha2-nistp521",
+    RSA_SHA1,
 ];
 
 impl AlgorithmList {
@@ -152,22 +160,25 @@ impl AlgorithmList {
 
     /// Returns `true` if `policy` includes the algorithm `name` in this list.
     fn in_policy(self, policy: SshPolicy, name: &str) -> bool {
-        use SshPolicy::{Compatible, FipsNames, Modern, Standard};
+        use SshPolicy::{Compatible, FipsNames, Legacy, Modern, Standard};
+        if name == RSA_SHA1 {
+            return policy == Legacy;
+        }
         let rsa = name.starts_with("rsa-");
         let nist = name.contains("nistp");
         match (self, policy) {
-            (Self::Signatures, Modern | Standard | Compatible) | (_, Compatible) => true,
+            (_, Compatible | Legacy) | (Self::Signatures, Modern | Standard) => true,
             (Self::Signatures | Self::HostKeys, FipsNames) => rsa || nist && !name.starts_with("sk-"),
             (Self::HostKeys, Modern) => rsa || name == "ssh-ed25519",
             (Self::HostKeys, Standard) => true,
             (Self::KeyExchanges, Modern) => name == KEY_EXCHANGES[0],
-            (Self::KeyExchanges, Standard) => name == KEY_EXCHANGES[0] || name.starts_with("curve25519"),
+            (Self::KeyExchanges, Standard) => name.contains("25519") || name == "ecdh-sha2-nistp256",
             (Self::KeyExchanges, FipsNames) => nist || name.starts_with("diffie-hellman"),
             (Self::Ciphers, Modern) => !name.ends_with("-ctr"),
             (Self::Ciphers, Standard) => true,
             (Self::Ciphers, FipsNames) => name.starts_with("aes"),
-            (Self::Macs, Modern | Standard) => name.contains("-etm"),
-            (Self::Macs, FipsNames) => true,
+            (Self::Macs, Modern) => name.contains("-etm"),
+            (Self::Macs, Standard | FipsNames) => true,
         }
     }
 }
@@ -192,7 +203,7 @@ pub fn enabled_algorithms(settings: &SshSettings, list: AlgorithmList) -> Vec<&'
 /// Returns `true` if a host key of type `algorithm` (see [`argosy_model::catalog::HostKey::algorithm`]) can create
 /// signatures of type `name`.
 pub fn can_sign_with(algorithm: &str, name: &str) -> bool {
-    let is_rsa = |text: &str| text.starts_with("rsa-") || text == "ssh-rsa";
+    let is_rsa = |text: &str| text.starts_with("rsa-") || text == RSA_SHA1;
     algorithm == name || is_rsa(algorithm) && is_rsa(name)
 }
 
@@ -214,7 +225,7 @@ pub fn check(settings: &SshSettings, host_keys: &[&str]) -> Result<(), SshSettin
         };
         let mut seen = BTreeSet::new();
         for name in list.configured(settings) {
-            check_algorithm(list, name, settings.legacy_dsa).map_err(|error| invalid(error.to_string()))?;
+            check_algorithm(list, name, settings).map_err(|error| invalid(error.to_string()))?;
             if !seen.insert(name) {
                 return Err(invalid(format!(
                     "contains `{name}` twice; list each algorithm once, in order of preference"
@@ -248,7 +259,7 @@ pub fn check(settings: &SshSettings, host_keys: &[&str]) -> Result<(), SshSettin
 fn check_rsa_overlap(settings: &SshSettings, host_keys: &[&str]) -> Result<(), SshSettingsError> {
     let rsa = |list| {
         let mut names = enabled_algorithms(settings, list);
-        names.retain(|name| name.starts_with("rsa-"));
+        names.retain(|name| can_sign_with(RSA_SHA1, name));
         names
     };
     let (hosts, users) = (rsa(AlgorithmList::HostKeys), rsa(AlgorithmList::Signatures));
@@ -267,8 +278,12 @@ fn check_rsa_overlap(settings: &SshSettings, host_keys: &[&str]) -> Result<(), S
     Ok(())
 }
 
-fn check_algorithm(list: AlgorithmList, name: &str, legacy_dsa: bool) -> Result<(), AlgorithmError> {
-    if list.supported().contains(&name) || name == DSA && list == AlgorithmList::Signatures && legacy_dsa {
+fn check_algorithm(list: AlgorithmList, name: &str, settings: &SshSettings) -> Result<(), AlgorithmError> {
+    let is_supported = list.supported().contains(&name);
+    if is_supported && name == RSA_SHA1 && settings.policy != SshPolicy::Legacy {
+        return Err(AlgorithmError::RsaSha1);
+    }
+    if is_supported || name == DSA && list == AlgorithmList::Signatures && settings.legacy_dsa {
         return Ok(());
     }
     let sanitized = super::sanitize_for_log(name);
@@ -281,7 +296,7 @@ fn check_algorithm(list: AlgorithmList, name: &str, legacy_dsa: bool) -> Result<
     if name == DSA && list == AlgorithmList::Signatures {
         return Err(AlgorithmError::Dsa(sanitized));
     }
-    let weak = ["none", "clear", DSA, "ssh-rsa"].contains(&name)
+    let weak = ["none", "clear", DSA, RSA_SHA1].contains(&name)
         || [
             "3des",
             "arcfour",
@@ -308,6 +323,7 @@ fn policy_name(policy: SshPolicy) -> &'static str {
         SshPolicy::Modern => "modern",
         SshPolicy::Standard => "standard",
         SshPolicy::Compatible => "compatible",
+        SshPolicy::Legacy => "legacy",
         SshPolicy::FipsNames => "fips-names",
     }
 }
@@ -342,10 +358,15 @@ mod tests {
             SshPolicy::Modern,
             SshPolicy::Standard,
             SshPolicy::Compatible,
+            SshPolicy::Legacy,
             SshPolicy::FipsNames,
         ] {
             for list in AlgorithmList::ALL {
-                assert!(!enabled_algorithms(&policy(name), list).is_empty(), "{name:?} {list:?}");
+                let enabled = enabled_algorithms(&policy(name), list);
+                assert!(!enabled.is_empty(), "{name:?} {list:?}");
+                let has_signatures = matches!(list, AlgorithmList::HostKeys | AlgorithmList::Signatures);
+                let allows_sha1 = has_signatures && name == SshPolicy::Legacy;
+                assert_eq!(enabled.contains(&RSA_SHA1), allows_sha1, "{name:?} {list:?}");
             }
         }
         let modern = policy(SshPolicy::Modern);
@@ -366,7 +387,15 @@ mod tests {
         );
         assert!(!enabled_algorithms(&fips, AlgorithmList::HostKeys).contains(&"ssh-ed25519"));
         let standard = policy(SshPolicy::Standard);
-        assert_eq!(enabled_algorithms(&standard, AlgorithmList::KeyExchanges).len(), 3);
+        assert_eq!(
+            enabled_algorithms(&standard, AlgorithmList::KeyExchanges),
+            [
+                "mlkem768x25519-sha256",
+                "curve25519-sha256",
+                "curve25519-sha256@libssh.org",
+                "ecdh-sha2-nistp256"
+            ]
+        );
         assert!(!enabled_algorithms(&standard, AlgorithmList::Signatures).contains(&DSA));
     }
 
@@ -403,9 +432,9 @@ mod tests {
                 "twice",
             ),
             (AlgorithmList::Macs, &["hmac-sha1"], "too weak"),
-            (AlgorithmList::HostKeys, &["ssh-rsa"], "too weak"),
+            (AlgorithmList::HostKeys, &["ssh-rsa"], "policy `legacy`"),
             (AlgorithmList::HostKeys, &["ssh-dss"], "too weak"),
-            (AlgorithmList::Signatures, &["ssh-rsa"], "too weak"),
+            (AlgorithmList::Signatures, &["ssh-rsa"], "policy `legacy`"),
             (AlgorithmList::Signatures, &["ssh-dss"], "legacy_dsa"),
         ] {
             let error = check(&settings_with(list, names), &["ssh-ed25519"]).unwrap_err();
@@ -415,6 +444,9 @@ mod tests {
         let mut legacy = settings_with(AlgorithmList::Signatures, &["ssh-dss", "rsa-sha2-512"]);
         legacy.legacy_dsa = true;
         assert_eq!(check(&legacy, &["ssh-ed25519"]), Ok(()));
+        legacy.policy = SshPolicy::Legacy;
+        legacy.signature_algorithms = vec![RSA_SHA1.to_owned()];
+        assert_eq!(check(&legacy, &["ssh-rsa"]), Ok(()));
     }
 
     #[test]

@@ -27,6 +27,13 @@ use crate::server::config::{self, LogFormat, NodeConfig};
 /// Timeout for committing the initial objects in the single-node cluster.
 const INITIAL_COMMIT_TIMEOUT: Duration = Duration::from_secs(20);
 
+/// The names and algorithms of the first service's host keys. Some clients support only one of these.
+const HOST_KEYS: [(&str, &str); 3] = [
+    ("ed25519", "ssh-ed25519"),
+    ("ecdsa", "ecdsa-sha2-nistp256"),
+    ("rsa", "rsa-sha2-512"),
+];
+
 /// Error message for when the API token cannot be printed, for example because stdout is a file on a full disk. The
 /// token is not stored anywhere else.
 const TOKEN_LOST: &str = "the node was created, but its API token could not be printed; start the node and run `argosy api-token \
@@ -222,20 +229,27 @@ async fn propose_initial_objects(
     sftp_port: u16,
 ) -> Result<String, CliError> {
     let name = |text: &str| Name::parse(text).map_err(CliError::other);
-    let (admin, token_name, key_name) = (name("admin")?, name("first")?, name("ed25519")?);
+    let (admin, token_name) = (name("admin")?, name("first")?);
     let now = Clock::system().now();
-    let (public, private) = argosy_auth::generate_host_key("ssh-ed25519").map_err(CliError::other)?;
-    let sealed = cluster
-        .seal(&Secret::context(Kind::HostKey, &key_name), private.as_bytes())
-        .map_err(CliError::other)?;
+    let (mut puts, mut key_names) = (Vec::new(), Vec::new());
+    for (key_name, algorithm) in HOST_KEYS {
+        let key_name = name(key_name)?;
+        let generated = tokio::task::spawn_blocking(move || argosy_auth::generate_host_key(algorithm)).await;
+        let (public, private) = generated.map_err(CliError::other)?.map_err(CliError::other)?;
+        let sealed = cluster
+            .seal(&Secret::context(Kind::HostKey, &key_name), private.as_bytes())
+            .map_err(CliError::other)?;
+        let host_key = HostKey {
+            certificate: None,
+            algorithm: algorithm.to_owned(),
+            public,
+            private: Secret::new(sealed),
+            created_at: now,
+        };
+        puts.push((key_name.clone(), Spec::HostKey(host_key)));
+        key_names.push(key_name);
+    }
     let secret = argosy_admin::crypto::new_token().map_err(CliError::other)?;
-    let host_key = HostKey {
-        certificate: None,
-        algorithm: "ssh-ed25519".to_owned(),
-        public,
-        private: Secret::new(sealed),
-        created_at: now,
-    };
     let administrator = Administrator {
         enabled: true,
         role: AdminRole::Owner,
@@ -246,13 +260,12 @@ async fn propose_initial_objects(
         secret_hash: argosy_admin::crypto::sha256(secret.as_bytes()),
         expires_at: None,
     };
-    let puts = vec![
+    puts.extend([
         (name(SETTINGS_NAME)?, Spec::Settings(Settings::default())),
-        (key_name.clone(), Spec::HostKey(host_key)),
-        (name("sftp")?, Spec::Service(Service::sftp(sftp_port, vec![key_name]))),
+        (name("sftp")?, Spec::Service(Service::sftp(sftp_port, key_names))),
         (admin, Spec::Administrator(administrator)),
         (token_name, Spec::ApiToken(token)),
-    ];
+    ]);
     let command = Command {
         actor: argosy_admin::security::local_user::node_actor(&config.name),
         from: None,

@@ -98,6 +98,7 @@ mod tests {
             host_key_algorithms: strings(AlgorithmList::HostKeys.supported()),
             signature_algorithms: strings(AlgorithmList::Signatures.supported()),
             legacy_dsa: true,
+            policy: SshPolicy::Legacy,
             ..SshSettings::default()
         };
         let offer = OfferedAlgorithms::new(&all, &[]);
@@ -142,6 +143,18 @@ mod tests {
         let mut legacy = settings(SshPolicy::Standard);
         legacy.legacy_dsa = true;
         assert!(OfferedAlgorithms::new(&legacy, &[]).allows_user_signature(&Algorithm::Dsa));
+    }
+
+    #[test]
+    fn legacy_policy_offers_sha1_signatures_last() {
+        let sha1 = Algorithm::Rsa { hash: None };
+        let offer = OfferedAlgorithms::new(&settings(SshPolicy::Legacy), std::slice::from_ref(&sha1));
+        let position = |algorithm: &Algorithm| offer.preferred.key.iter().position(|key| key == algorithm).unwrap();
+        let sha2 = Algorithm::Rsa {
+            hash: Some(HashAlg::Sha256),
+        };
+        assert!(position(&sha2) < position(&sha1));
+        assert!(offer.allows_user_signature(&sha1));
     }
 
     #[test]

@@ -72,7 +72,7 @@ pub struct Service {
     #[default(TimeSpan::mins(15))]
     #[schemars(extend("x-min" = "1s", "x-max" = "7d", "x-allow-zero" = true))]
     pub idle: TimeSpan,
-    /// Time between keepalives; 0 disables them. Three unanswered keepalives close the connection.
+    /// Time between SSH keepalives, which stop firewalls from dropping an idle connection; 0 disables them.
     #[default(TimeSpan::mins(1))]
     #[schemars(extend("x-min" = "1s", "x-max" = "7d", "x-allow-zero" = true))]
     pub keepalive: TimeSpan,
@@ -339,11 +339,13 @@ pub struct SshSettings {
 pub enum SshPolicy {
     /// Post-quantum key exchange only, for clients from 2024 or later.
     Modern,
-    /// Modern, plus curve25519 for older clients.
+    /// Modern, plus curve25519, ECDH P-256, CTR ciphers and plain HMAC-SHA-2, which common clients need.
     #[default]
     Standard,
-    /// Standard, plus NIST curves, finite-field groups and CTR ciphers.
+    /// Standard, plus the larger NIST curves and finite-field groups.
     Compatible,
+    /// Compatible, plus `ssh-rsa` signatures, which use SHA-1, for user and host keys.
+    Legacy,
     /// Algorithms that FIPS 140-3 approves. The implementation is not a validated module.
     FipsNames,
 }
