@@ -209,29 +209,26 @@ fn closes_idle_session_after_timeout() {
 }
 
 #[test]
-fn closes_session_that_ignores_keepalives() {
+fn closes_session_that_ignores_keepalives_after_idle_timeout() {
     let shared = shared_cluster();
     let port = SFTP_PORT + 122;
-    put_service(&shared, "alive", port, json!({"keepalive": "1s"}));
-    let (paused, responsive) = (Account::create(&shared), Account::create(&shared));
-    let [paused_client, mut responsive_client] = [&paused, &responsive].map(|account| {
-        let mut login = Login::new(&shared, account, 0);
-        login.server.set_port(port);
-        let mut client = login.spawn_python("idle.py", json!({}));
-        client.expect("started");
-        client
-    });
-    assert_eq!(paused.sessions(&shared, 0).len(), 1);
-    paused_client.pause();
-    eventually("the paused client's session is closed", limits::LINE, || {
-        match paused.sessions(&shared, 0).len() {
+    put_service(&shared, "alive", port, json!({"keepalive": "1s", "idle": "7s"}));
+    let account = Account::create(&shared);
+    let mut login = Login::new(&shared, &account, 0);
+    login.server.set_port(port);
+    let started = Instant::now();
+    let mut client = login.spawn_python("idle.py", json!({}));
+    client.expect("started");
+    client.pause();
+    eventually(
+        "the paused client's session is closed",
+        limits::LINE,
+        || match account.sessions(&shared, 0).len() {
             0 => Ok(()),
             count => Err(format!("{count} sessions")),
-        }
-    });
-    // The other client was equally idle, but responded to the keepalives.
-    responsive_client.send("list /");
-    assert!(responsive_client.expect("command")["error"].is_null());
+        },
+    );
+    assert!(started.elapsed() >= Duration::from_secs(7), "{:?}", started.elapsed());
     shared
         .api(0)
         .delete("/api/v1/services/alive?wait=enforced")

@@ -70,8 +70,6 @@ pub const MAX_PROMPT_RESPONSES: usize = 3;
 pub const MAX_NEW_PASSWORD_PROMPTS: u32 = 3;
 /// Capacity of the notification queue from the handler to the connection task.
 pub const MAX_QUEUED_NOTIFICATIONS: usize = 8;
-/// Maximum number of unanswered keepalives.
-pub const MAX_MISSED_KEEPALIVES: usize = 3;
 /// Maximum length of an error message sent to the peer's terminal.
 pub const MAX_ERROR_TEXT_BYTES: usize = 512;
 /// Period of inactivity after which a session is assumed to have nothing in flight. Such a session is closed as soon as

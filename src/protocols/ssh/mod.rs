@@ -253,7 +253,9 @@ fn base_config(settings: &Service) -> Config {
         .filter(|_| keepalive_precedes_idle)
         .map(|idle| idle + Duration::from_secs(5));
     config.keepalive_interval = keepalive;
-    config.keepalive_max = limits::MAX_MISSED_KEEPALIVES;
+    // Missing replies never close the connection, because a single-threaded client reads nothing while it is idle. The
+    // idle timeout and TCP detect a peer that is gone.
+    config.keepalive_max = 0;
     config.nodelay = true;
     config
 }
