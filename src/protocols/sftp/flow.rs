@@ -4,6 +4,9 @@
 //! therefore throttled: it is granted a tiny window (see [`FlowControl::window`]) and its socket is read slowly
 //! ([`ReadMode::Throttled`]). Requests then arrive slowly, but the client's window adjustments still get through, which
 //! prevents a deadlock. At the hard limit, reading stops.
+//!
+//! A connection's window can grow beyond its initial size. Its watermarks and its hard limit then grow too, so all
+//! connections of a node share one budget for growth.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -11,17 +14,23 @@ use std::task::Waker;
 
 use argosy_vfs::BufferPool;
 use futures_util::task::AtomicWaker;
+use parking_lot::Mutex;
 
-/// Window size of a new channel and of a connection that is not throttled, in bytes.
-pub const FULL_WINDOW: u32 = 8 * 1024 * 1024;
+/// Window size of a new channel, and of a connection that has neither grown its window nor is throttled, in bytes.
+pub const INITIAL_WINDOW: u32 = 8 * 1024 * 1024;
+/// Maximum window size, in bytes. Half of it covers the 16 MiB that OpenSSH's `sftp` has in flight.
+pub const MAX_WINDOW: u32 = 32 * 1024 * 1024;
+/// Maximum total growth of the windows of all connections, in bytes. They may buffer twice as much in addition.
+pub const NODE_MAX_WINDOW_GROWTH: u64 = 256 * 1024 * 1024;
 /// Window size of a throttled connection, in bytes. It is just large enough to trigger a new window adjustment after
 /// throttling ends.
 pub const THROTTLED_WINDOW: u32 = 64;
-/// Buffered bytes at which a connection is throttled.
+/// Buffered bytes at which a connection is throttled. Half of the window's growth is added.
 pub const HIGH_WATERMARK: u64 = 4 * 1024 * 1024;
-/// Buffered bytes at which throttling ends.
+/// Buffered bytes at which throttling ends. A quarter of the window's growth is added.
 pub const LOW_WATERMARK: u64 = 2 * 1024 * 1024;
-/// Buffered bytes at which reading from the socket stops.
+/// Buffered bytes at which reading from the socket stops. Twice the window's growth is added, because a client may send
+/// another one and a half windows after the high watermark is reached.
 pub const MAX_BUFFERED_BYTES: u64 = 24 * 1024 * 1024;
 /// Bytes buffered by all connections at which the node is overloaded and [`OVERLOADED_HIGH_WATERMARK`] applies.
 pub const NODE_HIGH_WATERMARK: u64 = 512 * 1024 * 1024;
@@ -35,8 +44,22 @@ pub const NODE_READ_HIGH_WATERMARK: u64 = 256 * 1024 * 1024;
 pub struct NodeFlowControl {
     buffered: AtomicU64,
     read_bytes: AtomicU64,
+    /// The total growth of all windows. A connection's share changes only while this lock is held.
+    window_growth: Mutex<u64>,
     /// Reusable buffers for incoming packets.
     buffers: Arc<BufferPool>,
+}
+
+impl NodeFlowControl {
+    fn is_overloaded(&self) -> bool {
+        self.buffered.load(Ordering::Acquire) >= NODE_HIGH_WATERMARK
+    }
+
+    /// Returns the total growth of all windows, in bytes.
+    #[cfg(test)]
+    pub fn window_growth(&self) -> u64 {
+        *self.window_growth.lock()
+    }
 }
 
 /// The rate at which a connection's socket may be read.
@@ -55,6 +78,8 @@ pub enum ReadMode {
 pub struct FlowControl {
     buffered: AtomicU64,
     throttled: AtomicBool,
+    /// The number of bytes by which the window exceeds [`INITIAL_WINDOW`].
+    growth: AtomicU64,
     node: Arc<NodeFlowControl>,
     read_waker: AtomicWaker,
 }
@@ -79,6 +104,7 @@ impl FlowControl {
         Arc::new(Self {
             buffered: AtomicU64::new(0),
             throttled: AtomicBool::new(false),
+            growth: AtomicU64::new(0),
             node,
             read_waker: AtomicWaker::new(),
         })
@@ -96,7 +122,7 @@ impl FlowControl {
         let high = if node_buffered >= NODE_HIGH_WATERMARK {
             OVERLOADED_HIGH_WATERMARK
         } else {
-            HIGH_WATERMARK
+            HIGH_WATERMARK + self.growth() / 2
         };
         if buffered >= high {
             self.throttled.store(true, Ordering::Release);
@@ -131,8 +157,43 @@ impl FlowControl {
         if self.throttled.load(Ordering::Acquire) {
             THROTTLED_WINDOW
         } else {
-            FULL_WINDOW
+            INITIAL_WINDOW + self.growth() as u32
         }
+    }
+
+    /// Grows the window towards `bytes`, as far as [`MAX_WINDOW`] and the node's budget allow. Does nothing while the
+    /// connection is throttled or the node is overloaded, because the window is then not what limits the client.
+    pub fn grow_window(&self, bytes: u64) {
+        if self.throttled.load(Ordering::Acquire) || self.node.is_overloaded() {
+            return;
+        }
+        let mut total = self.node.window_growth.lock();
+        let wanted = growth_for(bytes).saturating_sub(self.growth());
+        let granted = wanted.min(NODE_MAX_WINDOW_GROWTH - *total);
+        *total += granted;
+        self.growth.fetch_add(granted, Ordering::AcqRel);
+    }
+
+    /// Shrinks the window to `bytes`, but not below [`INITIAL_WINDOW`], and returns the difference to the node's
+    /// budget. Does nothing while the connection buffers more than it could without growth.
+    ///
+    /// What the client has already been granted cannot be revoked, but the lower hard limit applies to it.
+    pub fn shrink_window(&self, bytes: u64) {
+        if self.buffered.load(Ordering::Acquire) >= HIGH_WATERMARK {
+            return;
+        }
+        let mut total = self.node.window_growth.lock();
+        let returned = self.growth().saturating_sub(growth_for(bytes));
+        *total -= returned;
+        self.growth.fetch_sub(returned, Ordering::AcqRel);
+    }
+
+    fn growth(&self) -> u64 {
+        self.growth.load(Ordering::Acquire)
+    }
+
+    fn max_buffered(&self) -> u64 {
+        MAX_BUFFERED_BYTES + 2 * self.growth()
     }
 
     /// Returns the current read mode. If reading is restricted, `waker` is woken when the restriction eases.
@@ -143,7 +204,7 @@ impl FlowControl {
         self.read_waker.register(waker);
         if !self.throttled.load(Ordering::Acquire) {
             ReadMode::Unlimited
-        } else if self.buffered.load(Ordering::Acquire) >= MAX_BUFFERED_BYTES {
+        } else if self.buffered.load(Ordering::Acquire) >= self.max_buffered() {
             ReadMode::Paused
         } else {
             ReadMode::Throttled
@@ -154,16 +215,27 @@ impl FlowControl {
         let before = self.buffered.fetch_sub(bytes, Ordering::AcqRel);
         self.node.buffered.fetch_sub(bytes, Ordering::AcqRel);
         let remaining = before - bytes;
-        let overloaded = self.node.buffered.load(Ordering::Acquire) >= NODE_HIGH_WATERMARK;
-        let low = if overloaded {
+        let low = if self.node.is_overloaded() {
             OVERLOADED_HIGH_WATERMARK / 2
         } else {
-            LOW_WATERMARK
+            LOW_WATERMARK + self.growth() / 4
         };
         let unthrottled = remaining <= low && self.throttled.swap(false, Ordering::AcqRel);
-        if unthrottled || (before >= MAX_BUFFERED_BYTES && remaining < MAX_BUFFERED_BYTES) {
+        let max = self.max_buffered();
+        if unthrottled || (before >= max && remaining < max) {
             self.read_waker.wake();
         }
+    }
+}
+
+/// Returns the growth of a window of `bytes`, limited to the permitted sizes.
+fn growth_for(bytes: u64) -> u64 {
+    bytes.min(MAX_WINDOW.into()).saturating_sub(INITIAL_WINDOW.into())
+}
+
+impl Drop for FlowControl {
+    fn drop(&mut self) {
+        self.shrink_window(0);
     }
 }
 
@@ -176,5 +248,49 @@ impl Drop for BufferGuard {
 impl Drop for ReadGuard {
     fn drop(&mut self) {
         self.node.read_bytes.fetch_sub(self.bytes, Ordering::AcqRel);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn windows_share_node_budget() {
+        let node = Arc::new(NodeFlowControl::default());
+        let mut flows: Vec<_> = (0..20).map(|_| FlowControl::new(node.clone())).collect();
+        flows.iter().for_each(|flow| flow.grow_window(u64::MAX));
+        let growth = flows.iter().map(|flow| u64::from(flow.window() - INITIAL_WINDOW));
+        assert_eq!(growth.sum::<u64>(), NODE_MAX_WINDOW_GROWTH);
+        let last = flows.pop().unwrap();
+        assert_eq!((flows[0].window(), last.window()), (MAX_WINDOW, INITIAL_WINDOW));
+        flows[0].shrink_window(0);
+        last.grow_window(u64::MAX);
+        assert_eq!((flows[0].window(), last.window()), (INITIAL_WINDOW, MAX_WINDOW));
+        drop((flows, last));
+        assert_eq!(node.window_growth(), 0);
+    }
+
+    #[test]
+    fn grown_window_can_be_buffered_and_stays_in_budget_meanwhile() {
+        let node = Arc::new(NodeFlowControl::default());
+        let flow = FlowControl::new(node.clone());
+        let throttling = flow.track_buffered(HIGH_WATERMARK);
+        flow.grow_window(u64::MAX);
+        assert_eq!(node.window_growth(), 0, "a throttled connection must not grow");
+        drop(throttling);
+        flow.grow_window(u64::MAX);
+        let window = u64::from(MAX_WINDOW);
+        let mut buffers = Vec::new();
+        for (bytes, expected) in [
+            (window / 2 - 1, ReadMode::Unlimited),
+            (window * 3 / 2, ReadMode::Throttled),
+            (window / 2, ReadMode::Paused),
+        ] {
+            buffers.push(flow.track_buffered(bytes));
+            flow.shrink_window(0);
+            assert_eq!(flow.read_mode(Waker::noop()), expected);
+            assert_eq!(node.window_growth(), window - u64::from(INITIAL_WINDOW));
+        }
     }
 }

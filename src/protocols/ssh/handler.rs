@@ -24,6 +24,7 @@ use super::channel_output::{ChannelOutput, ChannelWriter};
 use super::limits::{MAX_CHANNELS, MAX_PROMPT_RESPONSES, MIN_UPLOAD_PACKET_BYTES};
 use super::rejected_channels::RejectedChannels;
 use super::socket::SocketControl;
+use super::window::WindowTuner;
 use super::{PreparedConfig, SshService, exec, min_window};
 use crate::scp::command::SUPPORTED_COMMANDS;
 use crate::scp::{self, CommandError};
@@ -48,6 +49,7 @@ pub(super) struct ConnectionHandler {
     round_trip: Duration,
     rejected_channels: RejectedChannels,
     min_window: u32,
+    window_tuner: WindowTuner,
     /// The number of channels that the server has closed.
     closed_channels: usize,
     /// Set if the soft limit on closed channels has been reached and only the newest channel can be running a program.
@@ -68,6 +70,7 @@ impl ConnectionHandler {
             prepared,
             peer: accepted.peer,
             socket_control,
+            window_tuner: WindowTuner::new(flow.clone()),
             flow,
             notifications,
             login: LoginState::default(),
@@ -298,6 +301,7 @@ impl russh::server::Handler for ConnectionHandler {
     }
 
     async fn data(&mut self, channel: ChannelId, received: &[u8], _russh: &mut Session) -> Result<(), Self::Error> {
+        self.window_tuner.record(received.len());
         match self.subsystem(channel) {
             Some(Subsystem::Sftp { inbox, .. }) => inbox.push(received),
             Some(Subsystem::Program { input, .. }) => input.push(received),
@@ -330,6 +334,7 @@ impl russh::server::Handler for ConnectionHandler {
     }
 
     fn adjust_window(&mut self, _channel: ChannelId, _current: u32) -> u32 {
+        self.window_tuner.update(self.round_trip, Instant::now());
         self.flow.window().max(self.min_window)
     }
 

@@ -23,6 +23,13 @@ pub const MAX_PACKET_BYTES: u32 = 65_535;
 /// Minimum window for a client that sends only full packets. russh replenishes a window once less than half of it
 /// remains.
 pub const FULL_PACKET_WINDOW: u32 = 2 * (MAX_PACKET_BYTES + 1);
+/// Ratio of the window to the data that arrives in one round trip. russh refills a window when half of it is used, so
+/// only that half is certain to be in flight. The other factor of two leaves room for the rate to rise.
+pub const WINDOW_GAIN: u64 = 4;
+/// Longest round-trip time for which the window is sized. A client can inflate the measured time.
+pub const MAX_ROUND_TRIP: Duration = Duration::from_secs(1);
+/// Interval at which a window that has grown is reduced to the size that was needed.
+pub const WINDOW_SHRINK_INTERVAL: Duration = Duration::from_secs(5);
 /// Capacity of the message queue to russh's event loop. Each message is at most one packet.
 ///
 /// All queued messages are written together. With a short queue, a download would go out in small writes and wait for

@@ -18,6 +18,7 @@ mod handler;
 mod limits;
 mod rejected_channels;
 mod socket;
+mod window;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -34,7 +35,7 @@ use russh::keys::{Algorithm, Certificate, PrivateKey};
 use russh::server::Config;
 use russh::{Limits, MethodKind, MethodSet, SshId};
 
-use super::sftp::flow::{FULL_WINDOW, NodeFlowControl};
+use super::sftp::flow::{INITIAL_WINDOW, NodeFlowControl};
 use algorithms::OfferedAlgorithms;
 
 /// Returns the current host keys, at most one per algorithm. Called for each accepted connection.
@@ -239,10 +240,7 @@ fn base_config(settings: &Service) -> Config {
         rekey_read_limit: rekey_size,
         rekey_time_limit: settings.ssh.rekey_interval.0,
     };
-    // Must not be smaller than any window granted later. russh closes a connection that sends more than twice this
-    // size, or twice the granted window, between the server's KEXINIT and the client's. On a high-latency link the
-    // entire granted window arrives in that interval.
-    config.window_size = FULL_WINDOW;
+    config.window_size = INITIAL_WINDOW;
     config.maximum_packet_size = limits::MAX_PACKET_BYTES;
     config.event_buffer_size = limits::MAX_QUEUED_MESSAGES;
     // The client's initial `none` request counts as an attempt.

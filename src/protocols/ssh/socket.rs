@@ -243,7 +243,7 @@ mod tests {
     use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 
     use super::*;
-    use crate::sftp::flow::{FULL_WINDOW, HIGH_WATERMARK, MAX_BUFFERED_BYTES, NodeFlowControl, THROTTLED_WINDOW};
+    use crate::sftp::flow::{HIGH_WATERMARK, INITIAL_WINDOW, MAX_BUFFERED_BYTES, NodeFlowControl, THROTTLED_WINDOW};
     use crate::ssh::limits::{BATCH_RETRY_BYTES, MIN_BATCH_BYTES};
 
     fn socket() -> (DuplexStream, Socket<DuplexStream>, Arc<SocketControl>, Arc<FlowControl>) {
@@ -273,7 +273,7 @@ mod tests {
     async fn flow_control_throttles_stops_and_resumes_reads() {
         let (mut peer, mut socket, _socket_control, flow) = socket();
         peer.write_all(&[0; 100]).await.unwrap();
-        assert_eq!(flow.window(), FULL_WINDOW);
+        assert_eq!(flow.window(), INITIAL_WINDOW);
         let throttling = flow.track_buffered(HIGH_WATERMARK);
         assert_eq!(flow.window(), THROTTLED_WINDOW);
         let start = Instant::now();
@@ -288,7 +288,7 @@ mod tests {
         tokio::task::yield_now().await;
         drop((throttling, blocking));
         waiting.await.unwrap().unwrap();
-        assert_eq!(flow.window(), FULL_WINDOW);
+        assert_eq!(flow.window(), INITIAL_WINDOW);
     }
 
     /// A stream that counts read calls.
