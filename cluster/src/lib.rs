@@ -44,10 +44,12 @@ mod transport;
 
 pub use error::NodeError;
 pub use identity::Passphrase;
-pub use machine::{Applied, ApplyContext, Change, CodecError, RestoreError, StateMachine, StoredRow, interlaced};
+pub use machine::{
+    Applied, ApplyContext, Change, CodecError, RestoreError, StateMachine, StoredRow, TokenRedemption, interlaced,
+};
 pub use node::{
-    Cluster, ClusterStatus, InitOptions, JoinOptions, Member, NodeHealth, PeerError, PeerService, PeerServiceError,
-    RejectedJoin, Row, RowQuery, StartOptions,
+    Cluster, ClusterStatus, InitOptions, IssuedJoinToken, JoinOptions, Member, NodeHealth, PeerError, PeerService,
+    PeerServiceError, RejectedJoin, Row, RowQuery, StartOptions,
 };
 pub use node_id::NodeId;
 pub use outcome::{Committed, ProposeError, ReadError, RequestId};

@@ -4,6 +4,7 @@
 
 use std::collections::VecDeque;
 use std::fmt::Debug;
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use crate::limits::DELAYED_ROWS;
@@ -48,6 +49,19 @@ pub struct ApplyContext {
     pub revision: u64,
     /// Active feature level of the cluster, which all voters support.
     pub feature_level: u32,
+}
+
+/// A joining node's use of a join token. Identical on every node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct TokenRedemption<'a> {
+    /// Public ID of the token.
+    pub token: [u8; 16],
+    /// Name of the joining node.
+    pub node: &'a str,
+    /// Address at which the joining node will be reached.
+    pub address: Option<IpAddr>,
+    /// Current time on the leader, in Unix milliseconds.
+    pub now_ms: u64,
 }
 
 /// Result of applying a command.
@@ -115,6 +129,14 @@ pub trait StateMachine: Send + 'static {
         Self: Sized;
     /// Applies one committed command.
     fn apply(&mut self, context: ApplyContext, command: &Self::Command) -> Applied<Self::Outcome>;
+    /// Decides whether a join token may still be used, and returns the changed rows if so. `None` means that the
+    /// application has revoked the token, and must leave the state unchanged.
+    ///
+    /// Called as the last check of the log entry that admits the node, so it must be pure like [`apply`](Self::apply).
+    /// The token's secret is correct, and the token is neither used nor expired.
+    fn redeem_join_token(&mut self, _context: ApplyContext, _redemption: TokenRedemption<'_>) -> Option<Vec<Change>> {
+        Some(Vec::new())
+    }
     /// Returns a view of the current state. `revision` is the last applied log index.
     fn view(&self, revision: u64) -> Self::View;
 }

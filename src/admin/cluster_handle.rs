@@ -7,7 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use argosy_cluster::{
-    Cluster, ClusterStatus, Committed, NodeError, NodeId, PeerError, ProposeError, ReadError, RequestId, Row, RowQuery,
+    Cluster, ClusterStatus, Committed, IssuedJoinToken, NodeError, NodeId, PeerError, ProposeError, ReadError,
+    RequestId, Row, RowQuery,
 };
 use argosy_model::catalog::{Catalog, Command, Outcome, View};
 use bytes::Bytes;
@@ -40,7 +41,7 @@ pub trait ClusterHandle: Send + Sync + 'static {
         request: Bytes,
         deadline: Duration,
     ) -> BoxFuture<'_, Result<Bytes, PeerError>>;
-    fn create_join_token(&self, ttl: Duration) -> BoxFuture<'_, Result<String, NodeError>>;
+    fn create_join_token(&self, ttl: Duration) -> BoxFuture<'_, Result<IssuedJoinToken, NodeError>>;
     fn known_nodes(&self) -> BTreeMap<NodeId, String>;
     fn remove_node(&self, node: NodeId) -> BoxFuture<'_, Result<(), NodeError>>;
     fn transfer_leadership(&self, node: Option<NodeId>) -> BoxFuture<'_, Result<(), NodeError>>;
@@ -112,7 +113,7 @@ impl ClusterHandle for Cluster<Catalog> {
         Box::pin(Self::call(self, node, route, request, deadline))
     }
 
-    fn create_join_token(&self, ttl: Duration) -> BoxFuture<'_, Result<String, NodeError>> {
+    fn create_join_token(&self, ttl: Duration) -> BoxFuture<'_, Result<IssuedJoinToken, NodeError>> {
         Box::pin(Self::create_join_token(self, ttl))
     }
 

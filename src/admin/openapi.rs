@@ -181,6 +181,15 @@ fn schemas() -> Map<String, Value> {
             object["properties"]["status"] = object_schema(&[("last_login", last_login)]);
         }
         schemas.insert(name.clone(), object);
+        let page = object_schema(&[
+            ("revision", revision()),
+            ("objects", array_schema(schema_ref(&name))),
+            ("next", json!({ "type": ["string", "null"] })),
+        ]);
+        schemas.insert(format!("{name}List"), page);
+        if !kind.metadata().is_declarative {
+            continue;
+        }
         let mut put = schema::object(Map::from_iter([(
             "spec".to_owned(),
             schema::publish(dto::input_schema(kind), Usage::Put),
@@ -199,12 +208,6 @@ fn schemas() -> Map<String, Value> {
             schema::publish(dto::input_schema(kind), Usage::Patch),
         )]));
         schemas.insert(format!("{name}Patch"), patch);
-        let page = object_schema(&[
-            ("revision", revision()),
-            ("objects", array_schema(schema_ref(&name))),
-            ("next", json!({ "type": ["string", "null"] })),
-        ]);
-        schemas.insert(format!("{name}List"), page);
     }
     let any: Vec<_> = Kind::ALL.into_iter().map(|kind| schema_ref(&kind_name(kind))).collect();
     schemas.insert("Object".to_owned(), json!({ "oneOf": any }));

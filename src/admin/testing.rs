@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use argosy_auth::lockout::bans::BanIndex;
 use argosy_cluster::{
-    ApplyContext, ClusterStatus, Committed, Member, NodeError, NodeId, PeerError, PeerService, ProposeError, ReadError,
-    RequestId, Row, RowQuery, StateMachine,
+    ApplyContext, ClusterStatus, Committed, IssuedJoinToken, Member, NodeError, NodeId, PeerError, PeerService,
+    ProposeError, ReadError, RequestId, Row, RowQuery, StateMachine,
 };
 use argosy_events::Journal;
 use argosy_model::catalog::{Catalog, Command, Outcome, View, history};
@@ -253,8 +253,12 @@ impl ClusterHandle for FakeCluster {
         })
     }
 
-    fn create_join_token(&self, ttl: Duration) -> BoxFuture<'_, Result<String, NodeError>> {
-        Box::pin(async move { Ok(format!("argosy-join-{}", ttl.as_secs())) })
+    fn create_join_token(&self, ttl: Duration) -> BoxFuture<'_, Result<IssuedJoinToken, NodeError>> {
+        let (id, text) = (
+            crate::crypto::random().unwrap(),
+            format!("argosy-join-{}", ttl.as_secs()),
+        );
+        Box::pin(async move { Ok(IssuedJoinToken { id, text }) })
     }
 
     fn known_nodes(&self) -> BTreeMap<NodeId, String> {

@@ -420,6 +420,7 @@ mod tests {
             outcome,
         };
         journal.record(Event::JoinTokenIssued {
+            name: None,
             ttl_seconds: 60,
             request: request(EventOutcome::Success),
         });

@@ -104,10 +104,11 @@ pub enum Event {
         #[serde(serialize_with = "json::truncated")]
         reason: String,
     },
-    /// A join token was requested. The token itself is never recorded.
+    /// A join token was requested. `name` identifies it in lists and in the history; its secret is never recorded.
     JoinTokenIssued {
         #[serde(flatten)]
         request: AdminRequest,
+        name: Option<Name>,
         ttl_seconds: u64,
     },
     /// The removal of the node `target` was requested.

@@ -122,6 +122,7 @@ fn change_events() -> Vec<(u32, &'static str, Event)> {
     };
     let token = Event::JoinTokenIssued {
         request: request(),
+        name: None,
         ttl_seconds: 1,
     };
     let removed = Event::NodeRemoved {

@@ -98,7 +98,8 @@ fn administrative_actions_are_journaled() {
     });
 
     let events = read_journal(&cluster, 0);
-    assert_event(&events, 42, "join-token-issued", "success", &json!({"ttl_seconds": 77}));
+    let issued = json!({"name": token["name"], "ttl_seconds": 77});
+    assert_event(&events, 42, "join-token-issued", "success", &issued);
     assert_event(&events, 43, "node-removed", "error", &json!({"target": "n9"}));
     assert_event(&events, 43, "node-removed", "success", &json!({"target": "n2"}));
     assert_event(&events, 44, "leadership-transferred", "error", &json!({"target": "n9"}));

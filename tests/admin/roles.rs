@@ -28,7 +28,7 @@ const KINDS: [(&str, &str); 12] = [
 ];
 
 /// All other routes, each with the minimum role that may use it.
-const OTHER_ROUTES: [(&str, &str, &str); 19] = [
+const OTHER_ROUTES: [(&str, &str, &str); 22] = [
     ("GET", "/health/live", "nobody"),
     ("GET", "/health/ready", "nobody"),
     ("GET", "/health/cluster", "nobody"),
@@ -48,6 +48,9 @@ const OTHER_ROUTES: [(&str, &str, &str); 19] = [
     ("DELETE", "/api/v1/nodes/{id}", "owner"),
     ("POST", "/api/v1/nodes/{id}/transfer-leader", "owner"),
     ("POST", "/api/v1/join-tokens", "owner"),
+    ("GET", "/api/v1/join-tokens", "viewer"),
+    ("GET", "/api/v1/join-tokens/{name}", "viewer"),
+    ("DELETE", "/api/v1/join-tokens/{name}", "owner"),
 ];
 
 fn expected_routes() -> Vec<(String, String, &'static str)> {

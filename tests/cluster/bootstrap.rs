@@ -4,6 +4,7 @@ use std::os::unix::fs::PermissionsExt;
 
 use serde_json::json;
 
+use crate::admin::events::read_journal;
 use crate::support::process::CommandOutput;
 use crate::support::{Account, Cluster, Login, concurrent_guard, eventually, limits};
 
@@ -193,6 +194,44 @@ fn join_token_is_single_use_and_expires() {
             response.text()
         );
     }
+}
+
+#[test]
+fn join_token_ends_when_revoked_or_with_its_issuer() {
+    let _guard = concurrent_guard();
+    let mut cluster = Cluster::start(1);
+    let api = cluster.api(0);
+    api.put("/api/v1/administrators/anna", &json!({"role": "owner"}))
+        .assert_ok();
+    let created = api.put("/api/v1/api-tokens/laptop", &json!({"administrator": "anna"}));
+    let anna = api.with_token(created.assert_ok().json()["secrets"][0]["secret"].as_str());
+    let [revoked, orphaned] = [(); 2].map(|()| anna.post("/api/v1/join-tokens", &json!({})).assert_ok().json());
+    let names = [&revoked, &orphaned].map(|token| token["name"].as_str().unwrap());
+    let listed = cluster.cli(0, &["join-token", "list"], b"").assert_ok().stdout;
+    for expected in [names[0], names[1], "anna", "laptop"] {
+        assert!(listed.contains(expected), "{listed}");
+    }
+
+    cluster.cli(0, &["join-token", "revoke", names[0]], b"").assert_ok();
+    let rejected = assert_join_rejected(&cluster, revoked["token"].as_str().unwrap(), "a revoked token");
+    assert!(rejected.stderr.contains("was revoked"), "{}", rejected.stderr);
+    api.delete("/api/v1/api-tokens/laptop").assert_ok();
+    api.delete("/api/v1/administrators/anna").assert_ok();
+    assert_join_rejected(&cluster, orphaned["token"].as_str().unwrap(), "a deleted owner's token");
+    assert_eq!(member_count(&cluster), 1);
+    let deletion = format!("delete join-token `{}`", names[1]);
+    eventually("the journal names the deleted owner's token", limits::START, || {
+        let journal = json!(read_journal(&cluster, 0)).to_string();
+        journal.contains(&deletion).then_some(()).ok_or(journal)
+    });
+
+    // The new node replays the same history, which has the creation and the end of all three tokens.
+    cluster.join();
+    let api = cluster.api(1);
+    assert_eq!(api.get("/api/v1/join-tokens").assert_ok().json()["objects"], json!([]));
+    let history = api.get("/api/v1/history?kind=join-token").assert_ok().json();
+    assert_eq!(history["entries"].as_array().unwrap().len(), 6, "{history}");
+    assert_eq!(history["entries"][0]["actor"], "join@n2", "{history}");
 }
 
 #[test]

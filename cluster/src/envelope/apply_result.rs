@@ -53,6 +53,8 @@ pub enum CommandRejection {
     StaleValue,
     /// No node with this ID was admitted.
     NodeUnknown,
+    /// The application has revoked the join token.
+    TokenRevoked,
 }
 
 impl std::fmt::Display for CommandRejection {
@@ -61,6 +63,7 @@ impl std::fmt::Display for CommandRejection {
             Self::TokenUnknown => "unknown join token; create a new one with `argosy join-token create`",
             Self::TokenUsed => "the join token was already used; create a new one with `argosy join-token create`",
             Self::TokenExpired => "the join token has expired; create a new one with `argosy join-token create`",
+            Self::TokenRevoked => "the join token was revoked; create a new one with `argosy join-token create`",
             Self::NameTaken => "another member has this name; choose a different name or remove that member first",
             Self::AlreadyBootstrapped => "the cluster already exists",
             Self::StaleValue => "the value is older than the current one",

@@ -14,7 +14,7 @@ use zeroize::Zeroizing;
 use super::find_leader::LeaderSearch;
 use super::lifecycle::Node;
 use super::messages::{JoinReplyV1, JoinRequestV1};
-use super::{JoinOptions, limits, serve};
+use super::{IssuedJoinToken, JoinOptions, limits, serve};
 use crate::envelope::wire::Framed;
 use crate::envelope::{AdmitNode, ApplyResult, Blob, ClusterCommand};
 use crate::error::NodeError;
@@ -33,7 +33,7 @@ const REJECTED: u16 = 409;
 
 impl<M: StateMachine> Node<M> {
     /// See [`Cluster::create_join_token`](crate::Cluster::create_join_token).
-    pub(super) async fn create_join_token(self: &Arc<Self>, ttl: Duration) -> Result<String, NodeError> {
+    pub(super) async fn create_join_token(self: &Arc<Self>, ttl: Duration) -> Result<IssuedJoinToken, NodeError> {
         if ttl.is_zero() || ttl > limits::MAX_TOKEN_TTL {
             return Err(NodeError(format!(
                 "the lifetime of a join token must be greater than zero and at most {} days",
@@ -55,7 +55,10 @@ impl<M: StateMachine> Node<M> {
             expires_ms: now_ms().saturating_add(u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX)),
         };
         match self.submit_cluster_command(command, limits::TOKEN_ISSUE_TIMEOUT).await {
-            Ok(ApplyResult::Done { .. }) => Ok(token.encode().to_string()),
+            Ok(ApplyResult::Done { .. }) => Ok(IssuedJoinToken {
+                id: token.id,
+                text: token.encode().to_string(),
+            }),
             Ok(other) => Err(NodeError(format!(
                 "failed to issue a join token: unexpected result {other:?}"
             ))),

@@ -247,6 +247,14 @@ pub struct JoinOptions {
     pub passphrase: Option<Passphrase>,
 }
 
+/// A new join token. It does not implement `Debug`, because it contains a secret.
+pub struct IssuedJoinToken {
+    /// Public ID, by which [`StateMachine::redeem_join_token`] recognizes the token.
+    pub id: [u8; 16],
+    /// The token for [`JoinOptions::token`].
+    pub text: String,
+}
+
 impl<M: StateMachine> Cluster<M> {
     /// Initializes the data directory of a new cluster's first node with a CA, a certificate and a data key.
     ///
@@ -380,7 +388,9 @@ impl<M: StateMachine> Cluster<M> {
     }
 
     /// Issues a single-use join token that expires after `ttl`. The token is committed before it is returned.
-    pub async fn create_join_token(&self, ttl: Duration) -> Result<String, NodeError> {
+    ///
+    /// It admits a node only if [`StateMachine::redeem_join_token`] agrees, which is how an application revokes it.
+    pub async fn create_join_token(&self, ttl: Duration) -> Result<IssuedJoinToken, NodeError> {
         self.node().create_join_token(ttl).await
     }
 

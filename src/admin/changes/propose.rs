@@ -117,17 +117,15 @@ pub struct NewSecret {
     pub secret: Zeroizing<String>,
 }
 
-/// Proposes a change, records its outcome and returns the new revision. The proposal continues if the client
-/// disconnects.
+/// Proposes a change under a new request ID, records its outcome and returns the new revision. The proposal continues
+/// if the client disconnects.
 ///
 /// # Errors
 /// A rejection or an unknown outcome is returned as a problem that includes the request ID.
-pub async fn commit(
-    api: &Arc<AdminApi>,
-    caller: &Caller,
-    transaction: Transaction,
-    request: RequestFingerprint,
-) -> Result<u64, Problem> {
+pub async fn commit(api: &Arc<AdminApi>, caller: &Caller, transaction: Transaction) -> Result<u64, Problem> {
+    let id = crypto::random().map(RequestId);
+    let id = id.map_err(|error| Problem::new(ProblemKind::Internal, error.to_string()))?;
+    let request = RequestFingerprint::new(api, id, caller, &[]).await?;
     propose(api, caller, transaction, request, false).await
 }
 
@@ -404,13 +402,24 @@ fn record_outcome(
                 .puts
                 .iter()
                 .map(|(name, spec)| format!("put {} `{name}`", spec.kind().as_str()));
-            let deletes = transaction.deletes.iter().map(|key| format!("delete {key}"));
+            // The catalog also deletes the join tokens of an issuer who loses access.
+            let view = api.cluster.view();
+            let deleted = view.deleted.since(revision.saturating_sub(1)).into_iter().flatten();
+            let join_tokens = deleted
+                .filter(|(at, key)| at == revision && key.kind == Kind::JoinToken && !transaction.deletes.contains(key))
+                .map(|(_, key)| key);
+            let deletes = transaction
+                .deletes
+                .iter()
+                .chain(join_tokens)
+                .map(|key| format!("delete {key}"));
+            let objects = puts.chain(deletes).collect();
             Event::CatalogChanged {
                 actor: actor.clone(),
                 from: from.clone(),
                 protocol: SERVICE_NAME,
                 revision: *revision,
-                objects: puts.chain(deletes).collect(),
+                objects,
             }
         }
         Ok(Committed {

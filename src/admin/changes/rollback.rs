@@ -51,14 +51,14 @@ impl RollbackTarget {
 /// - Services keep their `enabled` flags and trusted CAs.
 /// - A deleted object is restored disabled and without credentials. A restored service refers to its old CAs.
 ///
-/// Automatic bans are not configuration, so they are never restored or removed.
+/// Automatic bans and join tokens are not configuration, so they are never restored or removed.
 pub fn target(key: &ObjectKey, old: Option<&Spec>, current: Option<&Spec>, with_credentials: bool) -> RollbackTarget {
     let exactly = |spec: Option<&Spec>| RollbackTarget {
         spec: spec.cloned(),
         skipped: Vec::new(),
     };
     let is_automatic = |spec: &Spec| matches!(spec, Spec::Ban(ban) if ban.automatic);
-    if old.or(current).is_some_and(is_automatic) {
+    if !key.kind.metadata().is_declarative || old.or(current).is_some_and(is_automatic) {
         return exactly(current);
     }
     if with_credentials {

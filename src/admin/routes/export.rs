@@ -74,7 +74,10 @@ async fn export(
         min_revision: query.min_revision,
     };
     let view = query::read_view(&api, &read).await?;
-    let kinds = Kind::export_order().iter().copied();
+    let kinds = Kind::export_order()
+        .iter()
+        .copied()
+        .filter(|kind| kind.metadata().is_declarative);
     let kinds = kinds.skip_while(|kind| after.as_ref().is_some_and(|key| key.kind != *kind));
     let (mut objects, mut omitted, mut last, mut next) = (Vec::new(), Vec::new(), None, None);
     'kinds: for kind in kinds.collect::<Vec<_>>() {

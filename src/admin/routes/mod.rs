@@ -4,6 +4,7 @@ pub mod apply;
 pub mod export;
 pub mod health;
 pub mod history;
+pub mod join_token;
 pub mod node;
 pub mod object;
 pub mod openapi;
@@ -64,6 +65,7 @@ pub fn all() -> Vec<Route> {
         status::routes(),
         session::routes(),
         node::routes(),
+        join_token::routes(),
         watch::routes(),
         openapi::routes(),
     ]

@@ -1,18 +1,14 @@
-//! `GET /api/v1/nodes`, `DELETE /api/v1/nodes/ID`, `POST /api/v1/nodes/ID/transfer-leader` and `POST
-//! /api/v1/join-tokens`: cluster membership.
+//! `GET /api/v1/nodes`, `DELETE /api/v1/nodes/ID` and `POST /api/v1/nodes/ID/transfer-leader`: cluster membership.
 //!
 //! The cluster crate implements the operations. This module also reseals the catalog's secrets after a node is removed.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 
-use argosy_cluster::{NodeError, NodeId, RequestId};
+use argosy_cluster::{NodeError, NodeId};
 use argosy_events::Event;
 use argosy_model::catalog::{AdminRole, Object, Spec};
-use argosy_model::units::TimeSpan;
 use axum::Extension;
-use axum::body::Body;
 use axum::extract::State;
 use axum::response::Response;
 use axum::routing::{delete, get, post};
@@ -20,17 +16,15 @@ use http::StatusCode;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
-use super::Route;
 use super::status::{member_name, member_to_json};
-use crate::changes::propose::{self, RequestFingerprint};
-use crate::dto::fields::FieldReader;
-use crate::dto::schema;
+use super::{Route, join_token};
+use crate::changes::propose;
 use crate::openapi::{DocExt, OperationDoc, array_schema, object_schema, type_schema};
 use crate::problem::{Problem, ProblemKind};
 use crate::request::list_query::{self, Glob};
-use crate::request::query::{self, PathSegment, QueryParams};
+use crate::request::query::{PathSegment, QueryParams};
 use crate::security::authn::Caller;
-use crate::{AdminApi, crypto, limits, reseal};
+use crate::{AdminApi, limits, reseal};
 
 /// Returns the membership routes.
 pub fn routes() -> Vec<Route> {
@@ -57,10 +51,6 @@ pub fn routes() -> Vec<Route> {
     ]);
     let removed = OperationDoc::new("Remove a node permanently", removed);
     let transfer = OperationDoc::new("Transfer leadership to a node", object_schema(&[("leader", text())]));
-    let ttl = json!({ "type": ["string", "null"], "description": "A duration from 1s to 7d. The default is 1h." });
-    let ttl = schema::object(Map::from_iter([("ttl".to_owned(), ttl)]));
-    let token = object_schema(&[("token", text()), ("ttl", text())]);
-    let token = OperationDoc::new("Create a single-use join token", token).optional_body(ttl);
     vec![
         Route::new("GET", "/api/v1/nodes", get(self::list_nodes), nodes),
         Route::new("DELETE", "/api/v1/nodes/{id}", delete(self::remove), removed),
@@ -70,7 +60,6 @@ pub fn routes() -> Vec<Route> {
             post(self::transfer_leader),
             transfer,
         ),
-        Route::new("POST", "/api/v1/join-tokens", post(self::create_join_token), token),
     ]
 }
 
@@ -168,7 +157,12 @@ async fn remove(
     let mut body = json!({ "removed": id, "name": name });
     // Catch up first, because this node's view may be stale and still use an old data key.
     match api.cluster.linearize(limits::PROPOSE_DEADLINE).await {
-        Ok(_) => body["resealed"] = reseal_all(&api, &caller).await,
+        Ok(_) => {
+            if let Err(problem) = join_token::revoke_issued_on(&api, &caller, &name).await {
+                tracing::error!(node = %name, error = %problem.detail, "failed to revoke a removed node's join tokens");
+            }
+            body["resealed"] = reseal_all(&api, &caller).await;
+        }
         Err(error) => {
             let state = format!("failed: cannot confirm which secrets must be resealed: {error}");
             tracing::error!(node = %name, reason = %state, "failed to reseal secrets");
@@ -247,10 +241,7 @@ fn reseal_label(object: &Object<Spec>) -> String {
 async fn reseal_one(api: &Arc<AdminApi>, caller: &Caller, object: &Object<Spec>) -> Result<(), Problem> {
     let transaction = reseal::transaction(&*api.cluster, object).await;
     let transaction = transaction.map_err(|error| Problem::new(ProblemKind::NodeOperationFailed, error.to_string()))?;
-    let request = crypto::random().map(RequestId);
-    let request = request.map_err(|error| Problem::new(ProblemKind::Internal, error.to_string()))?;
-    let request = RequestFingerprint::new(api, request, caller, &[b"reseal", reseal_label(object).as_bytes()]).await?;
-    propose::commit(api, caller, transaction, request).await.map(|_| ())
+    propose::commit(api, caller, transaction).await.map(|_| ())
 }
 
 async fn transfer_leader(
@@ -277,48 +268,6 @@ async fn transfer_leadership(api: &AdminApi, caller: &Caller, segment: &PathSegm
     let result = api.cluster.transfer_leadership(Some(id)).await;
     result.map_err(|error| operation_failed(&error))?;
     Ok(member_name(&api.cluster.status(), id))
-}
-
-async fn create_join_token(
-    State(api): State<Arc<AdminApi>>,
-    Extension(caller): Extension<Caller>,
-    body: Body,
-) -> Result<Response, Problem> {
-    let bytes = query::read_body(body).await?;
-    let seconds = if bytes.is_empty() {
-        limits::DEFAULT_JOIN_TOKEN_SECONDS
-    } else {
-        let value = serde_json::from_slice(&bytes)
-            .map_err(|_| Problem::new(ProblemKind::Malformed, "the body is not valid JSON"))?;
-        let mut fields = FieldReader::new(value, "")?;
-        let ttl: Option<TimeSpan> = fields.take("ttl")?;
-        let seconds = ttl.map_or(limits::DEFAULT_JOIN_TOKEN_SECONDS, |ttl| ttl.0.as_secs());
-        fields.finish()?;
-        seconds
-    };
-    if !(1..=limits::MAX_JOIN_TOKEN_SECONDS).contains(&seconds) {
-        let reason = format!("must be from 1s to {}", TimeSpan::secs(limits::MAX_JOIN_TOKEN_SECONDS));
-        return Err(Problem::invalid("ttl", reason));
-    }
-    let task = async move {
-        let token = issue_token(&api, &caller, Duration::from_secs(seconds)).await;
-        api.journal.record(Event::JoinTokenIssued {
-            request: caller.audit(&token),
-            ttl_seconds: seconds,
-        });
-        token
-    };
-    let token = propose::run_to_completion(task).await?;
-    Ok(propose::json_response(
-        StatusCode::OK,
-        &json!({ "token": token, "ttl": TimeSpan::secs(seconds) }),
-    ))
-}
-
-async fn issue_token(api: &AdminApi, caller: &Caller, ttl: Duration) -> Result<String, Problem> {
-    caller.confirm_role(api, AdminRole::Owner).await?;
-    let token = api.cluster.create_join_token(ttl).await;
-    token.map_err(|error| operation_failed(&error))
 }
 
 #[cfg(test)]

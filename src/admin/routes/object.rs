@@ -25,7 +25,7 @@ use crate::request::query::{self, PathSegment, QueryParams, ReadQuery, WriteQuer
 use crate::security::authn::Caller;
 use crate::{AdminApi, limits};
 
-/// Returns the five object routes of every kind.
+/// Returns the object routes of every kind.
 pub fn routes() -> Vec<Route> {
     Kind::ALL
         .into_iter()
@@ -50,18 +50,28 @@ pub fn routes() -> Vec<Route> {
             let patch = schema_ref(&format!("{name}Patch"));
             let patch = write_doc("Update fields of a").body_as(&super::patch::MEDIA_TYPES, patch, true);
             let extension = Extension(kind);
-            [
+            let mut routes = vec![
                 Route::new("GET", list_path, get(self::list).layer(extension), list_doc(kind)),
                 Route::new("GET", path.clone(), get(self::read).layer(extension), read),
-                Route::new("PUT", path.clone(), routing::put(write).layer(extension), put),
                 Route::new(
-                    "PATCH",
+                    "DELETE",
                     path.clone(),
-                    routing::patch(super::patch::patch).layer(extension),
-                    patch,
+                    delete(remove).layer(extension),
+                    write_doc("Delete a"),
                 ),
-                Route::new("DELETE", path, delete(remove).layer(extension), write_doc("Delete a")),
-            ]
+            ];
+            if kind.metadata().is_declarative {
+                routes.extend([
+                    Route::new("PUT", path.clone(), routing::put(write).layer(extension), put),
+                    Route::new(
+                        "PATCH",
+                        path,
+                        routing::patch(super::patch::patch).layer(extension),
+                        patch,
+                    ),
+                ]);
+            }
+            routes
         })
         .collect()
 }

@@ -57,7 +57,10 @@ pub fn table() -> &'static [(&'static str, String, Requirement)] {
             let object = format!("/api/v1/{}/{{name}}", metadata.plural);
             table.push(("GET", format!("/api/v1/{}", metadata.plural), role(Viewer)));
             table.push(("GET", object.clone(), role(Viewer)));
-            table.extend(["PUT", "PATCH", "DELETE"].map(|method| (method, object.clone(), role(metadata.write_role))));
+            table.push(("DELETE", object.clone(), role(metadata.write_role)));
+            if metadata.is_declarative {
+                table.extend(["PUT", "PATCH"].map(|method| (method, object.clone(), role(metadata.write_role))));
+            }
         }
         table
     });
@@ -98,7 +101,7 @@ mod tests {
             for method in ["PUT", "PATCH", "DELETE"] {
                 assert_eq!(
                     requirement(method, &format!("/api/v1/{plural}/{{name}}")),
-                    Some(expected),
+                    (plural != "join-tokens" || method == "DELETE").then_some(expected),
                     "{plural}"
                 );
             }

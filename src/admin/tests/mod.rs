@@ -4,6 +4,7 @@ mod access;
 mod callers;
 mod certificates;
 mod history;
+mod join_tokens;
 mod lists;
 mod nodes;
 mod objects;

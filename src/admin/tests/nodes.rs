@@ -163,16 +163,6 @@ async fn lists_and_removes_nodes_and_reseals_secrets() {
     assert_eq!(sealed()[..4], [0, 0, 0, 2]);
     let transfer = node.request("POST", "/api/v1/nodes/1/transfer-leader", &[], "").await;
     assert_problem(&transfer, 503, "node-operation-failed", "not up to date");
-    let token = node
-        .request("POST", "/api/v1/join-tokens", &[], "{\"ttl\": \"1m\"}")
-        .await;
-    assert_eq!(token.body["token"], "argosy-join-60");
-    assert_eq!(
-        node.request("POST", "/api/v1/join-tokens", &[], "").await.body["ttl"],
-        "1h"
-    );
-    let zero_ttl = node.request("POST", "/api/v1/join-tokens", &[], "{\"ttl\": 0}").await;
-    assert_problem(&zero_ttl, 422, "invalid", "from 1s to 7d");
 }
 
 #[tokio::test]

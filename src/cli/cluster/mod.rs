@@ -1,5 +1,4 @@
-//! Commands on the running cluster: nodes, join tokens and sessions.
+//! Commands on the running cluster: nodes and sessions.
 
-pub mod join_token;
 pub mod node;
 pub mod session;

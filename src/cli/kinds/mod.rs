@@ -12,6 +12,7 @@ mod grant;
 mod group;
 mod host_key;
 mod hours;
+mod join_token;
 mod mount;
 mod role;
 mod service;
@@ -74,6 +75,7 @@ pub fn extension(kind: Kind) -> Extension {
             extension.create = CustomFlags::of::<host_key::HostKeyArgs>();
             extension.set = CustomFlags::of::<host_key::CertificateArgs>();
         }
+        Kind::JoinToken => extension.verbs = CustomVerbs::of::<join_token::JoinTokenCommand>(),
         Kind::Role => extension.verbs = CustomVerbs::of::<role::RoleCommand>(),
         Kind::Service => {
             extension.create = CustomFlags::of::<service::ServiceArgs>();

@@ -1,7 +1,8 @@
 //! The commands of every resource kind, built at run time from the registry and the kind's JSON Schema.
 //!
 //! Each kind has `list`, `show`, `create`, `set` and `delete`, and also `enable` and `disable` if it has an `enabled`
-//! field. A singleton has only `show` and `set`. A kind can add to these through an [`Extension`].
+//! field. A singleton has only `show` and `set`, and a kind that is not declarative only `list` and `show`. A kind can
+//! add to these through an [`Extension`].
 
 pub mod edit;
 mod extension;
@@ -112,16 +113,19 @@ fn add_verbs(group: Command) -> Command {
     let set = group_flags(set, extension.headings)
         .about(format!("Update {updated}"))
         .long_about(format!("Update {updated}\n\n{SET_NOTES}"));
+    let list = ListArgs::augment_args(Command::new("list")).about(format!("List {plural}"));
     let mut verbs = Vec::new();
     if metadata.singleton.is_some() {
         verbs.extend([show.about(format!("Show the {plural}")), set]);
+    } else if !metadata.is_declarative {
+        verbs.extend([list, show.about(format!("Show {with_article}"))]);
     } else {
         let create = ChangeArgs::augment_args(extension.create.add_to(named("create"), kind, true));
         let create = group_flags(create, extension.headings)
             .alias("add")
             .after_help(metadata.example);
         verbs.extend([
-            ListArgs::augment_args(Command::new("list")).about(format!("List {plural}")),
+            list,
             show.about(format!("Show {with_article}")),
             create.about(format!("Create {with_article}")),
             set,
@@ -228,7 +232,7 @@ impl ResourceCommand {
         match verb {
             "list" => list(context, kind, &extract_args(matches)?).await,
             "show" => read::show(context, kind, &name()?, extract_args(matches)?).await,
-            "create" => {
+            "create" if metadata.is_declarative => {
                 let name = name()?;
                 let label = label(kind, &name);
                 let mut spec = extension.create.read(matches, kind, &label)?;

@@ -28,7 +28,10 @@ fn every_kind_has_verbs_and_unique_flags() {
     for kind in Kind::ALL {
         let group = group(kind);
         for verb in ["list", "show", "create", "set", "delete"] {
-            let expected = kind.metadata().singleton.is_none() || ["show", "set"].contains(&verb);
+            let expected = match kind.metadata().singleton {
+                Some(_) => ["show", "set"].contains(&verb),
+                None => verb != "set" || kind.metadata().is_declarative,
+            };
             assert_eq!(group.find_subcommand(verb).is_some(), expected, "{kind:?} {verb}");
         }
         for verb in group.get_subcommands() {

@@ -86,7 +86,8 @@ fn headings_list_existing_commands_and_flags() {
     for name in SUBJECTS.iter().flat_map(|(_, names)| names.split_whitespace()) {
         assert!(root.find_subcommand(name).is_some(), "{name}");
     }
-    for kind in argosy_model::catalog::Kind::ALL {
+    let kinds = argosy_model::catalog::Kind::ALL.into_iter();
+    for kind in kinds.filter(|kind| kind.metadata().is_declarative) {
         let set = root
             .find_subcommand(kind.as_str())
             .unwrap()

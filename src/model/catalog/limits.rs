@@ -54,6 +54,8 @@ pub const MAX_BANS: usize = 20_000;
 /// Maximum number of automatic bans. At the limit, the one that expires first is evicted, so an attacker with many
 /// addresses can neither crowd out manual bans nor avoid being banned.
 pub const MAX_AUTOMATIC_BANS: usize = 10_000;
+/// Maximum number of unused join tokens.
+pub const MAX_JOIN_TOKENS: usize = 100;
 /// Maximum number of WebDAV locks across all accounts.
 pub const MAX_LOCKS: usize = 20_000;
 /// Maximum number of WebDAV locks per account.

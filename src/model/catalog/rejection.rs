@@ -6,8 +6,8 @@
 use serde::{Deserialize, Serialize};
 
 use super::limits::{
-    MAX_BANS, MAX_EPHEMERAL_OPS, MAX_INHERITED, MAX_LOCK_OWNER_BYTES, MAX_LOCKS, MAX_LOCKS_PER_ACCOUNT,
-    MAX_REVOKED_SESSIONS_PER_ACCOUNT, MAX_TRANSACTION_STEPS, MAX_USAGE_REPORT_ACCOUNTS,
+    MAX_BANS, MAX_EPHEMERAL_OPS, MAX_INHERITED, MAX_JOIN_TOKENS, MAX_LOCK_OWNER_BYTES, MAX_LOCKS,
+    MAX_LOCKS_PER_ACCOUNT, MAX_REVOKED_SESSIONS_PER_ACCOUNT, MAX_TRANSACTION_STEPS, MAX_USAGE_REPORT_ACCOUNTS,
 };
 use super::{AdminRole, AuthorityKind, CredentialKind, Kind, ObjectKey};
 use crate::ids::Name;
@@ -135,6 +135,8 @@ pub enum Violation {
     },
     #[error("the limit of {MAX_BANS} bans has been reached; remove some, or ban whole networks")]
     TooManyBans,
+    #[error("the limit of {MAX_JOIN_TOKENS} unused join tokens has been reached; revoke some")]
+    TooManyJoinTokens,
     #[error("no enabled administrator with the role `owner` would remain; create another owner first")]
     LastOwner,
     #[error("the lock owner must not exceed {MAX_LOCK_OWNER_BYTES} bytes")]

@@ -66,6 +66,9 @@ pub struct KindMetadata {
     pub singleton: Option<&'static str>,
     /// Whether a rollback skips these objects unless restoring credentials is requested.
     pub is_credential: bool,
+    /// Whether objects are written from a spec. If not, a dedicated route creates them, they can only be read and
+    /// deleted, and exports and rollbacks ignore them.
+    pub is_declarative: bool,
     /// The feature level that introduced the kind.
     pub since: u32,
     /// Header and JSON path of each column of `argosy KIND list`.
@@ -84,6 +87,7 @@ impl KindMetadata {
             write_role: AdminRole::Owner,
             singleton: None,
             is_credential: false,
+            is_declarative: true,
             since: 1,
             columns: &[("NAME", "name")],
             example: "",

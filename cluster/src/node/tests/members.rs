@@ -7,11 +7,11 @@ use crate::envelope::wire::Framed;
 async fn join_token_is_single_use() {
     let mut cluster = TestCluster::single_node().await;
     let node = cluster.machines[0].node().clone();
-    let token = node.create_join_token(Duration::from_secs(60)).await.unwrap();
+    let token = node.create_join_token(Duration::from_secs(60)).await.unwrap().text;
     assert_eq!(cluster.join(&token).await.unwrap(), NodeId(2));
     let used = cluster.join(&token).await.unwrap_err().to_string();
     assert!(used.contains("already used"), "{used}");
-    let short = node.create_join_token(Duration::from_millis(1)).await.unwrap();
+    let short = node.create_join_token(Duration::from_millis(1)).await.unwrap().text;
     tokio::time::sleep(Duration::from_millis(5)).await;
     let expired = cluster.join(&short).await.unwrap_err().to_string();
     assert!(expired.contains("expired"), "{expired}");
@@ -19,12 +19,33 @@ async fn join_token_is_single_use() {
         .node()
         .create_join_token(TIMEOUT)
         .await
-        .unwrap();
+        .unwrap()
+        .text;
     let foreign_error = cluster.join(&foreign).await.unwrap_err().to_string();
     assert!(foreign_error.contains("none of the token's"), "{foreign_error}");
     let garbled = cluster.join("argosy-join-garbled").await.unwrap_err().to_string();
     assert!(garbled.contains("not a join token"), "{garbled}");
     assert!(node.create_join_token(Duration::ZERO).await.is_err());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn state_machine_redeems_or_revokes_join_token() {
+    let mut cluster = TestCluster::single_node().await;
+    let node = cluster.machines[0].node().clone();
+    let revoked = node.create_join_token(TIMEOUT).await.unwrap();
+    put(&node, &hex::encode(revoked.id), "revoked").await;
+    let error = cluster.join(&revoked.text).await.unwrap_err().to_string();
+    assert!(error.contains("was revoked"), "{error}");
+    assert_eq!(node.known_nodes().len(), 1);
+
+    let valid = node.create_join_token(TIMEOUT).await.unwrap();
+    assert_eq!(cluster.join(&valid.text).await.unwrap(), NodeId(2));
+    let query = RowQuery {
+        prefix: hex::encode(valid.id).into_bytes(),
+        limit: 1,
+        ..RowQuery::default()
+    };
+    assert_eq!(node.rows(query).await.unwrap()[0].value, b"node-3");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -34,7 +55,8 @@ async fn duplicate_name_is_rejected_without_consuming_token() {
         .node()
         .create_join_token(Duration::from_secs(60))
         .await
-        .unwrap();
+        .unwrap()
+        .text;
     let options = JoinOptions {
         dir: cluster.folder.path().join("twin"),
         name: "node-1".into(),
@@ -53,7 +75,12 @@ async fn duplicate_name_is_rejected_without_consuming_token() {
 async fn invalid_token_does_not_need_admission_slot() {
     let cluster = TestCluster::single_node().await;
     let node = cluster.machines[0].node().node().clone();
-    let token = cluster.machines[0].node().create_join_token(TIMEOUT).await.unwrap();
+    let token = cluster.machines[0]
+        .node()
+        .create_join_token(TIMEOUT)
+        .await
+        .unwrap()
+        .text;
     let token = crate::identity::JoinToken::parse(&token).unwrap();
     let _only_permit = node.admission_slot.acquire().await.unwrap();
     for (id, secret, expected) in [
@@ -81,7 +108,8 @@ async fn joins_through_follower() {
         .node()
         .create_join_token(Duration::from_secs(60))
         .await
-        .unwrap();
+        .unwrap()
+        .text;
     assert_eq!(cluster.join(&token).await.unwrap(), NodeId(4));
     cluster.machines[3].start().await;
     cluster
@@ -164,7 +192,8 @@ async fn removal_rejects_node_and_rotates_data_key() {
         .node()
         .create_join_token(Duration::from_secs(60))
         .await
-        .unwrap();
+        .unwrap()
+        .text;
     assert_eq!(cluster.join(&token).await.unwrap(), NodeId(4));
 }
 
@@ -191,7 +220,12 @@ async fn offline_node_learns_of_removal_from_single_member() {
 async fn learner_gets_data_keys_but_ca_key_only_once_promoted() {
     let mut cluster = TestCluster::single_node().await;
     let leader = cluster.machines[0].node().node().clone();
-    let token = cluster.machines[0].node().create_join_token(TIMEOUT).await.unwrap();
+    let token = cluster.machines[0]
+        .node()
+        .create_join_token(TIMEOUT)
+        .await
+        .unwrap()
+        .text;
     let id = cluster.join(&token).await.unwrap();
     cluster
         .wait_until("a learner", |status| status.members.len() == 2)
@@ -230,7 +264,12 @@ async fn learner_gets_data_keys_but_ca_key_only_once_promoted() {
 async fn learner_with_fatal_error_is_not_promoted() {
     let mut cluster = TestCluster::single_node().await;
     let leader = cluster.machines[0].node().node().clone();
-    let token = cluster.machines[0].node().create_join_token(TIMEOUT).await.unwrap();
+    let token = cluster.machines[0]
+        .node()
+        .create_join_token(TIMEOUT)
+        .await
+        .unwrap()
+        .text;
     let id = cluster.join(&token).await.unwrap();
     // No learner is promoted while another membership change holds the lock.
     let change_guard = leader.membership_lock.lock().await;

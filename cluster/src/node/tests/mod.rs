@@ -18,7 +18,7 @@ use bytes::Bytes;
 
 use super::*;
 use crate::transport::Lane;
-use crate::{Applied, ApplyContext, Change, CodecError, StoredRow};
+use crate::{Applied, ApplyContext, Change, CodecError, StoredRow, TokenRedemption};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 const SNAPSHOT_INTERVAL: u64 = 100;
@@ -75,6 +75,12 @@ impl StateMachine for Map {
             outcome,
             changes: vec![change],
         }
+    }
+
+    /// Treats a token as revoked if its ID in hexadecimal is a key, and otherwise stores the node's name under it.
+    fn redeem_join_token(&mut self, context: ApplyContext, redemption: TokenRedemption<'_>) -> Option<Vec<Change>> {
+        let put = Put(hex::encode(redemption.token), redemption.node.to_owned());
+        (!self.0.contains_key(&put.0)).then(|| self.apply(context, &put).changes)
     }
 
     fn view(&self, _revision: u64) -> BTreeMap<String, String> {
@@ -221,7 +227,8 @@ impl TestCluster {
             .node()
             .create_join_token(Duration::from_secs(60))
             .await
-            .unwrap();
+            .unwrap()
+            .text;
         let joined = self.join(&token).await.unwrap();
         let machine = self.machines.last_mut().unwrap();
         assert_eq!(joined, NodeId(machine.number));

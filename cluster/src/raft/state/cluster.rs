@@ -1,10 +1,12 @@
 //! Applies cluster commands: bootstrap, join tokens, node admission, data key and feature level. Performs no I/O.
 
+use std::net::SocketAddr;
+
 use super::replica::RowWriter;
 use super::rows::{self, NodeRowV1, TokenRowV1, TokenUseV1};
 use crate::envelope::{AdmitNode, ApplyResult, ClusterCommand, CommandRejection};
 use crate::limits::MAX_JOIN_TOKENS;
-use crate::{CodecError, StateMachine};
+use crate::{ApplyContext, CodecError, StateMachine, TokenRedemption};
 
 /// Applies one command. Fails if it sets a feature level above `max_feature_level`, which this build cannot run.
 pub(in crate::raft) fn apply<M: StateMachine>(
@@ -48,7 +50,7 @@ pub(in crate::raft) fn apply<M: StateMachine>(
             }
             return Ok(ApplyResult::Done { revision });
         }
-        ClusterCommand::AdmitNode(admit) => return admit_node(writer, admit),
+        ClusterCommand::AdmitNode(admit) => return admit_node(writer, revision, admit),
         ClusterCommand::SetDataKey { key_id } if *key_id < settings.data_key_id => {
             return reject(CommandRejection::StaleValue);
         }
@@ -92,7 +94,11 @@ fn register_node<M: StateMachine>(writer: &mut RowWriter<'_, M>, node: u64, name
     writer.put_raw(rows::name_key(name), node.to_be_bytes().as_slice().into());
 }
 
-fn admit_node<M: StateMachine>(writer: &mut RowWriter<'_, M>, admit: &AdmitNode) -> Result<ApplyResult, CodecError> {
+fn admit_node<M: StateMachine>(
+    writer: &mut RowWriter<'_, M>,
+    revision: u64,
+    admit: &AdmitNode,
+) -> Result<ApplyResult, CodecError> {
     let token_key = rows::token_key(&admit.token);
     let token: Option<TokenRowV1> = rows::get(writer.rows(), &token_key)?;
     let Some(mut token) = token.filter(|token| token.secret_hash == admit.secret_hash) else {
@@ -114,6 +120,19 @@ fn admit_node<M: StateMachine>(writer: &mut RowWriter<'_, M>, admit: &AdmitNode)
         return Ok(ApplyResult::Rejected(CommandRejection::NameTaken));
     }
     let mut settings = writer.settings()?;
+    let context = ApplyContext {
+        revision,
+        feature_level: settings.feature_level,
+    };
+    let redemption = TokenRedemption {
+        token: admit.token,
+        node: &admit.name,
+        address: admit.peer_address.parse::<SocketAddr>().ok().map(|peer| peer.ip()),
+        now_ms: admit.now_ms,
+    };
+    if !writer.redeem_join_token(context, redemption) {
+        return Ok(ApplyResult::Rejected(CommandRejection::TokenRevoked));
+    }
     let node = settings.next_node.max(1);
     settings.next_node = node + 1;
     token.used = Some(TokenUseV1 {

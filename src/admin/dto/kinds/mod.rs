@@ -7,9 +7,12 @@ pub(super) mod authority;
 mod ban;
 mod certificate;
 mod host_key;
+mod join_token;
 mod service;
 
-use argosy_model::catalog::{Account, Administrator, ApiToken, Authority, Ban, Certificate, HostKey, Kind, Service};
+use argosy_model::catalog::{
+    Account, Administrator, ApiToken, Authority, Ban, Certificate, HostKey, JoinToken, Kind, Service,
+};
 
 use super::KindApi;
 
@@ -22,6 +25,7 @@ pub(super) fn api(kind: Kind) -> KindApi {
         Kind::Ban => KindApi::extended::<Ban>(),
         Kind::Certificate => KindApi::extended::<Certificate>(),
         Kind::HostKey => KindApi::extended::<HostKey>(),
+        Kind::JoinToken => KindApi::extended::<JoinToken>(),
         Kind::Service => KindApi::extended::<Service>(),
         _ => KindApi::plain(kind),
     }

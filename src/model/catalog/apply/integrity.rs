@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Touched;
-use crate::catalog::limits::{MAX_BANS, MAX_INHERITED};
+use crate::catalog::limits::{MAX_BANS, MAX_INHERITED, MAX_JOIN_TOKENS};
 use crate::catalog::{
     AdminRole, AuthorityKind, Kind, ObjectKey, ObjectMap, Ref, Registered, Rejection, Spec, View, Violation, inherit,
 };
@@ -52,6 +52,9 @@ pub(super) fn check(next: &View, touched: &Touched) -> Result<(), Rejection> {
     }
     if next.bans.len() > MAX_BANS {
         return Err(Violation::TooManyBans.into());
+    }
+    if next.join_tokens.len() > MAX_JOIN_TOKENS {
+        return Err(Violation::TooManyJoinTokens.into());
     }
     let mut administrators = next.administrators.values().map(|object| &object.spec);
     if touches(&[Kind::Administrator]) && !administrators.any(|admin| admin.enabled && admin.role == AdminRole::Owner) {

@@ -8,13 +8,16 @@ mod integrity;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use argosy_cluster::{Applied, ApplyContext, Change, CodecError, RestoreError, StateMachine, StoredRow, interlaced};
+use argosy_cluster::{
+    Applied, ApplyContext, Change, CodecError, RestoreError, StateMachine, StoredRow, TokenRedemption, interlaced,
+};
 
 use super::ephemeral::EphemeralKey;
 use super::history::{self, HistoryRetention, Record};
 use super::{
-    Account, Actor, AdminRole, Ban, Command, CredentialKind, Denial, EncodedCommand, Kind, Object, ObjectKey, Outcome,
-    Precondition, Rejection, Spec, Tombstones, Transaction, View, Violation, codec, feature_level, limits,
+    Account, Actor, AdminRole, Ban, Command, CredentialKind, Denial, EncodedCommand, JoinToken, Kind, Object,
+    ObjectKey, Outcome, Precondition, Rejection, Spec, Tombstones, Transaction, View, Violation, codec, feature_level,
+    limits,
 };
 use crate::clock::UnixMillis;
 use crate::ids::Name;
@@ -99,6 +102,31 @@ impl StateMachine for Catalog {
         Applied { outcome, changes }
     }
 
+    /// Deletes the token's object. The history names `join@NODE` as the actor.
+    fn redeem_join_token(&mut self, context: ApplyContext, redemption: TokenRedemption<'_>) -> Option<Vec<Change>> {
+        let name = JoinToken::name(&redemption.token).ok()?;
+        let at = UnixMillis(i64::try_from(redemption.now_ms).ok()?);
+        if !self.view.join_tokens.get(&name)?.spec.is_valid(&self.view, at) {
+            return None;
+        }
+        let command = Command {
+            actor: Actor::Root {
+                node: redemption.node.to_owned(),
+                user: Some("join".to_owned()),
+            },
+            from: redemption.address,
+            at,
+            transaction: Transaction {
+                deletes: vec![ObjectKey {
+                    kind: Kind::JoinToken,
+                    name,
+                }],
+                ..Transaction::default()
+            },
+        };
+        self.try_apply(context.revision, &command.encode()).ok()
+    }
+
     fn view(&self, revision: u64) -> View {
         View {
             revision,
@@ -127,7 +155,8 @@ impl Catalog {
 
         // Cloning is cheap because the maps share their structure.
         let mut next = self.view.clone();
-        let touched = change_objects(&mut next, revision, command);
+        let mut touched = change_objects(&mut next, revision, command);
+        delete_invalid_join_tokens(&self.view, &mut next, command.at, &mut touched);
         integrity::check(&next, &touched)?;
         let ephemeral = change_ephemeral(&mut next, command, &touched)?;
 
@@ -231,6 +260,23 @@ fn change_objects(next: &mut View, revision: u64, command: &EncodedCommand) -> T
         }
     }
     touched
+}
+
+/// Deletes the join tokens that have expired or whose issuer has lost access, so that restoring the issuer's access does
+/// not make them valid again.
+fn delete_invalid_join_tokens(before: &View, next: &mut View, at: UnixMillis, touched: &mut Touched) {
+    let is_relevant = |key: &ObjectKey| matches!(key.kind, Kind::Administrator | Kind::ApiToken | Kind::JoinToken);
+    if before.join_tokens.is_empty() || !touched.keys().any(is_relevant) {
+        return;
+    }
+    for (name, token) in &before.join_tokens {
+        // A token is invalid in `before` if the issuer's API token has expired, which this change may undo.
+        if !token.spec.is_valid(before, at) || !token.spec.is_valid(next, at) {
+            next.join_tokens.remove(name);
+            let (kind, name) = (Kind::JoinToken, name.clone());
+            touched.insert(ObjectKey { kind, name }, None);
+        }
+    }
 }
 
 /// Changes locks and revoked web sessions, and returns the keys of the rows to write or remove.

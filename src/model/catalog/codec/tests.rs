@@ -247,6 +247,16 @@ pub fn one_of_each() -> Vec<Object<Spec>> {
                 automatic: false,
             }),
         ),
+        (
+            "0101010101010101",
+            Spec::JoinToken(JoinToken {
+                issuer: Actor::Root {
+                    node: "node-1".to_owned(),
+                    user: None,
+                },
+                expires_at: UnixMillis(8),
+            }),
+        ),
     ];
     let object = |(text, spec): (&str, Spec)| Object {
         name: name(text),

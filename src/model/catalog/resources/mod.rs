@@ -22,4 +22,5 @@ registry! {
     account::Account in accounts as Accounts,
     service::Service in services,
     ban::Ban in bans,
+    join_token::JoinToken in join_tokens,
 }

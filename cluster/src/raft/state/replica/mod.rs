@@ -18,7 +18,7 @@ use crate::injected_bugs::{self, Bug};
 use crate::limits::{MAX_REQUEST_IDS, MIN_ROWS_TO_PACK};
 use crate::raft::convert;
 use crate::raft::types::{LogEntry, LogId, StoredMembership};
-use crate::{ApplyContext, CodecError, StateMachine, StoredRow, interlaced};
+use crate::{ApplyContext, CodecError, StateMachine, StoredRow, TokenRedemption, interlaced};
 
 /// All application and cluster rows, with stubs in place of disk-only values. Clones share structure.
 pub type Rows = imbl::OrdMap<Arc<[u8]>, Arc<[u8]>>;
@@ -264,6 +264,22 @@ impl<M: StateMachine> RowWriter<'_, M> {
 
     pub(in crate::raft) fn remove(&mut self, key: Vec<u8>) {
         self.replica.put(key, None, self.changes);
+    }
+
+    /// Lets the state machine redeem a join token and writes its rows. Returns `false` if it has revoked the token.
+    pub(in crate::raft) fn redeem_join_token(
+        &mut self,
+        context: ApplyContext,
+        redemption: TokenRedemption<'_>,
+    ) -> bool {
+        let Some(changes) = self.replica.machine.redeem_join_token(context, redemption) else {
+            return false;
+        };
+        for change in changes {
+            self.replica
+                .put(rows::machine_key(&change.key), change.value, self.changes);
+        }
+        true
     }
 }
 

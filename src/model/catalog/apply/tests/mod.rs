@@ -8,6 +8,7 @@ use crate::units::ByteSize;
 mod bans;
 mod crls;
 mod ephemeral;
+mod join_tokens;
 mod rejections;
 mod self_service;
 
