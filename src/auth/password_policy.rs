@@ -1,4 +1,4 @@
-//! Password policy: minimum length, minimum entropy, history and maximum age.
+//! Password policy: minimum length, minimum entropy, absence of the account name, history and maximum age.
 //!
 //! The rules are part of the cluster settings. Code that sets a password calls this module, and is itself responsible
 //! for rejecting or hashing the password.
@@ -10,18 +10,19 @@
 //! other ASCII characters and [`NON_ASCII_CLASS_SIZE`] for the rest.
 //!
 //! A predictable character contributes only one bit. A character is predictable if it equals or is adjacent to the
-//! previous one (`aaa`, `abc`, `321`), completes a three-character sequence that occurred earlier, or is part of the
-//! account name or of one of [`WEAK_WORDS`]. No dictionary is used, so the estimate is an upper bound.
+//! previous one (`aaa`, `abc`, `321`), completes a three-character sequence that occurred earlier, or is part of one
+//! of [`WEAK_WORDS`]. No dictionary is used, so the estimate is an upper bound.
 
 use argosy_model::catalog::{Account, Object, PasswordHash, PasswordRules, View};
 use argosy_model::clock::UnixMillis;
+use zeroize::Zeroizing;
 
 /// Number of ASCII characters that are neither letters nor digits.
 const PUNCTUATION_CLASS_SIZE: u32 = 33;
 /// Assumed number of non-ASCII characters.
 const NON_ASCII_CLASS_SIZE: u32 = 100;
-/// Account names shorter than this are not searched for in the password.
-const MIN_NAME_BYTES: usize = 3;
+/// Names with fewer characters are not searched for in the password, because they occur in too many by chance.
+const MIN_NAME_CHARS: usize = 3;
 /// Words that attackers try first.
 const WEAK_WORDS: [&str; 20] = [
     "password", "passwort", "passw0rd", "qwerty", "qwertz", "azerty", "asdfgh", "welcome", "letmein", "admin", "login",
@@ -41,7 +42,10 @@ pub fn violations(rules: &PasswordRules, password: &str, account: &str) -> Vec<S
             rules.min_length
         ));
     }
-    let bits = entropy_bits(password, account);
+    if contains_name(password, account) {
+        violations.push("must not contain the account name".to_owned());
+    }
+    let bits = entropy_bits(password);
     if bits < rules.min_entropy {
         violations.push(format!(
             "is too easy to guess (about {bits} bits of entropy, but at least {} are required); use more and \
@@ -50,6 +54,14 @@ pub fn violations(rules: &PasswordRules, password: &str, account: &str) -> Vec<S
         ));
     }
     violations
+}
+
+/// Returns `true` if `password` contains `name`, ignoring case. A name of one or two characters matches only a password
+/// that is nothing but repetitions of it.
+pub fn contains_name(password: &str, name: &str) -> bool {
+    let (password, lower_name) = (Zeroizing::new(password.to_lowercase()), name.to_lowercase());
+    password.contains(&lower_name)
+        && (name.chars().count() >= MIN_NAME_CHARS || password.trim_start_matches(&lower_name).is_empty())
 }
 
 /// Returns the violation message for a reused password.
@@ -90,7 +102,7 @@ pub fn required_change_reason(view: &View, account: &Object<Account>, now: UnixM
 }
 
 /// Estimates the entropy of `password` in bits, rounded down.
-fn entropy_bits(password: &str, account: &str) -> u32 {
+fn entropy_bits(password: &str) -> u32 {
     let lower: Vec<char> = password
         .chars()
         .map(|character| character.to_ascii_lowercase())
@@ -104,9 +116,7 @@ fn entropy_bits(password: &str, account: &str) -> u32 {
         let last = &lower[end - 2..=end];
         predictable[end] |= lower[..end].windows(3).any(|earlier| earlier == last);
     }
-    let account = account.to_ascii_lowercase();
-    let name = (account.len() >= MIN_NAME_BYTES).then_some(account.as_str());
-    for word in WEAK_WORDS.into_iter().chain(name) {
+    for word in WEAK_WORDS {
         let word: Vec<char> = word.chars().collect();
         for (index, found) in lower.windows(word.len()).enumerate() {
             if found == word {
@@ -154,13 +164,29 @@ mod tests {
             ("abcdefghijklmnopqrst", 23),
             ("password", 8),
             ("Password1!", 21),
-            ("alice-alice-alice", 21),
             ("tkvxwpzb", 33),
             ("correct horse battery", 104),
             ("pwvxpwvxpwvx", 30),
             ("\u{e9}\u{e8}\u{fc}\u{f6}", 20),
         ] {
-            assert_eq!(entropy_bits(password, "alice"), bits, "{password}");
+            assert_eq!(entropy_bits(password), bits, "{password}");
+        }
+    }
+
+    #[test]
+    fn rejects_password_that_contains_account_name() {
+        for (account, password, is_rejected) in [
+            ("alice", "xx-ALICE-2031!", true),
+            ("Alice", "tkvx alice wpzb", true),
+            ("bob", "tkvx bob wpzb", true),
+            ("j\u{f6}rg", "tkvx J\u{d6}RG wpzb", true),
+            ("alice", "tkvx alic wpzb", false),
+            ("al", "a tall tale of wpzb", false),
+            ("al", "alALalAL", true),
+        ] {
+            let expected = Vec::from_iter(is_rejected.then_some("must not contain the account name"));
+            let found = violations(&PasswordRules::default(), password, account);
+            assert_eq!(found, expected, "{account}: {password}");
         }
     }
 

@@ -44,7 +44,7 @@ const SSH_PROTOCOLS: [(&str, &[&str]); 2] = [("sftp", &[]), ("scp", &["read", "l
 fn create_account(cluster: &Cluster, name: &str, spec: &Value) -> Account {
     let mut spec = spec.clone();
     spec["keys"] = json!([{"key": public_key(test_key(0))}]);
-    let password = format!("the password of {name}");
+    let password = "tkvx wpzb Qj5".to_owned();
     spec["password"] = json!(password);
     let account = Account {
         name: name.to_owned(),

@@ -14,7 +14,7 @@ from servers import ADMIN_PORT, ARGOSY, ARGOSY_HOST, PEER_PORT, tree_cpu_seconds
 
 ADDRESSES = {"argosy": ARGOSY_HOST, "vsftpd": "127.0.7.3", "ProFTPD": "127.0.7.4", "nginx": "127.0.7.5"}
 FTPS_PORT, FTP_PORT, IMPLICIT_PORT = 7621, 7622, 7623
-USER, PASSWORD = "bench", "a password for benchmarks only"
+USER, PASSWORD = "bench", "a password for measurements only"
 # An unprivileged user whose home directory exists, because vsftpd first changes into it.
 OWNER = "daemon"
 PROGRAMS = {"vsftpd": os.environ.get("VSFTPD", "/usr/sbin/vsftpd"), "ProFTPD": "/usr/sbin/proftpd",

@@ -43,7 +43,7 @@ fn rollback_reverts_change_but_not_credentials() {
             "3",
         ],
     );
-    let secret = format!("secret of {name}");
+    let secret = "a secret that history omits".to_owned();
     shared
         .cli(
             1,

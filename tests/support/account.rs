@@ -55,8 +55,9 @@ static NEXT_ID: AtomicU32 = AtomicU32::new(0);
 impl Account {
     /// Builds an account with a unique name and credentials, without creating it in the cluster.
     pub fn new(cluster: &Cluster) -> Self {
-        let name = format!("acct-{}", NEXT_ID.fetch_add(1, Ordering::Relaxed));
-        let password = format!("pw of {name} \u{e9}");
+        let id = NEXT_ID.fetch_add(1, Ordering::Relaxed);
+        let name = format!("acct-{id}");
+        let password = format!("pw number {id} \u{e9}");
         let spec = json!({
             "enabled": true,
             "password": password,

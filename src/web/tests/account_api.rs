@@ -208,6 +208,7 @@ async fn rejects_invalid_input_with_reason_without_echoing_it() {
         ),
         ("/keys", json!({"key": "canary"}), 422, "algorithm"),
         ("/password", json!({"new": "short"}), 422, "has 5 characters"),
+        ("/password", json!({"new": "for Alice only"}), 422, "account name"),
     ] {
         let response = post(&fixture, path, &body).await;
         assert_eq!(response.status, status, "{path} {body}: {response:?}");

@@ -1,10 +1,11 @@
 //! Hashes the password of an administrator.
 
+use argosy_auth::password_policy;
 use argosy_model::catalog::Administrator;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::dto::credentials::{Plaintext, Update};
+use crate::dto::credentials::{Password, Plaintext, Update};
 use crate::dto::{Credential, Export, Extension, Request};
 use crate::limits::MIN_PASSWORD_BYTES;
 use crate::problem::Problem;
@@ -33,6 +34,9 @@ impl Extension for Administrator {
         let current = request.context.view.administrators.get(&request.key.name);
         let current = current.and_then(|object| object.spec.password.as_ref());
         let password = request.password(input.password, input.password_hash, MIN_PASSWORD_BYTES)?;
+        if matches!(&password, Password::New(text) if password_policy::contains_name(text, request.key.name.as_str())) {
+            return Err(request.invalid("password", "must not contain the administrator's name"));
+        }
         let password = request.password_hash(password, current)?;
         Ok(Self { password, ..spec })
     }

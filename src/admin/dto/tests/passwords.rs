@@ -14,6 +14,24 @@ fn key(name: &str) -> ObjectKey {
 }
 
 #[test]
+fn rejects_password_that_contains_own_name() {
+    let (node, view) = (TestNode::new(), View::default());
+    for (kind, spec) in [
+        (Kind::Account, json!({"password": "long enough for Alice"})),
+        (
+            Kind::Administrator,
+            json!({"password": "long enough for Alice", "role": "viewer"}),
+        ),
+    ] {
+        let context = ParseContext::new(&view, &*node.cluster, UnixMillis(5));
+        let build_as = |name| build(&ObjectKey { kind, ..key(name) }, spec.clone(), "spec", &context).map(drop);
+        let rejected = build_as("alice").unwrap_err();
+        assert!(rejected.detail.contains("must not contain the"), "{}", rejected.detail);
+        build_as("bob").unwrap();
+    }
+}
+
+#[test]
 fn enforces_password_policy_and_lists_all_violations() {
     let node = TestNode::new();
     let build_in = |view: &View, spec: Value| {
