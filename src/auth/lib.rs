@@ -21,6 +21,7 @@ pub mod revalidate;
 pub mod self_service;
 pub mod ssh_algorithms;
 
+use std::borrow::Cow;
 use std::net::IpAddr;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -452,9 +453,28 @@ fn stored_hash(view: &View, username: &str) -> Option<String> {
         .map(|hash| hash.0.clone())
 }
 
-/// Truncates a client-supplied string and escapes its control characters, so that it is safe to log.
+/// Replaces everything from the secret of the first API, account or join token in `text` with a placeholder.
+fn redact_token(text: &str) -> Cow<'_, str> {
+    let lower = text.to_ascii_lowercase();
+    let is_base64 = |byte: &u8| byte.is_ascii_alphanumeric() || b"-_".contains(byte);
+    // Account tokens also start with the prefix of API tokens.
+    let prefixes = ["argosy_", "argosy-join-"].into_iter();
+    let starts = prefixes.flat_map(|prefix| lower.match_indices(prefix).map(|(index, found)| index + found.len()));
+    let secrets = starts.filter(|start| {
+        let secret = text.as_bytes().get(*start..start + limits::MIN_REDACTED_CHARS);
+        secret.is_some_and(|secret| secret.iter().all(is_base64))
+    });
+    match secrets.min() {
+        Some(start) => Cow::Owned(format!("{}[redacted]", &text[..start])),
+        None => Cow::Borrowed(text),
+    }
+}
+
+/// Makes a client-supplied string safe to log: redacts a token, as users paste one into the wrong field, then truncates
+/// the string and escapes its control characters.
 pub fn sanitize_for_log(text: &str) -> String {
-    text.chars()
+    redact_token(text)
+        .chars()
         .take(limits::MAX_USERNAME_CHARS)
         .flat_map(|character| {
             let escape = character.is_control();

@@ -35,6 +35,9 @@ pub const MAX_FAILURE_COUNTERS: usize = 100_000;
 pub const WIDE_PREFIXES: [(u8, u32); 2] = [(56, 4), (48, 16)];
 /// Number of characters to which a client-supplied username is truncated.
 pub const MAX_USERNAME_CHARS: usize = 128;
+/// Number of base64 characters after a token prefix at which text is redacted. Every secret has at least 43, so this also
+/// covers a token that was copied incompletely, but not a name such as `argosy_backup`.
+pub const MIN_REDACTED_CHARS: usize = 32;
 /// Minimum size of a user's RSA key, in bits.
 pub const MIN_RSA_BITS: u32 = 2048;
 /// Maximum size of an RSA key, in bits. Keeps signature verification cheap.

@@ -337,6 +337,23 @@ fn sanitize_for_log_truncates_and_escapes() {
     assert_eq!(sanitize_for_log(&"x".repeat(1000)).len(), limits::MAX_USERNAME_CHARS);
 }
 
+#[test]
+fn sanitize_for_log_redacts_tokens() {
+    let secret = "Ab0-_".repeat(9);
+    for (text, expected) in [
+        (format!("argosy_{secret}"), "argosy_[redacted]"),
+        (
+            format!("{}{secret}.Ym9i", self_service::TOKEN_PREFIX),
+            "argosy_[redacted]",
+        ),
+        (format!("argosy-join-{secret}"), "argosy-join-[redacted]"),
+        (format!("b\u{f6}b:ARGOSY_{secret}\n"), "b\u{f6}b:ARGOSY_[redacted]"),
+        ("argosy_backup".to_owned(), "argosy_backup"),
+    ] {
+        assert_eq!(sanitize_for_log(&text), expected);
+    }
+}
+
 mod revalidation {
     use argosy_model::ids::SessionId;
     use argosy_session::{CloseReason, NewSession, Registry};

@@ -75,6 +75,10 @@ fn add_canaries(cluster: &Cluster) -> (Canaries, Account) {
     login
         .python("failed_logins.py", json!({"tries": 1, "names": [account.name]}))
         .assert_ok();
+    // Nor may a token that was pasted as the user name.
+    Login::new(cluster, &account, 0)
+        .python("failed_logins.py", json!({"tries": 1, "names": [cluster.token]}))
+        .assert_ok();
     canaries.add("a wrong password", "wrong 0");
     let cli_password = "canary-PASSWORD-from-cli";
     canaries.add("a password set with the CLI", cli_password);

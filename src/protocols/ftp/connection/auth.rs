@@ -94,7 +94,7 @@ impl Connection {
                     .await
             }
             Err(reason) => {
-                tracing::debug!(user, %reason, "certificate authentication failed");
+                tracing::debug!(user = %argosy_auth::sanitize_for_log(&user), %reason, "certificate authentication failed");
                 self.send_reply(&Reply::new(331, "Please specify the password.")).await
             }
         }

@@ -1,0 +1,122 @@
+//! Queues that let only one password at a time be checked for each address, prefix or account.
+//!
+//! An attempt keeps its slot until its failure has been counted. The next attempt then sees any ban that the failure
+//! caused, so sending guesses concurrently gains nothing.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+use super::backoff::FailureKey;
+use crate::limits::{MAX_CONCURRENT_ATTEMPTS, MAX_QUEUED_ATTEMPTS, SLOT_TIMEOUT};
+
+type Queues = Arc<Mutex<HashMap<FailureKey, Queue>>>;
+
+/// The attempts for one key. It is removed when the last one leaves.
+struct Queue {
+    semaphore: Arc<Semaphore>,
+    /// The number of attempts that have the slot or wait for it.
+    attempts: usize,
+}
+
+/// One attempt's membership in a queue.
+struct QueueEntry {
+    queues: Queues,
+    key: FailureKey,
+}
+
+impl Drop for QueueEntry {
+    fn drop(&mut self) {
+        let mut queues = self.queues.lock();
+        match queues.get_mut(&self.key) {
+            Some(queue) if queue.attempts > 1 => queue.attempts -= 1,
+            _ => drop(queues.remove(&self.key)),
+        }
+    }
+}
+
+/// The right to check one password. Dropping it admits the next attempt.
+#[derive(Default)]
+pub(crate) struct AttemptSlot {
+    permits: Vec<OwnedSemaphorePermit>,
+    entries: Vec<QueueEntry>,
+}
+
+/// The slots of one node.
+pub(crate) struct AttemptSlots {
+    queues: Queues,
+    total: Arc<Semaphore>,
+}
+
+impl Default for AttemptSlots {
+    fn default() -> Self {
+        Self {
+            queues: Queues::default(),
+            total: Arc::new(Semaphore::new(MAX_CONCURRENT_ATTEMPTS)),
+        }
+    }
+}
+
+impl AttemptSlots {
+    /// Waits until no other attempt has one of `keys`. Returns `None` if a queue is full or after [`SLOT_TIMEOUT`].
+    ///
+    /// To avoid deadlocks, all callers must list the types of keys in the same order.
+    pub(crate) async fn reserve(&self, keys: Vec<FailureKey>) -> Option<AttemptSlot> {
+        let acquire = async {
+            let mut slot = AttemptSlot::default();
+            for key in keys {
+                let (entry, semaphore) = self.enqueue(key)?;
+                slot.entries.push(entry);
+                slot.permits.push(semaphore.acquire_owned().await.ok()?);
+            }
+            slot.permits.push(self.total.clone().acquire_owned().await.ok()?);
+            Some(slot)
+        };
+        tokio::time::timeout(SLOT_TIMEOUT, acquire).await.ok()?
+    }
+
+    fn enqueue(&self, key: FailureKey) -> Option<(QueueEntry, Arc<Semaphore>)> {
+        let mut queues = self.queues.lock();
+        let queue = queues.entry(key.clone()).or_insert_with(|| Queue {
+            semaphore: Arc::new(Semaphore::new(1)),
+            attempts: 0,
+        });
+        if queue.attempts >= MAX_QUEUED_ATTEMPTS {
+            return None;
+        }
+        queue.attempts += 1;
+        let entry = QueueEntry {
+            queues: self.queues.clone(),
+            key,
+        };
+        Some((entry, queue.semaphore.clone()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn attempts_wait_per_key_in_bounded_queue() {
+        let slots = AttemptSlots::default();
+        let reserve = |name| {
+            Box::pin(tokio::task::unconstrained(
+                slots.reserve(vec![FailureKey::account(name)]),
+            ))
+        };
+        let first = reserve("alice").await.unwrap();
+        let mut waiting: Vec<_> = (1..MAX_QUEUED_ATTEMPTS).map(|_| reserve("alice")).collect();
+        assert!(waiting.iter_mut().all(|attempt| attempt.now_or_never().is_none()));
+        assert!(reserve("alice").await.is_none(), "the queue is full");
+        assert!(reserve("bob").await.is_some());
+        drop(first);
+        assert!(waiting.remove(0).await.is_some());
+        drop(waiting);
+        assert!(slots.queues.lock().is_empty());
+    }
+}
