@@ -80,6 +80,8 @@ pub enum AuthError {
     NoPassword,
     #[error("the password was changed during the login")]
     PasswordChangedDuringLogin,
+    #[error("no password was entered")]
+    EmptyPassword,
     #[error("the password is wrong")]
     WrongPassword,
     #[error("password authentication is not allowed for this account")]
@@ -307,10 +309,11 @@ impl Authenticator {
         }
     }
 
-    /// Verifies the password of the account `username`, after waiting for the [`delay`](Self::delay).
+    /// Verifies the password of the account `username`, and returns after the [`delay`](Self::delay).
     ///
-    /// The attempt costs one hash even if the account is unknown, disabled or expired, or is not allowed from this
-    /// address or on `service`.
+    /// A new attempt costs one hash even if the account is unknown, disabled or expired, or is not allowed from this
+    /// address or on `service`. An empty password is rejected without being counted: it is never valid, and SSH clients
+    /// send it when the user cancels the prompt.
     pub async fn verify_password(
         &self,
         username: &str,
@@ -318,86 +321,114 @@ impl Authenticator {
         service: &Name,
         client_ip: IpAddr,
     ) -> Result<PasswordOutcome, AuthError> {
-        if let Some(Lockout::Immediate(reason)) = self.inner.throttle.lockout(username, client_ip, AuthMethod::Password)
-        {
-            return Err(AuthError::Throttled(reason));
-        }
-        let delay = self.delay(username, client_ip);
-        if !delay.is_zero() {
-            tokio::time::sleep(delay).await;
-        }
-        // Run in a separate task, so that the attempt is counted even if the client disconnects during hashing.
-        // Otherwise an attacker could keep the hashing threads busy indefinitely without being delayed or banned.
-        let (this, username, service) = (self.clone(), username.to_owned(), service.clone());
-        let task = tokio::spawn(async move {
-            this.check_password_and_record(&username, password, &service, client_ip)
-                .await
-        });
-        let result = task.await;
-        result.unwrap_or(Err(AuthError::VerificationFailed))
+        self.verify_session_password(username, password, service, client_ip, || false)
+            .await
     }
 
-    /// Checks a password after the login delay has elapsed, and records the outcome in the throttle.
-    async fn check_password_and_record(
+    /// Like [`verify_password`](Self::verify_password), for protocols that send the password again on each connection
+    /// of a session. The delay is skipped if the password is correct and `has_session` returns `true`.
+    pub async fn verify_session_password(
         &self,
         username: &str,
         password: Zeroizing<String>,
         service: &Name,
         client_ip: IpAddr,
+        has_session: impl FnOnce() -> bool + Send,
     ) -> Result<PasswordOutcome, AuthError> {
-        let throttle = &self.inner.throttle;
-        let checked = self.check_password(username, password, service, client_ip).await;
-        // Check the lockout again, because other attempts may have failed while this one was waiting.
+        if password.is_empty() {
+            return Err(AuthError::EmptyPassword);
+        }
+        // Every rejection that is not counted must happen here, before anything depends on the password.
+        self.check_passwords_accepted(username, client_ip)?;
+        let slot = self.inner.throttle.reserve_slot(username, client_ip).await;
+        let slot = slot.ok_or(AuthError::Busy)?;
+        self.check_passwords_accepted(username, client_ip)?;
+        let delay = self.delay(username, client_ip);
+        // Run in a separate task, so that the attempt is counted even if the client disconnects during hashing.
+        let (this, username, service) = (self.clone(), username.to_owned(), service.clone());
+        let task = tokio::spawn(async move {
+            let _slot = slot;
+            this.check_password_and_record(&username, &password, &service, client_ip)
+                .await
+        });
+        let result = task.await.unwrap_or(Err(AuthError::VerificationFailed));
+        // The delay follows the check, so that it does not hold up the other clients at this address.
+        if delay.is_zero() || (result.is_ok() && has_session()) {
+            return result;
+        }
+        tokio::time::sleep(delay).await;
+        result
+    }
+
+    /// Fails if every password from this client would be rejected.
+    fn check_passwords_accepted(&self, username: &str, client_ip: IpAddr) -> Result<(), AuthError> {
+        match self.inner.throttle.lockout(username, client_ip, AuthMethod::Password) {
+            Some(Lockout::Immediate(reason)) => Err(AuthError::Throttled(reason)),
+            Some(Lockout::AfterVerification(_)) | None => self.check_staleness(),
+        }
+    }
+
+    /// Checks a password and records the outcome in the throttle. The caller has the attempt's slot.
+    async fn check_password_and_record(
+        &self,
+        username: &str,
+        password: &str,
+        service: &Name,
+        client_ip: IpAddr,
+    ) -> Result<PasswordOutcome, AuthError> {
+        let (inner, throttle) = (&self.inner, &self.inner.throttle);
+        let stored = stored_hash(&(inner.views)(), username);
+        let hash = stored.as_ref().unwrap_or(&inner.dummy_hash);
+        let id = throttle.attempt_id(username, stored.as_deref().unwrap_or_default(), password, client_ip);
+        let matches = match throttle.earlier_match(id) {
+            Some(matches) => matches,
+            None if self.can_skip_hash(username, hash, password, (service, client_ip)) => true,
+            None => {
+                // An oversized password also costs one hash, computed over empty input.
+                let fits = password.len() <= limits::MAX_PASSWORD_BYTES;
+                let bytes = Zeroizing::new(if fits { password.as_bytes().to_vec() } else { Vec::new() });
+                match inner.pool.verify(client_ip, bytes, hash.clone()).await {
+                    VerifyResult::Match => fits,
+                    VerifyResult::Mismatch => false,
+                    // Only password changes can fill the queue. The client has learned that its password is not the
+                    // cached one, so the attempt counts.
+                    VerifyResult::Busy => {
+                        throttle.record_failure(username, client_ip).await;
+                        return Err(AuthError::Busy);
+                    }
+                }
+            }
+        };
+        // Check the lockout again, because attempts on other nodes may have failed in the meantime.
         let result = match throttle.lockout(username, client_ip, AuthMethod::Password) {
             Some(Lockout::Immediate(reason) | Lockout::AfterVerification(reason)) => Err(AuthError::Throttled(reason)),
-            None => checked,
+            None => self.check_password_login(username, stored.as_deref(), matches, service, client_ip),
         };
-        match &result {
-            Ok(_) => throttle.record_success(username, client_ip),
-            // An attempt rejected because this node is busy or stale does not count as a failed login.
-            Err(error) if matches!(error, AuthError::Busy) || self.check_staleness().is_err() => {}
-            Err(_) => throttle.record_failure(username, client_ip).await,
+        if result.is_ok() {
+            inner.password_cache.insert(username, hash, password, Instant::now());
+            throttle.record_success(username, client_ip);
+        } else {
+            throttle.record_failure_once(id, matches, username, client_ip).await;
         }
         result
     }
 
-    async fn check_password(
+    /// Decides on a login, given whether the password `matches` the account's `stored` hash.
+    fn check_password_login(
         &self,
         username: &str,
-        password: Zeroizing<String>,
+        stored: Option<&str>,
+        matches: bool,
         service: &Name,
         client_ip: IpAddr,
     ) -> Result<PasswordOutcome, AuthError> {
-        let inner = &self.inner;
-        let too_long = password.len() > limits::MAX_PASSWORD_BYTES;
-        let stored = stored_hash(&(inner.views)(), username);
-        let hash = stored.clone().unwrap_or_else(|| inner.dummy_hash.clone());
-        let matches = if self.can_skip_hash(username, &hash, &password, (service, client_ip)) {
-            true
-        } else {
-            // An oversized password also costs one hash, computed over empty input.
-            let bytes = Zeroizing::new(if too_long {
-                Vec::new()
-            } else {
-                password.as_bytes().to_vec()
-            });
-            match inner.pool.verify(client_ip, bytes, hash.clone()).await {
-                VerifyResult::Match => true,
-                VerifyResult::Mismatch => false,
-                VerifyResult::Busy => {
-                    return Err(AuthError::Busy);
-                }
-            }
-        };
-        let view = (inner.views)();
+        let view = (self.inner.views)();
         let account = view.account(username).ok_or(AuthError::UnknownAccount)?;
-        if stored.is_none() {
-            return Err(AuthError::NoPassword);
-        }
-        if stored_hash(&view, username) != stored {
+        let hash = stored.ok_or(AuthError::NoPassword)?;
+        if stored_hash(&view, username).as_deref() != stored {
             return Err(AuthError::PasswordChangedDuringLogin);
         }
-        if too_long || !matches {
+        if !matches {
             return Err(AuthError::WrongPassword);
         }
         let context = self.auth_context(&view, service, client_ip);
@@ -406,11 +437,10 @@ impl Authenticator {
         if account.spec.required_auth == RequiredAuth::Key {
             return Err(AuthError::PasswordNotAllowed);
         }
-        inner.password_cache.insert(username, &hash, &password, Instant::now());
         let principal = Principal {
             account: account.name.clone(),
             credential: Credential::Password {
-                hash_digest: password::digest(&hash),
+                hash_digest: password::digest(hash),
             },
         };
         Ok(

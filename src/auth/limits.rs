@@ -6,6 +6,14 @@ pub const VERIFY_THREADS: usize = 2;
 pub const MAX_QUEUED_JOBS: usize = 256;
 /// Maximum number of queued hashing jobs per client address.
 pub const MAX_QUEUED_JOBS_PER_ADDRESS: usize = 16;
+/// Maximum number of passwords that a node checks at once. The rest of the hashing queue is left for password changes.
+pub const MAX_CONCURRENT_ATTEMPTS: usize = MAX_QUEUED_JOBS / 2;
+/// Maximum number of password attempts that wait for the slot of one address, IPv6 prefix or account.
+pub const MAX_QUEUED_ATTEMPTS: usize = 1024;
+/// How long a password attempt waits for its slot before it is rejected without being checked.
+pub const SLOT_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(30);
+/// Maximum number of failed attempts that are remembered in order to recognize repetitions.
+pub const MAX_REMEMBERED_ATTEMPTS: usize = 100_000;
 /// Maximum length of a password, in bytes.
 pub const MAX_PASSWORD_BYTES: usize = 1024;
 /// Maximum length of a token in bytes, including its prefix, secret and account name.
@@ -35,8 +43,8 @@ pub const MAX_FAILURE_COUNTERS: usize = 100_000;
 pub const WIDE_PREFIXES: [(u8, u32); 2] = [(56, 4), (48, 16)];
 /// Number of characters to which a client-supplied username is truncated.
 pub const MAX_USERNAME_CHARS: usize = 128;
-/// Number of base64 characters after a token prefix at which text is redacted. Every secret has at least 43, so this also
-/// covers a token that was copied incompletely, but not a name such as `argosy_backup`.
+/// Number of base64 characters after a token prefix at which text is redacted. Every secret has at least 43, so this
+/// also covers a token that was copied incompletely, but not a name such as `argosy_backup`.
 pub const MIN_REDACTED_CHARS: usize = 32;
 /// Minimum size of a user's RSA key, in bits.
 pub const MIN_RSA_BITS: u32 = 2048;
@@ -60,5 +68,5 @@ pub const HASH_LANES: u32 = 1;
 pub const MAX_RECENT_LOGINS: usize = 50_000;
 /// How long a successful login counts as recent, in seconds.
 pub const RECENT_LOGIN_TTL_SECONDS: u64 = 24 * 3600;
-/// How long the response to a failed login waits for the leader's totals, in addition to the login delay.
+/// How long the response to a failed login waits for each of its two reports to the leader.
 pub const FAILURE_REPORT_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(1);

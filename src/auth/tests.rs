@@ -3,6 +3,7 @@ use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
 use argosy_model::units::TimeSpan;
 use futures_util::FutureExt;
+use futures_util::future::join_all;
 use parking_lot::Mutex;
 use russh::keys::PublicKey;
 
@@ -103,7 +104,7 @@ async fn accepts_only_correct_password_of_known_account() {
     assert_eq!(principal.account.as_str(), "alice");
     for (username, password, expected) in [
         ("alice", "Secret", "wrong"),
-        ("alice", "", "wrong"),
+        ("alice", "", "no password was entered"),
         ("bob", "secret", "no such"),
         ("' OR 1=1 --", "secret", "no such"),
         ("../alice", "secret", "no such"),
@@ -258,6 +259,78 @@ async fn counts_failure_if_client_disconnects_during_hashing() {
     counted.expect("the failed login was not counted");
 }
 
+/// Returns a fixture in which alice's password is cached and an address is blocked after three failures.
+async fn fixture_with_limit() -> Fixture {
+    let fixture = Fixture::new(with_password("secret"));
+    let mut settings = Settings {
+        login_delay: TimeSpan::millis(0),
+        ..Settings::default()
+    };
+    settings.throttle.max_failures_per_address = 3;
+    fixture.set_settings(settings);
+    fixture.log_in("alice", "secret").await.unwrap();
+    fixture
+}
+
+#[tokio::test]
+async fn concurrent_guesses_cannot_exceed_limit() {
+    let fixture = fixture_with_limit().await;
+    let mut guesses: Vec<_> = (0..200).map(|number| format!("guess {number}")).collect();
+    guesses[100] = "secret".to_owned();
+    let results = join_all(guesses.iter().map(|guess| fixture.log_in("alice", guess))).await;
+    assert!(results.iter().all(Result::is_err), "the cached password was found");
+    let wrong = Err(AuthError::WrongPassword.to_string());
+    assert_eq!(results.iter().filter(|result| **result == wrong).count(), 3);
+}
+
+#[tokio::test]
+async fn correct_repeated_and_empty_passwords_do_not_use_up_limit() {
+    let fixture = fixture_with_limit().await;
+    for (password, expected) in [
+        ("outdated", Err(AuthError::WrongPassword.to_string())),
+        ("", Err(AuthError::EmptyPassword.to_string())),
+        ("also outdated", Err(AuthError::WrongPassword.to_string())),
+        ("secret", Ok(())),
+    ] {
+        for result in join_all((0..50).map(|_| fixture.log_in("alice", password))).await {
+            assert_eq!(result.map(drop), expected, "{password}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn password_change_shares_limit() {
+    let fixture = fixture_with_limit().await;
+    let service = sftp();
+    let change = |old: &str| {
+        let context = PasswordChangeContext {
+            previous: None,
+            service: &service,
+            peer: (CLIENT_IP, 1234).into(),
+            protocol: "sftp",
+        };
+        let (old, new) = (Zeroizing::new(old.to_owned()), Zeroizing::new("tkvx wpzb".to_owned()));
+        fixture.authenticator.change_password("alice", old, new, context)
+    };
+    let results = join_all(["a", "b", "c", "secret"].map(change)).await;
+    assert!(
+        matches!(results[3], Err(PasswordChangeError::Auth(AuthError::Throttled(_)))),
+        "{results:?}"
+    );
+}
+
+#[tokio::test]
+async fn rejected_password_works_once_account_is_enabled() {
+    let account = with_password("secret");
+    let fixture = Fixture::new(Account {
+        enabled: false,
+        ..account.clone()
+    });
+    assert!(fixture.log_in("alice", "secret").await.is_err());
+    fixture.set_account(account);
+    fixture.log_in("alice", "secret").await.unwrap();
+}
+
 #[tokio::test]
 async fn delay_grows_with_each_failure() {
     let fixture = Fixture::new(with_password("secret"));
@@ -272,7 +345,7 @@ async fn delay_grows_with_each_failure() {
             Duration::from_millis(millis)
         );
         let start = Instant::now();
-        assert!(fixture.log_in("alice", "wrong").await.is_err());
+        assert!(fixture.log_in("alice", &format!("wrong {millis}")).await.is_err());
         assert!(start.elapsed() >= Duration::from_millis(millis));
     }
     fixture.log_in("alice", "secret").await.unwrap();

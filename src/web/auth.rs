@@ -123,8 +123,7 @@ pub async fn authenticate(connection: &Connection, headers: &HeaderMap) -> Resul
         .unwrap_or_default();
     let sessions = &connection.service.sessions;
     let cache_key = sessions.key_for(connection.peer, &[b"shown", value.as_bytes(), fingerprint.as_bytes()]);
-    if let Some(guard) = cached_session(connection, &cache_key) {
-        connection.set_authenticated();
+    if let Some(guard) = accepted_session(connection, &cache_key) {
         return Ok(guard);
     }
     let Some(authorization) = parse_authorization(value) else {
@@ -132,26 +131,33 @@ pub async fn authenticate(connection: &Connection, headers: &HeaderMap) -> Resul
     };
     let _buffer_limit = connection.limit_buffering();
     let _login_lock = sessions.lock_login(&cache_key).await;
-    if let Some(guard) = cached_session(connection, &cache_key) {
-        connection.set_authenticated();
+    if let Some(guard) = accepted_session(connection, &cache_key) {
         return Ok(guard);
     }
     let result = match &authorization {
-        Authorization::Basic { user, password } => Box::pin(verify_credentials(connection, user, password)).await,
+        Authorization::Basic { user, password } => {
+            let has_session = || sessions.get(&cache_key).is_some();
+            Box::pin(verify_session_credentials(connection, user, password, has_session)).await
+        }
         Authorization::Token { user, secret } => verify_token(connection, user.as_deref(), secret),
     };
     let result = match result {
-        Ok(AuthOutcome::Authenticated(principal, method)) => {
-            let slot = shared_slot_id(connection, &principal);
-            start_session(connection, principal, method, slot).await
-        }
+        Ok(AuthOutcome::Authenticated(principal, method)) => match sessions.get(&cache_key) {
+            Some(guard) => Ok(guard),
+            None => {
+                let slot = shared_slot_id(connection, &principal);
+                let started = start_session(connection, principal, method, slot).await;
+                started.map(|guard| sessions.insert(cache_key, guard))
+            }
+        },
         Ok(AuthOutcome::MustChange(reason)) => Err(LoginError::Rejected(reason)),
         Err(error) => Err(LoginError::Rejected(error.to_string())),
     };
     match result {
         Ok(guard) => {
             connection.set_authenticated();
-            Ok(sessions.insert(cache_key, guard))
+            *connection.accepted_credentials.lock() = Some(cache_key);
+            Ok(guard)
         }
         Err(LoginError::TooManySessions(text)) => Err(RequestAuthError::TooManySessions(text)),
         Err(LoginError::Rejected(reason)) => {
@@ -165,8 +171,18 @@ pub async fn authenticate(connection: &Connection, headers: &HeaderMap) -> Resul
     }
 }
 
-/// Returns the cached session for `cache_key`, unless it was authenticated with a password that must now be changed.
-fn cached_session(connection: &Connection, cache_key: &CacheKey) -> Option<Arc<SessionGuard>> {
+/// Returns the cached session if the connection's previous request was accepted with the same credentials, unless they
+/// include a password that must now be changed.
+///
+/// All other credentials must be verified first. If the cache could be searched freely, it would confirm guesses that
+/// are neither counted nor stopped by a ban.
+fn accepted_session(connection: &Connection, cache_key: &CacheKey) -> Option<Arc<SessionGuard>> {
+    {
+        let mut accepted = connection.accepted_credentials.lock();
+        // Forget them after any others, because a reverse proxy may send several clients' requests on one connection.
+        *accepted = accepted.filter(|accepted| accepted == cache_key);
+        (*accepted)?;
+    }
     let guard = connection.service.sessions.get(cache_key)?;
     let by_password = guard.session().principal.credential.has_password();
     let expired = by_password && must_change_password(connection, guard.session().account());
@@ -309,6 +325,16 @@ pub async fn verify_credentials(
     user: &str,
     password: &Zeroizing<String>,
 ) -> Result<AuthOutcome, AuthError> {
+    verify_session_credentials(connection, user, password, || false).await
+}
+
+/// Like [`verify_credentials`], but a correct password is not delayed if `has_session` returns `true`.
+async fn verify_session_credentials(
+    connection: &Connection,
+    user: &str,
+    password: &Zeroizing<String>,
+    has_session: impl FnOnce() -> bool + Send,
+) -> Result<AuthOutcome, AuthError> {
     let service = &connection.service;
     let (authenticator, peer_ip) = (&service.node.authenticator, connection.peer.ip());
     let mut partial = None;
@@ -331,7 +357,7 @@ pub async fn verify_credentials(
     };
     let mut pending = PendingLogin::new(connection, user);
     let result = authenticator
-        .verify_password(user, password.clone(), &service.name, peer_ip)
+        .verify_session_password(user, password.clone(), &service.name, peer_ip, has_session)
         .await;
     pending.complete();
     let principal = match result? {

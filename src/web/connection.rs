@@ -42,6 +42,8 @@ pub struct Connection {
     activity: Arc<Activity>,
     /// Permit for an unauthenticated connection. Released on the first successful authentication.
     permit: Mutex<Option<Permit>>,
+    /// The cache key of the latest request's `Authorization` header, if that header was accepted.
+    pub(super) accepted_credentials: Mutex<Option<crate::session_cache::CacheKey>>,
     failures: AtomicU32,
     /// Notified when the maximum number of failed logins is reached.
     too_many_failures: Notify,
@@ -137,6 +139,7 @@ pub async fn serve(service: Arc<HttpService>, settings: Arc<Object<Service>>, ac
         certificate,
         activity: activity.clone(),
         permit: Mutex::new(Some(permit)),
+        accepted_credentials: Mutex::new(None),
         failures: AtomicU32::new(0),
         too_many_failures: Notify::new(),
     });

@@ -6,7 +6,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use crate::support::background::BackgroundClient;
-use crate::support::{Account, Cluster, Login, eventually, limits};
+use crate::support::{Account, Cluster, Login, Service, eventually, limits, process};
 
 /// Number of failed logins from one address that triggers a ban in these tests.
 const MAX_FAILURES: usize = 9;
@@ -41,12 +41,28 @@ fn ban_names(cluster: &Cluster, node: usize) -> Vec<String> {
         .collect()
 }
 
-/// Tries one wrong password on `node`. Returns whether the node checked it instead of rejecting the connection.
-fn guess(cluster: &Cluster, login: &Login, node: usize) -> bool {
-    let mut login = login.clone().with_password();
+/// Returns the number of passwords that were checked and found wrong, which excludes those rejected because of a ban.
+fn count_wrong_passwords(cluster: &Cluster) -> usize {
+    let events = cluster.nodes.iter().flat_map(read_events);
+    events
+        .filter(|found| found["event"] == "login-failed" && found["reason"] == "the password is wrong")
+        .count()
+}
+
+/// Returns `login` with `node` as its server.
+fn on_node(cluster: &Cluster, login: &Login, node: usize) -> Login {
+    let mut login = login.clone();
     login.server = Login::new(cluster, &login.account, node).server;
-    let output = login.python("failed_logins.py", json!({"tries": 1, "names": [login.account.name]}));
-    output.status.success()
+    login
+}
+
+/// Tries a new wrong password on `node`. Returns whether the node checked it.
+fn guess(cluster: &Cluster, login: &Login, node: usize) -> bool {
+    let before = count_wrong_passwords(cluster);
+    on_node(cluster, login, node)
+        .python("failed_logins.py", json!({"tries": 1, "names": [login.account.name]}))
+        .assert_ok();
+    count_wrong_passwords(cluster) > before
 }
 
 #[test]
@@ -55,25 +71,23 @@ fn failures_across_nodes_trigger_cluster_wide_ban() {
     let cluster = start_cluster();
     let account = Account::create(&cluster);
     let attacker = Login::new(&cluster, &account, 0);
-    let bystander = Login::new(&cluster, &account, 1);
+    let bystander = Login::new(&cluster, &account, 1).with_password();
     let mut idle: BackgroundClient = attacker.spawn_python("idle.py", json!({}));
     idle.expect("started");
-    let checked = (0..3 * MAX_FAILURES)
+    let checked = (0..MAX_FAILURES + 3)
         .filter(|node| guess(&cluster, &attacker, node % 3))
         .count();
     assert_eq!(checked, MAX_FAILURES, "guesses checked across three nodes");
     let name = format!("auto-address-{}", attacker.source_ip);
     for node in 0..3 {
         assert_eq!(ban_names(&cluster, node), std::slice::from_ref(&name), "node {node}");
-        let mut with_key = attacker.clone();
-        with_key.server = Login::new(&cluster, &account, node).server;
-        assert!(
-            !with_key.succeeds(),
-            "node {node} accepted a key from the banned address"
-        );
+        let login = on_node(&cluster, &attacker, node);
+        assert!(login.succeeds(), "node {node} rejected a key from the banned address");
+        assert!(!login.with_password().succeeds(), "node {node} accepted a password");
         assert!(bystander.succeeds(), "another address was rejected");
     }
-    idle.expect_within("ended", limits::ENFORCED);
+    idle.send("list /");
+    assert!(idle.expect("command")["error"].is_null(), "the ban ended a session");
     let output = cluster
         .cli(2, &["get", "ban", &name, "--output", "json"], b"")
         .assert_ok();
@@ -82,7 +96,10 @@ fn failures_across_nodes_trigger_cluster_wide_ban() {
         .api(1)
         .delete(&format!("/api/v1/bans/{name}?wait=enforced"))
         .assert_enforced();
-    assert!(attacker.succeeds(), "the login failed after the ban was removed");
+    assert!(
+        attacker.clone().with_password().succeeds(),
+        "the login failed after the ban was removed"
+    );
     assert!(guess(&cluster, &attacker, 2), "the failure count was not reset");
     for (index, node) in cluster.nodes.iter().enumerate() {
         let events = read_events(node);
@@ -92,10 +109,8 @@ fn failures_across_nodes_trigger_cluster_wide_ban() {
                 .filter(|found| found["event"] == event && found["ban"] == name.as_str());
             assert_eq!(found.count(), count, "node {index}: {event}");
         }
-        assert!(
-            events.iter().any(|found| found["event"] == "connection-banned"),
-            "node {index}"
-        );
+        let names_ban = |found: &Value| found["event"] == "login-failed" && found["reason"].to_string().contains(&name);
+        assert!(events.iter().any(names_ban), "node {index}");
     }
     cluster.assert_no_panics();
 }
@@ -156,26 +171,85 @@ fn concurrent_guesses_exceed_limit_only_by_in_flight() {
     let hosts: Vec<_> = cluster.nodes.iter().map(|node| node.address).collect();
     let total_guessers = GUESSERS * hosts.len();
     let attacker = Login::new(&cluster, &account, 0);
-    let args = json!({"hosts": hosts, "threads": GUESSERS, "tries": 10 * MAX_FAILURES});
+    let args = json!({"hosts": hosts, "threads": GUESSERS, "tries": 3});
     let output = attacker.python("parallel_guessing.py", args).assert_ok();
     let report: Value = serde_json::from_str(output.stdout.trim()).unwrap();
-    assert_eq!(
-        report["blocked"], total_guessers,
-        "number of guessers that were blocked"
-    );
-    // Count the guesses that were checked, not those rejected because of the ban.
-    let count_wrong_passwords = |node| {
-        let events = read_events(node).into_iter();
-        let failures = events.filter(|found| found["event"] == "login-failed");
-        failures
-            .filter(|found| found["reason"] == "the password is wrong")
-            .count()
-    };
-    let checked: usize = cluster.nodes.iter().map(count_wrong_passwords).sum();
+    assert_eq!(report["rejected"], 3 * total_guessers);
+    let checked = count_wrong_passwords(&cluster);
     assert!(
         (MAX_FAILURES..MAX_FAILURES + total_guessers).contains(&checked),
         "{checked} guesses from {total_guessers} concurrent guessers were checked; the limit is {MAX_FAILURES}"
     );
+}
+
+#[test]
+fn http2_burst_does_not_find_password_of_signed_in_account() {
+    let cluster = Cluster::start(1);
+    set_throttle(&cluster, json!({"max_failures_per_address": MAX_FAILURES}));
+    let account = Account::create(&cluster);
+    account.write_file("f", b"x");
+    let service = Service::create_with_tls(&cluster, "https", &json!({"max_login_attempts": 100}));
+    let login = service.login(&account, 0);
+    let statuses = |passwords: &[String]| {
+        let mut curl = process::command("curl");
+        curl.args(["--no-progress-meter", "--parallel", "--parallel-max", "100"]);
+        for (index, password) in passwords.iter().enumerate() {
+            curl.args((index > 0).then_some("--next"))
+                .args([
+                    "--insecure",
+                    "--output",
+                    "/dev/null",
+                    "--write-out",
+                    "%{http_version}:%{http_code}\n",
+                ])
+                .args(["--interface", &login.source_ip.to_string()])
+                .args(["--user", &format!("{}:{password}", account.name)])
+                .arg(format!("https://{}/dav/f", login.server));
+        }
+        process::run(curl, b"").assert_ok().stdout
+    };
+    assert_eq!(statuses(std::slice::from_ref(&account.password)), "2:200\n");
+    let mut guesses: Vec<_> = (0..80).map(|number| format!("guess {number}")).collect();
+    // Not the last one, because the runtime may run the task that it spawned last first.
+    guesses.insert(60, account.password.clone());
+    assert_eq!(statuses(&guesses), "2:401\n".repeat(guesses.len()));
+    // The journal's rate limit may omit some of the failures.
+    assert!((1..=MAX_FAILURES).contains(&count_wrong_passwords(&cluster)));
+    assert_eq!(ban_names(&cluster, 0), [format!("auto-address-{}", login.source_ip)]);
+}
+
+#[test]
+fn only_distinct_passwords_cause_ban_and_key_sessions_survive_it() {
+    let cluster = Cluster::start(3);
+    set_throttle(&cluster, json!({"max_failures_per_address": 2}));
+    let colleague = Login::new(&cluster, &Account::create(&cluster), 0);
+    let mut idle = colleague.spawn_python("idle.py", json!({}));
+    idle.expect("started");
+    let mut job = colleague.clone().with_password();
+    job.account = Account::create(&cluster);
+    job.account.password = "outdated".to_owned();
+    for node in [0, 1, 2, 0] {
+        assert!(!on_node(&cluster, &job, node).succeeds());
+    }
+    // OpenSSH treats a failure of the password dialog as its Cancel button.
+    let mut cancel = job.sftp_with(&["BatchMode=no", "PreferredAuthentications=keyboard-interactive"], None);
+    cancel
+        .env("SSH_ASKPASS", "/bin/false")
+        .env("SSH_ASKPASS_REQUIRE", "force");
+    process::run(cancel, b"").assert_failed();
+    let events = read_events(&cluster.nodes[0]);
+    assert!(events.iter().any(|found| found["reason"] == "no password was entered"));
+    assert_eq!(ban_names(&cluster, 0), [""; 0]);
+
+    assert!(guess(&cluster, &job, 0));
+    eventually("the address is banned", limits::ENFORCED, || {
+        let is_banned = ban_names(&cluster, 0).len() == 1;
+        is_banned.then_some(()).ok_or_else(|| "no ban".to_owned())
+    });
+    assert!(!colleague.clone().with_password().succeeds());
+    colleague.sftp("pwd").assert_ok();
+    idle.send("list /");
+    assert!(idle.expect("command")["error"].is_null(), "the ban ended a session");
 }
 
 /// Returns all events in the journal of `node`.
@@ -235,6 +309,8 @@ fn manual_ban_closes_sessions_and_expires() {
         .assert_enforced();
     assert!((0..3).all(|node| active_bans(&cluster, node, "network") == 1));
     assert!(!logins[1].succeeds() && logins[0].succeeds());
+    let events = read_events(&cluster.nodes[1]);
+    assert!(events.iter().any(|found| found["event"] == "connection-banned"));
     eventually("the ban has expired", limits::LINE, || logins[1].attempt());
     assert!((0..3).all(|node| active_bans(&cluster, node, "network") == 0));
     eventually("the expired ban is deleted", limits::START, || {
@@ -298,8 +374,8 @@ fn without_quorum_node_enforces_share_and_allow_list() {
     });
     let attacker = Login::new(&cluster, &account, 0);
     let mut wrong = attacker.clone().with_password();
-    wrong.account.password = "wrong".to_owned();
-    for _ in 0..MAX_FAILURES / 3 {
+    for number in 0..MAX_FAILURES / 3 {
+        wrong.account.password = format!("wrong {number}");
         assert!(!wrong.succeeds());
     }
     assert!(

@@ -1,8 +1,4 @@
-"""Guesses passwords on several nodes concurrently. Each thread stops when its connection is rejected.
-
-Arguments: hosts (list), threads (per host), tries (maximum attempts per thread). Reports {"blocked"}, the number
-of threads that were rejected.
-"""
+"""Guesses passwords on several nodes concurrently. Arguments: hosts (list), threads (per host), tries (per thread)."""
 
 import socket
 import threading
@@ -16,18 +12,13 @@ rejected = []
 
 def guess(host, number):
     for attempt in range(ARGS["tries"]):
-        try:
-            sock = socket.create_connection((host, ARGS["port"]), 20, (ARGS["from"], 0))
-            connection = paramiko.Transport(sock)
-            connection.banner_timeout = connection.auth_timeout = connection.handshake_timeout = 60
-            connection.start_client(timeout=60)
-        except Exception:
-            rejected.append(number)
-            return
+        connection = paramiko.Transport(socket.create_connection((host, ARGS["port"]), 20, (ARGS["from"], 0)))
+        connection.banner_timeout = connection.auth_timeout = connection.handshake_timeout = 60
+        connection.start_client(timeout=60)
         try:
             connection.auth_password(ARGS["account"], "wrong %s %d %d" % (host, number, attempt), fallback=False)
-        except Exception:
-            pass
+        except paramiko.AuthenticationException:
+            rejected.append(number)
         connection.close()
 
 
@@ -38,5 +29,5 @@ for thread in threads:
     thread.start()
 for thread in threads:
     thread.join()
-report(blocked=len(rejected))
+report(rejected=len(rejected))
 exit_now()

@@ -28,11 +28,17 @@ pub(crate) enum FailureKey {
     OutsideNetworks(String),
     /// A username tried from one address. A successful login from that address subtracts this count from the account's.
     AccountAndAddress(String, IpAddr),
+    /// A client address whose latest failures the leader has not acknowledged.
+    Unreported(IpAddr),
 }
 
 impl FailureKey {
     pub(crate) fn address(client_ip: IpAddr) -> Self {
         Self::Address(normalize_address(client_ip))
+    }
+
+    pub(crate) fn unreported(client_ip: IpAddr) -> Self {
+        Self::Unreported(normalize_address(client_ip))
     }
 
     pub(crate) fn account(username: &str) -> Self {
@@ -197,7 +203,7 @@ pub(crate) fn truncate_username(username: &str) -> String {
 
 /// Returns the address under which failures are counted: the /64 of a native IPv6 address, otherwise the address
 /// itself.
-fn normalize_address(client_ip: IpAddr) -> IpAddr {
+pub(super) fn normalize_address(client_ip: IpAddr) -> IpAddr {
     match client_ip.to_canonical() {
         IpAddr::V6(address) if !is_nat64(address) => {
             let [a, b, c, d, ..] = address.segments();

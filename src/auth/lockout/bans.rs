@@ -1,6 +1,7 @@
 //! An index of the bans in a view, by address and by account.
 //!
-//! Administrators and `throttle` create bans. The listener and the reconciler close the affected connections.
+//! An administrator's ban blocks everything: the listener and the reconciler close the affected connections. An
+//! automatic ban, which `throttle` creates, blocks only password logins.
 
 use std::collections::{BTreeSet, HashMap};
 use std::net::IpAddr;
@@ -21,9 +22,8 @@ pub struct BanEntry {
     pub until: Option<UnixMillis>,
     /// Whether the cluster created the ban because of failed logins.
     pub automatic: bool,
-    /// Whether this is an automatic ban of an IPv6 prefix wider than /64. Such a ban blocks only password logins,
-    /// because the prefix may include unrelated clients.
-    pub passwords_only: bool,
+    /// Whether the target is an IPv6 prefix wider than /64, which may include unrelated clients.
+    pub is_wide_prefix: bool,
 }
 
 impl BanEntry {
@@ -32,8 +32,7 @@ impl BanEntry {
             ban: object.name.clone(),
             until: object.spec.until,
             automatic: object.spec.automatic,
-            passwords_only: object.spec.automatic
-                && matches!(&object.spec.target, BanTarget::Network(network) if is_wide_prefix(network)),
+            is_wide_prefix: matches!(&object.spec.target, BanTarget::Network(network) if is_wide_prefix(network)),
         }
     }
 
@@ -86,17 +85,17 @@ impl BanIndex {
         index
     }
 
-    /// Returns the ban that blocks `address` at `now`. Addresses on the allowlist are never banned.
+    /// Returns the manual ban that blocks `address` at `now`. Addresses on the allowlist are never banned.
     pub fn address_ban(&self, address: IpAddr, now: UnixMillis) -> Option<&BanEntry> {
         self.find_network_ban(address, now, false)
     }
 
-    /// Returns the IPv6 prefix ban that blocks only password logins from `address` at `now`.
+    /// Returns the narrowest automatic ban that blocks password logins from `address` at `now`.
     pub fn password_ban(&self, address: IpAddr, now: UnixMillis) -> Option<&BanEntry> {
         self.find_network_ban(address, now, true)
     }
 
-    fn find_network_ban(&self, address: IpAddr, now: UnixMillis, passwords_only: bool) -> Option<&BanEntry> {
+    fn find_network_ban(&self, address: IpAddr, now: UnixMillis, automatic: bool) -> Option<&BanEntry> {
         let address = address.to_canonical();
         if self.allow.iter().any(|network| network.contains(&address)) {
             return None;
@@ -106,7 +105,7 @@ impl BanIndex {
         let networks = lengths.filter_map(|length| IpNet::new(address, *length).ok());
         let bans = networks.filter_map(|network| self.networks.get(&network.trunc()));
         bans.flatten()
-            .find(|entry| entry.passwords_only == passwords_only && entry.is_active(now))
+            .find(|entry| entry.automatic == automatic && entry.is_active(now))
     }
 
     /// Returns the ban on `account` at `now`, preferring a manual ban to an automatic one.
@@ -116,8 +115,8 @@ impl BanIndex {
         active().find(|entry| !entry.automatic).or_else(|| active().next())
     }
 
-    /// Returns the ban that requires `session` to be closed. Automatic account bans do not apply, because the session
-    /// has already authenticated.
+    /// Returns the ban that requires `session` to be closed. Automatic bans do not apply, because the session has
+    /// already authenticated.
     pub fn session_ban(&self, session: &Session, now: UnixMillis) -> Option<&BanEntry> {
         self.address_ban(session.peer.ip(), now).or_else(|| {
             let entry = self.account_ban(session.account().as_str(), now);
@@ -168,10 +167,10 @@ mod tests {
     #[test]
     fn network_ban_respects_expiry_and_allowlist() {
         let mut view = View::default();
-        ban(&mut view, "one", network("192.0.2.1/32"), Some(100), true);
-        ban(&mut view, "six", network("2001:db8::/64"), None, true);
+        ban(&mut view, "one", network("192.0.2.1/32"), Some(100), false);
+        ban(&mut view, "six", network("2001:db8::/64"), None, false);
         ban(&mut view, "wide", network("198.51.100.0/24"), None, false);
-        ban(&mut view, "narrow", network("198.51.100.9/32"), Some(100), true);
+        ban(&mut view, "narrow", network("198.51.100.9/32"), Some(100), false);
         ban(&mut view, "site", network("2001:db8:5::/48"), None, false);
         ban(&mut view, "host", network("2001:db8:5::9/128"), None, false);
         let mut settings = Settings::default();
@@ -207,13 +206,15 @@ mod tests {
     }
 
     #[test]
-    fn automatic_prefix_ban_blocks_only_passwords() {
+    fn automatic_ban_blocks_only_passwords() {
         let mut view = View::default();
         ban(&mut view, "guesses", network("2001:db8:1::/48"), Some(100), true);
+        ban(&mut view, "one", network("192.0.2.1/32"), Some(100), true);
         ban(&mut view, "abuse", network("2001:db8:2::/48"), None, false);
         let index = BanIndex::new(&view);
         for (address, now, address_ban, password_ban) in [
             ("2001:db8:1:5::1", 99, None, Some("guesses")),
+            ("192.0.2.1", 99, None, Some("one")),
             ("2001:db8:1:5::1", 100, None, None),
             ("2001:db8:2:5::1", 99, Some("abuse"), None),
             ("2001:db8:3::1", 99, None, None),
@@ -246,7 +247,7 @@ mod tests {
         let first = bans.get(&Arc::new(view.clone()));
         view.revision = 5;
         assert!(Arc::ptr_eq(&first, &bans.get(&Arc::new(view.clone()))));
-        ban(&mut view, "one", network("192.0.2.1/32"), None, true);
+        ban(&mut view, "one", network("192.0.2.1/32"), None, false);
         let second = bans.get(&Arc::new(view));
         assert!(
             second

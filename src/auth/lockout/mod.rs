@@ -2,4 +2,5 @@
 
 pub mod backoff;
 pub mod bans;
+mod slots;
 pub mod throttle;

@@ -173,7 +173,7 @@ impl ConnectionHandler {
     }
 
     async fn handle_password_response(&mut self, user: &str, responses: Vec<Zeroizing<String>>) -> Auth {
-        // Any other number of responses is treated as a wrong password, at the same cost.
+        // Clients cancel the prompt with an empty response or with none. An empty password is not counted as a guess.
         let [password] = <[_; 1]>::try_from(responses).unwrap_or_default();
         match self.verify_password(user, password.clone()).await {
             Some(Ok(PasswordOutcome::MustChange { principal, reason })) => {

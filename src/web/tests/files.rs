@@ -484,7 +484,15 @@ async fn requires_credentials_and_shares_session_across_requests() {
         session.close(argosy_session::CloseReason::Revoked("disabled".to_owned()));
     }
     assert_eq!(fixture.request("GET", &tree_url("/"), &[], b"").await.status, 401);
-    assert_eq!(fixture.registry.count(), 0);
+    let swept = async {
+        while fixture.registry.count() > 0 {
+            tokio::time::sleep(std::time::Duration::from_millis(20)).await;
+        }
+    };
+    let limit = std::time::Duration::from_secs(30);
+    tokio::time::timeout(limit, swept)
+        .await
+        .expect("the closed session was not removed");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -209,12 +209,17 @@ impl Fixture {
 
     /// Exempts loopback clients from login delays and bans.
     pub(super) fn disable_throttle(&self) {
-        let throttle = Throttle {
+        self.set_throttle(Throttle {
             allow: vec!["127.0.0.0/8".parse().unwrap()],
             ..Throttle::default()
-        };
+        });
+    }
+
+    /// Sets the limits on failed logins, and disables login delays.
+    pub(super) fn set_throttle(&self, throttle: Throttle) {
         let settings = Settings {
             throttle,
+            login_delay: argosy_model::units::TimeSpan::millis(0),
             ..Settings::default()
         };
         let settings = object("cluster", settings);

@@ -128,3 +128,41 @@ async fn records_failed_login_when_client_disconnects_early() {
     let recorded = tokio::time::timeout(Duration::from_secs(60), recorded).await;
     recorded.expect("the failed login was not recorded");
 }
+
+/// Sends a request as alice on an open connection and returns the status.
+async fn status_on(stream: &mut tokio::net::TcpStream, password: &str) -> u16 {
+    use tokio::io::AsyncReadExt;
+
+    let authorization = basic_auth("alice", password);
+    let request =
+        format!("HEAD {TREE}/f HTTP/1.1\r\nHost: files.example.org\r\nAuthorization: {authorization}\r\n\r\n");
+    stream.write_all(request.as_bytes()).await.unwrap();
+    let mut head = String::new();
+    while !head.ends_with("\r\n\r\n") {
+        head.push(stream.read_u8().await.unwrap().into());
+    }
+    head.split(' ').nth(1).unwrap().parse().unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn cached_session_does_not_confirm_guesses_beyond_limit() {
+    let fixture = Fixture::new();
+    fixture.set_throttle(argosy_model::catalog::Throttle {
+        max_failures_per_address: 2,
+        ..Default::default()
+    });
+    std::fs::write(fixture.file("f"), "x").unwrap();
+    let mut owner = fixture.connect().await;
+    assert_eq!(status_on(&mut owner, "secret").await, 200);
+    for guess in ["first", "second", "secret"] {
+        assert_eq!(status_on(&mut fixture.connect().await, guess).await, 401, "{guess}");
+    }
+    assert_eq!(status_on(&mut owner, "secret").await, 200, "the session was ended");
+    for guess in ["third", "secret"] {
+        assert_eq!(
+            status_on(&mut owner, guess).await,
+            401,
+            "{guess} on a shared connection"
+        );
+    }
+}

@@ -6,6 +6,7 @@
 //! of the limit.
 
 mod ipv6_prefix;
+mod repeats;
 mod totals;
 
 use std::net::IpAddr;
@@ -21,10 +22,12 @@ use tokio::time::Instant;
 
 use super::backoff::{FailureCounters, FailureKey, truncate_username};
 use super::bans::{BanEntry, BanIndex, BanIndexCache};
+use super::slots::{AttemptSlot, AttemptSlots};
 use crate::bounded_map::BoundedMap;
-use crate::limits::{FAILURE_REPORT_TIMEOUT, MAX_RECENT_LOGINS, RECENT_LOGIN_TTL_SECONDS};
+use crate::limits::{FAILURE_REPORT_TIMEOUT, MAX_RECENT_LOGINS, MAX_REMEMBERED_ATTEMPTS, RECENT_LOGIN_TTL_SECONDS};
 
 pub use ipv6_prefix::PrefixWindow;
+pub use repeats::AttemptId;
 pub use totals::{FailureAggregator, FailureCount, FailureReport, FailureTotals};
 
 /// This node's view of the cluster's leadership.
@@ -107,6 +110,9 @@ pub(crate) struct Throttle {
     failures: FailureCounters,
     /// Recent successful logins, by account and address.
     recent_logins: Mutex<BoundedMap<(String, IpAddr), RecentLogin>>,
+    /// Failed attempts, and whether the password matched.
+    failed_attempts: Mutex<BoundedMap<AttemptId, bool>>,
+    slots: AttemptSlots,
     bans: BanIndexCache,
 }
 
@@ -119,6 +125,8 @@ impl Throttle {
             leader,
             failures: FailureCounters::default(),
             recent_logins: Mutex::new(BoundedMap::new(MAX_RECENT_LOGINS)),
+            failed_attempts: Mutex::new(BoundedMap::new(MAX_REMEMBERED_ATTEMPTS)),
+            slots: AttemptSlots::default(),
             bans: BanIndexCache::default(),
         }
     }
@@ -126,6 +134,22 @@ impl Throttle {
     /// Returns the ban index for `view`. It is rebuilt only when the bans change.
     pub(crate) fn bans(&self, view: &Arc<View>) -> Arc<BanIndex> {
         self.bans.get(view)
+    }
+
+    /// Waits for the slot of every limit that this attempt could reach. Returns `None` if the node is too busy.
+    pub(crate) async fn reserve_slot(&self, username: &str, client_ip: IpAddr) -> Option<AttemptSlot> {
+        let view = (self.views)();
+        let settings = view.settings();
+        let mut keys = vec![FailureKey::address(client_ip)];
+        // Clients that are exempt from prefix and account bans do not wait behind the guesses that cause them.
+        if !is_allowlisted(&settings, client_ip) && !self.has_recent_login(username, client_ip) {
+            let widest = PrefixWindow::enclosing(client_ip, &settings, self.clock.now()).pop();
+            keys.extend(widest.map(FailureKey::Prefix));
+            if settings.throttle.max_failures_per_account > 0 {
+                keys.push(account_key(&view, username, client_ip));
+            }
+        }
+        self.slots.reserve(keys).await
     }
 
     /// Returns the delay for the next login attempt.
@@ -150,11 +174,10 @@ impl Throttle {
         if let Some(ban) = index.address_ban(client_ip, now) {
             return Some(Lockout::Immediate(format!("{client_ip} is {ban}")));
         }
-        // Other clients in a banned prefix can still use keys and existing sessions. They can also use passwords from
-        // addresses with a recent login.
+        // Other clients in a banned IPv6 prefix can still use passwords from addresses with a recent login.
         if method == AuthMethod::Password
             && let Some(ban) = index.password_ban(client_ip, now)
-            && !self.has_recent_login(username, client_ip)
+            && !(ban.is_wide_prefix && self.has_recent_login(username, client_ip))
         {
             return Some(Lockout::Immediate(format!(
                 "password logins from {client_ip} are {ban}"
@@ -176,7 +199,7 @@ impl Throttle {
         (!is_exempt).then(|| ban.clone())
     }
 
-    /// While there is no leader, checks this node's counts against its share of each limit.
+    /// Checks this node's counts against its share of each limit, while no leader acknowledges failures.
     fn local_lockout(
         &self,
         settings: &Settings,
@@ -201,10 +224,21 @@ impl Throttle {
         let failed_prefixes: Vec<_> = entry.filter(|(_, failures)| *failures > 0).collect();
         let has_failed = address_failures > 0 || account_failures > 0 || !failed_prefixes.is_empty();
         let status = has_failed.then(|| self.leader.leader_status())?;
+        let leaderless = LeaderStatus {
+            has_leader: false,
+            ..status
+        };
+        let exceeds_share = |failures: u32, limit: u32| limit > 0 && failures >= leaderless.share(limit);
         if status.has_leader {
-            return None;
+            let failures = self
+                .failures
+                .unsettled(&FailureKey::unreported(client_ip), settings, now);
+            return exceeds_share(failures, throttle.max_failures_per_address).then(|| {
+                Lockout::Immediate(format!(
+                    "{failures} failed logins from {client_ip}: this node's limit while the leader does not respond"
+                ))
+            });
         }
-        let exceeds_share = |failures: u32, limit: u32| limit > 0 && failures >= status.share(limit);
         if exceeds_share(address_failures, throttle.max_failures_per_address) {
             let text = format!(
                 "{address_failures} failed logins from {client_ip}: this node's limit while there is no leader"
@@ -264,16 +298,16 @@ impl Throttle {
             settled: self.failures.settled(&account),
             prefixes: self.record_prefix_failures(&view, client_ip, now),
             login_succeeded: false,
+            attempt: None,
         };
-        // Run in a separate task, so that the report is sent even if the client disconnects before the response.
-        let task = tokio::spawn(tokio::time::timeout(FAILURE_REPORT_TIMEOUT, self.leader.report(report)));
-        let totals = match task.await {
-            Ok(Ok(Ok(totals))) => totals,
-            Ok(Ok(Err(reason))) => {
-                return tracing::debug!(%reason, "failed to report a failed login to the leader; counting it locally");
+        let unreported = FailureKey::unreported(client_ip);
+        let Some(totals) = self.report(report).await else {
+            if self.leader.leader_status().has_leader {
+                self.failures.record(unreported, &settings, now);
             }
-            Ok(Err(_)) | Err(_) => return tracing::debug!("timed out reporting a failed login to the leader"),
+            return;
         };
+        self.failures.reset(&unreported);
         self.apply_total(address, totals.address, totals.address_banned);
         // Keep the count after an account ban. Resetting it would remove the delay from the next attempt and reveal
         // that the account exists.
@@ -289,6 +323,20 @@ impl Throttle {
         if let Some(prefix) = totals.banned_prefix {
             self.failures.reset(&FailureKey::Prefix(prefix));
         }
+    }
+
+    /// Sends `report` to the leader. Returns `None` if no response arrives in time.
+    async fn report(&self, report: FailureReport) -> Option<FailureTotals> {
+        // Run in a separate task, so that the report is sent even if the client disconnects before the response.
+        let task = tokio::spawn(tokio::time::timeout(FAILURE_REPORT_TIMEOUT, self.leader.report(report)));
+        match task.await {
+            Ok(Ok(Ok(totals))) => return Some(totals),
+            Ok(Ok(Err(reason))) => {
+                tracing::debug!(%reason, "failed to report a failed login to the leader; counting it locally");
+            }
+            Ok(Err(_)) | Err(_) => tracing::debug!("timed out reporting a failed login to the leader"),
+        }
+        None
     }
 
     /// Records a failure for the IPv6 prefixes that contain `client_ip`, and returns their counts.
@@ -353,6 +401,7 @@ impl Throttle {
             settled: self.failures.settled(&FailureKey::account(username)),
             prefixes: Vec::new(),
             login_succeeded: true,
+            attempt: None,
         };
         // Do not wait for the result. If the report is lost, the account's owner just has fewer attempts left for a
         // while.

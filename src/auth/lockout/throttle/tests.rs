@@ -169,9 +169,100 @@ async fn limit_is_shared_across_nodes() {
     assert_eq!(bans(&three), ["auto-address-192.0.2.1"]);
     assert_eq!(nodes[2].lockout("bob", OTHER_IP, AuthMethod::Password), None);
     assert!(matches!(
-        nodes[1].lockout("bob", CLIENT_IP, AuthMethod::Key),
+        nodes[1].lockout("bob", CLIENT_IP, AuthMethod::Password),
         Some(Lockout::Immediate(_))
     ));
+}
+
+#[tokio::test]
+async fn address_ban_blocks_all_passwords_but_no_keys() {
+    let (_cluster, nodes) = cluster(3, 0);
+    nodes[0].record_success("alice", CLIENT_IP);
+    assert_eq!(fail_until_blocked(&[&nodes[0]], "alice", CLIENT_IP).await, 3);
+    assert_eq!(nodes[0].lockout("alice", CLIENT_IP, AuthMethod::Key), None);
+}
+
+async fn fail_with(node: &Throttle, username: &str, hash: &str, password: &str, client_ip: IpAddr) {
+    let id = node.attempt_id(username, hash, password, client_ip);
+    node.record_failure_once(id, false, username, client_ip).await;
+}
+
+#[tokio::test]
+async fn repeated_attempt_counts_once_across_nodes() {
+    for (username, hash, password) in [
+        ("bob", "h", "old"),
+        ("alice", "changed", "old"),
+        ("alice", "h", "other"),
+    ] {
+        let (cluster, nodes) = cluster(2, 0);
+        fail_with(&nodes[0], "alice", "h", "old", OTHER_IP).await;
+        for node in nodes.iter().cycle().take(9) {
+            fail_with(node, "alice", "h", "old", CLIENT_IP).await;
+        }
+        assert!(bans(&cluster).is_empty());
+        fail_with(&nodes[1], username, hash, password, CLIENT_IP).await;
+        assert_eq!(
+            bans(&cluster),
+            ["auto-address-192.0.2.1"],
+            "{username} {hash} {password}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn guesses_during_account_ban_count_again_afterwards() {
+    let (cluster, nodes) = cluster(0, 1);
+    for password in ["before", "during"] {
+        fail_with(&nodes[0], "alice", "h", password, CLIENT_IP).await;
+    }
+    let is_known = |password| {
+        let id = nodes[0].attempt_id("alice", "h", password, CLIENT_IP);
+        nodes[0].earlier_match(id).is_some()
+    };
+    assert!(is_known("before") && is_known("during"));
+    let mut view = View::clone(&cluster.view.lock());
+    view.bans.clear();
+    *cluster.view.lock() = Arc::new(view);
+    assert!(is_known("before") && !is_known("during"));
+}
+
+#[tokio::test]
+async fn attempts_that_share_a_limit_share_a_slot() {
+    for (per_account, first_ip, second_name, second_ip, waits) in [
+        (0, CLIENT_IP, "bob", CLIENT_IP, true),
+        (0, CLIENT_IP, "alice", OTHER_IP, false),
+        (5, CLIENT_IP, "alice", OTHER_IP, true),
+        (0, neighbour(1), "bob", neighbour(0x100), true),
+    ] {
+        let (_cluster, nodes) = cluster(10, per_account);
+        let _first = nodes[0].reserve_slot("alice", first_ip).await.unwrap();
+        let second = nodes[0].reserve_slot(second_name, second_ip).now_or_never();
+        assert_eq!(second.is_none(), waits, "{second_name} from {second_ip}");
+    }
+}
+
+/// A leader that rejects every report, as one does that cannot write its log.
+struct FailingLeader;
+
+impl FailureReporter for FailingLeader {
+    fn leader_status(&self) -> LeaderStatus {
+        LeaderStatus {
+            has_leader: true,
+            voters: 3,
+        }
+    }
+
+    fn report(&self, report: FailureReport) -> BoxFuture<'static, Result<FailureTotals, LeaderError>> {
+        Standalone.report(report)
+    }
+}
+
+#[tokio::test]
+async fn address_limit_is_split_if_reports_fail() {
+    let (cluster, _) = cluster(10, 0);
+    let views: ViewSource = Arc::new(move || cluster.view.lock().clone());
+    let node = Throttle::new(views, Clock::fixed(UnixMillis(0)), Arc::new(FailingLeader));
+    assert_eq!(fail_until_blocked(&[&node], "alice", CLIENT_IP).await, 3);
 }
 
 #[tokio::test]
@@ -498,6 +589,7 @@ fn aggregator_handles_reordering_restarts_and_expiry() {
         settled: 0,
         prefixes: Vec::new(),
         login_succeeded,
+        attempt: None,
     };
     let window = settings.failure_window.0;
     for (node, started_at, failures, login_succeeded, after, expected) in [

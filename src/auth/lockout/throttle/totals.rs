@@ -14,8 +14,9 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use super::ipv6_prefix::{PrefixWindow, window_seconds};
+use super::repeats::AttemptId;
 use crate::bounded_map::BoundedMap;
-use crate::limits::MAX_FAILURE_COUNTERS;
+use crate::limits::{MAX_FAILURE_COUNTERS, MAX_REMEMBERED_ATTEMPTS};
 use crate::lockout::backoff::{FailureKey, is_nat64};
 use crate::lockout::bans::{BanIndexCache, is_wide_prefix};
 
@@ -52,6 +53,9 @@ pub struct FailureReport {
     /// Whether this report follows a successful login. If so, the counts have decreased, and failures from before the
     /// node's last restart are dropped too.
     pub login_succeeded: bool,
+    /// A failed attempt that the node will count unless it has been reported before. Such a report has no counts.
+    #[serde(default)]
+    pub attempt: Option<AttemptId>,
 }
 
 /// The leader's response to a report: the counts summed across all nodes.
@@ -77,6 +81,9 @@ pub struct FailureTotals {
     pub banned_prefix: Option<PrefixWindow>,
     /// The catalog revision that contains the ban.
     pub revision: Option<u64>,
+    /// Whether the report's `attempt` has been reported before.
+    #[serde(default)]
+    pub is_repeated: bool,
 }
 
 /// The counts last reported by one node for one key.
@@ -154,6 +161,7 @@ impl NodeCount {
 #[derive(Debug)]
 pub struct FailureAggregator {
     table: Mutex<BoundedMap<FailureKey, BTreeMap<u64, NodeCount>>>,
+    attempts: Mutex<BoundedMap<AttemptId, ()>>,
     /// The existing bans. The index is cached because every failed login needs it.
     pub(super) bans: BanIndexCache,
 }
@@ -162,6 +170,7 @@ impl Default for FailureAggregator {
     fn default() -> Self {
         Self {
             table: Mutex::new(BoundedMap::new(MAX_FAILURE_COUNTERS)),
+            attempts: Mutex::new(BoundedMap::new(MAX_REMEMBERED_ATTEMPTS)),
             bans: BanIndexCache::default(),
         }
     }
@@ -197,7 +206,14 @@ impl FailureAggregator {
         let outside = outside.map(|count| (FailureKey::outside(&count.key), count.failures));
         let account = account.or(outside);
         let (account, account_delaying) = account.map_or((0, 0), |(key, failures)| sum(key, failures, report.settled));
+        let is_repeated = report.attempt.is_some_and(|id| {
+            let mut attempts = self.attempts.lock();
+            let is_known = attempts.get(&id).is_some();
+            attempts.insert(id, ());
+            is_known
+        });
         FailureTotals {
+            is_repeated,
             address: report
                 .address
                 .as_ref()
@@ -272,7 +288,9 @@ impl FailureAggregator {
             && index.address_ban(count.key, now).is_none()
             && !super::is_allowlisted(&settings, count.key)
             && let Some((name, network, reason)) = network_over_limit(count.key, totals, &settings)
-            && (!is_wide_prefix(&network) || index.password_ban(count.key, now).is_none())
+            && index
+                .password_ban(count.key, now)
+                .is_none_or(|ban| ban.is_wide_prefix && !is_wide_prefix(&network))
         {
             bans.push((name, ban(BanTarget::Network(network), reason)));
         }
@@ -311,7 +329,11 @@ fn network_over_limit(client_ip: IpAddr, totals: &FailureTotals, settings: &Sett
         let network = IpNet::new(address, prefix_len).ok()?;
         let name = Name::parse(&format!("auto-address-{address}")).ok()?;
         let (failures, seconds) = (totals.address, settings.failure_window.0.as_secs());
-        return Some((name, network, format!("{failures} failed logins within {seconds} s")));
+        return Some((
+            name,
+            network,
+            format!("{failures} failed logins within {seconds} s; password logins are blocked"),
+        ));
     }
     let mut prefixes = totals.prefixes.iter();
     let count = prefixes.find(|count| is_over_limit(count.failures, count.key.max_failures(settings)))?;
