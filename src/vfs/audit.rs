@@ -68,7 +68,13 @@ impl OpContext {
             target: target.cloned(),
             bytes,
             duration_us: u64::try_from(self.age().as_micros()).unwrap_or(u64::MAX),
-            outcome: error.map_or(EventOutcome::Success, EventOutcome::from),
+            outcome: match (error, verb) {
+                (Some(error), _) => error.into(),
+                (None, FileVerb::UploadAborted) => {
+                    EventOutcome::Error("the upload ended before the client completed and closed the file".to_owned())
+                }
+                (None, _) => EventOutcome::Success,
+            },
         });
         match self.staged_dir_at(path).filter(|_| succeeded) {
             Some(staged_dir) => staged_dir.record(event),

@@ -130,6 +130,43 @@ fn interrupted_upload_is_unpublished_and_resumable_on_other_node() {
 }
 
 #[test]
+fn unclosed_upload_is_reported_and_published_only_on_request() {
+    let shared = shared_cluster();
+    let logged_out = ["channel-closed", "disconnect-message", "eof"];
+    for publish in [false, true] {
+        let account = Account::create(&shared);
+        let service = Service::create(&shared, &json!({"ssh": {"publish_unclosed_uploads": publish}}));
+        service.login(&account, 0).python("unclosed.py", json!({})).assert_ok();
+        let events = eventually("every upload has ended", limits::LINE, || {
+            let mut events = read_journal(&shared, 0);
+            events.retain(|event| {
+                event["account"] == account.name.as_str()
+                    && (event["event"] == "file-uploaded" || event["event"] == "upload-aborted")
+            });
+            if events.len() == 6 {
+                Ok(events)
+            } else {
+                Err(format!("{events:?}"))
+            }
+        });
+        for event in events {
+            let name = &event["path"].as_str().unwrap()[1..];
+            let published = name == "close-not-awaited" || publish && logged_out.contains(&name);
+            let expected = match published {
+                true => (json!("file-uploaded"), json!("success"), Some(b"content".to_vec())),
+                false => (json!("upload-aborted"), json!("error"), None),
+            };
+            let content = std::fs::read(account.home.join(name)).ok();
+            assert_eq!(
+                (event["event"].clone(), event["outcome"].clone(), content),
+                expected,
+                "{event}"
+            );
+        }
+    }
+}
+
+#[test]
 fn resume_does_not_append_new_data_to_old_file() {
     let shared = shared_cluster();
     let account = Account::create(&shared);

@@ -36,6 +36,13 @@ impl<T: Send + 'static> InFlightRequests<T> {
         self.footprints.iter().any(|(_, other)| footprint.waits_for(*other))
     }
 
+    /// Returns `true` if a CLOSE, or another request that affects an entire open file, is in flight.
+    pub(super) fn contains_change(&self) -> bool {
+        self.footprints
+            .iter()
+            .any(|(_, footprint)| matches!(footprint, Footprint::Change(_)))
+    }
+
     /// Adds a request. Requests start in the order added and make progress only while [`next`](Self::next) is polled.
     pub(super) fn add(&mut self, seq: u64, footprint: Footprint, request: impl Future<Output = T> + Send + 'static) {
         self.footprints.push((seq, footprint));

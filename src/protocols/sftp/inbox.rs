@@ -4,6 +4,7 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -11,7 +12,7 @@ use tokio::sync::Notify;
 
 use super::flow::{BufferGuard, FlowControl};
 use super::limits::QUEUED_OVERHEAD_BYTES;
-use super::wire::Framer;
+use super::wire::{self, Framer};
 
 /// A packet in the queue.
 #[derive(Debug)]
@@ -41,6 +42,8 @@ pub struct Inbox {
     flow: Arc<FlowControl>,
     state: Mutex<InboxState>,
     notify: Notify,
+    is_disconnected: AtomicBool,
+    on_disconnect: Notify,
 }
 
 #[derive(Debug, Default)]
@@ -61,6 +64,8 @@ impl Inbox {
                 ..InboxState::default()
             }),
             notify: Notify::new(),
+            is_disconnected: AtomicBool::new(false),
+            on_disconnect: Notify::new(),
         })
     }
 
@@ -96,6 +101,30 @@ impl Inbox {
     pub fn mark_eof(&self) {
         self.lock().end.get_or_insert(None);
         self.notify.notify_one();
+    }
+
+    /// Returns `true` if the client sent EOF after a complete packet.
+    pub fn ended_cleanly(&self) -> bool {
+        let state = self.lock();
+        state.end == Some(None) && !state.framer.is_mid_packet()
+    }
+
+    /// Records that the channel is gone, so that no packet will arrive and no reply can be sent.
+    pub fn disconnect(&self) {
+        self.is_disconnected.store(true, Ordering::Release);
+        self.on_disconnect.notify_one();
+    }
+
+    /// Waits until [`disconnect`](Self::disconnect) has been called. Only one task may wait.
+    pub async fn disconnected(&self) {
+        while !self.is_disconnected.load(Ordering::Acquire) {
+            self.on_disconnect.notified().await;
+        }
+    }
+
+    /// Returns `true` if a CLOSE request is queued.
+    pub fn contains_close(&self) -> bool {
+        self.lock().queue.iter().any(|queued| wire::is_close(&queued.packet))
     }
 
     /// Closes the queue and discards all queued and future packets. `reason` is the protocol error that caused this, if

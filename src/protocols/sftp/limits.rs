@@ -1,5 +1,7 @@
 //! Limits of an SFTP channel.
 
+use std::time::Duration;
+
 /// Maximum packet length advertised in limits@openssh.com, in bytes, excluding the length field.
 pub const ADVERTISED_PACKET_BYTES: u32 = 256 * 1024;
 /// Maximum accepted packet length, in bytes. Exceeds the advertised length to allow for clients that count the header
@@ -42,3 +44,5 @@ pub const QUICK_CHECK_BYTES: u64 = 2_048;
 pub const REPLY_BATCH_BYTES: usize = 128 * 1024;
 /// Bookkeeping overhead counted for each queued packet, in bytes.
 pub const QUEUED_OVERHEAD_BYTES: u64 = 128;
+/// Time allowed for completing uploads after the client has left. An upload that takes longer is interrupted.
+pub const COMPLETION_TIMEOUT: Duration = Duration::from_secs(30);

@@ -23,6 +23,7 @@ use argosy_session::Session;
 use argosy_vfs::Vfs;
 use bytes::{Bytes, BytesMut};
 use futures_util::FutureExt;
+use tokio::sync::watch;
 
 use flow::{BufferGuard, FlowControl};
 use in_flight::InFlightRequests;
@@ -80,6 +81,9 @@ pub struct SftpChannel<O> {
     /// Whether the client sends the link path first in SYMLINK, as the draft specifies. OpenSSH and most other clients
     /// send the target first.
     pub link_first: bool,
+    /// Set if uploads that are still open when the client logs out are published. The value becomes `true` if the
+    /// client ends the connection with a disconnect message; otherwise the sender is dropped.
+    pub publish_on_logout: Option<watch::Receiver<bool>>,
 }
 
 /// Returns `true` if the client with this SSH identification string sends the SYMLINK arguments in the draft's order.
@@ -128,9 +132,8 @@ struct Worker<O> {
     reply_bytes: usize,
 }
 
-/// Serves the channel until the client ends it.
-///
-/// Dropping the future drops all open files, which interrupts any uploads.
+/// Serves the channel until the client ends it or the inbox is disconnected, and then completes the uploads that can be
+/// completed. All other uploads are interrupted.
 pub async fn serve<O: ReplySink>(channel: SftpChannel<O>) -> SftpExit {
     let context = SftpContext {
         vfs: channel.vfs.clone(),
@@ -138,7 +141,8 @@ pub async fn serve<O: ReplySink>(channel: SftpChannel<O>) -> SftpExit {
         clock: channel.clock.clone(),
         link_first: channel.link_first,
     };
-    Worker {
+    let inbox = channel.inbox.clone();
+    let mut worker = Worker {
         channel,
         context,
         handles: HandleTable::default(),
@@ -153,9 +157,14 @@ pub async fn serve<O: ReplySink>(channel: SftpChannel<O>) -> SftpExit {
         initialised: false,
         replies: Vec::new(),
         reply_bytes: 0,
-    }
-    .run()
-    .await
+    };
+    let exit = tokio::select! {
+        biased;
+        () = inbox.disconnected() => SftpExit::Disconnected,
+        exit = worker.run() => exit,
+    };
+    let _ = tokio::time::timeout(limits::COMPLETION_TIMEOUT, worker.complete_uploads(&exit)).await;
+    exit
 }
 
 /// Why the worker stopped starting requests.
@@ -171,7 +180,7 @@ enum PauseReason {
 }
 
 impl<O: ReplySink> Worker<O> {
-    async fn run(mut self) -> SftpExit {
+    async fn run(&mut self) -> SftpExit {
         loop {
             let pause = self.start_requests();
             if self.send_replies().await.is_err() {
@@ -198,6 +207,51 @@ impl<O: ReplySink> Worker<O> {
                 && let Some(Some(completed)) = self.in_flight.next().now_or_never()
             {
                 self.finish(completed);
+            }
+        }
+    }
+
+    /// Completes uploads after the client has left: those whose CLOSE it sent without waiting for the reply and, if the
+    /// service publishes them, those that it left open when it logged out.
+    async fn complete_uploads(&mut self, exit: &SftpExit) {
+        let inbox = self.channel.inbox.clone();
+        match exit {
+            SftpExit::Eof => {}
+            // A reply can fail before the client's last packets have been queued.
+            SftpExit::Disconnected => inbox.disconnected().await,
+            SftpExit::ProtocolError(_) => return,
+        }
+        let mut publish = false;
+        if let Some(sent_disconnect) = &mut self.channel.publish_on_logout {
+            if !inbox.ended_cleanly() && *exit != SftpExit::Eof && sent_disconnect.wait_for(|sent| *sent).await.is_ok()
+            {
+                inbox.mark_eof();
+            }
+            publish = inbox.ended_cleanly();
+        }
+        let is_close = |pending: &PendingRequest| matches!(pending.request, Request::Close { .. });
+        let close_received =
+            self.in_flight.contains_change() || self.pending.as_ref().is_some_and(is_close) || inbox.contains_close();
+        if publish || close_received {
+            self.run_without_replies().await;
+        }
+        if publish {
+            for open in self.handles.take_all() {
+                operations::publish_unclosed(&self.context, open).await;
+            }
+        }
+    }
+
+    /// Runs all requests that have been received, and discards their replies.
+    async fn run_without_replies(&mut self) {
+        loop {
+            let pause = self.start_requests();
+            self.replies.clear();
+            self.reply_bytes = 0;
+            match self.in_flight.next().await {
+                Some(completed) => self.finish(completed),
+                None if matches!(pause, PauseReason::Full) => {}
+                None => return,
             }
         }
     }

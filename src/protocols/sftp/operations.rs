@@ -21,6 +21,7 @@ pub(super) enum OpenHandle {
     File {
         file: Arc<OpenFile>,
         path: VirtualPath,
+        writes: bool,
         appends: bool,
     },
     Folder(Arc<Mutex<listing::FolderReader>>),
@@ -177,6 +178,16 @@ async fn close(id: u32, file: Arc<OpenFile>) -> RequestResult {
     Ok(ok(id))
 }
 
+/// Commits a file that was open for writing when its client logged out. The file's event reports the outcome.
+pub(super) async fn publish_unclosed(context: &SftpContext, open: OpenHandle) {
+    if let OpenHandle::File { file, writes: true, .. } = open
+        && let Some(file) = Arc::into_inner(file)
+        && let Err(error) = file.commit().await
+    {
+        error_log::log_storage_error(&error, &context.session);
+    }
+}
+
 async fn readdir(context: &SftpContext, id: u32, folder: &Mutex<listing::FolderReader>) -> RequestResult {
     let names = folder.lock().await.next_batch(context.clock.now()).await?;
     Ok(RequestOutcome::Reply(if names.is_empty() {
@@ -223,8 +234,16 @@ async fn execute_path_request(context: &SftpContext, id: u32, request: Request) 
             let path = parse_path(&path)?;
             let options = open_options(flags, attributes.permissions);
             let file = Arc::new(vfs.open(session, &path, &options).await?);
-            let appends = options.append;
-            Ok(RequestOutcome::Opened(id, OpenHandle::File { file, path, appends }))
+            let (writes, appends) = (options.write, options.append);
+            Ok(RequestOutcome::Opened(
+                id,
+                OpenHandle::File {
+                    file,
+                    path,
+                    writes,
+                    appends,
+                },
+            ))
         }
         Request::Unknown => Ok(RequestOutcome::Reply(wire::status(
             id,

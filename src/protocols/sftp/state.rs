@@ -85,6 +85,14 @@ impl<T> HandleTable<T> {
         self.free.push(id.slot);
         Some(open)
     }
+
+    /// Removes and returns all entries, oldest first.
+    pub fn take_all(&mut self) -> Vec<T> {
+        self.free.clear();
+        let mut entries: Vec<(u32, T)> = self.slots.drain(..).flatten().collect();
+        entries.sort_by_key(|(generation, _)| *generation);
+        entries.into_iter().map(|(_, open)| open).collect()
+    }
 }
 
 /// The resources that a request reads or writes, used to detect conflicts.

@@ -51,6 +51,7 @@ fn channel<O: ReplySink>(sink: O) -> SftpChannel<O> {
         sink,
         max_packet_bytes: 32_768,
         link_first: false,
+        publish_on_logout: None,
     }
 }
 

@@ -11,6 +11,7 @@ use argosy_session::Session;
 use futures_util::FutureExt;
 use russh::Channel;
 use russh::server::Msg;
+use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
@@ -34,17 +35,21 @@ pub(super) struct OpenChannel {
 /// The SFTP subsystem or program that runs on a channel.
 pub(super) enum Subsystem {
     /// The SFTP subsystem.
-    Sftp { inbox: Arc<Inbox>, worker: Worker },
+    Sftp { inbox: Arc<Inbox>, worker: JoinHandle<()> },
     /// A built-in program, such as `scp`.
-    Program { input: Arc<ChannelInput>, worker: Worker },
+    Program {
+        input: Arc<ChannelInput>,
+        worker: JoinHandle<()>,
+    },
 }
 
-/// A task that is aborted when dropped.
-pub(super) struct Worker(JoinHandle<()>);
-
-impl Drop for Worker {
+impl Drop for Subsystem {
     fn drop(&mut self) {
-        self.0.abort();
+        match self {
+            // The worker ends once it has completed the uploads that the client has sent in full.
+            Self::Sftp { inbox, .. } => inbox.disconnect(),
+            Self::Program { worker, .. } => worker.abort(),
+        }
     }
 }
 
@@ -69,7 +74,7 @@ impl OpenChannel {
     pub(super) fn is_finished(&self) -> bool {
         match &self.subsystem {
             None => false,
-            Some(Subsystem::Sftp { worker, .. } | Subsystem::Program { worker, .. }) => worker.0.is_finished(),
+            Some(Subsystem::Sftp { worker, .. } | Subsystem::Program { worker, .. }) => worker.is_finished(),
         }
     }
 }
@@ -93,19 +98,18 @@ impl Subsystem {
             is_last,
         };
         let worker = tokio::spawn(exec::run(program, scp::ScpContext { vfs, session }, channel));
-        Self::Program {
-            input,
-            worker: Worker(worker),
-        }
+        Self::Program { input, worker }
     }
 
-    /// Starts SFTP for a client whose SSH identification string is `version`.
+    /// Starts SFTP for a client whose SSH identification string is `version`. See [`sftp::SftpChannel`] for
+    /// `publish_on_logout`.
     pub(super) fn start_sftp(
         node: &ServiceContext,
         session: Arc<Session>,
         flow: Arc<FlowControl>,
         outlet: ChannelOutput,
         version: &[u8],
+        publish_on_logout: Option<watch::Receiver<bool>>,
     ) -> Self {
         session.set_protocol(PROTOCOL);
         let (handle, channel) = (outlet.handle.clone(), outlet.channel);
@@ -119,6 +123,7 @@ impl Subsystem {
             max_packet_bytes: outlet.writer.packet_bytes,
             sink: outlet,
             link_first: sftp::sends_link_first(version),
+            publish_on_logout,
         });
         let worker_inbox = inbox.clone();
         let worker = tokio::spawn(async move {
@@ -130,9 +135,6 @@ impl Subsystem {
             worker_inbox.close(None);
             exec::finish_sftp(&handle, channel, outcome).await;
         });
-        Self::Sftp {
-            inbox,
-            worker: Worker(worker),
-        }
+        Self::Sftp { inbox, worker }
     }
 }

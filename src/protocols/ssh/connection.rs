@@ -10,7 +10,7 @@ use argosy_net::{AcceptedConnection, is_untrusted_proxy_header};
 use argosy_session::{CloseReason, RegisteredSession};
 use russh::Disconnect;
 use russh::server::Handle;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 
 use super::handler::{ConnectionHandler, Notification};
@@ -18,6 +18,7 @@ use super::limits::{ABORT_TIMEOUT, DISCONNECT_TIMEOUT, DRAIN_QUIET_PERIOD, MAX_Q
 use super::socket::{Socket, SocketControl};
 use super::{PreparedConfig, SshService};
 use crate::sftp::flow::FlowControl;
+use crate::sftp::limits::COMPLETION_TIMEOUT;
 
 /// Aborts the socket when dropped, so that no task outlives its connection.
 struct AbortOnDrop(Arc<SocketControl>);
@@ -65,7 +66,7 @@ pub(super) async fn serve(service: Arc<SshService>, prepared: Arc<PreparedConfig
     let (notifications, receiver) = mpsc::channel(MAX_QUEUED_NOTIFICATIONS);
     let (control, flow) = (SocketControl::new(), FlowControl::new(service.flow.clone()));
     let _abort_guard = AbortOnDrop(control.clone());
-    let handler = ConnectionHandler::new(
+    let mut handler = ConnectionHandler::new(
         service.clone(),
         prepared.clone(),
         &accepted,
@@ -73,6 +74,11 @@ pub(super) async fn serve(service: Arc<SshService>, prepared: Arc<PreparedConfig
         flow.clone(),
         notifications,
     );
+    let sent_disconnect = watch::Sender::new(false);
+    handler.publish_on_logout = settings
+        .ssh
+        .publish_unclosed_uploads
+        .then(|| sent_disconnect.subscribe());
     let AcceptedConnection {
         stream,
         peer,
@@ -113,7 +119,10 @@ pub(super) async fn serve(service: Arc<SshService>, prepared: Arc<PreparedConfig
         result = &mut running => Termination {
             disconnect: None,
             reason: match result {
-                Ok(()) => "the client closed the connection".to_owned(),
+                Ok(()) => {
+                    sent_disconnect.send_replace(true);
+                    "the client closed the connection".to_owned()
+                }
                 Err(russh::Error::Join(_)) => {
                     tracing::error!(%peer, "SSH connection task panicked; other connections are not affected");
                     "internal server error".to_owned()
@@ -134,7 +143,8 @@ pub(super) async fn serve(service: Arc<SshService>, prepared: Arc<PreparedConfig
             let _ = timeout(ABORT_TIMEOUT, &mut running).await;
         }
     }
-    supervisor.collect_late_login();
+    drop(sent_disconnect);
+    let _ = timeout(COMPLETION_TIMEOUT, supervisor.wait_for_channels()).await;
     match &supervisor.registered {
         Some(registered) => service.node.record_session_end(registered, termination.reason),
         None => record_rejection(&service, peer, termination.reason),
@@ -216,9 +226,11 @@ impl Supervisor {
         }
     }
 
-    /// Picks up a login that completed just before the connection closed, so that the end of its session is recorded.
-    fn collect_late_login(&mut self) {
-        while let Ok(notification) = self.notifications.try_recv() {
+    /// Waits until the handler and all channel tasks have ended, so that the session can be revoked for as long as it
+    /// completes uploads. Also picks up a login that completed just before the connection closed, so that the end of
+    /// its session is recorded.
+    async fn wait_for_channels(&mut self) {
+        while let Some(notification) = self.notifications.recv().await {
             if let Notification::LoggedIn(registered) = notification {
                 self.registered = Some(registered);
             }

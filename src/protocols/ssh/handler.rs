@@ -14,7 +14,7 @@ use bytes::Bytes;
 use russh::keys::Certificate;
 use russh::server::{Auth, ChannelOpenHandle, Msg, PublicKeyOffer, Response, Session, VerifiedPublicKey};
 use russh::{Channel, ChannelId, ChannelOpenFailure, Disconnect, Pty, Sig};
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 use zeroize::Zeroizing;
 
@@ -42,6 +42,8 @@ pub(super) struct ConnectionHandler {
     pub(super) session: Option<Arc<argosy_session::Session>>,
     /// The disconnect message for an authenticated user who has reached a session limit.
     pub(super) session_limit_message: Option<String>,
+    /// See [`SftpChannel::publish_on_logout`](crate::sftp::SftpChannel::publish_on_logout).
+    pub(super) publish_on_logout: Option<watch::Receiver<bool>>,
     channels: HashMap<ChannelId, OpenChannel>,
     /// The time at which the server reported successful authentication.
     authenticated_at: Option<Instant>,
@@ -76,6 +78,7 @@ impl ConnectionHandler {
             login: LoginState::default(),
             session: None,
             session_limit_message: None,
+            publish_on_logout: None,
             channels: HashMap::new(),
             authenticated_at: None,
             round_trip: Duration::MAX,
@@ -145,7 +148,14 @@ impl ConnectionHandler {
         let (node, flow) = (&self.service.node, self.flow.clone());
         let subsystem = Some(match program {
             Some(program) => Subsystem::start_program(node, session, flow, outlet, (program, self.is_last.clone())),
-            None => Subsystem::start_sftp(node, session, flow, outlet, russh.remote_sshid()),
+            None => Subsystem::start_sftp(
+                node,
+                session,
+                flow,
+                outlet,
+                russh.remote_sshid(),
+                self.publish_on_logout.clone(),
+            ),
         });
         self.channels.insert(channel, OpenChannel { writer, subsystem });
         russh.channel_success(channel)
@@ -296,6 +306,10 @@ impl russh::server::Handler for ConnectionHandler {
     }
 
     async fn channel_close(&mut self, channel: ChannelId, _russh: &mut Session) -> Result<(), Self::Error> {
+        // A client may close a channel without sending EOF first (RFC 4254, section 5.3).
+        if let Some(Subsystem::Sftp { inbox, .. }) = self.subsystem(channel) {
+            inbox.mark_eof();
+        }
         self.channels.remove(&channel);
         Ok(())
     }

@@ -83,8 +83,8 @@ async fn interrupted_upload_is_discarded_on_disk_error() {
 }
 
 #[tokio::test]
-async fn abort_after_failed_write_is_recorded_as_error() {
-    for (errno, outcome) in [(None, "success"), (Some(Errno::NOSPC), "error")] {
+async fn aborted_upload_is_recorded_as_error() {
+    for errno in [None, Some(Errno::NOSPC)] {
         let fixture = Fixture::new();
         let faults = Faults::from_hook(move |point| errno.filter(|_| point == FaultPoint::Write));
         let alice = User::new(&fixture, &fixture.node_with_faults(1, faults), "alice");
@@ -95,7 +95,7 @@ async fn abort_after_failed_write_is_recorded_as_error() {
         let operations = alice.vfs.inner.journal.counters().counts().operations;
         assert_eq!(
             operations.into_keys().collect::<Vec<_>>(),
-            [("upload-aborted", outcome)]
+            [("upload-aborted", "error")]
         );
     }
 }

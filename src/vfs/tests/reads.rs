@@ -143,7 +143,7 @@ async fn read_write_handle_records_upload_and_download() {
         write: true,
         ..reading()
     };
-    let check = async |closed: bool, expected: [&'static str; 2]| {
+    let check = async |closed: bool, expected: [(&'static str, &'static str); 2]| {
         let journal = Journal::default();
         let alice = User::new(&fixture, &fixture.node_with_journal(journal.clone()), "alice");
         let file = alice.open("/a", &both).await.unwrap();
@@ -154,14 +154,10 @@ async fn read_write_handle_records_upload_and_download() {
             false => alice.interrupt(file).await,
         }
         let operations = journal.counters().counts().operations;
-        assert_eq!(
-            operations,
-            expected.map(|verb| ((verb, "success"), 1)).into(),
-            "{closed}"
-        );
+        assert_eq!(operations, expected.map(|event| (event, 1)).into(), "{closed}");
     };
-    check(true, ["file-uploaded", "file-downloaded"]).await;
-    check(false, ["upload-aborted", "download-aborted"]).await;
+    check(true, [("file-uploaded", "success"), ("file-downloaded", "success")]).await;
+    check(false, [("upload-aborted", "error"), ("download-aborted", "success")]).await;
 }
 
 #[tokio::test]

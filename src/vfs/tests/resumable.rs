@@ -91,7 +91,7 @@ async fn records_continued_aborted_and_uploaded_events() {
     let upload = alice.lock_resumable(id).await;
     upload.file().write_at(0, Bytes::from_static(b"ALL")).await.unwrap();
     assert_eq!(upload.release_aborted().await.unwrap().offset, 9);
-    expected.insert(0, ("upload-aborted", "success"));
+    expected.insert(0, ("upload-aborted", "error"));
     assert_eq!(events(), expected);
     alice.lock_resumable(id).await.publish().await.unwrap();
     expected.insert(0, ("file-uploaded", "success"));

@@ -110,6 +110,11 @@ impl Framer {
         Ok(Some(std::mem::take(&mut self.packet).finish()))
     }
 
+    /// Returns `true` if the input so far ends in the middle of a packet.
+    pub fn is_mid_packet(&self) -> bool {
+        self.length_filled > 0
+    }
+
     /// Returns the number of bytes allocated for the incomplete packet.
     pub fn allocated_bytes(&self) -> usize {
         match &self.packet {
@@ -294,6 +299,11 @@ mod kind {
     pub(super) const ATTRS: u8 = 105;
     pub(super) const EXTENDED: u8 = 200;
     pub(super) const EXTENDED_REPLY: u8 = 201;
+}
+
+/// Returns `true` if `packet`, given without its length field, is a CLOSE request.
+pub fn is_close(packet: &[u8]) -> bool {
+    packet.first() == Some(&kind::CLOSE)
 }
 
 /// Parses one packet returned by [`Framer`]. Trailing bytes are ignored, as in OpenSSH.
