@@ -83,7 +83,7 @@ use staged::registry::UploadRegistry;
 pub use buffers::{BufferPool, Chunk};
 pub use handle::OpenFile;
 pub use hash_copy::{HashAlgorithm, HashRequest, IncrementalHash};
-pub use ls_format::{full_time_line, long_line, push_name};
+pub use ls_format::{full_time_line, long_line, owner_name, push_name};
 pub use permissions::Permissions;
 pub use resumable::{NewUpload, ResumableUpload, UploadState};
 pub use staged::clean::CleanupStats;

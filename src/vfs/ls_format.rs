@@ -3,33 +3,40 @@
 //! The protocols add any framing and line terminators.
 
 use argosy_model::clock::UnixMillis;
+use argosy_model::ids::Name;
 
 use super::{Attributes, Entry, FileType};
 
-/// Formats an entry as `-rw-r--r--    1 1000     1000          123 Nov 23 10:00 name`, followed by ` -> target` if a
+/// Formats an entry as `-rw-r--r--    1 alice    alice         123 Nov 23 10:00 name`, followed by ` -> target` if a
 /// target is given.
-pub fn long_line(entry: &Entry, target: Option<&[u8]>, now: UnixMillis) -> Vec<u8> {
-    format_line(entry, target, &format_date(entry.attributes.modified, now))
+pub fn long_line(entry: &Entry, account: &Name, target: Option<&[u8]>, now: UnixMillis) -> Vec<u8> {
+    format_line(entry, account, target, &format_date(entry.attributes.modified, now))
 }
 
 /// Formats an entry with a full timestamp, like `ls -l --full-time`: `2026-11-23 10:05:00.000000000 +0000`.
-pub fn full_time_line(entry: &Entry, target: Option<&[u8]>) -> Vec<u8> {
+pub fn full_time_line(entry: &Entry, account: &Name, target: Option<&[u8]>) -> Vec<u8> {
     let modified = to_utc(entry.attributes.modified);
     format_line(
         entry,
+        account,
         target,
         &modified.strftime("%Y-%m-%d %H:%M:%S.%9f %z").to_string(),
     )
 }
 
-fn format_line(entry: &Entry, target: Option<&[u8]>, date: &str) -> Vec<u8> {
+/// Returns the owner and group that listings show to `account`: its own name, because IDs on the storage mean nothing
+/// to a client. Characters that separate the fields of a listing are replaced with `_`.
+pub fn owner_name(account: &Name) -> String {
+    account.as_str().replace(|character: char| character.is_whitespace() || character == ';', "_")
+}
+
+fn format_line(entry: &Entry, account: &Name, target: Option<&[u8]>, date: &str) -> Vec<u8> {
+    let owner = owner_name(account);
     let attributes = &entry.attributes;
     let line = format!(
-        "{} {:>4} {:<8} {:<8} {:>10} {} ",
+        "{} {:>4} {owner:<8} {owner:<8} {:>10} {} ",
         format_mode(attributes),
         attributes.links,
-        attributes.uid,
-        attributes.gid,
         attributes.size,
         date
     );
@@ -107,17 +114,21 @@ mod tests {
         }
     }
 
+    fn account() -> Name {
+        Name::parse("Ann Lee").unwrap()
+    }
+
     #[track_caller]
     fn check(name: &'static [u8], kind: (FileType, u32), target: Option<&[u8]>, now: &str, expected: &str) {
         let now = UnixMillis::from_rfc3339(now).unwrap();
-        let line = long_line(&entry(name, kind), target, now);
+        let line = long_line(&entry(name, kind), &account(), target, now);
         assert_eq!(line.escape_ascii().to_string(), expected);
     }
 
     #[test]
     fn formats_entries_like_ls() {
         let (soon, later) = ("2026-11-24T00:00:00Z", "2027-11-24T00:00:00Z");
-        let rest = "   1 1000     100             123 Nov 23";
+        let rest = "   1 Ann_Lee  Ann_Lee         123 Nov 23";
         check(
             b"a",
             (FileType::File, 0o644),
@@ -148,14 +159,14 @@ mod tests {
     fn clamps_times_beyond_year_9999() {
         let mut late = entry(b"a", (FileType::File, 0o644));
         late.attributes.modified = UnixMillis(i64::MAX);
-        let line = String::from_utf8(long_line(&late, None, UnixMillis(0))).unwrap();
+        let line = String::from_utf8(long_line(&late, &account(), None, UnixMillis(0))).unwrap();
         assert!(line.ends_with(" Dec 30  9999 a"), "{line}");
     }
 
     #[test]
     fn formats_full_timestamp() {
-        let line = full_time_line(&entry(b"a b", (FileType::Link, 0o777)), Some(b"c"));
-        let expected = "lrwxrwxrwx    1 1000     100             123 2026-11-23 10:05:00.250000000 +0000 a b -> c";
+        let line = full_time_line(&entry(b"a b", (FileType::Link, 0o777)), &account(), Some(b"c"));
+        let expected = "lrwxrwxrwx    1 Ann_Lee  Ann_Lee         123 2026-11-23 10:05:00.250000000 +0000 a b -> c";
         assert_eq!(String::from_utf8(line).unwrap(), expected);
     }
 }

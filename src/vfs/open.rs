@@ -208,8 +208,15 @@ impl Opener<'_> {
                 })
                 .transpose()
         };
+        // Many libraries request read access for every upload. An account that may only write can still upload with
+        // them, and only its reads fail.
+        let is_upload = self.options.write && (self.options.truncate || resolved.stat.is_none());
+        let read_permission = match check_if(self.options.read, Operation::Read) {
+            Err(VfsError::Denied(_) | VfsError::OutOfTokenScope(_)) if is_upload => None,
+            result => result?,
+        };
         Ok((
-            check_if(self.options.read, Operation::Read)?,
+            read_permission,
             check_if(self.options.write, write_operation)?,
         ))
     }

@@ -26,8 +26,8 @@ const MAX_MEMORY_KIB: u64 = CLIENTS as u64 * 512 + 256 * 1024;
 
 /// An SFTP INIT packet, followed by an OPEN of `large` for reading.
 const OPEN: &[u8] = b"\0\0\0\x05\x01\0\0\0\x03\0\0\0\x16\x03\0\0\0\x01\0\0\0\x05large\0\0\0\x01\0\0\0\0";
-/// The bytes that precede the 8-byte handle in the HANDLE response.
-const HANDLE_PREFIX: &[u8] = b"\0\0\0\x11\x66\0\0\0\x01\0\0\0\x08";
+/// The bytes that precede the 16-byte handle in the HANDLE response.
+const HANDLE_PREFIX: &[u8] = b"\0\0\0\x19\x66\0\0\0\x01\0\0\0\x10";
 
 /// Logs in and requests all of `large`, but reads little more than the handle. The channel is never drained, so the
 /// client grants no further window. Dropping the returned values closes the connection.
@@ -53,20 +53,21 @@ async fn start_stalled_download(login: &Login, key: Arc<PrivateKey>) -> (Handle<
         if let Some(position) = received
             .windows(HANDLE_PREFIX.len())
             .position(|part| part == HANDLE_PREFIX)
-            && let Some(handle) = received.get(position + HANDLE_PREFIX.len()..position + HANDLE_PREFIX.len() + 8)
+            && let Some(handle) = received.get(position + HANDLE_PREFIX.len()..position + HANDLE_PREFIX.len() + 16)
         {
             break handle.to_vec();
         }
-        if let ChannelMsg::Data { data } = channel.wait().await.unwrap() {
+        let message = tokio::time::timeout(Duration::from_secs(60), channel.wait()).await;
+        if let ChannelMsg::Data { data } = message.expect("no handle was received").unwrap() {
             received.extend_from_slice(&data);
         }
     };
     let read = |number: u32| {
         let offset = u64::from(number) * u64::from(READ_BYTES);
         [
-            &b"\0\0\0\x1d\x05"[..],
+            &b"\0\0\0\x25\x05"[..],
             &number.to_be_bytes(),
-            b"\0\0\0\x08",
+            b"\0\0\0\x10",
             &handle,
             &offset.to_be_bytes(),
             &READ_BYTES.to_be_bytes(),

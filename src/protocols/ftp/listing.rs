@@ -248,7 +248,7 @@ impl ListingReader {
                     }
                     ListFormat::Long => {
                         let target = self.link_target(&entry).await;
-                        lines.extend(long_line(&entry, target.as_deref(), now));
+                        lines.extend(long_line(&entry, self.context.session.account(), target.as_deref(), now));
                     }
                 }
                 lines.extend_from_slice(b"\r\n");

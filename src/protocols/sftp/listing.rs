@@ -1,6 +1,7 @@
 //! Converts folder entries and file attributes to and from their SFTP representation.
 
 use argosy_model::clock::UnixMillis;
+use argosy_model::ids::Name;
 use argosy_vfs::{AttributeChange, Attributes, Entry, FileType, Listing, VfsError, long_line};
 use bytes::Bytes;
 
@@ -10,16 +11,23 @@ use super::wire::{NameEntry, WireAttributes};
 /// An open folder that yields its entries in batches small enough for every client.
 pub struct FolderReader {
     listing: Listing,
+    account: Name,
     /// Entries that were read but did not fit into the previous reply.
     pending: Vec<NameEntry>,
 }
 
 impl FolderReader {
-    /// Creates a reader for `listing`.
-    pub fn new(listing: Listing) -> Self {
+    /// Creates a reader for `listing`. As in OpenSSH, it includes `.` and `..`. Both get the folder's own `attributes`,
+    /// because the account may have no access to the parent.
+    pub fn new(listing: Listing, attributes: &Attributes, account: &Name, now: UnixMillis) -> Self {
+        let dots = [".", ".."].map(|name| Entry {
+            name: name.into(),
+            attributes: attributes.clone(),
+        });
         Self {
             listing,
-            pending: Vec::new(),
+            account: account.clone(),
+            pending: dots.iter().map(|entry| name_entry(entry, account, now)).collect(),
         }
     }
 
@@ -27,7 +35,7 @@ impl FolderReader {
     pub async fn next_batch(&mut self, now: UnixMillis) -> Result<Vec<NameEntry>, VfsError> {
         let missing = ENTRIES_PER_REPLY.saturating_sub(self.pending.len());
         let entries = self.listing.next(missing).await?;
-        self.pending.extend(entries.iter().map(|entry| name_entry(entry, now)));
+        self.pending.extend(entries.iter().map(|entry| name_entry(entry, &self.account, now)));
         let rest = self.pending.split_off(count_fitting(&self.pending));
         Ok(std::mem::replace(&mut self.pending, rest))
     }
@@ -87,10 +95,10 @@ pub fn to_change(attributes: &WireAttributes) -> AttributeChange {
 }
 
 /// Converts a folder entry to an entry of a NAME reply, including its `ls -l` line.
-pub fn name_entry(entry: &Entry, now: UnixMillis) -> NameEntry {
+pub fn name_entry(entry: &Entry, account: &Name, now: UnixMillis) -> NameEntry {
     NameEntry {
         name: entry.name.clone(),
-        long_name: long_line(entry, None, now).into(),
+        long_name: long_line(entry, account, None, now).into(),
         attributes: to_wire(&entry.attributes),
     }
 }
@@ -132,7 +140,8 @@ mod tests {
         for (length, expected) in [(1, ENTRIES_PER_REPLY), (60, ENTRIES_PER_REPLY), (255, 53)] {
             let mut entry = entry(b"", FileType::File, 0o644);
             entry.name = vec![b'n'; length].into();
-            let names = vec![name_entry(&entry, UnixMillis(0)); ENTRIES_PER_REPLY];
+            let account = Name::parse("alice").unwrap();
+            let names = vec![name_entry(&entry, &account, UnixMillis(0)); ENTRIES_PER_REPLY];
             let count = count_fitting(&names);
             assert_eq!(count, expected, "names of {length} bytes");
             let reply = wire::names(1, &names[..count]);

@@ -115,6 +115,9 @@ async fn execute_handle_request(
         (Request::Readdir { .. }, Some(OpenHandle::Folder(folder))) => readdir(context, id, &folder).await,
         (Request::Close { .. }, Some(OpenHandle::Folder(_))) => Ok(ok(id)),
         (Request::Close { .. }, Some(OpenHandle::File { file, .. })) => close(id, file).await,
+        (Request::Write { .. }, Some(OpenHandle::File { writes: false, .. })) => {
+            Err(VfsError::Unsupported("the file was not opened for writing".to_owned()))
+        }
         (request, Some(OpenHandle::File { file, path, .. })) => {
             execute_file_request(context, id, request, &file, &path).await
         }
@@ -219,8 +222,10 @@ async fn execute_path_request(context: &SftpContext, id: u32, request: Request) 
             Ok(RequestOutcome::Reply(statvfs_reply(id, &space)))
         }
         Request::Opendir { path } => {
-            let listing = vfs.list(session, &parse_path(&path)?).await?;
-            let folder = listing::FolderReader::new(listing);
+            let path = parse_path(&path)?;
+            let listing = vfs.list(session, &path).await?;
+            let attributes = vfs.attributes(session, &path, true).await?;
+            let folder = listing::FolderReader::new(listing, &attributes, session.account(), context.clock.now());
             Ok(RequestOutcome::Opened(
                 id,
                 OpenHandle::Folder(Arc::new(Mutex::new(folder))),
@@ -233,17 +238,13 @@ async fn execute_path_request(context: &SftpContext, id: u32, request: Request) 
         } => {
             let path = parse_path(&path)?;
             let options = open_options(flags, attributes.permissions);
-            let file = Arc::new(vfs.open(session, &path, &options).await?);
-            let (writes, appends) = (options.write, options.append);
-            Ok(RequestOutcome::Opened(
-                id,
-                OpenHandle::File {
-                    file,
-                    path,
-                    writes,
-                    appends,
-                },
-            ))
+            let handle = OpenHandle::File {
+                file: Arc::new(open_file(context, &path, &options).await?),
+                path,
+                writes: options.write,
+                appends: options.append,
+            };
+            Ok(RequestOutcome::Opened(id, handle))
         }
         Request::Unknown => Ok(RequestOutcome::Reply(wire::status(
             id,
@@ -290,6 +291,30 @@ async fn stat(context: &SftpContext, id: u32, path: &Bytes, follow: bool) -> Req
     )))
 }
 
+/// Opens a file. As with open(2), a file can be created without write access, which paramiko does for the mode `x`.
+async fn open_file(context: &SftpContext, path: &VirtualPath, options: &OpenOptions) -> Result<OpenFile, VfsError> {
+    let (vfs, session) = (&context.vfs, &context.session);
+    if options.write || !options.create {
+        return vfs.open(session, path, options).await;
+    }
+    if options.exclusive || matches!(vfs.attributes(session, path, true).await, Err(VfsError::NotFound)) {
+        let create = OpenOptions {
+            write: true,
+            exclusive: true,
+            ..options.clone()
+        };
+        match vfs.open(session, path, &create).await {
+            Err(VfsError::Exists) if !options.exclusive => {}
+            created => return created,
+        }
+    }
+    let existing = OpenOptions {
+        create: false,
+        ..options.clone()
+    };
+    vfs.open(session, path, &existing).await
+}
+
 fn open_options(flags: u32, permissions: Option<u32>) -> OpenOptions {
     let has = |flag| flags & flag != 0;
     let append = has(wire::open::APPEND);
@@ -298,9 +323,9 @@ fn open_options(flags: u32, permissions: Option<u32>) -> OpenOptions {
         read: has(wire::open::READ) || !write,
         write,
         append,
-        create: write && has(wire::open::CREAT),
+        create: has(wire::open::CREAT),
         truncate: write && has(wire::open::TRUNC),
-        exclusive: write && has(wire::open::CREAT) && has(wire::open::EXCL),
+        exclusive: has(wire::open::CREAT) && has(wire::open::EXCL),
         mode: permissions.map(|bits| bits & 0o7777),
     }
 }
@@ -356,6 +381,7 @@ mod tests {
                 READ | CREAT | TRUNC,
                 OpenOptions {
                     read: true,
+                    create: true,
                     ..base.clone()
                 },
             ),

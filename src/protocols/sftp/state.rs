@@ -6,8 +6,8 @@
 use super::limits::MAX_HANDLES;
 use super::wire::{Extended, FileRef, Request, open};
 
-/// Identifies an open file or folder. Clients see it as eight bytes, a slot and a generation, so that a closed handle
-/// never refers to another file.
+/// Identifies an open file or folder. It consists of a slot and a generation, so that a closed handle never refers to
+/// another file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct HandleId {
     slot: u32,
@@ -15,14 +15,16 @@ pub struct HandleId {
 }
 
 impl HandleId {
-    /// Encodes the handle for the client.
-    pub fn to_bytes(self) -> [u8; 8] {
-        (u64::from(self.slot) << 32 | u64::from(self.generation)).to_be_bytes()
+    /// Encodes the handle as 16 hexadecimal digits, because some clients decode handles as text.
+    pub fn to_bytes(self) -> Vec<u8> {
+        format!("{:08x}{:08x}", self.slot, self.generation).into_bytes()
     }
 
-    /// Decodes a handle sent by a client. Returns `None` if it is not eight bytes long.
+    /// Decodes a handle sent by a client. Returns `None` if it is not 16 hexadecimal digits.
     pub fn from_bytes(bytes: &[u8]) -> Option<Self> {
-        let number = u64::from_be_bytes(bytes.try_into().ok()?);
+        let mut number = [0; 8];
+        hex::decode_to_slice(bytes, &mut number).ok()?;
+        let number = u64::from_be_bytes(number);
         Some(Self {
             slot: (number >> 32) as u32,
             generation: number as u32,
@@ -211,6 +213,7 @@ mod tests {
     fn enforces_handle_limit_and_reuses_slots() {
         let mut handles = HandleTable::default();
         let ids: Vec<HandleId> = (0..MAX_HANDLES).map(|number| handles.insert(number).unwrap()).collect();
+        assert!(ids.iter().all(|id| id.to_bytes().iter().all(u8::is_ascii_graphic)));
         assert_eq!(handles.insert(0), Err(0));
         assert_eq!(handles.remove(ids[7]), Some(7));
         assert_eq!(handles.count(), MAX_HANDLES - 1);

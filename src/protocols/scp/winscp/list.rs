@@ -83,7 +83,8 @@ impl LsOutput<'_> {
         }
         let mut lines = Vec::new();
         for entry in entries {
-            lines.extend(full_time_line(&entry, self.link_target(&entry).await.as_deref()));
+            let target = self.link_target(&entry).await;
+            lines.extend(full_time_line(&entry, self.context.session.account(), target.as_deref()));
             lines.push(b'\n');
         }
         Ok(lines)

@@ -488,11 +488,11 @@ async fn soft_channel_limit_waits_for_open_files_to_close() {
     // INIT, and OPEN of `f` for reading.
     let open = b"\0\0\0\x05\x01\0\0\0\x03\0\0\0\x12\x03\0\0\0\x01\0\0\0\x01f\0\0\0\x01\0\0\0\0";
     sftp.data(&open[..]).await.unwrap();
-    let header = b"\0\0\0\x11\x66\0\0\0\x01\0\0\0\x08";
+    let header = b"\0\0\0\x19\x66\0\0\0\x01\0\0\0\x10";
     let mut replies: Vec<u8> = Vec::new();
     let handle = loop {
         if let Some(position) = replies.windows(header.len()).position(|part| part == header)
-            && let Some(handle) = replies.get(position + header.len()..position + header.len() + 8)
+            && let Some(handle) = replies.get(position + header.len()..position + header.len() + 16)
         {
             break handle.to_vec();
         }
@@ -503,7 +503,7 @@ async fn soft_channel_limit_waits_for_open_files_to_close() {
     for _ in 0..5 {
         assert_eq!(run(&client, "md5sum f").await, Some(0));
     }
-    let close = [&b"\0\0\0\x11\x04\0\0\0\x02\0\0\0\x08"[..], &handle].concat();
+    let close = [&b"\0\0\0\x19\x04\0\0\0\x02\0\0\0\x10"[..], &handle].concat();
     sftp.data(&close[..]).await.unwrap();
     let mut extra_runs = 0;
     while let Some(status) = run(&client, "md5sum f").await {
