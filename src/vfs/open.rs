@@ -145,7 +145,11 @@ fn open_resolved(
             return Err(VfsError::Exists);
         }
         if !options.truncate {
-            return opener.open_shared(resolved, staged);
+            let permissions = opener.authorize_upload(&resolved)?;
+            // An upload that has just lost its last writer is resumed like any interrupted one.
+            if !options.write || staged.try_add_writer() {
+                return Ok(opener.finish_staged(staged, permissions));
+            }
         }
     }
     let kind = resolved.stat.as_ref().map(|stat| stat.metadata.attributes.file_type);
@@ -215,10 +219,7 @@ impl Opener<'_> {
             Err(VfsError::Denied(_) | VfsError::OutOfTokenScope(_)) if is_upload => None,
             result => result?,
         };
-        Ok((
-            read_permission,
-            check_if(self.options.write, write_operation)?,
-        ))
+        Ok((read_permission, check_if(self.options.write, write_operation)?))
     }
 
     /// Authorizes access to an existing upload, which may have been started with either `Write` or `Overwrite`.
@@ -329,15 +330,6 @@ impl Opener<'_> {
     ) -> Result<OpenFileInner, VfsError> {
         check_reserve_at(&resolved)?;
         let staged = StagedUpload::create(self.context, resolved, mode, exclusive)?;
-        Ok(self.finish_staged(staged, permissions))
-    }
-
-    /// Opens another handle to one of the session's staged uploads.
-    fn open_shared(self, resolved: ResolvedPath, staged: Arc<StagedUpload>) -> Result<OpenFileInner, VfsError> {
-        let permissions = self.authorize_upload(&resolved)?;
-        if self.options.write {
-            staged.add_writer();
-        }
         Ok(self.finish_staged(staged, permissions))
     }
 

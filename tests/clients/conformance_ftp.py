@@ -111,12 +111,12 @@ class Ftp:
         return {"entries": [parse_entry(line) for line in entries]}
 
     def list_long(self, path):
-        return {"entries": [parse_long_entry(line) for line in self.read_lines("LIST " + path)]}
+        return {"entries": [parse_long_entry(line) for line in self.read_lines("LIST -a " + path)]}
 
     def names(self, path):
         # Names may be prefixed with the folder so that they can be used directly in commands (RFC 1123, section
         # 4.1.2.7). libunftp omits the prefix.
-        return {"names": [line.rsplit("/", 1)[-1] for line in self.read_lines("NLST " + path)]}
+        return {"names": [line.rsplit("/", 1)[-1] for line in self.read_lines("NLST -a " + path)]}
 
     @staticmethod
     def parse_facts(line):

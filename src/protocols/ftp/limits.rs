@@ -53,6 +53,8 @@ pub const EARLY_WRITE_DELAY: Duration = Duration::from_millis(250);
 pub const MAX_TLS_BUFFER_BYTES: usize = 512 * 1024;
 /// Number of folder entries read per batch.
 pub const ENTRIES_PER_BATCH: usize = 256;
+/// Maximum number of entries that LIST, NLST and STAT sort. A longer listing is sent in the storage's order.
+pub const MAX_SORTED_ENTRIES: usize = 10_000;
 /// Maximum size of a listing in a STAT reply. A longer listing is truncated, and the reply says so.
 pub const MAX_STAT_LISTING_BYTES: usize = 64 * 1024;
 /// Length of the window over which the transfer rate is measured, in seconds.
@@ -77,3 +79,7 @@ pub const NETWORK_PREFIX_LEN_V6: u8 = 64;
 pub const MAX_UNIQUE_NAME_ATTEMPTS: usize = 8;
 /// Timeout for shutting down the control connection after its final reply.
 pub const CONTROL_SHUTDOWN_TIMEOUT: Duration = Duration::from_millis(500);
+/// Maximum time that a command waits for the file of an aborted transfer to be closed.
+pub const FILE_RELEASE_TIMEOUT: Duration = Duration::from_secs(30);
+/// Interval at which a command checks whether that file has been closed.
+pub const FILE_RELEASE_POLL_INTERVAL: Duration = Duration::from_millis(2);

@@ -1,18 +1,21 @@
 //! Folder listings for LIST (`ls -l` format), NLST (names) and MLSD (RFC 3659 facts).
 //!
-//! Listings are produced in batches, so memory use does not grow with the size of the folder.
+//! Listings are produced in batches, and only short ones are sorted, so memory use is bounded whatever the folder's
+//! size.
 
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
 use argosy_model::catalog::Operation;
+use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
-use argosy_vfs::{Attributes, Entry, FileType, Listing, Permissions, VfsError, long_line, push_name};
+use argosy_vfs::{Attributes, Entry, FileType, Listing, Permissions, VfsError, long_line, owner_name, push_name};
 use bytes::Bytes;
 use globset::{GlobBuilder, GlobMatcher};
 
-use super::limits::ENTRIES_PER_BATCH;
+use super::limits::{ENTRIES_PER_BATCH, MAX_SORTED_ENTRIES};
 use super::verbs::CommandContext;
+use super::wire::command::ListOptions;
 use super::wire::time;
 
 /// Output format of a listing.
@@ -109,7 +112,13 @@ fn perm_letters<const N: usize>(flags: [(char, bool); N]) -> String {
 }
 
 /// Formats one entry as `type=file;size=3;modify=...; name`, omitting facts that are unknown.
-pub fn format_facts(attributes: &Attributes, facts: FactSet, perm: Option<&str>, name: &[u8]) -> Vec<u8> {
+pub fn format_facts(
+    attributes: &Attributes,
+    account: &Name,
+    facts: FactSet,
+    perm: Option<&str>,
+    name: &[u8],
+) -> Vec<u8> {
     let mut line = String::new();
     for (fact, _) in FACT_NAMES.iter().zip(facts.0).filter(|(_, enabled)| *enabled) {
         let value = match *fact {
@@ -127,7 +136,7 @@ pub fn format_facts(attributes: &Attributes, facts: FactSet, perm: Option<&str>,
             "size" => attributes.size.to_string(),
             "modify" => time::format(attributes.modified),
             "UNIX.mode" => format!("{:04o}", attributes.mode & 0o7777),
-            _ => attributes.uid.to_string(),
+            _ => owner_name(account),
         };
         line.push_str(&format!("{fact}={value};"));
     }
@@ -144,14 +153,12 @@ pub(super) struct ListingReader {
     format: ListFormat,
     /// Prepended to each name in NLST output.
     prefix: Vec<u8>,
-    source: ListingSource,
+    options: ListOptions,
+    /// Entries that have been read but not sent.
+    buffered: std::vec::IntoIter<Entry>,
+    /// The unread rest of the folder, if any.
+    listing: Option<Listing>,
     glob_filter: Option<GlobMatcher>,
-}
-
-enum ListingSource {
-    /// A single file named in LIST or NLST.
-    File(Option<Entry>),
-    Folder(Box<Listing>),
 }
 
 impl ListingReader {
@@ -161,102 +168,130 @@ impl ListingReader {
         context: &CommandContext,
         path: &VirtualPath,
         format: &ListFormat,
+        options: ListOptions,
     ) -> Result<Self, VfsError> {
         let (vfs, session) = (&context.vfs, &context.session);
-        let new_reader = |folder: &VirtualPath, source: ListingSource, glob_filter: Option<GlobMatcher>| Self {
+        let mut reader = Self {
             context: context.clone(),
-            folder: folder.clone(),
-            prefix: match format {
-                ListFormat::Names(argument) => nlst_prefix(
-                    argument,
-                    matches!(source, ListingSource::Folder(_)) && glob_filter.is_none(),
-                ),
-                ListFormat::Long | ListFormat::Facts(_) => Vec::new(),
-            },
+            folder: path.clone(),
             format: format.clone(),
-            source,
-            glob_filter,
+            prefix: Vec::new(),
+            options,
+            buffered: Vec::new().into_iter(),
+            listing: None,
+            glob_filter: None,
         };
-        let folder_only = matches!(format, ListFormat::Facts(_));
-        let attributes = if folder_only {
-            None
-        } else {
-            match vfs.attributes(session, path, true).await {
-                Ok(attributes) => Some(attributes),
-                Err(VfsError::NotFound) => {
-                    if let (Some(glob_filter), Some(folder)) = (parse_glob(path), path.parent()) {
-                        let listing = vfs.list(session, &folder).await?;
-                        return Ok(new_reader(
-                            &folder,
-                            ListingSource::Folder(Box::new(listing)),
-                            Some(glob_filter),
-                        ));
-                    }
-                    return Err(VfsError::NotFound);
-                }
-                // Stat may be denied where listing is allowed. The list call below reports any error.
-                Err(_) => None,
-            }
-        };
-        if let Some(attributes) = attributes.filter(|attributes| attributes.file_type != FileType::Folder) {
-            let name = Bytes::copy_from_slice(path.file_name().unwrap_or_default());
-            let folder = path.parent().unwrap_or_else(VirtualPath::root);
-            return Ok(new_reader(
-                &folder,
-                ListingSource::File(Some(Entry { name, attributes })),
-                None,
-            ));
+        if matches!(format, ListFormat::Facts(_)) {
+            reader.options.all = true;
+            reader.listing = Some(vfs.list(session, path).await?);
+            return Ok(reader);
         }
-        let listing = vfs.list(session, path).await?;
-        Ok(new_reader(path, ListingSource::Folder(Box::new(listing)), None))
+        let name = path.file_name().unwrap_or_default();
+        let parent = path.parent().unwrap_or_else(VirtualPath::root);
+        match vfs.attributes(session, path, true).await {
+            Ok(attributes) if attributes.file_type != FileType::Folder => {
+                let name = Bytes::copy_from_slice(name);
+                reader.buffered = vec![Entry { name, attributes }].into_iter();
+                reader.folder = parent;
+            }
+            Err(VfsError::NotFound) => {
+                reader.glob_filter = Some(parse_glob(path).ok_or(VfsError::NotFound)?);
+                reader.options.all |= name.starts_with(b".");
+                reader.listing = Some(vfs.list(session, &parent).await?);
+                reader.folder = parent;
+            }
+            // Stat may be denied where listing is allowed.
+            _ => reader.listing = Some(vfs.list(session, path).await?),
+        }
+        if let ListFormat::Names(argument) = format {
+            reader.prefix = nlst_prefix(argument, reader.folder == *path);
+        }
+        reader.sort().await?;
+        Ok(reader)
+    }
+
+    /// Sorts the listing. If it is too long, leaves it unsorted, or fails if the client requested an order.
+    async fn sort(&mut self) -> Result<(), VfsError> {
+        let mut entries: Vec<Entry> = self.buffered.by_ref().collect();
+        while self.listing.is_some() && entries.len() <= MAX_SORTED_ENTRIES {
+            entries.extend(self.read_folder().await?);
+        }
+        if self.listing.is_some() && (self.options.by_time || self.options.reverse) {
+            return Err(VfsError::Unsupported(format!(
+                "cannot sort more than {MAX_SORTED_ENTRIES} entries; give a pattern, or omit -t and -r"
+            )));
+        }
+        entries.sort_unstable_by(|left, right| left.name.cmp(&right.name));
+        if self.options.by_time {
+            entries.sort_by_key(|entry| std::cmp::Reverse(entry.attributes.modified));
+        }
+        if self.options.reverse {
+            entries.reverse();
+        }
+        self.buffered = entries.into_iter();
+        Ok(())
+    }
+
+    /// Reads one batch of the folder and returns the entries to list, which may be none.
+    async fn read_folder(&mut self) -> Result<Vec<Entry>, VfsError> {
+        let Some(listing) = &mut self.listing else {
+            return Ok(Vec::new());
+        };
+        let mut entries = listing.next(ENTRIES_PER_BATCH).await?;
+        if entries.is_empty() {
+            self.listing = None;
+        }
+        entries.retain(|entry| {
+            let name = Path::new(std::ffi::OsStr::from_bytes(&entry.name));
+            (self.options.all || !entry.name.starts_with(b"."))
+                && self
+                    .glob_filter
+                    .as_ref()
+                    .is_none_or(|glob_filter| glob_filter.is_match(name))
+        });
+        Ok(entries)
     }
 
     /// Returns the next batch of CRLF-terminated lines, or an empty vector at the end.
     pub(super) async fn next_batch(&mut self) -> Result<Vec<u8>, VfsError> {
-        loop {
-            let entries = match &mut self.source {
-                ListingSource::File(entry) => entry.take().into_iter().collect(),
-                ListingSource::Folder(listing) => listing.next(ENTRIES_PER_BATCH).await?,
-            };
-            if entries.is_empty() {
-                return Ok(Vec::new());
-            }
-            let now = self.context.clock.now();
-            let permissions = self.permissions()?;
-            let mut lines = Vec::with_capacity(entries.len() * 80);
-            for entry in entries {
-                let name = Path::new(std::ffi::OsStr::from_bytes(&entry.name));
-                let hidden = entry.name.first() == Some(&b'.');
-                if self
-                    .glob_filter
-                    .as_ref()
-                    .is_some_and(|glob_filter| hidden || !glob_filter.is_match(name))
-                {
-                    continue;
-                }
-                match &self.format {
-                    ListFormat::Names(_) => {
-                        push_name(&mut lines, &self.prefix);
-                        push_name(&mut lines, &entry.name);
-                    }
-                    ListFormat::Facts(facts) => {
-                        let perm = permissions.as_ref().and_then(|permissions| {
-                            let path = self.folder.join(&entry.name).ok()?;
-                            perm_fact(permissions, &entry.attributes, &path)
-                        });
-                        lines.extend(format_facts(&entry.attributes, *facts, perm.as_deref(), &entry.name));
-                    }
-                    ListFormat::Long => {
-                        let target = self.link_target(&entry).await;
-                        lines.extend(long_line(&entry, self.context.session.account(), target.as_deref(), now));
-                    }
-                }
-                lines.extend_from_slice(b"\r\n");
-            }
-            if !lines.is_empty() {
-                return Ok(lines);
-            }
+        let mut entries: Vec<Entry> = self.buffered.by_ref().take(ENTRIES_PER_BATCH).collect();
+        while entries.is_empty() && self.listing.is_some() {
+            entries = self.read_folder().await?;
         }
+        let now = self.context.clock.now();
+        let account = self.context.session.account();
+        let permissions = self.permissions()?;
+        let mut lines = Vec::with_capacity(entries.len() * 80);
+        for entry in entries {
+            match &self.format {
+                ListFormat::Names(_) => {
+                    push_name(&mut lines, &self.prefix);
+                    push_name(&mut lines, &entry.name);
+                }
+                ListFormat::Facts(facts) => {
+                    let perm = permissions.as_ref().and_then(|permissions| {
+                        let path = self.folder.join(&entry.name).ok()?;
+                        perm_fact(permissions, &entry.attributes, &path)
+                    });
+                    lines.extend(format_facts(
+                        &entry.attributes,
+                        account,
+                        *facts,
+                        perm.as_deref(),
+                        &entry.name,
+                    ));
+                }
+                ListFormat::Long => {
+                    let target = self.link_target(&entry).await;
+                    lines.extend(long_line(&entry, account, target.as_deref(), now));
+                }
+            }
+            if self.options.mark_folders && entry.attributes.file_type == FileType::Folder {
+                lines.push(b'/');
+            }
+            lines.extend_from_slice(b"\r\n");
+        }
+        Ok(lines)
     }
 
     /// Returns the permissions needed for the `perm` fact, if that fact is enabled.
@@ -295,7 +330,7 @@ fn nlst_prefix(argument: &[u8], is_folder: bool) -> Vec<u8> {
 /// Compiles the last component of `path` as a glob. Returns `None` if it has no wildcard or is not a valid glob.
 fn parse_glob(path: &VirtualPath) -> Option<GlobMatcher> {
     let name = std::str::from_utf8(path.file_name()?).ok()?;
-    if !name.contains(['*', '?', '[']) {
+    if !name.contains(['*', '?', '[', '{']) {
         return None;
     }
     let glob = GlobBuilder::new(name).literal_separator(true).build().ok()?;
@@ -325,6 +360,7 @@ mod tests {
 
     #[test]
     fn formats_only_selected_facts() {
+        let account = Name::parse("alice").unwrap();
         let select =
             |names: &[&str]| FactSet::from_names(&names.iter().map(|name| (*name).to_owned()).collect::<Vec<_>>());
         for (facts, file_type, expected) in [
@@ -345,12 +381,19 @@ mod tests {
                 "perm=r;UNIX.mode=0644; a b",
             ),
             (select(&["type"]), FileType::Link, "type=OS.unix=symlink; a b"),
+            (select(&["UNIX.owner"]), FileType::File, "UNIX.owner=alice; a b"),
             (select(&[]), FileType::File, " a b"),
         ] {
-            let line = format_facts(&attributes(file_type, 0o644), facts, Some("r"), b"a b");
+            let line = format_facts(&attributes(file_type, 0o644), &account, facts, Some("r"), b"a b");
             assert_eq!(String::from_utf8(line).unwrap(), expected);
         }
-        let unknown = format_facts(&attributes(FileType::Link, 0o777), select(&["perm"]), None, b"a b");
+        let unknown = format_facts(
+            &attributes(FileType::Link, 0o777),
+            &account,
+            select(&["perm"]),
+            None,
+            b"a b",
+        );
         assert_eq!(unknown, b" a b");
         assert_eq!(
             FactSet::default().format_for_feat(),

@@ -28,6 +28,7 @@ use super::state::{Transfer, TransferKind};
 use super::status;
 use super::verbs::CommandContext;
 use super::wire::Reply;
+use super::wire::command::ListOptions;
 
 /// Parameters and resources of one transfer.
 pub(super) struct TransferContext {
@@ -78,11 +79,14 @@ impl From<VfsError> for TransferError {
 
 /// Runs a transfer until its last byte has been sent or received.
 pub(super) async fn run(task: TransferContext, endpoint: DataEndpoint) -> TransferOutcome {
+    task.context.wait_for_aborted_transfer().await;
     let outcome = match task.transfer.kind.clone() {
         TransferKind::Retrieve(path) => retrieve(task, endpoint, &path).await.map(TransferOutcome::Reply),
-        TransferKind::List { path, format } => list(task, endpoint, &path, format).await.map(TransferOutcome::Reply),
+        TransferKind::List { path, format, options } => list(task, endpoint, &path, format, options)
+            .await
+            .map(TransferOutcome::Reply),
         TransferKind::Store { path, append } => store(task, endpoint, path, append).await,
-        TransferKind::StoreUnique { path } => store_unique(task, endpoint, path).await,
+        TransferKind::StoreUnique { folder, requested } => store_unique(task, endpoint, &folder, requested).await,
     };
     outcome.unwrap_or_else(TransferOutcome::Reply)
 }
@@ -174,8 +178,9 @@ async fn list(
     endpoint: DataEndpoint,
     path: &VirtualPath,
     format: ListFormat,
+    options: ListOptions,
 ) -> Result<Reply, Reply> {
-    let opened = ListingReader::open(&task.context, path, &format).await;
+    let opened = ListingReader::open(&task.context, path, &format, options).await;
     let mut lines = opened.map_err(|error| match (&error, &format) {
         // RFC 3659, section 7.2.1.
         (VfsError::NotFolder, ListFormat::Facts(_)) => Reply::new(501, "Not a directory; use MLST for a file."),
@@ -246,10 +251,13 @@ async fn store(
     receive(task, file, connection, b"").await
 }
 
+/// Stores a file under the `requested` path if that is unused, and otherwise with a random suffix. `folder` is the
+/// working folder.
 async fn store_unique(
     task: TransferContext,
     endpoint: DataEndpoint,
-    path: VirtualPath,
+    folder: &VirtualPath,
+    requested: Option<VirtualPath>,
 ) -> Result<TransferOutcome, Reply> {
     let connection = data::connect(endpoint).await?;
     let options = OpenOptions {
@@ -259,16 +267,20 @@ async fn store_unique(
         exclusive: true,
         ..OpenOptions::default()
     };
-    for _ in 0..MAX_UNIQUE_NAME_ATTEMPTS {
-        let path = with_random_suffix(&path)
-            .ok_or_else(|| Reply::new(553, "Cannot derive a unique file name from this name."))?;
+    for attempt in 0..MAX_UNIQUE_NAME_ATTEMPTS {
+        let path = match &requested {
+            Some(path) if attempt == 0 => Some(path.clone()),
+            Some(path) => with_random_suffix(path),
+            None => folder.join(b"upload").ok().as_ref().and_then(with_random_suffix),
+        };
+        let path = path.ok_or_else(|| Reply::new(553, "Cannot derive a unique file name from this name."))?;
         let context = &task.context;
         match context.vfs.open(&context.session, &path, &options).await {
-            Err(VfsError::Exists) => {}
+            Err(VfsError::Exists | VfsError::IsFolder) => {}
             Err(error) => return Err(task.vfs_error_reply(&error)),
             Ok(file) => {
                 // The reply format required by RFC 1123, section 4.1.2.9.
-                let name_suffix = [b" FILE: ", path.file_name().unwrap_or_default()].concat();
+                let name_suffix = [b" FILE: ", path.relative_to(folder).unwrap_or(path.as_bytes())].concat();
                 let _ = task.reply_tx.send(Reply::new(150, &name_suffix[1..])).await;
                 return receive(task, file, connection, &name_suffix).await;
             }

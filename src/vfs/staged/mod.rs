@@ -327,9 +327,13 @@ impl StagedUpload {
         self.synced.fetch_max(changes, Ordering::SeqCst);
     }
 
-    /// Registers another handle with write access.
-    pub(super) fn add_writer(&self) {
-        self.writers.fetch_add(1, Ordering::SeqCst);
+    /// Registers another handle with write access. Returns `false` if the last writer has left, in which case the
+    /// upload is about to be interrupted.
+    pub(super) fn try_add_writer(&self) -> bool {
+        let add = |writers: usize| (writers > 0).then_some(writers + 1);
+        self.writers
+            .fetch_update(Ordering::SeqCst, Ordering::SeqCst, add)
+            .is_ok()
     }
 
     /// Unregisters a writer and returns whether it was the last one.

@@ -105,10 +105,16 @@ pub(crate) fn find_resumable(folder: &OwnedFd, id: u128) -> Result<Option<Staged
 
 /// Finds the account's newest staged file for a target.
 pub(super) fn newest(folder: &OwnedFd, target: Target) -> Result<Option<StagedFile>, VfsError> {
-    let names = names_in(folder, |name| name.target.matches(target))?;
-    Ok(stat_all(folder, names)
-        .into_iter()
-        .max_by_key(|staged| staged.metadata.ctime))
+    for _ in 0..MAX_ATTEMPTS {
+        let names = names_in(folder, |name| name.target.matches(target))?;
+        let count = names.len();
+        let files = stat_all(folder, names);
+        // Otherwise a file has just been renamed, which happens when its upload is interrupted.
+        if files.len() == count {
+            return Ok(files.into_iter().max_by_key(|staged| staged.metadata.ctime));
+        }
+    }
+    Err(VfsError::TakenOver)
 }
 
 /// Returns the visible partial uploads for a path. They are shown only if no published file exists there.

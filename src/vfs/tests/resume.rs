@@ -78,6 +78,23 @@ async fn partial_is_not_listed_by_default_and_is_removed_with_its_folder() {
 }
 
 #[tokio::test]
+async fn session_resumes_upload_that_has_just_lost_its_last_writer() {
+    let fixture = Fixture::new();
+    let alice = User::alice(&fixture);
+    let old = alice.start_upload("/big", b"12345").await;
+    // The two steps of dropping `old`, with the open between them.
+    let inner = old.inner().unwrap();
+    let staged = inner.staged.as_ref().unwrap();
+    assert!(staged.drop_writer());
+    let resumed = alice.open("/big", &resuming()).await.unwrap();
+    staged.interrupt(&inner.context, true);
+    old.suppress_event();
+    resumed.write_at(5, Bytes::from_static(b"6")).await.unwrap();
+    resumed.commit().await.unwrap();
+    assert_eq!(fixture.read_file("big").unwrap(), b"123456");
+}
+
+#[tokio::test]
 async fn rejects_reading_partial() {
     let fixture = Fixture::new();
     let alice = User::alice(&fixture);

@@ -250,7 +250,7 @@ impl Connection {
 
     fn start_task(&mut self, task: VfsTask) {
         let Some(context) = self.context() else { return };
-        let is_query = matches!(task, VfsTask::Hash(..) | VfsTask::Xhash(..) | VfsTask::List(_));
+        let is_query = matches!(task, VfsTask::Hash(..) | VfsTask::Xhash(..) | VfsTask::List(..));
         let kind = if is_query { JobKind::Query } else { JobKind::Short };
         self.job = Some(Job::new(kind, async move {
             JobOutcome::Task(verbs::run_task(context, task).await)

@@ -11,6 +11,7 @@ use zeroize::Zeroizing;
 
 use super::listing::{FactSet, ListFormat};
 use super::wire::address::AddressFamily;
+use super::wire::command::ListOptions;
 use super::wire::{Command, Line, ParseError, Reply, command};
 
 /// The TLS mode of a service.
@@ -83,9 +84,19 @@ pub struct Transfer {
 #[expect(missing_docs, reason = "the names are self-explanatory")]
 pub enum TransferKind {
     Retrieve(VirtualPath),
-    Store { path: VirtualPath, append: bool },
-    StoreUnique { path: VirtualPath },
-    List { path: VirtualPath, format: ListFormat },
+    Store {
+        path: VirtualPath,
+        append: bool,
+    },
+    StoreUnique {
+        folder: VirtualPath,
+        requested: Option<VirtualPath>,
+    },
+    List {
+        path: VirtualPath,
+        format: ListFormat,
+        options: ListOptions,
+    },
 }
 
 /// A VFS operation that needs no data connection.
@@ -113,7 +124,7 @@ pub enum VfsTask {
     Hash(VirtualPath, HashAlgorithm),
     /// XSHA256 and related commands, with an optional byte range.
     Xhash(VirtualPath, HashAlgorithm, Option<(u64, Option<u64>)>),
-    List(VirtualPath),
+    List(VirtualPath, ListOptions),
 }
 
 /// A change to the session state that results from a successful task.
@@ -166,6 +177,8 @@ pub struct SessionState {
     pub(super) secure: bool,
     pub(super) has_client_certificate: bool,
     pub(super) login: LoginState,
+    /// The name in the last USER command before login.
+    pub(super) user: String,
     pub(super) folder: VirtualPath,
     pub(super) ascii: bool,
     pub(super) offset: u64,
@@ -188,9 +201,11 @@ impl SessionState {
             has_client_certificate: false,
             secure: implicit,
             login: LoginState::AwaitingUser,
+            user: String::new(),
             folder: VirtualPath::root(),
-            // ASCII is the default type in RFC 959. Clients request binary mode explicitly.
-            ascii: true,
+            // RFC 959 makes ASCII the default. As with vsftpd, a client that sends no TYPE gets no conversion, which
+            // would damage binary files.
+            ascii: false,
             offset: 0,
             announced_size: None,
             rename_from: None,
@@ -221,7 +236,7 @@ impl SessionState {
         if let Err(reply) = self.check_allowed(&command) {
             return Action::Reply(reply);
         }
-        if !matches!(command, Command::Rnto(_)) {
+        if matches!(command, Command::Rnfr(_)) {
             self.rename_from = None;
         }
         match command {
@@ -252,7 +267,7 @@ impl SessionState {
             Command::Pwd => Action::Reply(self.pwd()),
             Command::Rnto(path) => self.rnto(&path),
             Command::Retr(_) | Command::Stor(_) | Command::Appe(_) | Command::Stou(_) => self.build_transfer(command),
-            Command::List(_) | Command::Nlst(_) | Command::Mlsd(_) => self.build_transfer(command),
+            Command::List(..) | Command::Nlst(..) | Command::Mlsd(_) => self.build_transfer(command),
             other => match super::verbs::stateless_reply(&other) {
                 Some(reply) => Action::Reply(reply),
                 None => self.build_task(other),
@@ -287,8 +302,14 @@ impl SessionState {
         Reply::new(522, format!("Network protocol not supported, use ({family})."))
     }
 
-    /// Resolves a path argument against the working folder. An empty argument resolves to that folder.
+    /// Resolves a path argument against the working folder. An empty argument resolves to that folder, and `~` to the
+    /// root.
     pub(super) fn resolve_path(&self, argument: &[u8]) -> Result<VirtualPath, Reply> {
+        let argument: &[u8] = match argument {
+            b"~" => b"/",
+            [b'~', b'/', ..] => &argument[1..],
+            _ => argument,
+        };
         VirtualPath::resolve(&self.folder, argument).map_err(|error| Reply::new(553, format!("{error}.")))
     }
 

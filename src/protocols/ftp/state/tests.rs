@@ -158,8 +158,9 @@ fn unsupported_commands_get_rfc_reply_codes() {
             ("AUTH GSSAPI", "504"),
             ("REST x", "501"),
             ("REST 9223372036854775808", "501"),
-            ("USER bob", "503"),
-            ("PASS x", "503"),
+            ("USER bob", "530"),
+            ("USER alice", "230"),
+            ("PASS x", "230"),
         ],
     );
 }
@@ -315,15 +316,13 @@ fn rest_offset_applies_to_one_transfer() {
             ("REST 5", "350"),
             ("PASV", "passive"),
             ("RETR a", "550"),
-            ("SIZE a", "550"),
-            ("TYPE L 8", "200"),
             ("SIZE a", "task"),
         ],
     );
 }
 
 #[test]
-fn rnto_must_directly_follow_rnfr() {
+fn rnto_needs_preceding_rnfr() {
     check_logged_in(
         policy(TlsMode::Disabled),
         &[
@@ -333,7 +332,8 @@ fn rnto_must_directly_follow_rnfr() {
             ("RNTO b", "503"),
             ("RNFR a", "task"),
             ("NOOP", "200"),
-            ("RNTO b", "503"),
+            ("CWD d", "task"),
+            ("RNTO b", "task"),
         ],
     );
 }
@@ -342,7 +342,7 @@ fn rnto_must_directly_follow_rnfr() {
 fn rein_resets_everything_except_tls() {
     let mut state = SessionState::new(policy(TlsMode::Explicit));
     let dialogue = [
-        "AUTH TLS", "PBSZ 0", "PROT P", "USER a", "PASS x", "CWD /in", "TYPE I", "REST 7", "PASV", "REIN",
+        "AUTH TLS", "PBSZ 0", "PROT P", "USER a", "PASS x", "CWD /in", "TYPE A", "REST 7", "PASV", "REIN",
     ];
     for line in dialogue {
         run_line(&mut state, line);
@@ -351,7 +351,7 @@ fn rein_resets_everything_except_tls() {
     assert!(state.is_secure() && state.is_private());
     assert_eq!(
         (&state.folder, state.ascii, state.offset),
-        (&VirtualPath::root(), true, 0)
+        (&VirtualPath::root(), false, 0)
     );
     assert_eq!(
         (run_line(&mut state, "PWD"), run_line(&mut state, "USER b")),
@@ -371,6 +371,9 @@ fn resolves_relative_paths_within_root() {
         ("DELE ../c", "/a/c"),
         ("DELE ../../../../etc/passwd", "/etc/passwd"),
         ("DELE /c", "/c"),
+        ("DELE ~", "/"),
+        ("DELE ~/c", "/c"),
+        ("DELE ~$c", "/a/b/~$c"),
         ("DELE  c", "/a/b/ c"),
     ] {
         let action = state.handle_line(Line::Valid(line.as_bytes().to_vec()));

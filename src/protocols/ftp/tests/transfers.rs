@@ -88,6 +88,22 @@ async fn interrupted_upload_can_be_resumed() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn command_after_abor_finds_upload_interrupted() {
+    let fixture = Fixture::plain();
+    let mut client = fixture.alice().await;
+    for round in 1..=20 {
+        let mut stream = client.start_transfer("APPE f").await;
+        stream.write_all(&content(100_000)).await.unwrap();
+        let is_written = |fixture: &Fixture| fixture.staged_sizes() == [round * 100_000];
+        fixture.wait_until("all received data is written", is_written).await;
+        client.send("ABOR\r\nSTAT /\r\nSIZE f").await;
+        assert_eq!((client.reply().await.0, client.reply().await.0), (426, 226));
+        assert_eq!(client.reply().await.1, "213-Listing:\n213 End of listing.");
+        assert_eq!(client.reply().await.1, format!("213 {}", round * 100_000));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn resuming_truncates_partial_upload_but_not_published_file() {
     let fixture = Fixture::plain();
     let mut client = fixture.alice().await;
@@ -289,11 +305,18 @@ async fn active_mode_connects_to_client() {
 async fn stou_generates_unique_name() {
     let fixture = Fixture::plain();
     let mut client = fixture.alice().await;
-    for line in ["STOU", "STOU report"] {
+    std::fs::create_dir(fixture.disk_path("d")).unwrap();
+    for (line, expected) in [
+        ("STOU", "upload."),
+        ("STOU d/a", "d/a"),
+        ("STOU d/a", "d/a."),
+        ("STOU d", "d."),
+    ] {
         let mut stream = client.connect_passive().await;
         let (code, text) = client.command(line).await;
         assert_eq!(code, 150, "{text}");
         let name = text.strip_prefix("150 FILE: ").unwrap().to_owned();
+        assert_eq!(&name[..name.find('.').map_or(name.len(), |dot| dot + 1)], expected);
         stream.write_all(b"x").await.unwrap();
         drop(stream);
         let (code, text) = client.reply().await;

@@ -3,6 +3,7 @@ use argosy_model::catalog::{Grant, GrantScope, Operation, Operations, Pattern};
 use argosy_model::path::VirtualPath;
 
 use super::fixture::Fixture;
+use crate::ftp::limits::MAX_SORTED_ENTRIES;
 
 fn text(bytes: Vec<u8>) -> String {
     String::from_utf8(bytes).unwrap()
@@ -172,6 +173,73 @@ async fn lists_folder_in_every_format() {
     }
     let expected: Vec<String> = many.iter().map(|name| format!("d/{name}")).collect();
     assert_eq!(lines("NLST d").await, (226, expected));
+}
+
+/// The expected results are those of vsftpd 3.0.3, without `.` and `..`.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn listings_are_sorted_and_follow_ls_options() {
+    let fixture = Fixture::plain();
+    for (name, seconds) in [("c.txt", 2), ("a.txt", 3), (".hidden", 4), ("b.csv", 1)] {
+        let file = std::fs::File::create(fixture.disk_path(name)).unwrap();
+        file.set_modified(std::time::UNIX_EPOCH + std::time::Duration::from_secs(seconds))
+            .unwrap();
+    }
+    std::fs::create_dir(fixture.disk_path("d")).unwrap();
+    let mut client = fixture.alice().await;
+    for (line, expected) in [
+        ("NLST", "a.txt b.csv c.txt d"),
+        ("NLST -a", ".hidden a.txt b.csv c.txt d"),
+        ("NLST -r", "d c.txt b.csv a.txt"),
+        ("NLST -t", "d a.txt c.txt b.csv"),
+        ("NLST -rt *.txt", "c.txt a.txt"),
+        ("NLST -F -R", "a.txt b.csv c.txt d/"),
+        ("NLST *", "a.txt b.csv c.txt d"),
+        ("NLST .*", ".hidden"),
+        ("NLST .hidden", ".hidden"),
+        ("NLST {a,c}.txt", "a.txt c.txt"),
+    ] {
+        let listed = text(client.download(line).await.1);
+        assert_eq!(listed.lines().collect::<Vec<_>>().join(" "), expected, "{line}");
+    }
+    let long = " 1 alice    alice             0 Jan  1  1970 b.csv";
+    for line in ["LIST *.csv", "NLST -l *.csv"] {
+        let listed = text(client.download(line).await.1);
+        assert!(
+            listed.starts_with("-rw") && listed.trim_end().ends_with(long),
+            "{line}: {listed}"
+        );
+    }
+    let status = client.command("STAT /").await.1;
+    assert!(status.contains("\n-rw") && status.contains(" .hidden\n"), "{status}");
+    assert!(text(client.download("MLSD").await.1).contains(" .hidden\r\n"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn long_listing_is_complete_but_cannot_be_sorted() {
+    let fixture = Fixture::plain();
+    let count = MAX_SORTED_ENTRIES + 1_000;
+    for number in 0..count {
+        fixture.write_file(&number.to_string(), b"");
+    }
+    let mut client = fixture.alice().await;
+    assert_eq!(text(client.download("NLST").await.1).lines().count(), count);
+    assert_eq!(client.download("NLST -t").await.0, 504);
+    assert_eq!(client.download("NLST -r [12]").await, (226, b"2\r\n1\r\n".to_vec()));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn size_and_transfers_work_without_type_command() {
+    let fixture = Fixture::plain();
+    let mut client = fixture.client().await;
+    assert_eq!(
+        (client.code("USER alice").await, client.code("PASS secret").await),
+        (331, 230)
+    );
+    assert_eq!(client.upload("STOR f", b"a\r\nb\n").await, 226);
+    assert_eq!(client.command("SIZE f").await.1, "213 5");
+    assert_eq!(client.download("RETR f").await, (226, b"a\r\nb\n".to_vec()));
+    assert_eq!(client.code("TYPE A").await, 200);
+    assert_eq!(client.command("SIZE f").await.1, "213 5");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

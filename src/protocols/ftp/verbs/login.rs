@@ -7,14 +7,18 @@ use crate::ftp::wire::Reply;
 
 impl SessionState {
     /// Handles USER. A new name restarts the login sequence. Changing the user after login is rejected, which RFC 959
-    /// permits.
+    /// permits. Repeating the login succeeds, because scripts do so after their client has logged in automatically.
     pub(in crate::ftp) fn user(&mut self, name: String) -> Action {
         if self.login == LoginState::LoggedIn {
-            return Action::Reply(Reply::new(503, "Already logged in; use REIN or QUIT first."));
+            return Action::Reply(match name == self.user {
+                true => Reply::new(230, "Already logged in."),
+                false => Reply::new(530, "Already logged in as another user; use REIN or QUIT first."),
+            });
         }
         if self.policy.require_tls_control && !self.secure {
             return Action::Reply(Reply::new(534, "TLS is required; use AUTH TLS first."));
         }
+        self.user.clone_from(&name);
         self.login = LoginState::AwaitingPassword(name.clone());
         if self.has_client_certificate {
             return Action::CertificateLogin(name);
@@ -27,7 +31,7 @@ impl SessionState {
             LoginState::AwaitingPassword(name) => Action::PasswordLogin(name, password),
             LoginState::LoggedIn => {
                 self.login = LoginState::LoggedIn;
-                Action::Reply(Reply::new(503, "Already logged in."))
+                Action::Reply(Reply::new(230, "Already logged in."))
             }
             LoginState::AwaitingUser => Action::Reply(Reply::new(503, "Log in with USER first.")),
         }

@@ -8,6 +8,7 @@ use super::{CommandContext, TaskResult, paths};
 use crate::ftp::limits::MAX_STAT_LISTING_BYTES;
 use crate::ftp::listing::{self, ListFormat, ListingReader};
 use crate::ftp::state::VfsTask;
+use crate::ftp::wire::command::ListOptions;
 use crate::ftp::wire::{Reply, time};
 
 /// Runs a metadata query.
@@ -35,7 +36,7 @@ pub(super) async fn run_task(context: &CommandContext, task: VfsTask) -> TaskRes
                 true => listing::perm_fact(&vfs.permissions(session)?, &attributes, &path),
                 false => None,
             };
-            let line = listing::format_facts(&attributes, facts, perm.as_deref(), path.as_bytes());
+            let line = listing::format_facts(&attributes, session.account(), facts, perm.as_deref(), path.as_bytes());
             Ok(Reply::multiline(250, "File details:", [line], "End").into())
         }
         VfsTask::Hash(path, hash) => {
@@ -49,7 +50,7 @@ pub(super) async fn run_task(context: &CommandContext, task: VfsTask) -> TaskRes
             let digest = hex_digest(context, &path, hash, range).await?;
             Ok(Reply::new(250, digest.to_ascii_uppercase()).into())
         }
-        VfsTask::List(path) => stat_listing(context, &path).await,
+        VfsTask::List(path, options) => stat_listing(context, &path, options).await,
         _ => Ok(Reply::new(500, "Not a metadata command.").into()),
     }
 }
@@ -73,9 +74,10 @@ async fn hex_digest(
 }
 
 /// Returns a listing inside the STAT reply, truncated at [`MAX_STAT_LISTING_BYTES`].
-async fn stat_listing(context: &CommandContext, path: &VirtualPath) -> TaskResult {
-    let mut lines = ListingReader::open(context, path, &ListFormat::Long).await?;
-    let mut reply_lines = Vec::new();
+async fn stat_listing(context: &CommandContext, path: &VirtualPath, options: ListOptions) -> TaskResult {
+    let options = ListOptions { all: true, ..options };
+    let mut lines = ListingReader::open(context, path, &ListFormat::Long, options).await?;
+    let mut reply_lines = vec![b"Listing:".to_vec()];
     let mut bytes = 0;
     let mut footer = "End of listing.";
     'all: loop {
@@ -92,5 +94,6 @@ async fn stat_listing(context: &CommandContext, path: &VirtualPath) -> TaskResul
             reply_lines.push(line.strip_suffix(b"\r").unwrap_or(line).to_vec());
         }
     }
-    Ok(Reply::multiline(213, "Listing:", reply_lines, footer).into())
+    reply_lines.push(footer.into());
+    Ok(Reply::new(213, reply_lines.join(&b'\n')).into())
 }

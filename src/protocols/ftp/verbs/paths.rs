@@ -40,10 +40,6 @@ impl SessionState {
             Command::Rmd(path) => (path, Box::new(VfsTask::RemoveFolder)),
             Command::Dele(path) => (path, Box::new(VfsTask::Delete)),
             Command::Rnfr(path) => (path, Box::new(VfsTask::RenameFrom)),
-            Command::Size(_) if self.ascii => {
-                let text = "SIZE is not available in ASCII mode; use TYPE I.";
-                return Action::Reply(Reply::new(550, text));
-            }
             Command::Size(path) => (path, Box::new(VfsTask::Size)),
             Command::Mdtm(argument) => {
                 let set_time =
@@ -58,7 +54,7 @@ impl SessionState {
             Command::Mlst(path) => (path, Box::new(move |path| VfsTask::Mlst(path, facts))),
             Command::Hash(path) => (path, Box::new(move |path| VfsTask::Hash(path, hash))),
             Command::Xhash(hash, path, range) => (path, Box::new(move |path| VfsTask::Xhash(path, hash, range))),
-            Command::Stat(Some(path)) => (path, Box::new(VfsTask::List)),
+            Command::Stat(Some((options, path))) => (path, Box::new(move |path| VfsTask::List(path, options))),
             _ => return Action::Reply(Reply::new(500, "Unknown command.")),
         };
         match self.resolve_path(&argument) {

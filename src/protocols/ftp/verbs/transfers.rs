@@ -2,6 +2,7 @@
 
 use crate::ftp::listing::ListFormat;
 use crate::ftp::state::{Action, DataChannelMode, SessionState, Transfer, TransferKind};
+use crate::ftp::wire::command::ListOptions;
 use crate::ftp::wire::{Command, Reply};
 
 impl SessionState {
@@ -45,25 +46,24 @@ impl SessionState {
                 append,
             })
         };
-        let list = |path: &[u8], format| {
+        let list = |path: &[u8], format, options| {
             Ok(TransferKind::List {
                 path: self.resolve_path(path)?,
                 format,
+                options,
             })
         };
         match command {
             Command::Retr(path) => Ok(TransferKind::Retrieve(self.resolve_path(&path)?)),
             Command::Stor(path) => store(&path, false),
             Command::Appe(path) => store(&path, true),
-            Command::Stou(path) if path.is_empty() => Ok(TransferKind::StoreUnique {
-                path: self.resolve_path(b"upload")?,
-            }),
             Command::Stou(path) => Ok(TransferKind::StoreUnique {
-                path: self.resolve_path(&path)?,
+                folder: self.folder.clone(),
+                requested: (!path.is_empty()).then(|| self.resolve_path(&path)).transpose()?,
             }),
-            Command::List(path) => list(&path, ListFormat::Long),
-            Command::Nlst(path) => list(&path, ListFormat::Names(path.clone())),
-            Command::Mlsd(path) => list(&path, ListFormat::Facts(self.facts)),
+            Command::Nlst(options, path) if !options.long => list(&path, ListFormat::Names(path.clone()), options),
+            Command::List(options, path) | Command::Nlst(options, path) => list(&path, ListFormat::Long, options),
+            Command::Mlsd(path) => list(&path, ListFormat::Facts(self.facts), ListOptions::default()),
             _ => Err(Reply::new(500, "Not a transfer command.")),
         }
     }

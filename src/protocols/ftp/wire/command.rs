@@ -37,8 +37,8 @@ pub enum Command {
     Stor(Vec<u8>),
     Appe(Vec<u8>),
     Stou(Vec<u8>),
-    List(Vec<u8>),
-    Nlst(Vec<u8>),
+    List(ListOptions, Vec<u8>),
+    Nlst(ListOptions, Vec<u8>),
     Mlsd(Vec<u8>),
     Mlst(Vec<u8>),
     Size(Vec<u8>),
@@ -56,7 +56,7 @@ pub enum Command {
     Rnfr(Vec<u8>),
     Rnto(Vec<u8>),
     Abor,
-    Stat(Option<Vec<u8>>),
+    Stat(Option<(ListOptions, Vec<u8>)>),
     Noop,
     Help(Option<String>),
     Syst,
@@ -71,6 +71,21 @@ pub enum Command {
     /// Access time, modification time and path.
     SiteUtime(UnixMillis, UnixMillis, Vec<u8>),
     SiteHelp,
+}
+
+/// The `ls` options of LIST, NLST and STAT.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct ListOptions {
+    /// `-a` or `-A`: include names that start with a dot.
+    pub all: bool,
+    /// `-l`: use the long format.
+    pub long: bool,
+    /// `-t`: sort by modification time, newest first.
+    pub by_time: bool,
+    /// `-r`: reverse the order.
+    pub reverse: bool,
+    /// `-F`: append `/` to the names of folders.
+    pub mark_folders: bool,
 }
 
 /// The argument of AUTH.
@@ -234,8 +249,14 @@ fn parse_transfer_command(verb: &str, argument: &[u8]) -> MaybeParsed {
         "STOR" => require_path(argument, Command::Stor, "STOR path"),
         "APPE" => require_path(argument, Command::Appe, "APPE path"),
         "STOU" => Ok(Command::Stou(path())),
-        "LIST" => Ok(Command::List(strip_ls_options(argument))),
-        "NLST" => Ok(Command::Nlst(strip_ls_options(argument))),
+        "LIST" | "NLST" => {
+            let (options, path) = parse_ls_arguments(argument);
+            Ok(if verb == "LIST" {
+                Command::List(options, path)
+            } else {
+                Command::Nlst(options, path)
+            })
+        }
         "MLSD" => Ok(Command::Mlsd(path())),
         "ABOR" => Ok(Command::Abor),
         _ => return None,
@@ -277,7 +298,7 @@ fn parse_other_command(verb: &str, argument: &[u8]) -> MaybeParsed {
     let optional_text = || (!text.is_empty()).then(|| text.clone());
     Some(match verb {
         "STAT" => Ok(Command::Stat(
-            (!argument.is_empty()).then(|| strip_ls_options(argument)),
+            (!argument.is_empty()).then(|| parse_ls_arguments(argument)),
         )),
         "NOOP" => Ok(Command::Noop),
         "HELP" => Ok(Command::Help(optional_text())),
@@ -333,12 +354,22 @@ fn parse_decimal(text: &[u8]) -> Option<u64> {
     digits.then(|| text.parse().ok()).flatten()
 }
 
-/// Removes the `ls` options that clients put before the path. All options are ignored.
-fn strip_ls_options(mut argument: &[u8]) -> Vec<u8> {
+/// Parses `ls` options followed by a path. Unknown options are ignored, and `--` ends the options.
+fn parse_ls_arguments(mut argument: &[u8]) -> (ListOptions, Vec<u8>) {
+    let mut options = ListOptions::default();
     while argument.first() == Some(&b'-') {
-        argument = split_at_space(argument).1;
+        let (letters, rest) = split_at_space(argument);
+        argument = rest;
+        if letters == b"--" {
+            break;
+        }
+        options.all |= letters.contains(&b'a') || letters.contains(&b'A');
+        options.long |= letters.contains(&b'l');
+        options.by_time |= letters.contains(&b't');
+        options.reverse |= letters.contains(&b'r');
+        options.mark_folders |= letters.contains(&b'F');
     }
-    argument.to_vec()
+    (options, argument.to_vec())
 }
 
 /// Parses `path` or `"path" [start [end]]`.
@@ -399,8 +430,9 @@ fn parse_site(argument: &[u8]) -> Result<Command, ParseError> {
             let (mode, path) = split_at_space(rest);
             let octal = std::str::from_utf8(mode).ok().filter(|text| !text.starts_with('+'));
             let mode = octal.and_then(|text| u32::from_str_radix(text, 8).ok());
-            match mode.filter(|mode| *mode <= 0o7777) {
-                Some(mode) if !path.is_empty() => Ok(Command::SiteChmod(mode, path.to_vec())),
+            // Scripts pass the whole `st_mode`, which includes the file type.
+            match mode.filter(|mode| *mode <= 0o177_777) {
+                Some(mode) if !path.is_empty() => Ok(Command::SiteChmod(mode & 0o7777, path.to_vec())),
                 _ => Err(ParseError::InvalidArgument("SITE CHMOD 644 path")),
             }
         }

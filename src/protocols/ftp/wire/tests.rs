@@ -1,7 +1,7 @@
 use argosy_vfs::HashAlgorithm;
 use proptest::prelude::*;
 
-use super::command::{AuthMechanism, EpsvArgument, ProtectionLevel, Representation, parse};
+use super::command::{AuthMechanism, EpsvArgument, ListOptions, ProtectionLevel, Representation, parse};
 use super::*;
 
 fn frame_lines(chunks: &[&[u8]]) -> Vec<Line> {
@@ -118,8 +118,19 @@ fn parses_verbs_and_arguments() {
         ("ALLO 10 R 20", Ok(Command::Allo(10))),
         ("RETR  a b ", Ok(Command::Retr(path(" a b ")))),
         ("STOU", Ok(Command::Stou(Vec::new()))),
-        ("LIST -la -R dir", Ok(Command::List(path("dir")))),
-        ("LIST -la", Ok(Command::List(Vec::new()))),
+        (
+            "LIST -la -R dir",
+            Ok(Command::List(
+                ListOptions {
+                    all: true,
+                    long: true,
+                    ..ListOptions::default()
+                },
+                path("dir"),
+            )),
+        ),
+        ("LIST -R", Ok(Command::List(ListOptions::default(), Vec::new()))),
+        ("NLST -- -la", Ok(Command::Nlst(ListOptions::default(), path("-la")))),
         ("MLSD -la", Ok(Command::Mlsd(path("-la")))),
         (
             "MFMT 20260101000000 a b",
@@ -138,13 +149,14 @@ fn parses_verbs_and_arguments() {
             "XSHA256 \"a",
             Err(ParseError::InvalidArgument("XSHA256 path [start end]")),
         ),
+        ("SITE CHMOD 100644 a", Ok(Command::SiteChmod(0o644, path("a")))),
         ("SITE chmod 0644 a b", Ok(Command::SiteChmod(0o644, path("a b")))),
         (
             "SITE CHMOD 99 a",
             Err(ParseError::InvalidArgument("SITE CHMOD 644 path")),
         ),
         (
-            "SITE CHMOD 77777 a",
+            "SITE CHMOD 777777 a",
             Err(ParseError::InvalidArgument("SITE CHMOD 644 path")),
         ),
         (
