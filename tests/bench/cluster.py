@@ -97,7 +97,7 @@ class Argosy:
         return json.loads(text)
 
     def is_ready(self, index):
-        return self.request("GET", "/health/ready", number=index)[0] == 200
+        return self.request("GET", "/health/ready", index=index)[0] == 200
 
     def apply(self, objects, batch_size=500):
         """Applies the objects in transactions of at most `batch_size` objects."""
