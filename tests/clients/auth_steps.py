@@ -11,10 +11,10 @@ Argument: steps, a list of objects with these fields:
 
 import paramiko
 
-from client import ARGS, check, check_equal, connect_multi_step, exit_now
+from client import ARGS, check, check_equal, connect_ssh, exit_now
 from rawsftp import RawSftp
 
-connection = connect_multi_step()
+connection = connect_ssh(auth=False)
 key = paramiko.Ed25519Key.from_private_key_file(ARGS["key"])
 prompts = []
 
@@ -34,6 +34,7 @@ def run_step(step):
         if step["method"] == "key":
             methods = connection.auth_publickey(user, key)
         elif step["method"] == "password":
+            # A step is one method, so paramiko must not go on to keyboard-interactive.
             methods = connection.auth_password(user, password, fallback=False)
         else:
             methods = connection.auth_interactive(user, lambda title, text, fields: respond(password, fields))

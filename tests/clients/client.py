@@ -42,49 +42,14 @@ def connect_tcp(timeout=20, host=None):
     return socket.create_connection((host or ARGS["host"], ARGS["port"]), timeout, (ARGS["from"], 0))
 
 
-def connect_ssh(auth=True, host=None, **options):
-    """Returns a connected paramiko transport, authenticated if `auth` is true."""
+def connect_ssh(auth=True, host=None):
+    """Returns a connected paramiko transport with default settings, authenticated if `auth` is true."""
     import paramiko
 
-    connection = paramiko.Transport(connect_tcp(host=host), **options)
-    connection.banner_timeout = connection.auth_timeout = connection.handshake_timeout = 20
-    connection.start_client(timeout=20)
+    connection = paramiko.Transport(connect_tcp(host=host))
+    connection.start_client()
     if auth:
         authenticate(connection)
-    return connection
-
-
-def connect_multi_step():
-    """Returns a connected, unauthenticated paramiko transport that supports multi-step authentication."""
-    import paramiko
-    from paramiko.auth_handler import AuthOnlyHandler
-    from paramiko.common import cMSG_USERAUTH_REQUEST
-
-    class RaceFreeAuthHandler(AuthOnlyHandler):
-        """Creates the event before sending the request.
-
-        Paramiko's handler creates it afterwards, and therefore misses an immediate response.
-        """
-
-        def send_auth_request(self, username, method, finish_message=None):
-            self.auth_method, self.username = method, username
-            message = paramiko.Message()
-            message.add_byte(cMSG_USERAUTH_REQUEST)
-            for text in username, "ssh-connection", method:
-                message.add_string(text)
-            finish_message(message)
-            self.auth_event = threading.Event()
-            with self.transport.lock:
-                self.transport._send_message(message)
-            return self.wait_for_response(self.auth_event)
-
-    class MultiStepTransport(paramiko.ServiceRequestingTransport):
-        def get_auth_handler(self):
-            return RaceFreeAuthHandler(self)
-
-    connection = MultiStepTransport(connect_tcp())
-    connection.banner_timeout = connection.auth_timeout = connection.handshake_timeout = 20
-    connection.start_client(timeout=20)
     return connection
 
 
@@ -95,7 +60,7 @@ def authenticate(connection):
     if ARGS.get("key"):
         connection.auth_publickey(ARGS["account"], paramiko.Ed25519Key.from_private_key_file(ARGS["key"]))
     else:
-        connection.auth_password(ARGS["account"], ARGS["password"], fallback=False)
+        connection.auth_password(ARGS["account"], ARGS["password"])
 
 
 def connect_sftp(host=None):

@@ -11,7 +11,7 @@ for attempt in range(ARGS["tries"]):
     try:
         connection = connect_ssh(auth=False)
         start_time = time.time()
-        connection.auth_password(name, "wrong %d %r" % (attempt, start_time), fallback=False)
+        connection.auth_password(name, "wrong %d %r" % (attempt, start_time))
         report(seconds=time.time() - start_time, name=name, outcome="accepted")
     except paramiko.AuthenticationException as error:
         report(seconds=time.time() - start_time, name=name, outcome=type(error).__name__ + ": " + str(error))

@@ -16,7 +16,7 @@ def guess(host, number):
         connection.banner_timeout = connection.auth_timeout = connection.handshake_timeout = 60
         connection.start_client(timeout=60)
         try:
-            connection.auth_password(ARGS["account"], "wrong %s %d %d" % (host, number, attempt), fallback=False)
+            connection.auth_password(ARGS["account"], "wrong %s %d %d" % (host, number, attempt))
         except paramiko.AuthenticationException:
             rejected.append(number)
         connection.close()

@@ -7,16 +7,16 @@ import sys
 
 import paramiko
 
-from client import ARGS, connect_multi_step, exit_now, report
+from client import ARGS, connect_ssh, exit_now, report
 from rawsftp import RawSftp
 
-connection = connect_multi_step()
+connection = connect_ssh(auth=False)
 key = paramiko.Ed25519Key.from_private_key_file(ARGS["key"])
 remaining_methods = connection.auth_publickey(ARGS["account"], key)
 report(remaining_methods=remaining_methods)
 sys.stdin.readline()
 try:
-    connection.auth_password(ARGS["account"], ARGS["password"], fallback=False)
+    connection.auth_password(ARGS["account"], ARGS["password"])
     report(logged_in=RawSftp(connection).is_alive())
 except paramiko.SSHException as error:
     report(ended=str(error), authenticated=False)

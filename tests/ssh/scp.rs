@@ -12,7 +12,7 @@ use std::time::{Duration, SystemTime};
 use crate::ssh::other_clients::{putty_key_and_fingerprint, write_file};
 use crate::support::account::random_bytes;
 use crate::support::tree::{assert_same_tree, create_plain_tree, prepare_transfer};
-use crate::support::{Account, Login, Service, process, shared_cluster};
+use crate::support::{Account, Login, process, shared_cluster};
 
 /// Returns an `scp -O` command with the given flags.
 pub fn legacy_scp(login: &Login, flags: &[&str]) -> Command {
@@ -287,11 +287,10 @@ fn pscp_copies_trees_over_scp_on_every_node() {
 fn curl_copies_files_over_scp_on_every_node() {
     let shared = shared_cluster();
     let account = Account::create(&shared);
-    let service = Service::create(&shared, &serde_json::json!({"ssh": {"policy": "compatible"}}));
     let content = random_bytes(52, 3 << 20);
     let local = account.write_local_file(&shared, "by-curl", &content);
     for node in [0, 1, 2] {
-        let login = service.login(&account, node);
+        let login = Login::new(&shared, &account, node);
         let curl = |args: &[&str]| {
             let mut command = process::command("curl");
             command.args(["-sS", "--insecure", "--interface", &login.source_ip.to_string()]);

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use crate::support::account::random_bytes;
 use crate::support::service::{create_host_key, ssh_keygen};
-use crate::support::{Account, Cluster, Login, Service, process, shared_cluster, target_dir};
+use crate::support::{Account, Login, Service, process, shared_cluster, target_dir};
 
 /// Runs the pinned release of `ssh-audit` against a service and returns its JSON report.
 fn audit(login: &Login) -> Value {
@@ -51,32 +51,11 @@ fn debian_ssh_audit() -> Command {
     command
 }
 
-/// Creates an RSA and an ECDSA host key on the first call, and returns their names.
-fn host_keys(cluster: &Cluster) -> Vec<&'static str> {
-    static CREATED: std::sync::Once = std::sync::Once::new();
-    CREATED.call_once(|| {
-        create_host_key(cluster, "of-rsa", "rsa-3072");
-        create_host_key(cluster, "of-nist", "ecdsa-nistp256");
-    });
-    let first = cluster.api(0).get("/api/v1/services/sftp").assert_ok().json();
-    assert!(first["spec"]["host_keys"][0].is_string());
-    vec!["of-rsa", "of-nist"]
-}
-
-/// Returns the names of the cluster's default host keys, followed by the additional ones.
-fn all_host_keys(cluster: &Cluster) -> Value {
-    let first = cluster.api(0).get("/api/v1/services/sftp").assert_ok().json();
-    let mut all = first["spec"]["host_keys"].as_array().unwrap().clone();
-    all.extend(host_keys(cluster).into_iter().map(Value::from));
-    Value::from(all)
-}
-
 #[test]
 fn modern_policy_passes_audit_and_accepts_modern_clients() {
     let shared = shared_cluster();
     let account = Account::create(&shared);
-    let fields = json!({"ssh": {"policy": "modern"}, "host_keys": all_host_keys(&shared)});
-    let service = Service::create(&shared, &fields);
+    let service = Service::create(&shared, &json!({"ssh": {"policy": "modern"}}));
     for node in 0..shared.nodes.len() {
         let login = service.login(&account, node);
         let found = audit_findings(pinned_ssh_audit(), &login, &["[fail]", "[warn]"]);
@@ -84,6 +63,10 @@ fn modern_policy_passes_audit_and_accepts_modern_clients() {
         login.python("login.py", json!({})).assert_ok();
         login.python("idle_asyncssh.py", json!({"once": true})).assert_ok();
     }
+    assert_eq!(
+        audit_findings(debian_ssh_audit(), &service.login(&account, 1), &["[fail]"]),
+        [""; 0]
+    );
     let found = names(&audit(&service.login(&account, 0)), "kex");
     assert_eq!(
         found
@@ -95,24 +78,30 @@ fn modern_policy_passes_audit_and_accepts_modern_clients() {
 }
 
 #[test]
-fn standard_and_modern_pass_audits_except_post_quantum_warning() {
+fn default_service_prefers_post_quantum_and_has_only_known_audit_findings() {
     let shared = shared_cluster();
-    let account = Account::create(&shared);
-    let mut service = Service::create(&shared, &json!({"ssh": {"policy": "standard"}}));
-    let login = service.login(&account, 0);
-    assert_eq!(audit_findings(debian_ssh_audit(), &login, &["[fail]"]), [""; 0]);
-    assert_eq!(audit_findings(pinned_ssh_audit(), &login, &["[fail]"]), [""; 0]);
-    let classic = "does not provide protection against post-quantum attacks";
-    let mut warnings = audit_findings(pinned_ssh_audit(), &login, &["[warn]"]);
-    warnings.retain(|line| !line.contains(classic));
-    assert_eq!(warnings, [""; 0]);
-    for policy in ["modern", "standard"] {
-        service.update(&json!({"ssh": {"policy": policy}}));
-        assert_eq!(
-            audit_findings(debian_ssh_audit(), &service.login(&account, 1), &["[fail]"]),
-            [""; 0]
-        );
+    let login = Login::new(&shared, &Account::create(&shared), 0);
+    let report = audit(&login);
+    assert_eq!(names(&report, "kex")[0], "mlkem768x25519-sha256");
+    assert!(names(&report, "kex").contains(&"kex-strict-s-v00@openssh.com".to_owned()));
+    assert_eq!(
+        names(&report, "key"),
+        ["ssh-ed25519", "rsa-sha2-512", "rsa-sha2-256", "ecdsa-sha2-nistp256"]
+    );
+    // ssh-audit objects to every use of a NIST curve.
+    for audit in [debian_ssh_audit(), pinned_ssh_audit()] {
+        let mut failures = audit_findings(audit, &login, &["[fail]"]);
+        failures.retain(|line| !line.contains("-sha2-nistp256 "));
+        assert_eq!(failures, [""; 0]);
     }
+    let known = [
+        "post-quantum attacks",
+        "encrypt-and-MAC mode",
+        "weak random number generator",
+    ];
+    let mut warnings = audit_findings(pinned_ssh_audit(), &login, &["[warn]"]);
+    warnings.retain(|line| !known.iter().any(|warning| line.contains(warning)));
+    assert_eq!(warnings, [""; 0]);
 }
 
 /// Returns whether OpenSSH can log in with the given options.
@@ -125,7 +114,7 @@ fn can_log_in(login: &Login, options: &[&str]) -> bool {
 fn each_policy_accepts_only_its_algorithms() {
     let shared = shared_cluster();
     let account = Account::create(&shared);
-    let mut service = Service::create(&shared, &json!({"host_keys": all_host_keys(&shared)}));
+    let mut service = Service::create(&shared, &json!({}));
     let x25519 = "KexAlgorithms=curve25519-sha256";
     let nist = "KexAlgorithms=ecdh-sha2-nistp384";
     let finite_field = "KexAlgorithms=diffie-hellman-group16-sha512";
@@ -136,7 +125,10 @@ fn each_policy_accepts_only_its_algorithms() {
         ("modern", &etm[..], false),
         ("standard", &[x25519], true),
         ("standard", &etm, true),
-        ("standard", &plain, false),
+        ("standard", &plain, true),
+        ("standard", &["KexAlgorithms=ecdh-sha2-nistp256"], true),
+        ("standard", &[finite_field], false),
+        ("standard", &["HostKeyAlgorithms=ssh-rsa"], false),
         ("standard", &[nist], false),
         ("standard", &["HostKeyAlgorithms=ecdsa-sha2-nistp256"], true),
         ("compatible", &[nist], true),
@@ -144,6 +136,8 @@ fn each_policy_accepts_only_its_algorithms() {
         ("compatible", &plain, true),
         ("compatible", &["HostKeyAlgorithms=ssh-rsa"], false),
         ("compatible", &["Ciphers=aes256-cbc"], false),
+        ("legacy", &["HostKeyAlgorithms=ssh-rsa"], true),
+        ("legacy", &["KexAlgorithms=diffie-hellman-group14-sha1"], false),
         ("fips-names", &[nist], true),
         ("fips-names", &[x25519], false),
         ("fips-names", &["HostKeyAlgorithms=ssh-ed25519"], false),
@@ -205,7 +199,11 @@ fn algorithms_change_on_every_node_during_sessions() {
     for (fields, fragment) in [
         (json!({"key_exchanges": ["none"]}), "mlkem768x25519-sha256"),
         (json!({"ciphers": ["3des-cbc"]}), "too weak"),
-        (json!({"policy": "fips-names"}), "matches no host key"),
+        (
+            json!({"host_key_algorithms": ["ecdsa-sha2-nistp521"]}),
+            "matches no host key",
+        ),
+        (json!({"signature_algorithms": ["ssh-rsa"]}), "policy `legacy`"),
         (json!({"macs": ["hmac-sha2-256", "hmac-sha2-256"]}), "twice"),
     ] {
         let error = service.assert_update_rejected(&json!({"ssh": fields}));
@@ -225,7 +223,7 @@ fn algorithm_lists_apply_to_new_connections_on_every_node() {
     ssh_keygen(&["-t", "ecdsa", "-N", "", "-f", nist.to_str().unwrap()]);
     let keys = [&account.key, &nist].map(|key| crate::support::account::public_key(key));
     account.update(&shared, 0, json!({"keys": keys}));
-    let mut service = Service::create(&shared, &json!({"host_keys": all_host_keys(&shared)}));
+    let mut service = Service::create(&shared, &json!({}));
     let identity = format!("IdentityFile={}", nist.display());
     for (list, only, listed, other) in [
         (
@@ -279,7 +277,7 @@ fn host_key_algorithms_do_not_restrict_user_keys() {
         0,
         json!({"keys": [crate::support::account::public_key(&account.key)]}),
     );
-    let fields = json!({"host_keys": all_host_keys(&shared), "ssh": {"host_key_algorithms": ["ssh-ed25519"]}});
+    let fields = json!({"ssh": {"host_key_algorithms": ["ssh-ed25519"]}});
     let service = Service::create(&shared, &fields);
     let login = service.login(&account, 0);
     assert_eq!(presented_host_key(&login, "rsa"), None);

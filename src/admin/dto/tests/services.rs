@@ -57,7 +57,7 @@ fn service_sections_round_trip() {
 
 #[test]
 fn empty_algorithm_list_uses_policy_defaults() {
-    for policy in ["modern", "standard", "compatible"] {
+    for policy in ["modern", "standard", "compatible", "legacy"] {
         let ssh = json!({"policy": policy, "key_exchanges": [], "ciphers": [], "macs": [], "host_key_algorithms": [],
             "signature_algorithms": []});
         let built = service("sftp", "ssh", &ssh).unwrap();
