@@ -17,9 +17,11 @@ pub enum ResolveError {
     /// A redirect points to an internal address.
     #[error("redirect to the non-public address {0} is not allowed; if it is intended, set it as the authority's URL")]
     InternalRedirect(IpAddr),
-    /// The configured host name resolves to a link-local address, such as a cloud metadata service.
-    #[error("the host name resolves to the link-local address {0}; if it is intended, use the address in the URL")]
-    LinkLocalName(IpAddr),
+    /// The configured host name resolves to an address that a cloud metadata service may have.
+    #[error(
+        "the host name resolves to the link-local or cloud metadata address {0}; if it is intended, use the address in the URL"
+    )]
+    MetadataName(IpAddr),
 }
 
 /// Non-public IPv4 networks from the IANA special-purpose address registry, with their prefix lengths. The last entry
@@ -54,6 +56,19 @@ const GLOBAL_UNICAST_V6: (Ipv6Addr, u32) = (Ipv6Addr::new(0x2000, 0, 0, 0, 0, 0,
 /// The NAT64 prefix, whose addresses route to the IPv4 address in their last 32 bits (RFC 6052).
 const NAT64_PREFIX: (Ipv6Addr, u32) = (Ipv6Addr::new(0x64, 0xff9b, 0, 0, 0, 0, 0, 0), 96);
 
+/// Metadata services outside the link-local ranges.
+const METADATA_ADDRESSES: [IpAddr; 5] = [
+    // Alibaba Cloud
+    IpAddr::V4(Ipv4Addr::new(100, 100, 100, 200)),
+    // Azure
+    IpAddr::V4(Ipv4Addr::new(168, 63, 129, 16)),
+    // AWS: instance metadata, and EKS Pod Identity
+    IpAddr::V6(Ipv6Addr::new(0xfd00, 0xec2, 0, 0, 0, 0, 0, 0x254)),
+    IpAddr::V6(Ipv6Addr::new(0xfd00, 0xec2, 0, 0, 0, 0, 0, 0x23)),
+    // Google Cloud
+    IpAddr::V6(Ipv6Addr::new(0xfd20, 0xce, 0, 0, 0, 0, 0, 0x254)),
+];
+
 /// Returns the addresses of `host`, a name or an IP address, that a fetch may connect to.
 ///
 /// `origin` is the address that answered the configured URL. It is `None` for the first request.
@@ -64,7 +79,7 @@ pub async fn resolve(host: &str, port: u16, origin: Option<IpAddr>) -> Result<Ve
         found.partition(|target| may_connect(target.ip(), is_name, origin));
     match denied.first().filter(|_| allowed.is_empty()) {
         Some(denied) if origin.is_some() => Err(ResolveError::InternalRedirect(denied.ip())),
-        Some(denied) => Err(ResolveError::LinkLocalName(denied.ip())),
+        Some(denied) => Err(ResolveError::MetadataName(denied.ip())),
         None => Ok(allowed),
     }
 }
@@ -73,25 +88,33 @@ fn may_connect(target: IpAddr, is_name: bool, origin: Option<IpAddr>) -> bool {
     let target = target.to_canonical();
     match origin {
         Some(origin) => target == origin || is_public(target),
-        // Cloud metadata services hand out credentials on link-local addresses.
-        None => !(is_name && is_link_local(target)),
+        // Cloud metadata services hand out credentials.
+        None => !(is_name && is_metadata(without_nat64(target))),
     }
 }
 
-fn is_link_local(address: IpAddr) -> bool {
+/// Returns the IPv4 address to which a NAT64 address routes, or else `address` itself.
+fn without_nat64(address: IpAddr) -> IpAddr {
     match address {
+        IpAddr::V6(address) if contains_v6(NAT64_PREFIX, address) => {
+            let [.., a, b, c, d] = address.octets();
+            Ipv4Addr::new(a, b, c, d).into()
+        }
+        other => other,
+    }
+}
+
+fn is_metadata(address: IpAddr) -> bool {
+    let is_link_local = match address {
         IpAddr::V4(address) => address.is_link_local(),
         IpAddr::V6(address) => address.is_unicast_link_local(),
-    }
+    };
+    is_link_local || METADATA_ADDRESSES.contains(&address)
 }
 
 fn is_public(address: IpAddr) -> bool {
-    match address {
+    match without_nat64(address) {
         IpAddr::V4(address) => !NON_PUBLIC_V4.iter().any(|network| contains_v4(*network, address)),
-        IpAddr::V6(address) if contains_v6(NAT64_PREFIX, address) => {
-            let [.., a, b, c, d] = address.octets();
-            is_public(Ipv4Addr::new(a, b, c, d).into())
-        }
         IpAddr::V6(address) => {
             contains_v6(GLOBAL_UNICAST_V6, address)
                 && !NON_PUBLIC_V6.iter().any(|network| contains_v6(*network, address))
@@ -173,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn configured_host_name_must_not_be_link_local() {
+    fn configured_host_name_must_not_resolve_to_metadata_service() {
         let check = |target: &str, by_address: bool, by_name: bool| {
             let target = target.parse().unwrap();
             assert_eq!(may_connect(target, false, None), by_address, "{target}");
@@ -183,11 +206,22 @@ mod tests {
                 "host name that resolves to {target}"
             );
         };
-        for address in ["8.8.8.8", "10.0.0.1", "127.0.0.1", "::1", "fd00::1"] {
+        for address in ["8.8.8.8", "10.0.0.1", "100.100.100.201", "127.0.0.1", "::1", "fd00::1"] {
             check(address, true, true);
         }
-        for link_local in ["169.254.169.254", "::ffff:169.254.169.254", "fe80::1"] {
-            check(link_local, true, false);
+        for metadata in [
+            "169.254.169.254",
+            "::ffff:169.254.169.254",
+            "64:ff9b::a9fe:a9fe",
+            "fe80::1",
+            "100.100.100.200",
+            "::ffff:100.100.100.200",
+            "168.63.129.16",
+            "fd00:ec2::254",
+            "fd00:ec2::23",
+            "fd20:ce::254",
+        ] {
+            check(metadata, true, false);
         }
     }
 }
