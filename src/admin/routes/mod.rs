@@ -17,12 +17,10 @@ pub mod watch;
 use std::sync::Arc;
 
 use axum::Router;
-use axum::extract::Request;
 use axum::routing::MethodRouter;
 
 use super::AdminApi;
 use super::openapi::OperationDoc;
-use super::problem::{Problem, ProblemKind};
 use super::security::authn::guard;
 
 /// An HTTP method and a path, with their handler and documentation.
@@ -74,28 +72,14 @@ pub fn all() -> Vec<Route> {
     .collect()
 }
 
-/// Builds the router, with authentication and authorization in front of every route.
+/// Builds the router, with authentication and authorization in front of every route. `guard` also responds to
+/// unknown paths and methods.
 pub fn router(api: Arc<AdminApi>) -> Router {
     let mut router = Router::new();
     for route in all() {
         router = router.route(&route.path, route.handler);
     }
     router
-        .method_not_allowed_fallback(method_not_allowed)
-        .fallback(not_found)
         .layer(axum::middleware::from_fn_with_state(api.clone(), guard))
         .with_state(api)
-}
-
-async fn not_found(request: Request) -> Problem {
-    let path: String = request.uri().path().chars().take(200).collect();
-    Problem::new(ProblemKind::NotFound, format!("no route matches {path}"))
-}
-
-async fn method_not_allowed(request: Request) -> Problem {
-    let path: String = request.uri().path().chars().take(200).collect();
-    Problem::new(
-        ProblemKind::MethodNotAllowed,
-        format!("method {} is not allowed for {path}", request.method()),
-    )
 }

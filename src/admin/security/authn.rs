@@ -143,7 +143,7 @@ pub async fn guard(State(api): State<Arc<AdminApi>>, mut request: Request, next:
         let credential = parse_bearer(request.headers());
         match authenticate(&api, origin, credential).await {
             Err(problem) => problem.into_response(),
-            Ok(caller) => match authorize(&caller, requirement) {
+            Ok(caller) => match authorize(&caller, &request, requirement) {
                 Err(problem) => problem.into_response(),
                 Ok(()) => {
                     request.extensions_mut().insert(caller);
@@ -161,11 +161,19 @@ pub async fn guard(State(api): State<Arc<AdminApi>>, mut request: Request, next:
 }
 
 /// Checks the caller's role. `requirement` is `None` for an unknown path and `Some(None)` for a method that is not in
-/// the table.
-fn authorize(caller: &Caller, requirement: Option<Option<Requirement>>) -> Result<(), Problem> {
+/// the table. Both are rejected here, so that a route without an entry in the table never runs.
+fn authorize(caller: &Caller, request: &Request, requirement: Option<Option<Requirement>>) -> Result<(), Problem> {
+    let path = || request.uri().path().chars().take(200).collect::<String>();
     match requirement {
-        // The router responds to an unknown path or method with 404 or 405.
-        None | Some(None) | Some(Some(Requirement::Public)) => Ok(()),
+        None => Err(Problem::new(
+            ProblemKind::NotFound,
+            format!("no route matches {}", path()),
+        )),
+        Some(None) => {
+            let detail = format!("method {} is not allowed for {}", request.method(), path());
+            Err(Problem::new(ProblemKind::MethodNotAllowed, detail))
+        }
+        Some(Some(Requirement::Public)) => Ok(()),
         Some(Some(Requirement::Role(role))) => caller.require_role(role),
     }
 }

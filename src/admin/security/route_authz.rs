@@ -1,4 +1,4 @@
-//! The table of roles that routes require. A test fails if a route is missing from it.
+//! The table of roles that routes require. A route that is missing from it cannot be used.
 //!
 //! `authn` identifies the caller and enforces the table. The catalog authorizes each change again when it is applied.
 

@@ -321,3 +321,20 @@ async fn cluster_operations_confirm_callers_role() {
         assert_problem(&response, 503, "not-confirmed", "nothing was done");
     }
 }
+
+#[tokio::test]
+async fn route_missing_from_authorization_table_never_runs() {
+    use tower::ServiceExt;
+    let node = TestNode::new();
+    for path in ["/api/v1/unlisted", "/api/v1/status"] {
+        let guard = axum::middleware::from_fn_with_state(node.api.clone(), crate::security::authn::guard);
+        let router = axum::Router::new()
+            .route(path, axum::routing::post(async || "ran"))
+            .layer(guard);
+        let request = http::Request::post(path).extension(Origin::Local { uid: 0 });
+        let response = router.oneshot(request.body(axum::body::Body::empty()).unwrap()).await;
+        assert_eq!(response.unwrap().status(), 405, "{path}");
+    }
+    let wrong_method = node.request("POST", "/api/v1/status", &[], "").await;
+    assert_eq!(wrong_method.headers["allow"], "GET,HEAD");
+}
