@@ -381,6 +381,23 @@ async fn verify_session_credentials(
     }
 }
 
+/// Verifies only the password, subject to the limits on failed logins.
+pub async fn verify_password(
+    connection: &Connection,
+    user: &str,
+    password: Zeroizing<String>,
+) -> Result<PasswordOutcome, AuthError> {
+    let (service, peer_ip) = (&connection.service, connection.peer.ip());
+    let mut pending = PendingLogin::new(connection, user);
+    let result = service
+        .node
+        .authenticator
+        .verify_password(user, password, &service.name, peer_ip)
+        .await;
+    pending.complete();
+    result
+}
+
 /// Returns the partial authentication that the client certificate provides if the account also requires a password.
 fn partial_certificate_auth(connection: &Connection, user: &str) -> Option<Principal> {
     let certificate = connection.certificate.as_ref()?;

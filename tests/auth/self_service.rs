@@ -258,7 +258,9 @@ fn key_added_on_web_page_works_for_sftp() {
         "the key was accepted before it was added"
     );
     let line = account::public_key(second);
-    let added = web.post_form(1, "/account/keys", &cookie, &[("key", &line), ("key-expiry", "30")]);
+    let password = web.account.password.clone();
+    let fields = [("key", &*line), ("key-expiry", "30"), ("password", &*password)];
+    let added = web.post_form(1, "/account/keys", &cookie, &fields);
     assert_eq!(added.status, 303, "{added:?}");
     eventually("the key is accepted", limits::ENFORCED, || {
         let output = login.sftp("ls /");
@@ -281,7 +283,7 @@ fn key_added_on_web_page_works_for_sftp() {
     });
     // An administrator can lock the keys against self-service changes.
     web.account.update(&shared, 0, json!({"locked_credentials": ["keys"]}));
-    let rejected = web.post_form(1, "/account/keys", &cookie, &[("key", &line)]);
+    let rejected = web.post_form(1, "/account/keys", &cookie, &fields);
     assert_eq!(rejected.status, 403, "{rejected:?}");
 }
 

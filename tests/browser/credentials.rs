@@ -17,6 +17,10 @@ fn add_key_then_create_and_delete_token() {
     fixture.browser.wait_until("document.querySelector('#key')");
     fixture.browser.evaluate("document.querySelector('#key').focus()");
     fixture.browser.type_text(&account::public_key(account::test_key(1)));
+    fixture
+        .browser
+        .evaluate("document.querySelector('#key-password').focus()");
+    fixture.browser.type_text(&fixture.account.password);
     fixture.browser.click("form[action='/account/keys'] button");
     fixture
         .browser
@@ -24,6 +28,10 @@ fn add_key_then_create_and_delete_token() {
 
     fixture.browser.evaluate("document.querySelector('#token').focus()");
     fixture.browser.type_text("laptop");
+    fixture
+        .browser
+        .evaluate("document.querySelector('#token-password').focus()");
+    fixture.browser.type_text(&fixture.account.password);
     fixture.browser.click("form[action='/account/tokens'] button");
     fixture.browser.wait_until("document.querySelector('#secret')?.value");
     audit_page(&mut fixture.browser, "account-token");

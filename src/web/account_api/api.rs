@@ -3,10 +3,10 @@
 //! | Request | Body | Response |
 //! |---|---|---|
 //! | `GET /tokens` | | `{"tokens": [TOKEN]}` |
-//! | `POST /tokens` | `{"name", "scope"?, "folder"?, "expires_at"?}` | 201, TOKEN with its `secret` (only here) |
+//! | `POST /tokens` | `{"name", "scope"?, "folder"?, "expires_at"?, "password"?}` | 201, TOKEN with its `secret` (only here) |
 //! | `DELETE /tokens/NAME` | | 204 |
 //! | `GET /keys` | | `{"keys": [KEY]}` |
-//! | `POST /keys` | `{"key", "comment"?, "expires_at"?}` | 201, KEY |
+//! | `POST /keys` | `{"key", "comment"?, "expires_at"?, "password"?}` | 201, KEY |
 //! | `DELETE /keys/ID` | | 204 |
 //! | `POST /password` | `{"new", "password"?}` | 204 |
 //! | `GET /sessions` | | `{"sessions": [SESSION], "unresponsive_nodes": [NAME]}` |
@@ -20,7 +20,7 @@
 //!
 //! Clients authenticate as for the file API, except that tokens are not accepted: a leaked token must not be able to
 //! create more credentials. With Basic authentication, `POST /password` takes the current password from the header and
-//! also accepts one that must be changed.
+//! also accepts one that must be changed. With a session cookie, all three POST requests need `password`.
 
 use std::sync::Arc;
 
@@ -39,7 +39,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use zeroize::Zeroizing;
 
-use super::{PREFIX, end_session, error_status, openapi, parse_new_token};
+use super::{PREFIX, confirm_password, end_session, error_status, openapi, parse_new_token};
 use crate::auth::{self, RequestAuthError};
 use crate::connection::Connection;
 use crate::limits::MAX_JSON_BYTES;
@@ -59,6 +59,7 @@ struct CreateTokenRequest {
     #[serde(default)]
     folder: String,
     expires_at: Option<String>,
+    password: Option<String>,
 }
 
 #[derive(Deserialize)]
@@ -67,6 +68,7 @@ struct AddKeyRequest {
     key: String,
     comment: Option<String>,
     expires_at: Option<String>,
+    password: Option<String>,
 }
 
 #[derive(Deserialize)]
@@ -127,8 +129,8 @@ async fn route(connection: &Connection, head: &Parts, body: &mut Incoming) -> Re
             let result = authenticator.delete_key(session, &node.name, &fingerprint).await;
             result.map_err(error_response).and_then(|()| no_content())
         }
-        ("tokens", None) if head.method == Method::POST => create_token(connection, &guard, body).await,
-        ("keys", None) if head.method == Method::POST => add_key(connection, &guard, body).await,
+        ("tokens", None) if head.method == Method::POST => create_token(connection, head, &guard, body).await,
+        ("keys", None) if head.method == Method::POST => add_key(connection, head, &guard, body).await,
         ("tokens", None) => {
             let tokens: Vec<_> = load_account(connection, &guard)?
                 .spec
@@ -179,12 +181,30 @@ fn load_account(connection: &Connection, guard: &SessionGuard) -> Result<Arc<Obj
     account.ok_or_else(|| Box::new(RequestAuthError::SessionExpired.to_response()))
 }
 
+/// Checks `password` if the request is authenticated by a cookie. Other requests carry their own credentials.
+async fn confirm_web_session(
+    connection: &Connection,
+    head: &Parts,
+    guard: &SessionGuard,
+    password: Option<String>,
+) -> Result<(), ErrorResponse> {
+    let password = Zeroizing::new(password.unwrap_or_default());
+    if !web_session::uses_cookie(connection, &head.headers) {
+        return Ok(());
+    }
+    confirm_password(connection, guard.session(), password)
+        .await
+        .map_err(error_response)
+}
+
 async fn create_token(
     connection: &Connection,
+    head: &Parts,
     guard: &SessionGuard,
     body: &mut Incoming,
 ) -> Result<Response, ErrorResponse> {
     let request: CreateTokenRequest = read_json(body).await?;
+    confirm_web_session(connection, head, guard, request.password).await?;
     let expires_at = parse_expiry(request.expires_at.as_deref())?;
     let new = parse_new_token(&request.name, request.scope, &request.folder, expires_at).map_err(error_response)?;
     let name = new.name.clone();
@@ -200,10 +220,12 @@ async fn create_token(
 
 async fn add_key(
     connection: &Connection,
+    head: &Parts,
     guard: &SessionGuard,
     body: &mut Incoming,
 ) -> Result<Response, ErrorResponse> {
     let request: AddKeyRequest = read_json(body).await?;
+    confirm_web_session(connection, head, guard, request.password).await?;
     let new = NewKey {
         line: request.key,
         comment: request.comment,

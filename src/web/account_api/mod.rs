@@ -11,8 +11,11 @@ use argosy_model::clock::UnixMillis;
 use argosy_model::ids::{Name, SessionId};
 use argosy_model::path::VirtualPath;
 use argosy_service::locks::LockError;
+use argosy_session::Session;
 use http::StatusCode;
+use zeroize::Zeroizing;
 
+use super::auth;
 use super::connection::Connection;
 
 /// Returns the status code and problem code for a self-service error.
@@ -24,6 +27,33 @@ pub fn error_status(error: &SelfServiceError) -> (StatusCode, &'static str) {
         SelfServiceError::RateLimited(_) => (StatusCode::TOO_MANY_REQUESTS, "too-many-changes"),
         SelfServiceError::Unavailable(_) => (StatusCode::SERVICE_UNAVAILABLE, "unavailable"),
     }
+}
+
+/// Checks the password again before a web session creates a key or token, so that a stolen cookie or an unattended
+/// browser does not give lasting access. A wrong password counts as a failed login.
+///
+/// A session that signed in with only a client certificate passes, because every request presents that certificate.
+pub async fn confirm_password(
+    connection: &Connection,
+    session: &Session,
+    password: Zeroizing<String>,
+) -> Result<(), SelfServiceError> {
+    if !session.principal.credential.has_password() {
+        return Ok(());
+    }
+    if password.is_empty() {
+        let text = "Your current password is required to add an SSH key or create a token";
+        return Err(SelfServiceError::Forbidden(text.to_owned()));
+    }
+    let account = session.account().as_str();
+    auth::verify_password(connection, account, password)
+        .await
+        .map(drop)
+        .map_err(|error| {
+            auth::record_failed_password(connection, account, error.to_string());
+            let text = "The password is incorrect, or there have been too many attempts. Nothing was changed";
+            SelfServiceError::Forbidden(text.to_owned())
+        })
 }
 
 /// Validates the fields of a new token. An empty `folder` means the root folder.

@@ -53,7 +53,7 @@ fn operations() -> Vec<(&'static str, &'static str, OperationDoc)> {
         "required": ["new"],
         "properties": {
             "new": type_schema("string"),
-            "password": { "type": ["string", "null"], "description": "The current password. Required unless Basic authentication is used." },
+            "password": password_schema(),
         },
     });
     vec![
@@ -106,6 +106,10 @@ fn expiry_schema() -> Value {
     json!({ "type": ["string", "null"], "format": "date-time" })
 }
 
+fn password_schema() -> Value {
+    json!({ "type": ["string", "null"], "description": "The current password. Required unless Basic authentication is used." })
+}
+
 fn scope_schema() -> Value {
     json!({ "type": "string", "enum": TokenAccess::ALL })
 }
@@ -120,6 +124,7 @@ fn create_token_schema() -> Value {
             "scope": scope_schema(),
             "folder": { "type": "string", "description": "Restricts the token to this folder and its subfolders. Defaults to the root folder." },
             "expires_at": expiry_schema(),
+            "password": password_schema(),
         },
     })
 }
@@ -133,6 +138,7 @@ fn add_key_schema() -> Value {
             "key": { "type": "string", "description": "The public key in `authorized_keys` format, without options." },
             "comment": { "type": ["string", "null"] },
             "expires_at": expiry_schema(),
+            "password": password_schema(),
         },
     })
 }

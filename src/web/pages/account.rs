@@ -64,6 +64,8 @@ struct AccountPage<'a> {
     submitted: &'a Query,
     sessions: AccountSessionList,
     current: &'a WebSession,
+    /// Whether adding a key or token requires the password.
+    asks_for_password: bool,
 }
 
 impl AccountPage<'_> {
@@ -133,6 +135,7 @@ impl<'a> AccountContext<'a> {
             submitted: form,
             sessions: sessions::list(self).await,
             current: &self.web_session,
+            asks_for_password: self.guard.session().principal.credential.has_password(),
         };
         render(&page, status)
     }

@@ -8,10 +8,11 @@ use argosy_model::clock::UnixMillis;
 use http::StatusCode;
 use http::request::Parts;
 use hyper::body::Incoming;
+use zeroize::Zeroizing;
 
 use super::account::{AccountContext, Notice};
 use super::{field, redirect};
-use crate::account_api::parse_new_token;
+use crate::account_api::{confirm_password, parse_new_token};
 use crate::connection::Connection;
 use crate::response::Response;
 use crate::uri::Query;
@@ -71,6 +72,11 @@ pub(super) async fn post(connection: &Connection, head: &Parts, body: Incoming) 
     let node = &connection.service.node;
     let (authenticator, session) = (&node.authenticator, context.guard.session());
     let (id, now) = (field(&form, "id"), node.clock.now());
+    if !head.uri.path().ends_with("/delete")
+        && let Err(error) = confirm_password(connection, session, Zeroizing::new(field(&form, "password"))).await
+    {
+        return context.render_error(&error, &form).await;
+    }
     let result = match head.uri.path() {
         "/account/tokens" => return create_token(&context, &form).await,
         "/account/tokens/delete" => {

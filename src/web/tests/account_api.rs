@@ -264,7 +264,7 @@ async fn account_page_manages_keys_tokens_and_sessions() {
     let cookie = sign_in(&fixture).await;
     let headers = [SAME_ORIGIN, ("Cookie", &*cookie)];
     let body = format!(
-        "key={}+%3Cb%3Elaptop&comment=&key-expiry=30",
+        "key={}+%3Cb%3Elaptop&comment=&key-expiry=30&password=secret",
         KEY.replace('+', "%2B").replace(' ', "+")
     );
     let added = post_form(&fixture, "/account/keys", &headers, &body).await;
@@ -285,7 +285,7 @@ async fn account_page_manages_keys_tokens_and_sessions() {
         &fixture,
         "/account/keys",
         &headers,
-        "key=no+%22key%22&comment=mine&key-expiry=",
+        "key=no+%22key%22&comment=mine&key-expiry=&password=secret",
     )
     .await;
     assert_eq!(invalid.status, 422);
@@ -296,7 +296,7 @@ async fn account_page_manages_keys_tokens_and_sessions() {
     ] {
         assert!(invalid.text().contains(part), "{part}: {}", invalid.text());
     }
-    let body = "token=nightly&scope=read&folder=%2F&token-expiry=90";
+    let body = "token=nightly&scope=read&folder=%2F&token-expiry=90&password=secret";
     let created = post_form(&fixture, "/account/tokens", &headers, body).await;
     assert_eq!(
         (created.status, created.header("cache-control")),
@@ -356,6 +356,39 @@ async fn account_page_manages_keys_tokens_and_sessions() {
         3,
         "{locked}"
     );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn web_session_needs_password_to_create_key_or_token() {
+    let fixture = Fixture::new();
+    let cookie = sign_in(&fixture).await;
+    let headers = [SAME_ORIGIN, ("Cookie", &*cookie)];
+    let page = get(&fixture, "/account", &cookie).await.text();
+    assert_eq!(page.matches("autocomplete=\"current-password\"").count(), 3, "{page}");
+    let post_json = async |path: &str, body: Value| {
+        let (target, body) = (format!("{ACCOUNT_API}/{path}"), body.to_string());
+        fixture.bare_request("POST", &target, &headers, body.as_bytes()).await
+    };
+    let key_field = format!("key={}", KEY.replace('+', "%2B").replace(' ', "+"));
+    for (password, message) in [("", "password is required"), ("canary", "password is incorrect")] {
+        for (path, fields, mut body) in [
+            ("keys", &*key_field, json!({"key": KEY})),
+            ("tokens", "token=t&scope=all", json!({"name": "t"})),
+        ] {
+            let (target, fields) = (format!("/account/{path}"), format!("{fields}&password={password}"));
+            body["password"] = json!((!password.is_empty()).then_some(password));
+            let from_page = post_form(&fixture, &target, &headers, &fields).await;
+            for response in [from_page, post_json(path, body).await] {
+                let text = response.text();
+                assert_eq!(response.status, 403, "{path}: {text}");
+                assert!(text.contains(message) && !text.contains("canary"), "{path}: {text}");
+            }
+        }
+    }
+    // These would be duplicates if an earlier request had succeeded.
+    let key = post_json("keys", json!({"key": KEY, "password": "secret"})).await;
+    let token = post_json("tokens", json!({"name": "t", "password": "secret"})).await;
+    assert_eq!((key.status, token.status), (201, 201), "{key:?} {token:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

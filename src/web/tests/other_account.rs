@@ -88,7 +88,7 @@ async fn stale_form_cannot_change_another_account() {
         &fixture,
         "/account/tokens",
         &headers,
-        "token=laptop&scope=all&account=b%C3%B6b",
+        "token=laptop&scope=all&password=secret&account=b%C3%B6b",
     )
     .await;
     assert_eq!(
