@@ -37,7 +37,7 @@ use zeroize::Zeroizing;
 pub use certificates::SshSignatureError;
 pub use host_identity::{HostIdentity, host_certificate_expiry, parse_host_certificate};
 pub use hours::HoursError;
-pub use keys::{generate_host_key, parse_public_key, parse_user_key};
+pub use keys::{generate_host_key, parse_public_key, parse_user_key, split_public_keys};
 pub use lockout::bans::{BanIndex, BanIndexCache};
 pub use methods::{AuthProgress, MissingMethod};
 pub use password::hash_password;

@@ -132,39 +132,44 @@ pub fn read_text(path: &Path) -> Result<String, CliError> {
 
 /// Like [`read_text`], but fails if the input exceeds `max_bytes`.
 pub fn read_text_limited(path: &Path, max_bytes: u64) -> Result<String, CliError> {
-    let failed = |error: std::io::Error| CliError::failed(format!("cannot read {}", path.display())).with_source(error);
-    let mut text = String::new();
-    let read = if path == Path::new("-") {
-        std::io::stdin().lock().take(max_bytes + 1).read_to_string(&mut text)
-    } else {
-        let file = std::fs::File::open(path).map_err(failed)?;
-        file.take(max_bytes + 1).read_to_string(&mut text)
+    let bytes = Zeroizing::new(read_bytes_limited(path, max_bytes)?);
+    decode_text(&bytes).ok_or_else(|| CliError::failed(format!("cannot read {}: it is not UTF-8 text", path.display())))
+}
+
+/// Decodes UTF-8, or UTF-16 with a byte order mark as Windows PowerShell writes it. Removes the byte order mark.
+fn decode_text(bytes: &[u8]) -> Option<String> {
+    let utf16 = |bytes: &[u8], unit: fn([u8; 2]) -> u16| match bytes.as_chunks::<2>() {
+        (pairs, []) => char::decode_utf16(pairs.iter().copied().map(unit))
+            .map(Result::ok)
+            .collect::<Option<String>>(),
+        _ => None,
     };
-    let bytes = read.map_err(failed)?;
-    if bytes as u64 > max_bytes {
-        return Err(CliError::failed(format!(
-            "{} exceeds the limit of {max_bytes} bytes",
-            path.display()
-        )));
+    match bytes {
+        [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes),
+        [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes),
+        [0xef, 0xbb, 0xbf, rest @ ..] | rest => std::str::from_utf8(rest).ok().map(str::to_owned),
     }
-    Ok(text)
 }
 
 /// Reads a binary file, or standard input if `path` is `-`.
 pub fn read_bytes(path: &Path) -> Result<Vec<u8>, CliError> {
+    read_bytes_limited(path, MAX_FILE_BYTES)
+}
+
+fn read_bytes_limited(path: &Path, max_bytes: u64) -> Result<Vec<u8>, CliError> {
     let failed = |error: std::io::Error| CliError::failed(format!("cannot read {}", path.display())).with_source(error);
     let mut bytes = Vec::new();
     if path == Path::new("-") {
-        std::io::stdin().lock().take(MAX_FILE_BYTES + 1).read_to_end(&mut bytes)
+        std::io::stdin().lock().take(max_bytes + 1).read_to_end(&mut bytes)
     } else {
         let file = std::fs::File::open(path).map_err(failed)?;
-        file.take(MAX_FILE_BYTES + 1).read_to_end(&mut bytes)
+        file.take(max_bytes + 1).read_to_end(&mut bytes)
     }
     .map_err(failed)?;
-    if bytes.len() as u64 > MAX_FILE_BYTES {
+    if bytes.len() as u64 > max_bytes {
         let path = path.display();
         return Err(CliError::failed(format!(
-            "{path} exceeds the limit of {MAX_FILE_BYTES} bytes"
+            "{path} exceeds the limit of {max_bytes} bytes"
         )));
     }
     Ok(bytes)
@@ -172,26 +177,19 @@ pub fn read_bytes(path: &Path) -> Result<Vec<u8>, CliError> {
 
 /// Reads a PEM file. DER content is converted to PEM with the given `label`.
 pub fn read_pem(path: &Path, label: &str) -> Result<String, CliError> {
-    let bytes = read_bytes(path)?;
-    match String::from_utf8(bytes) {
-        Ok(text) if text.contains("-----BEGIN") => Ok(text),
-        Ok(text) => Ok(argosy_admin::certificates::pem::encode(label, text.as_bytes())),
-        Err(error) => Ok(argosy_admin::certificates::pem::encode(label, error.as_bytes())),
-    }
+    let bytes = Zeroizing::new(read_bytes(path)?);
+    let text = decode_text(&bytes).filter(|text| text.contains("-----BEGIN"));
+    Ok(text.unwrap_or_else(|| argosy_admin::certificates::pem::encode(label, &bytes)))
 }
 
-/// Reads the lines of an `authorized_keys` or `.pub` file, skipping comments and blank lines.
-pub fn read_key_lines(path: &Path) -> Result<Vec<String>, CliError> {
-    let lines: Vec<_> = read_text(path)?
-        .lines()
-        .map(str::trim)
-        .filter(|line| !line.is_empty() && !line.starts_with('#'))
-        .map(str::to_owned)
-        .collect();
-    if lines.is_empty() {
+/// Reads a file of SSH public keys, and returns the text of each key. A private key is never sent to the server.
+pub fn read_public_keys(path: &Path) -> Result<Vec<String>, CliError> {
+    let keys = argosy_auth::split_public_keys(&Zeroizing::new(read_text(path)?));
+    let keys = keys.map_err(|error| CliError::failed(format!("cannot use {}: {error}", path.display())))?;
+    if keys.is_empty() {
         return Err(CliError::failed(format!("{} contains no public key", path.display())));
     }
-    Ok(lines)
+    Ok(keys)
 }
 
 /// Reads a secret from a file. A one-line secret loses its line break; a longer one, such as a PEM key, is unchanged.
@@ -204,6 +202,19 @@ pub fn read_secret_file(path: &Path) -> Result<String, CliError> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn decodes_text_according_to_byte_order_mark() {
+        for bytes in [
+            &b"a\xc3\xa9"[..],
+            b"\xef\xbb\xbfa\xc3\xa9",
+            b"\xff\xfea\0\xe9\0",
+            b"\xfe\xff\0a\0\xe9",
+        ] {
+            assert_eq!(decode_text(bytes).as_deref(), Some("a\u{e9}"));
+        }
+        assert_eq!((decode_text(b"a\xe9"), decode_text(b"\xff\xfea")), (None, None));
+    }
 
     #[test]
     fn reads_secret_from_first_line() {

@@ -5,6 +5,7 @@ pub(super) mod auth_methods;
 pub(super) mod bans;
 mod certificates;
 mod expiry;
+mod key_formats;
 pub(super) mod logins;
 pub(super) mod preauth;
 mod restrictions;

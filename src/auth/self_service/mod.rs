@@ -65,7 +65,7 @@ pub struct NewToken {
 /// A request to add an SSH key.
 #[derive(Debug, Clone)]
 pub struct NewKey {
-    /// The key, as a line of a `.pub` file.
+    /// The key, in a format that [`keys::parse_user_key`] accepts.
     pub line: String,
     /// A comment that replaces the one in `line`.
     pub comment: Option<String>,

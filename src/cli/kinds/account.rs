@@ -57,7 +57,7 @@ pub enum AccountCommand {
 pub struct AccountArgs {
     #[command(flatten)]
     password: PasswordArgs,
-    /// File with public keys (`.pub`, or `authorized_keys` without options); can be repeated; replaces existing keys
+    /// File with public keys in OpenSSH, RFC 4716 or PEM format; can be repeated; replaces existing keys
     #[arg(long, value_name = "FILE")]
     key_file: Vec<PathBuf>,
     #[command(flatten)]
@@ -73,7 +73,7 @@ impl ToPatch for AccountArgs {
             let mut keys = Vec::new();
             for file in &self.key_file {
                 keys.extend(
-                    input::read_key_lines(file)?
+                    input::read_public_keys(file)?
                         .into_iter()
                         .map(|line| json!({ "key": line })),
                 );

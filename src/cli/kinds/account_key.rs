@@ -30,7 +30,7 @@ pub enum KeyCommand {
     Add {
         #[command(flatten)]
         target: NameArg,
-        /// A `.pub` file, or an `authorized_keys` file without options; `-` for standard input
+        /// A `.pub` or `authorized_keys` file, or keys in RFC 4716 or PEM format; `-` for standard input
         #[arg(long, value_name = "FILE", default_value = "-")]
         file: PathBuf,
         /// When the keys expire: a timestamp (2027-01-31T12:00:00Z) or a duration from now (30d)
@@ -64,7 +64,7 @@ impl Run for KeyCommand {
                 expires_at,
                 write,
             } => {
-                let lines = input::read_key_lines(&file)?;
+                let lines = input::read_public_keys(&file)?;
                 let outcome = match lines.len() {
                     1 => "updated: key added".to_owned(),
                     count => format!("updated: {count} keys added"),

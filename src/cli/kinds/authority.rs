@@ -30,7 +30,7 @@ pub struct NewAuthorityArgs {
 /// Hand-written flags of `authority set`.
 #[derive(Debug, Args)]
 pub struct AuthorityArgs {
-    /// File with the CA's public keys, one per line; can be repeated (SSH)
+    /// File with the CA's public keys in OpenSSH, RFC 4716 or PEM format; can be repeated (SSH)
     #[arg(long, value_name = "FILE", conflicts_with_all = ["certificate_file", "spec.allow_stale_crl"])]
     key_file: Vec<PathBuf>,
     /// File with the CA's certificates, in PEM or DER; can be repeated (TLS)
@@ -74,7 +74,7 @@ impl ToPatch for AuthorityArgs {
         let mut fields = Fields::new();
         let mut keys = Vec::new();
         for file in &self.key_file {
-            keys.extend(input::read_key_lines(file)?);
+            keys.extend(input::read_public_keys(file)?);
         }
         put(&mut fields, "keys", (!keys.is_empty()).then_some(keys));
         for (field, files, label) in [

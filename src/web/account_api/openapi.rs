@@ -135,7 +135,7 @@ fn add_key_schema() -> Value {
         "additionalProperties": false,
         "required": ["key"],
         "properties": {
-            "key": { "type": "string", "description": "The public key in `authorized_keys` format, without options." },
+            "key": { "type": "string", "description": "One public key, in OpenSSH, RFC 4716 or PEM format." },
             "comment": { "type": ["string", "null"] },
             "expires_at": expiry_schema(),
             "password": password_schema(),

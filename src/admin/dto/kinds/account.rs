@@ -1,6 +1,6 @@
 //! Parses the credentials of an account: its password, SSH keys and tokens.
 
-use argosy_auth::ssh_algorithms::DSA;
+use argosy_auth::keys::SshKeyError;
 use argosy_auth::{parse_user_key, password_policy};
 use argosy_model::catalog::limits::{MAX_KEYS, MAX_PASSWORD_HISTORY, MAX_TEXT_BYTES, MAX_TOKENS};
 use argosy_model::catalog::{Account, AccountToken, AuthorizedKey, PasswordState, TokenAccess, TokenScope};
@@ -57,7 +57,7 @@ struct PasswordHistory {
 
 #[derive(Deserialize, JsonSchema)]
 struct KeyInput {
-    /// One line of an `authorized_keys` file, without options.
+    /// One public key: a line of a `.pub` or `authorized_keys` file, or a key in RFC 4716 or PEM format.
     key: String,
     /// A comment on the key. The default is the comment in the line.
     #[schemars(extend("default" = ""))]
@@ -259,8 +259,11 @@ fn parse_keys(
             ShortForm::Short(line) => (line, None, None),
             ShortForm::Full(item) => (item.key, item.comment, item.expires_at),
         };
-        let (key, comment_in_line) = parse_user_key(&line, accepts_dsa(&line, current, request))
-            .map_err(|error| invalid(".key", &format!("is not acceptable: {error}")))?;
+        let parsed = match parse_user_key(&line, false) {
+            Err(SshKeyError::Dsa) if accepts_dsa(&line, current, request) => parse_user_key(&line, true),
+            parsed => parsed,
+        };
+        let (key, comment_in_line) = parsed.map_err(|error| invalid(".key", &format!("is not acceptable: {error}")))?;
         let comment = comment.unwrap_or(comment_in_line);
         if comment.len() > MAX_TEXT_BYTES {
             let reason = format!("has {} bytes, over the limit of {MAX_TEXT_BYTES}", comment.len());
@@ -294,8 +297,7 @@ fn accepts_dsa(line: &str, current: Option<&Account>, request: &Request<'_>) -> 
                 .any(|service| service.spec.ssh.legacy_dsa)
     };
     let has = |key: &str| current.is_some_and(|account| account.keys.iter().any(|known| known.key == key));
-    line.trim_start().starts_with(DSA)
-        && (context.legacy_dsa || by_service() || parse_user_key(line, true).is_ok_and(|(key, _)| has(&key)))
+    context.legacy_dsa || by_service() || parse_user_key(line, true).is_ok_and(|(key, _)| has(&key))
 }
 
 fn parse_tokens(

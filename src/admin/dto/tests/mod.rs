@@ -208,7 +208,7 @@ fn invalid_spec_reports_field_and_reason() {
     account(
         json!({ "keys": ["nonsense"] }),
         "spec.keys[0].key",
-        "must begin with the key's algorithm",
+        "begins with the key's algorithm",
     );
     account(
         json!({ "keys": ["ssh-ed25519 hunter2"] }),

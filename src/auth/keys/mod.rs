@@ -2,6 +2,8 @@
 //!
 //! russh verifies signatures, and the catalog stores each account's authorized keys.
 
+mod formats;
+
 use argosy_model::catalog::limits::{MAX_KEY_BYTES, MAX_TEXT_BYTES};
 use aws_lc_rs::encoding::AsDer;
 use russh::keys::ssh_key::private::{Ed25519Keypair, KeypairData};
@@ -9,9 +11,9 @@ use russh::keys::ssh_key::{LineEnding, PrivateKey};
 use russh::keys::{Algorithm, EcdsaCurve, HashAlg, PublicKey};
 use zeroize::Zeroizing;
 
+pub use self::formats::split_public_keys;
 use super::limits::{MAX_RSA_BITS, MIN_RSA_BITS};
 use super::password::{RandomError, random};
-use super::ssh_algorithms::DSA;
 
 /// An unacceptable SSH public key.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -21,18 +23,26 @@ pub enum SshKeyError {
     TooLarge(usize),
     #[error("this is a private key; keep it secret and provide the public key (`.pub`) instead")]
     PrivateKey,
-    #[error("the key contains a line break or another control character; it must be one line")]
+    #[error("the key contains a control character")]
     ControlCharacter,
+    #[error("expected one key but found {0}; add each key separately")]
+    NotOneKey(usize),
     #[error(
         "DSA keys are too weak; use ssh-ed25519, or set `ssh.legacy_dsa` on a service if a partner supports \
              only DSA"
     )]
     Dsa,
     #[error(
-        "the line must begin with the key's algorithm, such as `ssh-ed25519`, but begins with `{0}`; options are \
-             not supported"
+        "the format is not recognized; provide a line that begins with the key's algorithm, such as `ssh-ed25519`, or a \
+         public key in RFC 4716 or PEM format"
     )]
-    MissingAlgorithm(String),
+    UnknownFormat,
+    #[error("the RFC 4716 or PEM key is incomplete or damaged; copy it again with its BEGIN and END lines")]
+    MalformedBlock,
+    #[error("the PEM key is damaged, or is not an Ed25519, RSA or uncompressed ECDSA key on P-256, P-384 or P-521")]
+    UnsupportedPem,
+    #[error("the option `{option}` is not supported, and ignoring it could grant more access; {advice}")]
+    UnsupportedOption { option: String, advice: &'static str },
     #[error("failed to parse the key: {0}")]
     Decode(#[source] russh::keys::ssh_key::Error),
     #[error("the comment must not exceed {MAX_TEXT_BYTES} bytes")]
@@ -76,43 +86,31 @@ pub const HOST_KEY_ALGORITHMS: [&str; 5] = [
     "ecdsa-sha2-nistp521",
 ];
 
-/// Parses one line of a `.pub` file (`algorithm base64 [comment]`). Returns the key in canonical `algorithm base64`
-/// form, and the comment.
-///
-/// # Errors
-/// Rejects `authorized_keys` options, DSA keys, RSA keys under 2048 bits, certificates and malformed input.
-pub fn parse_public_key(line: &str) -> Result<(String, String), SshKeyError> {
-    parse_user_key(line, false)
+/// Parses the public key of a CA or a host, in the formats of [`parse_user_key`]. The option `cert-authority` is
+/// allowed.
+pub fn parse_public_key(text: &str) -> Result<(String, String), SshKeyError> {
+    parse(text, false, &["cert-authority"])
 }
 
-/// Like [`parse_public_key`], but also accepts DSA keys if `legacy_dsa` is set, which means that some service allows
-/// them.
-pub fn parse_user_key(line: &str, legacy_dsa: bool) -> Result<(String, String), SshKeyError> {
-    if line.len() > MAX_KEY_BYTES {
-        return Err(SshKeyError::TooLarge(line.len()));
+/// Parses one public key: a line of a `.pub` or `authorized_keys` file, or a key in RFC 4716 or PEM format. Returns the
+/// key in canonical `algorithm base64` form, and the comment.
+///
+/// # Errors
+/// Rejects `authorized_keys` options that restrict access, RSA keys under 2048 bits, certificates and malformed input.
+/// Rejects DSA keys unless `legacy_dsa` is set, which means that some service allows them.
+pub fn parse_user_key(text: &str, legacy_dsa: bool) -> Result<(String, String), SshKeyError> {
+    parse(text, legacy_dsa, &[])
+}
+
+fn parse(text: &str, legacy_dsa: bool, extra_options: &[&str]) -> Result<(String, String), SshKeyError> {
+    if text.len() > MAX_KEY_BYTES {
+        return Err(SshKeyError::TooLarge(text.len()));
     }
-    let line = line.trim_matches([' ', '\t', '\r', '\n']);
-    if line.contains("PRIVATE KEY") {
-        return Err(SshKeyError::PrivateKey);
-    }
-    if line
-        .chars()
-        .any(|character| character.is_control() && character != '\t')
-    {
-        return Err(SshKeyError::ControlCharacter);
-    }
-    let algorithm = line.split([' ', '\t']).next().unwrap_or_default();
-    if algorithm == DSA && !legacy_dsa {
-        return Err(SshKeyError::Dsa);
-    }
-    let known = ["ssh-", "ecdsa-sha2-", "sk-"]
-        .iter()
-        .any(|prefix| algorithm.starts_with(prefix));
-    if !known || algorithm.contains([',', '=', '"']) {
-        return Err(SshKeyError::MissingAlgorithm(super::sanitize_for_log(algorithm)));
-    }
-    let key = PublicKey::from_openssh(line).map_err(SshKeyError::Decode)?;
-    let comment = key.comment().as_str().unwrap_or_default().trim().to_owned();
+    let (key, comment) = match split_public_keys(text)?.as_slice() {
+        [] => return Err(SshKeyError::UnknownFormat),
+        [entry] => formats::decode(entry, extra_options)?,
+        entries => return Err(SshKeyError::NotOneKey(entries.len())),
+    };
     if comment.len() > MAX_TEXT_BYTES {
         return Err(SshKeyError::CommentTooLong);
     }
@@ -209,9 +207,8 @@ mod tests {
             ("ssh-ed25519 ../../key", "failed to parse"),
             ("ssh-ed25519", "failed to parse"),
             ("ssh-ed25519 AAAA", "failed to parse"),
-            ("ssh-dss AAAAB3NzaC1kc3MAAACB", "DSA"),
-            (&format!("command=\"rm -rf /\" {ED25519}"), "options"),
-            (&format!("{ED25519}\n{ED25519}"), "one line"),
+            (&format!("{ED25519}\n{ED25519}"), "found 2"),
+            (&format!("{ED25519} a\u{1b}b"), "control character"),
             (&format!("{ED25519} {}", "x".repeat(MAX_KEY_BYTES)), "must not exceed"),
             ("-----BEGIN OPENSSH PRIVATE KEY-----", "private"),
             ("ssh-unknown AAAAC3NzaC1lZDI1NTE5", "failed to parse"),

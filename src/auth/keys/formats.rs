@@ -1,0 +1,300 @@
+//! The text formats of SSH public keys: OpenSSH lines with their options, RFC 4716 and PEM (RFC 7468).
+
+use argosy_model::x509::der::{self, INTEGER, SEQUENCE};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use russh::keys::PublicKey;
+
+use super::SshKeyError;
+
+/// The `authorized_keys` options that concern only features that Argosy never offers. `no-touch-required` describes
+/// what it always does.
+const HARMLESS_OPTIONS: [&str; 16] = [
+    "agent-forwarding",
+    "environment",
+    "no-agent-forwarding",
+    "no-port-forwarding",
+    "no-pty",
+    "no-touch-required",
+    "no-user-rc",
+    "no-x11-forwarding",
+    "permitlisten",
+    "permitopen",
+    "port-forwarding",
+    "pty",
+    "restrict",
+    "tunnel",
+    "user-rc",
+    "x11-forwarding",
+];
+
+const OBJECT_IDENTIFIER: u8 = 0x06;
+/// The encoded identifiers of key algorithms and curves (RFC 3279, RFC 5480 and RFC 8410).
+const RSA: &[u8] = b"\x2a\x86\x48\x86\xf7\x0d\x01\x01\x01";
+const DSA: &[u8] = b"\x2a\x86\x48\xce\x38\x04\x01";
+const ECDSA: &[u8] = b"\x2a\x86\x48\xce\x3d\x02\x01";
+const ED25519: &[u8] = b"\x2b\x65\x70";
+const CURVES: [(&[u8], &str); 3] = [
+    (b"\x2a\x86\x48\xce\x3d\x03\x01\x07", "nistp256"),
+    (b"\x2b\x81\x04\x00\x22", "nistp384"),
+    (b"\x2b\x81\x04\x00\x23", "nistp521"),
+];
+/// The first byte of an uncompressed point (SEC 1, section 2.3.3), the only form that SSH clients send.
+const UNCOMPRESSED_POINT: u8 = 0x04;
+
+/// Splits a file into its keys, each of which is a line or a block from BEGIN to END. Skips byte order marks, blank
+/// lines and comment lines.
+///
+/// # Errors
+/// Fails if the text contains a private key or a control character.
+pub fn split_public_keys(text: &str) -> Result<Vec<String>, SshKeyError> {
+    if text.contains("PRIVATE KEY") || text.contains("PuTTY-User-Key-File") {
+        return Err(SshKeyError::PrivateKey);
+    }
+    let (mut entries, mut in_block) = (Vec::<String>::new(), false);
+    for line in text.split(['\r', '\n']) {
+        let line = line.trim_start_matches('\u{feff}').trim().replace('\t', " ");
+        if line.contains(char::is_control) {
+            return Err(SshKeyError::ControlCharacter);
+        }
+        match entries.last_mut() {
+            _ if line.is_empty() => {}
+            Some(block) if in_block => {
+                in_block = marker(&line, "END ").is_none();
+                block.extend(["\n", &*line]);
+            }
+            _ if line.starts_with('#') => {}
+            _ => {
+                in_block = marker(&line, "BEGIN ").is_some();
+                entries.push(line);
+            }
+        }
+    }
+    Ok(entries)
+}
+
+/// Returns the label of the first or last line of a block, which starts with `keyword` after its dashes.
+fn marker<'a>(line: &'a str, keyword: &str) -> Option<&'a str> {
+    line.strip_prefix("----")?
+        .trim_matches(['-', ' '])
+        .strip_prefix(keyword)
+}
+
+/// Decodes an entry from [`split_public_keys`] into its key and comment. `extra_options` are harmless for this key too.
+pub(super) fn decode(entry: &str, extra_options: &[&str]) -> Result<(PublicKey, String), SshKeyError> {
+    let mut lines = entry.lines();
+    let Some(label) = lines.next().and_then(|first| marker(first, "BEGIN ")) else {
+        return decode_line(entry, extra_options);
+    };
+    if lines.next_back().and_then(|last| marker(last, "END ")) != Some(label) {
+        return Err(SshKeyError::MalformedBlock);
+    }
+    let (mut body, mut comment) = (String::new(), String::new());
+    // A backslash continues a header on the next line (RFC 4716, section 3.3).
+    for line in lines.collect::<Vec<_>>().join("\n").replace("\\\n", "").lines() {
+        match line.split_once(':') {
+            Some((tag, value)) if tag.eq_ignore_ascii_case("comment") => {
+                let value = value.trim();
+                let unquoted = value.strip_prefix('"').and_then(|value| value.strip_suffix('"'));
+                comment = unquoted.unwrap_or(value).to_owned();
+            }
+            Some(_) => {}
+            None => body.push_str(line),
+        }
+    }
+    let bytes = STANDARD.decode(body).map_err(|_| SshKeyError::MalformedBlock)?;
+    let blob = match label {
+        "SSH2 PUBLIC KEY" => bytes,
+        "RSA PUBLIC KEY" => from_pkcs1(&bytes).ok_or(SshKeyError::MalformedBlock)?,
+        "PUBLIC KEY" => from_spki(&bytes).ok_or(SshKeyError::UnsupportedPem)?,
+        _ => return Err(SshKeyError::UnknownFormat),
+    };
+    Ok((PublicKey::from_bytes(&blob).map_err(SshKeyError::Decode)?, comment))
+}
+
+/// Decodes `[options] algorithm base64 [comment]`, as described in sshd(8).
+fn decode_line(line: &str, extra_options: &[&str]) -> Result<(PublicKey, String), SshKeyError> {
+    let is_key = |text: &str| {
+        ["ssh-", "ecdsa-sha2-", "sk-"]
+            .iter()
+            .any(|prefix| text.starts_with(prefix))
+    };
+    let (options, line) = if is_key(line) {
+        (Vec::new(), line)
+    } else {
+        split_options(line)
+    };
+    if !is_key(line) {
+        return Err(SshKeyError::UnknownFormat);
+    }
+    for option in options {
+        let name = option.split('=').next().unwrap_or_default().to_ascii_lowercase();
+        if !HARMLESS_OPTIONS
+            .iter()
+            .chain(extra_options)
+            .any(|harmless| *harmless == name)
+        {
+            return Err(unsupported_option(&name));
+        }
+    }
+    let (algorithm, rest) = split_word(line);
+    let (data, comment) = split_word(rest);
+    let key = PublicKey::from_openssh(&format!("{algorithm} {data}")).map_err(SshKeyError::Decode)?;
+    Ok((key, comment.to_owned()))
+}
+
+fn split_word(text: &str) -> (&str, &str) {
+    let (word, rest) = text.split_once(' ').unwrap_or((text, ""));
+    (word, rest.trim_start())
+}
+
+/// Returns the options at the start of `line`, and the text after them. Quoted values may contain commas, spaces and
+/// escaped quotes.
+fn split_options(line: &str) -> (Vec<&str>, &str) {
+    let (mut options, mut start, mut is_quoted) = (Vec::new(), 0, false);
+    for (index, character) in line.char_indices() {
+        if character == '"' && !line[..index].ends_with('\\') {
+            is_quoted = !is_quoted;
+        } else if matches!(character, ',' | ' ') && !is_quoted {
+            options.push(&line[start..index]);
+            start = index + 1;
+            if character == ' ' {
+                return (options, line[start..].trim_start());
+            }
+        }
+    }
+    (options, "")
+}
+
+fn unsupported_option(name: &str) -> SshKeyError {
+    let advice = match name {
+        "from" => "remove it, and restrict the account with `allowed_networks` instead",
+        "command" => "remove it, and limit the account with grants instead (it never has a shell)",
+        "expiry-time" => "remove it, and give the key an expiry time instead",
+        "cert-authority" | "principals" => {
+            "create an authority with the key alone, and set `principals` on the accounts instead"
+        }
+        _ => "remove it if the key may be used without it",
+    };
+    let option = crate::sanitize_for_log(name);
+    SshKeyError::UnsupportedOption { option, advice }
+}
+
+/// Converts a SubjectPublicKeyInfo (RFC 5280, section 4.1) to the SSH encoding.
+fn from_spki(bytes: &[u8]) -> Option<Vec<u8>> {
+    let algorithm = der::expect(der::expect(bytes, SEQUENCE)?.contents, SEQUENCE)?;
+    let key = der::bit_string(algorithm.rest)?;
+    let id = der::expect(algorithm.contents, OBJECT_IDENTIFIER)?;
+    match id.contents {
+        RSA => from_pkcs1(key),
+        ED25519 => ssh_strings(&[b"ssh-ed25519", key]),
+        ECDSA if key.first() == Some(&UNCOMPRESSED_POINT) => {
+            let curve = der::expect(id.rest, OBJECT_IDENTIFIER)?.contents;
+            let (_, curve) = CURVES.into_iter().find(|(known, _)| *known == curve)?;
+            ssh_strings(&[format!("ecdsa-sha2-{curve}").as_bytes(), curve.as_bytes(), key])
+        }
+        DSA => {
+            let [p, q, g] = integers(id.rest)?;
+            ssh_strings(&[b"ssh-dss", p, q, g, der::expect(key, INTEGER)?.contents])
+        }
+        _ => None,
+    }
+}
+
+/// Converts an RSAPublicKey (RFC 8017, appendix A.1.1) to the SSH encoding.
+fn from_pkcs1(bytes: &[u8]) -> Option<Vec<u8>> {
+    let [modulus, exponent] = integers(bytes)?;
+    ssh_strings(&[b"ssh-rsa", exponent, modulus])
+}
+
+/// Returns the contents of a SEQUENCE of `N` integers. SSH encodes an `mpint` in the same way.
+fn integers<const N: usize>(bytes: &[u8]) -> Option<[&[u8]; N]> {
+    let mut rest = der::expect(bytes, SEQUENCE)?.contents;
+    let mut integers = [rest; N];
+    for integer in &mut integers {
+        let element = der::expect(rest, INTEGER)?;
+        (*integer, rest) = (element.contents, element.rest);
+    }
+    rest.is_empty().then_some(integers)
+}
+
+/// Concatenates `fields`, each preceded by its length (RFC 4251, section 5).
+fn ssh_strings(fields: &[&[u8]]) -> Option<Vec<u8>> {
+    let mut blob = Vec::new();
+    for field in fields {
+        blob.extend(u32::try_from(field.len()).ok()?.to_be_bytes());
+        blob.extend_from_slice(field);
+    }
+    Some(blob)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::keys::{parse_public_key, parse_user_key};
+
+    const DATA: &str = "AAAAC3NzaC1lZDI1NTE5AAAAIB9dG4kjRhQTtWTVzd2t27+t0DEHBPW7iOD23TUiYLio";
+
+    fn rfc4716(headers: &str) -> String {
+        let (first, second) = DATA.split_at(30);
+        format!("---- BEGIN SSH2 PUBLIC KEY ----\n{headers}{first}\n{second}\n---- END SSH2 PUBLIC KEY ----\n")
+    }
+
+    #[test]
+    fn accepts_layouts_and_harmless_options() {
+        let key = format!("ssh-ed25519 {DATA}");
+        let continued = rfc4716("Subject: x\ncomment: \"a: long \\\r\nname\"\nx-other: y\\\nz\n");
+        for (text, comment) in [
+            (format!("\u{feff}{key} laptop\r\n"), "laptop"),
+            (format!("# old key\n\nssh-ed25519\t{DATA}  two words"), "two words"),
+            (format!("restrict,No-X11-Forwarding {key}"), ""),
+            (format!(r#"environment="A=\" ,from=x",no-pty {key} c"#), "c"),
+            (format!("\u{feff}{}", rfc4716("")), ""),
+            (continued.replace('\n', "\r"), "a: long name"),
+            (continued, "a: long name"),
+        ] {
+            assert_eq!(
+                parse_user_key(&text, false),
+                Ok((key.clone(), comment.to_owned())),
+                "{text}"
+            );
+        }
+        assert!(parse_public_key(&format!("cert-authority {key}")).is_ok());
+    }
+
+    #[test]
+    fn rejects_options_that_restrict_access() {
+        for (options, name) in [
+            (r#"from="10.0.0.0/8,192.0.2.7""#, "from"),
+            (r#"no-pty,COMMAND="internal-sftp -R""#, "command"),
+            (r#"environment="A=\"",expiry-time="20300101""#, "expiry-time"),
+            ("cert-authority", "cert-authority"),
+            (r#"principals="a""#, "principals"),
+            ("verify-required", "verify-required"),
+            ("added-later", "added-later"),
+        ] {
+            let parsed = parse_user_key(&format!("{options} ssh-ed25519 {DATA}"), false);
+            assert_eq!(parsed, Err(unsupported_option(name)), "{options}");
+        }
+    }
+
+    #[test]
+    fn rejects_damaged_and_private_keys() {
+        let pem = |label: &str| format!("-----BEGIN {label}-----\nMAA=\n-----END {label}-----");
+        for (text, expected) in [
+            (
+                format!("environment=\"A ssh-ed25519 {DATA}"),
+                SshKeyError::UnknownFormat,
+            ),
+            (rfc4716("").replace("---- END", ""), SshKeyError::MalformedBlock),
+            (rfc4716("!\n"), SshKeyError::MalformedBlock),
+            (rfc4716("").repeat(2), SshKeyError::NotOneKey(2)),
+            (pem("RSA PUBLIC KEY"), SshKeyError::MalformedBlock),
+            (pem("PUBLIC KEY"), SshKeyError::UnsupportedPem),
+            (pem("CERTIFICATE"), SshKeyError::UnknownFormat),
+            ("PuTTY-User-Key-File-3: ssh-ed25519".to_owned(), SshKeyError::PrivateKey),
+        ] {
+            assert_eq!(parse_user_key(&text, false), Err(expected), "{text}");
+        }
+    }
+}
