@@ -89,12 +89,7 @@ fn certificate_import_reads_password_from_stdin() {
         "{}",
         wrong.combined()
     );
-    let legacy = import(&old, b"secret\n").assert_failed();
-    assert!(
-        legacy.combined().contains("openssl pkcs12 -legacy"),
-        "{}",
-        legacy.combined()
-    );
+    import(&old, b"secret\n").assert_ok();
     import(&new, b"secret\n").assert_ok();
     let object = cluster.api(2).get("/api/v1/certificates/packed").assert_ok().json();
     assert_eq!(object["spec"]["names"], json!(["dns:ftp.example.org"]));

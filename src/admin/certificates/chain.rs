@@ -1,6 +1,7 @@
-//! Validates a server's certificate chain: its order, validity periods, key strength and match with the private key.
+//! Orders a server's certificate chain and validates its signatures, validity periods, key strength and match with the private key.
 
 use argosy_model::clock::UnixMillis;
+use argosy_model::x509::limits::MAX_CHAIN_LENGTH;
 use argosy_model::x509::{
     Certificate, CertificateMetadata, KeyKind, SignatureError, check_signature_algorithm, verify_signature,
 };
@@ -15,8 +16,6 @@ pub enum ChainError {
     Unreadable,
     #[error("is empty")]
     Empty,
-    #[error("is out of order: the key belongs to {0}, which must come first")]
-    LeafNotFirst(ChainEntry),
     #[error("does not belong to the key: {0} has a different public key")]
     KeyMismatch(String),
     #[error("is for a key that {0}")]
@@ -49,9 +48,7 @@ pub enum ChainError {
         #[source]
         reason: SignatureError,
     },
-    #[error("is out of order: {entry} was signed by certificate {issuer}, which must follow it")]
-    IssuerMisplaced { entry: ChainEntry, issuer: usize },
-    #[error("is out of order: {entry} was signed by {issuer}, not by {next}")]
+    #[error("is not one chain: {entry} was signed by {issuer}, not by {next}; add missing issuers and remove unrelated certificates")]
     WrongIssuer {
         entry: ChainEntry,
         issuer: String,
@@ -93,23 +90,65 @@ pub enum ValidityError {
     NotYetValid(UnixMillis),
 }
 
+/// Returns `certificates` as a validated chain, leaf first. They are reordered only if they are not valid as given.
+///
+/// # Errors
+/// The error identifies the offending certificate and the reason. A certificate that does not belong to the chain is an
+/// error, because it is often there in place of a missing issuer.
+pub fn arrange(mut certificates: Vec<Certificate>, public: &[u8], now: UnixMillis) -> Result<Vec<Certificate>, ChainError> {
+    if check(&certificates, public, now).is_ok() {
+        return Ok(certificates);
+    }
+    let mut chain = take_path(&mut certificates, public).unwrap_or_default();
+    certificates.retain(|remaining| !chain.contains(remaining));
+    chain.append(&mut certificates);
+    check(&chain, public, now).map(|()| chain)
+}
+
+/// Removes and returns the certificate for the key `public`, followed by its issuers as far as they are present.
+pub(super) fn take_path(certificates: &mut Vec<Certificate>, public: &[u8]) -> Option<Vec<Certificate>> {
+    let mut chain = vec![take_matching(certificates, |candidate| candidate.spki == public)?];
+    while chain.len() < MAX_CHAIN_LENGTH {
+        let Some(child) = chain.last() else { break };
+        let Some(metadata) = child.metadata().filter(|child| !child.is_self_issued()) else {
+            break;
+        };
+        let parent = take_matching(certificates, |candidate| {
+            candidate.subject_der == metadata.issuer_der && verify_signature(child.der(), &candidate.spki).is_ok()
+        });
+        let Some(parent) = parent else { break };
+        chain.push(parent);
+    }
+    Some(chain)
+}
+
+/// Removes and returns the certificate that matches. If several do, as after a renewal or cross-signing, picks the one
+/// that expires last.
+fn take_matching(
+    certificates: &mut Vec<Certificate>,
+    predicate: impl Fn(&CertificateMetadata) -> bool,
+) -> Option<Certificate> {
+    let all = certificates.iter().enumerate();
+    let matching = all.filter_map(|(index, candidate)| {
+        Some((
+            index,
+            candidate.metadata().filter(|metadata| predicate(metadata))?.not_after,
+        ))
+    });
+    let (index, _) = matching.max_by_key(|(_, not_after)| *not_after)?;
+    Some(certificates.remove(index))
+}
+
 /// Validates a chain, leaf first. `public` is the SubjectPublicKeyInfo of its private key, in DER.
 ///
 /// A chain that is not valid yet is an error rather than a warning, because services would present it immediately and
 /// every client would reject it.
-///
-/// # Errors
-/// The error identifies the offending certificate and the reason.
-pub fn check(chain: &[Certificate], public: &[u8], now: UnixMillis) -> Result<(), ChainError> {
+fn check(chain: &[Certificate], public: &[u8], now: UnixMillis) -> Result<(), ChainError> {
     let metadata: Option<Vec<&CertificateMetadata>> = chain.iter().map(Certificate::metadata).collect();
     let metadata = metadata.ok_or(ChainError::Unreadable)?;
     let leaf = metadata.first().ok_or(ChainError::Empty)?;
     if leaf.spki != public {
-        let position = metadata.iter().position(|certificate| certificate.spki == public);
-        return Err(match position {
-            Some(index) => ChainError::LeafNotFirst(ChainEntry::new(index, metadata[index])),
-            None => ChainError::KeyMismatch(leaf.subject.clone()),
-        });
+        return Err(ChainError::KeyMismatch(leaf.subject.clone()));
     }
     check_key_strength(KeyKind::from_spki(&leaf.spki)).map_err(ChainError::LeafKey)?;
     if !leaf.allows_server_auth {
@@ -152,20 +191,10 @@ fn check_issuer(chain: &[Certificate], metadata: &[&CertificateMetadata], index:
             reason,
         });
     }
-    let issuer_index = metadata
-        .iter()
-        .position(|certificate| certificate.subject_der == child.issuer_der);
-    let issuer_index = issuer_index.filter(|issuer_index| *issuer_index + 1 != index);
-    Err(match issuer_index {
-        Some(issuer_index) => ChainError::IssuerMisplaced {
-            entry: ChainEntry::new(index - 1, child),
-            issuer: issuer_index + 1,
-        },
-        None => ChainError::WrongIssuer {
-            entry: ChainEntry::new(index - 1, child),
-            issuer: child.issuer.clone(),
-            next: ChainEntry::new(index, parent),
-        },
+    Err(ChainError::WrongIssuer {
+        entry: ChainEntry::new(index - 1, child),
+        issuer: child.issuer.clone(),
+        next: ChainEntry::new(index, parent),
     })
 }
 

@@ -20,7 +20,7 @@ use zeroize::Zeroizing;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[allow(missing_docs, reason = "the messages describe the variants")]
 pub enum TlsKeyError {
-    #[error("has {0} bytes, over the limit of {max}", max = crate::limits::MAX_PRIVATE_KEY_BYTES)]
+    #[error("has {0} bytes, over the limit of {max}", max = limits::MAX_CHAIN_PEM_BYTES)]
     TooLarge(usize),
     #[error("is protected by a passphrase; remove it first with `openssl pkey -in FILE`")]
     Encrypted,
@@ -48,9 +48,10 @@ pub struct TlsKeyPair {
     pub private: Zeroizing<Vec<u8>>,
 }
 
-/// Imports an unencrypted private key in PEM format (PKCS#8, PKCS#1 or SEC1). The error never contains key material.
+/// Imports an unencrypted private key in PEM format (PKCS#8, PKCS#1 or SEC1), skipping any certificates. The error
+/// never contains key material.
 pub fn import_private_key(pem: &str) -> Result<TlsKeyPair, TlsKeyError> {
-    if pem.len() > crate::limits::MAX_PRIVATE_KEY_BYTES {
+    if pem.len() > limits::MAX_CHAIN_PEM_BYTES {
         return Err(TlsKeyError::TooLarge(pem.len()));
     }
     if pem.contains("BEGIN ENCRYPTED PRIVATE KEY") || pem.contains("Proc-Type: 4,ENCRYPTED") {
@@ -59,7 +60,7 @@ pub fn import_private_key(pem: &str) -> Result<TlsKeyPair, TlsKeyError> {
     if pem.contains("BEGIN OPENSSH PRIVATE KEY") {
         return Err(TlsKeyError::SshKey);
     }
-    let key = PrivateKeyDer::from_pem_slice(pem.as_bytes()).map_err(|_| TlsKeyError::NotPem)?;
+    let key = PrivateKeyDer::from_pem_slice(pem::normalize(pem).as_bytes()).map_err(|_| TlsKeyError::NotPem)?;
     let public = public_key(&key)?;
     let private = match &key {
         PrivateKeyDer::Pkcs1(der) => pem::encode("RSA PRIVATE KEY", der.secret_pkcs1_der()),

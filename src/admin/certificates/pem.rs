@@ -5,6 +5,7 @@ use argosy_model::x509::{Certificate, RevocationList, X509ParseError};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use rustls_pki_types::pem::{PemObject, SectionKind};
+use zeroize::Zeroizing;
 
 use super::limits::{MAX_CHAIN_PEM_BYTES, MAX_CRL_PEM_BYTES};
 
@@ -32,17 +33,28 @@ pub enum PemError {
     MultipleCrls,
     #[error("is not well-formed PEM")]
     Malformed,
-    #[error("contains a private key; provide the key as `private`, so that it is stored encrypted")]
+    #[error("contains a private key, which is not needed here; keep it secret and remove it")]
     PrivateKey,
     #[error(transparent)]
     InvalidCrl(#[from] X509ParseError),
 }
 
-/// Parses from one to [`MAX_CHAIN_LENGTH`] certificates and returns them in order.
-///
-/// Text that also contains a private key is rejected, so that the key is not stored in a field that every viewer can
-/// read.
+/// Parses from one to [`MAX_CHAIN_LENGTH`] certificates and returns them in order. Rejects text that also contains a
+/// private key.
 pub fn parse_certificates(text: &str) -> Result<Vec<Certificate>, PemError> {
+    if has_private_key(text) {
+        return Err(PemError::PrivateKey);
+    }
+    parse_bundle(text)
+}
+
+/// Returns whether `text` has a section with a private key of any type.
+pub fn has_private_key(text: &str) -> bool {
+    text.contains("PRIVATE KEY-----")
+}
+
+/// Like [`parse_certificates`], but skips private keys.
+pub fn parse_bundle(text: &str) -> Result<Vec<Certificate>, PemError> {
     let ders = sections(text, SectionKind::Certificate, MAX_CHAIN_PEM_BYTES)?;
     if ders.is_empty() {
         return Err(PemError::NoCertificate);
@@ -74,6 +86,9 @@ pub fn parse_crl(text: &str) -> Result<RevocationList, PemError> {
         let der = STANDARD.decode(compact).map_err(|_| PemError::NotBase64)?;
         return Ok(RevocationList::parse(&der)?);
     }
+    if has_private_key(text) {
+        return Err(PemError::PrivateKey);
+    }
     match sections(text, SectionKind::Crl, MAX_CRL_PEM_BYTES)?.as_slice() {
         [der] => Ok(RevocationList::parse(der)?),
         [] => Err(PemError::NoCrl),
@@ -86,17 +101,19 @@ fn sections(text: &str, expected: SectionKind, max: usize) -> Result<Vec<Vec<u8>
         return Err(PemError::TooLarge { bytes: text.len(), max });
     }
     let mut found = Vec::new();
-    for section in <(SectionKind, Vec<u8>)>::pem_slice_iter(text.as_bytes()) {
+    for section in <(SectionKind, Vec<u8>)>::pem_slice_iter(normalize(text).as_bytes()) {
         let (kind, der) = section.map_err(|_| PemError::Malformed)?;
-        match kind {
-            kind if kind == expected => found.push(der),
-            SectionKind::PrivateKey | SectionKind::RsaPrivateKey | SectionKind::EcPrivateKey => {
-                return Err(PemError::PrivateKey);
-            }
-            _ => {}
+        if kind == expected {
+            found.push(der);
         }
     }
     Ok(found)
+}
+
+/// Starts every section on a new line. A byte order mark, or a file without a final line break before it, would
+/// otherwise hide the section from the parser.
+pub(super) fn normalize(text: &str) -> Zeroizing<String> {
+    Zeroizing::new(text.replace("-----BEGIN ", "\n-----BEGIN "))
 }
 
 /// Encodes `der` as one PEM section.

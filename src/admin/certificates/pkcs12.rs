@@ -1,23 +1,29 @@
 //! Reads a private key and its certificate chain from a PKCS#12 file (RFC 7292).
 //!
-//! Only PBES2 with PBKDF2 (RFC 8018) is supported, which OpenSSL 3, Java 11 and recent Windows versions write.
+//! Supports PBES2 with PBKDF2 (RFC 8018), and the legacy schemes with 3DES and 40-bit RC2 that Windows and `openssl
+//! pkcs12 -legacy` write.
 
-use argosy_model::x509::limits::MAX_CHAIN_LENGTH;
-use argosy_model::x509::{Certificate, CertificateMetadata, X509ParseError, der, verify_signature};
+use argosy_model::x509::{Certificate, X509ParseError, der};
+use cbc::cipher::block_padding::Pkcs7;
+use cbc::cipher::{BlockCipherDecrypt, BlockModeDecrypt, KeyInit, KeyIvInit};
 use p12_keystore::Pkcs12Archive;
 use p12_keystore::error::Error as KeystoreError;
 use pkcs5::der::Decode;
 use pkcs5::pbes2;
+use pkcs12::kdf::{Pkcs12KeyType, derive_key};
+use pkcs12::pbe_params::Pkcs12PbeParams;
+use sha1::Sha1;
 use zeroize::Zeroizing;
 
 use super::limits::{MAX_PKCS12_ITERATIONS, MAX_PKCS12_PARTS};
-use super::{TlsKeyError, TlsKeyPair, import_private_key, pem};
+use super::{TlsKeyError, TlsKeyPair, chain, import_private_key, pem};
 
 const OCTET_STRING: u8 = 0x04;
 /// The DER encoding of the PBES2 object identifier.
 const PBES2: &[u8] = b"\x06\x09\x2a\x86\x48\x86\xf7\x0d\x01\x05\x0d";
-/// The common prefix of the identifiers of the legacy ciphers (RFC 7292, appendix C).
-const LEGACY_PBE: &[u8] = b"\x06\x0a\x2a\x86\x48\x86\xf7\x0d\x01\x0c\x01";
+/// The DER encodings of the identifiers of the supported legacy schemes (RFC 7292, appendix C).
+const LEGACY_3DES: &[u8] = b"\x06\x0a\x2a\x86\x48\x86\xf7\x0d\x01\x0c\x01\x03";
+const LEGACY_RC2: &[u8] = b"\x06\x0a\x2a\x86\x48\x86\xf7\x0d\x01\x0c\x01\x06";
 
 /// An unusable PKCS#12 file. The message follows a field name and never contains key material.
 #[derive(Debug, thiserror::Error)]
@@ -29,13 +35,7 @@ pub enum Pkcs12Error {
     WrongPassword,
     #[error("has a password with an emoji or another character above U+FFFF; export it again with another password")]
     UnsupportedPassword,
-    #[error(
-        "uses legacy PKCS#12 encryption (3DES or RC2), which is not supported; convert it with `openssl pkcs12 \
-         -legacy -in OLD.p12 -nodes -out PLAIN.pem && openssl pkcs12 -export -in PLAIN.pem -out NEW.p12 && rm \
-         PLAIN.pem`, or have Windows export it as AES256-SHA256"
-    )]
-    LegacyEncryption,
-    #[error("uses an unsupported encryption or MAC algorithm; use AES with PBKDF2, and an HMAC with SHA-2")]
+    #[error("uses an unsupported encryption or MAC algorithm; export it again with AES or 3DES")]
     UnsupportedAlgorithm,
     #[error("is protected by a certificate instead of a password, which is not supported")]
     PublicKeyMode,
@@ -58,7 +58,7 @@ pub enum Pkcs12Error {
 impl From<KeystoreError> for Pkcs12Error {
     fn from(error: KeystoreError) -> Self {
         match error {
-            KeystoreError::MacError(_) | KeystoreError::Pkcs5Error(_) => Self::WrongPassword,
+            KeystoreError::MacError(_) | KeystoreError::Pkcs5Error(_) | KeystoreError::UnpadError => Self::WrongPassword,
             KeystoreError::UnsupportedEncryptionScheme | KeystoreError::UnsupportedMacAlgorithm => {
                 Self::UnsupportedAlgorithm
             }
@@ -85,10 +85,9 @@ pub fn open(file: &[u8], password: &str) -> Result<(Vec<Certificate>, TlsKeyPair
     };
     let pair = import_private_key(&Zeroizing::new(pem::encode("PRIVATE KEY", bag.key.as_der())))?;
     let certificates = archive.certs.iter().map(|bag| Certificate::parse(bag.cert.as_der()));
-    Ok((
-        build_chain(certificates.collect::<Result<_, _>>()?, &pair.public)?,
-        pair,
-    ))
+    let mut certificates = certificates.collect::<Result<Vec<_>, _>>()?;
+    let chain = chain::take_path(&mut certificates, &pair.public).ok_or(Pkcs12Error::NoLeafCertificate)?;
+    Ok((chain, pair))
 }
 
 /// The key derivations that a file requires.
@@ -102,75 +101,79 @@ struct DerivationCost {
 }
 
 impl DerivationCost {
-    /// Adds every PBES2 derivation in `bytes`, including those inside encrypted parts.
+    /// Adds every derivation in `bytes`, including those inside encrypted parts.
     ///
     /// DER has only one encoding of an identifier, so a byte search finds every use of it.
     fn add(&mut self, bytes: &[u8], password: &str) -> Result<(), Pkcs12Error> {
         for rest in (0..bytes.len()).map(|index| &bytes[index..]) {
-            if rest.starts_with(LEGACY_PBE) {
-                return Err(Pkcs12Error::LegacyEncryption);
+            let parameters_of = |id: &[u8]| rest.strip_prefix(id).and_then(der::element);
+            if let Some(parameters) = parameters_of(PBES2) {
+                let scheme = pbes2::Parameters::from_der(parameters.raw).map_err(|_| Pkcs12Error::UnsupportedAlgorithm)?;
+                self.count(scheme.kdf.pbkdf2().ok_or(Pkcs12Error::UnsupportedAlgorithm)?.iteration_count)?;
+                if let Some(encrypted) = encrypted_bags(parameters) {
+                    let bags = scheme.decrypt(password, encrypted);
+                    self.add(&Zeroizing::new(bags.map_err(|_| Pkcs12Error::WrongPassword)?), password)?;
+                }
+            } else if let Some(parameters) = parameters_of(LEGACY_3DES) {
+                self.add_legacy::<des::TdesEde3>(parameters, 24, password)?;
+            } else if let Some(parameters) = parameters_of(LEGACY_RC2) {
+                self.add_legacy::<rc2::Rc2>(parameters, 5, password)?;
             }
-            let Some(element) = rest.strip_prefix(PBES2).and_then(der::element) else {
-                continue;
-            };
-            let scheme = pbes2::Parameters::from_der(element.raw).map_err(|_| Pkcs12Error::UnsupportedAlgorithm)?;
-            let kdf = scheme.kdf.pbkdf2().ok_or(Pkcs12Error::UnsupportedAlgorithm)?;
-            self.derivations += 1;
-            self.iterations = self.iterations.saturating_add(kdf.iteration_count);
-            if self.derivations > MAX_PKCS12_PARTS {
-                return Err(Pkcs12Error::TooManyParts);
-            }
-            if self.iterations > MAX_PKCS12_ITERATIONS {
-                return Err(Pkcs12Error::TooManyIterations);
-            }
-            // An OCTET STRING is an encrypted key. Anything else is a list of bags, which may be encrypted again.
-            if let Some(encrypted) = der::element(element.rest).filter(|next| next.tag != OCTET_STRING) {
-                let bags = scheme.decrypt(password, encrypted.contents);
-                self.add(&Zeroizing::new(bags.map_err(|_| Pkcs12Error::WrongPassword)?), password)?;
-            }
+        }
+        Ok(())
+    }
+
+    /// Adds a use of the legacy scheme with the cipher `C`, and the derivations in the part that it encrypts.
+    fn add_legacy<C: BlockCipherDecrypt + KeyInit>(
+        &mut self,
+        parameters: der::Element<'_>,
+        key_bytes: usize,
+        password: &str,
+    ) -> Result<(), Pkcs12Error> {
+        let scheme = Pkcs12PbeParams::from_der(parameters.raw).map_err(|_| Pkcs12Error::UnsupportedAlgorithm)?;
+        self.count(scheme.iterations.unsigned_abs())?;
+        let Some(encrypted) = encrypted_bags(parameters) else {
+            return Ok(());
+        };
+        let decrypt = |password: &[u8]| {
+            let derive = |purpose, bytes| derive_key::<Sha1>(password, scheme.salt.as_bytes(), purpose, scheme.iterations, bytes).ok();
+            let key = Zeroizing::new(derive(Pkcs12KeyType::EncryptionKey, key_bytes)?);
+            let cipher = cbc::Decryptor::<C>::new_from_slices(&key, &derive(Pkcs12KeyType::Iv, 8)?).ok()?;
+            cipher.decrypt_padded_vec::<Pkcs7>(encrypted).ok().map(Zeroizing::new)
+        };
+        let terminated = Zeroizing::new(password.encode_utf16().chain([0]).flat_map(u16::to_be_bytes).collect::<Vec<_>>());
+        // An empty password is also tried without its terminator.
+        let decrypted = [decrypt(&terminated), password.is_empty().then(|| decrypt(&[])).flatten()];
+        if decrypted.iter().all(Option::is_none) {
+            return Err(Pkcs12Error::WrongPassword);
+        }
+        decrypted.iter().flatten().try_for_each(|bags| self.add(bags, password))
+    }
+
+    fn count(&mut self, iterations: u32) -> Result<(), Pkcs12Error> {
+        self.derivations += 1;
+        self.iterations = self.iterations.saturating_add(iterations);
+        if self.derivations > MAX_PKCS12_PARTS {
+            return Err(Pkcs12Error::TooManyParts);
+        }
+        if self.iterations > MAX_PKCS12_ITERATIONS {
+            return Err(Pkcs12Error::TooManyIterations);
         }
         Ok(())
     }
 }
 
-/// Builds the chain from the certificate for the key `public` through its issuers, as far as they are present.
-fn build_chain(mut certificates: Vec<Certificate>, public: &[u8]) -> Result<Vec<Certificate>, Pkcs12Error> {
-    let leaf = take_matching(&mut certificates, |candidate| candidate.spki == public);
-    let mut chain = vec![leaf.ok_or(Pkcs12Error::NoLeafCertificate)?];
-    while chain.len() < MAX_CHAIN_LENGTH {
-        let Some(child) = chain.last() else { break };
-        let Some(metadata) = child.metadata().filter(|child| !child.is_self_issued()) else {
-            break;
-        };
-        let parent = take_matching(&mut certificates, |candidate| {
-            candidate.subject_der == metadata.issuer_der && verify_signature(child.der(), &candidate.spki).is_ok()
-        });
-        let Some(parent) = parent else { break };
-        chain.push(parent);
-    }
-    Ok(chain)
-}
-
-/// Removes and returns the certificate that matches. If several do, as after a renewal or cross-signing, picks the one
-/// that expires last.
-fn take_matching(
-    certificates: &mut Vec<Certificate>,
-    predicate: impl Fn(&CertificateMetadata) -> bool,
-) -> Option<Certificate> {
-    let all = certificates.iter().enumerate();
-    let matching = all.filter_map(|(index, candidate)| {
-        Some((
-            index,
-            candidate.metadata().filter(|metadata| predicate(metadata))?.not_after,
-        ))
-    });
-    let (index, _) = matching.max_by_key(|(_, not_after)| *not_after)?;
-    Some(certificates.swap_remove(index))
+/// Returns the data after the `parameters` of a scheme, unless it is an OCTET STRING, which is an encrypted key. Anything
+/// else is a list of bags, which may be encrypted again.
+fn encrypted_bags(parameters: der::Element<'_>) -> Option<&[u8]> {
+    let next = der::element(parameters.rest)?;
+    (next.tag != OCTET_STRING).then_some(next.contents)
 }
 
 #[cfg(test)]
 mod tests {
     use argosy_model::x509::testing::{anchor, cross_sign, intermediate_issuer, issue, issuer};
+    use cbc::cipher::BlockModeEncrypt;
     use pkcs5::der::Encode;
 
     use super::*;
@@ -190,7 +193,7 @@ mod tests {
         all.extend(expected.iter().rev().cloned());
         for _ in 0..all.len() {
             all.rotate_left(1);
-            assert_eq!(build_chain(all.clone(), &public).unwrap(), expected);
+            assert_eq!(chain::take_path(&mut all.clone(), &public).unwrap(), expected);
         }
     }
 
@@ -219,6 +222,17 @@ mod tests {
         nested.extend(u16::try_from(encrypted.len()).unwrap().to_be_bytes());
         nested.extend(encrypted);
         assert!(matches!(error(&nested), Pkcs12Error::TooManyIterations));
+
+        // The same, in a part with legacy encryption and one iteration.
+        let derive = |purpose, bytes| derive_key::<Sha1>(b"\0s\0e\0c\0r\0e\0t\0\0", b"s", purpose, 1, bytes).unwrap();
+        let (key, iv) = (derive(Pkcs12KeyType::EncryptionKey, 24), derive(Pkcs12KeyType::Iv, 8));
+        let cipher = cbc::Encryptor::<des::TdesEde3>::new_from_slices(&key, &iv).unwrap();
+        let encrypted = cipher.encrypt_padded_vec::<Pkcs7>(&costly);
+        let length = u16::try_from(encrypted.len()).unwrap().to_be_bytes();
+        let nested = [LEGACY_3DES, b"\x30\x06\x04\x01s\x02\x01\x01\x80\x82", &length, &encrypted].concat();
+        assert!(matches!(error(&nested), Pkcs12Error::TooManyIterations));
+        let million_iterations = [LEGACY_RC2, b"\x30\x08\x04\x01s\x02\x03\x0f\x42\x40\x04\x00"].concat();
+        assert!(matches!(error(&million_iterations.repeat(5)), Pkcs12Error::TooManyIterations));
 
         let scrypt = pbes2::Parameters::generate_scrypt_aes256cbc(Default::default(), b"saltsalt", [0; 16]).unwrap();
         let scrypt = [PBES2, &scrypt.to_der().unwrap()].concat();

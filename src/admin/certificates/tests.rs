@@ -33,7 +33,7 @@ fn unreadable_pkcs12_reports_cause() {
     };
     check(MODERN_PKCS12, "wrong", "the password is wrong");
     check(MODERN_PKCS12, "", "the password is wrong");
-    check(include_bytes!("fixtures/old.p12"), "secret", "-legacy");
+    check(include_bytes!("fixtures/old.p12"), "wrong", "the password is wrong");
     check(b"", "secret", "not a PKCS#12 file");
     check(CERTIFICATE.as_bytes(), "secret", "not a PKCS#12 file");
     check(
@@ -59,34 +59,30 @@ fn corrupt_pkcs12_fails_or_yields_same_key() {
     }
 }
 
-/// Runs the commands from the error message, adding the passwords that they would prompt for.
 #[test]
 #[ignore = "needs openssl"]
-fn legacy_pkcs12_error_suggests_working_commands() {
-    let Err(error) = pkcs12::open(include_bytes!("fixtures/old.p12"), "secret") else {
-        panic!("the legacy file was opened");
-    };
+fn opens_legacy_pkcs12_from_openssl() {
     let folder = tempfile::tempdir().unwrap();
-    std::fs::write(folder.path().join("OLD.p12"), include_bytes!("fixtures/old.p12")).unwrap();
-    let error = error.to_string();
-    let commands = error.split('`').nth(1).unwrap();
-    let commands = commands
-        .replacen("pkcs12 -legacy", "pkcs12 -passin pass:secret -legacy", 1)
-        .replacen("pkcs12 -export", "pkcs12 -passout pass:new -export", 1);
-    let mut shell = std::process::Command::new("sh");
-    let output = shell
-        .args(["-c", &commands])
-        .current_dir(folder.path())
-        .output()
-        .unwrap();
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    assert!(
-        !folder.path().join("PLAIN.pem").exists(),
-        "the unencrypted key was left on disk"
-    );
-    let new = std::fs::read(folder.path().join("NEW.p12")).unwrap();
-    let (chain, pair) = pkcs12::open(&new, "new").unwrap();
-    assert_eq!(pair.public, chain[0].metadata().unwrap().spki);
+    std::fs::write(folder.path().join("in.pem"), format!("{}{}", RSA.0, RSA.1)).unwrap();
+    let export = |options: &str, password: &str| {
+        let mut openssl = std::process::Command::new("openssl");
+        openssl.args(["pkcs12", "-export", "-in", "in.pem", "-passout", &format!("pass:{password}")]);
+        let output = openssl.args(options.split(' ')).current_dir(folder.path()).output().unwrap();
+        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+        output.stdout
+    };
+    // The algorithms and attributes of the TripleDES-SHA1 export of Windows.
+    let windows = "-legacy -descert -iter 2000 -name {guid} -CSP provider -LMK -keyex";
+    for options in ["-legacy", windows, "-legacy -nomac"] {
+        for password in ["s\u{e9}cret", ""] {
+            let file = export(options, password);
+            let (chain, _) = pkcs12::open(&file, password).unwrap();
+            assert_eq!(chain, pem::parse_certificates(RSA.0).unwrap(), "{options}");
+            assert!(pkcs12::open(&file, "wrong").is_err(), "{options}");
+        }
+    }
+    let rc4 = pkcs12::open(&export("-legacy -certpbe PBE-SHA1-RC4-128", "secret"), "secret");
+    assert!(matches!(rc4, Err(pkcs12::Pkcs12Error::UnsupportedAlgorithm)));
 }
 
 const RSA: (&str, &str) = (
@@ -165,6 +161,7 @@ fn parses_pem_certificates_and_rejects_private_keys() {
     };
     check(RSA.0, Ok(1));
     check(&format!("subject=CN = x\n\n{}\r\n{}", RSA.0, WEAK.0), Ok(2));
+    check(&format!("\u{feff}{}{}\u{feff}{}", RSA.0.trim_end(), WEAK.0, P521.0), Ok(3));
     check(&format!("{}{}", RSA.0, RSA.1), Err("private key"));
     check(&RSA.0.repeat(9), Err("over the limit of 8"));
     check("", Err("contains no certificate"));
@@ -234,7 +231,7 @@ fn validates_chain_order_validity_key_and_usage() {
     let sha1 = pem::parse_certificates(include_str!("../../model/x509/fixtures/sha1.pem")).unwrap();
     let now = argosy_model::clock::UnixMillis::from_rfc3339("2030-01-01T00:00:00Z").unwrap();
     let check = |(chain, public): (Vec<Certificate>, Vec<u8>), expected: Option<&str>| match (
-        chain::check(&chain, &public, now),
+        chain::arrange(chain, &public, now).map(drop),
         expected,
     ) {
         (Ok(()), None) => {}
@@ -262,17 +259,12 @@ fn validates_chain_order_validity_key_and_usage() {
         Some("cannot be read"),
     );
     check((vec![leaf.clone()], key(&other)), Some("does not belong to the key"));
-    let reversed = (vec![intermediate_certificate.clone(), leaf.clone()], key(&good));
-    check(reversed, Some("the key belongs to certificate 2"));
-    let (a, b, c) = (leaf.clone(), root.clone(), intermediate_certificate.clone());
-    check(
-        (vec![a, b, c], key(&good)),
-        Some("signed by certificate 3, which must follow it"),
-    );
-    check(
-        (vec![leaf.clone(), root.clone()], key(&good)),
-        Some("is out of order: certificate 1"),
-    );
+    let ordered = vec![leaf.clone(), intermediate_certificate.clone(), root.clone()];
+    for order in [&[2, 1, 0][..], &[0, 2, 1], &[1, 0, 2], &[0, 0, 1, 2]] {
+        let shuffled = order.iter().map(|index| ordered[*index].clone()).collect();
+        assert_eq!(chain::arrange(shuffled, &key(&good), now).as_ref(), Ok(&ordered), "{order:?}");
+    }
+    check((vec![root.clone(), leaf.clone()], key(&good)), Some("is not one chain: certificate 1"));
     let wrong_issuer_key = (vec![leaf.clone(), testing::anchor(&same_name)], key(&good));
     check(wrong_issuer_key, Some("although certificate 2 has its issuer's name"));
     let non_ca_issuer = (vec![leaf.clone(), other.certificate.clone()], key(&good));

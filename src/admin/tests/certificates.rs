@@ -127,6 +127,27 @@ async fn rollback_fails_if_key_cannot_be_decrypted() {
 }
 
 #[tokio::test]
+async fn imports_key_and_chain_from_one_pem_in_any_order() {
+    let node = TestNode::new();
+    let ca = testing::issuer("Example CA");
+    let issued = testing::issue(&ca, "files.example.org", |_| {});
+    let chain = [issued.certificate.clone(), testing::anchor(&ca)];
+    let [leaf, issuer] = [0, 1].map(|index| pem::encode_chain(&chain[index..=index]));
+    let key = issued.key.serialize_pem();
+    for spec in [
+        json!({ "chain": format!("\u{feff}{key}{issuer}{leaf}") }),
+        json!({ "chain": format!("{issuer}{key}{leaf}").replace('\n', "\r\n") }),
+        json!({ "chain": format!("{leaf}{issuer}{key}"), "private": format!("{leaf}{issuer}{key}") }),
+        json!({ "chain": format!("{issuer}{leaf}") }),
+    ] {
+        node.put("certificates/main", spec).await;
+        let stored = node.request("GET", "/api/v1/certificates/main", &[], "").await;
+        assert_eq!(stored.body["spec"]["chain"], pem::encode_chain(&chain));
+        assert!(!stored.text.contains("PRIVATE KEY"), "{}", stored.text);
+    }
+}
+
+#[tokio::test]
 async fn rejects_invalid_certificate_with_field() {
     let node = TestNode::new();
     let (first, other) = (import_spec(&node), import_spec(&node));

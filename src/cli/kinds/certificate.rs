@@ -128,7 +128,7 @@ pub enum CertificateCommand {
     Chain {
         #[command(flatten)]
         target: NameArg,
-        /// The certificate followed by its issuers, in order; `-` for standard input
+        /// The certificate and its issuers, in any order; `-` for standard input
         #[arg(long, value_name = "FILE")]
         chain: PathBuf,
         #[command(flatten)]
@@ -139,10 +139,10 @@ pub enum CertificateCommand {
 /// Flags that name the files to import a certificate and its key from.
 #[derive(Debug, Args)]
 pub struct ImportArgs {
-    /// PEM file with the certificate followed by its issuers, in order
-    #[arg(long, value_name = "FILE", requires = "private", required_unless_present = "pkcs12")]
+    /// PEM file with the certificate and its issuers in any order, and optionally the private key
+    #[arg(long, value_name = "FILE", required_unless_present = "pkcs12")]
     chain: Option<PathBuf>,
-    /// PEM file with the unencrypted private key; `-` for standard input
+    /// PEM file with the unencrypted private key, unless it is in the --chain file; `-` for standard input
     #[arg(long, value_name = "FILE", requires = "chain")]
     private: Option<PathBuf>,
     /// PKCS#12 file (.p12, .pfx) with the chain and the private key

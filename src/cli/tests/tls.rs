@@ -36,7 +36,7 @@ fn validates_tls_arguments_before_sending() {
     check("certificate set c --self-signed --name a.example", Ok(()));
     check("certificate import c --chain c.pem --private k.pem", Ok(()));
     check("certificate import c --chain c.pem --private -", Ok(()));
-    check("certificate import c --chain c.pem", Err("--private"));
+    check("certificate import c --chain c.pem", Ok(()));
     check("certificate import c --private k.pem", Err("--chain"));
     check("certificate import c", Err("--chain"));
     check("certificate import c --pkcs12 c.p12 --password-stdin", Ok(()));

@@ -1,7 +1,8 @@
 //! Imports, generates or requests a TLS certificate. A request has one of these forms:
 //!
 //! ```json
-//! {"chain": "PEM, leaf first", "private": "PEM"}
+//! {"chain": "PEM", "private": "PEM"}
+//! {"chain": "PEM with the key"}
 //! {"pkcs12": "base64", "pkcs12_password": "..."}
 //! {"self_signed": {"names": ["ftp.example.org", "192.0.2.7"], "days": 365}, "algorithm": "ecdsa-p256"}
 //! {"request": {"names": ["ftp.example.org"], "organization": "Example"}, "algorithm": "rsa-3072"}
@@ -31,7 +32,7 @@ use crate::request::list_query::FilterType;
 #[derive(Default, Deserialize, JsonSchema)]
 #[serde(default)]
 pub(in crate::dto) struct Input {
-    /// The certificate chain in PEM format, leaf first.
+    /// The certificate and its issuers in PEM format, in any order. It may also contain the private key.
     #[schemars(extend("x-verbatim" = true))]
     chain: Option<String>,
     /// The private key in PEM format.
@@ -104,14 +105,18 @@ impl Extension for Certificate {
             .get(&request.key.name)
             .map(|object| &object.spec);
         let issued = current.and_then(|current| current.issued.as_ref());
-        let chain = input.chain.as_deref().map(pem::parse_certificates).transpose();
+        let chain = input.chain.as_deref().map(pem::parse_bundle).transpose();
         let mut chain = chain.map_err(|error| request.invalid("chain", error))?;
-        if input.private.is_none() && chain.as_ref() == issued.map(|issued| &issued.chain) {
+        let (key_field, key_text) = match input.private {
+            Some(Plaintext(text)) => ("private", Some(text)),
+            None => ("chain", input.chain.map(Zeroizing::new).filter(|text| pem::has_private_key(text))),
+        };
+        if key_text.is_none() && chain.as_ref() == issued.map(|issued| &issued.chain) {
             // The chain from a response, sent back unchanged.
             chain = None;
         }
-        let private = input.private.map(|text| certificates::import_private_key(&text.0));
-        let private = private.transpose().map_err(|error| request.invalid("private", error))?;
+        let private = key_text.map(|text| certificates::import_private_key(&text));
+        let private = private.transpose().map_err(|error| request.invalid(key_field, error))?;
         let forms = [
             ("chain", chain.is_some() || private.is_some()),
             ("pkcs12", input.pkcs12.is_some()),
@@ -250,7 +255,7 @@ fn with_new_key(
     request: &Request<'_>,
 ) -> Result<Certificate, Problem> {
     let now = request.context.now;
-    chain::check(&chain, &pair.public, now).map_err(|error| request.invalid(field, error))?;
+    let chain = chain::arrange(chain, &pair.public, now).map_err(|error| request.invalid(field, error))?;
     let key = seal(pair, request)?;
     Ok(Certificate {
         issued: Some(IssuedCertificate { chain, key }),
@@ -274,17 +279,20 @@ fn with_stored_key(
         request.invalid("chain", reason)
     };
     let mut certificate = current.cloned().ok_or_else(no_key)?;
-    let leaf_key = chain.first().and_then(|leaf| leaf.metadata()).map(|leaf| &leaf.spki);
+    let certifies = |key: &CertificateKey| {
+        let mut certificates = chain.iter().filter_map(x509::Certificate::metadata);
+        certificates.any(|metadata| metadata.spki == key.public)
+    };
     let is_first = certificate.issued.is_none();
     let fulfilled = certificate
         .requested
-        .take_if(|requested| is_first || leaf_key == Some(&requested.key.public));
+        .take_if(|requested| is_first || certifies(&requested.key));
     let (key, hint) = match (fulfilled, certificate.issued.take()) {
         (Some(requested), _) => (requested.key, " (the key is that of the request)"),
         (None, Some(issued)) => (issued.key, "; to keep the existing certificate, omit this one"),
         (None, None) => return Err(no_key()),
     };
-    chain::check(&chain, &key.public, request.context.now)
+    let chain = chain::arrange(chain, &key.public, request.context.now)
         .map_err(|error| request.invalid("chain", format!("{error}{hint}")))?;
     certificate.issued = Some(IssuedCertificate { chain, key });
     Ok(certificate)
