@@ -48,7 +48,7 @@ Examples:
 
   # On a node, create a storage and an account
   argosy storage create files --root /srv/files/argosy
-  argosy account create alice --home-storage files --home-folder /alice --password
+  argosy account create alice --home-storage files --password
 
   # Administer a remote cluster
   argosy profile add prod --server https://10.0.0.1:8443 --ca ca.crt --use

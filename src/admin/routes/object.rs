@@ -275,10 +275,25 @@ impl DesiredSpec {
             Self::Full(spec) => Ok(spec),
             Self::Patch(patch) => {
                 let current = object_json(view, key)?;
+                if let Some(home) = patch.get("home") {
+                    check_home_patch(&current["spec"]["home"], home)?;
+                }
                 Ok(merge::apply(&current["spec"], patch, dto::input_schema(key.kind)))
             }
         }
     }
+}
+
+/// Rejects a patch that would carry a home at the root of one storage over to the root of another, which may hold the
+/// files of other accounts.
+fn check_home_patch(current: &Value, patch: &Value) -> Result<(), Problem> {
+    let changes_storage = patch["storage"].is_string() && patch["storage"] != current["storage"];
+    if changes_storage && current["folder"] == "/" && patch.get("folder").is_none() {
+        let reason =
+            "is needed, because the home would otherwise be the entire new storage; give `/` if that is intended";
+        return Err(Problem::invalid("spec.home.folder", reason));
+    }
+    Ok(())
 }
 
 /// Builds objects from JSON against a confirmed view, on a blocking thread. Each is returned with the revision of the

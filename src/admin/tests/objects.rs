@@ -33,7 +33,7 @@ async fn creates_reads_lists_and_deletes_objects() {
     assert_eq!(alice.headers["cache-control"], "no-store");
     assert_eq!(alice.body["changed_by"], "root@node-1");
     assert_eq!(alice.body["changed_at"], "2027-01-15T08:00:00.000Z");
-    assert_eq!(alice.body["spec"]["home"]["folder"], "/");
+    assert_eq!(alice.body["spec"]["home"]["folder"], "/alice");
 
     let first = node.request("GET", "/api/v1/accounts?limit=1", &[], "").await;
     assert_eq!(first.body["objects"][0]["name"], "alice");

@@ -200,3 +200,30 @@ async fn unusable_service_can_be_disabled_but_not_enabled() {
         assert_problem(&rejected, 422, "invalid", "would reject every client");
     }
 }
+
+#[tokio::test]
+async fn home_is_storage_root_only_on_request() {
+    let node = TestNode::new();
+    for storage in ["a", "b"] {
+        node.put(
+            &format!("storages/{storage}"),
+            json!({ "root": format!("/srv/{storage}") }),
+        )
+        .await;
+    }
+    node.put("accounts/carl", json!({})).await;
+    for (home, status, folder) in [
+        (json!({ "storage": "a" }), 200, "/carl"),
+        (json!({ "folder": "/" }), 200, "/"),
+        (json!({ "storage": "a" }), 200, "/"),
+        (json!({ "storage": "b" }), 422, "/"),
+        (json!({ "storage": "b", "folder": "/" }), 200, "/"),
+        (json!({ "folder": null }), 200, "/carl"),
+        (json!({ "storage": "a" }), 200, "/carl"),
+    ] {
+        let patched = patch(&node, "accounts/carl", &[], &json!({ "home": home })).await;
+        assert_eq!(patched.status, status, "{home}: {}", patched.text);
+        let read = node.request("GET", "/api/v1/accounts/carl", &[], "").await;
+        assert_eq!(read.body["spec"]["home"]["folder"], folder, "{home}");
+    }
+}

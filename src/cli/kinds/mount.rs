@@ -38,8 +38,8 @@ pub enum MountCommand {
         /// Name of the storage
         #[arg(long, value_name = "STORAGE", value_parser = parse::name)]
         storage: String,
-        /// Folder in the storage; created on first use
-        #[arg(long, value_name = "FOLDER", default_value = "/")]
+        /// Folder in the storage; created on first use; `/` is the entire storage
+        #[arg(long, value_name = "FOLDER")]
         folder: String,
         /// Operations to allow in the mount, comma-separated; use `grant add` for further grants
         #[arg(long, value_name = "OPERATIONS", value_delimiter = ',', value_parser = parse::operation)]

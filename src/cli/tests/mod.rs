@@ -89,7 +89,11 @@ fn validates_arguments_before_sending() {
         "argosy account grant add a --path /x --glob /y --allow read",
         Err("cannot be used with"),
     );
-    check("argosy account mount add a --path /s --storage files", Ok(()));
+    check(
+        "argosy account mount add a --path /s --storage files --folder /",
+        Ok(()),
+    );
+    check("argosy group mount add a --path /s --storage files", Err("--folder"));
     check("argosy account mount add a --storage files", Err("--path"));
     check(
         "argosy account set a --required-auth password+key --max-upload-size 2G --hours none",
@@ -364,7 +368,7 @@ async fn manages_groups_roles_bans_and_authorities() {
         "group grant add partners --glob /shared/*.exe --deny write",
         "account create alice --home-storage files --group partners --required-auth key --hours none",
         "account create bob --max-upload-size 1G --files-denied *.exe --files-denied *.bat",
-        "account mount add bob --path /in --storage files --allow write",
+        "account mount add bob --path /in --storage files --folder /in --allow write",
         "account grant add bob --path /in/done --allow read",
         "account grant add bob --path / --allow list",
         "group member add partners bob",
@@ -378,6 +382,8 @@ async fn manages_groups_roles_bans_and_authorities() {
     server.run("authority revoke staff --serial 7 --serial 8 --id laptop", 0);
     server.run("authority unrevoke staff --serial 8", 0);
     let view = server.node.cluster.view();
+    let home = view.accounts.get("alice").unwrap().spec.home.clone().unwrap();
+    assert_eq!(home.folder.to_string(), "/alice");
     let bob = view.accounts.get("bob").unwrap().spec.clone();
     assert_eq!(bob.groups[0].as_str(), "partners");
     assert_eq!(bob.mounts[0].grants.as_ref().unwrap().len(), 2);
@@ -400,7 +406,7 @@ async fn manages_groups_roles_bans_and_authorities() {
         ("group member remove partners bob", 0),
         ("group member remove partners bob", 1),
         ("group delete partners", 3),
-        ("group mount add partners --path /shared --storage files", 3),
+        ("group mount add partners --path /shared --storage files --folder /s", 3),
         ("group mount remove partners --path /shared", 0),
         ("group mount remove partners --path /shared", 1),
         ("account grant remove bob --path /in/done", 0),

@@ -129,6 +129,9 @@ impl Extension for Account {
     ];
 
     fn build(input: Input, request: &mut Request<'_>) -> Result<Self, Problem> {
+        if let Some(home) = request.fields.get_mut("home").and_then(|home| home.as_object_mut()) {
+            home.entry("folder").or_insert(format!("/{}", request.key.name).into());
+        }
         let mut account: Self = request.parse()?;
         let context = request.context;
         let current = context.view.accounts.get(&request.key.name);

@@ -275,7 +275,7 @@ fn invalid_spec_reports_field_and_reason() {
         "not a known field",
     );
     account(
-        json!({ "mounts": [{ "path": "/", "storage": "s" }] }),
+        json!({ "mounts": [{ "path": "/", "storage": "s", "folder": "/" }] }),
         "spec.mounts[0].path",
         "reserved for `home`",
     );
@@ -284,9 +284,13 @@ fn invalid_spec_reports_field_and_reason() {
         "spec.mounts[0].path",
         "is missing",
     );
-    let twice = json!({ "mounts": [{ "path": "/a", "storage": "s" }, { "path": "/a/", "storage": "t" }] });
+    let without_folder = json!({ "mounts": [{ "path": "/a", "storage": "s" }] });
+    account(without_folder, "spec.mounts[0].folder", "is missing");
+    let mount = |path: &str| json!({ "path": path, "storage": "s", "folder": "/" });
+    let twice = json!({ "mounts": [mount("/a"), mount("/a/")] });
     account(twice, "spec.mounts[1].path", "already");
-    let grant = |grant: Value| json!({ "mounts": [{ "path": "/a", "storage": "s", "grants": [grant] }] });
+    let grant =
+        |grant: Value| json!({ "mounts": [{ "path": "/a", "storage": "s", "folder": "/", "grants": [grant] }] });
     account(
         grant(json!({ "path": "/ab" })),
         "spec.mounts[0].grants[0].path",
@@ -531,7 +535,7 @@ fn export_omits_static_and_derived_defaults() {
         (Kind::Account, json!({})),
         (
             Kind::Account,
-            json!({ "home": { "storage": "s", "grants": [] }, "keys": [{ "key": public_key() }] }),
+            json!({ "home": { "storage": "s", "folder": "/", "grants": [] }, "keys": [{ "key": public_key() }] }),
         ),
         (Kind::Storage, json!({ "root": "/srv", "reserve": "5GiB" })),
         (Kind::Service, json!({ "kind": "ftp", "port": 21 })),

@@ -119,11 +119,13 @@ impl From<Grant> for GrantFields {
 
 /// A folder of a storage.
 #[derive(Serialize, Deserialize, JsonSchema)]
+// The admin API fills in an omitted `folder`, because its default depends on the account's name.
+#[schemars(extend("required" = ["storage"]))]
 pub struct Home {
     /// The storage that holds the files.
     storage: Ref<Storage>,
-    /// The folder within the storage. It is created on first use.
-    #[serde(default)]
+    /// The folder within the storage, created on first use. The default is `/NAME`, after the account's name; `/` is
+    /// the entire storage.
     folder: VirtualPath,
     /// Permissions within the folder.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -136,20 +138,27 @@ pub struct Home {
 struct MountFields {
     /// The virtual path at which the account sees the folder.
     path: VirtualPath,
-    #[serde(flatten)]
-    folder: Home,
+    /// The storage that holds the files.
+    storage: Ref<Storage>,
+    /// The folder within the storage, created on first use; `/` is the entire storage.
+    folder: VirtualPath,
+    /// Permissions within the folder.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = MAX_GRANTS))]
+    grants: Option<Vec<GrantFields>>,
 }
 
 impl TryFrom<MountFields> for Mount {
     type Error = PatternError;
 
-    fn try_from(MountFields { path, folder }: MountFields) -> Result<Self, PatternError> {
+    fn try_from(fields: MountFields) -> Result<Self, PatternError> {
+        let path = fields.path;
         let convert = |grants: Vec<GrantFields>| grants.into_iter().map(|grant| grant.into_grant(&path)).collect();
-        let grants: Option<Result<Vec<Grant>, PatternError>> = folder.grants.map(convert);
+        let grants: Option<Result<Vec<Grant>, PatternError>> = fields.grants.map(convert);
         Ok(Self {
             grants: grants.transpose()?,
-            storage: folder.storage,
-            folder: folder.folder,
+            storage: fields.storage,
+            folder: fields.folder,
             path,
         })
     }
@@ -157,27 +166,34 @@ impl TryFrom<MountFields> for Mount {
 
 impl From<Mount> for MountFields {
     fn from(mount: Mount) -> Self {
-        let folder = Home {
+        Self {
+            path: mount.path,
             storage: mount.storage,
             folder: mount.folder,
             grants: mount.grants.map(|grants| grants.into_iter().map(Into::into).collect()),
-        };
-        let path = mount.path;
-        Self { path, folder }
+        }
     }
 }
 
 /// Serde functions for an account's home folder, which is a mount whose path is always `/`.
 impl Home {
     pub(crate) fn serialize_mount<S: Serializer>(home: &Option<Mount>, serializer: S) -> Result<S::Ok, S::Error> {
-        let home = home.clone().map(|mount| MountFields::from(mount).folder);
+        let home = home.clone().map(MountFields::from).map(|fields| Self {
+            storage: fields.storage,
+            folder: fields.folder,
+            grants: fields.grants,
+        });
         home.serialize(serializer)
     }
 
     pub(crate) fn deserialize_mount<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Mount>, D::Error> {
-        let path = VirtualPath::root();
-        let home = Option::deserialize(deserializer)?.map(|folder| MountFields { path, folder }.try_into());
-        home.transpose().map_err(de::Error::custom)
+        let fields = Option::<Self>::deserialize(deserializer)?.map(|home| MountFields {
+            path: VirtualPath::root(),
+            storage: home.storage,
+            folder: home.folder,
+            grants: home.grants,
+        });
+        fields.map(Mount::try_from).transpose().map_err(de::Error::custom)
     }
 }
 

@@ -103,11 +103,12 @@ impl Resource for Account {
             ("DESCRIPTION", "spec.description"),
         ],
         example: "\
-An account without a home folder or a mount sees no files.
+An account without a home or a mount sees no files. The home is the folder /NAME of --home-storage, unless
+--home-folder names another one.
 
 Examples:
-  argosy account create alice --home-storage files --home-folder /alice --password
-  argosy account create bob --home-storage files --home-folder /bob --key-file bob.pub \\
+  argosy account create alice --home-storage files --password
+  argosy account create bob --home-storage files --home-folder /partners/bob --key-file bob.pub \\
       --allowed-network 192.0.2.0/24 --expires-at 90d --wait",
         ..KindMetadata::new("account", "accounts", "Manage the accounts that transfer files")
     };
