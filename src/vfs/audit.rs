@@ -25,6 +25,7 @@ impl From<&VfsError> for EventOutcome {
         match error {
             VfsError::Denied(_)
             | VfsError::OutOfTokenScope(_)
+            | VfsError::Forbidden(_)
             | VfsError::OutOfMount
             | VfsError::Filtered(_)
             | VfsError::Limit(_)

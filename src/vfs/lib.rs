@@ -410,8 +410,8 @@ impl Vfs {
         Self::change_path_pair(&context, operations, (from, to), job, record).await
     }
 
-    /// Creates a symbolic link at `link`. `target` is the text sent by the client. An absolute target is stored as a
-    /// relative path within the mount. A target outside the mount is rejected.
+    /// Creates a symbolic link at `link`. `target` is the text sent by the client. It must lead to the link's folder
+    /// or below, within the mount, and is stored as a relative path without `..`.
     pub async fn create_symlink(
         &self,
         session: &Arc<Session>,
@@ -430,7 +430,7 @@ impl Vfs {
         Self::change_path(&context, [Operation::Links], link, job, record).await
     }
 
-    /// Creates a hard link. The account must be allowed to modify the file under its existing name.
+    /// Creates a hard link within one mount. The account must be allowed to modify the file under its existing name.
     pub async fn create_hard_link(
         &self,
         session: &Arc<Session>,

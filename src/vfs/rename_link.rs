@@ -3,6 +3,10 @@
 //! A rename requires the rename permission at both paths, and the overwrite permission if the target exists. It does
 //! not require the delete permission, because `Overwrite` already covers the loss of the replaced file. Everything here
 //! runs on the pool.
+//!
+//! A new symbolic link never contains `..`, and no link can be moved to another folder. It therefore leads only to
+//! entries below the folder in which it was created, wherever that folder is moved. Allowing `..` would require
+//! searching every moved folder for links, which would race with other nodes that create them.
 
 use std::os::fd::OwnedFd;
 
@@ -13,7 +17,7 @@ use bytes::Bytes;
 use rustix::fs::AtFlags;
 use rustix::io::Errno;
 
-use super::local::{FaultPoint, is_staging, link_target, map_errno, rename_no_replace};
+use super::local::{FaultPoint, StatHandle, is_staging, link_target, map_errno, rename_no_replace};
 use super::path_ops::{check_not_mount, own_upload};
 use super::resolve::{MountedPath, OpContext, ResolvedPath};
 use super::staged::safe_unlink::remove_if;
@@ -50,6 +54,11 @@ pub(super) fn rename(context: &OpContext, from: MountedPath, to: MountedPath, ov
         .is_some_and(|rest| rest.starts_with(b"/"));
     if below_itself {
         return Err(VfsError::Unsupported("cannot move a folder into itself".to_owned()));
+    }
+    let is_link = |stat: &StatHandle| stat.metadata.attributes.file_type == FileType::Link;
+    if from.stat.as_ref().is_some_and(is_link) && from.parent() != to.parent() {
+        let reason = "a symbolic link cannot be moved to another folder; create a new link there";
+        return Err(VfsError::Forbidden(reason.to_owned()));
     }
     let target_exists = to.stat.is_some() || own_upload(context, &to).is_some();
     if target_exists {
@@ -152,7 +161,7 @@ fn check_filters_on_both(context: &OpContext, from: &ResolvedPath, to: &Resolved
     }
 }
 
-/// Creates a hard link.
+/// Creates a hard link within one mount.
 ///
 /// Different grants apply under the new name, so the account must already hold every permission to modify the file at
 /// the existing name. Otherwise the link and read permissions would add up to write access.
@@ -173,8 +182,9 @@ pub(super) fn create_hard_link(context: &OpContext, existing: MountedPath, link:
         context.authorize_resolved(operation, resolved)?;
     }
     check_filters_on_both(context, &existing, &link)?;
-    if existing.mounted.storage.spec.root != link.mounted.storage.spec.root {
-        return Err(VfsError::CrossesStorages);
+    if existing.mounted.mount_point != link.mounted.mount_point {
+        let reason = "a hard link must be in the same mount as its file; copy the file instead";
+        return Err(VfsError::Forbidden(reason.to_owned()));
     }
     if own_upload(context, &existing).is_some() {
         return Err(VfsError::Unsupported("cannot link to an unfinished upload".to_owned()));
@@ -207,17 +217,19 @@ pub(super) fn create_symlink(context: &OpContext, target: &[u8], link: MountedPa
     if resolved.stat.is_some() || own_upload(context, &resolved).is_some() {
         return Err(VfsError::Exists);
     }
-    // The target must be relative to the link's real location.
-    let text = relative_target(
-        context,
-        target,
-        &MountedPath {
-            path: resolved.path.clone(),
-            ..resolved.mounted.clone()
-        },
-    )?;
-    rustix::fs::symlinkat(text.as_slice(), resolved.parent_fd()?, resolved.name())
-        .map_err(|errno| map_errno("linking", errno))?;
+    let path = target_path(context, target, &resolved)?;
+    let folder = resolved.path.parent().unwrap_or_else(VirtualPath::root);
+    let text = match path.relative_to(&folder) {
+        None => {
+            let reason =
+                "a symbolic link may not point above its own folder; create it in a folder that contains the target";
+            return Err(VfsError::Forbidden(reason.to_owned()));
+        }
+        Some(_) if !target.starts_with(b"/") && components(target).all(|part| part != b"..") => target,
+        Some([]) => b".",
+        Some(below) => below,
+    };
+    rustix::fs::symlinkat(text, resolved.parent_fd()?, resolved.name()).map_err(|errno| map_errno("linking", errno))?;
     context.sync_parent(&resolved)?;
     Ok(resolved.path)
 }
@@ -231,24 +243,23 @@ pub(super) fn read_link(context: &OpContext, mounted: MountedPath) -> Result<Byt
         return Err(VfsError::Unsupported("not a symbolic link".to_owned()));
     }
     let text = link_target(&stat.fd).map_err(|errno| map_errno("reading the link", errno))?;
-    let mut mounted = resolved.mounted;
-    mounted.path = resolved.path;
     if text.first() == Some(&b'/') {
         return Err(VfsError::OutOfMount);
     }
-    relative_target(context, &text, &mounted)?;
+    target_path(context, &text, &resolved)?;
     Ok(text)
 }
 
-/// Returns the relative text to store for a link to `target`. Fails if the target is outside the mount.
-fn relative_target(context: &OpContext, target: &[u8], link: &MountedPath) -> Result<Vec<u8>, VfsError> {
+/// Returns the virtual path that `target` names for the link at `link`, without following links in `target`. Fails if
+/// it is outside the mount.
+fn target_path(context: &OpContext, target: &[u8], link: &ResolvedPath) -> Result<VirtualPath, VfsError> {
     if target.is_empty() || target.len() > MAX_PATH_BYTES || target.contains(&0) {
         return Err(VfsError::InvalidName("the link target is not a valid path".to_owned()));
     }
+    let mount_point = &link.mounted.mount_point;
     let parent = link.path.parent().unwrap_or_else(VirtualPath::root);
-    let parent_parts: Vec<&[u8]> = components(parent.relative_to(&link.mount_point).unwrap_or_default());
-    let mut depth = parent_parts.len();
-    if target.first() != Some(&b'/') {
+    let mut depth = components(parent.relative_to(mount_point).unwrap_or_default()).count();
+    if !target.starts_with(b"/") {
         for part in components(target) {
             match part {
                 b"." => {}
@@ -258,7 +269,7 @@ fn relative_target(context: &OpContext, target: &[u8], link: &MountedPath) -> Re
         }
     }
     let path = VirtualPath::resolve(&parent, target).map_err(|error| VfsError::InvalidName(error.to_string()))?;
-    if path.components().any(is_staging) || components(target).into_iter().any(is_staging) {
+    if path.components().any(is_staging) || components(target).any(is_staging) {
         return Err(VfsError::InvalidName(
             "the link target contains a reserved name".to_owned(),
         ));
@@ -266,29 +277,13 @@ fn relative_target(context: &OpContext, target: &[u8], link: &MountedPath) -> Re
     if context
         .access()?
         .mount_of(&path)
-        .is_none_or(|mount| mount.path != link.mount_point)
+        .is_none_or(|mount| mount.path != *mount_point)
     {
         return Err(VfsError::OutOfMount);
     }
-    if target.first() != Some(&b'/') {
-        return Ok(target.to_vec());
-    }
-    let target_parts = components(path.relative_to(&link.mount_point).unwrap_or_default());
-    let shared = parent_parts
-        .iter()
-        .zip(&target_parts)
-        .take_while(|(left, right)| left == right)
-        .count();
-    let up = std::iter::repeat_n(&b".."[..], parent_parts.len() - shared);
-    let text: Vec<&[u8]> = up.chain(target_parts[shared..].iter().copied()).collect();
-    if text.is_empty() {
-        return Ok(b".".to_vec());
-    }
-    Ok(text.join(&b'/'))
+    Ok(path)
 }
 
-fn components(path: &[u8]) -> Vec<&[u8]> {
-    path.split(|byte| *byte == b'/')
-        .filter(|part| !part.is_empty())
-        .collect()
+fn components(path: &[u8]) -> impl Iterator<Item = &[u8]> {
+    path.split(|byte| *byte == b'/').filter(|part| !part.is_empty())
 }

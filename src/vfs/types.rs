@@ -138,6 +138,9 @@ pub enum VfsError {
     /// The operation is outside the token's scope, regardless of the account's permissions.
     #[error("the token's scope does not allow `{}` here; use a token with a wider scope", .0.as_str())]
     OutOfTokenScope(Operation),
+    /// The grants allow the operation, but it could be used to get around them. The message says why.
+    #[error("{0}")]
+    Forbidden(String),
     /// The path is a folder, but a file is required.
     #[error("the path is a folder")]
     IsFolder,

@@ -68,7 +68,7 @@ fn oversized_upload_is_rejected_and_not_published() {
 #[test]
 fn file_filters_apply_to_transfers_and_renames() {
     let shared = shared_cluster();
-    let mut account = Account::create(&shared);
+    let mut account = Account::create_with_links(&shared);
     account.write_file("setup.exe", b"program");
     account.write_file("notes.txt", b"text");
     std::fs::create_dir_all(account.home.join("folder.d")).unwrap();

@@ -222,9 +222,10 @@ def check_file_commands(shell, folder):
     shell.expect_output("chmod g+r-ws,o-rt %s" % quote(UNUSUAL_NAME))
     shell.expect_output("ln -s %s %s" % (quote("large"), quote("link")))
     check_equal(shell.list_entries("ls -la")["link -> large"][1], b"l", "entry type of a link")
-    shell.expect_output('ln -s "../large" "inner copy/link"')
+    shell.expect_failure('ln -s "../large" "inner copy/link"', 1, "Permission denied")
+    shell.expect_output('ln -s "lines" "inner copy/link"')
     entries = shell.list_entries('ls -la -d --full-time "inner copy/link"')
-    check_equal(list(entries), ["inner copy/link -> ../large"], "link listed by a relative path")
+    check_equal(list(entries), ["inner copy/link -> lines"], "link listed by a relative path")
     shell.expect_output("rm -f -r %s" % quote("inner"))
     shell.expect_output("rm -f -r %s" % quote("nothing has this name"))
 

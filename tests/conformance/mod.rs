@@ -152,6 +152,7 @@ fn set_up(cluster: &Cluster) -> (Account, Sandbox) {
     let folder = format!("/{}/{READ_ONLY_FOLDER}", account.name);
     account.spec["mounts"] = json!([{"path": format!("/{READ_ONLY_FOLDER}"), "storage": "files", "folder": folder,
         "grants": [{"allow": ["read", "list"]}]}]);
+    account.spec["home"]["grants"] = json!([{"allow": ["all"]}]);
     account.put(cluster, 0);
     // All runs share the outside folder.
     OUTSIDE_CREATED.get_or_init(|| drop(Sandbox::new(&cluster.path(""), PathBuf::new())));

@@ -74,7 +74,7 @@ fn listing_memory_does_not_grow_with_folder_size() {
 #[test]
 fn paths_and_links_cannot_escape_account() {
     let shared = shared_cluster();
-    let account = Account::create(&shared);
+    let account = Account::create_with_links(&shared);
     let neighbour = Account::create(&shared);
     let marker = "what the outside holds";
     std::fs::create_dir_all(&account.home).unwrap();

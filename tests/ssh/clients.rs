@@ -274,7 +274,7 @@ fn interrupted_sshfs_copy_resumes_on_other_node() {
 #[test]
 fn paramiko_operations_work_on_every_node() {
     let shared = shared_cluster();
-    let account = Account::create(&shared);
+    let account = Account::create_with_links(&shared);
     for node in [0, 1, 2] {
         let login = Login::new(&shared, &account, node);
         let login = if node == 1 { login.with_password() } else { login };
@@ -288,7 +288,7 @@ fn paramiko_operations_work_on_every_node() {
 #[ignore = "full: slow client test"]
 fn asyncssh_operations_work_on_every_node() {
     let shared = shared_cluster();
-    let account = Account::create(&shared);
+    let account = Account::create_with_links(&shared);
     for node in [0, 1, 2] {
         let login = Login::new(&shared, &account, node);
         let login = if node == 2 { login.with_password() } else { login };

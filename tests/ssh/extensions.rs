@@ -10,7 +10,7 @@ use crate::support::{Account, Login, process, shared_cluster};
 #[test]
 fn advertised_extensions_work_with_non_utf8_names() {
     let shared = shared_cluster();
-    let account = Account::create(&shared);
+    let account = Account::create_with_links(&shared);
     for node in [0, 1, 2] {
         let login = Login::new(&shared, &account, node);
         login
@@ -23,7 +23,7 @@ fn advertised_extensions_work_with_non_utf8_names() {
 #[test]
 fn openssh_uses_copy_lsetstat_owner_and_home_extensions() {
     let shared = shared_cluster();
-    let account = Account::create(&shared);
+    let account = Account::create_with_links(&shared);
     let content = random_bytes(3, 1_000_003);
     account.write_file("file", &content);
     let login = Login::new(&shared, &account, 0);

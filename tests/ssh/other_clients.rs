@@ -303,7 +303,7 @@ fn winscp_requests_work_and_uploads_resume_on_other_node() {
 #[test]
 fn winscp_scp_mode_works_without_shell_on_every_node() {
     let shared = shared_cluster();
-    let account = Account::create(&shared);
+    let account = Account::create_with_links(&shared);
     for node in 0..shared.nodes.len() {
         let folder = format!("by node {node}");
         let login = Login::new(&shared, &account, node);

@@ -80,6 +80,19 @@ impl Account {
         account
     }
 
+    /// Like [`create`](Self::create), for an account that may also create links.
+    pub fn create_with_links(cluster: &Cluster) -> Self {
+        let mut account = Self::new(cluster);
+        account.allow_links();
+        account.put(cluster, 0);
+        account
+    }
+
+    /// Adds a grant for `links`, which a home does not allow by default, to the spec.
+    pub fn allow_links(&mut self) {
+        self.spec["grants"] = json!([{"path": "/", "allow": ["links"]}]);
+    }
+
     /// Returns the account's path in the admin API.
     pub fn api_path(&self) -> String {
         format!("/api/v1/accounts/{}", self.name)

@@ -105,7 +105,7 @@ pub fn assert_same_tree(expected: &Path, actual: &Path, description: &str) {
 /// Creates an account and a local tree. Returns the account, the folder that contains `tree`, and a login for each
 /// node.
 pub fn prepare_transfer(cluster: &Cluster, label: &str) -> (Account, PathBuf, Vec<Login>) {
-    let account = Account::create(cluster);
+    let account = Account::create_with_links(cluster);
     let local = cluster.path(&format!("local-{label}"));
     create_tree(&local.join("tree"));
     let logins = (0..cluster.nodes.len())

@@ -271,8 +271,8 @@ Mounts:
   /     files    /alice
 
 Grants:
-  IN    PATH  ALLOW
-  home  /     all
+  IN    PATH  ALLOW  DENY
+  home  /     all    links
 ";
         assert_eq!(describe(Kind::Account, &account), expected);
         let row = &account_rows(account)[0];

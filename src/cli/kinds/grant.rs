@@ -31,7 +31,8 @@ pub enum GrantCommand {
     /// Add a grant, replacing any grant for the same path or pattern
     ///
     /// Deny takes precedence over allow, and operations that no grant allows are denied. As an exception, an account's
-    /// home allows everything until it has a path grant, so grant `/` first and then allow or deny paths below it.
+    /// home allows everything except `links` until it has a path grant, so grant `/` first and then allow or deny paths
+    /// below it.
     ///
     /// Operations: all, read, list, write, overwrite, append, rename, delete, mkdir, rmdir, set-attributes, links
     Add {
@@ -147,7 +148,7 @@ pub(super) fn grant_rows(spec: &Value) -> Vec<Value> {
         match mount["grants"].as_array() {
             Some(grants) => rows.extend(grants.iter().map(|grant| row(location, grant))),
             None if mount_path == "/" => {
-                rows.push(json!({ "in": location, "path": mount_path, "allow": ["all"], "deny": [] }))
+                rows.push(json!({ "in": location, "path": mount_path, "allow": ["all"], "deny": ["links"] }))
             }
             None => {}
         }

@@ -12,7 +12,7 @@
 //!    of its roles and of the roles that they include.
 //! 2. **Group grants**: for all direct and indirect groups equally, the grants of their mounts, their `grants`, and the
 //!    grants of their roles.
-//! 3. **Home default**: an account's home that has no list of grants allows everything.
+//! 3. **Home default**: an account's home that has no list of grants allows everything except creating links.
 //!
 //! An account grant therefore overrides a group grant, whether it allows or denies. Between two groups a denial wins.
 //! Without a denial, a member of both may do whatever either of them allows.
@@ -216,7 +216,11 @@ impl Access {
         }
         let allowed = evaluate_tier(self.account_grants(effective), operation, match_path)
             .or_else(|| evaluate_tier(self.group_grants(effective), operation, match_path))
-            .unwrap_or(effective.origin == MountOrigin::Home && effective.mount.grants.is_none());
+            .unwrap_or(
+                effective.origin == MountOrigin::Home
+                    && effective.mount.grants.is_none()
+                    && operation != Operation::Links,
+            );
         if allowed { Decision::Allow } else { Decision::Deny }
     }
 

@@ -16,6 +16,7 @@ pub fn error_reply(error: &VfsError) -> Reply {
         | VfsError::Exists
         | VfsError::Denied(_)
         | VfsError::OutOfTokenScope(_)
+        | VfsError::Forbidden(_)
         | VfsError::OutOfMount
         | VfsError::CrossesStorages
         | VfsError::Interrupted(_) => 550,

@@ -21,6 +21,7 @@ pub fn error_message(error: &VfsError) -> String {
         VfsError::Full => "No space left on device".to_owned(),
         VfsError::Io(_) => "Input/output error; see the server log for details".to_owned(),
         VfsError::OutOfMount
+        | VfsError::Forbidden(_)
         | VfsError::OutOfTokenScope(_)
         | VfsError::Revoked(_)
         | VfsError::Filtered(_)

@@ -10,6 +10,7 @@ pub fn from_error(error: &VfsError) -> (Status, String) {
         VfsError::NotFound | VfsError::NotFolder => Status::NoSuchFile,
         VfsError::Denied(_)
         | VfsError::OutOfTokenScope(_)
+        | VfsError::Forbidden(_)
         | VfsError::OutOfMount
         | VfsError::Revoked(_)
         | VfsError::Filtered(_)

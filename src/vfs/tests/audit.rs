@@ -10,6 +10,7 @@ use crate::AttributeChange;
 #[tokio::test]
 async fn records_changes_after_client_disconnects() {
     let fixture = Fixture::new();
+    fixture.allow_links();
     let journal = Journal::default();
     let alice = User::new(&fixture, &fixture.node_with_journal(journal.clone()), "alice");
     for file in ["old", "here", "first", "changed", "noted", "open"] {

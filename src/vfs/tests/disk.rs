@@ -393,6 +393,7 @@ async fn strict_storage_syncs_folder_after_namespace_change() {
         for durability in [Durability::Strict, Durability::Relaxed] {
             let fixture = Fixture::new();
             fixture.update_storage(|storage| storage.durability = durability);
+            fixture.allow_links();
             fixture.write_file("file", b"x");
             std::fs::create_dir(fixture.on_disk("folder")).unwrap();
             let alice = User::new(

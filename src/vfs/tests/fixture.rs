@@ -142,6 +142,11 @@ impl Fixture {
         self.set_account("alice", spec);
     }
 
+    /// Resets `alice` to an account that may also create links in her home.
+    pub(super) fn allow_links(&self) {
+        self.set_grants(vec![grant("/", &Operation::ALL)]);
+    }
+
     pub(super) fn node(&self, id: u64) -> Vfs {
         self.node_with_faults(id, Faults::default())
     }

@@ -20,6 +20,10 @@ async fn read_link(user: &User, link_path: &str) -> Result<String, VfsError> {
     Ok(String::from_utf8(text.to_vec()).unwrap())
 }
 
+fn forbidden(result: &Result<(), VfsError>) -> bool {
+    matches!(result, Err(VfsError::Forbidden(_)))
+}
+
 #[tokio::test]
 async fn follows_links_within_mount() {
     let fixture = Fixture::new();
@@ -124,25 +128,44 @@ async fn swapping_folder_for_link_cannot_escape_mount() {
 }
 
 #[tokio::test]
-async fn stores_client_link_as_relative_within_mount() {
+async fn creating_links_needs_a_grant() {
     let fixture = Fixture::new();
+    fixture.write_file("a", b"x");
+    let alice = User::alice(&fixture);
+    assert_eq!(create_link(&alice, "a", "/l").await, Err(VfsError::Denied(Links)));
+    let linked = alice
+        .vfs
+        .create_hard_link(&alice.session, &path("/a"), &path("/l"))
+        .await;
+    assert_eq!(linked, Err(VfsError::Denied(Links)));
+}
+
+#[tokio::test]
+async fn stores_client_link_without_parent_components() {
+    let fixture = Fixture::new();
+    fixture.allow_links();
     fixture.write_file("a/b/file", b"x");
     let alice = User::alice(&fixture);
     for (to, link_path, stored) in [
-        ("/a/b/file", "/a/link1", Ok("b/file")),
-        ("/a/b/file", "/link2", Ok("a/b/file")),
-        ("/a", "/a/b/link3", Ok("..")),
-        ("/", "/link4", Ok(".")),
-        ("file", "/a/b/link5", Ok("file")),
-        ("../nothing", "/a/b/link6", Ok("../nothing")),
-        ("../../../etc/passwd", "/a/b/link7", Err(VfsError::OutOfMount)),
-        ("..", "/link8", Err(VfsError::OutOfMount)),
+        ("/a/b/file", "/a/link1", "b/file"),
+        ("/a/b/file", "/link2", "a/b/file"),
+        ("../b/nothing", "/a/b/link3", "nothing"),
+        ("./file", "/a/b/link4", "./file"),
+        ("/", "/s", "."),
+        // The kernel would resolve this text to the storage's parent folder.
+        ("s/s/../../x", "/y", "x"),
     ] {
-        let result = create_link(&alice, to, link_path).await;
-        assert_eq!(result, stored.clone().map(|_| ()), "{to}");
-        if let Ok(stored) = stored {
-            assert_eq!(read_link(&alice, link_path).await.unwrap(), stored);
-        }
+        create_link(&alice, to, link_path).await.unwrap();
+        assert_eq!(read_link(&alice, link_path).await.unwrap(), stored);
+        let on_disk = std::fs::read_link(fixture.on_disk(&link_path[1..])).unwrap();
+        assert_eq!(on_disk.to_str(), Some(stored));
+    }
+    // Each of these would lead to Bob's files once `b` is moved up.
+    for to in ["../../bob/pay.csv", "/bob/pay.csv", "..", "x/../../bob"] {
+        assert!(forbidden(&create_link(&alice, to, "/a/b/up").await), "{to}");
+    }
+    for (to, link_path) in [("../../../etc/passwd", "/a/b/out"), ("..", "/out")] {
+        assert_eq!(create_link(&alice, to, link_path).await, Err(VfsError::OutOfMount));
     }
     assert_eq!(create_link(&alice, "x", "/link2").await, Err(VfsError::Exists));
     assert!(matches!(
@@ -161,8 +184,26 @@ async fn stores_client_link_as_relative_within_mount() {
 }
 
 #[tokio::test]
+async fn link_moves_only_with_its_folder() {
+    let fixture = Fixture::new();
+    fixture.allow_links();
+    fixture.set_account("staff", account("/"));
+    fixture.write_file("a/bob/pay.csv", b"decoy");
+    fixture.write_file("../bob/pay.csv", b"secret");
+    let alice = User::alice(&fixture);
+    let staff = User::new(&fixture, &alice.vfs, "staff");
+    create_link(&alice, "bob/pay.csv", "/a/l").await.unwrap();
+    assert!(forbidden(&alice.rename("/a/l", "/report.csv", true).await));
+    assert!(forbidden(&staff.rename("/alice/a/l", "/report.csv", false).await));
+    alice.rename("/a/l", "/a/report.csv", false).await.unwrap();
+    staff.rename("/alice/a", "/a", false).await.unwrap();
+    assert_eq!(staff.download("/a/report.csv").await.unwrap(), b"decoy");
+}
+
+#[tokio::test]
 async fn link_event_records_resolved_target() {
     let fixture = Fixture::new();
+    fixture.allow_links();
     fixture.write_file("deep/down/file", b"x");
     symlink("deep/down", fixture.on_disk("short")).unwrap();
     let events = tempfile::tempdir().unwrap();
@@ -171,7 +212,7 @@ async fn link_event_records_resolved_target() {
     let table = [
         ("/deep/down/file", "/link1", "/deep/down/file"),
         ("file", "/short/link2", "/deep/down/file"),
-        ("../up", "/short/link3", "/deep/up"),
+        ("../down/up", "/short/link3", "/deep/down/up"),
         ("../../etc/passwd", "/refused", "/etc/passwd"),
     ];
     for (target, link_path, _) in table {
@@ -193,13 +234,13 @@ async fn link_event_records_resolved_target() {
 #[tokio::test]
 async fn absolute_link_created_through_link_resolves_correctly() {
     let fixture = Fixture::new();
-    fixture.write_file("deep/down/here/x", b"");
-    fixture.write_file("file", b"found");
+    fixture.allow_links();
+    fixture.write_file("deep/down/here/file", b"found");
     symlink("deep/down/here", fixture.on_disk("short")).unwrap();
     let alice = User::alice(&fixture);
-    create_link(&alice, "/file", "/short/l").await.unwrap();
+    create_link(&alice, "/deep/down/here/file", "/short/l").await.unwrap();
     assert_eq!(alice.download("/short/l").await.unwrap(), b"found");
-    assert_eq!(read_link(&alice, "/short/l").await.unwrap(), "../../../file");
+    assert_eq!(read_link(&alice, "/short/l").await.unwrap(), "file");
 }
 
 #[tokio::test]
@@ -207,13 +248,19 @@ async fn rejects_link_into_another_mount() {
     let fixture = Fixture::new();
     let mut spec = account("/alice");
     spec.mounts = vec![mount("/box", "/pool", Some(vec![grant("/box", &Operation::ALL)]))];
+    spec.grants = vec![grant("/", &[Links])];
     fixture.set_account("alice", spec);
+    fixture.write_file("file", b"x");
     let alice = User::alice(&fixture);
     assert_eq!(create_link(&alice, "/box/file", "/l").await, Err(VfsError::OutOfMount));
     assert_eq!(create_link(&alice, "box/file", "/l").await, Err(VfsError::OutOfMount));
     assert_eq!(create_link(&alice, "/file", "/box/l").await, Err(VfsError::OutOfMount));
     assert_eq!(create_link(&alice, "/box/file", "/box/l").await, Ok(()));
     assert_eq!(read_link(&alice, "/box/l").await.unwrap(), "file");
+    let (file, link) = (path("/file"), path("/box/hard"));
+    assert!(forbidden(
+        &alice.vfs.create_hard_link(&alice.session, &file, &link).await
+    ));
 }
 
 #[tokio::test]
@@ -225,7 +272,7 @@ async fn cannot_move_ancestor_of_mount_through_link() {
     spec.mounts = vec![mount("/a/b", "/alice/a/b", Some(vec![grant("/a/b", &[List, Read])]))];
     fixture.set_account("alice", spec);
     let alice = User::alice(&fixture);
-    create_link(&alice, "/", "/way").await.unwrap();
+    symlink(".", fixture.on_disk("way")).unwrap();
     for from in ["/a", "/way/a"] {
         let denied = Err(VfsError::Denied(Operation::Rename));
         assert_eq!(alice.rename(from, "/free", false).await, denied, "{from}");
@@ -279,9 +326,7 @@ async fn link_does_not_reveal_existence_of_denied_paths() {
     let alice = User::alice(&fixture);
     for below in ["", "/x", "/y", "/x/y", "/../../pub/x", "/../x"] {
         for name in ["folder", "file", "missing"] {
-            create_link(&alice, &format!("../secret/{name}{below}"), "/pub/link")
-                .await
-                .unwrap();
+            symlink(format!("../secret/{name}{below}"), fixture.on_disk("pub/link")).unwrap();
             let attributes = alice.vfs.attributes(&alice.session, &path("/pub/link"), true).await;
             let space = alice.vfs.space(&alice.session, &path("/pub/link")).await;
             let errors = (attributes.err(), space.err(), alice.download("/pub/link").await.err());

@@ -19,6 +19,7 @@ use crate::{AttributeChange, OpenFile, OpenOptions, VfsError};
 fn set_restrictions(fixture: &Fixture, restrictions: Restrictions) {
     let mut spec = account("/alice");
     spec.restrictions = restrictions.into();
+    spec.grants = vec![grant("/", &[Operation::Links])];
     fixture.set_account("alice", spec);
 }
 

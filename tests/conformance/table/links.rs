@@ -3,7 +3,7 @@
 use super::{OTHER, Row, SMALL, file, folder, row, unchanged};
 use crate::conformance::drivers::Protocol::Scp;
 use crate::conformance::step::EntrySpec::{File, Folder, Link as Symlink};
-use crate::conformance::step::ErrorKind::{NotFound, OutsideMount};
+use crate::conformance::step::ErrorKind::{Denied, NotFound, OutsideMount};
 use crate::conformance::step::Outcome::{Downloaded, Entries, Metadata, Rejected, Success};
 use crate::conformance::step::Step::*;
 use crate::conformance::step::{EntryKind, Step};
@@ -190,21 +190,21 @@ fn broken() -> Vec<Row> {
 
 /// Returns the rows in which the client creates links.
 fn created() -> Vec<Row> {
-    let file = [File(b"f", SMALL), Folder(b"d")];
+    let file = [Folder(b"d"), File(b"d/f", SMALL)];
     vec![
         row(
             "new link is always stored with a relative target",
             &file,
             &[
-                (Link(b"d/l", b"../f"), Success),
-                (Link(b"d/m", b"/{}/f"), Success),
-                (Get(b"d/m"), Downloaded(SMALL)),
+                (Link(b"d/l", b"../d/f"), Success),
+                (Link(b"m", b"/{}/d/f"), Success),
+                (Get(b"m"), Downloaded(SMALL)),
             ],
             &[
-                File(b"f", SMALL),
                 Folder(b"d"),
-                Symlink(b"d/l", b"../f"),
-                Symlink(b"d/m", b"../f"),
+                File(b"d/f", SMALL),
+                Symlink(b"d/l", b"f"),
+                Symlink(b"m", b"d/f"),
             ],
         ),
         unchanged(
@@ -212,8 +212,7 @@ fn created() -> Vec<Row> {
             &file,
             &[
                 (Link(b"d/l", b"../../../other"), Rejected(OutsideMount)),
-                (Link(b"d/l", b"../../f"), Success),
-                (Delete(b"d/l"), Success),
+                (Link(b"d/l", b"../f"), Rejected(Denied)),
             ],
         ),
     ]

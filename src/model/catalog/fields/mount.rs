@@ -22,7 +22,7 @@ pub struct Mount {
     /// The folder within the storage.
     pub folder: VirtualPath,
     /// Permissions below `path`. If `None`, only other grants apply, and a home folder allows everything that they do
-    /// not deny.
+    /// not deny, except creating links.
     pub grants: Option<Vec<Grant>>,
 }
 

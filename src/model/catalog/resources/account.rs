@@ -58,7 +58,8 @@ pub struct Account {
     /// Roles assigned to the account.
     #[schemars(length(max = MAX_MEMBERSHIPS), extend("uniqueItems" = true))]
     pub roles: Vec<Ref<Role>>,
-    /// The folder at `/`. Unless it has grants of its own, it allows everything that no other grant denies.
+    /// The folder at `/`. Unless it has grants of its own, it allows everything that no other grant denies, except
+    /// creating links.
     #[serde(
         serialize_with = "Home::serialize_mount",
         deserialize_with = "Home::deserialize_mount"
