@@ -41,14 +41,16 @@ impl Permissions {
     }
 
     /// Returns whether `from` may be renamed to `to`, considering the permission at both paths, the file filters, and
-    /// denials below a folder.
+    /// the permissions that the content would gain.
     pub fn can_rename(&self, file_type: FileType, from: &VirtualPath, to: &VirtualPath) -> bool {
         let paths = [from, to];
         let passes_checks = match file_type {
             FileType::Folder => may_move_folder(&self.access, from, to),
-            _ => paths
-                .iter()
-                .all(|path| self.access.check_file_filters(&self.service, path).is_ok()),
+            FileType::Link if from.parent() != to.parent() => false,
+            _ => {
+                let passes_filters = |path: &&VirtualPath| self.access.check_file_filters(&self.service, path).is_ok();
+                paths.iter().all(passes_filters) && self.access.gained_by_rename(from, to).is_none()
+            }
         };
         passes_checks && paths.iter().all(|path| self.allows(Operation::Rename, path))
     }

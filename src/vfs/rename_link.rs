@@ -1,8 +1,8 @@
 //! Renames, hard links and symbolic links.
 //!
 //! A rename requires the rename permission at both paths, and the overwrite permission if the target exists. It does
-//! not require the delete permission, because `Overwrite` already covers the loss of the replaced file. Everything here
-//! runs on the pool.
+//! not require the delete permission, because `Overwrite` already covers the loss of the replaced file. It must not
+//! gain a permission for the content that it moves. Everything here runs on the pool.
 //!
 //! A new symbolic link never contains `..`, and no link can be moved to another folder. It therefore leads only to
 //! entries below the folder in which it was created, wherever that folder is moved. Allowing `..` would require
@@ -44,6 +44,9 @@ pub(super) fn rename(context: &OpContext, from: MountedPath, to: MountedPath, ov
     let own = own_upload(context, &from);
     if own.is_none() && from.stat.is_none() {
         return Err(VfsError::NotFound);
+    }
+    if own.is_some() || !is_folder(&from) {
+        check_no_gain(context, &from, &to)?;
     }
     if from.rel == to.rel {
         return if overwrite { Ok(()) } else { Err(VfsError::Exists) };
@@ -104,10 +107,13 @@ fn move_on_disk(context: &OpContext, from: &ResolvedPath, to: &ResolvedPath, ove
     let (source, target) = (from.parent_fd()?, to.parent_fd()?);
     context.inner.faults.check(FaultPoint::Rename)?;
     let may_replace = overwrite && context.authorize_resolved(Operation::Overwrite, to).is_ok();
+    // With a trailing slash, the rename fails if a file, which needs other checks, has replaced the folder by now.
+    let slash: &[u8] = if is_folder(from) { b"/" } else { b"" };
+    let name = [from.name(), slash].concat();
     let renamed = if may_replace {
-        rustix::fs::renameat(source, from.name(), target, to.name())
+        rustix::fs::renameat(source, name.as_slice(), target, to.name())
     } else {
-        rename_no_replace((source, from.name()), (target, to.name()), &context.inner.faults)
+        rename_no_replace((source, &name), (target, to.name()), &context.inner.faults)
     };
     match renamed {
         Ok(()) => {}
@@ -135,7 +141,18 @@ fn is_folder(resolved: &ResolvedPath) -> bool {
     matches!(&resolved.stat, Some(stat) if stat.metadata.attributes.file_type == FileType::Folder)
 }
 
-/// Rejects moving a folder if a denial below it would not apply equally at the target.
+/// Rejects renaming a file to a name under which the account could do more with its content.
+fn check_no_gain(context: &OpContext, from: &ResolvedPath, to: &ResolvedPath) -> Result<(), VfsError> {
+    match context.access()?.gained_by_rename(&from.path, &to.path) {
+        None => Ok(()),
+        Some(operation) => Err(VfsError::Forbidden(format!(
+            "the account may not `{}` this file, so it cannot rename it to a path where it may",
+            operation.as_str()
+        ))),
+    }
+}
+
+/// Rejects moving a folder if its contents would gain a permission, or a denial would not apply equally at the target.
 fn check_folder_move(context: &OpContext, from: &ResolvedPath, to: &ResolvedPath) -> Result<(), VfsError> {
     if !is_folder(from) {
         return Ok(());

@@ -2,4 +2,5 @@
 
 mod case;
 mod folders;
+mod permissions;
 mod uploads;

@@ -293,8 +293,75 @@ fn folder_move_must_preserve_denials() {
     check(with("grants", temporary.clone()), "/in/a", "/out/deep/a", true);
     let listed = serde_json::json!({"grants": temporary, "home": {"storage": "files", "grants": [
         {"path": "/in", "allow": ["list", "rename"]}, {"path": "/out", "allow": ["all"]}]}});
-    check(listed.clone(), "/in/a", "/out/a", true);
     check(listed, "/out/a", "/in/a", true);
+}
+
+#[test]
+fn rename_gains_no_permission_for_content() {
+    use Operation::{Append, Delete, Overwrite, Read};
+    let view = view(
+        &serde_json::json!([{"kind": "account", "name": "alice", "spec": {"home": {
+        "storage": "files", "grants": [
+            {"path": "/", "allow": ["write", "rename"]},
+            {"path": "/all", "allow": ["all"]},
+            {"glob": "/all/**/*.key", "deny": ["read"]},
+            {"glob": "/all/**/*.cfg", "deny": ["overwrite"]},
+            {"glob": "/all/**/*.sum", "deny": ["append"]},
+            {"path": "/all/secret", "deny": ["read"]},
+            {"glob": "/drop/*.tmp", "allow": ["overwrite", "delete"]},
+            {"path": "/archive", "allow": ["read", "list"]},
+            {"path": "/outbox", "allow": ["read", "list", "delete"]},
+            {"path": "/desk", "allow": ["all"]},
+            {"path": "/listed", "allow": ["list"]},
+            {"glob": "/top/*", "allow": ["list"]},
+            {"path": "/deep/a/pub", "allow": ["read"]},
+            {"glob": "/csv/**/*.csv", "allow": ["read"]},
+            {"glob": "/glob/**", "allow": ["read", "list"]},
+        ]}}}]),
+    );
+    let alice = access(&view, "alice");
+    for (from, to, gained) in [
+        ("/all/a.key", "/all/a.txt", Some(Read)),
+        ("/all/a.key", "/all/b.key", None),
+        ("/all/a.txt", "/all/a.key", None),
+        ("/all/a.cfg", "/all/a.txt", Some(Overwrite)),
+        ("/all/a.sum", "/all/a.txt", Some(Append)),
+        ("/all/secret/a", "/all/a", Some(Read)),
+        ("/drop/x.part", "/drop/x.csv", None),
+        ("/drop/x.tmp", "/drop/x.csv", None),
+        ("/drop/x.csv", "/drop/x.tmp", Some(Delete)),
+        ("/drop/x.csv", "/archive/x.csv", Some(Read)),
+        ("/archive/a", "/desk/a", Some(Delete)),
+        ("/outbox/a", "/desk/a", None),
+    ] {
+        assert_eq!(alice.gained_by_rename(&path(from), &path(to)), gained, "{from} to {to}");
+    }
+    for (from, to, allowed) in [
+        ("/all/a", "/all/b/c", true),
+        ("/all/secret/a", "/all/a", false),
+        ("/all/b/secret", "/all/secret/b", true),
+        ("/drop/batch.part", "/drop/batch", true),
+        ("/drop/a", "/archive/a", false),
+        ("/archive/a", "/drop/a", true),
+        ("/archive/a", "/desk/a", false),
+        ("/outbox/a", "/desk/a", true),
+        ("/drop/a", "/listed/a", false),
+        ("/drop/a", "/top/a", false),
+        ("/drop/a", "/deep/a", false),
+        ("/drop/a", "/deep/b", true),
+        ("/drop/a", "/csv/a", false),
+        ("/csv/a", "/csv/b", true),
+        ("/csv/a", "/archive/a", false),
+        ("/archive/a", "/csv/a", true),
+        ("/glob/a", "/archive/a", true),
+        ("/drop/a", "/glob/a", false),
+    ] {
+        assert_eq!(
+            may_move_folder(&alice, &path(from), &path(to)),
+            allowed,
+            "{from} to {to}"
+        );
+    }
 }
 
 #[test]

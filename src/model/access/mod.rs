@@ -37,6 +37,7 @@ mod file_filters;
 pub mod limits;
 mod move_check;
 mod path_match;
+mod rename_gain;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -214,14 +215,27 @@ impl Access {
         if !self.is_valid {
             return Decision::Deny;
         }
-        let allowed = evaluate_tier(self.account_grants(effective), operation, match_path)
-            .or_else(|| evaluate_tier(self.group_grants(effective), operation, match_path))
-            .unwrap_or(
-                effective.origin == MountOrigin::Home
-                    && effective.mount.grants.is_none()
-                    && operation != Operation::Links,
-            );
-        if allowed { Decision::Allow } else { Decision::Deny }
+        match self.evaluate(effective, operation, |scope, denies| {
+            match_path.is_covered_by(scope, denies)
+        }) {
+            Some(true) => Decision::Allow,
+            _ => Decision::Deny,
+        }
+    }
+
+    /// Evaluates all tiers. Returns `Some(false)` if a grant denies `operation`, and `None` if nothing allows it.
+    ///
+    /// `covers` returns whether a scope includes the path. Its second argument is true for a denial.
+    fn evaluate(
+        &self,
+        effective: EffectiveMount<'_>,
+        operation: Operation,
+        covers: impl Fn(&GrantScope, bool) -> bool,
+    ) -> Option<bool> {
+        let is_default_home = effective.origin == MountOrigin::Home && effective.mount.grants.is_none();
+        evaluate_tier(self.account_grants(effective), operation, &covers)
+            .or_else(|| evaluate_tier(self.group_grants(effective), operation, &covers))
+            .or((is_default_home && operation != Operation::Links).then_some(true))
     }
 
     /// Returns whether `operation` may be allowed anywhere below `folder`, so that callers need not offer an operation
@@ -330,13 +344,13 @@ fn is_same_mount(left: &Mount, right: &Mount) -> bool {
 fn evaluate_tier<'a>(
     grants: impl Iterator<Item = &'a Grant>,
     operation: Operation,
-    match_path: MatchPath<'_>,
+    covers: impl Fn(&GrantScope, bool) -> bool,
 ) -> Option<bool> {
     let mut verdict = None;
     for grant in grants {
         let (allows, denies) = (grant.allow.contains(operation), grant.deny.contains(operation));
         // Skip grants that cannot change the result, because matching a pattern costs more than testing a bit.
-        if !(denies || allows && verdict.is_none()) || !match_path.is_covered_by(&grant.scope, denies) {
+        if !(denies || allows && verdict.is_none()) || !covers(&grant.scope, denies) {
             continue;
         }
         if denies {

@@ -10,8 +10,8 @@
 //!   `/in/b` what it denied in `/in/a`, and does not prevent a move between them. The grant must also be in effect at
 //!   both ends. A mount's grant is in effect only within that mount, and a group's grant only if no account grant could
 //!   override it at the target.
-//! - A denial that covers the folder itself and everything below it is ignored, because permission to rename the folder
-//!   includes permission to move its contents away.
+//! - A denial that covers the folder itself and everything below it is ignored here. `rename_gain` checks that the
+//!   contents gain no permission.
 //! - The default denial counts too. `/in/*` allows renaming a folder in `/in`, but not its contents. Those contents
 //!   must not be moved to or from a location where their permissions differ.
 //!
@@ -25,7 +25,8 @@ use super::{Access, Decision, EffectiveMount, Grant, MatchPath, MountOrigin, PLA
 use crate::catalog::{GrantScope, Operation, Operations};
 use crate::path::VirtualPath;
 
-/// Returns whether moving the folder `from` to `to` preserves every denial below either path.
+/// Returns whether moving the folder `from` to `to` preserves every denial below either path, and gains no permission
+/// for its contents.
 pub fn may_move_folder(access: &Access, from: &VirtualPath, to: &VirtualPath) -> bool {
     let ((Some(source), source_path), (Some(target), target_path)) = (access.locate(from), access.locate(to)) else {
         return false;
@@ -86,7 +87,7 @@ pub fn may_move_folder(access: &Access, from: &VirtualPath, to: &VirtualPath) ->
         || access
             .global_group_grants()
             .any(|grant| is_bypassed(false, true, grant));
-    access.is_valid && !bypassed && access.preserves_default_denials(from, to)
+    access.is_valid && !bypassed && access.preserves_default_denials(from, to) && access.contents_gain_nothing(from, to)
 }
 
 impl Access {

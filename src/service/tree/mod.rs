@@ -250,6 +250,7 @@ impl TreeOps<'_> {
             .map(|entry| (entry.path.relative_to(&copy.from).unwrap_or_default(), entry));
         Ok(permissions.can_rename(source_type, &copy.temp_path, &copy.to)
             && permissions.can_rename(destination_type, &copy.to, &copy.backup_path)
+            && permissions.can_rename(destination_type, &copy.backup_path, &copy.to)
             && is_permitted(b"", source_type)
             && descendants.all(|(rest, entry)| is_permitted(rest, entry.attributes.file_type)))
     }

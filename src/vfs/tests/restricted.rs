@@ -215,8 +215,10 @@ async fn folder_rename_requires_same_pattern_denials_on_both_sides() {
     let denied = Err(VfsError::Denied(Operation::Rename));
     assert_eq!(alice.rename("/logs/1", "/in/1", false).await, denied);
     assert_eq!(alice.rename("/in/b", "/logs/b", false).await, denied);
-    // A file has no descendants that a pattern could match.
-    alice.rename("/logs/1/x", "/in/x", false).await.unwrap();
+    // A file may lose a permission, but not gain one.
+    alice.rename("/in/b/x", "/logs/1/y", false).await.unwrap();
+    let gained = alice.rename("/logs/1/x", "/in/x", false).await;
+    assert!(matches!(gained, Err(VfsError::Forbidden(_))), "{gained:?}");
 }
 
 #[tokio::test]

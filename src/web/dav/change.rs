@@ -2,7 +2,7 @@
 //!
 //! Uploads and tree operations share their code with the file API. `preconditions` checks the locks.
 
-use argosy_model::catalog::StoragePath;
+use argosy_model::catalog::{Operation, StoragePath};
 use argosy_model::clock::UnixMillis;
 use argosy_model::path::VirtualPath;
 use argosy_service::tree::{CopyOver, EntryFailure, TreeOps};
@@ -394,6 +394,11 @@ async fn move_over(
     tree_ops(ctx).check_removable(to, &backup).await.map_err(reject)?;
     let replaced_attributes = ctx.vfs.attributes(ctx.session(), to, false).await;
     let replaced_attributes = replaced_attributes.map_err(reject)?;
+    // If the move fails, the old destination must be able to get its name back.
+    let permissions = ctx.vfs.permissions(ctx.session()).map_err(reject)?;
+    if !permissions.can_rename(replaced_attributes.file_type, &backup, to) {
+        return Err(reject(VfsError::Denied(Operation::Rename)));
+    }
     let destination_location = preconditions::locate(ctx, to).await?;
     let same_storage = location
         .zip(destination_location.as_ref())

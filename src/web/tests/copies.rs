@@ -155,3 +155,29 @@ async fn copy_is_atomic_when_client_disconnects() {
         assert!(matches!(entry_count, Ok(300) | Err(_)), "{to}: {entry_count:?}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn moves_and_copies_do_not_make_denied_files_readable() {
+    let fixture = Fixture::new();
+    create_tree(&fixture);
+    fixture.change_alice(|alice| {
+        alice.grants = vec![Grant {
+            scope: GrantScope::Below(VirtualPath::parse(b"/d").unwrap()),
+            allow: Operations::NONE,
+            deny: Operations::NONE.with(Operation::Read),
+        }];
+    });
+    for (dav_method, parameter, from) in [
+        ("MOVE", "move-to", "/d/a"),
+        ("MOVE", "move-to", "/d/e"),
+        ("COPY", "copy-to", "/d/a"),
+    ] {
+        let (dav_url, api_url) = (format!("/dav{from}"), format!("{TREE}{from}?{parameter}=/open"));
+        let dav = fixture
+            .request(dav_method, &dav_url, &[("Destination", "/dav/open")], b"")
+            .await;
+        let api = fixture.request("POST", &api_url, &[], b"").await;
+        assert_eq!((dav.status, api.status), (403, 403), "{dav_method} {from}");
+        assert!(!fixture.file("open").exists());
+    }
+}

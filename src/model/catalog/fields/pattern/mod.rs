@@ -8,7 +8,7 @@ use std::sync::OnceLock;
 
 use regex::bytes::{Regex, RegexBuilder};
 use regex_automata::hybrid::LazyStateID;
-use regex_automata::hybrid::dfa::DFA;
+use regex_automata::hybrid::dfa::{Cache, DFA};
 use regex_automata::nfa::thompson;
 use regex_automata::util::syntax;
 use regex_automata::{Anchored, Input, meta};
@@ -165,7 +165,10 @@ impl Pattern {
             )
             .build_from_hir(&expression)
             .ok()?;
-        let config = DFA::config().cache_capacity(4 * MAX_COMPILED_PATTERN_BYTES);
+        // Fail instead of clearing a full cache, which would invalidate the state IDs.
+        let config = DFA::config()
+            .cache_capacity(4 * MAX_COMPILED_PATTERN_BYTES)
+            .minimum_cache_clear_count(Some(0));
         let automaton = DFA::builder().configure(config).build_from_nfa(nfa).ok()?;
         let mut cache = automaton.create_cache();
         let mut states = [None; N];
@@ -178,10 +181,12 @@ impl Pattern {
             if state.is_quit() || state.is_unknown() {
                 return None;
             }
-            *slot = (!state.is_dead()).then_some(MatchState(state));
+            *slot = (!state.is_dead()).then_some(MatchState {
+                id: state,
+                matches_all: matches_every_suffix(&automaton, &mut cache, state)?,
+            });
         }
-        // State IDs are reused after the cache is cleared, so they can no longer be compared.
-        (cache.clear_count() == 0).then_some(states)
+        Some(states)
     }
 
     /// Returns the pattern's syntax.
@@ -195,9 +200,34 @@ impl Pattern {
     }
 }
 
-/// The state of a pattern's automaton after a prefix. It is only useful for comparisons.
+/// The state of a pattern's automaton after a prefix.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct MatchState(LazyStateID);
+pub struct MatchState {
+    id: LazyStateID,
+    /// Whether every longer input with this prefix matches, as for `/in/**` after `/in/`.
+    pub matches_all: bool,
+}
+
+/// Returns whether every non-empty input leads from `start` to a match, or `None` if the cache is full.
+fn matches_every_suffix(automaton: &DFA, cache: &mut Cache, start: LazyStateID) -> Option<bool> {
+    /// Maximum number of states to visit. A pattern that needs more is assumed not to match everything.
+    const MAX_STATES: usize = 16;
+    let (mut seen, mut pending) = (Vec::new(), vec![start]);
+    while let Some(state) = pending.pop() {
+        for byte in 1..=u8::MAX {
+            let next = automaton.next_state(cache, state, byte).ok()?;
+            if seen.contains(&next) {
+                continue;
+            }
+            if seen.len() == MAX_STATES || !automaton.next_eoi_state(cache, next).ok()?.is_match() {
+                return Some(false);
+            }
+            seen.push(next);
+            pending.push(next);
+        }
+    }
+    Some(true)
+}
 
 /// Translates `source` into a regular expression that is anchored at both ends.
 fn anchored_regex(syntax: Syntax, source: &str) -> Result<String, PatternError> {
