@@ -2,15 +2,15 @@
 //!
 //! Renaming and linking are in `rename_link`. Everything here runs on the pool.
 
-use std::os::fd::OwnedFd;
+use std::os::fd::{AsRawFd, OwnedFd};
 use std::sync::Arc;
 
 use argosy_model::catalog::Operation;
 use argosy_model::path::VirtualPath;
-use rustix::fs::{AtFlags, Mode, OFlags};
+use rustix::fs::{AtFlags, OFlags};
 use rustix::io::Errno;
 
-use super::local::{self, MODE_MASK, map_errno};
+use super::local::{self, client_mode, map_errno};
 use super::resolve::{MountRelation, MountedPath, OpContext, ResolvedPath};
 use super::staged::{Stage, StagedUpload, partial};
 use super::{AttributeChange, Attributes, FileType, VfsError};
@@ -72,9 +72,18 @@ pub(super) fn set_attributes(
 ) -> Result<(), VfsError> {
     let resolved = context.resolve(mounted, follow)?;
     let staged = own_upload(context, &resolved);
-    let change = &match &resolved.stat {
-        Some(stat) if staged.is_none() => without_unchanged_size(change, stat.metadata.attributes.size),
-        _ => change.clone(),
+    let (change, file_type) = match &resolved.stat {
+        Some(stat) if staged.is_none() => {
+            let Attributes { size, file_type, .. } = stat.metadata.attributes;
+            (without_unchanged_size(change, size), file_type)
+        }
+        _ => (change.clone(), FileType::File),
+    };
+    let change = &AttributeChange {
+        mode: change
+            .mode
+            .map(|mode| context.keep_group_access(&resolved.path, file_type, mode)),
+        ..change
     };
     if let Some(size) = change.size {
         context.check_upload_size(size)?;
@@ -104,6 +113,15 @@ pub(super) fn set_attributes(
             ));
         }
     };
+    let stat = resolved.stat()?;
+    if let Some(mode) = change.mode
+        && stat.metadata.attributes.mode & 0o400 == 0
+    {
+        // The entry cannot be opened with the mode that another program has given it, and `fchmod` does not accept an
+        // `O_PATH` descriptor.
+        let path = format!("/proc/self/fd/{}", stat.fd.as_raw_fd());
+        rustix::fs::chmod(path, client_mode(mode, file_type)).map_err(|errno| map_errno("changing the mode", errno))?;
+    }
     let fd = resolved
         .root
         .open_at(
@@ -162,9 +180,13 @@ pub(super) fn resolve_new_folder(context: &OpContext, mounted: MountedPath) -> R
 
 pub(super) fn create_folder(context: &OpContext, mounted: MountedPath, mode: Option<u32>) -> Result<(), VfsError> {
     let resolved = resolve_new_folder(context, mounted)?;
-    let mode = Mode::from_raw_mode(mode.unwrap_or(FOLDER_MODE) & MODE_MASK);
-    rustix::fs::mkdirat(resolved.parent_fd()?, resolved.name(), mode)
-        .map_err(|errno| map_errno("creating the folder", errno))?;
+    let mode = context.keep_group_access(&resolved.path, FileType::Folder, mode.unwrap_or(FOLDER_MODE));
+    rustix::fs::mkdirat(
+        resolved.parent_fd()?,
+        resolved.name(),
+        client_mode(mode, FileType::Folder),
+    )
+    .map_err(|errno| map_errno("creating the folder", errno))?;
     context.sync_parent(&resolved)
 }
 

@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 use super::local::{RealPath, Root, STAGING_FOLDER, StatHandle, is_staging, join, real_path, split};
 use super::staged::registry::Holder;
 use super::staged::staged_dir::StagedDir;
-use super::{Inner, VfsError};
+use super::{FileType, Inner, VfsError};
 
 /// Context of one VFS operation.
 #[derive(Clone)]
@@ -274,6 +274,16 @@ impl OpContext {
         let access = self.access()?;
         self.check_file_filters(&access, &resolved.mounted.path)?;
         self.check_file_filters(&access, &resolved.path)
+    }
+
+    /// Returns `mode` with read access for the group if the account may not read `path`. What such an account writes is
+    /// meant for others, who may collect it directly from the storage.
+    pub(super) fn keep_group_access(&self, path: &VirtualPath, file_type: FileType, mode: u32) -> u32 {
+        let group_bits = if file_type == FileType::Folder { 0o050 } else { 0o040 };
+        match mode & group_bits == group_bits || self.authorize(Operation::Read, path).is_ok() {
+            true => mode,
+            false => mode | group_bits,
+        }
     }
 
     /// Rejects a file of `size` bytes if it exceeds the upload size limit.

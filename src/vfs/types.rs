@@ -48,7 +48,7 @@ pub struct Attributes {
 pub struct AttributeChange {
     /// New size. The file is truncated, or extended with a hole.
     pub size: Option<u64>,
-    /// New permission bits; set-id bits are never set.
+    /// New permission bits. Set-id bits are never set, and the owner always keeps access.
     pub mode: Option<u32>,
     /// Owner and group IDs. Rejected as unsupported unless they equal the current ones.
     pub owner: Option<(u32, u32)>,

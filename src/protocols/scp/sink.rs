@@ -64,8 +64,8 @@ impl<C: Channel> Receiver<'_, '_, C> {
                 SinkAction::Reject { name, reason } => self.send_error(&name, &reason).await?,
                 SinkAction::ReceiveFile(file) => self.receive_file(&file).await?,
                 SinkAction::EnterFolder(folder) => match self.enter_folder(&folder).await {
-                    Ok(is_new) => {
-                        state.push_folder(IncomingFolder { is_new, ..folder });
+                    Ok(()) => {
+                        state.push_folder(folder);
                         self.send_ok().await?;
                     }
                     Err(error) => self.send_vfs_error(&folder.path, &error).await?,
@@ -128,31 +128,29 @@ impl<C: Channel> Receiver<'_, '_, C> {
         self.send_error(path.as_bytes(), &status::error_message(error)).await
     }
 
-    /// Creates the folder unless it exists. Returns `true` if it was created.
-    async fn enter_folder(&self, folder: &IncomingFolder) -> Result<bool, VfsError> {
+    /// Creates the folder unless it exists.
+    async fn enter_folder(&self, folder: &IncomingFolder) -> Result<(), VfsError> {
         let ScpContext { vfs, session } = self.context;
         let _busy = self.channel.mark_busy(0);
-        let mode = folder.initial_mode(self.preserve);
+        let mode = folder.effective_mode(self.preserve);
         match vfs.attributes(session, &folder.path, true).await {
-            Ok(attributes) if attributes.file_type == FileType::Folder => Ok(false),
+            Ok(attributes) if attributes.file_type == FileType::Folder => Ok(()),
             Ok(_) => Err(VfsError::NotFolder),
             Err(VfsError::NotFound) => match vfs.create_folder(session, &folder.path, Some(mode)).await {
                 // Another session created it concurrently.
-                Err(VfsError::Exists) => Ok(false),
-                result => result.map(|()| true),
+                Err(VfsError::Exists) => Ok(()),
+                result => result,
             },
             Err(error) => Err(error),
         }
     }
 
-    /// Applies the folder's final mode and times, which cannot be set until its contents are written. As in OpenSSH, an
-    /// existing folder keeps its mode unless `-p` was given.
+    /// Applies the folder's times, which cannot be set until its contents are written. As in OpenSSH, an existing
+    /// folder keeps its mode unless `-p` was given.
     async fn leave_folder(&self, folder: &IncomingFolder) -> Result<(), VfsError> {
         let _busy = self.channel.mark_busy(0);
-        let mode = folder.final_mode(self.preserve);
-        let needs_final_mode = folder.is_new && mode != folder.initial_mode(self.preserve);
         let change = AttributeChange {
-            mode: (self.preserve || needs_final_mode).then_some(mode),
+            mode: self.preserve.then_some(folder.mode),
             times: folder.times.map(|times| (times.accessed, times.modified)),
             ..AttributeChange::default()
         };

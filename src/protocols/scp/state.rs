@@ -18,8 +18,6 @@ enum ScpTargetError {
 
 /// Permission bits cleared on files and folders unless `-p` is given (write access for group and others).
 const UMASK: u32 = 0o022;
-/// Permission bits that a new folder always has while its contents are written.
-const OWNER_RWX: u32 = 0o700;
 
 /// The destination of an upload.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -41,18 +39,11 @@ pub struct IncomingFolder {
     pub mode: u32,
     /// The times sent by the client, if any.
     pub times: Option<Times>,
-    /// Whether this transfer created the folder.
-    pub is_new: bool,
 }
 
 impl IncomingFolder {
-    /// Returns the mode to create the folder with, which always lets the owner add entries.
-    pub fn initial_mode(&self, preserve: bool) -> u32 {
-        self.final_mode(preserve) | OWNER_RWX
-    }
-
-    /// Returns the mode to apply once the folder is complete.
-    pub fn final_mode(&self, preserve: bool) -> u32 {
+    /// Returns the mode to give the folder.
+    pub fn effective_mode(&self, preserve: bool) -> u32 {
         if preserve { self.mode } else { self.mode & !UMASK }
     }
 }
@@ -169,12 +160,7 @@ impl SinkState {
             return SinkAction::Reject { name, reason };
         }
         match self.destination(&name, true) {
-            Ok(path) => SinkAction::EnterFolder(IncomingFolder {
-                path,
-                mode,
-                times,
-                is_new: false,
-            }),
+            Ok(path) => SinkAction::EnterFolder(IncomingFolder { path, mode, times }),
             Err(error) => SinkAction::Reject {
                 name,
                 reason: error.to_string(),
@@ -290,8 +276,10 @@ mod tests {
             panic!("the folder was not entered");
         };
         assert_eq!((outer.path.clone(), outer.times), (path("/t/d"), Some(TIMES)));
-        assert_eq!((outer.initial_mode(false), outer.final_mode(false)), (0o755, 0o555));
-        assert_eq!((outer.initial_mode(true), outer.final_mode(true)), (0o777, 0o577));
+        assert_eq!(
+            (outer.effective_mode(false), outer.effective_mode(true)),
+            (0o555, 0o577)
+        );
         sink.push_folder(outer.clone());
         assert!(sink.is_inside_folder());
         assert_eq!(expect_file(sink.handle_record(file("a"))).path, path("/t/d/a"));

@@ -24,7 +24,7 @@ use super::path_ops::{required_permissions, set_attributes_in_place};
 use super::resolve::{MountedPath, OpContext, too_large};
 use super::staged::{Stage, StagedUpload};
 use super::write_queue::WriteQueue;
-use super::{AttributeChange, Attributes, Chunk, VfsError};
+use super::{AttributeChange, Attributes, Chunk, FileType, VfsError};
 
 /// Shared state of an [`OpenFile`](super::OpenFile).
 pub(super) struct OpenFileInner {
@@ -399,6 +399,12 @@ impl OpenFileInner {
         if let Some(size) = change.size {
             self.context.check_upload_size(size)?;
         }
+        let change = &AttributeChange {
+            mode: change
+                .mode
+                .map(|mode| self.context.keep_group_access(&self.path, FileType::File, mode)),
+            ..change.clone()
+        };
         match &self.staged {
             Some(staged) if self.write_permission.is_some() => {
                 self.authorize_upload_attributes(staged, change)?;

@@ -43,6 +43,15 @@ pub(super) fn is_staging(component: &[u8]) -> bool {
 /// Mode bits that a client may set: permissions and the sticky bit, never set-id.
 pub(super) const MODE_MASK: u32 = 0o1777;
 
+/// Returns the mode to apply when a client requests `mode`.
+///
+/// All accounts reach the storage as the node's user, so that user always keeps read access to a file and full access
+/// to a folder. Otherwise one account could lock out all others, and could not undo it.
+pub(super) fn client_mode(mode: u32, file_type: FileType) -> Mode {
+    let owner_bits = if file_type == FileType::Folder { 0o700 } else { 0o400 };
+    Mode::from_raw_mode(mode & MODE_MASK | owner_bits)
+}
+
 const BENEATH: ResolveFlags = ResolveFlags::BENEATH
     .union(ResolveFlags::NO_MAGICLINKS)
     .union(ResolveFlags::NO_SYMLINKS);
@@ -355,13 +364,13 @@ fn timespec(time: UnixMillis) -> Timespec {
 /// because it tracks what an upload has written.
 pub(super) fn set_attributes(fd: impl AsFd, change: &AttributeChange) -> Result<(), VfsError> {
     let fd = fd.as_fd();
-    if change.owner.is_some() {
+    if change.owner.is_some() || change.mode.is_some() {
         let metadata = fstat(fd).map_err(|errno| map_errno("reading the file's metadata", errno))?;
         check_owner_unchanged(&metadata, change)?;
-    }
-    if let Some(mode) = change.mode {
-        let mode = Mode::from_raw_mode(mode & MODE_MASK);
-        rustix::fs::fchmod(fd, mode).map_err(|errno| map_errno("changing the mode", errno))?;
+        if let Some(mode) = change.mode {
+            let mode = client_mode(mode, metadata.attributes.file_type);
+            rustix::fs::fchmod(fd, mode).map_err(|errno| map_errno("changing the mode", errno))?;
+        }
     }
     if let Some(times) = change.times {
         rustix::fs::futimens(fd, &timestamps(times)).map_err(|errno| map_errno("changing the times", errno))?;

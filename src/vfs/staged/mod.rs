@@ -25,16 +25,16 @@ use std::sync::{Arc, OnceLock};
 use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
 use parking_lot::{Mutex, MutexGuard, RwLock, RwLockReadGuard, RwLockWriteGuard};
-use rustix::fs::{AtFlags, Mode, OFlags};
+use rustix::fs::{AtFlags, OFlags};
 use rustix::io::Errno;
 
 use self::name::hash;
 use self::registry::Holder;
 use super::limits::MAX_ATTEMPTS;
-use super::local::{self, MODE_MASK, Root, STAGING_FOLDER, fstat, map_errno, split, stat_at};
+use super::local::{self, MODE_MASK, Root, STAGING_FOLDER, client_mode, fstat, map_errno, split, stat_at};
 use super::resolve::{MountedPath, OpContext, ResolvedPath};
 use super::written_ranges::WrittenRanges;
-use super::{AttributeChange, Attributes, Inner, Precondition, VfsError};
+use super::{AttributeChange, Attributes, FileType, Inner, Precondition, VfsError};
 
 pub(super) use name::{FolderId, StagedName, Target};
 
@@ -191,6 +191,7 @@ impl StagedUpload {
             true => Target::new(FolderId::new(resolved.parent(), Some(&parent)), resolved.name()),
             false => Target::TRANSIENT,
         };
+        let mode = context.keep_group_access(&resolved.path, FileType::File, mode);
         let (folder, name, file) = create_file(context, &resolved, target, mode)?;
         let undo = || {
             let _ = rustix::fs::unlinkat(&folder, name.to_bytes(), AtFlags::empty());
@@ -460,7 +461,7 @@ fn create_file(
     mode: u32,
 ) -> Result<(OwnedFd, StagedName, OwnedFd), VfsError> {
     let flags = OFlags::RDWR | OFlags::CREATE | OFlags::EXCL | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-    let mode = Mode::from_raw_mode(mode & MODE_MASK);
+    let mode = client_mode(mode, FileType::File);
     for _ in 0..MAX_ATTEMPTS {
         let folder = match ensure_staging_folder(context, resolved) {
             Ok(folder) => folder,
@@ -496,7 +497,7 @@ fn reserve(resolved: &ResolvedPath, mode: u32, staged: &OwnedFd) -> Result<(u64,
         resolved.parent_fd()?,
         resolved.name(),
         flags,
-        Mode::from_raw_mode(mode & MODE_MASK),
+        client_mode(mode, FileType::File),
     )
     .map_err(|errno| map_errno("reserving the name", errno))?;
     let identity = fstat(&empty)

@@ -1,6 +1,6 @@
 //! Tests for setting attributes.
 
-use argosy_model::catalog::Operation::{Append, List, Overwrite, SetAttributes, Write};
+use argosy_model::catalog::Operation::{self, Append, List, Overwrite, SetAttributes, Write};
 use argosy_model::clock::UnixMillis;
 use bytes::Bytes;
 use futures_util::FutureExt;
@@ -123,6 +123,41 @@ async fn never_sets_setuid_or_setgid_bits() {
         .await
         .unwrap();
     assert_eq!(alice.lstat("/dir").await.unwrap().mode & 0o6000, 0);
+}
+
+#[tokio::test]
+async fn no_mode_locks_out_the_node_or_the_readers_of_a_drop_box() {
+    use Operation::{MakeFolder, Read};
+    for (extra, file_mode, folder_mode) in [(Read, 0o400, 0o700), (List, 0o440, 0o750)] {
+        let fixture = Fixture::new();
+        fixture.set_grants(vec![grant("/", &[Write, MakeFolder, SetAttributes, extra])]);
+        fixture.write_file("by-path", b"");
+        let alice = User::alice(&fixture);
+        let options = crate::OpenOptions {
+            mode: Some(0),
+            ..writing()
+        };
+        alice.open("/by-open", &options).await.unwrap().commit().await.unwrap();
+        let file = alice.start_upload("/by-handle", b"x").await;
+        file.set_attributes(&mode(0)).await.unwrap();
+        file.commit().await.unwrap();
+        alice
+            .vfs
+            .create_folder(&alice.session, &path("/new"), Some(0))
+            .await
+            .unwrap();
+        for target in ["/by-path", "/"] {
+            set(&alice, target, mode(0)).await.unwrap();
+        }
+        for (targets, expected) in [
+            (&["/by-open", "/by-handle", "/by-path"][..], file_mode),
+            (&["/new", "/"], folder_mode),
+        ] {
+            for target in targets {
+                assert_eq!(alice.lstat(target).await.unwrap().mode, expected, "{target}");
+            }
+        }
+    }
 }
 
 #[tokio::test]

@@ -121,12 +121,12 @@ async fn existing_folder_keeps_mode_unless_client_preserves() {
     std::fs::create_dir(fixture.path().join("d")).unwrap();
     fixture.write_file(&fixture.path().join("d/f"), b"content", 0o644);
     let mode = |path: PathBuf| std::fs::metadata(path).unwrap().mode() & 0o7777;
-    // If this mode were applied first, the owner could not create files in the folder.
+    // On the storage, the owner keeps write access to a folder.
     std::fs::set_permissions(fixture.path().join("d"), std::fs::Permissions::from_mode(0o555)).unwrap();
     for (flags, old_mode, expected) in [
         (&["-r"][..], Some(0o750), 0o750),
-        (&["-r", "-p"], Some(0o750), 0o555),
-        (&["-r"], None, 0o555),
+        (&["-r", "-p"], Some(0o750), 0o755),
+        (&["-r"], None, 0o755),
     ] {
         let target = fixture.storage_path("d");
         let _ = std::fs::set_permissions(&target, std::fs::Permissions::from_mode(0o755));
