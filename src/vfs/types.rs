@@ -190,6 +190,9 @@ pub enum VfsError {
              version; upload the complete file again"
     )]
     Interrupted(u64),
+    /// The storage's file system denies access to the user that runs the node. The storage itself works.
+    #[error("the file system of the storage denies access")]
+    StorageDenied,
     /// The storage failed. The message is intended for the log and contains no secrets.
     #[error("{0}")]
     Io(String),

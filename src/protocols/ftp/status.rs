@@ -17,6 +17,7 @@ pub fn error_reply(error: &VfsError) -> Reply {
         | VfsError::Denied(_)
         | VfsError::OutOfTokenScope(_)
         | VfsError::Forbidden(_)
+        | VfsError::StorageDenied
         | VfsError::OutOfMount
         | VfsError::CrossesStorages
         | VfsError::Interrupted(_) => 550,

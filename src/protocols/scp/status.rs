@@ -22,6 +22,7 @@ pub fn error_message(error: &VfsError) -> String {
         VfsError::Io(_) => "Input/output error; see the server log for details".to_owned(),
         VfsError::OutOfMount
         | VfsError::Forbidden(_)
+        | VfsError::StorageDenied
         | VfsError::OutOfTokenScope(_)
         | VfsError::Revoked(_)
         | VfsError::Filtered(_)

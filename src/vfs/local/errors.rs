@@ -11,6 +11,7 @@ pub(crate) fn map_errno(action: &str, errno: Errno) -> VfsError {
     match errno {
         Errno::NOENT => VfsError::NotFound,
         Errno::EXIST => VfsError::Exists,
+        Errno::ACCESS | Errno::PERM => VfsError::StorageDenied,
         Errno::ISDIR => VfsError::IsFolder,
         Errno::NOTDIR => VfsError::NotFolder,
         Errno::NOTEMPTY => VfsError::NotEmpty,

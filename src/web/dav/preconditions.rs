@@ -185,6 +185,7 @@ pub async fn locate(ctx: &RequestContext<'_>, path: &VirtualPath) -> Result<Opti
             VfsError::NotFound
             | VfsError::NotFolder
             | VfsError::OutOfMount
+            | VfsError::StorageDenied
             | VfsError::Denied(_)
             | VfsError::OutOfTokenScope(_),
         ) => Ok(None),

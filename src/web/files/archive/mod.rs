@@ -229,6 +229,8 @@ impl ArchiveStreamer {
             Err(VfsError::Denied(Operation::Read)) if self.vfs.permissions(session)?.can_read(&item.path) => {
                 return Ok(None);
             }
+            // A file inside a folder is omitted, as it is if a grant denies it. A file that was requested by name is not.
+            Err(VfsError::StorageDenied) if item.name.contains('/') => return Ok(None),
             file => file?,
         };
         let attributes = file.attributes_at_open().await?;
