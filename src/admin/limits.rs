@@ -22,6 +22,8 @@ pub const REQUEST_DEADLINE: Duration = Duration::from_secs(120);
 pub const PROPOSE_DEADLINE: Duration = Duration::from_secs(10);
 /// Time limit for confirming a linearizable read.
 pub const READ_DEADLINE: Duration = Duration::from_secs(2);
+/// Time limit for resolving the symbolic links in the root of a new storage.
+pub const RESOLVE_ROOT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Time limit for a call to another node.
 pub const PEER_DEADLINE: Duration = Duration::from_secs(2);
 /// Maximum `timeout` of `wait=enforced`, in seconds.

@@ -15,6 +15,10 @@ pub const BALANCER_PROBE_WINDOW: Duration = Duration::from_secs(60);
 pub const SHUTDOWN_POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Interval between scans for staged uploads of nodes that have left the cluster.
 pub const STAGING_GC_INTERVAL: Duration = Duration::from_secs(3600);
+/// Interval between queries for the other nodes' data directories.
+pub const DATA_DIR_POLL_INTERVAL: Duration = Duration::from_secs(5);
+/// Timeout for querying another node's data directories.
+pub const DATA_DIR_QUERY_TIMEOUT: Duration = Duration::from_millis(500);
 /// Interval between comparisons of the nodes' clocks.
 pub const CLOCK_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// Timeout for querying another node's clock.

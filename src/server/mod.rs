@@ -16,6 +16,7 @@ mod staging_gc;
 pub mod supervisor;
 pub(crate) mod workers;
 
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -97,7 +98,14 @@ impl Node {
         let (enforced_tx, enforced_rx) = watch::channel(EnforcementStatus::default());
         let supervisor = Supervisor::new(RestartPolicy::default(), &metrics);
         let (replica_problems, problems_rx) = watch::channel(Vec::new());
-        let enforcement = enforcement_source(enforced_rx.clone(), problems_rx, clocks.clone(), supervisor.clone());
+        let data_dirs = cluster::data_dirs::of_this_node(&config);
+        let enforcement = enforcement_source(
+            enforced_rx.clone(),
+            problems_rx,
+            clocks.clone(),
+            supervisor.clone(),
+            &data_dirs,
+        );
 
         let options = StartOptions {
             passphrase,
@@ -121,6 +129,7 @@ impl Node {
         };
 
         let vfs = Vfs::new(view.clone(), clock.clone(), journal.clone(), cluster.id().0);
+        vfs.set_data_dirs(cluster.id().0, data_dirs);
         let failure_reporter = Arc::new(accounts::bans::ClusterFailureReporter(coordinator));
         let authenticator = Authenticator::with_leader(view.clone(), clock.clone(), failure_reporter)?;
         authenticator.set_account_writer(Arc::new(accounts::self_service::SelfServiceWriter {
@@ -306,7 +315,7 @@ async fn prepare_services(cluster: Cluster<Catalog>, vfs: Vfs, clocks: cluster::
     let synchronize = async {
         cluster::initial_sync::wait(&cluster).await;
         // Do not authenticate clients or make changes with a clock that the other nodes know to be wrong.
-        clocks.compare(&cluster).await;
+        tokio::join!(clocks.compare(&cluster), cluster::data_dirs::refresh(&cluster, &vfs));
     };
     until_stopped(stop, synchronize).await;
     staging_gc::clean_at_start(&vfs).await;
@@ -330,7 +339,9 @@ fn enforcement_source(
     replica_problems: watch::Receiver<Vec<String>>,
     clocks: cluster::clock_skew::Clocks,
     supervisor: Supervisor,
+    data_dirs: &[PathBuf],
 ) -> EnforcementSource {
+    let data_dirs: Vec<_> = data_dirs.iter().map(|dir| dir.display().to_string()).collect();
     Arc::new(move || {
         let mut advice = replica_problems.borrow().clone();
         advice.extend(clocks.skew_warning().into_iter().chain(supervisor.failures()));
@@ -340,6 +351,7 @@ fn enforcement_source(
             failures: current.failures.clone(),
             listening: current.listening.clone(),
             advice,
+            data_dirs: data_dirs.clone(),
         }
     })
 }

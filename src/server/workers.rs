@@ -14,11 +14,11 @@ use tokio::task::JoinHandle;
 use super::accounts::lock_service::{self, LockService};
 use super::accounts::{bans, last_used, session_slots};
 use super::cluster::clock_skew::Clocks;
-use super::cluster::{cluster_events, reseal};
+use super::cluster::{cluster_events, data_dirs, reseal};
 use super::crl_refresh::CrlRefresher;
 use super::staging_gc;
 use super::supervisor::WorkerKind::{Essential, Housekeeping};
-use super::supervisor::{StopSignal, Supervisor};
+use super::supervisor::{StopSignal, Supervisor, until_stopped};
 use crate::server::reconcile::{EnforcementStatus, Reconciler};
 
 /// The handles that housekeeping workers use. Every run of a worker gets a clone.
@@ -61,6 +61,9 @@ pub fn start_housekeeping(supervisor: &Supervisor, context: WorkerContext, stop:
     });
     workers.spawn("cluster-events", |cx, stop| {
         cluster_events::record(cx.cluster, cx.vfs, cx.journal, cx.enforced, cx.replica_problems, stop)
+    });
+    workers.spawn("data-dirs", |cx, stop| {
+        until_stopped(stop, data_dirs::run(cx.cluster, cx.vfs))
     });
     workers.spawn("lock-expiry", |cx, stop| {
         lock_service::remove_expired(cx.cluster, cx.clocks.cluster, cx.node, stop)

@@ -31,7 +31,7 @@ pub(super) fn try_resolve(context: &OpContext, mounted: &MountedPath, for_readin
     if context.inner.has_possible_aliases(&mounted.storage, &rel) {
         return None;
     }
-    let root = Root::open_cached(&mounted.storage.spec.root)?;
+    let root = Root::open_cached(&mounted.storage.spec.root, &context.inner.data_dirs)?;
     let uploads = &context.inner.uploads;
     if !root.is_in_memory() && uploads.get(context.holder(), &mounted.storage.name, &rel).is_some() {
         return None;

@@ -22,7 +22,7 @@ pub(super) struct Health(Mutex<BTreeMap<Name, Fault>>);
 /// The reason why a storage is unhealthy.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Fault {
-    /// The root was not found, for example because the file system is not mounted.
+    /// The root was not found, for example because the file system is not mounted, or it overlaps a data directory.
     Missing,
     /// A read failed, most recently at this time.
     ReadFailed(Instant),
@@ -122,7 +122,7 @@ impl Health {
 impl Inner {
     /// Opens the root of a storage, and marks the storage as unhealthy if that fails.
     pub(super) fn open_root(&self, storage: &Object<Storage>) -> Result<Root, VfsError> {
-        let opened = Root::open(&storage.spec.root);
+        let opened = Root::open(&storage.spec.root, &self.data_dirs);
         self.health
             .record_root_check(&storage.name, opened.as_ref().err(), &self.journal);
         opened

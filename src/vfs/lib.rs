@@ -24,6 +24,7 @@
 mod audit;
 mod buffers;
 mod case;
+mod data_dirs;
 mod fast_path;
 mod file;
 mod handle;
@@ -70,6 +71,7 @@ use parking_lot::Mutex;
 
 use audit::event_recorder;
 use case::CaseSensitivity;
+use data_dirs::DataDirs;
 use handle_limits::HandleLimiter;
 use health::Health;
 use listing::FolderReader;
@@ -117,6 +119,7 @@ struct Inner {
     handle_limiter: Arc<HandleLimiter>,
     health: Health,
     case_sensitivity: CaseSensitivity,
+    data_dirs: DataDirs,
     faults: Faults,
     buffers: Arc<BufferPool>,
     rate_limiter: Arc<RateLimiter>,
@@ -160,6 +163,7 @@ impl Vfs {
                 handle_limiter: HandleLimiter::from_rlimit(),
                 health: Health::default(),
                 case_sensitivity: CaseSensitivity::default(),
+                data_dirs: DataDirs::default(),
                 faults,
                 buffers: Arc::default(),
                 rate_limiter: Arc::default(),

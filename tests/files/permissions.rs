@@ -1,8 +1,10 @@
-//! Attempts to get around grants with links and renames, using OpenSSH's client.
+//! Attempts to get around grants with links, renames and storage roots, using OpenSSH's client.
+
+use std::os::unix::fs::symlink;
 
 use serde_json::json;
 
-use crate::support::{Account, Login, shared_cluster};
+use crate::support::{Account, Cluster, Login, concurrent_guard, eventually, limits, shared_cluster};
 
 /// Runs each command in its own `sftp` session and checks whether it succeeds.
 #[track_caller]
@@ -69,4 +71,34 @@ fn renaming_does_not_defeat_a_denial() {
         ],
     );
     assert_eq!(std::fs::read(account.home.join("inbox/e/x.csv")).unwrap(), b"orders");
+}
+
+#[test]
+fn storage_cannot_expose_a_data_directory() {
+    let _guard = concurrent_guard();
+    let cluster = Cluster::start(2);
+    let (other, link) = (&cluster.nodes[1].data_dir, cluster.path("link"));
+    symlink(other, &link).unwrap();
+    for root in [&cluster.path(""), other, &other.join("cluster"), &link] {
+        let args = ["storage", "create", "keys", "--root", root.to_str().unwrap()];
+        let rejected = cluster.cli(0, &args, b"").assert_failed().stderr;
+        assert!(rejected.contains("data directory"), "{rejected}");
+    }
+    // The root of an existing storage becomes a link to the data directory of the second node.
+    let mut account = Account::new(&cluster);
+    account.spec["home"]["folder"] = "/".into();
+    account.put(&cluster, 0);
+    std::fs::rename(cluster.path("files"), cluster.path("old")).unwrap();
+    std::fs::rename(&link, cluster.path("files")).unwrap();
+    let download = |node| Login::new(&cluster, &account, node).sftp("get cluster/node.key /dev/null");
+    download(1).assert_failed();
+    eventually("the first node refuses too", limits::START, || {
+        match download(0).status.success() {
+            true => Err("the key was downloaded".to_owned()),
+            false => Ok(()),
+        }
+    });
+    std::fs::remove_file(cluster.path("files")).unwrap();
+    symlink("old", cluster.path("files")).unwrap();
+    Login::new(&cluster, &account, 0).sftp("mkdir new").assert_ok();
 }

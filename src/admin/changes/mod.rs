@@ -8,4 +8,5 @@ pub mod plan;
 pub mod propose;
 pub mod retry;
 pub mod rollback;
+mod storage_roots;
 pub mod watch;

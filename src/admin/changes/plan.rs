@@ -47,9 +47,14 @@ pub fn to_json(plan: &[ObjectDiff]) -> Value {
 }
 
 /// Responds with the plan of `transaction` without applying it. A rejection produces the same problem as a real change.
-pub fn dry_run(api: &AdminApi, caller: &Caller, view: &View, transaction: Transaction) -> Result<Response, Problem> {
+pub async fn dry_run(
+    api: &AdminApi,
+    caller: &Caller,
+    view: &View,
+    transaction: Transaction,
+) -> Result<Response, Problem> {
     let plan = to_json(&differences(view, &transaction));
-    if let Err(problem) = propose::check_safety(api, caller, &transaction) {
+    if let Err(problem) = propose::check_safety(api, caller, &transaction).await {
         return Err(problem.with("plan", plan));
     }
     let command = Command {

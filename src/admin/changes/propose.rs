@@ -144,10 +144,11 @@ pub async fn run_to_completion<T: Send + 'static>(
 }
 
 /// Rejects a transaction that would harm the cluster or lock out the caller. Runs before the catalog validates it.
-pub fn check_safety(api: &AdminApi, caller: &Caller, transaction: &Transaction) -> Result<(), Problem> {
+pub async fn check_safety(api: &AdminApi, caller: &Caller, transaction: &Transaction) -> Result<(), Problem> {
     check_feature_level(api, transaction)?;
     check_ssh_services(&api.cluster.view(), transaction)?;
-    check_self_ban(api, caller, transaction)
+    check_self_ban(api, caller, transaction)?;
+    super::storage_roots::check(api, transaction).await
 }
 
 /// Rejects a transaction that would leave an SSH service without a host key that its algorithm settings allow, because
@@ -261,6 +262,7 @@ async fn propose(
     will_retry: bool,
 ) -> Result<u64, Problem> {
     check_safety(api, caller, &transaction)
+        .await
         .map_err(|problem| problem.with("request", request.original_id.to_string()))?;
     let (api, caller) = (api.clone(), caller.clone());
     let task = tokio::spawn(async move {

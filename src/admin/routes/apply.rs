@@ -72,7 +72,7 @@ async fn apply(QueryParams(options): QueryParams<PlanQuery>, write: WriteRequest
     let secrets = add_puts(&mut transaction, built);
     let view = api.cluster.view();
     if options.dry_run {
-        return plan::dry_run(&api, &caller, &view, transaction);
+        return plan::dry_run(&api, &caller, &view, transaction).await;
     }
     skip_unchanged(&mut transaction, &view, &with_precondition);
     let change = Change {

@@ -90,7 +90,7 @@ async fn rollback(QueryParams(options): QueryParams<PlanQuery>, write: WriteRequ
         }
         let view = api.cluster.view();
         if options.dry_run {
-            let planned = plan::dry_run(&api, &caller, &view, transaction);
+            let planned = plan::dry_run(&api, &caller, &view, transaction).await;
             return planned.map_err(|problem| request.add_hint(problem));
         }
         let plan = plan::to_json(&plan::differences(&view, &transaction));

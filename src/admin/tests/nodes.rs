@@ -253,7 +253,7 @@ async fn status_reports_cluster_state_and_services_per_node() {
         revision: 3,
         failures: [("service/broken".to_owned(), "in use".to_owned())].into(),
         listening: [(Name::parse("open").unwrap(), "10.0.0.1:80".parse().unwrap())].into(),
-        advice: Vec::new(),
+        ..EnforcementReport::default()
     };
     let get = async || node.request("GET", "/api/v1/status", &[], "").await.body;
     let status = get().await;

@@ -3,5 +3,6 @@
 pub(super) mod address;
 pub(super) mod clock_skew;
 pub(super) mod cluster_events;
+pub(super) mod data_dirs;
 pub(super) mod initial_sync;
 pub(super) mod reseal;

@@ -9,6 +9,7 @@ mod faults;
 mod walk;
 
 use std::os::fd::{AsFd, OwnedFd};
+use std::path::Path;
 
 use argosy_model::clock::UnixMillis;
 use argosy_model::path::fold_case;
@@ -19,6 +20,7 @@ use rustix::fs::{
 };
 use rustix::io::Errno;
 
+use super::data_dirs::DataDirs;
 use super::limits::MAX_ATTEMPTS;
 use super::{AttributeChange, Attributes, FileType, FsStats, VfsError};
 
@@ -86,26 +88,42 @@ pub(super) struct Metadata {
 
 impl Root {
     /// Opens the root. It is never created, because a missing root means that the file system is not mounted.
-    pub(super) fn open(path: &str) -> Result<Self, VfsError> {
-        let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
-        match rustix::fs::openat(CWD, path, flags, Mode::empty()) {
-            Ok(fd) => Ok(Self {
-                fd,
-                fs_kind: None,
-                resolve: BENEATH,
-            }),
-            Err(errno) => Err(VfsError::Io(format!(
-                "failed to open the storage root `{}`: {errno}; is its file system mounted?",
-                path
-            ))),
-        }
+    pub(super) fn open(path: &str, data_dirs: &DataDirs) -> Result<Self, VfsError> {
+        let failed = |error: std::io::Error| {
+            VfsError::Io(format!(
+                "failed to open the storage root `{path}`: {error}; is its file system mounted?"
+            ))
+        };
+        // Links are resolved separately, so that the path that is checked is the path that is opened.
+        let open = |path: &Path| {
+            data_dirs.check(path)?;
+            let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
+            Ok::<_, VfsError>(rustix::fs::openat2(
+                CWD,
+                path,
+                flags,
+                Mode::empty(),
+                ResolveFlags::NO_SYMLINKS,
+            ))
+        };
+        let opened = match open(Path::new(path))? {
+            Err(Errno::LOOP) => open(&std::fs::canonicalize(path).map_err(failed)?)?,
+            opened => opened,
+        };
+        Ok(Self {
+            fd: opened.map_err(|errno| failed(errno.into()))?,
+            fs_kind: None,
+            resolve: BENEATH,
+        })
     }
 
-    /// Opens the root if that cannot block and it is on a local file system, whose cached lookups need no revalidation
-    /// with a server. Lookups through the returned handle do not cross mount points.
-    pub(super) fn open_cached(path: &str) -> Option<Self> {
+    /// Opens the root if that cannot block, its path contains no symbolic link, and it is on a local file system, whose
+    /// cached lookups need no revalidation with a server. Lookups through the returned handle do not cross mount points.
+    pub(super) fn open_cached(path: &str, data_dirs: &DataDirs) -> Option<Self> {
+        data_dirs.check(Path::new(path)).ok()?;
         let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
-        let fd = rustix::fs::openat2(CWD, path, flags, Mode::empty(), ResolveFlags::CACHED).ok()?;
+        let resolve = ResolveFlags::CACHED | ResolveFlags::NO_SYMLINKS;
+        let fd = rustix::fs::openat2(CWD, path, flags, Mode::empty(), resolve).ok()?;
         let fs_kind = detect_fs_kind(&fd).filter(|fs_kind| *fs_kind != FsKind::Other);
         fs_kind.is_some().then_some(Self {
             fd,

@@ -94,7 +94,7 @@ impl Vfs {
 /// Files created by the current process are skipped, so this is safe to run while uploads are in progress.
 pub(crate) fn clean_leftovers(inner: &Inner, storage: &Object<Storage>) -> Result<CleanupStats, VfsError> {
     let mut stats = CleanupStats::default();
-    let root = Root::open(&storage.spec.root)?;
+    let root = Root::open(&storage.spec.root, &inner.data_dirs)?;
     for_each_account(&root, |folder| {
         let is_from_earlier_run = |name: &StagedName| name.nonce >> 32 != u64::from(inner.instance_id);
         let own = names_in(folder, |name| {
@@ -140,7 +140,7 @@ pub(crate) fn clean_expired(
 ) -> Result<CleanupStats, VfsError> {
     let mut stats = CleanupStats::default();
     let age = i64::try_from(age.as_millis()).unwrap_or(i64::MAX);
-    let root = Root::open(&storage.spec.root)?;
+    let root = Root::open(&storage.spec.root, &inner.data_dirs)?;
     for_each_account(&root, |folder| {
         let (expired, unexpired) = resume_record::expire(folder, &storage.name, inner.clock.now())?;
         stats.removed += expired;

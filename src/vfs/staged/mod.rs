@@ -254,17 +254,18 @@ impl StagedUpload {
         context.inner.uploads.insert(&staged, &staged.read());
         #[cfg(feature = "injected-bugs")]
         if argosy_model::injected_bugs::is_active(argosy_model::injected_bugs::Bug::PublishEarly) {
-            staged.publish_early();
+            staged.publish_early(&context.inner);
         }
         staged
     }
 
     /// Injected bug that links the upload under its target name before it is complete.
     #[cfg(feature = "injected-bugs")]
-    fn publish_early(&self) {
+    fn publish_early(&self, inner: &Inner) {
         let state = self.read();
         let (parent, name) = split(&state.rel);
-        let folder = Root::open(&state.mounted.storage.spec.root).and_then(|root| root.open_folder(parent));
+        let folder =
+            Root::open(&state.mounted.storage.spec.root, &inner.data_dirs).and_then(|root| root.open_folder(parent));
         if let Ok(folder) = folder {
             let from = state.name.to_bytes();
             // The link may already exist.
@@ -430,7 +431,7 @@ impl StagedUpload {
     /// Removes the file that reserves the target name, if it is still the same file and still empty.
     fn release_reservation(&self, inner: &Inner, state: &mut State) {
         let Some(identity) = state.reserved.take() else { return };
-        let Ok(root) = Root::open(&state.mounted.storage.spec.root) else {
+        let Ok(root) = Root::open(&state.mounted.storage.spec.root, &inner.data_dirs) else {
             return;
         };
         safe_unlink::release_reservation(inner, &root, (&state.rel, identity), &self.folder, &self.file);

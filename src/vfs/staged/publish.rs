@@ -55,7 +55,7 @@ impl StagedUpload {
 
     fn publish(&self, context: &OpContext, state: &mut State) -> Result<Attributes, VfsError> {
         authorize_publish(context, state)?;
-        let root = Root::open(&state.mounted.storage.spec.root)?;
+        let root = Root::open(&state.mounted.storage.spec.root, &context.inner.data_dirs)?;
         // Since the upload started, its name may have become the short name of another file.
         context.inner.check_aliases(&root, &state.mounted.storage, &state.rel)?;
         let (parent, name) = split(&state.rel);

@@ -68,3 +68,44 @@ async fn upload_to_old_root_does_not_block_folder_removal() {
     alice.create_folder("/in").await.unwrap();
     assert_eq!(alice.vfs.remove_folder(&alice.session, &folder).await, Ok(()));
 }
+
+#[tokio::test]
+async fn root_must_not_overlap_a_data_directory() {
+    let fixture = Fixture::new();
+    let base = fixture.root().canonicalize().unwrap();
+    for folder in ["node/data/cluster", "node/data-files"] {
+        std::fs::create_dir_all(base.join(folder)).unwrap();
+    }
+    fixture.set_account("alice", super::fixture::account("/"));
+    let alice = User::alice(&fixture);
+    alice.vfs.set_data_dirs(2, vec![base.join("node/data")]);
+    let link = base.join("link");
+    for (folder, usable) in [
+        ("node", false),
+        ("node/data", false),
+        ("node/data/cluster", false),
+        ("node/data-files", true),
+    ] {
+        std::os::unix::fs::symlink(folder, &link).unwrap();
+        for root in [&link, &base.join(folder)] {
+            fixture.update_storage(|storage| storage.root = root.display().to_string());
+            assert_eq!(alice.lstat("/").await.is_ok(), usable, "{folder}");
+            assert_eq!(alice.upload("/a", b"x").await.is_ok(), usable, "{folder}");
+            assert_eq!(alice.vfs.unhealthy_storages().is_empty(), usable, "{folder}");
+        }
+        std::fs::remove_file(&link).unwrap();
+    }
+}
+
+#[tokio::test]
+async fn root_must_not_be_in_proc() {
+    let fixture = Fixture::new();
+    let link = fixture.root().join("link");
+    std::os::unix::fs::symlink("/proc/self", &link).unwrap();
+    fixture.set_account("alice", super::fixture::account("/"));
+    let alice = User::alice(&fixture);
+    for root in ["/proc".to_owned(), link.display().to_string()] {
+        fixture.update_storage(|storage| storage.root = root.clone());
+        assert!(alice.lstat("/").await.is_err(), "{root}");
+    }
+}

@@ -14,7 +14,7 @@ use crate::units::ByteSize;
 #[schemars(extend("required" = ["root"]))]
 pub struct Storage {
     /// Absolute path of the folder on every node. Use a folder inside a mount, because the mount point itself also
-    /// exists when nothing is mounted.
+    /// exists when nothing is mounted. It must not contain a node's data directory or be inside one.
     #[schemars(length(max = 4096), extend("format" = "path", "pattern" = "^/"))]
     pub root: String,
     /// With `strict`, an acknowledged upload survives a power failure. `relaxed` is faster and survives only a crash of

@@ -1,0 +1,69 @@
+//! Rejects a storage that would expose the keys and the configuration of a node.
+//!
+//! This check gives the administrator an immediate error. The VFS repeats it whenever it opens a storage, because a
+//! root can become a symbolic link and nodes can be added later.
+
+use std::path::{Path, PathBuf};
+
+use argosy_model::catalog::{Kind, Spec, Transaction};
+use serde_json::json;
+
+use crate::peers::{ENFORCED, EnforcedRequest, EnforcementReport};
+use crate::problem::{Problem, ProblemKind};
+use crate::routes::session::{MemberResponse, broadcast};
+use crate::{AdminApi, limits};
+
+/// Checks that no new storage root contains, or is inside, the data directory of a reachable member, or is in
+/// `/proc`.
+pub(super) async fn check(api: &AdminApi, transaction: &Transaction) -> Result<(), Problem> {
+    let view = api.cluster.view();
+    let mut new_roots = Vec::new();
+    for (name, spec) in &transaction.puts {
+        if let Spec::Storage(storage) = spec
+            && view.storages.get(name).is_none_or(|old| old.spec.root != storage.root)
+        {
+            new_roots.push((name, &storage.root));
+        }
+    }
+    if new_roots.is_empty() {
+        return Ok(());
+    }
+    let request = EnforcedRequest {
+        revision: 0,
+        wait_millis: 0,
+    };
+    let responses: Vec<MemberResponse<EnforcementReport>> = broadcast(api, ENFORCED, &request).await;
+    for (name, root) in new_roots {
+        let resolved = resolve(root).await;
+        let roots = || resolved.as_deref().into_iter().chain([Path::new(root)]);
+        let reject = |detail: String| {
+            let object = json!({ "kind": Kind::Storage.as_str(), "name": name });
+            Problem::new(ProblemKind::Invalid, detail).with("object", object)
+        };
+        if roots().any(|root| root.starts_with("/proc")) {
+            return Err(reject(format!(
+                "the root of storage `{name}` is in /proc and would expose the node's memory; choose another folder"
+            )));
+        }
+        let overlaps = |dir: &&String| roots().any(|root| root.starts_with(dir) || Path::new(dir).starts_with(root));
+        for MemberResponse { member, result, .. } in &responses {
+            if let Some(dir) = result.iter().flat_map(|report| &report.data_dirs).find(overlaps) {
+                let detail = format!(
+                    "the root of storage `{name}` overlaps `{dir}`, the data directory of {}, and would expose that \
+                     node's keys; choose a folder that neither contains a data directory nor is inside one",
+                    member.name
+                );
+                return Err(reject(detail));
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Resolves the symbolic links in `root`. Returns `None` if it does not exist on this node or its file system hangs.
+async fn resolve(root: &str) -> Option<PathBuf> {
+    let root = root.to_owned();
+    let resolving = tokio::task::spawn_blocking(move || std::fs::canonicalize(root).ok());
+    let resolved = tokio::time::timeout(limits::RESOLVE_ROOT_TIMEOUT, resolving).await;
+    resolved.ok()?.ok()?
+}
