@@ -272,6 +272,21 @@ fn interrupted_sshfs_copy_resumes_on_other_node() {
 }
 
 #[test]
+fn open_flags_work_as_with_openssh_and_in_drop_box() {
+    let shared = shared_cluster();
+    let mut account = Account::new(&shared);
+    account.spec["home"]["grants"] = json!([
+        {"path": "/", "allow": ["all"]},
+        {"path": "/drop", "deny": ["read", "list", "overwrite", "delete"]},
+    ]);
+    account.put(&shared, 0);
+    std::fs::create_dir_all(account.home.join("drop")).unwrap();
+    Login::new(&shared, &account, 0)
+        .python("open_flags.py", json!({"home": account.home}))
+        .assert_ok();
+}
+
+#[test]
 fn paramiko_operations_work_on_every_node() {
     let shared = shared_cluster();
     let account = Account::create_with_links(&shared);

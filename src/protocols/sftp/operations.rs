@@ -236,8 +236,12 @@ async fn execute_path_request(context: &SftpContext, id: u32, request: Request) 
             flags,
             attributes,
         } => {
-            let path = parse_path(&path)?;
             let options = open_options(flags, attributes.permissions);
+            // Otherwise an upload into a missing folder would create a file with the folder's name.
+            if options.create && path.ends_with(b"/") {
+                return Err(VfsError::IsFolder);
+            }
+            let path = parse_path(&path)?;
             let handle = OpenHandle::File {
                 file: Arc::new(open_file(context, &path, &options).await?),
                 path,
