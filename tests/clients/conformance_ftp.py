@@ -32,6 +32,8 @@ def connect():
 class Ftp:
     def __init__(self):
         self.ftp = connect()
+        # libunftp always lists names that start with a dot.
+        self.show_all = "-a " if "Argosy" in self.ftp.getwelcome() else ""
 
     def upload(self, verb, path, source, rest=None):
         self.ftp.voidcmd("TYPE I")
@@ -111,12 +113,12 @@ class Ftp:
         return {"entries": [parse_entry(line) for line in entries]}
 
     def list_long(self, path):
-        return {"entries": [parse_long_entry(line) for line in self.read_lines("LIST -a " + path)]}
+        return {"entries": [parse_long_entry(line) for line in self.read_lines("LIST " + self.show_all + path)]}
 
     def names(self, path):
         # Names may be prefixed with the folder so that they can be used directly in commands (RFC 1123, section
         # 4.1.2.7). libunftp omits the prefix.
-        return {"names": [line.rsplit("/", 1)[-1] for line in self.read_lines("NLST -a " + path)]}
+        return {"names": [line.rsplit("/", 1)[-1] for line in self.read_lines("NLST " + self.show_all + path)]}
 
     @staticmethod
     def parse_facts(line):

@@ -316,6 +316,7 @@ fn rest_offset_applies_to_one_transfer() {
             ("REST 5", "350"),
             ("PASV", "passive"),
             ("RETR a", "550"),
+            ("STOR new/", "553"),
             ("SIZE a", "task"),
         ],
     );

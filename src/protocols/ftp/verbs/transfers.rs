@@ -41,6 +41,10 @@ impl SessionState {
 
     fn transfer_kind(&self, command: Command) -> Result<TransferKind, Reply> {
         let store = |path: &[u8], append| {
+            // Otherwise an upload into a missing folder would create a file with the folder's name.
+            if path.ends_with(b"/") {
+                return Err(Reply::new(553, "A file name must not end with a slash."));
+            }
             Ok(TransferKind::Store {
                 path: self.resolve_path(path)?,
                 append,
