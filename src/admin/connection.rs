@@ -4,6 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use argosy_net::Permit;
+use argosy_net::http::{LingeringStream, RequestLimiter, RequestPool};
 use axum::Router;
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
@@ -19,6 +21,9 @@ use super::limits;
 use super::request::body_drain;
 use super::security::authn::Origin;
 
+/// The request slots of the admin API. They are separate from those of the file services.
+static REQUEST_POOL: RequestPool = RequestPool::new();
+
 /// Request extension that becomes true when the node shuts down, so that streaming responses can end.
 #[derive(Clone)]
 pub struct ShutdownSignal(pub watch::Receiver<bool>);
@@ -26,33 +31,42 @@ pub struct ShutdownSignal(pub watch::Receiver<bool>);
 /// Serves `router` on `stream` until the peer disconnects, no request has been in flight for `idle`, or `stop` becomes
 /// true.
 ///
-/// On shutdown, requests in flight get [`limits::DRAIN_DEADLINE`] to complete.
-pub async fn serve<S>(stream: S, router: Router, origin: Origin, idle: Duration, mut stop: watch::Receiver<bool>)
-where
+/// On shutdown, requests in flight get [`limits::DRAIN_DEADLINE`] to complete. `permit` is released when the first
+/// request has been authenticated.
+pub async fn serve<S>(
+    stream: S,
+    permit: Option<Permit>,
+    router: Router,
+    origin: Origin,
+    idle: Duration,
+    mut stop: watch::Receiver<bool>,
+) where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
     let activity = Arc::new(Activity::default());
     let observed_activity = activity.clone();
     let shutdown = ShutdownSignal(stop.clone());
-    let service = service_fn(move |request: http::Request<Incoming>| {
+    let limiter = RequestLimiter::new(&REQUEST_POOL, permit);
+    let service = service_fn(move |mut request: http::Request<Incoming>| {
         // The request counts as in flight until its response body has been sent or dropped.
         let in_flight = activity.start_request();
-        let (mut request, unread) = body_drain::track(request);
         request.extensions_mut().insert(origin);
         request.extensions_mut().insert(shutdown.clone());
-        let response = router.clone().oneshot(request);
-        async move {
-            let response = unread.finish(response.await?).await;
-            Ok::<_, std::convert::Infallible>(response.map(|body| {
+        request.extensions_mut().insert(limiter.clone());
+        let router = router.clone();
+        limiter.clone().serve(request, move |request| async move {
+            let (request, unread) = body_drain::track(request);
+            let Ok(response) = router.oneshot(request).await;
+            unread.finish(response).await.map(|body| {
                 axum::body::Body::new(body.map_frame(move |frame| {
                     let _guard = &in_flight;
                     frame
                 }))
-            }))
-        }
+            })
+        })
     });
     let builder = builder();
-    let connection = builder.serve_connection(TokioIo::new(stream), service);
+    let connection = builder.serve_connection(TokioIo::new(LingeringStream::new(stream)), service);
     let mut connection = std::pin::pin!(connection);
     let result = tokio::select! {
         result = connection.as_mut() => Some(result),
@@ -83,7 +97,7 @@ fn builder() -> auto::Builder<TokioExecutor> {
         .http2()
         .timer(TokioTimer::new())
         .max_concurrent_streams(limits::MAX_STREAMS)
-        .max_header_list_size(u32::try_from(limits::MAX_HEADER_BYTES).unwrap_or(u32::MAX))
+        .max_header_list_size(limits::MAX_HEADER_LIST_BYTES)
         .keep_alive_interval(limits::HEADER_DEADLINE)
         .keep_alive_timeout(limits::HANDSHAKE_DEADLINE);
     builder
@@ -161,7 +175,7 @@ mod tests {
         let router = Router::new()
             .route("/fast", get(async || "fast"))
             .route("/slow", get(slow));
-        let server = tokio::spawn(serve(server_io, router, Origin::Local { uid: 0 }, idle, stop));
+        let server = tokio::spawn(serve(server_io, None, router, Origin::Local { uid: 0 }, idle, stop));
         let (sender, connection) = hyper::client::conn::http2::handshake(TokioExecutor::new(), TokioIo::new(client_io))
             .await
             .unwrap();
@@ -223,7 +237,7 @@ mod tests {
         let (_stop, stopped) = watch::channel(false);
         let (client_io, server_io) = tokio::io::duplex(64 * 1024);
         let router = Router::new().route("/", axum::routing::post(async || "unread").get(async || "next"));
-        tokio::spawn(serve(server_io, router, Origin::Local { uid: 0 }, LONG, stopped));
+        tokio::spawn(serve(server_io, None, router, Origin::Local { uid: 0 }, LONG, stopped));
         let (mut reader, mut writer) = tokio::io::split(client_io);
         let reading = tokio::spawn(async move {
             let mut responses = Vec::new();
@@ -265,7 +279,7 @@ mod tests {
             let (_stop, stopped) = watch::channel(false);
             let (mut client_io, server_io) = tokio::io::duplex(64 * 1024);
             let router = Router::new().route("/", axum::routing::post(async || "one").get(async || "next"));
-            tokio::spawn(serve(server_io, router, Origin::Local { uid: 0 }, LONG, stopped));
+            tokio::spawn(serve(server_io, None, router, Origin::Local { uid: 0 }, LONG, stopped));
             let next = "GET / HTTP/1.1\r\nhost: n\r\n\r\n";
             let sent = format!("POST / HTTP/1.1\r\nhost: n\r\n{lengths}\r\n\r\n3\r\nabc\r\n0\r\n\r\n{next}");
             client_io.write_all(sent.as_bytes()).await.unwrap();

@@ -37,6 +37,11 @@ pub const RETRY_DELAY: Duration = Duration::from_millis(200);
 
 /// Maximum concurrent connections on the TLS port, in total and per address.
 pub const CONNECTION_LIMITS: PermitLimits = PermitLimits {
+    total: 2048,
+    per_address: 256,
+};
+/// Maximum number of those connections that have not presented a valid token.
+pub const UNAUTHENTICATED_LIMITS: PermitLimits = PermitLimits {
     total: 512,
     per_address: 64,
 };
@@ -54,7 +59,9 @@ pub const IDLE_DEADLINE: Duration = Duration::from_secs(90);
 pub const IDLE_CHECKS: u32 = 4;
 /// Maximum concurrent requests on one HTTP/2 connection.
 pub const MAX_STREAMS: u32 = 64;
-/// Maximum size of the request headers, in bytes.
+/// Maximum size of the decoded request headers or trailers in HTTP/2, in bytes.
+pub const MAX_HEADER_LIST_BYTES: u32 = 16 * 1024;
+/// Maximum size of the request headers in HTTP/1.1, in bytes.
 pub const MAX_HEADER_BYTES: usize = 64 * 1024;
 /// Time that requests in flight get to complete when the node shuts down.
 pub const DRAIN_DEADLINE: Duration = Duration::from_secs(5);

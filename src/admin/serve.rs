@@ -8,9 +8,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::sync::Arc;
 
-use argosy_net::{
-    AcceptedConnection, AdmissionPolicy, PermitLimits, Security, Serve, ServeError, ServeFuture, TlsSource,
-};
+use argosy_net::{AcceptedConnection, AdmissionPolicy, BusyReply, Security, Serve, ServeError, ServeFuture, TlsSource};
 use axum::Router;
 use ipnet::IpNet;
 use tokio::io::{AsyncBufReadExt, BufReader};
@@ -42,11 +40,8 @@ impl AdminService {
 impl Serve for AdminService {
     fn admission_policy(&self) -> Result<AdmissionPolicy, ServeError> {
         Ok(AdmissionPolicy {
-            unauthenticated: limits::CONNECTION_LIMITS,
-            connections: PermitLimits {
-                total: 0,
-                per_address: 0,
-            },
+            unauthenticated: limits::UNAUTHENTICATED_LIMITS,
+            connections: limits::CONNECTION_LIMITS,
             proxy_networks: self.proxy_networks.clone(),
             allowed_networks: Vec::new(),
         })
@@ -54,6 +49,10 @@ impl Serve for AdminService {
 
     fn security(&self) -> Result<Security, ServeError> {
         Ok(Security::Tls((self.tls)()?))
+    }
+
+    fn busy_reply(&self) -> Option<BusyReply> {
+        self.security().ok().map(argosy_net::http::busy_reply)
     }
 
     fn serve(self: Arc<Self>, accepted: AcceptedConnection) -> ServeFuture {
@@ -70,8 +69,6 @@ async fn serve_remote(router: Router, accepted: AcceptedConnection) {
         mut drain,
         ..
     } = accepted;
-    // Each request is authenticated separately, so the connection counts as unauthenticated for as long as it is open.
-    let _guard = permit;
     let (stop, mut stopped) = watch::channel(false);
     let serving = async {
         let mut stream = BufReader::with_capacity(limits::FIRST_READ_BYTES, stream);
@@ -82,7 +79,8 @@ async fn serve_remote(router: Router, accepted: AcceptedConnection) {
             Some(Err(_)) => return tracing::debug!(%peer, "admin connection timed out before the first request"),
             _ => return,
         }
-        connection::serve(stream, router, Origin::Remote(peer), limits::IDLE_DEADLINE, stopped).await;
+        let origin = Origin::Remote(peer);
+        connection::serve(stream, Some(permit), router, origin, limits::IDLE_DEADLINE, stopped).await;
     };
     let forward_shutdown = async {
         drain.started().await;
@@ -122,7 +120,7 @@ pub async fn serve_socket(listener: Arc<UnixListener>, router: Router, mut stop:
         let (router, alive, stop) = (router.clone(), alive.clone(), stop.clone());
         tokio::spawn(async move {
             let _guard = (permit, alive);
-            connection::serve(stream, router, Origin::Local { uid }, limits::IDLE_DEADLINE, stop).await;
+            connection::serve(stream, None, router, Origin::Local { uid }, limits::IDLE_DEADLINE, stop).await;
         });
     }
     drain(alive, closed).await;

@@ -1,6 +1,6 @@
 //! Admits or rejects accepted sockets.
 //!
-//! The steps run in this order, before the protocol sees the connection: permits, PROXY header, allowed networks, bans,
+//! The steps run in this order, before the protocol sees the connection: PROXY header, allowed networks, bans, permits,
 //! TLS.
 
 use std::io;
@@ -10,14 +10,20 @@ use std::sync::Arc;
 
 use futures_util::FutureExt;
 use ipnet::IpNet;
+use rustix::net::SendFlags;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep, timeout};
 
 use super::drain::{Connections, Drain};
-use super::limits::{DRAIN_GRACE, HANDSHAKE_TIMEOUT, PROXY_HEADER_TIMEOUT};
-use super::permit::{ConnectionGuard, Permit, Permits};
+use super::limits::{
+    DRAIN_GRACE, EVICTION_GRACE, HANDSHAKE_TIMEOUT, LINGER_TIMEOUT, MAX_AWAITED_PROXY_HEADERS, MAX_LINGER_BYTES,
+    PROBE_TIMEOUT, PROXY_HEADER_TIMEOUT,
+};
+use super::permit::{Applicant, ConnectionGuard, Permit, PermitLimits, Permits};
 use super::proxy::{ProxyHeader, read};
 use super::rejections::{ConnectionRecorder, RejectReason};
+use super::state::ConnectionState;
 use super::stream::{HandshakeError, Security, Stream, is_untrusted_proxy_header};
 use super::{AcceptedConnection, AdmissionPolicy, BanCheck, Serve};
 
@@ -27,6 +33,8 @@ pub(super) struct Admission {
     pub(super) recorder: Arc<ConnectionRecorder>,
     pub(super) ban_check: BanCheck,
     pub(super) permits: Arc<Permits>,
+    /// Limits the connections from load balancers whose client is not known yet.
+    pub(super) header_permits: Arc<Permits>,
     pub(super) connections: Arc<Connections>,
 }
 
@@ -35,63 +43,53 @@ struct PendingConnection {
     socket: TcpStream,
     /// The socket's peer address, which is either the client or a load balancer.
     from: SocketAddr,
-    accepted_at: Instant,
+    /// The client's address. Equal to `from` until a PROXY header has been read.
+    peer: SocketAddr,
+    /// The address that the client connected to, according to the PROXY header.
+    destination: Option<SocketAddr>,
+    /// Data that was read along with the PROXY header.
+    buffered: Vec<u8>,
+    state: Arc<ConnectionState>,
     drain: Drain,
 }
 
-/// A peer that has passed the admission checks.
-struct Admitted {
-    peer: SocketAddr,
-    permit: Permit,
-    guard: ConnectionGuard,
+impl PendingConnection {
+    /// Waits until the peer sends data or disconnects. Returns `true` if it disconnected without sending any.
+    async fn is_probe(&self) -> bool {
+        self.buffered.is_empty() && !matches!(self.socket.peek(&mut [0]).await, Ok(1..))
+    }
+}
+
+/// The reason why a connection does not reach its protocol.
+enum NotAdmitted {
+    Probe,
+    Rejected(RejectReason),
+}
+
+impl From<RejectReason> for NotAdmitted {
+    fn from(reason: RejectReason) -> Self {
+        Self::Rejected(reason)
+    }
 }
 
 impl Admission {
-    /// Rejects a new connection immediately or spawns a task to serve it.
+    /// Spawns a task that admits and serves a new connection. The task catches panics, and ends if the connection
+    /// outlives the drain deadline and the grace period.
     pub(super) fn handle_connection(self: &Arc<Self>, socket: TcpStream, from: SocketAddr) {
         let from = SocketAddr::new(from.ip().to_canonical(), from.port());
+        let (admission, drain) = (self.clone(), self.connections.subscribe());
         let pending = PendingConnection {
             socket,
             from,
-            accepted_at: Instant::now(),
-            drain: self.connections.subscribe(),
+            peer: from,
+            destination: None,
+            buffered: Vec::new(),
+            state: Arc::default(),
+            drain: drain.clone(),
         };
-        let policy = match self.serve.admission_policy() {
-            Ok(policy) => policy,
-            Err(reason) => {
-                return self
-                    .recorder
-                    .record_rejected(from, &RejectReason::Unavailable(reason.to_string()));
-            }
-        };
-        let acquired = self
-            .permits
-            .acquire_unassigned(policy.unauthenticated.total)
-            .map_err(RejectReason::Limit);
-        if contains(&policy.proxy_networks, from.ip()) {
-            match acquired {
-                Ok(permit) => self.spawn(pending, Self::serve_behind_balancer, (permit, policy)),
-                Err(rejection) => self.recorder.record_rejected(from, &rejection),
-            }
-            return;
-        }
-        match acquired.and_then(|permit| self.admit(from, permit, &policy)) {
-            Ok(admitted) => self.spawn(pending, Self::serve_directly, admitted),
-            Err(rejection) => self.recorder.record_rejected(from, &rejection),
-        }
-    }
-
-    /// Spawns `handler`, catching its panics and dropping it if it outlives the drain deadline and the grace period.
-    fn spawn<T, F, S>(self: &Arc<Self>, pending: PendingConnection, handler: S, args: T)
-    where
-        S: FnOnce(Arc<Self>, PendingConnection, T) -> F,
-        F: Future<Output = ()> + Send + 'static,
-    {
-        let (from, drain, recorder) = (pending.from, pending.drain.clone(), self.recorder.clone());
-        let future = handler(self.clone(), pending, args);
         tokio::spawn(async move {
-            let service = recorder.service();
-            match AssertUnwindSafe(drain.run_until_deadline(future, DRAIN_GRACE))
+            let service = admission.recorder.service();
+            match AssertUnwindSafe(drain.run_until_deadline(admission.run(pending), DRAIN_GRACE))
                 .catch_unwind()
                 .await
             {
@@ -106,34 +104,85 @@ impl Admission {
         });
     }
 
-    async fn serve_behind_balancer(
-        self: Arc<Self>,
-        mut pending: PendingConnection,
-        (permit, policy): (Permit, AdmissionPolicy),
-    ) {
-        let deadline = pending.accepted_at + PROXY_HEADER_TIMEOUT;
-        let read = read::read(&mut pending.socket, deadline).await;
-        let (header, buffered) = match read {
-            Ok(Some(read)) => read,
-            Ok(None) => return,
-            Err(error) => return self.recorder.record_rejected(pending.from, &RejectReason::Proxy(error)),
+    /// Runs a connection to its end. The steps are boxed, so that a session does not keep their memory.
+    async fn run(&self, mut pending: PendingConnection) {
+        let (permit, guard) = match Box::pin(self.admit(&mut pending)).await {
+            Ok(acquired) => acquired,
+            Err(NotAdmitted::Probe) => return self.recorder.record_probe(),
+            Err(NotAdmitted::Rejected(reason)) => return Box::pin(self.reject(pending, reason)).await,
         };
-        let (peer, destination) = match header {
-            ProxyHeader::Local => (pending.from, None),
-            ProxyHeader::Client { source, destination } => (source, Some(destination)),
+        let (peer, state) = (pending.peer, pending.state.clone());
+        let serving = async {
+            let accepted = Box::pin(self.establish(pending, permit, guard)).await;
+            let serving = accepted.map(|accepted| self.serve.clone().serve(accepted));
+            if let Some(serving) = serving {
+                serving.await;
+            }
         };
-        match self.admit(peer, permit, &policy) {
-            Ok(admitted) => self.serve(pending, admitted, buffered, destination).await,
-            Err(rejection) => self.recorder.record_rejected(peer, &rejection),
+        tokio::select! {
+            biased;
+            () = serving => {}
+            () = self.eviction_deadline(&state) => {}
+        }
+        if state.is_evicted() {
+            self.recorder.record_rejected(peer, &RejectReason::Evicted);
+        } else if state.is_probe() {
+            self.recorder.record_probe();
         }
     }
 
-    async fn serve_directly(self: Arc<Self>, pending: PendingConnection, admitted: Admitted) {
-        self.serve(pending, admitted, Vec::new(), None).await;
+    /// Identifies the client, checks its address, and waits for a permit.
+    async fn admit(&self, pending: &mut PendingConnection) -> Result<(Permit, ConnectionGuard), NotAdmitted> {
+        let policy = self
+            .serve
+            .admission_policy()
+            .map_err(|reason| RejectReason::Unavailable(reason.to_string()))?;
+        if contains(&policy.proxy_networks, pending.from.ip()) {
+            self.read_proxy_header(pending).await?;
+        }
+        self.check_address(pending.peer, &policy)?;
+        let state = pending.state.clone();
+        let applicant = Applicant::new(pending.peer.ip(), policy.unauthenticated, policy.connections, state);
+        let mut drain = pending.drain.clone();
+        tokio::select! {
+            biased;
+            acquired = self.permits.acquire(applicant) => Ok(acquired.map_err(RejectReason::Limit)?),
+            true = pending.is_probe() => Err(NotAdmitted::Probe),
+            _ = drain.started() => Err(RejectReason::Unavailable("the service is shutting down".to_owned()).into()),
+        }
     }
 
-    /// Checks `peer` against the allowed networks and bans, then against the connection limits.
-    fn admit(&self, peer: SocketAddr, mut permit: Permit, policy: &AdmissionPolicy) -> Result<Admitted, RejectReason> {
+    async fn read_proxy_header(&self, pending: &mut PendingConnection) -> Result<(), NotAdmitted> {
+        let limits = |total| PermitLimits {
+            total,
+            per_address: u32::MAX,
+        };
+        let state = Arc::new(ConnectionState::default());
+        let applicant = Applicant::new(
+            pending.from.ip(),
+            limits(MAX_AWAITED_PROXY_HEADERS),
+            limits(0),
+            state.clone(),
+        );
+        let _permit = self
+            .header_permits
+            .acquire(applicant)
+            .await
+            .map_err(RejectReason::Limit)?;
+        let read = tokio::select! {
+            read = read::read(&mut pending.socket, Instant::now() + PROXY_HEADER_TIMEOUT) => read,
+            () = state.evicted() => return Err(RejectReason::Evicted.into()),
+        };
+        let (header, buffered) = read.map_err(RejectReason::Proxy)?.ok_or(NotAdmitted::Probe)?;
+        pending.buffered = buffered;
+        if let ProxyHeader::Client { source, destination } = header {
+            (pending.peer, pending.destination) = (source, Some(destination));
+        }
+        Ok(())
+    }
+
+    /// Checks `peer` against the allowed networks and bans.
+    fn check_address(&self, peer: SocketAddr, policy: &AdmissionPolicy) -> Result<(), RejectReason> {
         let address = peer.ip();
         if !policy.allowed_networks.is_empty() && !contains(&policy.allowed_networks, address) {
             return Err(RejectReason::AddressNotAllowed(address));
@@ -141,68 +190,115 @@ impl Admission {
         if let Some(reason) = (self.ban_check)(address) {
             return Err(RejectReason::Banned(reason));
         }
-        permit
-            .assign_address(address, policy.unauthenticated.per_address)
-            .map_err(RejectReason::Limit)?;
-        let guard = self
-            .permits
-            .count_connection(address, policy.connections)
-            .map_err(RejectReason::Limit)?;
-        Ok(Admitted { peer, permit, guard })
+        Ok(())
     }
 
-    async fn serve(
-        self: Arc<Self>,
+    /// Records a rejection unless the connection is a probe, and tells the client if a limit is the reason.
+    async fn reject(&self, pending: PendingConnection, reason: RejectReason) {
+        let lingering = self.recorder.linger_permits.try_acquire().ok();
+        // The check of a load balancer may come from outside the allowed networks.
+        if lingering.is_some()
+            && !matches!(reason, RejectReason::Proxy(_))
+            && timeout(PROBE_TIMEOUT, pending.is_probe()).await.unwrap_or(false)
+        {
+            return self.recorder.record_probe();
+        }
+        self.recorder.record_rejected(pending.peer, &reason);
+        let RejectReason::Limit(_) = reason else { return };
+        let Some(reply) = self.serve.busy_reply() else { return };
+        if lingering.is_none() {
+            if let Security::Plain = reply.security {
+                let flags = SendFlags::DONTWAIT | SendFlags::NOSIGNAL;
+                let _ = rustix::net::send(&pending.socket, &reply.message, flags);
+            }
+            return;
+        }
+        let recorder = self.recorder.clone();
+        let mut stream = Stream::new(pending.socket, pending.buffered, pending.peer, recorder, None, None);
+        let send = async move {
+            if let Security::Tls(config) = reply.security {
+                let secured = stream.accept_tls(config, LINGER_TIMEOUT).await;
+                stream = secured.map_err(|failure| failure.error)?;
+                // Some HTTP clients discard a response that arrives before they have sent the request.
+                let _ = timeout(PROBE_TIMEOUT, stream.read_u8()).await;
+            }
+            stream.write_all(&reply.message).await?;
+            stream.shutdown().await?;
+            // Closing with unread data would reset the connection before the client has read the message.
+            tokio::io::copy(&mut stream.take(MAX_LINGER_BYTES), &mut tokio::io::sink()).await
+        };
+        let _ = timeout(LINGER_TIMEOUT, send).await;
+    }
+
+    /// Completes when an evicted connection must be dropped. Never completes once the permit has been released.
+    async fn eviction_deadline(&self, state: &ConnectionState) {
+        let expired = async {
+            state.evicted().await;
+            if let Ok(_lingering) = self.recorder.linger_permits.try_acquire() {
+                sleep(EVICTION_GRACE).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            () = state.released.notified() => std::future::pending().await,
+            () = expired => {}
+        }
+    }
+
+    /// Prepares an admitted connection for its protocol. Returns `None` if the connection ends before that.
+    async fn establish(
+        &self,
         pending: PendingConnection,
-        admitted: Admitted,
-        buffered: Vec<u8>,
-        destination: Option<SocketAddr>,
-    ) {
+        permit: Permit,
+        guard: ConnectionGuard,
+    ) -> Option<AcceptedConnection> {
         let PendingConnection {
             socket,
             from,
-            accepted_at,
+            peer,
+            destination,
+            buffered,
+            state,
             drain,
         } = pending;
-        let Admitted { peer, permit, guard } = admitted;
-        let Ok(local) = socket.local_addr() else { return };
+        let accepted_at = Instant::now();
+        let local = socket.local_addr().ok()?;
         if let Err(error) = socket.set_nodelay(true) {
             tracing::debug!(%peer, %error, "connection closed before it was served");
-            return;
+            return None;
         }
-        let stream = Stream::new(socket, buffered, peer, self.recorder.clone(), guard);
-        let stream = match self.secure(stream, accepted_at).await {
+        let recorder = self.recorder.clone();
+        let stream = Stream::new(socket, buffered, peer, recorder, Some(guard), Some(state.clone()));
+        let stream = match self.secure(stream).await {
             Ok(stream) => stream,
             Err(failure) => {
-                if !is_untrusted_proxy_header(&failure.error) {
+                if !is_untrusted_proxy_header(&failure.error) && !state.is_recorded_by_listener() {
                     self.recorder
                         .record_rejected(peer, &RejectReason::Tls(failure.error.to_string()));
                 }
                 // Release the permit now, so that it is not held while the client reads the TLS alert.
                 drop(permit);
-                return failure.close().await;
+                failure.close().await;
+                return None;
             }
         };
         self.recorder.record_accepted();
-        let accepted = AcceptedConnection {
+        Some(AcceptedConnection {
             stream,
             peer,
             local: destination.unwrap_or(local),
             balancer: (peer != from).then_some(from),
             accepted_at,
             permit,
+            state,
             drain,
-        };
-        self.serve.clone().serve(accepted).await;
+        })
     }
 
-    async fn secure(&self, stream: Stream, accepted_at: Instant) -> Result<Stream, HandshakeError> {
+    async fn secure(&self, stream: Stream) -> Result<Stream, HandshakeError> {
         match self.serve.security().map_err(io::Error::other)? {
             Security::Plain => Ok(stream),
-            Security::Tls(config) => {
-                let timeout = (accepted_at + HANDSHAKE_TIMEOUT).saturating_duration_since(Instant::now());
-                stream.accept_tls(config, timeout).await
-            }
+            Security::Tls(config) => stream.accept_tls(config, HANDSHAKE_TIMEOUT).await,
         }
     }
 }

@@ -1,13 +1,15 @@
-//! Listeners, connection limits, the PROXY protocol and TLS.
+//! Listeners, connection limits, the PROXY protocol, TLS and limits on HTTP requests.
 //!
 //! One accept loop serves every protocol: it admits a connection and passes it to an implementation of [`Serve`].
 
 mod admission;
 mod drain;
+pub mod http;
 pub mod limits;
 pub mod permit;
 pub mod proxy;
 mod rejections;
+mod state;
 mod stream;
 #[cfg(any(test, feature = "testing"))]
 mod testing;
@@ -16,7 +18,6 @@ pub mod tls;
 use std::future::Future;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -31,13 +32,15 @@ use tokio::time::Instant;
 
 use admission::Admission;
 use drain::Connections;
+use permit::Permits;
 use rejections::ConnectionRecorder;
 
 pub use admission::contains;
 pub use drain::Drain;
-pub use permit::{ConnectionLimitError, Permit, PermitLimits, Permits, network_of};
+pub use permit::{ConnectionLimitError, Permit, PermitLimits, network_of};
 pub use proxy::read::read_proxy_header;
 pub use rejections::{ListenerCounters, LogLimiter, RejectReason};
+pub use state::ConnectionState;
 pub use stream::{HandshakeError, ReadWithOverflow, Security, Stream, is_untrusted_proxy_header};
 pub use tls::TlsSource;
 
@@ -64,14 +67,28 @@ pub struct AcceptedConnection {
     pub local: SocketAddr,
     /// The address of the load balancer, if the client connected through one.
     pub balancer: Option<SocketAddr>,
-    /// The time at which the connection was accepted. The login timeout starts here.
+    /// The time at which the connection was admitted. The login timeout starts here.
     pub accepted_at: Instant,
     /// The permit for an unauthenticated connection. Drop it when the client logs in or disconnects.
     ///
     /// An async block must capture it explicitly, or it is dropped before the block runs.
     pub permit: Permit,
+    /// Signals when the connection is evicted, and tells whether its end needs an event.
+    pub state: Arc<ConnectionState>,
     /// Signals when the connection must close.
     pub drain: Drain,
+}
+
+/// The text with which protocols tell a client that a connection limit was reached.
+pub const BUSY_MESSAGE: &str = "too many connections; try again later";
+
+/// What a client receives in place of a greeting or a response when a connection limit has been reached.
+#[derive(Debug)]
+pub struct BusyReply {
+    /// How to secure the connection before `message` is sent.
+    pub security: Security,
+    /// The message in the service's protocol.
+    pub message: Vec<u8>,
 }
 
 /// The limits and address restrictions that a service applies to new connections.
@@ -99,6 +116,9 @@ pub trait Serve: Send + Sync + 'static {
     fn security(&self) -> Result<Security, ServeError> {
         Ok(Security::Plain)
     }
+
+    /// Returns the reply for a client that is rejected because of a connection limit, or `None` to send none.
+    fn busy_reply(&self) -> Option<BusyReply>;
 
     /// Serves one connection.
     fn serve(self: Arc<Self>, accepted: AcceptedConnection) -> ServeFuture;
@@ -201,6 +221,7 @@ impl Listener {
             recorder: Arc::new(ConnectionRecorder::new(service, journal, counters)),
             ban_check,
             permits: permits.clone(),
+            header_permits: Arc::default(),
             connections: connections.clone(),
         });
         let accept_task = tokio::spawn(accept(listener, admission));
@@ -256,10 +277,7 @@ async fn accept(listener: TcpListener, admission: Arc<Admission>) {
         match listener.accept().await {
             Ok((socket, from)) => {
                 failing = false;
-                let result = catch_unwind(AssertUnwindSafe(|| admission.handle_connection(socket, from)));
-                if result.is_err() {
-                    tracing::error!(%from, "panic while admitting a connection; other connections are not affected");
-                }
+                admission.handle_connection(socket, from);
             }
             // The peer disconnected while it was in the accept queue.
             Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => {}

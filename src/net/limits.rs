@@ -9,6 +9,26 @@ pub const BACKLOG: u32 = 1024;
 /// A lower value would delay a site with many networks at peak times. With the default settings a /48 gets 80 of the
 /// 200 permits, so it cannot exhaust them.
 pub const SITE_LIMIT_FACTOR: u32 = 4;
+/// Maximum number of connections per listener that wait for a permit. Each costs a socket and is not read.
+pub const MAX_QUEUED_CONNECTIONS: usize = 512;
+/// Maximum wait for a permit. paramiko gives up after 15 seconds without a greeting.
+pub const QUEUE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Interval at which a queued connection checks whether it may evict another one.
+pub const QUEUE_RETRY_INTERVAL: Duration = Duration::from_millis(250);
+/// Time after which an unauthenticated connection may be evicted.
+///
+/// It is less than [`QUEUE_TIMEOUT`], so that idle connections cannot cause a client at their address to be rejected.
+pub const EVICTION_AGE: Duration = Duration::from_secs(8);
+/// Time after which a connection that has sent no data may be evicted, if the whole listener is at its limit.
+pub const SILENT_EVICTION_AGE: Duration = Duration::from_secs(2);
+/// Time in the queue after which a connection may evict one of any age from a site with twice as many permits.
+pub const EVICTION_DELAY: Duration = Duration::from_millis(500);
+/// Time that an evicted connection gets to send a message or finish a response before it is dropped.
+pub const EVICTION_GRACE: Duration = Duration::from_millis(500);
+/// Maximum number of connections per listener whose PROXY header is being read.
+pub const MAX_AWAITED_PROXY_HEADERS: u32 = 512;
+/// How long a rejected connection is watched for data or a disconnect, to tell a client from a probe.
+pub const PROBE_TIMEOUT: Duration = Duration::from_millis(250);
 /// Delay after a failed accept (such as when file descriptors run out), so that the loop does not spin.
 pub const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 /// Idle time before the kernel sends the first TCP keepalive probe.
@@ -20,13 +40,13 @@ pub const KEEPALIVE_IDLE: Duration = Duration::from_secs(60);
 pub const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(60);
 /// Number of unanswered keepalive probes after which the connection is dropped.
 pub const MAX_KEEPALIVE_PROBES: u32 = 10;
-/// Time allowed from accept to the end of the PROXY header.
+/// Time allowed for the PROXY header.
 pub const PROXY_HEADER_TIMEOUT: Duration = Duration::from_secs(5);
-/// Time allowed from accept to the end of the TLS handshake, including the PROXY header.
+/// Time allowed for the TLS handshake.
 pub const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(15);
-/// How long a connection lingers after a failed TLS handshake, so that the client can read the alert.
+/// How long a connection lingers after a rejection or a failed TLS handshake, so that the client can read the reason.
 pub const LINGER_TIMEOUT: Duration = Duration::from_secs(2);
-/// Maximum number of lingering connections per listener. Further ones are closed immediately.
+/// Maximum number of rejected or evicted connections that linger, per listener. Further ones are closed immediately.
 ///
 /// Lingering connections do not count towards the listener's other connection limits.
 pub const MAX_LINGERING_CONNECTIONS: usize = 256;
@@ -47,3 +67,25 @@ pub const MAX_RECORDS_PER_SECOND: u32 = 20;
 pub const MAX_RECORD_BURST: u32 = 3_600;
 /// Time that a connection gets to close after the drain deadline before it is dropped.
 pub const DRAIN_GRACE: Duration = Duration::from_secs(5);
+
+/// Maximum number of header fields in an HTTP request. hyper applies the same limit to HTTP/1.1.
+///
+/// In HTTP/2, a field can take one byte on the wire and 100 in memory.
+pub const MAX_HEADER_FIELDS: usize = 100;
+/// Number of concurrent requests that an HTTP connection can always make. Further ones need a slot in a shared pool.
+pub const RESERVED_REQUESTS: usize = 4;
+/// Number of slots in a pool for authenticated requests, and for unauthenticated ones while the others are unused.
+///
+/// An unauthenticated request holds about 32 KiB, and a download up to 512 KiB.
+pub const MAX_SHARED_REQUESTS: usize = 1024;
+/// Additional slots for an unauthenticated HTTP/2 request with a body. Its trailers are decoded on arrival, and
+/// [`MAX_HEADER_FIELDS`] cannot be applied to them.
+pub const TRAILER_SLOTS: usize = 3;
+/// How long a closing HTTP connection waits for the peer to close its side or to send more of a request body.
+pub const HTTP_CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
+/// Number of bytes received by a closing HTTP connection from which the peer is assumed to be sending a request body.
+pub const MIN_DISCARDED_BODY_BYTES: usize = 4096;
+/// Longest pause in the body of a rejected request while it is discarded. Equal to nginx's `lingering_timeout`.
+pub const DISCARD_IDLE_TIMEOUT: Duration = Duration::from_secs(5);
+/// Maximum time for which the body of a rejected request is discarded. Equal to nginx's `lingering_time`.
+pub const MAX_DISCARD_TIME: Duration = Duration::from_secs(30);

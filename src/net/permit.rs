@@ -2,14 +2,24 @@
 //!
 //! Unauthenticated connections and all connections are limited separately, each in total and per address.
 //! `argosy-session` limits authenticated sessions.
+//!
+//! A connection that finds no free permit waits in a queue. A released permit goes to the waiting site that holds the
+//! fewest, and a waiting connection may evict one from the site that holds the most. A *site* is an IPv4 address or an
+//! IPv6 /48. Authenticated connections hold no permit and are never evicted.
 
-use std::collections::HashMap;
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, HashMap};
 use std::net::{IpAddr, Ipv6Addr};
 use std::sync::Arc;
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
+use tokio::time::{Instant, timeout};
 
-use super::limits::SITE_LIMIT_FACTOR;
+use super::limits::{
+    EVICTION_AGE, EVICTION_DELAY, MAX_QUEUED_CONNECTIONS, QUEUE_RETRY_INTERVAL, QUEUE_TIMEOUT, SILENT_EVICTION_AGE,
+    SITE_LIMIT_FACTOR,
+};
+use super::state::ConnectionState;
 
 /// Limits on one class of connections.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -31,195 +41,335 @@ pub enum ConnectionLimitError {
     UnauthenticatedPerAddress(IpAddr, u32),
     /// The limit on unauthenticated connections from one IPv6 /48.
     #[error("too many unauthenticated connections from {0}/48 ({1})")]
-    UnauthenticatedPerSite(Ipv6Addr, u32),
+    UnauthenticatedPerSite(IpAddr, u32),
     /// The limit on all connections from one address.
     #[error("too many connections from {0} ({1})")]
     PerAddress(IpAddr, u32),
     /// The total limit on all connections.
     #[error("too many connections ({0})")]
     Total(u32),
+    /// The limit on connections that wait for a permit.
+    #[error("too many connections are waiting to log in ({MAX_QUEUED_CONNECTIONS})")]
+    QueueFull,
 }
 
 /// Counts the connections of one listener.
 #[derive(Debug, Default)]
-pub struct Permits {
-    counts: Mutex<Counts>,
-}
-
-#[derive(Debug, Default)]
-struct Counts {
-    unauthenticated: u32,
-    connections: u32,
-    by_address: HashMap<IpAddr, AddressCounts>,
-    /// Unauthenticated connections per IPv6 /48. A client with one /48 controls 65,536 /64 networks.
-    by_site: HashMap<Ipv6Addr, u32>,
-}
-
-#[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
-struct AddressCounts {
-    unauthenticated: u32,
-    connections: u32,
-}
-
-impl Counts {
-    fn get(&self, address: IpAddr) -> AddressCounts {
-        self.by_address.get(&address).copied().unwrap_or_default()
-    }
-
-    /// Stores the counts of an address, removing its entry if they are zero.
-    fn set(&mut self, address: IpAddr, count: AddressCounts) {
-        if count == AddressCounts::default() {
-            self.by_address.remove(&address);
-        } else {
-            self.by_address.insert(address, count);
-        }
-    }
-
-    /// Decrements the count of a site, removing its entry when it reaches zero.
-    fn release_site(&mut self, site: Ipv6Addr) {
-        match self.by_site.get_mut(&site) {
-            Some(count) if *count > 1 => *count -= 1,
-            _ => {
-                self.by_site.remove(&site);
-            }
-        }
-    }
+pub(super) struct Permits {
+    table: Mutex<Table>,
 }
 
 /// A permit for one unauthenticated connection. Released on drop.
 #[derive(Debug)]
 pub struct Permit {
+    /// The site of the client.
+    pub(super) site: IpAddr,
     permits: Arc<Permits>,
-    /// The client's address, or `None` until the load balancer has sent the PROXY header.
-    address: Option<IpAddr>,
+    id: u64,
+    state: Arc<ConnectionState>,
 }
 
 /// Counts a connection, authenticated or not, towards the total and per-address limits until dropped.
 #[derive(Debug)]
-pub struct ConnectionGuard {
+pub(super) struct ConnectionGuard {
     permits: Arc<Permits>,
-    address: IpAddr,
+    id: u64,
+}
+
+/// A connection that holds a permit or waits for one.
+#[derive(Debug)]
+pub(super) struct Applicant {
+    network: IpAddr,
+    site: IpAddr,
+    unauthenticated: PermitLimits,
+    connections: PermitLimits,
+    state: Arc<ConnectionState>,
+    /// The time at which the connection received its permit, or else started to wait.
+    since: Instant,
+}
+
+impl Applicant {
+    /// Describes a connection from `address`. In `connections`, 0 means unlimited.
+    pub(super) fn new(
+        address: IpAddr,
+        unauthenticated: PermitLimits,
+        connections: PermitLimits,
+        state: Arc<ConnectionState>,
+    ) -> Self {
+        let network = network_of(address);
+        Self {
+            network,
+            site: site_of(network),
+            unauthenticated,
+            connections,
+            state,
+            since: Instant::now(),
+        }
+    }
+
+    /// Returns `true` if the connection has held its permit for longer than a program needs to log in.
+    fn is_overdue(&self, now: Instant) -> bool {
+        now >= self.since + EVICTION_AGE
+    }
+
+    fn is_overdue_or_silent(&self, now: Instant) -> bool {
+        self.is_overdue(now) || (!self.state.has_sent() && now >= self.since + SILENT_EVICTION_AGE)
+    }
 }
 
 impl Permits {
-    /// Acquires a permit for an unauthenticated connection from `address`.
+    /// Acquires a permit, waiting up to [`QUEUE_TIMEOUT`] for one. Dropping the future leaves the queue.
     ///
     /// # Errors
     /// Returns the limit that has been reached.
-    pub fn acquire(self: &Arc<Self>, address: IpAddr, limits: PermitLimits) -> Result<Permit, ConnectionLimitError> {
-        let mut permit = self.acquire_unassigned(limits.total)?;
-        permit.assign_address(address, limits.per_address)?;
-        Ok(permit)
-    }
-
-    /// Acquires a permit for a connection whose client address is not known yet. Call [`Permit::assign_address`] once
-    /// it is.
-    ///
-    /// # Errors
-    /// Fails if there are already `total` unauthenticated connections.
-    pub fn acquire_unassigned(self: &Arc<Self>, total: u32) -> Result<Permit, ConnectionLimitError> {
-        let mut counts = self.lock();
-        if counts.unauthenticated >= total {
-            return Err(ConnectionLimitError::Unauthenticated(counts.unauthenticated));
-        }
-        counts.unauthenticated += 1;
-        Ok(Permit {
-            permits: self.clone(),
-            address: None,
-        })
-    }
-
-    /// Counts a connection, authenticated or not, until the guard is dropped. A limit of 0 means unlimited.
-    ///
-    /// # Errors
-    /// Returns the limit that has been reached.
-    pub fn count_connection(
+    pub(super) async fn acquire(
         self: &Arc<Self>,
-        address: IpAddr,
-        limits: PermitLimits,
-    ) -> Result<ConnectionGuard, ConnectionLimitError> {
-        let address = network_of(address);
-        let reached = |count: u32, max: u32| max > 0 && count >= max;
-        let mut counts = self.lock();
-        let mut address_counts = counts.get(address);
-        if reached(address_counts.connections, limits.per_address) {
-            return Err(ConnectionLimitError::PerAddress(address, address_counts.connections));
-        }
-        if reached(counts.connections, limits.total) {
-            return Err(ConnectionLimitError::Total(counts.connections));
-        }
-        counts.connections += 1;
-        address_counts.connections += 1;
-        counts.set(address, address_counts);
-        Ok(ConnectionGuard {
+        applicant: Applicant,
+    ) -> Result<(Permit, ConnectionGuard), ConnectionLimitError> {
+        let (site, state) = (applicant.site, applicant.state.clone());
+        let id = self.table.lock().enqueue(applicant);
+        let permit = Permit {
+            site,
             permits: self.clone(),
-            address,
-        })
+            id,
+            state: state.clone(),
+        };
+        let guard = ConnectionGuard {
+            permits: self.clone(),
+            id,
+        };
+        loop {
+            if self.table.lock().try_admit(id, Instant::now())? {
+                return Ok((permit, guard));
+            }
+            // Holders become eligible for eviction as time passes, so the wait is limited.
+            let _ = timeout(QUEUE_RETRY_INTERVAL, state.dequeued.notified()).await;
+        }
     }
 
     /// Returns the number of unauthenticated connections.
-    pub fn count(&self) -> u32 {
-        self.lock().unauthenticated
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Counts> {
-        self.counts.lock()
-    }
-}
-
-impl Permit {
-    /// Counts this permit towards the limits of `address` as well.
-    ///
-    /// # Errors
-    /// Fails if there are already `per_address` unauthenticated connections from the address, or [`SITE_LIMIT_FACTOR`]
-    /// times as many from its /48.
-    pub fn assign_address(&mut self, address: IpAddr, per_address: u32) -> Result<(), ConnectionLimitError> {
-        let address = network_of(address);
-        let mut counts = self.permits.lock();
-        let mut address_counts = counts.get(address);
-        if address_counts.unauthenticated >= per_address {
-            return Err(ConnectionLimitError::UnauthenticatedPerAddress(
-                address,
-                address_counts.unauthenticated,
-            ));
-        }
-        if let Some(site) = site_of(address) {
-            let site_count = counts.by_site.get(&site).copied().unwrap_or_default();
-            if site_count >= per_address.saturating_mul(SITE_LIMIT_FACTOR) {
-                return Err(ConnectionLimitError::UnauthenticatedPerSite(site, site_count));
-            }
-            counts.by_site.insert(site, site_count + 1);
-        }
-        address_counts.unauthenticated += 1;
-        counts.set(address, address_counts);
-        self.address = Some(address);
-        Ok(())
+    pub(super) fn count(&self) -> u32 {
+        saturate(self.table.lock().holders.len())
     }
 }
 
 impl Drop for Permit {
     fn drop(&mut self) {
-        let mut counts = self.permits.lock();
-        counts.unauthenticated = counts.unauthenticated.saturating_sub(1);
-        if let Some(address) = self.address {
-            let mut address_counts = counts.get(address);
-            address_counts.unauthenticated = address_counts.unauthenticated.saturating_sub(1);
-            counts.set(address, address_counts);
-            if let Some(site) = site_of(address) {
-                counts.release_site(site);
-            }
+        self.state.released.notify_one();
+        let mut table = self.permits.table.lock();
+        table.dequeue(self.id);
+        if table.remove_holder(self.id).is_some() {
+            table.admit_next(Instant::now());
         }
     }
 }
 
 impl Drop for ConnectionGuard {
     fn drop(&mut self) {
-        let mut counts = self.permits.lock();
-        counts.connections = counts.connections.saturating_sub(1);
-        let mut address_counts = counts.get(self.address);
-        address_counts.connections = address_counts.connections.saturating_sub(1);
-        counts.set(self.address, address_counts);
+        let mut table = self.permits.table.lock();
+        if table.remove_connection(self.id) {
+            table.admit_next(Instant::now());
+        }
     }
+}
+
+/// The connections of a listener by ID. IDs increase in the order of arrival.
+#[derive(Debug, Default)]
+struct Table {
+    next_id: u64,
+    queue: BTreeMap<u64, Applicant>,
+    queued_by_site: AddressCounts,
+    holders: BTreeMap<u64, Applicant>,
+    held_by_network: AddressCounts,
+    held_by_site: AddressCounts,
+    /// The network of every admitted connection, authenticated or not.
+    connections: HashMap<u64, IpAddr>,
+    connections_by_network: AddressCounts,
+}
+
+impl Table {
+    fn enqueue(&mut self, applicant: Applicant) -> u64 {
+        self.next_id += 1;
+        self.queued_by_site.increment(applicant.site);
+        self.queue.insert(self.next_id, applicant);
+        self.next_id
+    }
+
+    /// Gives a permit to the queued connection `id` if one is free or can be taken from another connection. Returns
+    /// `false` if the connection must continue to wait.
+    fn try_admit(&mut self, id: u64, now: Instant) -> Result<bool, ConnectionLimitError> {
+        while let Some(applicant) = self.queue.get(&id) {
+            let Err(limit) = self.check_limits(applicant) else {
+                self.admit(id, now);
+                break;
+            };
+            if let Some(victim) = self.choose_victim(applicant, limit, now) {
+                self.evict(victim);
+                continue;
+            }
+            // Sessions last too long to wait for their end.
+            let is_final = matches!(limit, ConnectionLimitError::PerAddress(..)) || self.holders.is_empty();
+            if is_final || now >= applicant.since + QUEUE_TIMEOUT {
+                self.dequeue(id);
+                return Err(limit);
+            }
+            if self.queue.len() <= MAX_QUEUED_CONNECTIONS {
+                return Ok(false);
+            }
+            self.shorten_queue();
+        }
+        match self.holders.contains_key(&id) {
+            true => Ok(true),
+            false => Err(ConnectionLimitError::QueueFull),
+        }
+    }
+
+    fn check_limits(&self, applicant: &Applicant) -> Result<(), ConnectionLimitError> {
+        let (network, site) = (applicant.network, applicant.site);
+        let (unauthenticated, connections) = (applicant.unauthenticated, applicant.connections);
+        let count = self.connections_by_network.get(network);
+        if connections.per_address > 0 && count >= connections.per_address {
+            return Err(ConnectionLimitError::PerAddress(network, count));
+        }
+        let count = self.held_by_network.get(network);
+        if count >= unauthenticated.per_address {
+            return Err(ConnectionLimitError::UnauthenticatedPerAddress(network, count));
+        }
+        let count = self.held_by_site.get(site);
+        if count >= unauthenticated.per_address.saturating_mul(SITE_LIMIT_FACTOR) {
+            return Err(ConnectionLimitError::UnauthenticatedPerSite(site, count));
+        }
+        let count = saturate(self.holders.len());
+        if count >= unauthenticated.total {
+            return Err(ConnectionLimitError::Unauthenticated(count));
+        }
+        let count = saturate(self.connections.len());
+        if connections.total > 0 && count >= connections.total {
+            return Err(ConnectionLimitError::Total(count));
+        }
+        Ok(())
+    }
+
+    /// Returns the connection that `applicant` may evict to get below `limit`, if there is one.
+    fn choose_victim(&self, applicant: &Applicant, limit: ConnectionLimitError, now: Instant) -> Option<u64> {
+        let mut holders = self.holders.iter();
+        let victim = match limit {
+            ConnectionLimitError::PerAddress(..) | ConnectionLimitError::QueueFull => None,
+            ConnectionLimitError::UnauthenticatedPerAddress(network, _) => {
+                holders.find(|(_, holder)| holder.network == network && holder.is_overdue(now))
+            }
+            ConnectionLimitError::UnauthenticatedPerSite(site, _) => holders
+                .filter(|(_, holder)| holder.site == site)
+                .max_by_key(|(id, holder)| (self.held_by_network.get(holder.network), Reverse(**id)))
+                .filter(|(_, holder)| holder.is_overdue(now)),
+            ConnectionLimitError::Unauthenticated(_) | ConnectionLimitError::Total(_) => {
+                let held = |connection: &Applicant| self.held_by_site.get(connection.site);
+                // Only the sites with the most permits lose one, so a flood from a few addresses evicts its own
+                // connections, however long another client takes to log in.
+                let candidate =
+                    holders.max_by_key(|(id, holder)| (held(holder), holder.is_overdue_or_silent(now), Reverse(**id)));
+                candidate.filter(|(_, holder)| match holder.is_overdue_or_silent(now) {
+                    true => held(holder) > held(applicant) || holder.site == applicant.site,
+                    // This may be a login in progress. In a burst of real clients, a permit is released before the
+                    // delay ends.
+                    false => held(holder) / 2 > held(applicant) && now >= applicant.since + EVICTION_DELAY,
+                })
+            }
+        };
+        victim.map(|(id, _)| *id)
+    }
+
+    /// Admits the connection that has waited longest among the sites with the fewest permits, if the limits allow it.
+    fn admit_next(&mut self, now: Instant) {
+        let next = self
+            .queue
+            .iter()
+            .filter(|(_, applicant)| self.check_limits(applicant).is_ok())
+            .min_by_key(|(_, applicant)| self.held_by_site.get(applicant.site))
+            .map(|(id, _)| *id);
+        if let Some(id) = next {
+            self.admit(id, now);
+        }
+    }
+
+    /// Rejects the newest connection of the site that has the most in the queue.
+    fn shorten_queue(&mut self) {
+        let last = self
+            .queue
+            .iter()
+            .max_by_key(|(_, applicant)| self.queued_by_site.get(applicant.site))
+            .map(|(id, _)| *id);
+        if let Some(id) = last {
+            self.dequeue(id);
+        }
+    }
+
+    fn admit(&mut self, id: u64, now: Instant) {
+        let Some(mut applicant) = self.dequeue(id) else { return };
+        applicant.since = now;
+        self.held_by_network.increment(applicant.network);
+        self.held_by_site.increment(applicant.site);
+        self.connections_by_network.increment(applicant.network);
+        self.connections.insert(id, applicant.network);
+        self.holders.insert(id, applicant);
+    }
+
+    fn evict(&mut self, id: u64) {
+        self.remove_connection(id);
+        if let Some(holder) = self.remove_holder(id) {
+            holder.state.set_evicted();
+        }
+    }
+
+    fn dequeue(&mut self, id: u64) -> Option<Applicant> {
+        let applicant = self.queue.remove(&id)?;
+        self.queued_by_site.decrement(applicant.site);
+        applicant.state.dequeued.notify_one();
+        Some(applicant)
+    }
+
+    fn remove_holder(&mut self, id: u64) -> Option<Applicant> {
+        let holder = self.holders.remove(&id)?;
+        self.held_by_network.decrement(holder.network);
+        self.held_by_site.decrement(holder.site);
+        Some(holder)
+    }
+
+    /// Returns `true` if the connection was still counted.
+    fn remove_connection(&mut self, id: u64) -> bool {
+        let Some(network) = self.connections.remove(&id) else {
+            return false;
+        };
+        self.connections_by_network.decrement(network);
+        true
+    }
+}
+
+/// A count for each address. Addresses whose count is zero take no memory.
+#[derive(Debug, Default)]
+struct AddressCounts(HashMap<IpAddr, u32>);
+
+impl AddressCounts {
+    fn get(&self, address: IpAddr) -> u32 {
+        self.0.get(&address).copied().unwrap_or_default()
+    }
+
+    fn increment(&mut self, address: IpAddr) {
+        *self.0.entry(address).or_default() += 1;
+    }
+
+    fn decrement(&mut self, address: IpAddr) {
+        match self.0.get_mut(&address) {
+            Some(count) if *count > 1 => *count -= 1,
+            _ => {
+                self.0.remove(&address);
+            }
+        }
+    }
+}
+
+fn saturate(count: usize) -> u32 {
+    u32::try_from(count).unwrap_or(u32::MAX)
 }
 
 /// Returns the key under which a peer is counted: the /64 of an IPv6 address, or the whole of an IPv4 address (native,
@@ -243,162 +393,233 @@ fn is_translated(address: Ipv6Addr) -> bool {
     )
 }
 
-/// Returns the /48 of a result of [`network_of`], or `None` for a native or translated IPv4 address.
-fn site_of(network: IpAddr) -> Option<Ipv6Addr> {
-    let IpAddr::V6(network) = network else {
-        return None;
-    };
-    if is_translated(network) {
-        return None;
+/// Returns the /48 of a result of [`network_of`], because a client with one /48 controls 65,536 /64 networks. A native
+/// or translated IPv4 address is its own site.
+fn site_of(network: IpAddr) -> IpAddr {
+    match network {
+        IpAddr::V6(network) if !is_translated(network) => {
+            let [a, b, c, ..] = network.segments();
+            IpAddr::V6(Ipv6Addr::new(a, b, c, 0, 0, 0, 0, 0))
+        }
+        address => address,
     }
-    let [a, b, c, ..] = network.segments();
-    Some(Ipv6Addr::new(a, b, c, 0, 0, 0, 0, 0))
 }
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
+    use futures_util::FutureExt;
+
     use super::*;
 
-    #[test]
-    fn enforces_total_and_per_address_limits_until_released() {
-        let permits = Arc::new(Permits::default());
-        let limits = PermitLimits {
-            total: 3,
-            per_address: 2,
-        };
-        let (address, other_address): (IpAddr, IpAddr) = ([10, 0, 0, 1].into(), [10, 0, 0, 2].into());
-        let first = permits.acquire(address, limits).unwrap();
-        let _second = permits.acquire(address, limits).unwrap();
-        assert_eq!(
-            permits.acquire(address, limits).unwrap_err(),
-            ConnectionLimitError::UnauthenticatedPerAddress(address, 2)
-        );
-        let _third = permits.acquire(other_address, limits).unwrap();
-        assert_eq!(
-            permits.acquire(other_address, limits).unwrap_err(),
-            ConnectionLimitError::Unauthenticated(3)
-        );
-        drop(first);
-        assert_eq!(permits.count(), 2);
-        drop(permits.acquire(address, limits).unwrap());
-        assert_eq!(permits.count(), 2);
+    const UNLIMITED: PermitLimits = limits(0, 0);
+
+    const fn limits(total: u32, per_address: u32) -> PermitLimits {
+        PermitLimits { total, per_address }
+    }
+
+    /// A table with a clock that the test advances.
+    struct Fixture {
+        table: Table,
+        now: Instant,
+        unauthenticated: PermitLimits,
+        connections: PermitLimits,
+    }
+
+    impl Fixture {
+        fn new(unauthenticated: PermitLimits, connections: PermitLimits) -> Self {
+            Self {
+                table: Table::default(),
+                now: Instant::now(),
+                unauthenticated,
+                connections,
+            }
+        }
+
+        /// Adds a connection that has sent data, and returns its ID.
+        fn connect(&mut self, address: &str) -> u64 {
+            let id = self.connect_silently(address);
+            let applicant = self.table.holders.get(&id).or(self.table.queue.get(&id));
+            if let Some(applicant) = applicant {
+                applicant.state.set_sent();
+            }
+            id
+        }
+
+        fn connect_silently(&mut self, address: &str) -> u64 {
+            let id = self.enqueue(address);
+            let _ = self.retry(id);
+            id
+        }
+
+        fn enqueue(&mut self, address: &str) -> u64 {
+            let address = address.parse().unwrap();
+            let mut applicant = Applicant::new(address, self.unauthenticated, self.connections, Arc::default());
+            applicant.since = self.now;
+            self.table.enqueue(applicant)
+        }
+
+        fn retry(&mut self, id: u64) -> Result<bool, ConnectionLimitError> {
+            self.table.try_admit(id, self.now)
+        }
+
+        fn log_in(&mut self, id: u64) {
+            assert!(self.table.remove_holder(id).is_some(), "{id} has no permit");
+            self.table.admit_next(self.now);
+        }
+
+        fn holds(&self, id: u64) -> bool {
+            self.table.holders.contains_key(&id)
+        }
     }
 
     #[test]
-    fn counts_all_connections_per_address() {
-        let permits = Arc::new(Permits::default());
-        let limits = |per_address| PermitLimits { total: 0, per_address };
-        let address: IpAddr = "2001:db8::1".parse().unwrap();
-        let neighbour: IpAddr = "2001:db8::2".parse().unwrap();
-        let other_network: IpAddr = "2001:db8:0:1::1".parse().unwrap();
-        let first = permits.count_connection(address, limits(2)).unwrap();
-        let _second = permits.count_connection(neighbour, limits(2)).unwrap();
-        assert!(matches!(
-            permits.count_connection(address, limits(2)),
-            Err(ConnectionLimitError::PerAddress(_, 2))
-        ));
-        let _other = permits.count_connection(other_network, limits(2)).unwrap();
-        let _unlimited = permits.count_connection(address, limits(0)).unwrap();
-        drop(first);
-        assert!(permits.count_connection(address, limits(3)).is_ok());
+    fn burst_from_one_address_is_admitted_in_order() {
+        let mut fixture = Fixture::new(limits(200, 20), UNLIMITED);
+        let burst: Vec<_> = (0..50).map(|_| fixture.connect("10.0.0.1")).collect();
+        for id in burst {
+            assert!(fixture.table.holders.len() <= 20);
+            fixture.log_in(id);
+        }
     }
 
     #[test]
-    fn total_limit_includes_authenticated_connections() {
-        let permits = Arc::new(Permits::default());
-        let (tight, loose) = (
-            PermitLimits {
-                total: 2,
-                per_address: 0,
-            },
-            PermitLimits {
-                total: 9,
-                per_address: 9,
-            },
+    fn released_permit_goes_to_address_with_fewest() {
+        let mut fixture = Fixture::new(limits(3, 9), UNLIMITED);
+        let busy = [(); 4].map(|()| fixture.connect("10.0.0.1"));
+        let other = fixture.connect("10.0.0.2");
+        assert!(!fixture.holds(other), "a login in progress was evicted at once");
+        fixture.log_in(busy[0]);
+        assert!(fixture.holds(other) && !fixture.holds(busy[3]));
+    }
+
+    #[test]
+    fn flood_from_few_addresses_evicts_only_itself() {
+        let ipv4 = |number: u32| format!("10.0.1.{}", number % 12);
+        let ipv6 = |number: u32| format!("2001:db8:{}:{number:x}::1", number % 3);
+        for (flooder, sends) in [(ipv4 as fn(u32) -> String, false), (ipv4, true), (ipv6, true)] {
+            let mut fixture = Fixture::new(limits(40, 4), UNLIMITED);
+            let slow = fixture.connect("10.0.0.1");
+            for round in 0..24 {
+                for number in round * 40..(round + 1) * 40 {
+                    match sends {
+                        true => fixture.connect(&flooder(number)),
+                        false => fixture.connect_silently(&flooder(number)),
+                    };
+                }
+                let newcomer = fixture.connect("10.0.0.2");
+                fixture.now += EVICTION_DELAY;
+                for id in fixture.table.queue.keys().copied().collect::<Vec<_>>() {
+                    let _ = fixture.retry(id);
+                }
+                assert!(fixture.holds(slow), "round {round}");
+                assert!(fixture.table.holders.len() <= 40 && fixture.table.queue.len() <= MAX_QUEUED_CONNECTIONS);
+                fixture.log_in(newcomer);
+            }
+        }
+    }
+
+    #[test]
+    fn among_equal_addresses_silent_then_overdue_connections_are_evicted() {
+        let mut fixture = Fixture::new(limits(2, 9), UNLIMITED);
+        let (slow, silent) = (fixture.connect("10.0.0.1"), fixture.connect_silently("10.0.0.2"));
+        let (first, second) = (fixture.connect("10.0.0.3"), fixture.connect("10.0.0.4"));
+        fixture.now += SILENT_EVICTION_AGE;
+        assert_eq!((fixture.retry(first), fixture.retry(second)), (Ok(true), Ok(false)));
+        assert!(fixture.holds(slow) && !fixture.holds(silent));
+        fixture.now += EVICTION_AGE - SILENT_EVICTION_AGE;
+        assert_eq!(fixture.retry(second), Ok(true));
+        assert!(fixture.holds(first) && !fixture.holds(slow));
+    }
+
+    #[test]
+    fn address_at_its_limit_evicts_own_overdue_connection_or_times_out() {
+        let mut fixture = Fixture::new(limits(9, 1), UNLIMITED);
+        let other = fixture.connect("10.0.0.2");
+        let [idle, second, third] = [(); 3].map(|()| fixture.connect("10.0.0.1"));
+        fixture.now += EVICTION_AGE - Duration::from_millis(1);
+        assert_eq!(fixture.retry(second), Ok(false));
+        fixture.now += Duration::from_millis(1);
+        assert_eq!((fixture.retry(second), fixture.retry(third)), (Ok(true), Ok(false)));
+        assert!(fixture.holds(other) && !fixture.holds(idle));
+        fixture.now += QUEUE_TIMEOUT - EVICTION_AGE;
+        let limit = ConnectionLimitError::UnauthenticatedPerAddress([10, 0, 0, 1].into(), 1);
+        assert_eq!(fixture.retry(third), Err(limit));
+    }
+
+    #[test]
+    fn full_queue_rejects_address_with_most_entries() {
+        let mut fixture = Fixture::new(limits(1, 1), UNLIMITED);
+        let flood: Vec<_> = (0..=MAX_QUEUED_CONNECTIONS)
+            .map(|_| fixture.connect("10.0.0.1"))
+            .collect();
+        let other = fixture.connect("10.0.0.2");
+        assert_eq!(fixture.retry(other), Ok(false));
+        assert_eq!(
+            fixture.retry(flood[MAX_QUEUED_CONNECTIONS]),
+            Err(ConnectionLimitError::QueueFull)
         );
-        let from = |last: u8| IpAddr::from([10, 0, 0, last]);
-        let first = permits.count_connection(from(1), tight).unwrap();
-        let permit = permits.acquire(from(2), loose).unwrap();
-        let _second = permits.count_connection(from(2), tight).unwrap();
+    }
+
+    #[test]
+    fn total_limit_evicts_only_unauthenticated_connections() {
+        let mut fixture = Fixture::new(limits(9, 9), limits(2, 0));
+        let (session, silent) = (fixture.connect("10.0.0.1"), fixture.connect_silently("10.0.0.2"));
+        fixture.log_in(session);
+        fixture.now += EVICTION_AGE;
+        let second = fixture.connect("10.0.0.3");
+        assert!(!fixture.holds(silent));
+        fixture.log_in(second);
+        let third = fixture.enqueue("10.0.0.4");
+        assert_eq!(fixture.retry(third), Err(ConnectionLimitError::Total(2)));
+    }
+
+    #[test]
+    fn addresses_are_grouped_by_network_and_site() {
+        let site: Vec<_> = (0..SITE_LIMIT_FACTOR)
+            .map(|network| format!("2001:db8:1:{network}::1"))
+            .collect();
+        let site: Vec<_> = site.iter().map(String::as_str).collect();
+        let nat64: Vec<_> = (1..7).map(|last| format!("64:ff9b::c000:{last}")).collect();
+        let nat64: Vec<_> = nat64.iter().map(String::as_str).collect();
+        for (admitted, blocked, unaffected) in [
+            (&["::ffff:10.0.0.1"][..], "10.0.0.1", "10.0.0.2"),
+            (&["2001:db8::1"][..], "2001:db8::2", "2001:db8:0:1::1"),
+            (&site[..], "2001:db8:1:ff::1", "2001:db8:2::1"),
+            (&nat64[..], "64:ff9b::c000:1", "64:ff9b::c000:7"),
+        ] {
+            let mut fixture = Fixture::new(limits(99, 1), UNLIMITED);
+            for address in admitted.iter().chain([&unaffected]) {
+                let id = fixture.connect(address);
+                assert!(fixture.holds(id), "{address}");
+            }
+            let id = fixture.connect(blocked);
+            assert!(!fixture.holds(id), "{blocked}");
+        }
+    }
+
+    #[tokio::test]
+    async fn dropping_permits_and_waits_leaves_no_entries() {
+        let permits = Arc::new(Permits::default());
+        let address = "2001:db8::1".parse().unwrap();
+        let acquire = || permits.acquire(Applicant::new(address, limits(9, 1), limits(0, 2), Arc::default()));
+        let (permit, first) = acquire().await.unwrap();
+        assert!(acquire().now_or_never().is_none());
         drop(permit);
-        assert_eq!(
-            permits.count_connection(from(3), tight).unwrap_err(),
-            ConnectionLimitError::Total(2)
-        );
-        drop(first);
-        drop(permits.count_connection(from(3), tight).unwrap());
-        assert!(
-            permits.count_connection(from(1), tight).is_ok(),
-            "a closed connection is still counted"
-        );
-    }
-
-    #[test]
-    fn one_ipv6_site_cannot_exhaust_permits() {
-        let permits = Arc::new(Permits::default());
-        let limits = PermitLimits {
-            total: 100,
-            per_address: 2,
-        };
-        let from = |site: u16, network: u16| IpAddr::from([0x2001, 0xdb8, site, network, 0, 0, 0, 1]);
-        let mut acquired: Vec<_> = (0..8)
-            .map(|network| permits.acquire(from(1, network), limits).unwrap())
-            .collect();
-        let site = "2001:db8:1::".parse().unwrap();
-        assert_eq!(
-            permits.acquire(from(1, 8), limits).unwrap_err(),
-            ConnectionLimitError::UnauthenticatedPerSite(site, 8)
-        );
-        assert!(permits.acquire(from(2, 0), limits).is_ok(), "another site");
-        drop(acquired.pop());
-        assert!(
-            permits.acquire(from(1, 8), limits).is_ok(),
-            "the released permit is not available"
-        );
-    }
-
-    #[test]
-    fn mapped_address_counts_as_ipv4() {
-        let permits = Arc::new(Permits::default());
-        let limits = PermitLimits {
-            total: 9,
-            per_address: 1,
-        };
-        let _acquired = permits.acquire("::ffff:10.0.0.1".parse().unwrap(), limits).unwrap();
-        assert!(permits.acquire("10.0.0.1".parse().unwrap(), limits).is_err());
-        assert!(permits.acquire("10.0.0.2".parse().unwrap(), limits).is_ok());
-    }
-
-    #[test]
-    fn nat64_clients_are_counted_separately() {
-        let permits = Arc::new(Permits::default());
-        let limits = PermitLimits {
-            total: 9,
-            per_address: 1,
-        };
-        let from = |last: u16| IpAddr::from([0x64, 0xff9b, 0, 0, 0, 0, 0xc000, last]);
-        let _acquired: Vec<_> = (1..7)
-            .map(|last| permits.acquire(from(last), limits).unwrap())
-            .collect();
-        assert_eq!(
-            permits.acquire(from(1), limits).unwrap_err(),
-            ConnectionLimitError::UnauthenticatedPerAddress(from(1), 1)
-        );
-    }
-
-    #[test]
-    fn removes_entries_of_addresses_without_connections() {
-        let permits = Arc::new(Permits::default());
-        let limits = |per_address| PermitLimits { total: 10, per_address };
-        assert!(permits.acquire([10, 0, 0, 1].into(), limits(0)).is_err());
-        drop(permits.acquire("2001:db8::1".parse().unwrap(), limits(1)).unwrap());
-        drop(
-            permits
-                .count_connection("2001:db8::1".parse().unwrap(), limits(0))
-                .unwrap(),
-        );
-        assert!(permits.counts.lock().by_address.is_empty());
-        assert!(permits.counts.lock().by_site.is_empty());
-        assert_eq!(permits.count(), 0);
+        let (_, second) = acquire().await.unwrap();
+        let third = acquire().await;
+        assert!(matches!(third, Err(ConnectionLimitError::PerAddress(_, 2))));
+        drop((first, second));
+        let table = permits.table.lock();
+        assert!(table.queue.is_empty() && table.holders.is_empty() && table.connections.is_empty());
+        for counts in [
+            &table.queued_by_site,
+            &table.held_by_network,
+            &table.held_by_site,
+            &table.connections_by_network,
+        ] {
+            assert!(counts.0.is_empty());
+        }
     }
 }

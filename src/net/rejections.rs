@@ -21,6 +21,8 @@ pub enum RejectReason {
     Unavailable(String),
     /// A connection limit has been reached.
     Limit(ConnectionLimitError),
+    /// The connection had not logged in and was closed to make room for another one.
+    Evicted,
     /// The address is outside the service's allowed networks.
     AddressNotAllowed(IpAddr),
     /// The address is banned. The text names the ban and its expiry.
@@ -37,6 +39,8 @@ impl RejectReason {
         match self {
             Self::Unavailable(_) => "unready",
             Self::Limit(ConnectionLimitError::Unauthenticated(_)) => "unauthenticated",
+            Self::Limit(ConnectionLimitError::QueueFull) => "queue-full",
+            Self::Evicted => "evicted",
             Self::Limit(
                 ConnectionLimitError::UnauthenticatedPerAddress(..) | ConnectionLimitError::UnauthenticatedPerSite(..),
             ) => "unauthenticated-per-address",
@@ -55,6 +59,7 @@ impl std::fmt::Display for RejectReason {
         match self {
             Self::Unavailable(reason) | Self::Banned(reason) => f.write_str(reason),
             Self::Limit(error) => error.fmt(f),
+            Self::Evicted => f.write_str("evicted before login, because there are too many connections"),
             Self::AddressNotAllowed(address) => write!(f, "the service does not allow connections from {address}"),
             Self::Proxy(error) => error.fmt(f),
             Self::Tls(reason) => write!(f, "failed to establish TLS: {reason}"),
@@ -67,6 +72,7 @@ impl std::fmt::Display for RejectReason {
 pub struct ListenerCounters {
     pub(super) accepted: CounterVec<1>,
     pub(super) rejected: CounterVec<2>,
+    pub(super) probes: CounterVec<1>,
     pub(super) proxy_errors: CounterVec<1>,
 }
 
@@ -81,8 +87,13 @@ impl ListenerCounters {
             ),
             rejected: metrics.counter_vec(
                 "argosy_listener_rejected_total",
-                "Connections rejected before they reached a protocol handler.",
+                "Connections rejected before they reached a protocol handler, or evicted before login.",
                 ["reason", "service"],
+            ),
+            probes: metrics.counter_vec(
+                "argosy_listener_probes_total",
+                "Connections that the peer closed without sending data, such as the TCP checks of a load balancer.",
+                ["service"],
             ),
             proxy_errors: metrics.counter_vec(
                 "argosy_listener_proxy_errors_total",
@@ -107,7 +118,7 @@ pub(super) struct ConnectionRecorder {
     journal: Journal,
     counters: Arc<ListenerCounters>,
     limiter: LogLimiter,
-    /// Limits the connections that linger after a failed TLS handshake so that the client can read the alert.
+    /// Limits the connections that linger after a rejection or an eviction so that the client can read the reason.
     pub(super) linger_permits: Arc<Semaphore>,
 }
 
@@ -144,6 +155,10 @@ impl ConnectionRecorder {
 
     pub(super) fn record_accepted(&self) {
         self.counters.accepted.with([self.service.as_str()]).add(1);
+    }
+
+    pub(super) fn record_probe(&self) {
+        self.counters.probes.with([self.service.as_str()]).add(1);
     }
 
     /// Counts a rejection and records it in the journal, subject to the rate limit.

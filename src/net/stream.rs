@@ -19,6 +19,7 @@ use super::limits::{LINGER_TIMEOUT, MAX_LINGER_BYTES};
 use super::permit::ConnectionGuard;
 use super::proxy::{ProxyError, V1_SIGNATURE, V2_SIGNATURE};
 use super::rejections::{ConnectionRecorder, RejectReason};
+use super::state::ConnectionState;
 
 /// How a service secures connections before its protocol starts.
 #[derive(Debug, Clone)]
@@ -31,7 +32,11 @@ pub enum Security {
 
 /// A plain or TLS stream over the transport `W`.
 #[derive(Debug)]
-pub struct Stream<W = TcpTransport>(Inner<W>);
+pub struct Stream<W = TcpTransport> {
+    inner: Inner<W>,
+    /// Set for an accepted connection until the peer has sent data.
+    state: Option<Arc<ConnectionState>>,
+}
 
 #[derive(Debug)]
 enum Inner<W> {
@@ -49,18 +54,24 @@ struct Secured<W> {
 impl<W> Stream<W> {
     /// Wraps a transport without TLS.
     pub fn plain(transport: W) -> Self {
-        Self(Inner::Plain(transport))
+        Self {
+            inner: Inner::Plain(transport),
+            state: None,
+        }
     }
 
     /// Wraps a TLS stream whose handshake used `config`.
     pub fn secured(stream: TlsStream<W>, config: Arc<rustls::ServerConfig>) -> Self {
-        Self(Inner::Tls(Box::new(Secured { stream, config })))
+        Self {
+            inner: Inner::Tls(Box::new(Secured { stream, config })),
+            state: None,
+        }
     }
 
     /// Returns the configuration that the handshake used. To detect a change since then, compare it with the current
     /// result of a [`TlsSource`](super::TlsSource) using `Arc::ptr_eq`.
     pub fn tls_config(&self) -> Option<&Arc<rustls::ServerConfig>> {
-        match &self.0 {
+        match &self.inner {
             Inner::Plain(_) => None,
             Inner::Tls(secured) => Some(&secured.config),
         }
@@ -68,7 +79,7 @@ impl<W> Stream<W> {
 
     /// Returns the underlying transport.
     pub fn transport_mut(&mut self) -> &mut W {
-        match &mut self.0 {
+        match &mut self.inner {
             Inner::Plain(transport) => transport,
             Inner::Tls(secured) => secured.stream.get_mut().0,
         }
@@ -76,7 +87,7 @@ impl<W> Stream<W> {
 
     /// Returns the TLS connection state, or `None` without TLS.
     pub fn tls(&self) -> Option<&rustls::ServerConnection> {
-        match &self.0 {
+        match &self.inner {
             Inner::Plain(_) => None,
             Inner::Tls(secured) => Some(secured.stream.get_ref().1),
         }
@@ -95,6 +106,16 @@ impl<W> Stream<W> {
         let kind = self.tls().and_then(|tls| tls.handshake_kind());
         matches!(kind, Some(rustls::HandshakeKind::Resumed))
     }
+
+    /// Passes on the result of an I/O operation, noting whether it shows that the peer has disconnected.
+    fn observe<T>(&self, result: Poll<io::Result<T>>) -> Poll<io::Result<T>> {
+        if let (Some(state), Poll::Ready(Err(error))) = (&self.state, &result)
+            && (is_reset(error) || error.kind() == io::ErrorKind::UnexpectedEof)
+        {
+            state.set_disconnected();
+        }
+        result
+    }
 }
 
 impl Stream {
@@ -106,11 +127,12 @@ impl Stream {
         buffered: Vec<u8>,
         peer: SocketAddr,
         recorder: Arc<ConnectionRecorder>,
-        guard: ConnectionGuard,
+        guard: Option<ConnectionGuard>,
+        state: Option<Arc<ConnectionState>>,
     ) -> Self {
-        Self::plain(TcpTransport {
+        let inner = Inner::Plain(TcpTransport {
             socket,
-            _guard: Some(guard),
+            _guard: guard,
             buffered,
             linger_permits: recorder.linger_permits.clone(),
             detector: Some(ProxyHeaderDetector {
@@ -119,7 +141,8 @@ impl Stream {
                 peer,
                 recorder,
             }),
-        })
+        });
+        Self { inner, state }
     }
 
     /// Performs the server side of a TLS handshake. For services with implicit TLS the listener has already done this.
@@ -145,15 +168,24 @@ impl Stream {
         timeout: Duration,
         resumption_data: &[u8],
     ) -> Result<Self, HandshakeError> {
-        let Inner::Plain(transport) = self.0 else {
+        let Inner::Plain(transport) = self.inner else {
             return Err(io::Error::new(io::ErrorKind::InvalidInput, "TLS is already active").into());
         };
         let handshake = TlsAcceptor::from(config.clone()).accept_with(transport, |connection| {
             connection.set_resumption_data(resumption_data);
         });
         match tokio::time::timeout(timeout, handshake.into_fallible()).await {
-            Ok(Ok(secured)) => Ok(Self::secured(secured, config)),
+            Ok(Ok(secured)) => Ok(Self {
+                state: self.state,
+                ..Self::secured(secured, config)
+            }),
             Ok(Err((error, transport))) => {
+                // A probe closes before the handshake, or resets the connection once the server has answered. A client
+                // that closes in the middle of the handshake has probably rejected the certificate.
+                let is_silent = transport.detector.as_ref().is_some_and(|detector| detector.length == 0);
+                if let Some(state) = self.state.filter(|_| is_silent || is_reset(&error)) {
+                    state.set_disconnected();
+                }
                 // rustls sends an alert for the errors that it detects.
                 let alert_sent = error.get_ref().is_some_and(|cause| cause.is::<rustls::Error>());
                 let permit = if alert_sent {
@@ -170,7 +202,7 @@ impl Stream {
 
     /// Returns the underlying socket, for access to socket options.
     pub fn socket(&self) -> &TcpStream {
-        match &self.0 {
+        match &self.inner {
             Inner::Plain(transport) => &transport.socket,
             Inner::Tls(secured) => &secured.stream.get_ref().0.socket,
         }
@@ -231,7 +263,7 @@ impl ReadWithOverflow for Stream {
         buffer: &mut ReadBuf<'_>,
         overflow: &mut [u8],
     ) -> Poll<io::Result<usize>> {
-        let socket = match &self.0 {
+        let socket = match &self.inner {
             Inner::Plain(transport) if transport.is_passthrough() => &transport.socket,
             _ => return Pin::new(self).poll_read(context, buffer).map_ok(|()| 0),
         };
@@ -260,19 +292,30 @@ impl<W: AsyncRead + AsyncWrite + Unpin> AsyncRead for Stream<W> {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        match &mut self.0 {
+        let capacity = buffer.remaining();
+        let result = match &mut self.inner {
             Inner::Plain(transport) => Pin::new(transport).poll_read(context, buffer),
             Inner::Tls(secured) => Pin::new(&mut secured.stream).poll_read(context, buffer),
+        };
+        if let (Some(state), Poll::Ready(Ok(()))) = (&self.state, &result) {
+            if buffer.remaining() < capacity {
+                state.set_sent();
+                self.state = None;
+            } else if capacity > 0 {
+                state.set_disconnected();
+            }
         }
+        self.observe(result)
     }
 }
 
 impl<W: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Stream<W> {
     fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        match &mut self.0 {
+        let result = match &mut self.inner {
             Inner::Plain(transport) => Pin::new(transport).poll_write(context, bytes),
             Inner::Tls(secured) => Pin::new(&mut secured.stream).poll_write(context, bytes),
-        }
+        };
+        self.observe(result)
     }
 
     fn poll_write_vectored(
@@ -280,28 +323,30 @@ impl<W: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Stream<W> {
         context: &mut Context<'_>,
         slices: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        match &mut self.0 {
+        let result = match &mut self.inner {
             Inner::Plain(transport) => Pin::new(transport).poll_write_vectored(context, slices),
             Inner::Tls(secured) => Pin::new(&mut secured.stream).poll_write_vectored(context, slices),
-        }
+        };
+        self.observe(result)
     }
 
     fn is_write_vectored(&self) -> bool {
-        match &self.0 {
+        match &self.inner {
             Inner::Plain(transport) => transport.is_write_vectored(),
             Inner::Tls(secured) => secured.stream.is_write_vectored(),
         }
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        match &mut self.0 {
+        let result = match &mut self.inner {
             Inner::Plain(transport) => Pin::new(transport).poll_flush(context),
             Inner::Tls(secured) => Pin::new(&mut secured.stream).poll_flush(context),
-        }
+        };
+        self.observe(result)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        match &mut self.0 {
+        match &mut self.inner {
             Inner::Plain(transport) => Pin::new(transport).poll_shutdown(context),
             Inner::Tls(secured) => Pin::new(&mut secured.stream).poll_shutdown(context),
         }
@@ -312,6 +357,10 @@ impl<W: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Stream<W> {
 /// rejection.
 pub fn is_untrusted_proxy_header(error: &io::Error) -> bool {
     error.get_ref().is_some_and(|cause| cause.is::<ProxyError>())
+}
+
+fn is_reset(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::ConnectionReset | io::ErrorKind::BrokenPipe)
 }
 
 /// The length of the longer of the two PROXY signatures.

@@ -5,7 +5,7 @@ use tokio::net::TcpStream;
 use super::*;
 
 /// A server that sends the peer and local addresses and then echoes. It panics on `!` and responds to `?` with
-/// [`keepalive_idle_seconds`].
+/// [`keepalive_idle_seconds`]. An `a` logs the client in.
 struct Echo {
     policy: Mutex<AdmissionPolicy>,
     security: Security,
@@ -20,19 +20,26 @@ impl Serve for Echo {
         Ok(self.security.clone())
     }
 
+    fn busy_reply(&self) -> Option<BusyReply> {
+        Some(BusyReply {
+            security: self.security.clone(),
+            message: b"busy\n".to_vec(),
+        })
+    }
+
     fn serve(self: Arc<Self>, accepted: AcceptedConnection) -> ServeFuture {
         Box::pin(async move {
             let AcceptedConnection {
                 mut stream,
                 peer,
                 local,
-                permit: _permit,
+                permit,
                 mut drain,
                 ..
             } = accepted;
             let greeting = format!("{peer} {local}\n");
             stream.write_all(greeting.as_bytes()).await.unwrap();
-            let mut byte = [0];
+            let (mut byte, mut permit) = ([0], Some(permit));
             loop {
                 tokio::select! {
                     read = stream.read_exact(&mut byte) => if read.is_err() { return },
@@ -43,6 +50,9 @@ impl Serve for Echo {
                     }
                 }
                 assert_ne!(&byte, b"!", "on purpose");
+                if byte == *b"a" {
+                    drop(permit.take());
+                }
                 if byte == *b"?" {
                     byte = [keepalive_idle_seconds(&stream)];
                 }
@@ -196,31 +206,33 @@ async fn panic_affects_only_its_connection() {
 
 #[tokio::test]
 async fn rejects_and_counts_connections_over_limit() {
-    let with_limits = |all, per_address| AdmissionPolicy {
-        connections: PermitLimits {
-            total: all,
-            per_address,
-        },
-        ..default_policy()
-    };
-    for (policy, reason) in [
-        (default_policy(), "unauthenticated-per-address"),
-        (with_limits(0, 1), "connections-per-address"),
-        (with_limits(1, 0), "connections"),
-    ] {
-        let fixture = Fixture::new(policy);
-        let (mut first, mut second) = (fixture.connect().await, fixture.connect().await);
+    for (total, per_address, reason) in [(0, 1, "connections-per-address"), (1, 0, "connections")] {
+        let fixture = Fixture::new(AdmissionPolicy {
+            connections: PermitLimits { total, per_address },
+            ..default_policy()
+        });
+        let mut first = fixture.connect().await;
         read_line(&mut first).await.unwrap();
-        let second_admitted = read_line(&mut second).await.is_some();
-        assert_eq!(second_admitted, reason == "unauthenticated-per-address");
-        let mut third = fixture.connect().await;
-        assert_eq!(read_line(&mut third).await, None);
-        assert_eq!(fixture.rejected(reason), if second_admitted { 1 } else { 2 });
-        assert_eq!(
-            fixture.counters.accepted.with(["echo"]).get(),
-            if second_admitted { 2 } else { 1 }
-        );
-        drop((first, second));
+        assert!(echoes(&mut first).await);
+        let mut second = fixture.connect().await;
+        assert_eq!(read_line(&mut second).await.as_deref(), Some("busy"));
+        assert_eq!(read_line(&mut second).await, None);
+        assert_eq!(fixture.rejected(reason), 1);
+        assert_eq!(fixture.counters.accepted.with(["echo"]).get(), 1);
+    }
+}
+
+#[tokio::test]
+async fn queued_connection_is_served_after_login_of_another() {
+    let fixture = Fixture::new(default_policy());
+    let mut burst = Vec::new();
+    for _ in 0..10 {
+        burst.push(fixture.connect().await);
+    }
+    for stream in &mut burst {
+        assert!(read_line(stream).await.unwrap().starts_with("127.0.0.1"));
+        assert!(fixture.listener.unauthenticated() <= 2);
+        assert!(echoes(stream).await);
     }
 }
 
@@ -249,7 +261,9 @@ fn behind_balancer() -> AdmissionPolicy {
 
 #[tokio::test]
 async fn admission_uses_address_from_proxy_header() {
-    let fixture = Fixture::new(behind_balancer());
+    let mut policy = behind_balancer();
+    policy.connections.per_address = 2;
+    let fixture = Fixture::new(policy);
     let connect_with = async |header: &str| {
         let mut stream = fixture.connect().await;
         stream.write_all(header.as_bytes()).await.unwrap();
@@ -262,7 +276,10 @@ async fn admission_uses_address_from_proxy_header() {
     let (_second, line_2) = connect_with(&from("192.0.2.1")).await;
     assert!(line_2.is_some());
     let (_third, line_3) = connect_with(&from("192.0.2.1")).await;
-    assert_eq!((line_3, fixture.rejected("unauthenticated-per-address")), (None, 1));
+    assert_eq!(
+        (line_3.as_deref(), fixture.rejected("connections-per-address")),
+        (Some("busy"), 1)
+    );
     *fixture.banned.lock() = Some("192.0.2.2".parse().unwrap());
     for (source, label) in [("192.0.2.2", "banned"), ("10.0.0.1", "source")] {
         assert_eq!(connect_with(&from(source)).await.1, None, "{source}");
@@ -316,24 +333,28 @@ async fn rejects_untrusted_and_missing_proxy_headers() {
 }
 
 #[tokio::test]
-async fn silent_balancer_holds_permit_only_while_header_is_awaited() {
-    let policy = AdmissionPolicy {
-        unauthenticated: PermitLimits {
-            total: 1,
-            per_address: 1,
-        },
-        ..behind_balancer()
-    };
+async fn eviction_closes_oldest_unauthenticated_connection_of_busiest_address() {
+    let mut policy = behind_balancer();
+    policy.unauthenticated.total = 3;
     let fixture = Fixture::new(policy);
-    let silent = fixture.connect().await;
-    while fixture.listener.unauthenticated() == 0 {
-        tokio::task::yield_now().await;
-    }
-    assert_eq!(read_line(&mut fixture.connect().await).await, None);
-    assert_eq!(fixture.rejected("unauthenticated"), 1);
-    drop(silent);
-    while fixture.listener.unauthenticated() > 0 {
-        tokio::task::yield_now().await;
+    let connect_from = async |source: &str| {
+        let mut stream = fixture.connect().await;
+        let header = format!("PROXY TCP4 {source} 198.51.100.9 5 22\r\n");
+        stream.write_all(header.as_bytes()).await.unwrap();
+        assert!(read_line(&mut stream).await.unwrap().starts_with(source));
+        stream
+    };
+    // A connection whose header has not arrived holds none of the three permits.
+    let _silent_balancer = fixture.connect().await;
+    let mut session = connect_from("192.0.2.1").await;
+    assert!(echoes(&mut session).await);
+    let slow = connect_from("192.0.2.2").await;
+    let (mut oldest, newer) = (connect_from("192.0.2.1").await, connect_from("192.0.2.1").await);
+    let newcomer = connect_from("192.0.2.3").await;
+    assert_eq!(read_line(&mut oldest).await, None);
+    assert_eq!(fixture.counters.rejected.values(), [(["evicted", "echo"], 1)].into());
+    for mut stream in [session, slow, newer, newcomer] {
+        assert!(echoes(&mut stream).await);
     }
 }
 

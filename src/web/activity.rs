@@ -14,9 +14,9 @@ use futures_util::task::AtomicWaker;
 use http_body_util::BodyExt;
 use hyper::body::{Frame, SizeHint};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::time::{Instant, Sleep};
+use tokio::time::Instant;
 
-use super::limits::{LINGER_TIMEOUT, MAX_LINGER_BYTES, MAX_PREAUTH_BYTES};
+use super::limits::MAX_PREAUTH_BYTES;
 use super::response::Body;
 
 /// Activity counters of one connection.
@@ -205,32 +205,15 @@ impl Watchdog {
     }
 }
 
-/// A stream that counts transferred bytes and performs a lingering close.
-///
-/// After shutdown it briefly keeps reading. Otherwise the kernel would reset the connection before the peer has read
-/// the last response.
+/// A stream that counts transferred bytes.
 pub struct CountingStream<S> {
     stream: S,
     activity: Arc<Activity>,
-    close_state: CloseState,
-}
-
-enum CloseState {
-    /// Shutdown has not started.
-    Open,
-    /// The write side is closed. Input is discarded, up to this many bytes and until the timer fires.
-    Lingering(usize, Pin<Box<Sleep>>),
-    /// Both sides are closed, or the linger limit was reached.
-    Closed,
 }
 
 impl<S> CountingStream<S> {
     pub(super) fn new(stream: S, activity: Arc<Activity>) -> Self {
-        Self {
-            stream,
-            activity,
-            close_state: CloseState::Open,
-        }
+        Self { stream, activity }
     }
 
     fn count(&self, bytes: usize) {
@@ -248,9 +231,6 @@ impl<S: AsyncRead + Unpin> AsyncRead for CountingStream<S> {
         let before = buffer.filled().len();
         ready!(Pin::new(&mut self.stream).poll_read(context, buffer))?;
         let read = buffer.filled().len() - before;
-        if read == 0 {
-            self.close_state = CloseState::Closed;
-        }
         self.count(read);
         if !self.activity.authenticated.load(Ordering::Relaxed) {
             self.activity.preauth_bytes.fetch_add(read as u64, Ordering::SeqCst);
@@ -259,7 +239,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for CountingStream<S> {
     }
 }
 
-impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for CountingStream<S> {
+impl<S: AsyncWrite + Unpin> AsyncWrite for CountingStream<S> {
     fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         let written = ready!(Pin::new(&mut self.stream).poll_write(context, bytes))?;
         self.count(written);
@@ -285,25 +265,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for CountingStream<S> {
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let this = &mut *self;
-        if let CloseState::Open = this.close_state {
-            ready!(Pin::new(&mut this.stream).poll_shutdown(context))?;
-            this.close_state = CloseState::Lingering(MAX_LINGER_BYTES, Box::pin(tokio::time::sleep(LINGER_TIMEOUT)));
-        }
-        let CloseState::Lingering(remaining, deadline) = &mut this.close_state else {
-            return Pin::new(&mut this.stream).poll_shutdown(context);
-        };
-        let mut scratch = [0; 4096];
-        while *remaining > 0 && deadline.as_mut().poll(context).is_pending() {
-            let mut buffer = ReadBuf::new(&mut scratch);
-            match ready!(Pin::new(&mut this.stream).poll_read(context, &mut buffer)) {
-                Ok(()) if !buffer.filled().is_empty() => *remaining = remaining.saturating_sub(buffer.filled().len()),
-                // The peer closed or reset the connection, so no response can be lost any more.
-                _ => break,
-            }
-        }
-        this.close_state = CloseState::Closed;
-        Poll::Ready(Ok(()))
+        Pin::new(&mut self.stream).poll_shutdown(context)
     }
 }
 

@@ -2,31 +2,38 @@
 //!
 //! A connection ends when the peer closes it, a limit is reached, or the node drains.
 
-use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::Duration;
 
 use argosy_model::catalog::{ClientCertificates, HttpSettings, Object, Service};
 use argosy_model::x509::ClientCertificate;
-use argosy_net::{AcceptedConnection, Permit};
+use argosy_net::AcceptedConnection;
+use argosy_net::http::{LingeringStream, RequestLimiter, RequestPool};
+use argosy_net::limits::{DISCARD_IDLE_TIMEOUT, MAX_DISCARD_TIME};
 use argosy_vfs::Vfs;
+use http::request::Parts;
 use http::{Method, Request, StatusCode, Version, header};
-use hyper::body::Incoming;
+use http_body_util::BodyExt;
+use hyper::body::{Body, Incoming};
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout_at};
 
 use super::activity::{Activity, BufferLimitGuard, BusyGuard, CountingStream, Liveness, Watchdog};
 use super::limits::{
-    CONNECTION_BUFFER_BYTES, CONNECTION_WINDOW_BYTES, MAX_HEAD_BYTES, MAX_STREAMS, STREAM_WINDOW_BYTES,
-    WATCHDOG_INTERVAL,
+    CONNECTION_BUFFER_BYTES, CONNECTION_WINDOW_BYTES, DISCARD_TIMEOUT, MAX_DISCARD_BYTES, MAX_HEAD_BYTES, MAX_STREAMS,
+    STREAM_WINDOW_BYTES, WATCHDOG_INTERVAL,
 };
 use super::response::{self, Response};
 use super::{HttpService, account_api, dav, files, pages, web_session};
+
+/// The request slots of all HTTP services on this node.
+static REQUEST_POOL: RequestPool = RequestPool::new();
 
 /// State shared by all requests on one connection.
 pub struct Connection {
@@ -40,8 +47,7 @@ pub struct Connection {
     /// Whether the connection uses TLS.
     secure: bool,
     activity: Arc<Activity>,
-    /// Permit for an unauthenticated connection. Released on the first successful authentication.
-    permit: Mutex<Option<Permit>>,
+    limiter: Arc<RequestLimiter>,
     /// The cache key of the latest request's `Authorization` header, if that header was accepted.
     pub(super) accepted_credentials: Mutex<Option<crate::session_cache::CacheKey>>,
     failures: AtomicU32,
@@ -63,8 +69,7 @@ impl Connection {
     /// Marks the connection as authenticated, so that it no longer counts against the limit on unauthenticated
     /// connections.
     pub(super) fn set_authenticated(&self) {
-        let permit = self.permit.lock().take();
-        drop(permit);
+        self.limiter.set_authenticated();
         self.activity.set_authenticated();
     }
 
@@ -85,7 +90,7 @@ impl Connection {
     }
 
     fn is_authenticated(&self) -> bool {
-        self.permit.lock().is_none()
+        self.limiter.is_authenticated()
     }
 
     /// Marks the server as busy until the guard is dropped, so that the waiting peer is not considered stalled.
@@ -138,7 +143,7 @@ pub async fn serve(service: Arc<HttpService>, settings: Arc<Object<Service>>, ac
         peer,
         certificate,
         activity: activity.clone(),
-        permit: Mutex::new(Some(permit)),
+        limiter: RequestLimiter::new(&REQUEST_POOL, Some(permit)),
         accepted_credentials: Mutex::new(None),
         failures: AtomicU32::new(0),
         too_many_failures: Notify::new(),
@@ -146,9 +151,12 @@ pub async fn serve(service: Arc<HttpService>, settings: Arc<Object<Service>>, ac
     let spec = &connection.settings.spec;
     let builder = builder(spec);
     let handler = connection.clone();
-    let http_service = service_fn(move |request| handle(handler.clone(), request));
+    let http_service = service_fn(move |request: Request<Incoming>| {
+        let (limiter, connection) = (handler.limiter.clone(), handler.clone());
+        limiter.serve(request, move |request| handle(connection, request))
+    });
     let serving = builder.serve_connection(
-        TokioIo::new(CountingStream::new(stream, activity.clone())),
+        TokioIo::new(CountingStream::new(LingeringStream::new(stream), activity.clone())),
         http_service,
     );
     let mut serving = std::pin::pin!(serving);
@@ -216,13 +224,32 @@ fn builder(spec: &Service) -> auto::Builder<TokioExecutor> {
     builder
 }
 
-async fn handle(connection: Arc<Connection>, request: Request<Incoming>) -> Result<Response, Infallible> {
+async fn handle(connection: Arc<Connection>, request: Request<Incoming>) -> Response {
     let request_guard = connection.activity.start_request();
     let http = connection.http_settings();
-    let mut response = match reject_invalid_head(&request) {
+    let (head, mut body) = request.into_parts();
+    let mut response = match reject_invalid_head(&head) {
         Some(response) => response,
-        None => route(&connection, &http, request).await,
+        None => route(&connection, &http, &head, &mut body).await,
     };
+    let must_drain = !response.status().is_success() && !response.headers().contains_key(header::CONNECTION);
+    if must_drain && !discard_small_body(&head, &mut body).await {
+        let asks_for_credentials = response.headers().contains_key(header::WWW_AUTHENTICATE)
+            && !head.headers.contains_key(header::AUTHORIZATION);
+        if head.version == Version::HTTP_2 && asks_for_credentials {
+            // curl 7.88 hangs instead of repeating the request if the challenge arrives while it is still sending.
+            discard_body(&mut body, usize::MAX, MAX_DISCARD_TIME).await;
+        } else if head.version == Version::HTTP_2 {
+            // Dropping the body would reset the stream, and curl then reports the reset instead of the response.
+            let slot = head.extensions;
+            tokio::spawn(async move {
+                let _slot = slot;
+                discard_body(&mut body, usize::MAX, MAX_DISCARD_TIME).await;
+            });
+        } else {
+            response::set_static_header(&mut response, header::CONNECTION, "close");
+        }
+    }
     let headers = response.headers_mut();
     let fixed = |text| http::HeaderValue::from_static(text);
     headers.insert(header::X_CONTENT_TYPE_OPTIONS, fixed("nosniff"));
@@ -237,13 +264,39 @@ async fn handle(connection: Arc<Connection>, request: Request<Incoming>) -> Resu
     }
     // An unauthenticated client could request many pages and never read them.
     let buffer_limit = (!connection.is_authenticated()).then(|| connection.limit_buffering());
-    Ok(response.map(|body| request_guard.attach_to_body(body, buffer_limit)))
+    response.map(|body| request_guard.attach_to_body(body, buffer_limit))
+}
+
+/// Reads and discards a small remainder of a rejected request's body. Returns `true` if the body has ended, so that an
+/// HTTP/1.1 connection can be reused.
+async fn discard_small_body(head: &Parts, body: &mut Incoming) -> bool {
+    if body.is_end_stream() {
+        return true;
+    }
+    // Reading would trigger `100 Continue` and make the client send a body that is not needed.
+    if head.headers.contains_key(header::EXPECT) || body.size_hint().lower() > MAX_DISCARD_BYTES as u64 {
+        return false;
+    }
+    discard_body(body, MAX_DISCARD_BYTES, DISCARD_TIMEOUT).await
+}
+
+/// Reads and discards a body. Returns `true` if it ended within both limits.
+async fn discard_body(body: &mut Incoming, max_bytes: usize, max_time: Duration) -> bool {
+    let (deadline, mut discarded) = (Instant::now() + max_time, 0_usize);
+    while discarded <= max_bytes && Instant::now() < deadline {
+        match timeout_at(deadline.min(Instant::now() + DISCARD_IDLE_TIMEOUT), body.frame()).await {
+            Ok(Some(Ok(frame))) => discarded = discarded.saturating_add(frame.data_ref().map_or(0, |data| data.len())),
+            Ok(None) => return true,
+            Ok(Some(Err(_))) | Err(_) => break,
+        }
+    }
+    false
 }
 
 /// Returns an error response if the body length is ambiguous (request smuggling) or the request head is too large.
-fn reject_invalid_head(request: &Request<Incoming>) -> Option<Response> {
-    let headers = request.headers();
-    let is_http1 = request.version() <= Version::HTTP_11;
+fn reject_invalid_head(head: &Parts) -> Option<Response> {
+    let headers = &head.headers;
+    let is_http1 = head.version <= Version::HTTP_11;
     let both = headers.contains_key(header::TRANSFER_ENCODING) && headers.contains_key(header::CONTENT_LENGTH);
     if is_http1 && (both || headers.get_all(header::CONTENT_LENGTH).iter().count() > 1) {
         let detail = "the request specifies its body length more than once";
@@ -259,8 +312,7 @@ fn reject_invalid_head(request: &Request<Incoming>) -> Option<Response> {
         let status = StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE;
         return Some(response::problem(status, "too-long", &detail));
     }
-    let uri = request.uri();
-    let target = uri.path_and_query().map_or(0, |target| target.as_str().len());
+    let target = head.uri.path_and_query().map_or(0, |target| target.as_str().len());
     if target > MAX_HEAD_BYTES / 2 {
         let detail = "the request URI is too long";
         return Some(response::problem(StatusCode::URI_TOO_LONG, "too-long", detail));
@@ -272,28 +324,28 @@ fn reject_invalid_head(request: &Request<Incoming>) -> Option<Response> {
 ///
 /// The future is as large as the largest handler future and is copied whenever it is moved, so every handler except the
 /// frequently used file API is boxed.
-async fn route(connection: &Arc<Connection>, http: &HttpSettings, request: Request<Incoming>) -> Response {
+async fn route(connection: &Arc<Connection>, http: &HttpSettings, head: &Parts, body: &mut Incoming) -> Response {
     if let Some(port) = http.redirect_port.filter(|_| !connection.secure) {
-        return redirect(&request, port);
+        return redirect(head, port);
     }
-    let path = request.uri().path();
+    let path = head.uri.path();
     if path.strip_prefix(files::PREFIX).is_some_and(is_segment_boundary) {
         // The file manager uses the file API even when the API is disabled for other clients.
-        if http.file_api || (http.file_manager && web_session::uses_cookie(connection, request.headers())) {
-            return files::handle(connection, request).await;
+        if http.file_api || (http.file_manager && web_session::uses_cookie(connection, &head.headers)) {
+            return files::handle(connection, head, body).await;
         }
     } else if path.strip_prefix(account_api::PREFIX).is_some_and(is_segment_boundary) {
         if http.file_api || http.webdav || http.file_manager {
-            return Box::pin(account_api::api::handle(connection, request)).await;
+            return Box::pin(account_api::api::handle(connection, head, body)).await;
         }
     } else if http.webdav && path.strip_prefix(dav::PREFIX).is_some_and(is_segment_boundary) {
-        return Box::pin(dav::handle(connection, request)).await;
-    } else if http.webdav && request.method() == Method::OPTIONS && matches!(path, "/" | "*") {
+        return Box::pin(dav::handle(connection, head, body)).await;
+    } else if http.webdav && head.method == Method::OPTIONS && matches!(path, "/" | "*") {
         return dav::options();
-    } else if http.webdav && request.method().as_str() == "PROPFIND" && path == "/" {
-        return Box::pin(dav::handle_server_root(connection, request)).await;
+    } else if http.webdav && head.method.as_str() == "PROPFIND" && path == "/" {
+        return Box::pin(dav::handle_server_root(connection, head, body)).await;
     } else if http.file_manager {
-        return Box::pin(pages::handle(connection, request)).await;
+        return Box::pin(pages::handle(connection, head, body)).await;
     }
     response::problem(StatusCode::NOT_FOUND, "not-found", "no resource exists at this path")
 }
@@ -304,18 +356,18 @@ fn is_segment_boundary(rest: &str) -> bool {
 }
 
 /// Redirects to the same URL over HTTPS. Status 308 makes the client resend the method and body.
-fn redirect(request: &Request<Incoming>, port: u16) -> Response {
-    let host = request
-        .headers()
+fn redirect(head: &Parts, port: u16) -> Response {
+    let host = head
+        .headers
         .get(header::HOST)
         .and_then(|host| host.to_str().ok())
-        .or_else(|| request.uri().authority().map(http::uri::Authority::as_str))
+        .or_else(|| head.uri.authority().map(http::uri::Authority::as_str))
         .and_then(|host| host.parse::<http::uri::Authority>().ok());
     let Some(host) = host.filter(|host| !host.as_str().contains('@')) else {
         let detail = "cannot redirect to HTTPS: the request has no valid host";
         return response::problem(StatusCode::BAD_REQUEST, "no-host", detail);
     };
-    let target = request.uri().path_and_query().map_or("/", |target| target.as_str());
+    let target = head.uri.path_and_query().map_or("/", |target| target.as_str());
     let port = if port == 443 { String::new() } else { format!(":{port}") };
     let mut response = response::empty(StatusCode::PERMANENT_REDIRECT);
     response::set_header(

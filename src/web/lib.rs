@@ -24,7 +24,7 @@ use argosy_auth::password::RandomError;
 use argosy_model::catalog::{Object, Service, ServiceKind};
 use argosy_model::ids::Name;
 use argosy_net::{
-    AcceptedConnection, AdmissionPolicy, LogLimiter, Security, Serve, ServeError, ServeFuture, TlsSource,
+    AcceptedConnection, AdmissionPolicy, BusyReply, LogLimiter, Security, Serve, ServeError, ServeFuture, TlsSource,
 };
 use argosy_service::ServiceContext;
 use parking_lot::Mutex;
@@ -117,6 +117,10 @@ impl Serve for HttpService {
             return Ok(Security::Tls((self.tls)()?));
         }
         Ok(Security::Plain)
+    }
+
+    fn busy_reply(&self) -> Option<BusyReply> {
+        self.security().ok().map(argosy_net::http::busy_reply)
     }
 
     fn serve(self: Arc<Self>, accepted: AcceptedConnection) -> ServeFuture {

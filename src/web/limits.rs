@@ -40,8 +40,8 @@ pub const MAX_QUEUED_WRITES: usize = 16;
 /// Maximum number of queued writes across all uploads (at most 512 MiB). Beyond it, each further upload performs one
 /// write at a time.
 pub const MAX_TOTAL_QUEUED_WRITES: usize = 1024;
-/// Maximum number of bytes drained from the body of a rejected upload, so that the client receives the response instead
-/// of a connection reset.
+/// Maximum number of bytes drained from the body of a rejected request, so that its connection can be reused. The rest of
+/// a larger body is discarded while the connection closes.
 pub const MAX_DISCARD_BYTES: usize = 1024 * 1024;
 /// Maximum time spent draining the body of a rejected request.
 pub const DISCARD_TIMEOUT: Duration = Duration::from_secs(5);
@@ -84,10 +84,6 @@ pub const MAX_CONCURRENT_ARCHIVES: usize = 4;
 pub const MAX_UPLOAD_METADATA_BYTES: usize = 8 * 1024;
 /// How long a resumable upload is retained after its last change.
 pub const RESUMABLE_UPLOAD_TTL: Duration = argosy_vfs::limits::MAX_RESUMABLE_TTL;
-/// How long a closing connection waits for the peer to close its side.
-pub const LINGER_TIMEOUT: Duration = Duration::from_secs(1);
-/// Maximum number of bytes discarded during a lingering close.
-pub const MAX_LINGER_BYTES: usize = 1024 * 1024;
 /// Maximum size of a session cookie.
 pub const MAX_COOKIE_BYTES: usize = 1024;
 /// Maximum size of a form submitted by the web client.

@@ -1,18 +1,17 @@
 //! Tests the admin port's use of the shared accept loop: PROXY protocol, bans, connection limits and shutdown.
 
-use std::io::{Read, Write};
 use std::net::{Ipv4Addr, SocketAddr};
-use std::time::Duration;
 
 use serde_json::json;
 
-use crate::auth::preauth::{connect_from, start_balancer};
+use crate::auth::overload::idle_connections;
+use crate::auth::preauth::{metric, start_balancer};
 use crate::support::cluster::ADMIN_PORT;
 use crate::support::process::{self, Process};
 use crate::support::{Account, Cluster, Login, address, concurrent_guard, eventually, limits};
 
-/// Connections that the admin port accepts from one address.
-const MAX_CONNECTIONS_PER_ADDRESS: usize = 64;
+/// Unauthenticated connections that the admin port accepts from one address. Eight addresses reach the total limit.
+const MAX_UNAUTHENTICATED_PER_ADDRESS: usize = 64;
 
 /// Sends a request to the first node as the owner, from the address `from`. `through` is the node or a load balancer.
 ///
@@ -98,31 +97,15 @@ fn proxy_header_identifies_client_for_history_and_bans() {
 }
 
 #[test]
-fn limits_connections_per_address_and_ends_watch_on_stop() {
+fn flood_spares_health_checks_and_watch_which_ends_on_stop() {
     let _guard = concurrent_guard();
     let cluster = Cluster::start(1);
     let server = cluster.nodes[0].socket_addr(ADMIN_PORT);
-    let (flooder, other) = (address::allocate_client(), address::allocate_client());
-    let connections: Vec<_> = (0..MAX_CONNECTIONS_PER_ADDRESS)
-        .map(|_| connect_from(flooder, server))
-        .collect();
-    let mut excess = connect_from(flooder, server);
-    excess.set_read_timeout(Some(Duration::from_secs(10))).unwrap();
-    let _ = excess.write_all(b"\x16");
-    // The connection must be closed. It is reset if the node had unread data from the client.
-    let read = excess.read(&mut [0; 1]);
-    assert!(
-        match &read {
-            Ok(length) => *length == 0,
-            Err(error) => error.kind() == std::io::ErrorKind::ConnectionReset,
-        },
-        "{read:?}"
-    );
-    assert_eq!(send_request(&cluster, other, server, "GET", "/api/v1/status").0, 200);
-    drop(connections);
-
+    let (flooders, other) = ([(); 8].map(|()| address::allocate_client()), address::allocate_client());
+    // The watch is the oldest connection from an address that then floods the port.
     let mut watch = process::command("curl");
     watch
+        .args(["--interface", &flooders[0].to_string()])
         .args(["--silent", "--no-buffer", "--cacert"])
         .arg(cluster.nodes[0].data_dir.join("cluster/ca.crt"))
         .args(["--header", &format!("Authorization: Bearer {}", cluster.token)])
@@ -133,6 +116,19 @@ fn limits_connections_per_address_and_ends_watch_on_stop() {
     eventually("the watch has started", limits::LINE, || {
         text().contains("event: begin").then_some(()).ok_or_else(text)
     });
+    let flood = idle_connections(&flooders, MAX_UNAUTHENTICATED_PER_ADDRESS, server);
+    for path in ["/health/ready", "/api/v1/status"] {
+        assert_eq!(send_request(&cluster, other, server, "GET", path).0, 200);
+    }
+    eventually("an eviction is counted", limits::LINE, || {
+        let evicted = metric(
+            &cluster,
+            0,
+            "argosy_listener_rejected_total{reason=\"evicted\",service=\"admin\"}",
+        );
+        (evicted > 0.0).then_some(()).ok_or_else(String::new)
+    });
+    drop(flood);
     cluster.nodes[0].stop();
     assert!(watch.wait(limits::LINE).success(), "the watch was cut off: {}", text());
     assert!(text().contains("event: end"), "{}", text());

@@ -1,6 +1,7 @@
 //! Tests logins: authentication methods, delays after failures, timeouts and connection limits.
 
 use std::io::Read;
+use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
@@ -101,31 +102,26 @@ fn limits_unauthenticated_connections_per_address() {
     let shared = shared_cluster();
     let account = Account::create(&shared);
     let crowded = Login::new(&shared, &account, 0);
-    let connect_silently = || {
-        let stream = connect_from(crowded.source_ip, crowded.server);
-        stream.set_read_timeout(Some(limits::LINE)).unwrap();
-        stream
+    let connect_silently = || connect_from(crowded.source_ip, crowded.server);
+    let is_greeted = |mut stream: &TcpStream, timeout| {
+        stream.set_read_timeout(Some(timeout)).unwrap();
+        let mut greeting = [0; 8];
+        stream.read_exact(&mut greeting).is_ok() && &greeting == b"SSH-2.0-"
     };
-    // The service allows 20 connections and sends each its version banner. It rejects the rest.
-    let mut open: Vec<_> = (0..30).map(|_| connect_silently()).collect();
-    let greeted = open
-        .iter_mut()
-        .map(|stream| {
-            let mut greeting = [0; 8];
-            stream.read_exact(&mut greeting).is_ok() && &greeting == b"SSH-2.0-"
-        })
-        .filter(|greeted| *greeted)
-        .count();
-    assert_eq!(greeted, 20, "number of connections that received a banner");
-    assert!(!crowded.succeeds(), "a login succeeded from an address at its limit");
-    // Other addresses are unaffected. This client keeps running, to show that a child process does not inherit the
-    // sockets above and keep them open.
-    let mut elsewhere = Login::new(&shared, &account, 0).spawn_python("idle.py", json!({}));
-    elsewhere.expect("started");
-    drop(open);
-    eventually("the address is below its limit again", limits::LINE, || {
-        crowded.attempt()
-    });
+    // The service sends its version banner to 20 connections. The next one waits until one of them closes.
+    let mut open: Vec<_> = (0..20).map(|_| connect_silently()).collect();
+    assert!(open.iter().all(|stream| is_greeted(stream, limits::LINE)));
+    let queued = connect_silently();
+    assert!(
+        !is_greeted(&queued, Duration::from_millis(300)),
+        "the limit was exceeded"
+    );
+    open.pop();
+    assert!(is_greeted(&queued, limits::LINE));
+    // Other addresses are unaffected.
+    assert!(Login::new(&shared, &account, 0).succeeds());
+    // Idle connections delay a client at their own address, but do not lock it out.
+    crowded.attempt().unwrap();
 }
 
 #[test]

@@ -7,6 +7,7 @@ mod certificates;
 mod expiry;
 mod key_formats;
 pub(super) mod logins;
+pub(super) mod overload;
 pub(super) mod preauth;
 mod restrictions;
 mod revoke;

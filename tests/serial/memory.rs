@@ -3,11 +3,16 @@
 use std::io::Write;
 use std::time::Duration;
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use serde_json::json;
 
-use crate::auth::preauth::{connect_from, memory_kib, metric};
+use crate::auth::preauth::{connect_from, memory_kib};
 use crate::support::account::random_bytes;
-use crate::support::{Account, Login, address, eventually, exclusive_guard, shared_cluster};
+use crate::support::{
+    Account, Cluster, Login, Service, address, concurrent_guard, exclusive_guard, process, shared_cluster,
+};
+use crate::web::file_api::curl;
 
 /// Maximum memory growth for a client that requests 120 MiB and reads none of it. This equals the amount of input that
 /// a node buffers for one connection.
@@ -37,7 +42,7 @@ fn unread_responses_use_bounded_memory_and_are_delivered() {
 
 #[test]
 #[ignore = "full: load test with 500 clients"]
-fn stalled_clients_use_bounded_memory_and_free_their_slots() {
+fn stalled_clients_use_bounded_memory_and_block_no_others() {
     let cluster = shared_cluster().cluster();
     let _exclusive = exclusive_guard();
     let account = Account::create(cluster);
@@ -45,8 +50,6 @@ fn stalled_clients_use_bounded_memory_and_free_their_slots() {
     let mut session = login.spawn_python("idle.py", json!({}));
     session.expect("started");
     let before = memory_kib(cluster, 1);
-    let rejections_metric = "argosy_listener_rejected_total{reason=\"unauthenticated\",service=\"sftp\"}";
-    let rejected = metric(cluster, 1, rejections_metric);
     let mut connections = Vec::new();
     for _ in 0..25 {
         let from = address::allocate_client();
@@ -59,15 +62,48 @@ fn stalled_clients_use_bounded_memory_and_free_their_slots() {
     std::thread::sleep(Duration::from_secs(1));
     let growth = memory_kib(cluster, 1).saturating_sub(before);
     assert!(growth < 64 * 1024, "500 stalled clients used {growth} KiB");
-    // The stalled clients occupy every slot for unauthenticated connections. Existing sessions are not affected.
-    assert!(!login.succeeds(), "a connection was accepted beyond the limit");
-    let rejected = metric(cluster, 1, rejections_metric) - rejected;
-    assert!(
-        (301.0..=302.0).contains(&rejected),
-        "{rejected} of 501 connections were rejected"
-    );
+    // The stalled clients affect neither new logins nor existing sessions.
+    login.attempt().unwrap();
     session.send("list /");
     assert!(session.expect("command")["error"].is_null());
-    drop(connections);
-    eventually("a login succeeds again", Duration::from_secs(30), || login.attempt());
+}
+
+#[test]
+fn http2_streams_use_bounded_memory() {
+    let _guard = concurrent_guard();
+    let cluster = Cluster::start(1);
+    let account = Account::create(&cluster);
+    let service = Service::create_with_tls(&cluster, "https", &json!({}));
+    let login = service.login(&account, 0);
+    let sources: Vec<_> = (0..20).map(|_| address::allocate_client()).collect();
+    let file = "/api/files/v1/tree/f";
+    let wrong_password = json!({"authorization": "Basic eDp5"});
+    account.write_file("f", &random_bytes(10, 250_000));
+    let credentials = STANDARD.encode(format!("{}:{}", account.name, account.password));
+    let signed_in = json!({"authorization": format!("Basic {credentials}")});
+    for (mut arguments, max_mib) in [
+        (json!({"method": "PUT", "path": file, "references": 900}), 48),
+        (
+            json!({"method": "POST", "path": "/sign-in", "references": 90, "headers": {"sec-fetch-site": "same-origin"}}),
+            48,
+        ),
+        (
+            json!({"method": "PUT", "path": file, "trailers": 900, "headers": wrong_password}),
+            112,
+        ),
+        (json!({"method": "GET", "path": file, "headers": signed_in}), 560),
+    ] {
+        let description = arguments.to_string();
+        arguments["sources"] = json!(sources);
+        arguments["streams"] = json!(100);
+        let before = memory_kib(&cluster, 0);
+        let mut flood = login.spawn_python("http2_flood.py", arguments);
+        flood.expect("flooded");
+        // The handlers run after the frames have been processed.
+        std::thread::sleep(Duration::from_millis(500));
+        let growth = memory_kib(&cluster, 0).saturating_sub(before);
+        assert!(growth < max_mib * 1024, "{description}: memory grew by {growth} KiB");
+        let url = format!("https://{}/api/files/v1/tree/", login.server);
+        process::run(curl(&account, &["--fail", "--http2", &url]), b"").assert_ok();
+    }
 }

@@ -24,11 +24,7 @@ fn junk_connections_from_one_address_do_not_delay_logins() {
     let login = Login::new(cluster, &account, 0);
     let (junk, server) = (address::allocate_client(), login.server);
     let baseline_seconds = login_seconds(&login);
-    let before = metric(
-        cluster,
-        0,
-        "argosy_listener_rejected_total{reason=\"unauthenticated-per-address\",service=\"sftp\"}",
-    );
+    let before = metric(cluster, 0, "argosy_listener_accepted_total{service=\"sftp\"}");
     let mut connections = Vec::new();
     for number in 0..300 {
         let mut stream = connect_from(junk, server);
@@ -45,14 +41,10 @@ fn junk_connections_from_one_address_do_not_delay_logins() {
         seconds < (2.0 * baseline_seconds).max(1.0),
         "a login took {seconds} s with junk connections and {baseline_seconds} s without"
     );
-    let after = metric(
-        cluster,
-        0,
-        "argosy_listener_rejected_total{reason=\"unauthenticated-per-address\",service=\"sftp\"}",
-    );
+    let after = metric(cluster, 0, "argosy_listener_accepted_total{service=\"sftp\"}");
     assert!(
-        after - before >= 200.0,
-        "too few rejections: {before} before, {after} after"
+        after - before <= 100.0,
+        "too many connections were admitted: {before} before, {after} after"
     );
 }
 

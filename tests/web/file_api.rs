@@ -268,3 +268,68 @@ fn https_sets_hsts_and_rejects_cross_origin_writes() {
         assert!(response.contains(title), "node {node}: {response}");
     }
 }
+
+#[test]
+fn large_upload_succeeds_when_credentials_follow_a_401() {
+    let shared = shared_cluster();
+    let account = Account::create(&shared);
+    let content = random_bytes(75, 20_000_000);
+    let file = account.write_file("source", &content);
+    let file = file.to_str().unwrap();
+    for scheme in ["http", "https"] {
+        let service = Service::create_with_tls(&shared, scheme, &json!({}));
+        let login = service.login(&account, 0).with_password();
+        for prefix in [TREE, "/dav"] {
+            let url = format!("{scheme}://{}{prefix}/copy", login.server);
+            let assert_uploaded = |client: &str| {
+                let copy = account.home.join("copy");
+                assert!(std::fs::read(&copy).unwrap() == content, "{client}: {url}");
+                std::fs::remove_file(copy).unwrap();
+            };
+            let mut wget = process::command("wget");
+            wget.args([
+                "--no-check-certificate",
+                "--tries=1",
+                "--method=PUT",
+                "-O-",
+                "--body-file",
+                file,
+            ])
+            .args(["--user", &account.name, "--password", &account.password, &url]);
+            process::run(wget, b"").assert_ok();
+            assert_uploaded("wget");
+            login
+                .python("urllib_put.py", json!({"url": url, "file": file}))
+                .assert_ok();
+            assert_uploaded("urllib");
+            process::run(curl(&account, &["--fail", "--anyauth", "-T", file, &url]), b"").assert_ok();
+            assert_uploaded("curl");
+        }
+    }
+}
+
+#[test]
+fn errors_for_head_over_http2_have_no_body() {
+    let shared = shared_cluster();
+    let account = Account::create(&shared);
+    let service = Service::create_with_tls(&shared, "https", &json!({}));
+    let files = shared.nodes[0].socket_addr(service.port);
+    let admin = shared.nodes[0].socket_addr(crate::support::cluster::ADMIN_PORT);
+    let source = crate::support::address::allocate_client().to_string();
+    for (server, path, status) in [
+        (files, "/api/files/v1/tree/missing", 404),
+        (files, "/api/files/v1/uploads/x", 412),
+        (files, "/dav/missing", 404),
+        (files, "/sign-out", 405),
+        (admin, "/api/v1/status", 401),
+        (admin, "/missing", 401),
+    ] {
+        let url = format!("https://{server}{path}");
+        let command = curl(
+            &account,
+            &["--head", "--http2-prior-knowledge", "--interface", &source, &url],
+        );
+        let head = process::run(command, b"").assert_ok().stdout;
+        assert!(head.starts_with(&format!("HTTP/2 {status}")), "{url}: {head}");
+    }
+}

@@ -10,6 +10,7 @@ use argosy_events::{AdminRequest, Event, EventOutcome};
 use argosy_model::catalog::apply::actor_role;
 use argosy_model::catalog::{Actor, AdminRole, ApiToken, Denial, Memo, ObjectMap};
 use argosy_model::ids::Name;
+use argosy_net::http::RequestLimiter;
 use axum::extract::{MatchedPath, Request, State};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
@@ -141,7 +142,11 @@ pub async fn guard(State(api): State<Arc<AdminApi>>, mut request: Request, next:
     } else {
         let origin = request.extensions().get::<Origin>().copied();
         let credential = parse_bearer(request.headers());
-        match authenticate(&api, origin, credential).await {
+        let caller = authenticate(&api, origin, credential).await;
+        if let (Ok(_), Some(limiter)) = (&caller, request.extensions().get::<Arc<RequestLimiter>>()) {
+            limiter.set_authenticated();
+        }
+        match caller {
             Err(problem) => problem.into_response(),
             Ok(caller) => match authorize(&caller, &request, requirement) {
                 Err(problem) => problem.into_response(),

@@ -19,7 +19,10 @@ use std::sync::Arc;
 use argosy_model::catalog::ServiceKind;
 use argosy_model::ids::Name;
 use argosy_net::tls::TlsConfigError;
-use argosy_net::{AcceptedConnection, AdmissionPolicy, LogLimiter, Serve, ServeError, ServeFuture, TlsSource};
+use argosy_net::{
+    AcceptedConnection, AdmissionPolicy, BUSY_MESSAGE, BusyReply, LogLimiter, Security, Serve, ServeError, ServeFuture,
+    TlsSource,
+};
 use argosy_service::ServiceContext;
 use argosy_vfs::BufferPool;
 
@@ -70,6 +73,15 @@ impl Serve for FtpService {
             }
         }
         Ok(self.node.admission_policy(&settings.spec))
+    }
+
+    fn busy_reply(&self) -> Option<BusyReply> {
+        let security = match self.node.settings(&self.name)?.spec.kind {
+            ServiceKind::FtpsImplicit => Security::Tls(self.tls.as_ref()?().ok()?),
+            _ => Security::Plain,
+        };
+        let message = wire::Reply::new(421, status::to_sentence(BUSY_MESSAGE)).to_bytes();
+        Some(BusyReply { security, message })
     }
 
     fn serve(self: Arc<Self>, accepted: AcceptedConnection) -> ServeFuture {

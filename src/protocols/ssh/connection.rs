@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use argosy_net::{AcceptedConnection, is_untrusted_proxy_header};
+use argosy_net::{AcceptedConnection, BUSY_MESSAGE, ConnectionState, is_untrusted_proxy_header};
 use argosy_session::{CloseReason, RegisteredSession};
 use russh::Disconnect;
 use russh::server::Handle;
@@ -83,13 +83,14 @@ pub(super) async fn serve(service: Arc<SshService>, prepared: Arc<PreparedConfig
         stream,
         peer,
         permit,
+        state,
         mut drain,
         ..
     } = accepted;
     let socket = Socket::new(stream, control.clone(), flow.clone());
     let started = tokio::select! {
         started = timeout_at(login_deadline, russh::server::run_stream(prepared.config.clone(), socket, handler)) => started,
-        _ = drain.started() => return record_rejection(&service, peer, "the service is shutting down".to_owned()),
+        _ = drain.started() => return record_rejection(&service, &state, peer, "the service is shutting down".to_owned()),
     };
     let mut running = match started {
         Ok(Ok(running)) => running,
@@ -100,7 +101,7 @@ pub(super) async fn serve(service: Arc<SshService>, prepared: Arc<PreparedConfig
                 Ok(Err(error)) => format!("SSH handshake failed: {error}"),
                 _ => "SSH handshake timed out".to_owned(),
             };
-            record_rejection(&service, peer, reason);
+            record_rejection(&service, &state, peer, reason);
             return;
         }
     };
@@ -111,6 +112,7 @@ pub(super) async fn serve(service: Arc<SshService>, prepared: Arc<PreparedConfig
         idle_timeout: settings.idle.0,
         login_deadline,
         permit: Some(permit),
+        state: state.clone(),
         drain,
         registered: None,
         notifications: receiver,
@@ -147,7 +149,7 @@ pub(super) async fn serve(service: Arc<SshService>, prepared: Arc<PreparedConfig
     let _ = timeout(COMPLETION_TIMEOUT, supervisor.wait_for_channels()).await;
     match &supervisor.registered {
         Some(registered) => service.node.record_session_end(registered, termination.reason),
-        None => record_rejection(&service, peer, termination.reason),
+        None => record_rejection(&service, &state, peer, termination.reason),
     }
 }
 
@@ -163,6 +165,7 @@ struct Supervisor {
     idle_timeout: Duration,
     login_deadline: Instant,
     permit: Option<argosy_net::Permit>,
+    state: Arc<ConnectionState>,
     drain: argosy_net::Drain,
     registered: Option<RegisteredSession>,
     notifications: mpsc::Receiver<Notification>,
@@ -211,6 +214,9 @@ impl Supervisor {
                         return Termination::by_server(Disconnect::ByApplication, "too many channels used; please reconnect");
                     }
                 },
+                () = self.state.evicted(), if !logged_in => {
+                    return Termination::by_server(Disconnect::TooManyConnections, BUSY_MESSAGE);
+                }
                 () = sleep_until(self.login_deadline), if !logged_in => {
                     return Termination::by_server(Disconnect::ByApplication, "login timed out");
                 }
@@ -238,7 +244,10 @@ impl Supervisor {
     }
 }
 
-fn record_rejection(service: &SshService, peer: std::net::SocketAddr, reason: String) {
+fn record_rejection(service: &SshService, state: &ConnectionState, peer: std::net::SocketAddr, reason: String) {
+    if state.is_recorded_by_listener() {
+        return;
+    }
     let journal = &service.node.journal;
     service
         .rejected_connection_log

@@ -29,7 +29,9 @@ use argosy_auth::{HostIdentity, MissingMethod};
 use argosy_model::catalog::{Object, Service};
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
-use argosy_net::{AcceptedConnection, AdmissionPolicy, LogLimiter, Serve, ServeError, ServeFuture};
+use argosy_net::{
+    AcceptedConnection, AdmissionPolicy, BUSY_MESSAGE, BusyReply, LogLimiter, Security, Serve, ServeError, ServeFuture,
+};
 use argosy_service::ServiceContext;
 use russh::keys::{Algorithm, Certificate, PrivateKey};
 use russh::server::Config;
@@ -173,6 +175,32 @@ impl Serve for SshService {
         Ok(self.node.admission_policy(prepared.service()))
     }
 
+    fn busy_reply(&self) -> Option<BusyReply> {
+        // Clients hide text that precedes the identification string, but show the description in SSH_MSG_DISCONNECT
+        // (RFC 4253, section 11.1), which may be sent before the key exchange.
+        const SSH_MSG_DISCONNECT: u8 = 1;
+        let payload = [
+            &[SSH_MSG_DISCONNECT][..],
+            &(russh::Disconnect::TooManyConnections as u32).to_be_bytes(),
+            &(BUSY_MESSAGE.len() as u32).to_be_bytes(),
+            BUSY_MESSAGE.as_bytes(),
+            // An empty language tag.
+            &[0; 4],
+        ]
+        .concat();
+        // At least 4 bytes, so that the packet with its 5 bytes of lengths is a multiple of 8.
+        let padding = 4 + (8 - (payload.len() + 9) % 8) % 8;
+        let mut message = format!("{SERVER_ID}\r\n").into_bytes();
+        message.extend(((1 + payload.len() + padding) as u32).to_be_bytes());
+        message.push(padding as u8);
+        message.extend(payload);
+        message.resize(message.len() + padding, 0);
+        Some(BusyReply {
+            security: Security::Plain,
+            message,
+        })
+    }
+
     fn serve(self: Arc<Self>, accepted: AcceptedConnection) -> ServeFuture {
         Box::pin(async move {
             if let Some(prepared) = self.current_config() {
@@ -230,7 +258,7 @@ fn base_config(settings: &Service) -> Config {
     let (idle, keepalive) = (settings.idle.non_zero(), settings.keepalive.non_zero());
     let keepalive_precedes_idle = keepalive.is_some_and(|keepalive| idle.is_some_and(|idle| keepalive < idle));
     let mut config = Config::default();
-    config.server_id = SshId::Standard("SSH-2.0-Argosy".into());
+    config.server_id = SshId::Standard(SERVER_ID.into());
     config.methods = auth_methods(None);
     // Argosy applies its own delay after failed attempts, per address and account.
     config.auth_rejection_time = Duration::ZERO;
@@ -258,6 +286,8 @@ fn base_config(settings: &Service) -> Config {
     config
 }
 
+/// The identification string (RFC 4253, section 4.2).
+const SERVER_ID: &str = "SSH-2.0-Argosy";
 /// The protocol name recorded for logins, and for sessions and events until the client requests another protocol.
 const PROTOCOL: &str = "sftp";
 

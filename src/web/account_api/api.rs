@@ -31,7 +31,7 @@ use argosy_model::clock::UnixMillis;
 use argosy_model::ids::SessionId;
 use argosy_service::account_sessions::AccountSession;
 use http::request::Parts;
-use http::{Method, Request, StatusCode, header};
+use http::{Method, StatusCode, header};
 use http_body_util::{BodyExt, Limited};
 use hyper::body::Incoming;
 use serde::Deserialize;
@@ -46,7 +46,7 @@ use crate::limits::MAX_JSON_BYTES;
 use crate::response::{self, Response};
 use crate::session_cache::SessionGuard;
 use crate::uri::decode;
-use crate::{files, web_session};
+use crate::web_session;
 
 type ErrorResponse = Box<Response>;
 
@@ -79,17 +79,8 @@ struct ChangePasswordRequest {
 }
 
 /// Handles an account API request.
-pub async fn handle(connection: &Arc<Connection>, request: Request<Incoming>) -> Response {
-    let (head, mut body) = request.into_parts();
-    let result = route(connection, &head, &mut body).await;
-    let response = result.unwrap_or_else(|error| *error);
-    if response.status().is_client_error() {
-        files::discard_body(&mut body).await;
-    }
-    match head.method {
-        Method::HEAD => response.map(|_| response::empty_body()),
-        _ => response,
-    }
+pub async fn handle(connection: &Arc<Connection>, head: &Parts, body: &mut Incoming) -> Response {
+    route(connection, head, body).await.unwrap_or_else(|error| *error)
 }
 
 async fn route(connection: &Connection, head: &Parts, body: &mut Incoming) -> Result<Response, ErrorResponse> {

@@ -27,12 +27,12 @@ use argosy_service::locks::Locks;
 use argosy_session::Session;
 use argosy_vfs::{Attributes, FileType, OpenOptions, Vfs, VfsError};
 use http::request::Parts;
-use http::{HeaderMap, Method, Request, StatusCode, header};
+use http::{HeaderMap, Method, StatusCode, header};
 use http_body_util::{BodyExt, Limited};
 use hyper::body::{Body, Incoming};
 
 use super::connection::Connection;
-use super::files::{discard_body, file_response};
+use super::files::file_response;
 use super::response::{self, Response};
 use super::session_cache::SessionGuard;
 use super::uri::{Target, encode};
@@ -164,25 +164,14 @@ pub fn options() -> Response {
 }
 
 /// Handles PROPFIND on `/`, the parent of [`PREFIX`].
-pub async fn handle_server_root(connection: &Connection, request: Request<Incoming>) -> Response {
-    let (head, mut body) = request.into_parts();
+pub async fn handle_server_root(connection: &Connection, head: &Parts, body: &mut Incoming) -> Response {
     let now = connection.service.node.clock.now();
-    let result = propfind::handle_server_root(&head, &mut body, now).await;
+    let result = propfind::handle_server_root(head, body, now).await;
     result.unwrap_or_else(|error| *error)
 }
 
 /// Handles a WebDAV request.
-pub async fn handle(connection: &Arc<Connection>, request: Request<Incoming>) -> Response {
-    let (head, mut body) = request.into_parts();
-    let expects_continue = head.headers.contains_key(header::EXPECT);
-    let response = dispatch(connection, &head, &mut body).await;
-    if !expects_continue && (response.status().is_client_error() || response.status().is_server_error()) {
-        discard_body(&mut body).await;
-    }
-    response
-}
-
-async fn dispatch(connection: &Arc<Connection>, head: &Parts, body: &mut Incoming) -> Response {
+pub async fn handle(connection: &Arc<Connection>, head: &Parts, body: &mut Incoming) -> Response {
     if head.method == Method::OPTIONS {
         return options();
     }
@@ -223,13 +212,7 @@ async fn get(ctx: &RequestContext<'_>) -> Result<Response, ErrorResponse> {
     let attributes = ctx.attributes(ctx.path()).await.map_err(reject)?;
     if attributes.file_type == FileType::Folder {
         let text = "This is a WebDAV folder. Open it with a WebDAV client.\n";
-        let is_head = ctx.head.method == Method::HEAD;
-        let body = if is_head {
-            response::empty_body()
-        } else {
-            response::full_body(text)
-        };
-        let mut response = response::with_body(StatusCode::OK, body);
+        let mut response = response::with_body(StatusCode::OK, response::full_body(text));
         response::set_header(&mut response, header::CONTENT_TYPE, "text/plain; charset=utf-8");
         return Ok(response);
     }

@@ -29,8 +29,7 @@ mod write;
 
 use std::sync::Arc;
 
-use http::{Method, Request, StatusCode};
-use http_body_util::BodyExt;
+use http::{Method, StatusCode};
 use hyper::body::Incoming;
 use serde_json::{Value, json};
 
@@ -43,7 +42,6 @@ use argosy_session::Session;
 use argosy_vfs::{Attributes, FileType, Vfs, VfsError};
 
 use super::connection::Connection;
-use super::limits::{DISCARD_TIMEOUT, MAX_DISCARD_BYTES};
 use super::response::{self, Response};
 use super::session_cache::SessionGuard;
 use super::uri::{Query, Target, UriError, encode};
@@ -157,19 +155,9 @@ fn invalid_target(error: &UriError) -> ErrorResponse {
     }
 }
 
-/// Handles one request to the file API.
-pub async fn handle(connection: &Arc<Connection>, request: Request<Incoming>) -> Response {
-    let (head, mut body) = request.into_parts();
-    let expects_continue = head.headers.contains_key(http::header::EXPECT);
-    let response = route(connection, &head, &mut body).await;
-    if !expects_continue && (response.status().is_client_error() || response.status().is_server_error()) {
-        discard_body(&mut body).await;
-    }
-    response
-}
-
-/// Authenticates and routes a request. The futures of all handlers except reads are boxed to keep this future small.
-async fn route(connection: &Arc<Connection>, head: &http::request::Parts, body: &mut Incoming) -> Response {
+/// Authenticates and routes a request to the file API. The futures of all handlers except reads are boxed to keep this
+/// future small.
+pub async fn handle(connection: &Arc<Connection>, head: &http::request::Parts, body: &mut Incoming) -> Response {
     let Some((endpoint, rest)) = Endpoint::parse(head.uri.path()) else {
         return response::problem(
             StatusCode::NOT_FOUND,
@@ -216,22 +204,6 @@ async fn route(connection: &Arc<Connection>, head: &http::request::Parts, body: 
         _ => return response::method_not_allowed(ALLOWED_METHODS),
     };
     result.unwrap_or_else(|error| *error)
-}
-
-/// Reads and discards a limited amount of a rejected request's body, so that a client that is still sending receives
-/// the response instead of a connection reset.
-pub(super) async fn discard_body(body: &mut Incoming) {
-    let drain = async {
-        let mut remaining = MAX_DISCARD_BYTES;
-        while let Some(Ok(frame)) = body.frame().await {
-            let length = frame.data_ref().map_or(0, |data| data.len());
-            remaining = remaining.saturating_sub(length);
-            if remaining == 0 {
-                return;
-            }
-        }
-    };
-    let _ = tokio::time::timeout(DISCARD_TIMEOUT, drain).await;
 }
 
 /// Serializes an entry as JSON. A name that is not valid UTF-8 is converted lossily, but `href` is always exact.

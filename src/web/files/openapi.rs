@@ -34,8 +34,7 @@ pub(super) fn handle(method: &Method) -> Response {
     static TEXT: OnceLock<String> = OnceLock::new();
     let text = TEXT.get_or_init(|| document().to_string()).as_str();
     let body = match *method {
-        Method::GET => response::full_body(text),
-        Method::HEAD => response::empty_body(),
+        Method::GET | Method::HEAD => response::full_body(text),
         _ => return response::method_not_allowed(ALLOWED_METHODS),
     };
     let mut response = response::with_body(StatusCode::OK, body);

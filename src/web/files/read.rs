@@ -39,17 +39,13 @@ pub(super) async fn get(context: &RequestContext<'_>, head: &http::request::Part
         .attributes()
         .await
         .map_err(|error| context.error_response(&error))?;
-    let response = if wants_metadata {
-        Box::pin(stat(context, &attributes)).await?
+    if wants_metadata {
+        Box::pin(stat(context, &attributes)).await
     } else if attributes.file_type == FileType::Folder {
-        Box::pin(list::get_folder(context, head, &attributes)).await?
+        Box::pin(list::get_folder(context, head, &attributes)).await
     } else {
-        return Err(context.error_response(&open_error.unwrap_or(VfsError::NotFolder)));
-    };
-    Ok(match head.method {
-        Method::HEAD => response.map(|_| response::empty_body()),
-        _ => response,
-    })
+        Err(context.error_response(&open_error.unwrap_or(VfsError::NotFolder)))
+    }
 }
 
 async fn stat(context: &RequestContext<'_>, attributes: &Attributes) -> Result<Response, ErrorResponse> {

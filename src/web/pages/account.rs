@@ -106,7 +106,7 @@ impl<'a> AccountContext<'a> {
     pub(super) async fn from_form(
         connection: &'a Connection,
         head: &Parts,
-        body: Incoming,
+        body: &mut Incoming,
     ) -> Result<(Self, Query), Box<Response>> {
         let context = Self::authenticate(connection, head).await?;
         let form = read_form(connection, body).await?;
@@ -168,7 +168,7 @@ pub(super) async fn get(connection: &Connection, head: &Parts) -> Response {
 }
 
 /// Handles the password form. The current web session continues with the new password, and all others end.
-pub(super) async fn change_password(connection: &Connection, head: &Parts, body: Incoming) -> Response {
+pub(super) async fn change_password(connection: &Connection, head: &Parts, body: &mut Incoming) -> Response {
     let (context, form) = match AccountContext::from_form(connection, head, body).await {
         Ok(parsed) => parsed,
         Err(response) => return *response,

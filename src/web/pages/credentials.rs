@@ -63,7 +63,7 @@ fn parse_expiry(form: &Query, name: &str, now: UnixMillis) -> Result<Option<Unix
 }
 
 /// Handles the forms that add or delete a key or token. The request path selects the action.
-pub(super) async fn post(connection: &Connection, head: &Parts, body: Incoming) -> Response {
+pub(super) async fn post(connection: &Connection, head: &Parts, body: &mut Incoming) -> Response {
     let (context, form) = match AccountContext::from_form(connection, head, body).await {
         Ok(parsed) => parsed,
         Err(response) => return *response,

@@ -27,7 +27,7 @@ use std::sync::Arc;
 use argosy_model::ids::Name;
 use askama::Template;
 use http::request::Parts;
-use http::{Method, Request, StatusCode, header};
+use http::{Method, StatusCode, header};
 use http_body_util::{BodyExt, Limited};
 use hyper::body::Incoming;
 
@@ -64,8 +64,7 @@ struct RefreshPage<'a> {
 }
 
 /// Handles one request to the web client.
-pub async fn handle(connection: &Arc<Connection>, request: Request<Incoming>) -> Response {
-    let (head, body) = request.into_parts();
+pub async fn handle(connection: &Arc<Connection>, head: &Parts, body: &mut Incoming) -> Response {
     let is_safe_method = web_session::is_safe_method(&head.method);
     let path = head.uri.path();
     let allowed = match path {
@@ -81,26 +80,24 @@ pub async fn handle(connection: &Arc<Connection>, request: Request<Incoming>) ->
     if !allowed.split(", ").any(|method| method == head.method.as_str()) {
         return response::method_not_allowed(allowed);
     }
-    if !is_safe_method && !web_session::is_same_origin(connection, &head) {
+    if !is_safe_method && !web_session::is_same_origin(connection, head) {
         let text = "This request was blocked because it didn’t come from this site.";
         return message_page(connection, StatusCode::FORBIDDEN, "Request blocked", text);
     }
     let mut response = match path {
-        "/sign-in" if is_safe_method => sign_in::get(connection, &head).await,
+        "/sign-in" if is_safe_method => sign_in::get(connection, head).await,
         "/sign-in" => sign_in::post(connection, body).await,
-        "/sign-out" => sign_in::sign_out(connection, &head).await,
+        "/sign-out" => sign_in::sign_out(connection, head).await,
         "/" => redirect("/files/"),
-        "/account" if is_safe_method => account::get(connection, &head).await,
-        "/account" => account::change_password(connection, &head, body).await,
-        "/account/sessions" => sessions::end(connection, &head, body).await,
+        "/account" if is_safe_method => account::get(connection, head).await,
+        "/account" => account::change_password(connection, head, body).await,
+        "/account/sessions" => sessions::end(connection, head, body).await,
         "/account/keys" | "/account/tokens" | "/account/keys/delete" | "/account/tokens/delete" => {
-            credentials::post(connection, &head, body).await
+            credentials::post(connection, head, body).await
         }
         _ => match (assets::serve(path), path.strip_prefix("/files")) {
             (Some(response), _) => response,
-            (None, Some(rest)) if rest.is_empty() || rest.starts_with('/') => {
-                folder::get(connection, &head, rest).await
-            }
+            (None, Some(rest)) if rest.is_empty() || rest.starts_with('/') => folder::get(connection, head, rest).await,
             _ => message_page(
                 connection,
                 StatusCode::NOT_FOUND,
@@ -114,10 +111,7 @@ pub async fn handle(connection: &Arc<Connection>, request: Request<Incoming>) ->
         let opener = http::HeaderName::from_static("cross-origin-opener-policy");
         response::set_header(&mut response, opener, "same-origin");
     }
-    match head.method {
-        Method::HEAD => response.map(|_| response::empty_body()),
-        _ => response,
-    }
+    response
 }
 
 /// Returns a 303 redirect to `location`.
@@ -202,7 +196,7 @@ async fn require_session(
 }
 
 /// Reads a submitted form. Returns an error page if it is too large or malformed.
-async fn read_form(connection: &Connection, body: Incoming) -> Result<Query, Box<Response>> {
+async fn read_form(connection: &Connection, body: &mut Incoming) -> Result<Query, Box<Response>> {
     let text = "The form couldn’t be read. Go back and try again.";
     let form = parse_form(body).await;
     form.ok_or_else(|| {
@@ -215,7 +209,7 @@ async fn read_form(connection: &Connection, body: Incoming) -> Result<Query, Box
     })
 }
 
-async fn parse_form(body: Incoming) -> Option<Query> {
+async fn parse_form(body: &mut Incoming) -> Option<Query> {
     let body = Limited::new(body, MAX_FORM_BYTES).collect().await.ok()?;
     let bytes = zeroize::Zeroizing::new(body.to_bytes().to_vec());
     Query::parse(Some(std::str::from_utf8(&bytes).ok()?)).ok()

@@ -30,7 +30,7 @@ pub(super) async fn list(context: &AccountContext<'_>) -> AccountSessionList {
 }
 
 /// Handles the form that ends a session on any node. A browser session is ended on all nodes.
-pub(super) async fn end(connection: &Connection, head: &Parts, body: Incoming) -> Response {
+pub(super) async fn end(connection: &Connection, head: &Parts, body: &mut Incoming) -> Response {
     let (context, form) = match AccountContext::from_form(connection, head, body).await {
         Ok(parsed) => parsed,
         Err(response) => return *response,

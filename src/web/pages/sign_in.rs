@@ -81,7 +81,7 @@ pub(super) async fn get(connection: &Connection, head: &Parts) -> Response {
 
 /// Handles `POST /sign-in`. The form has a username, a password, a redirect target and, if a change is required, a new
 /// password.
-pub(super) async fn post(connection: &Connection, body: Incoming) -> Response {
+pub(super) async fn post(connection: &Connection, body: &mut Incoming) -> Response {
     let _read_limit = connection.limit_buffering();
     let fields = match read_form(connection, body).await {
         Ok(fields) => fields,

@@ -344,9 +344,9 @@ async fn connection_limit_rejects_until_one_closes() {
     let mut client = connect_http2(&fixture).await;
     let signed_in = client.send_request(get("/")).await.unwrap();
     assert_eq!(signed_in.status(), StatusCode::OK);
-    let mut excess = fixture.connect().await;
-    let read = timeout(TIMEOUT, excess.read(&mut [0; 8])).await;
-    assert!(!matches!(read.expect("the excess connection stayed open"), Ok(1..)));
+    let excess = fixture.request("GET", &format!("{TREE}/"), &[], b"").await;
+    assert_eq!((excess.status, excess.header("retry-after")), (503, Some("5")));
+    assert_eq!(excess.json()["type"], "urn:argosy:problem:too-many-connections");
     drop((signed_in, client));
     let authorization = basic_auth("alice", "secret");
     let request =

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use argosy_model::catalog::{Network, Object, Service, ServiceKind};
 use argosy_model::x509::ClientCertificate;
-use argosy_net::{AcceptedConnection, Drain, Permit, contains};
+use argosy_net::{AcceptedConnection, BUSY_MESSAGE, ConnectionState, Drain, Permit, contains};
 use argosy_session::{CloseReason, Principal, RegisteredSession};
 use ipnet::IpNet;
 use tokio::sync::Semaphore;
@@ -73,6 +73,7 @@ struct Connection {
     data_endpoint: Option<DataEndpoint>,
     registered: Option<RegisteredSession>,
     permit: Option<Permit>,
+    admission: Arc<ConnectionState>,
     drain: Drain,
     /// Set while the service is draining. A running job may continue until this time.
     drain_deadline: Option<Instant>,
@@ -103,6 +104,8 @@ enum ConnectionEvent {
     SessionClosed(CloseReason),
     /// The service or node is shutting down. A running job may continue until this deadline.
     DrainStarted(Instant),
+    /// The connection has lost its permit to another one.
+    Evicted,
     /// A deadline may have passed, or a data connection handshake has made progress.
     Tick,
 }
@@ -117,7 +120,7 @@ pub(super) async fn serve(service: Arc<FtpService>, settings: Arc<Object<Service
             .record_rejected_connection(journal, &service.name, peer, &reason);
     };
     let Some(mut connection) = Connection::new(&service, settings, accepted) else {
-        return record_rejection("the random number generator failed or the connection is already closed".to_owned());
+        return record_rejection("the random number generator failed".to_owned());
     };
     let reason = match connection.greet().await {
         Ok(()) => connection.run().await,
@@ -127,7 +130,7 @@ pub(super) async fn serve(service: Arc<FtpService>, settings: Arc<Object<Service
     connection.job = None;
     match connection.registered.take() {
         Some(registered) => service.node.record_session_end(&registered, reason.to_string()),
-        None if connection.control.rejection_recorded => {}
+        None if connection.control.rejection_recorded || connection.admission.is_recorded_by_listener() => {}
         None => record_rejection(reason.to_string()),
     }
     // Release the connection slot now; it need not be held while the client reads the TLS alert.
@@ -139,7 +142,7 @@ impl Connection {
     fn new(service: &Arc<FtpService>, settings: Arc<Object<Service>>, accepted: AcceptedConnection) -> Option<Self> {
         let spec = &settings.spec;
         let networks = Network::to_ip_nets(spec.proxy_networks_on(&service.node.name));
-        let socket_peer = accepted.stream.socket().peer_addr().ok()?;
+        let socket_peer = accepted.balancer.unwrap_or(accepted.peer);
         let balancers = contains(&networks, socket_peer.ip()).then(|| networks.into());
         let policy = SessionPolicy {
             tls: match (spec.kind, &service.tls) {
@@ -166,6 +169,7 @@ impl Connection {
             data_endpoint: None,
             registered: None,
             permit: Some(accepted.permit),
+            admission: accepted.state,
             drain: accepted.drain,
             drain_deadline: None,
             login_deadline: accepted.accepted_at + spec.login_grace.0,
@@ -269,6 +273,7 @@ impl Connection {
             reason = closed => ConnectionEvent::SessionClosed(reason),
             event = job_event => event,
             deadline = drain.started(), if !is_draining => ConnectionEvent::DrainStarted(deadline),
+            () = self.admission.evicted(), if self.permit.is_some() => ConnectionEvent::Evicted,
             () = sleep_until(wake_at) => ConnectionEvent::Tick,
             () = data_handshake => ConnectionEvent::Tick,
             // Polled last, so that a client that sends continuously cannot starve the other branches.
@@ -286,6 +291,7 @@ impl Connection {
                 self.drain_deadline = Some(deadline);
                 self.close_if_draining().await
             }
+            ConnectionEvent::Evicted => Err(self.disconnect(BUSY_MESSAGE).await),
             ConnectionEvent::Tick => self.check_timeouts().await,
         }
     }

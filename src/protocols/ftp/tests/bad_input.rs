@@ -350,10 +350,9 @@ async fn enforces_per_account_and_per_address_limits() {
     drop(second);
     let _second = fixture.client().await;
     let mut third = fixture.connect().await;
-    assert!(
-        !matches!(third.read(&mut [0; 8]).await, Ok(1..)),
-        "the per-address connection limit was not enforced"
-    );
+    let mut reply = String::new();
+    third.read_to_string(&mut reply).await.unwrap();
+    assert_eq!(reply, "421 Too many connections; try again later.\r\n");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
