@@ -48,7 +48,9 @@ pub enum ChainError {
         #[source]
         reason: SignatureError,
     },
-    #[error("is not one chain: {entry} was signed by {issuer}, not by {next}; add missing issuers and remove unrelated certificates")]
+    #[error(
+        "is not one chain: {entry} was signed by {issuer}, not by {next}; add missing issuers and remove unrelated certificates"
+    )]
     WrongIssuer {
         entry: ChainEntry,
         issuer: String,
@@ -95,7 +97,11 @@ pub enum ValidityError {
 /// # Errors
 /// The error identifies the offending certificate and the reason. A certificate that does not belong to the chain is an
 /// error, because it is often there in place of a missing issuer.
-pub fn arrange(mut certificates: Vec<Certificate>, public: &[u8], now: UnixMillis) -> Result<Vec<Certificate>, ChainError> {
+pub fn arrange(
+    mut certificates: Vec<Certificate>,
+    public: &[u8],
+    now: UnixMillis,
+) -> Result<Vec<Certificate>, ChainError> {
     if check(&certificates, public, now).is_ok() {
         return Ok(certificates);
     }

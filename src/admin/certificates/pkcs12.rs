@@ -58,7 +58,9 @@ pub enum Pkcs12Error {
 impl From<KeystoreError> for Pkcs12Error {
     fn from(error: KeystoreError) -> Self {
         match error {
-            KeystoreError::MacError(_) | KeystoreError::Pkcs5Error(_) | KeystoreError::UnpadError => Self::WrongPassword,
+            KeystoreError::MacError(_) | KeystoreError::Pkcs5Error(_) | KeystoreError::UnpadError => {
+                Self::WrongPassword
+            }
             KeystoreError::UnsupportedEncryptionScheme | KeystoreError::UnsupportedMacAlgorithm => {
                 Self::UnsupportedAlgorithm
             }
@@ -108,8 +110,15 @@ impl DerivationCost {
         for rest in (0..bytes.len()).map(|index| &bytes[index..]) {
             let parameters_of = |id: &[u8]| rest.strip_prefix(id).and_then(der::element);
             if let Some(parameters) = parameters_of(PBES2) {
-                let scheme = pbes2::Parameters::from_der(parameters.raw).map_err(|_| Pkcs12Error::UnsupportedAlgorithm)?;
-                self.count(scheme.kdf.pbkdf2().ok_or(Pkcs12Error::UnsupportedAlgorithm)?.iteration_count)?;
+                let scheme =
+                    pbes2::Parameters::from_der(parameters.raw).map_err(|_| Pkcs12Error::UnsupportedAlgorithm)?;
+                self.count(
+                    scheme
+                        .kdf
+                        .pbkdf2()
+                        .ok_or(Pkcs12Error::UnsupportedAlgorithm)?
+                        .iteration_count,
+                )?;
                 if let Some(encrypted) = encrypted_bags(parameters) {
                     let bags = scheme.decrypt(password, encrypted);
                     self.add(&Zeroizing::new(bags.map_err(|_| Pkcs12Error::WrongPassword)?), password)?;
@@ -136,14 +145,25 @@ impl DerivationCost {
             return Ok(());
         };
         let decrypt = |password: &[u8]| {
-            let derive = |purpose, bytes| derive_key::<Sha1>(password, scheme.salt.as_bytes(), purpose, scheme.iterations, bytes).ok();
+            let derive = |purpose, bytes| {
+                derive_key::<Sha1>(password, scheme.salt.as_bytes(), purpose, scheme.iterations, bytes).ok()
+            };
             let key = Zeroizing::new(derive(Pkcs12KeyType::EncryptionKey, key_bytes)?);
             let cipher = cbc::Decryptor::<C>::new_from_slices(&key, &derive(Pkcs12KeyType::Iv, 8)?).ok()?;
             cipher.decrypt_padded_vec::<Pkcs7>(encrypted).ok().map(Zeroizing::new)
         };
-        let terminated = Zeroizing::new(password.encode_utf16().chain([0]).flat_map(u16::to_be_bytes).collect::<Vec<_>>());
+        let terminated = Zeroizing::new(
+            password
+                .encode_utf16()
+                .chain([0])
+                .flat_map(u16::to_be_bytes)
+                .collect::<Vec<_>>(),
+        );
         // An empty password is also tried without its terminator.
-        let decrypted = [decrypt(&terminated), password.is_empty().then(|| decrypt(&[])).flatten()];
+        let decrypted = [
+            decrypt(&terminated),
+            password.is_empty().then(|| decrypt(&[])).flatten(),
+        ];
         if decrypted.iter().all(Option::is_none) {
             return Err(Pkcs12Error::WrongPassword);
         }
@@ -229,10 +249,19 @@ mod tests {
         let cipher = cbc::Encryptor::<des::TdesEde3>::new_from_slices(&key, &iv).unwrap();
         let encrypted = cipher.encrypt_padded_vec::<Pkcs7>(&costly);
         let length = u16::try_from(encrypted.len()).unwrap().to_be_bytes();
-        let nested = [LEGACY_3DES, b"\x30\x06\x04\x01s\x02\x01\x01\x80\x82", &length, &encrypted].concat();
+        let nested = [
+            LEGACY_3DES,
+            b"\x30\x06\x04\x01s\x02\x01\x01\x80\x82",
+            &length,
+            &encrypted,
+        ]
+        .concat();
         assert!(matches!(error(&nested), Pkcs12Error::TooManyIterations));
         let million_iterations = [LEGACY_RC2, b"\x30\x08\x04\x01s\x02\x03\x0f\x42\x40\x04\x00"].concat();
-        assert!(matches!(error(&million_iterations.repeat(5)), Pkcs12Error::TooManyIterations));
+        assert!(matches!(
+            error(&million_iterations.repeat(5)),
+            Pkcs12Error::TooManyIterations
+        ));
 
         let scrypt = pbes2::Parameters::generate_scrypt_aes256cbc(Default::default(), b"saltsalt", [0; 16]).unwrap();
         let scrypt = [PBES2, &scrypt.to_der().unwrap()].concat();

@@ -66,8 +66,19 @@ fn opens_legacy_pkcs12_from_openssl() {
     std::fs::write(folder.path().join("in.pem"), format!("{}{}", RSA.0, RSA.1)).unwrap();
     let export = |options: &str, password: &str| {
         let mut openssl = std::process::Command::new("openssl");
-        openssl.args(["pkcs12", "-export", "-in", "in.pem", "-passout", &format!("pass:{password}")]);
-        let output = openssl.args(options.split(' ')).current_dir(folder.path()).output().unwrap();
+        openssl.args([
+            "pkcs12",
+            "-export",
+            "-in",
+            "in.pem",
+            "-passout",
+            &format!("pass:{password}"),
+        ]);
+        let output = openssl
+            .args(options.split(' '))
+            .current_dir(folder.path())
+            .output()
+            .unwrap();
         assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
         output.stdout
     };
@@ -161,7 +172,10 @@ fn parses_pem_certificates_and_rejects_private_keys() {
     };
     check(RSA.0, Ok(1));
     check(&format!("subject=CN = x\n\n{}\r\n{}", RSA.0, WEAK.0), Ok(2));
-    check(&format!("\u{feff}{}{}\u{feff}{}", RSA.0.trim_end(), WEAK.0, P521.0), Ok(3));
+    check(
+        &format!("\u{feff}{}{}\u{feff}{}", RSA.0.trim_end(), WEAK.0, P521.0),
+        Ok(3),
+    );
     check(&format!("{}{}", RSA.0, RSA.1), Err("private key"));
     check(&RSA.0.repeat(9), Err("over the limit of 8"));
     check("", Err("contains no certificate"));
@@ -262,9 +276,16 @@ fn validates_chain_order_validity_key_and_usage() {
     let ordered = vec![leaf.clone(), intermediate_certificate.clone(), root.clone()];
     for order in [&[2, 1, 0][..], &[0, 2, 1], &[1, 0, 2], &[0, 0, 1, 2]] {
         let shuffled = order.iter().map(|index| ordered[*index].clone()).collect();
-        assert_eq!(chain::arrange(shuffled, &key(&good), now).as_ref(), Ok(&ordered), "{order:?}");
+        assert_eq!(
+            chain::arrange(shuffled, &key(&good), now).as_ref(),
+            Ok(&ordered),
+            "{order:?}"
+        );
     }
-    check((vec![root.clone(), leaf.clone()], key(&good)), Some("is not one chain: certificate 1"));
+    check(
+        (vec![root.clone(), leaf.clone()], key(&good)),
+        Some("is not one chain: certificate 1"),
+    );
     let wrong_issuer_key = (vec![leaf.clone(), testing::anchor(&same_name)], key(&good));
     check(wrong_issuer_key, Some("although certificate 2 has its issuer's name"));
     let non_ca_issuer = (vec![leaf.clone(), other.certificate.clone()], key(&good));

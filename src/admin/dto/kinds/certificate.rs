@@ -109,7 +109,13 @@ impl Extension for Certificate {
         let mut chain = chain.map_err(|error| request.invalid("chain", error))?;
         let (key_field, key_text) = match input.private {
             Some(Plaintext(text)) => ("private", Some(text)),
-            None => ("chain", input.chain.map(Zeroizing::new).filter(|text| pem::has_private_key(text))),
+            None => (
+                "chain",
+                input
+                    .chain
+                    .map(Zeroizing::new)
+                    .filter(|text| pem::has_private_key(text)),
+            ),
         };
         if key_text.is_none() && chain.as_ref() == issued.map(|issued| &issued.chain) {
             // The chain from a response, sent back unchanged.
