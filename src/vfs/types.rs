@@ -133,7 +133,7 @@ pub enum VfsError {
     #[error("a file or folder with this name exists")]
     Exists,
     /// The account lacks the permission at this path.
-    #[error("the account may not `{}` here", .0.as_str())]
+    #[error("the account lacks the `{}` permission here", .0.as_str())]
     Denied(Operation),
     /// The operation is outside the token's scope, regardless of the account's permissions.
     #[error("the token's scope does not allow `{}` here; use a token with a wider scope", .0.as_str())]

@@ -40,6 +40,6 @@ for line in sys.stdin:
         denied = False
     except ftplib.Error as error:
         reply = str(error)
-        is_denial = reply.startswith("550") and ("may not" in reply or "leads outside" in reply)
+        is_denial = reply.startswith("550") and ("lacks the" in reply or "may not" in reply or "leads outside" in reply)
         denied = True if is_denial else reply
     report(command=line.strip(), denied=denied)
