@@ -55,10 +55,10 @@ pub fn read_new_password(stdin: bool, label: &str) -> Result<Zeroizing<String>, 
     Ok(first)
 }
 
-/// Reads an existing password from the first line of standard input, or prompts for it once.
+/// Reads an existing password from the first line of standard input, or prompts for it once. It may be empty.
 pub fn read_existing_password(stdin: bool, label: &str) -> Result<Zeroizing<String>, CliError> {
     if stdin {
-        return read_secret_line(std::io::stdin().lock(), "standard input");
+        return read_line(std::io::stdin().lock(), "standard input");
     }
     let password = rpassword::prompt_password(format!("Password for {label}: ")).map(Zeroizing::new);
     password.map_err(|error| {
@@ -69,19 +69,27 @@ pub fn read_existing_password(stdin: bool, label: &str) -> Result<Zeroizing<Stri
     })
 }
 
-/// Reads a secret from the first line of `source`, without the line break.
+/// Reads a non-empty secret from the first line of `source`, without the line break.
 fn read_secret_line(source: impl BufRead, source_name: &str) -> Result<Zeroizing<String>, CliError> {
+    let line = read_line(source, source_name)?;
+    if line.is_empty() {
+        return Err(unreadable_secret(source_name, "the first line is empty"));
+    }
+    Ok(line)
+}
+
+fn unreadable_secret(source_name: &str, reason: &str) -> CliError {
+    CliError::usage(format!("failed to read a secret from {source_name}: {reason}"))
+}
+
+fn read_line(source: impl BufRead, source_name: &str) -> Result<Zeroizing<String>, CliError> {
     let mut line = Zeroizing::new(String::new());
-    let failed = |reason: &str| CliError::usage(format!("failed to read a secret from {source_name}: {reason}"));
     source
         .take(MAX_SECRET_BYTES)
         .read_line(&mut line)
-        .map_err(|error| failed("the input is not valid UTF-8").with_source(error))?;
+        .map_err(|error| unreadable_secret(source_name, "the input is not valid UTF-8").with_source(error))?;
     let trimmed = line.strip_suffix('\n').unwrap_or(&line);
     let trimmed = trimmed.strip_suffix('\r').unwrap_or(trimmed);
-    if trimmed.is_empty() {
-        return Err(failed("the first line is empty"));
-    }
     Ok(Zeroizing::new(trimmed.to_owned()))
 }
 
