@@ -1,5 +1,7 @@
 //! `argosy account|group|role grant ...`: manages the operations allowed or denied on a path or pattern.
 
+use std::collections::BTreeSet;
+
 use argosy_model::catalog::Kind;
 use argosy_model::path::VirtualPath;
 use clap::{Args, Subcommand};
@@ -8,7 +10,7 @@ use serde_json::{Value, json};
 use crate::cli::error::CliError;
 use crate::cli::output::Column;
 use crate::cli::resource::edit::WriteArgs;
-use crate::cli::resource::{self, NameArg};
+use crate::cli::resource::{self, NameArg, read};
 use crate::cli::{Context, parse};
 
 const COLUMNS: &[Column] = &[
@@ -28,11 +30,11 @@ pub enum GrantCommand {
         #[command(flatten)]
         target: NameArg,
     },
-    /// Add a grant, replacing any grant for the same path or pattern
+    /// Add a grant, replacing an earlier one for the same path or pattern
     ///
     /// Deny takes precedence over allow, and operations that no grant allows are denied. As an exception, an account's
-    /// home allows everything except `links` until it has a path grant, so grant `/` first and then allow or deny paths
-    /// below it.
+    /// home allows everything except `links` until a grant allows something on one of its paths. From then on it allows
+    /// only what is granted. A group's grant applies in addition to the permissions of its mounts.
     ///
     /// Operations: all, read, list, write, overwrite, append, rename, delete, mkdir, rmdir, set-attributes, links
     Add {
@@ -112,15 +114,41 @@ impl GrantCommand {
                 let mut grant = scope.to_json();
                 grant["allow"] = json!(allow);
                 grant["deny"] = json!(deny);
+                // The grants of the account's own mounts do not reach into a group's mount, and a denial alone must not
+                // replace the home's default. Both kinds of grant are stored on the account itself.
+                let mut own_path = scope
+                    .path
+                    .as_ref()
+                    .filter(|_| kind == Kind::Account && !allow.is_empty());
+                if let Some(path) = own_path
+                    && is_in_group_mount(context, &target.name, path).await?
+                {
+                    own_path = None;
+                }
+                let mut replaced_default = false;
                 resource::modify(context, kind, &target.name, &write, "updated: grant set", |spec| {
-                    let owner = grant_owner(kind, spec, scope.path.as_ref());
+                    let had_default = has_default_home(spec);
+                    if kind == Kind::Account {
+                        remove_grant(spec, &scope);
+                    }
+                    let owner = grant_owner(spec, own_path);
                     let mut grants = grants_of(owner);
                     grants.retain(|grant| !scope.matches(grant));
                     grants.push(grant.clone());
                     owner["grants"] = grants.into();
+                    replaced_default = had_default && !has_default_home(spec);
                     Ok(())
                 })
-                .await
+                .await?;
+                if replaced_default && !(own_path.is_some_and(VirtualPath::is_root) && grant["allow"] == json!(["all"]))
+                {
+                    eprintln!(
+                        "note: the home now allows only what is granted; to allow everything else as before, run \
+                         `argosy account grant add {} --path / --allow all --deny links`",
+                        target.name
+                    );
+                }
+                Ok(())
             }
             Self::Remove { target, scope, write } => {
                 resource::modify(context, kind, &target.name, &write, "updated: grant removed", |spec| {
@@ -167,17 +195,46 @@ fn grants_of(owner: &Value) -> Vec<Value> {
     owner["grants"].as_array().cloned().unwrap_or_default()
 }
 
-/// Returns the part of `spec` that stores a grant for `path`: an account's innermost mount that contains it (or its
-/// home), or else the object itself.
-fn grant_owner<'a>(kind: Kind, spec: &'a mut Value, path: Option<&VirtualPath>) -> &'a mut Value {
-    let Some(path) = path.filter(|_| kind == Kind::Account) else {
+fn has_default_home(spec: &Value) -> bool {
+    spec["home"].is_object() && spec["home"]["grants"].is_null()
+}
+
+/// Returns whether `path` is in a mount that the account inherits from a direct or indirect group.
+async fn is_in_group_mount(context: &Context, account: &str, path: &VirtualPath) -> Result<bool, CliError> {
+    let groups_of = |object: &Value| -> Vec<String> {
+        let names = object["spec"]["groups"].as_array().into_iter().flatten();
+        names.filter_map(|name| Some(name.as_str()?.to_owned())).collect()
+    };
+    let mut pending = groups_of(&read::get(context, Kind::Account, account).await?.body);
+    let mut visited = BTreeSet::new();
+    while let Some(name) = pending.pop() {
+        if !visited.insert(name.clone()) {
+            continue;
+        }
+        let group = read::get(context, Kind::Group, &name).await?.body;
+        let mounts = group["spec"]["mounts"].as_array().into_iter().flatten();
+        if mounts.filter_map(path_of_mount).any(|mount| path.is_within(&mount)) {
+            return Ok(true);
+        }
+        pending.extend(groups_of(&group));
+    }
+    Ok(false)
+}
+
+fn path_of_mount(mount: &Value) -> Option<VirtualPath> {
+    parse::virtual_path(mount["path"].as_str()?).ok()
+}
+
+/// Returns the innermost mount or the home of `spec` that contains `path`, or else `spec` itself.
+fn grant_owner<'a>(spec: &'a mut Value, path: Option<&VirtualPath>) -> &'a mut Value {
+    let Some(path) = path else {
         return spec;
     };
     let mounts = spec["mounts"].as_array().cloned().unwrap_or_default();
     let innermost = mounts
         .iter()
         .enumerate()
-        .filter_map(|(index, mount)| Some((index, parse::virtual_path(mount["path"].as_str()?).ok()?)))
+        .filter_map(|(index, mount)| Some((index, path_of_mount(mount)?)))
         .filter(|(_, mount_path)| path.is_within(mount_path))
         .max_by_key(|(_, mount_path)| mount_path.as_bytes().len());
     match innermost {
@@ -233,21 +290,12 @@ mod tests {
             ("/a/b/c", "b"),
         ] {
             let path = parse::virtual_path(path).unwrap();
-            assert_eq!(
-                grant_owner(Kind::Account, &mut spec, Some(&path))["name"],
-                owner,
-                "{path}"
-            );
-            assert_eq!(
-                grant_owner(Kind::Group, &mut spec, Some(&path))["name"],
-                "itself",
-                "{path}"
-            );
+            assert_eq!(grant_owner(&mut spec, Some(&path))["name"], owner, "{path}");
         }
-        assert_eq!(grant_owner(Kind::Account, &mut spec, None)["name"], "itself");
+        assert_eq!(grant_owner(&mut spec, None)["name"], "itself");
         let mut without_home = json!({ "name": "itself" });
         assert_eq!(
-            grant_owner(Kind::Account, &mut without_home, path_scope("/x").path.as_ref())["name"],
+            grant_owner(&mut without_home, path_scope("/x").path.as_ref())["name"],
             "itself"
         );
     }

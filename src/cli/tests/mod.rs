@@ -4,6 +4,7 @@ mod batches;
 mod copies;
 mod examples;
 mod flags;
+mod grants;
 mod help;
 mod markdown;
 mod members;
@@ -296,7 +297,8 @@ async fn basic_commands_update_catalog() {
     assert!(alice.keys[0].expires_at.is_some());
     assert_eq!(alice.allowed_networks.len(), 1);
     assert_eq!(alice.max_sessions, None);
-    assert_eq!(alice.home.as_ref().unwrap().grants.as_ref().unwrap().len(), 2);
+    assert_eq!(alice.home.as_ref().unwrap().grants.as_ref().unwrap().len(), 1);
+    assert_eq!(alice.grants.len(), 1);
     let fingerprint = argosy_admin::crypto::fingerprint(&key);
     server.run(&format!("account key remove alice {fingerprint}"), 0);
     server.run(&format!("account key remove alice {fingerprint}"), 1);
