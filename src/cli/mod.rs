@@ -170,8 +170,13 @@ fn execute(arguments: impl IntoIterator<Item = OsString>) -> u8 {
             return 2;
         }
         Err(error) => {
+            if cfg!(test) {
+                // The test harness captures only the output of the print macros.
+                eprint!("{error}");
+            } else {
+                let _ = error.print();
+            }
             // clap reports `--version` as an error too; it exits with code 0.
-            let _ = error.print();
             return if error.use_stderr() { 2 } else { 0 };
         }
     };

@@ -70,6 +70,11 @@ pub fn print_message(format: Format, message: &str, document: &Value) -> Result<
 
 /// Writes text to standard output. A broken pipe, as with `| head`, is not an error.
 pub fn emit(text: &str) -> Result<(), CliError> {
+    if cfg!(test) {
+        // The test harness captures only the output of the print macros.
+        print!("{text}");
+        return Ok(());
+    }
     let mut out = std::io::stdout().lock();
     match out.write_all(text.as_bytes()).and_then(|()| out.flush()) {
         Err(error) if error.kind() != std::io::ErrorKind::BrokenPipe => {
