@@ -3,6 +3,7 @@
 //! One accept loop serves every protocol: it admits a connection and passes it to an implementation of [`Serve`].
 
 mod admission;
+mod bulk;
 mod drain;
 pub mod http;
 pub mod limits;
@@ -36,6 +37,7 @@ use permit::Permits;
 use rejections::ConnectionRecorder;
 
 pub use admission::contains;
+pub use bulk::{BulkTransfer, BulkTransfers};
 pub use drain::Drain;
 pub use permit::{ConnectionLimitError, Permit, PermitLimits, network_of};
 pub use proxy::read::read_proxy_header;

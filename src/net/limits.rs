@@ -67,6 +67,12 @@ pub const MAX_RECORDS_PER_SECOND: u32 = 20;
 pub const MAX_RECORD_BURST: u32 = 3_600;
 /// Time that a connection gets to close after the drain deadline before it is dropped.
 pub const DRAIN_GRACE: Duration = Duration::from_secs(5);
+/// Size of one socket read during an upload, and the amount of received data that wakes the reader.
+pub const READ_BATCH_BYTES: usize = 256 * 1024;
+/// Size from which a read during an upload goes directly to the socket, because batching would only add a copy.
+pub const MIN_DIRECT_READ_BYTES: usize = 64 * 1024;
+/// Maximum time for which received data of an upload waits for the rest of its batch.
+pub const MAX_BATCH_DELAY: Duration = Duration::from_millis(10);
 
 /// Maximum number of header fields in an HTTP request. hyper applies the same limit to HTTP/1.1.
 ///

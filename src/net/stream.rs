@@ -15,6 +15,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
+use super::bulk::{BulkReader, BulkTransfers};
 use super::limits::{LINGER_TIMEOUT, MAX_LINGER_BYTES};
 use super::permit::ConnectionGuard;
 use super::proxy::{ProxyError, V1_SIGNATURE, V2_SIGNATURE};
@@ -134,6 +135,7 @@ impl Stream {
             socket,
             _guard: guard,
             buffered,
+            bulk: None,
             linger_permits: recorder.linger_permits.clone(),
             detector: Some(ProxyHeaderDetector {
                 prefix: [0; MAX_SIGNATURE_LEN],
@@ -200,6 +202,11 @@ impl Stream {
         }
     }
 
+    /// Returns the handle through which the protocol announces uploads, so that they are read in batches.
+    pub fn bulk_transfers(&mut self) -> Arc<BulkTransfers> {
+        self.transport_mut().bulk.get_or_insert_default().transfers.clone()
+    }
+
     /// Returns the underlying socket, for access to socket options.
     pub fn socket(&self) -> &TcpStream {
         match &self.inner {
@@ -264,7 +271,7 @@ impl ReadWithOverflow for Stream {
         overflow: &mut [u8],
     ) -> Poll<io::Result<usize>> {
         let socket = match &self.inner {
-            Inner::Plain(transport) if transport.is_passthrough() => &transport.socket,
+            Inner::Plain(transport) if transport.is_passthrough() && transport.bulk.is_none() => &transport.socket,
             _ => return Pin::new(self).poll_read(context, buffer).map_ok(|()| 0),
         };
         loop {
@@ -374,13 +381,14 @@ pub struct TcpTransport {
     /// handshake.
     _guard: Option<ConnectionGuard>,
     buffered: Vec<u8>,
+    bulk: Option<Box<BulkReader>>,
     detector: Option<ProxyHeaderDetector>,
     /// Limits the connections that linger after a failed TLS handshake so that the client can read the alert.
     linger_permits: Arc<Semaphore>,
 }
 
 impl TcpTransport {
-    /// Returns `true` if reads go straight to the socket, with no buffered bytes and no check for a PROXY header left.
+    /// Returns `true` if the bytes in `buffered` have been consumed and the check for a PROXY header is complete.
     fn is_passthrough(&self) -> bool {
         self.buffered.is_empty() && self.detector.is_none()
     }
@@ -420,7 +428,10 @@ impl AsyncRead for TcpTransport {
     ) -> Poll<io::Result<()>> {
         let this = &mut *self;
         if this.is_passthrough() {
-            return Pin::new(&mut this.socket).poll_read(context, buffer);
+            return match &mut this.bulk {
+                Some(bulk) => bulk.poll_read(&mut this.socket, context, buffer),
+                None => Pin::new(&mut this.socket).poll_read(context, buffer),
+            };
         }
         let before = buffer.filled().len();
         if this.buffered.is_empty() {
@@ -517,6 +528,7 @@ mod tests {
             socket: listener.accept().await.unwrap().0,
             _guard: None,
             buffered: b"ea".to_vec(),
+            bulk: None,
             detector: None,
             linger_permits: Arc::new(Semaphore::new(1)),
         });

@@ -2,6 +2,7 @@
 //!
 //! A connection ends when the peer closes it, a limit is reached, or the node drains.
 
+use std::future::poll_fn;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -9,9 +10,9 @@ use std::time::Duration;
 
 use argosy_model::catalog::{ClientCertificates, HttpSettings, Object, Service};
 use argosy_model::x509::ClientCertificate;
-use argosy_net::AcceptedConnection;
 use argosy_net::http::{LingeringStream, RequestLimiter, RequestPool};
 use argosy_net::limits::{DISCARD_IDLE_TIMEOUT, MAX_DISCARD_TIME};
+use argosy_net::{AcceptedConnection, BulkTransfers};
 use argosy_vfs::Vfs;
 use http::request::Parts;
 use http::{Method, Request, StatusCode, Version, header};
@@ -29,6 +30,7 @@ use super::limits::{
     CONNECTION_BUFFER_BYTES, CONNECTION_WINDOW_BYTES, DISCARD_TIMEOUT, MAX_DISCARD_BYTES, MAX_HEAD_BYTES, MAX_STREAMS,
     STREAM_WINDOW_BYTES, WATCHDOG_INTERVAL,
 };
+use super::repoll::Repoller;
 use super::response::{self, Response};
 use super::{HttpService, account_api, dav, files, pages, web_session};
 
@@ -44,6 +46,8 @@ pub struct Connection {
     pub(super) vfs: Vfs,
     /// Client certificate from the TLS handshake.
     pub(super) certificate: Option<Arc<ClientCertificate>>,
+    /// The uploads in progress.
+    pub(super) uploads: Arc<BulkTransfers>,
     /// Whether the connection uses TLS.
     secure: bool,
     activity: Arc<Activity>,
@@ -113,7 +117,7 @@ impl Connection {
 /// Serves one connection.
 pub async fn serve(service: Arc<HttpService>, settings: Arc<Object<Service>>, accepted: AcceptedConnection) {
     let AcceptedConnection {
-        stream,
+        mut stream,
         peer,
         accepted_at,
         permit,
@@ -136,6 +140,7 @@ pub async fn serve(service: Arc<HttpService>, settings: Arc<Object<Service>>, ac
     let activity = Arc::new(Activity::default());
     let login_deadline = accepted_at + settings.spec.login_grace.0;
     let connection = Arc::new(Connection {
+        uploads: stream.bulk_transfers(),
         secure: stream.tls().is_some(),
         vfs: service.node.vfs.for_peer(peer),
         service,
@@ -164,9 +169,15 @@ pub async fn serve(service: Arc<HttpService>, settings: Arc<Object<Service>>, ac
     let stall = spec.http.body_idle.0;
     let mut watchdog = Watchdog::new(Instant::now());
     let mut shutting_down = false;
+    let mut repoller = None::<Repoller>;
     loop {
+        // The limit on reads before authentication relies on yielding, so only uploads are polled repeatedly.
+        let served = poll_fn(|context| match connection.uploads.is_active() {
+            true => repoller.get_or_insert_default().poll(serving.as_mut(), context),
+            false => serving.as_mut().poll(context),
+        });
         let should_close = tokio::select! {
-            result = serving.as_mut() => {
+            result = served => {
                 if let Err(error) = result {
                     // Connection errors are caused by the peer. Rejected requests have already received a response.
                     tracing::debug!(%peer, %error, "HTTP connection failed");

@@ -12,6 +12,7 @@ mod dav;
 mod files;
 pub mod limits;
 mod pages;
+mod repoll;
 mod response;
 mod session_cache;
 pub mod status;

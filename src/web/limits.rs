@@ -35,11 +35,14 @@ pub const SMALL_FILE_BYTES: usize = 64 * 1024;
 pub const READ_AHEAD_DEPTH: usize = 4;
 /// Maximum number of read-ahead chunks across all downloads (32 MiB), not counting the first read of each.
 pub const MAX_TOTAL_READS_AHEAD: usize = 128;
-/// Maximum number of queued writes for one upload. Each is at most twice [`TRANSFER_CHUNK_BYTES`].
+/// Maximum number of queued writes for one upload. Each is at most [`TRANSFER_CHUNK_BYTES`].
 pub const MAX_QUEUED_WRITES: usize = 16;
-/// Maximum number of queued writes across all uploads (at most 512 MiB). Beyond it, each further upload performs one
+/// Maximum number of queued writes across all uploads (at most 256 MiB). Beyond it, each further upload performs one
 /// write at a time.
 pub const MAX_TOTAL_QUEUED_WRITES: usize = 1024;
+/// Maximum number of times that a connection is polled during an upload before other tasks get a turn. Each poll
+/// receives about [`CONNECTION_BUFFER_BYTES`].
+pub const MAX_CONSECUTIVE_POLLS: usize = 16;
 /// Maximum number of bytes drained from the body of a rejected request, so that its connection can be reused. The rest of
 /// a larger body is discarded while the connection closes.
 pub const MAX_DISCARD_BYTES: usize = 1024 * 1024;

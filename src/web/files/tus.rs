@@ -505,7 +505,13 @@ async fn receive(
     body: &mut Incoming,
 ) -> BodyOutcome {
     let aborted = |error: VfsError| BodyOutcome::Aborted(context.error_response(&error));
-    let mut writer = UploadWriter::new(upload.file(), context.connection, upload.state().offset);
+    let mut writer = UploadWriter::new(
+        upload.file(),
+        context.connection,
+        context.head.version,
+        body,
+        upload.state().offset,
+    );
     let mut remaining = max_bytes.unwrap_or(u64::MAX);
     let failure = loop {
         let frame = tokio::select! {

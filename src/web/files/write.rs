@@ -2,6 +2,7 @@
 
 use std::pin::Pin;
 
+use argosy_net::BulkTransfer;
 use argosy_session::Session;
 use argosy_vfs::{AttributeChange, HashAlgorithm, IncrementalHash, OpenFile, OpenOptions, VfsError};
 use aws_lc_rs::constant_time::verify_slices_are_equal;
@@ -166,7 +167,7 @@ pub async fn receive_body(
         let detail = format!("the request body was interrupted: {reason}");
         UploadError::Body(StatusCode::BAD_REQUEST, "incomplete-body", detail)
     };
-    let mut writer = UploadWriter::new(file, connection, 0);
+    let mut writer = UploadWriter::new(file, connection, head.version, body, 0);
     loop {
         let frame = tokio::select! {
             frame = body.frame() => frame,
@@ -258,10 +259,14 @@ async fn wait_for_capacity(writes: &mut FuturesOrdered<WriteFuture<'_>>, max_wri
     Ok(())
 }
 
-/// Writes an upload to a file, coalescing small chunks and keeping several writes in flight.
+/// Writes an upload to a file, in chunks of [`TRANSFER_CHUNK_BYTES`] and with several writes in flight.
 pub(super) struct UploadWriter<'a> {
     file: &'a OpenFile,
     connection: &'a Connection,
+    transfer: BulkTransfer<'a>,
+    is_http1: bool,
+    /// The number of bytes still to be received, if the request has announced its length.
+    remaining: Option<u64>,
     buffer: BytesMut,
     /// The file offset of the next byte to be received.
     offset: u64,
@@ -269,39 +274,53 @@ pub(super) struct UploadWriter<'a> {
 }
 
 impl<'a> UploadWriter<'a> {
-    /// Creates a writer that starts at `offset`.
-    pub(super) fn new(file: &'a OpenFile, connection: &'a Connection, offset: u64) -> Self {
+    /// Creates a writer for `body` that starts at `offset`.
+    pub(super) fn new(
+        file: &'a OpenFile,
+        connection: &'a Connection,
+        version: Version,
+        body: &Incoming,
+        offset: u64,
+    ) -> Self {
         Self {
             file,
             connection,
+            transfer: connection.uploads.start(),
+            is_http1: version <= Version::HTTP_11,
+            remaining: body.size_hint().exact(),
             buffer: BytesMut::new(),
             offset,
             writes: FuturesOrdered::new(),
         }
     }
 
-    pub(super) async fn push(&mut self, data: Bytes) -> Result<(), VfsError> {
+    pub(super) async fn push(&mut self, mut data: Bytes) -> Result<(), VfsError> {
         let _busy = self.connection.mark_busy();
-        self.offset += data.len() as u64;
-        if self.buffer.is_empty() && data.len() >= TRANSFER_CHUNK_BYTES / 4 {
-            return self.write(self.offset - data.len() as u64, data).await;
+        while !data.is_empty() {
+            if self.buffer.is_empty() {
+                let capacity = self.remaining.unwrap_or(u64::MAX).min(TRANSFER_CHUNK_BYTES as u64);
+                self.buffer = BytesMut::with_capacity(capacity as usize);
+            }
+            let part = data.split_to(data.len().min(TRANSFER_CHUNK_BYTES - self.buffer.len()));
+            self.buffer.extend_from_slice(&part);
+            self.offset += part.len() as u64;
+            self.remaining = self.remaining.map(|bytes| bytes.saturating_sub(part.len() as u64));
+            if self.buffer.len() == TRANSFER_CHUNK_BYTES {
+                self.flush().await?;
+            }
         }
-        self.buffer.extend_from_slice(&data);
-        if self.buffer.len() >= TRANSFER_CHUNK_BYTES {
-            self.flush().await?;
+        if self.is_http1 {
+            self.transfer.set_expected_bytes(self.remaining.unwrap_or(0));
         }
         Ok(())
     }
 
     async fn flush(&mut self) -> Result<(), VfsError> {
-        let data = self.buffer.split().freeze();
+        let data = std::mem::take(&mut self.buffer).freeze();
         if data.is_empty() {
             return Ok(());
         }
-        self.write(self.offset - data.len() as u64, data).await
-    }
-
-    async fn write(&mut self, offset: u64, data: Bytes) -> Result<(), VfsError> {
+        let offset = self.offset - data.len() as u64;
         let (data, max_writes) = attach_permit(data, &WRITE_PERMITS);
         self.writes.push_back(Box::pin(self.file.write_at(offset, data)));
         wait_for_capacity(&mut self.writes, max_writes).await

@@ -281,3 +281,26 @@ async fn removes_expired_uploads_and_limits_upload_count() {
     }
     assert_eq!(patch(&fixture, &url, 0, &[], b"x").await.status, 401);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn stores_bodies_around_the_chunk_size_unchanged() {
+    const CHUNK: usize = crate::limits::TRANSFER_CHUNK_BYTES;
+    let fixture = Fixture::new();
+    for size in [CHUNK - 1, CHUNK, CHUNK + 1, 9 * CHUNK + 7] {
+        let content: Vec<u8> = (0..size).map(|index| (index % 251) as u8).collect();
+        for headers in [&[][..], &[("Transfer-Encoding", "chunked")]] {
+            let response = fixture.request("PUT", "/api/files/v1/tree/f", headers, &content).await;
+            assert_eq!(response.status, 201, "{response:?}");
+            assert!(
+                std::fs::read(fixture.file("f")).unwrap() == content,
+                "{size} {headers:?}"
+            );
+            std::fs::remove_file(fixture.file("f")).unwrap();
+        }
+        let url = create_upload(&fixture, "/g", size).await;
+        assert_eq!(patch(&fixture, &url, 0, &[], &content[..5]).await.status, 204);
+        assert_eq!(patch(&fixture, &url, 5, &[], &content[5..]).await.status, 204);
+        assert!(std::fs::read(fixture.file("g")).unwrap() == content, "{size}");
+        std::fs::remove_file(fixture.file("g")).unwrap();
+    }
+}
