@@ -489,7 +489,7 @@ pub fn check_filezilla_transfers(account: &Account, scheme: &str, server: Socket
     process::run(command, b"").assert_ok();
     assert!(std::fs::read(local.path().join("there")).unwrap() == down, "download");
     assert!(std::fs::read(account.home.join("here")).unwrap() == up, "upload");
-    // Otherwise FileZilla would ask whether to overwrite the file on the next call.
+    // The next call must upload the file again to pass.
     std::fs::remove_file(account.home.join("here")).unwrap();
 }
 

@@ -22,7 +22,8 @@ pub(super) const READ_FLAGS: OFlags = OFlags::RDONLY
 /// opens the file.
 ///
 /// A name that does not exist, or that belongs to one of the session's staged uploads, is resolved only if the storage
-/// [is in memory](Root::is_in_memory), where no later operation can block either.
+/// [is in memory](Root::is_in_memory), where no later operation can block either. An undecided rewrite
+/// is never resolved here, because applying it may take a long time.
 pub(super) fn try_resolve(context: &OpContext, mounted: &MountedPath, for_reading: bool) -> Option<ResolvedPath> {
     if context.staged_dir_at(&mounted.path).is_some() {
         return None;
@@ -33,7 +34,8 @@ pub(super) fn try_resolve(context: &OpContext, mounted: &MountedPath, for_readin
     }
     let root = Root::open_cached(&mounted.storage.spec.root, &context.inner.data_dirs)?;
     let uploads = &context.inner.uploads;
-    if !root.is_in_memory() && uploads.get(context.holder(), &mounted.storage.name, &rel).is_some() {
+    let own_upload = uploads.get(context.holder(), &mounted.storage.name, &rel);
+    if own_upload.is_some_and(|staged| !root.is_in_memory() || staged.is_undecided()) {
         return None;
     }
     let flags = if for_reading {
@@ -79,7 +81,8 @@ pub(super) fn can_commit_inline(file: &OpenFileInner) -> bool {
     };
     // An injected fault may block as long as a real disk.
     let sync_may_block = file.is_strict() && file.context.inner.faults.is_enabled();
-    let may_block = sync_may_block || staged.resumable().is_some() || staged.precondition.get().is_some();
+    let may_block =
+        sync_may_block || staged.is_undecided() || staged.resumable().is_some() || staged.precondition.get().is_some();
     file.is_in_memory() && !may_block && is_recently_opened(file) && file.frees_at_most(MAX_INLINE_CLOSE_BYTES)
 }
 

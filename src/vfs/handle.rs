@@ -61,6 +61,14 @@ impl OpenFile {
         pool.run_bulk(move || step(&file)).await
     }
 
+    /// Applies the deferred changes of a rewrite, so that a read sees them.
+    pub(super) async fn prepare_read(file: &Arc<OpenFileInner>) -> Result<(), VfsError> {
+        if !file.has_deferred_changes() {
+            return Ok(());
+        }
+        Self::run(file, OpenFileInner::apply_rewrite).await
+    }
+
     /// Reads up to `length` bytes at `offset`. A short or empty result means end of file.
     ///
     /// Reads may run concurrently. `length` must not exceed [`limits::MAX_READ_BYTES`](super::limits::MAX_READ_BYTES).
@@ -72,6 +80,7 @@ impl OpenFile {
     pub async fn read_chunk(&self, offset: u64, length: usize) -> Result<Chunk, VfsError> {
         let file = self.inner()?;
         file.check_read(offset, length)?;
+        Self::prepare_read(file).await?;
         let charge = file.throttle(Direction::Download, length as u64).await?;
         let mut chunk = file.context.inner.buffers.take(length);
         let (filled, complete) = file.read_cached(offset, chunk.as_mut_slice());
@@ -91,10 +100,11 @@ impl OpenFile {
     pub fn try_read_at(&self, offset: u64, length: usize) -> Option<Bytes> {
         let file = self.inner.as_ref()?;
         file.check_read(offset, length).ok()?;
-        if !file
-            .read_permission
-            .as_ref()
-            .is_some_and(CachedPermission::is_unthrottled)
+        if file.has_deferred_changes()
+            || !file
+                .read_permission
+                .as_ref()
+                .is_some_and(CachedPermission::is_unthrottled)
         {
             return None;
         }
@@ -133,7 +143,7 @@ impl OpenFile {
     /// Publishes the upload only if `precondition` accepts the file that is at the target at that time. Otherwise the
     /// commit fails with [`VfsError::Exists`]. Only the first call has an effect.
     pub fn set_precondition(&self, precondition: Precondition) -> Result<(), VfsError> {
-        let staged = self.inner()?.staged.as_ref();
+        let staged = self.inner()?.upload();
         let staged =
             staged.ok_or_else(|| VfsError::Unsupported("a precondition can only be set on a new file".to_owned()))?;
         let _ = staged.precondition.set(precondition);
@@ -141,11 +151,11 @@ impl OpenFile {
     }
 
     /// Resumes an upload at `size` bytes, which must not exceed its current size, and discards any later data from
-    /// before the interruption. A file that is written in place is not truncated.
+    /// before the interruption. An existing file is edited in place and is not truncated.
     pub async fn resume_at(&self, size: u64) -> Result<(), VfsError> {
-        Self::run(self.inner()?, move |file| match &file.staged {
-            Some(staged) => staged.truncate(size),
-            None => Ok(()),
+        Self::run(self.inner()?, move |file| {
+            file.start_edit_at(size)?;
+            file.upload().map_or(Ok(()), |staged| staged.truncate(size))
         })
         .await
     }
@@ -190,7 +200,7 @@ impl OpenFile {
         let context = file.context.for_new_operation();
         let record = event_recorder(FileVerb::AttributesSet, &file.mounted.path, None);
         // Truncating may free a lot of memory, which is too slow to do inline.
-        if file.is_in_memory() && change.size.is_none() {
+        if file.is_in_memory() && change.size.is_none() && !file.is_undecided() {
             return record(&context, file.set_attributes(change));
         }
         let (change, job_context, job_record) = (change.clone(), context.clone(), record.clone());
@@ -237,6 +247,13 @@ impl OpenFile {
         };
         drop(self);
         commit
+    }
+
+    /// Returns whether the handle has written the beginning of an existing file but not the rest. A commit would treat
+    /// that as an edit, which is right only if the client has finished.
+    pub fn is_partial_rewrite(&self) -> bool {
+        let staged = self.inner.as_ref().and_then(|file| file.staged.as_ref());
+        staged.is_some_and(|staged| staged.is_partial_rewrite())
     }
 
     /// Returns the number of bytes read and written through this handle.

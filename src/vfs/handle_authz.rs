@@ -152,10 +152,14 @@ impl OpenFileInner {
                 inner.rate_limiter.acquire(&inner.view, session, direction, bytes).await,
             )
         };
-        let (_queue_guard, charge) = tokio::select! {
-            acquired = acquire => acquired,
-            reason = session.closed() => return Err(VfsError::Revoked(reason)),
+        let admitted = async {
+            tokio::select! {
+                acquired = acquire => Ok(acquired),
+                reason = session.closed() => Err(VfsError::Revoked(reason)),
+            }
         };
+        // A call that yielded to the scheduler before it has joined the queue could be overtaken by a later one.
+        let (_queue_guard, charge) = tokio::task::unconstrained(admitted).await?;
         self.check_permission(Some(permission))?;
         Ok(charge)
     }

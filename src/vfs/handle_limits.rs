@@ -12,6 +12,10 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use super::VfsError;
 use super::limits::{MAX_OPEN_FILES_PER_NODE, MAX_OPEN_FILES_PER_SESSION, OPEN_FILES_PERCENT};
+use super::staged::registry::Holder;
+
+/// A client and the device and inode number of a file that it has open.
+type HeldFile = (Holder, (u64, u64));
 
 /// Counts open files per session, and file descriptors per account and in total.
 pub(super) struct HandleLimiter {
@@ -23,6 +27,7 @@ pub(super) struct HandleLimiter {
 struct Counts {
     by_session: HashMap<SessionId, usize>,
     by_account: HashMap<Name, usize>,
+    by_file: HashMap<HeldFile, usize>,
     total: usize,
 }
 
@@ -32,6 +37,7 @@ pub(super) struct OpenSlot {
     session: SessionId,
     account: Name,
     descriptors: usize,
+    file: Option<HeldFile>,
 }
 
 impl HandleLimiter {
@@ -98,6 +104,7 @@ impl HandleLimiter {
             session,
             account: account.clone(),
             descriptors: 1,
+            file: None,
         })
     }
 
@@ -108,6 +115,17 @@ impl HandleLimiter {
 }
 
 impl OpenSlot {
+    /// Records which file this permit is for, and returns whether `holder` has it open through another handle. Must be
+    /// called at most once.
+    pub(super) fn set_file(&mut self, holder: Option<Holder>, identity: (u64, u64)) -> bool {
+        let Some(holder) = holder else { return false };
+        self.file = Some((holder, identity));
+        let mut counts = self.limiter.lock();
+        let count = counts.by_file.entry((holder, identity)).or_default();
+        *count += 1;
+        *count > 1
+    }
+
     /// Accounts for `count` additional descriptors. They are already open, so this never fails; the next request for a
     /// permit is rejected instead.
     pub(super) fn add_descriptors(&mut self, count: usize) {
@@ -122,6 +140,14 @@ impl Drop for OpenSlot {
     fn drop(&mut self) {
         let mut counts = self.limiter.lock();
         counts.total -= self.descriptors;
+        if let Some(file) = &self.file
+            && let Some(count) = counts.by_file.get_mut(file)
+        {
+            *count -= 1;
+            if *count == 0 {
+                counts.by_file.remove(file);
+            }
+        }
         if let Some(account_count) = counts.by_account.get_mut(&self.account) {
             *account_count -= self.descriptors;
             if *account_count == 0 {

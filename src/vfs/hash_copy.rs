@@ -86,6 +86,7 @@ impl OpenFile {
     pub async fn hashes(&self, request: HashRequest) -> Result<Vec<u8>, VfsError> {
         let file = self.inner()?;
         file.check_read(request.start, 0)?;
+        Self::prepare_read(file).await?;
         let end = request.length.map_or(MAX_FILE_OFFSET, |length| {
             request.start.saturating_add(length).min(MAX_FILE_OFFSET)
         });
@@ -125,6 +126,9 @@ impl OpenFile {
         let (source, target) = (self.inner()?.clone(), to.inner()?.clone());
         source.check_read(source_offset, 0)?;
         target.check_write(target_offset, 0)?;
+        Self::prepare_read(&source).await?;
+        // A copy is never staged as a rewrite, because applying it would repeat the work outside the bulk threads.
+        Self::run(&target, move |target| target.start_edit_at(target_offset)).await?;
         // In append mode the offset is ignored and may be out of range, so do not compute with it.
         let target_offset = if target.append { 0 } else { target_offset };
         let length = checked_copy_length(&source, &target, source_offset, length, target_offset).await?;
@@ -197,7 +201,8 @@ async fn checked_copy_length(
     length: Option<u64>,
     target_offset: u64,
 ) -> Result<u64, VfsError> {
-    let stat = |file: &OpenFileInner| fstat(&*file.fd).map_err(|errno| map_errno("reading the file's metadata", errno));
+    let stat =
+        |file: &OpenFileInner| fstat(file.read_fd()).map_err(|errno| map_errno("reading the file's metadata", errno));
     let (source_metadata, target_metadata) =
         tokio::try_join!(OpenFile::run(source, stat), OpenFile::run(target, stat))?;
     let available = source_metadata.attributes.size.saturating_sub(source_offset);
@@ -366,9 +371,9 @@ impl OpenFileInner {
             let step = usize::try_from(step).unwrap_or(usize::MAX);
             loop {
                 let copied = rustix::fs::copy_file_range(
-                    &*source.fd,
+                    source.read_fd(),
                     Some(&mut read_offset),
-                    &*self.fd,
+                    self.write_fd(),
                     Some(&mut write_offset),
                     step,
                 );

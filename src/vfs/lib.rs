@@ -8,6 +8,8 @@
 //!   symbolic link, the resolved path is authorized too.
 //! - A new or truncated file is staged in the hidden folder `.argosy-staging` at the storage root and published on
 //!   commit. A storage must therefore be a single file system.
+//! - Writing to an existing file without truncating it is a *rewrite*. It is staged until it turns out to be either a
+//!   replacement, which is published like any upload, or an edit, which is made in place.
 //! - A staged upload becomes a *partial upload* when its session releases it or after [`limits::UPLOAD_IDLE_MILLIS`]
 //!   without a write. The account can see a partial upload, remove it, or resume it by opening it for writing without
 //!   truncation.
@@ -291,8 +293,9 @@ impl Vfs {
 
     /// Opens or creates a file.
     ///
-    /// A new or truncated file is staged and published by [`OpenFile::commit`]. An existing file is opened in place. A
-    /// partial upload of the account is resumed, which takes it over from its current writer.
+    /// A new or truncated file is staged and published by [`OpenFile::commit`]. So is an existing file that is written
+    /// from offset 0 and given the size that was written. Other writes to it are made in place, at the latest on commit.
+    /// A partial upload of the account is resumed, which takes it over from its current writer.
     pub async fn open(
         &self,
         session: &Arc<Session>,

@@ -9,7 +9,8 @@ pub const MAX_OPEN_FILES_PER_SESSION: usize = 4096;
 /// Percentage of the process's file descriptors available to open files. The rest is reserved for connections, the log
 /// and the cluster.
 pub const OPEN_FILES_PERCENT: u64 = 75;
-/// Additional descriptors held by an upload: its staging folder and, if it is resumable, its record.
+/// Additional descriptors held by an upload: its staging folder and either its record, if it is resumable, or the
+/// file that it rewrites.
 pub const UPLOAD_DESCRIPTORS: usize = 2;
 /// Maximum number of open files and folders per node, regardless of the descriptor limit.
 pub const MAX_OPEN_FILES_PER_NODE: usize = 1_000_000;
@@ -77,6 +78,9 @@ pub const UPLOAD_IDLE_MILLIS: i64 = 10_000;
 /// Maximum number of out-of-order ranges tracked per upload. If there are more, an interrupted upload retains less
 /// data.
 pub const MAX_WRITTEN_RANGES: usize = 1024;
+/// How far ahead of its contiguous prefix a rewrite may write and stay staged. Allows for clients that send pipelined
+/// writes out of order.
+pub const MAX_REWRITE_GAP_BYTES: u64 = 64 * 1024 * 1024;
 /// Bytes that an upload writes between checks of the free space.
 pub const SPACE_CHECK_INTERVAL_BYTES: u64 = 16 * 1024 * 1024;
 /// Maximum number of attempts at an operation on a staged file or folder that races with another node.

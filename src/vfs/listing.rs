@@ -164,6 +164,9 @@ impl FolderReader {
             .uploads
             .in_folder(context.holder(), storage, &resolved.rel)
         {
+            if staged.is_undecided() && !staged.has_deferred_changes() {
+                continue;
+            }
             let name = super::local::split(&staged.read().rel).1.to_vec();
             overlay.insert(Bytes::from(name), staged.attributes()?);
         }

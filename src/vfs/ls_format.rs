@@ -27,7 +27,9 @@ pub fn full_time_line(entry: &Entry, account: &Name, target: Option<&[u8]>) -> V
 /// Returns the owner and group that listings show to `account`: its own name, because IDs on the storage mean nothing
 /// to a client. Characters that separate the fields of a listing are replaced with `_`.
 pub fn owner_name(account: &Name) -> String {
-    account.as_str().replace(|character: char| character.is_whitespace() || character == ';', "_")
+    account
+        .as_str()
+        .replace(|character: char| character.is_whitespace() || character == ';', "_")
 }
 
 fn format_line(entry: &Entry, account: &Name, target: Option<&[u8]>, date: &str) -> Vec<u8> {

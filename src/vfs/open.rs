@@ -1,6 +1,7 @@
 //! Opens and creates files, and determines which permissions that requires.
 //!
-//! A new or truncated file is staged, an existing file is opened in place, and a partial upload is resumed.
+//! A new or truncated file is staged, and a partial upload is resumed. An existing file is read or appended to in place,
+//! and any other write access to it starts a rewrite.
 
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
@@ -17,9 +18,9 @@ use super::handle_authz::CachedPermission;
 use super::handle_limits::OpenSlot;
 use super::limits::{MAX_ATTEMPTS, UPLOAD_DESCRIPTORS};
 use super::local::{self, FsKind, Metadata, check_reserve, fstat, map_errno};
-use super::path_ops::check_not_mount_resolved;
+use super::path_ops::{apply_own_rewrite, check_not_mount_resolved, own_upload};
 use super::resolve::{MountedPath, OpContext, ResolvedPath};
-use super::staged::{ResumableState, Stage, StagedUpload, partial, takeover};
+use super::staged::{ResumableState, StagedUpload, partial, takeover};
 use super::write_queue::WriteQueue;
 use super::{Attributes, FileType, OpenFile, OpenOptions, Vfs, VfsError};
 
@@ -136,11 +137,8 @@ fn open_resolved(
         slot,
         fs_kind: resolved.root.fs_kind,
     };
-    let own_upload = context
-        .inner
-        .uploads
-        .get(context.holder(), &resolved.mounted.storage.name, &resolved.rel);
-    if let Some(staged) = own_upload.filter(|staged| staged.read().stage == Stage::Active) {
+    apply_own_rewrite(context, &resolved)?;
+    if let Some(staged) = own_upload(context, &resolved) {
         if exclusive {
             return Err(VfsError::Exists);
         }
@@ -159,7 +157,7 @@ fn open_resolved(
         Some(FileType::Link) => Err(VfsError::NotFound),
         Some(FileType::Other) => Err(VfsError::Unsupported("not a regular file or folder".to_owned())),
         Some(FileType::File) if options.truncate => opener.open_truncated(resolved),
-        Some(FileType::File) => opener.open_in_place(resolved),
+        Some(FileType::File) => opener.open_existing(resolved),
         None => opener.open_missing(resolved, exclusive),
     }
 }
@@ -231,25 +229,40 @@ impl Opener<'_> {
             .or_else(|error| self.authorize(resolved, Operation::Overwrite).map_err(|_| error))
     }
 
-    /// Opens an existing file in place, so that readers see writes immediately. Write access is rejected if an
-    /// interrupted upload was about to replace the file.
-    fn open_in_place(self, mut resolved: ResolvedPath) -> Result<OpenFileInner, VfsError> {
+    /// Opens an existing file without truncating it. Appending is rejected if an interrupted upload was about to
+    /// replace the file.
+    fn open_existing(mut self, mut resolved: ResolvedPath) -> Result<OpenFileInner, VfsError> {
         let write_operation = if self.options.append {
             Operation::Append
         } else {
             Operation::Overwrite
         };
         let (reads, writes) = self.authorize(&resolved, write_operation)?;
-        let (fd, metadata) = match resolved.stat.take() {
-            Some(stat) if resolved.is_open => (stat.fd, stat.metadata),
-            _ => self.reopen(&resolved)?,
+        let is_open = resolved.is_open;
+        let (fd, metadata) = match resolved.stat.take_if(|_| is_open) {
+            Some(stat) => (stat.fd, stat.metadata),
+            None => self.reopen(&resolved)?,
         };
+        let context = self.context;
+        let mut hidden_partial = None;
         if self.options.write {
             check_reserve(&fd, resolved.mounted.storage.spec.reserve.0)?;
-            partial::check_no_hidden_partial(self.context, &resolved, &metadata)?;
+            hidden_partial = partial::hidden_by(context, &resolved, &metadata)?;
         }
-        let context = self.context;
-        let mut file = self.finish(resolved.mounted, resolved.path, Arc::new(fd), (reads, writes), None);
+        if let Some(hidden) = hidden_partial.take_if(|_| self.options.append) {
+            hidden.check_first_write(metadata.attributes.size)?;
+        }
+        // Handles of one client must see each other's writes in order, which rules out staging them.
+        let is_shared = self.slot.set_file(context.holder(), metadata.identity);
+        let (mounted, path) = (resolved.mounted.clone(), resolved.path.clone());
+        let mut file = if self.options.write && !self.options.append && !is_shared {
+            let staged = StagedUpload::create_rewrite(context, resolved, fd, &metadata.attributes)?;
+            self.finish(mounted, path, staged.file.clone(), (reads, writes), Some(staged))
+        } else {
+            self.finish(mounted, path, Arc::new(fd), (reads, writes), None)
+        };
+        file.hidden_partial = hidden_partial;
+        file.replaced_size = metadata.attributes.size;
         file.attributes_at_open = Some(metadata.attributes);
         // Prime the permission cache while `Access` is at hand, so that the first read or write need not rebuild it. A
         // denial is reported by that first call.
@@ -334,10 +347,11 @@ impl Opener<'_> {
     }
 
     fn finish_staged(
-        self,
+        mut self,
         staged: Arc<StagedUpload>,
         permissions: (Option<CachedPermission>, Option<CachedPermission>),
     ) -> OpenFileInner {
+        self.slot.set_file(self.context.holder(), staged.identity);
         let (mounted, path) = {
             let state = staged.read();
             (state.mounted.clone(), state.path.clone())
@@ -371,6 +385,7 @@ impl Opener<'_> {
             append: self.options.append,
             staged,
             replaced_size: 0,
+            hidden_partial: None,
             fs_kind,
             io_state: IoState::default(),
             write_queue: WriteQueue::default(),

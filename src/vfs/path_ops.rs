@@ -24,7 +24,17 @@ pub(super) fn own_upload(context: &OpContext, resolved: &ResolvedPath) -> Option
         .inner
         .uploads
         .get(context.holder(), &resolved.mounted.storage.name, &resolved.rel);
-    upload.filter(|staged| staged.read().stage == Stage::Active)
+    let current = resolved.stat.as_ref().map(|stat| stat.metadata.identity);
+    upload.filter(|staged| {
+        let state = staged.read();
+        // An undecided rewrite belongs to its original, which may no longer have this name.
+        state.stage == Stage::Active && (!staged.is_undecided() || state.replaced == current)
+    })
+}
+
+/// Makes the session's undecided rewrite at this path an edit, before the session uses the file in another way.
+pub(super) fn apply_own_rewrite(context: &OpContext, resolved: &ResolvedPath) -> Result<(), VfsError> {
+    own_upload(context, resolved).map_or(Ok(()), |staged| staged.apply_rewrite(context))
 }
 
 /// Resolves a path and returns its attributes.
@@ -71,7 +81,12 @@ pub(super) fn set_attributes(
     follow: bool,
 ) -> Result<(), VfsError> {
     let resolved = context.resolve(mounted, follow)?;
-    let staged = own_upload(context, &resolved);
+    let mut staged = own_upload(context, &resolved);
+    // A rewrite that has changed nothing yet is affected only by a new size.
+    let size = resolved.stat.as_ref().map(|stat| stat.metadata.attributes.size);
+    if change.size.is_none() || change.size == size {
+        staged = staged.filter(|staged| !staged.is_undecided() || staged.has_deferred_changes());
+    }
     let (change, file_type) = match &resolved.stat {
         Some(stat) if staged.is_none() => {
             let Attributes { size, file_type, .. } = stat.metadata.attributes;
@@ -97,7 +112,12 @@ pub(super) fn set_attributes(
                     .authorize_resolved(Operation::Overwrite, &resolved)
                     .map_err(|_| error)
             })?;
-        return staged.set_attributes(change);
+        if staged.set_rewrite_attributes(context, change)? {
+            return Ok(());
+        }
+        if !staged.is_edit() {
+            return staged.set_attributes(change);
+        }
     }
     for permission in required_permissions(change) {
         context.authorize_resolved(permission, &resolved)?;
@@ -225,6 +245,7 @@ pub(super) fn remove(context: &OpContext, mounted: MountedPath) -> Result<(), Vf
     check_not_mount(context, &mounted.path, VfsError::IsFolder)?;
     let resolved = context.resolve(mounted, false)?;
     context.authorize_resolved(Operation::Delete, &resolved)?;
+    apply_own_rewrite(context, &resolved)?;
     let own = own_upload(context, &resolved);
     if let Some(staged) = &own {
         staged.discard(context)?;

@@ -158,6 +158,11 @@ impl Pool {
         last_progress.is_some_and(|last_progress| now.saturating_duration_since(last_progress) >= HANG_THRESHOLD)
     }
 
+    /// Records that a long job is making progress, so that the pool does not count as hung.
+    pub(super) fn record_progress(&self) {
+        self.shared.lock().last_progress = Some(Instant::now());
+    }
+
     /// Runs `job` on the pool. Dropping the future does not cancel a queued job; its result is then dropped on the pool
     /// thread.
     pub(super) async fn run<T: Send + 'static>(

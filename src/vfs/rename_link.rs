@@ -18,7 +18,7 @@ use rustix::fs::AtFlags;
 use rustix::io::Errno;
 
 use super::local::{FaultPoint, StatHandle, is_staging, link_target, map_errno, rename_no_replace};
-use super::path_ops::{check_not_mount, own_upload};
+use super::path_ops::{apply_own_rewrite, check_not_mount, own_upload};
 use super::resolve::{MountedPath, OpContext, ResolvedPath};
 use super::staged::safe_unlink::remove_if;
 use super::staged::{parent_rename, partial};
@@ -41,6 +41,8 @@ pub(super) fn rename(context: &OpContext, from: MountedPath, to: MountedPath, ov
     if from.mounted.storage.spec.root != to.mounted.storage.spec.root {
         return Err(VfsError::CrossesStorages);
     }
+    apply_own_rewrite(context, &from)?;
+    apply_own_rewrite(context, &to)?;
     let own = own_upload(context, &from);
     if own.is_none() && from.stat.is_none() {
         return Err(VfsError::NotFound);
@@ -203,6 +205,7 @@ pub(super) fn create_hard_link(context: &OpContext, existing: MountedPath, link:
         let reason = "a hard link must be in the same mount as its file; copy the file instead";
         return Err(VfsError::Forbidden(reason.to_owned()));
     }
+    apply_own_rewrite(context, &existing)?;
     if own_upload(context, &existing).is_some() {
         return Err(VfsError::Unsupported("cannot link to an unfinished upload".to_owned()));
     }

@@ -45,7 +45,7 @@ impl WriteQueue {
 
     /// Performs one write to `file`, after all writes that are already queued.
     pub(super) async fn write(file: &Arc<OpenFileInner>, offset: u64, chunk: Bytes) -> Result<(), VfsError> {
-        if file.is_in_memory() && file.write_queue.try_start_batch() {
+        if file.is_in_memory() && !file.is_undecided() && file.write_queue.try_start_batch() {
             return Self::write_inline(file, offset, &chunk);
         }
         let (result_sender, receiver) = oneshot::channel();
@@ -147,7 +147,7 @@ impl WriteQueue {
         }
         self.writeback_offset.store(end, Ordering::Relaxed);
         // This is only advice. If the file system ignores it, the fsync does all the work.
-        let _ = rustix::fs::fadvise(&*file.fd, writeback_offset, length, Advice::DontNeed);
+        let _ = rustix::fs::fadvise(file.write_fd(), writeback_offset, length, Advice::DontNeed);
     }
 
     /// Returns the offset up to which writeback has been started.

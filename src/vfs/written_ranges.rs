@@ -4,6 +4,7 @@
 //! gap below it.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use super::limits::MAX_WRITTEN_RANGES;
 
@@ -30,10 +31,26 @@ impl WrittenRanges {
         self.contiguous_len
     }
 
+    /// Returns whether anything was written after a gap.
+    pub(super) fn has_gaps(&self) -> bool {
+        !self.out_of_order.is_empty()
+    }
+
+    /// Returns whether another range after a gap would not be recorded.
+    pub(super) fn is_full(&self) -> bool {
+        self.out_of_order.len() >= MAX_WRITTEN_RANGES
+    }
+
+    /// Returns all recorded ranges. They may overlap.
+    pub(super) fn to_vec(&self) -> Vec<Range<u64>> {
+        let later = self.out_of_order.iter().map(|(start, end)| *start..*end);
+        std::iter::once(0..self.contiguous_len).chain(later).collect()
+    }
+
     /// Records that `start..end` was written.
     pub(super) fn insert(&mut self, start: u64, end: u64) {
         if start > self.contiguous_len {
-            if self.out_of_order.len() < MAX_WRITTEN_RANGES {
+            if !self.is_full() {
                 let longest = self.out_of_order.entry(start).or_insert(end);
                 *longest = end.max(*longest);
             }

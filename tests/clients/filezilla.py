@@ -20,6 +20,7 @@ SETTINGS = """<?xml version="1.0" encoding="UTF-8"?>
 <Setting name="Greeting version">9.99.9</Setting>
 <Setting name="Update Check">0</Setting>
 <Setting name="Ascii Binary mode">2</Setting>
+<Setting name="File exists action upload">1</Setting>
 <Setting name="Logging file">%s</Setting>
 </Settings></FileZilla3>
 """

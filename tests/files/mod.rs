@@ -2,5 +2,6 @@
 
 mod case;
 mod folders;
+mod overwrite;
 mod permissions;
 mod uploads;

@@ -234,6 +234,41 @@ fn sshfs_operations_work_on_every_node() {
 
 #[test]
 #[ignore = "full: needs FUSE"]
+fn sshfs_edits_large_file_in_place() {
+    use std::os::unix::fs::FileExt;
+
+    const SIZE: u64 = 4 << 30;
+    let shared = shared_cluster();
+    let account = Account::create(&shared);
+    account.write_sparse_file("large", SIZE);
+    let stored = std::fs::File::open(account.home.join("large")).unwrap();
+    let mount_point = shared.path(&format!("{}-mnt", account.name));
+    let mounted = SshfsMount::new(&Login::new(&shared, &account, 0), mount_point);
+    let path = mounted.0.join("large");
+    let read_at = |file: &std::fs::File, offset| {
+        let mut bytes = [0; 4];
+        file.read_exact_at(&mut bytes, offset).unwrap();
+        bytes
+    };
+    for (offset, read, bytes) in [(0, false, *b"head"), (SIZE / 2, false, *b"half"), (0, true, *b"both")] {
+        let file = std::fs::File::options().read(read).write(true).open(&path).unwrap();
+        file.write_all_at(&bytes, offset).unwrap();
+        assert_eq!(std::fs::metadata(&path).unwrap().len(), SIZE);
+        drop(file);
+        // sshfs does not wait for the response to CLOSE.
+        eventually("the edit is stored", limits::LINE, || match read_at(&stored, offset) {
+            found if found == bytes => Ok(()),
+            found => Err(format!("{found:?}")),
+        });
+        assert_eq!(read_at(&std::fs::File::open(&path).unwrap(), offset), bytes);
+    }
+    let metadata = stored.metadata().unwrap();
+    assert_eq!((metadata.len(), metadata.nlink()), (SIZE, 1));
+    assert!(metadata.blocks() < 2048, "{} blocks were written", metadata.blocks());
+}
+
+#[test]
+#[ignore = "full: needs FUSE"]
 fn interrupted_sshfs_copy_resumes_on_other_node() {
     let shared = shared_cluster();
     let account = Account::create(&shared);

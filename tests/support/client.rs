@@ -184,8 +184,8 @@ impl Login {
     }
 }
 
-/// Builds the command for a script from `tests/clients/`. `args` is a JSON object.
-pub fn python_command(script: &str, args: &str) -> Command {
+/// Returns the Python interpreter that has the client libraries.
+pub fn python_path() -> std::path::PathBuf {
     let python = match std::env::var_os("ARGOSY_TEST_PYTHON") {
         Some(python) => python.into(),
         None => super::target_dir().join("test-venv/bin/python"),
@@ -195,7 +195,12 @@ pub fn python_command(script: &str, args: &str) -> Command {
         "{} is missing; run `tests/run` once to create it",
         python.display()
     );
-    let mut command = process::command(python);
+    python
+}
+
+/// Builds the command for a script from `tests/clients/`. `args` is a JSON object.
+pub fn python_command(script: &str, args: &str) -> Command {
+    let mut command = process::command(python_path());
     command
         .arg("-B")
         .arg(super::repository_root().join("tests/clients").join(script))

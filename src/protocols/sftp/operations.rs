@@ -182,8 +182,11 @@ async fn close(id: u32, file: Arc<OpenFile>) -> RequestResult {
 }
 
 /// Commits a file that was open for writing when its client logged out. The file's event reports the outcome.
+///
+/// A partial rewrite is interrupted instead, because a cancelled `scp` also logs out.
 pub(super) async fn publish_unclosed(context: &SftpContext, open: OpenHandle) {
     if let OpenHandle::File { file, writes: true, .. } = open
+        && !file.is_partial_rewrite()
         && let Some(file) = Arc::into_inner(file)
         && let Err(error) = file.commit().await
     {

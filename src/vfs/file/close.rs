@@ -36,7 +36,11 @@ impl OpenFileInner {
         if let Some(error) = self.stored_error().clone() {
             return Err(error);
         }
-        if let Some(staged) = &self.staged {
+        if self.is_undecided() {
+            self.check_permission(self.write_permission.as_ref())?;
+            self.apply_rewrite()?;
+        }
+        if let Some(staged) = self.upload() {
             let context = self.context.for_new_operation();
             // The limit may have been lowered since, and the data retained from an interrupted upload may exceed it.
             if context.access()?.max_upload_size(&context.session.service).is_some() {
@@ -84,8 +88,10 @@ impl OpenFileInner {
         let io_state = &self.io_state;
         let written = io_state.written.load(Ordering::Relaxed);
         let read = io_state.read.load(Ordering::Relaxed);
+        let is_whole_file = self.upload().is_some() && !self.is_undecided();
+        let tried_to_write = written > 0 || matches!(error, Some(VfsError::Interrupted(_)));
         let is_upload =
-            self.write_permission.is_some() && (self.staged.is_some() || written > 0 || self.read_permission.is_none());
+            self.write_permission.is_some() && (is_whole_file || tried_to_write || self.read_permission.is_none());
         let expected = io_state
             .expected_bytes
             .get()

@@ -22,6 +22,7 @@ use super::limits::{MAX_INLINE_READ_BYTES, MAX_READ_BYTES, MAX_WRITE_BYTES, SPAC
 use super::local::{FaultPoint, FsKind, check_reserve, fstat, is_storage_failure, map_errno};
 use super::path_ops::{required_permissions, set_attributes_in_place};
 use super::resolve::{MountedPath, OpContext, too_large};
+use super::staged::partial::HiddenPartial;
 use super::staged::{Stage, StagedUpload};
 use super::write_queue::WriteQueue;
 use super::{AttributeChange, Attributes, Chunk, FileType, VfsError};
@@ -32,8 +33,9 @@ pub(super) struct OpenFileInner {
     pub(super) mounted: MountedPath,
     /// Virtual path with symbolic links resolved.
     pub(super) path: VirtualPath,
+    /// The staged file, or else the file itself. I/O goes through `read_fd` and `write_fd`, which account for rewrites.
     pub(super) fd: Arc<OwnedFd>,
-    /// Attributes at the time of the open, for a file that was opened in place.
+    /// Attributes at the time of the open, for an existing file that was not truncated.
     pub(super) attributes_at_open: Option<Attributes>,
     pub(super) read_permission: Option<CachedPermission>,
     pub(super) write_permission: Option<CachedPermission>,
@@ -41,6 +43,8 @@ pub(super) struct OpenFileInner {
     pub(super) staged: Option<Arc<StagedUpload>>,
     /// Size of the file that the upload replaces, at the time of the open.
     pub(super) replaced_size: u64,
+    /// An interrupted upload that was to replace the file, and that this handle must not continue.
+    pub(super) hidden_partial: Option<HiddenPartial>,
     /// Kind of file system, if it could be determined.
     pub(super) fs_kind: Option<FsKind>,
     pub(super) io_state: IoState,
@@ -68,6 +72,54 @@ pub(super) struct IoState {
 }
 
 impl OpenFileInner {
+    pub(super) fn read_fd(&self) -> &OwnedFd {
+        self.staged.as_ref().map_or(&*self.fd, |staged| staged.read_fd())
+    }
+
+    pub(super) fn write_fd(&self) -> &OwnedFd {
+        self.staged.as_ref().map_or(&*self.fd, |staged| staged.write_fd())
+    }
+
+    /// Returns the staged upload, unless it is a rewrite that has become an edit.
+    pub(super) fn upload(&self) -> Option<&StagedUpload> {
+        self.staged.as_deref().filter(|staged| !staged.is_edit())
+    }
+
+    /// Returns whether this is an undecided rewrite. Its operations may have to apply it, so they must run on the pool.
+    pub(super) fn is_undecided(&self) -> bool {
+        self.upload().is_some_and(StagedUpload::is_undecided)
+    }
+
+    /// See [`StagedUpload::has_deferred_changes`].
+    pub(super) fn has_deferred_changes(&self) -> bool {
+        self.upload().is_some_and(StagedUpload::has_deferred_changes)
+    }
+
+    /// See [`StagedUpload::apply_rewrite`].
+    pub(super) fn apply_rewrite(&self) -> Result<(), VfsError> {
+        self.upload()
+            .map_or(Ok(()), |staged| staged.apply_rewrite(&self.context))
+    }
+
+    /// Prepares to write an existing file in place from `offset`. Does nothing to an upload. Runs on the pool.
+    pub(super) fn start_edit_at(&self, offset: u64) -> Result<(), VfsError> {
+        self.check_not_resuming(offset)?;
+        self.apply_rewrite()
+    }
+
+    /// Fails if a write at `offset` would continue an interrupted upload in the file that it was to replace. All later
+    /// writes then fail too.
+    fn check_not_resuming(&self, offset: u64) -> Result<(), VfsError> {
+        // After a truncation to zero, there is no old content to mix with.
+        let has_old_content = self.upload().is_none_or(StagedUpload::is_undecided);
+        match self.hidden_partial {
+            Some(hidden) if has_old_content && self.io_state.written.load(Ordering::Relaxed) == 0 => hidden
+                .check_first_write(offset)
+                .map_err(|error| self.stored_error().get_or_insert(error).clone()),
+            _ => Ok(()),
+        }
+    }
+
     /// Returns whether a successful commit must guarantee that the data is on disk.
     pub(super) fn is_strict(&self) -> bool {
         self.mounted.storage.spec.durability == Durability::Strict
@@ -104,7 +156,7 @@ impl OpenFileInner {
                 ReadWriteFlags::NOWAIT
             };
             let rest = &mut [IoSliceMut::new(&mut buffer[filled..])];
-            match rustix::io::preadv2(&*self.fd, rest, offset + filled as u64, flags) {
+            match rustix::io::preadv2(self.read_fd(), rest, offset + filled as u64, flags) {
                 Ok(0) => return (filled, true),
                 Ok(read) => filled += read,
                 Err(Errno::INTR) => {}
@@ -123,7 +175,11 @@ impl OpenFileInner {
         while filled < chunk.len() {
             let read = match self.context.inner.faults.errno(FaultPoint::Read) {
                 Some(errno) => Err(errno),
-                None => rustix::io::pread(&*self.fd, &mut chunk.as_mut_slice()[filled..], offset + filled as u64),
+                None => rustix::io::pread(
+                    self.read_fd(),
+                    &mut chunk.as_mut_slice()[filled..],
+                    offset + filled as u64,
+                ),
             };
             match read {
                 Ok(0) => break,
@@ -185,7 +241,7 @@ impl OpenFileInner {
     /// Records a rejected or failed write. The upload is missing data and will not be published, even if later writes
     /// succeed.
     pub(super) fn mark_incomplete(&self, error: &VfsError) {
-        if self.staged.is_some() && self.write_permission.is_some() {
+        if self.upload().is_some() && self.write_permission.is_some() {
             self.stored_error().get_or_insert_with(|| error.clone());
         }
     }
@@ -258,6 +314,10 @@ impl OpenFileInner {
 
     /// Writes one chunk. Runs on the pool, or inline if it cannot block.
     pub(super) fn write(&self, offset: u64, chunk: &[u8]) -> Result<(), VfsError> {
+        self.check_not_resuming(offset)?;
+        if let Some(staged) = &self.staged {
+            staged.prepare_write(&self.context, offset)?;
+        }
         self.write_with(chunk.len() as u64, || {
             let appended = self.staged.as_ref().filter(|_| self.append);
             let _appending = appended.map(|staged| staged.appending.lock());
@@ -293,7 +353,7 @@ impl OpenFileInner {
                 staged.mark_changed();
                 let (written, result) = changed?;
                 if state.stage == Stage::Active {
-                    staged.written_ranges().insert(written.start, written.end);
+                    staged.record_write(written.start, written.end);
                 }
                 Ok((written, result))
             }
@@ -328,7 +388,7 @@ impl OpenFileInner {
         }
         let mut total_written = 0;
         while total_written < chunk.len() {
-            match rustix::io::pwrite(&*self.fd, &chunk[total_written..], offset + total_written as u64) {
+            match rustix::io::pwrite(self.write_fd(), &chunk[total_written..], offset + total_written as u64) {
                 Ok(0) => {
                     return Err(VfsError::Io(
                         "writing the file: the storage accepted no data".to_owned(),
@@ -388,6 +448,9 @@ impl OpenFileInner {
 
     /// Returns the current attributes. Runs on the pool.
     pub(super) fn attributes(&self) -> Result<Attributes, VfsError> {
+        if let Some(staged) = &self.staged {
+            return staged.attributes();
+        }
         fstat(&*self.fd)
             .map(|metadata| metadata.attributes)
             .map_err(|errno| map_errno("reading the file's metadata", errno))
@@ -396,6 +459,15 @@ impl OpenFileInner {
     /// Changes attributes. For the session's own upload, the write permission is enough. Runs on the pool, or inline if
     /// it cannot block.
     pub(super) fn set_attributes(&self, change: &AttributeChange) -> Result<(), VfsError> {
+        self.try_set_attributes(change).inspect_err(|error| {
+            // Without its size, a replacement would be applied as an edit and keep the end of the old file.
+            if change.size.is_some() && self.has_deferred_changes() {
+                self.mark_incomplete(error);
+            }
+        })
+    }
+
+    fn try_set_attributes(&self, change: &AttributeChange) -> Result<(), VfsError> {
         if let Some(size) = change.size {
             self.context.check_upload_size(size)?;
         }
@@ -405,7 +477,13 @@ impl OpenFileInner {
                 .map(|mode| self.context.keep_group_access(&self.path, FileType::File, mode)),
             ..change.clone()
         };
-        match &self.staged {
+        if let Some(staged) = self.upload().filter(|staged| staged.is_undecided()) {
+            self.check_permission(self.write_permission.as_ref())?;
+            if staged.set_rewrite_attributes(&self.context, change)? {
+                return Ok(());
+            }
+        }
+        match self.upload() {
             Some(staged) if self.write_permission.is_some() => {
                 self.authorize_upload_attributes(staged, change)?;
                 staged.set_attributes(change)
@@ -420,7 +498,7 @@ impl OpenFileInner {
                     self.context.authorize(permission, &self.path)?;
                 }
                 self.io_state.resized.fetch_or(change.size.is_some(), Ordering::Relaxed);
-                set_attributes_in_place(&self.fd, change, self.write_permission.is_some())
+                set_attributes_in_place(self.write_fd(), change, self.write_permission.is_some())
             }
         }
     }
@@ -438,10 +516,12 @@ impl OpenFileInner {
         if let Some(error) = self.stored_error().clone() {
             return Err(error);
         }
+        // The client expects an edit to survive a crash from now on.
+        self.apply_rewrite()?;
         let changes = self.staged.as_ref().map(|staged| staged.change_count());
         let inner = &self.context.inner;
         let synced = inner
-            .sync_file(&self.mounted.storage.name, &*self.fd)
+            .sync_file(&self.mounted.storage.name, self.write_fd())
             .map_err(|error| VfsError::Io(error.to_string()));
         match (&synced, &self.staged, changes) {
             (Err(error), ..) => self.handle_storage_failure(error),

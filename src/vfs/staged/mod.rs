@@ -2,8 +2,8 @@
 //! retained or removed.
 //!
 //! This module defines the state of one upload and its transitions. `registry` tracks the uploads that are open on this
-//! node. `partial` and `clean` find, take over and remove other uploads, and `staged_dir` stages whole folders. Opening
-//! and writing are in `open` and `file`.
+//! node. `partial` and `clean` find, take over and remove other uploads, and `staged_dir` stages whole folders.
+//! `rewrite` covers files that are opened without truncation. Opening and writing are in `open` and `file`.
 
 pub(super) mod clean;
 mod interrupt;
@@ -14,6 +14,7 @@ mod publish;
 pub(super) mod registry;
 pub(super) mod replace_lock;
 pub(super) mod resume_record;
+mod rewrite;
 pub(super) mod safe_unlink;
 pub(super) mod staged_dir;
 pub(super) mod takeover;
@@ -30,6 +31,7 @@ use rustix::io::Errno;
 
 use self::name::hash;
 use self::registry::Holder;
+use self::rewrite::Rewrite;
 use super::limits::MAX_ATTEMPTS;
 use super::local::{self, MODE_MASK, Root, STAGING_FOLDER, client_mode, fstat, map_errno, split, stat_at};
 use super::resolve::{MountedPath, OpContext, ResolvedPath};
@@ -48,7 +50,7 @@ pub(super) struct StagedUpload {
     /// The staged file, open for reading and writing and shared by all handles of the session.
     pub(super) file: Arc<OwnedFd>,
     /// Device and inode number, used to check that the staged name still refers to this file.
-    identity: (u64, u64),
+    pub(super) identity: (u64, u64),
     /// Number of handles with write access.
     writers: AtomicUsize,
     /// Number of completed modifications of the file.
@@ -58,6 +60,8 @@ pub(super) struct StagedUpload {
     /// Set for a resumable upload, which is found by ID rather than by target and is retained until it expires.
     /// Dropping it releases the record's lock.
     resumable: Option<ResumableState>,
+    /// Set if the client opened an existing file without truncating it.
+    rewrite: Option<Rewrite>,
     /// Condition that the replaced file must satisfy.
     pub(super) precondition: OnceLock<Precondition>,
     state: RwLock<State>,
@@ -102,6 +106,8 @@ pub(super) enum Stage {
     Active,
     /// Published under its target name. Remaining handles write in place.
     Published,
+    /// A rewrite that became an edit. Its handle writes to the original file.
+    Applied,
     /// Removed by its session.
     Removed,
     /// Taken over by another session.
@@ -116,7 +122,7 @@ impl Stage {
     /// Checks that the upload can still be written and published.
     fn check(&self) -> Result<(), VfsError> {
         match self {
-            Self::Active | Self::Published => Ok(()),
+            Self::Active | Self::Published | Self::Applied => Ok(()),
             Self::Removed => Err(VfsError::NotFound),
             Self::TakenOver | Self::Interrupted => Err(VfsError::TakenOver),
             Self::Failed(error) => Err(error.clone()),
@@ -183,6 +189,16 @@ impl StagedUpload {
         mode: u32,
         exclusive: bool,
     ) -> Result<Arc<Self>, VfsError> {
+        Self::create_with(context, resolved, mode, exclusive, None)
+    }
+
+    fn create_with(
+        context: &OpContext,
+        resolved: ResolvedPath,
+        mode: u32,
+        exclusive: bool,
+        rewrite: Option<Rewrite>,
+    ) -> Result<Arc<Self>, VfsError> {
         let parent = fstat(resolved.parent_fd()?).map_err(|errno| map_errno("reading the folder's metadata", errno))?;
         // Inside a staged folder, names need no reservation, and a reservation would remain if the folder were
         // published first. Such an upload also cannot be resumed after a crash.
@@ -192,7 +208,7 @@ impl StagedUpload {
             false => Target::TRANSIENT,
         };
         let mode = context.keep_group_access(&resolved.path, FileType::File, mode);
-        let (folder, name, file) = create_file(context, &resolved, target, mode)?;
+        let (folder, name, file) = create_file(context, &resolved, target, mode, rewrite.is_some())?;
         let undo = || {
             let _ = rustix::fs::unlinkat(&folder, name.to_bytes(), AtFlags::empty());
         };
@@ -214,7 +230,7 @@ impl StagedUpload {
             resolved,
             (folder, name, file, identity),
             WrittenRanges::default(),
-            (reserved, None),
+            (reserved, None, rewrite),
         ))
     }
 
@@ -224,7 +240,7 @@ impl StagedUpload {
         resolved: ResolvedPath,
         (folder, name, file, identity): (OwnedFd, StagedName, OwnedFd, (u64, u64)),
         written_ranges: WrittenRanges,
-        (reserved, resumable): (Option<(u64, u64)>, Option<ResumableState>),
+        (reserved, resumable, rewrite): (Option<(u64, u64)>, Option<ResumableState>, Option<Rewrite>),
     ) -> Arc<Self> {
         let staged = Arc::new(Self {
             holder: context.holder().filter(|_| resumable.is_none()),
@@ -236,6 +252,7 @@ impl StagedUpload {
             changes: AtomicU64::new(1),
             synced: AtomicU64::new(0),
             resumable,
+            rewrite,
             precondition: OnceLock::new(),
             state: RwLock::new(State {
                 stage: Stage::Active,
@@ -303,7 +320,12 @@ impl StagedUpload {
     pub(super) fn truncate(&self, size: u64) -> Result<(), VfsError> {
         let state = self.write();
         self.check_not_taken_over(&state)?;
-        rustix::fs::ftruncate(&*self.file, size).map_err(|errno| map_errno("truncating the upload", errno))?;
+        self.resize(size)
+    }
+
+    /// Sets the size of the staged file. The caller holds the state lock.
+    fn resize(&self, size: u64) -> Result<(), VfsError> {
+        rustix::fs::ftruncate(&*self.file, size).map_err(|errno| map_errno("changing the size", errno))?;
         self.mark_changed();
         self.written_ranges().resize(size);
         Ok(())
@@ -349,7 +371,7 @@ impl StagedUpload {
     /// the name is gone.
     pub(super) fn check_not_taken_over(&self, state: &State) -> Result<(), VfsError> {
         state.stage.check()?;
-        if state.stage == Stage::Published {
+        if matches!(state.stage, Stage::Published | Stage::Applied) {
             return Ok(());
         }
         match stat_at(&self.folder, &state.name.to_bytes()) {
@@ -372,9 +394,7 @@ impl StagedUpload {
         let mut state = self.write();
         self.check_not_taken_over(&state)?;
         if let Some(size) = change.size {
-            rustix::fs::ftruncate(&*self.file, size).map_err(|errno| map_errno("changing the size", errno))?;
-            self.mark_changed();
-            self.written_ranges().resize(size);
+            self.resize(size)?;
         }
         let result = local::set_attributes(&*self.file, change);
         self.mark_changed();
@@ -384,9 +404,10 @@ impl StagedUpload {
 
     /// Returns the attributes as seen by the owning session.
     pub(super) fn attributes(&self) -> Result<Attributes, VfsError> {
-        fstat(&*self.file)
-            .map(|metadata| metadata.attributes)
-            .map_err(|errno| map_errno("reading the upload's metadata", errno))
+        let written = fstat(self.write_fd()).map_err(|errno| map_errno("reading the upload's metadata", errno))?;
+        Ok(self
+            .rewrite_attributes(&written.attributes)?
+            .unwrap_or(written.attributes))
     }
 
     /// Changes the upload's target on behalf of the owning session.
@@ -460,6 +481,7 @@ fn create_file(
     resolved: &ResolvedPath,
     target: Target,
     mode: u32,
+    rewrite: bool,
 ) -> Result<(OwnedFd, StagedName, OwnedFd), VfsError> {
     let flags = OFlags::RDWR | OFlags::CREATE | OFlags::EXCL | OFlags::NOFOLLOW | OFlags::CLOEXEC;
     let mode = client_mode(mode, FileType::File);
@@ -469,12 +491,11 @@ fn create_file(
             Err(VfsError::NotFound) => continue,
             Err(error) => return Err(error),
         };
-        let name = StagedName::new(
-            target,
-            resolved.name(),
-            context.inner.node,
-            staged_name_nonce(context.inner.instance_id)?,
-        );
+        let nonce = staged_name_nonce(context.inner.instance_id)?;
+        let name = StagedName {
+            rewrite,
+            ..StagedName::new(target, resolved.name(), context.inner.node, nonce)
+        };
         match rustix::fs::openat(&folder, name.to_bytes(), flags, mode) {
             Ok(file) => return Ok((folder, name, file)),
             // Retry if a cleanup has just removed the empty folder or the random name collided.

@@ -8,7 +8,7 @@
 //! - `G`: generation
 //! - `O`: owning node
 //! - `R`: nonce
-//! - `S`: state (`a` active, `k` retained, `t` moved aside)
+//! - `S`: state (`a` active, `r` active rewrite, `k` retained, `t` moved aside)
 //! - `name`: the target name, if it fits
 //!
 //! Creating and renaming these files is implemented in `staged`.
@@ -144,6 +144,8 @@ pub(crate) struct StagedName {
     pub(crate) nonce: u64,
     /// Whether the upload was interrupted and retained for resumption.
     pub(crate) retained: bool,
+    /// Whether the upload started as a rewrite. Not encoded once the upload is retained.
+    pub(crate) rewrite: bool,
     /// The target's file name, or empty if it is too long to fit.
     pub(crate) target_name: Vec<u8>,
 }
@@ -157,6 +159,7 @@ impl StagedName {
             node,
             nonce,
             retained: false,
+            rewrite: false,
             target_name: name_if_fits(name),
         }
     }
@@ -177,6 +180,7 @@ impl StagedName {
             node,
             nonce,
             retained: false,
+            rewrite: false,
             ..self.clone()
         }
     }
@@ -198,6 +202,7 @@ impl StagedName {
             // They ignore files with an unknown state letter.
             Target::ASIDE => 't',
             _ if self.retained => 'k',
+            _ if self.rewrite => 'r',
             _ => 'a',
         };
         let mut bytes =
@@ -224,6 +229,7 @@ impl StagedName {
             node: number(58, 74)?,
             nonce: number(75, 91)?,
             retained: prefix.get(92..93)? == "k",
+            rewrite: prefix.get(92..93)? == "r",
             target_name: target_name.to_vec(),
         };
         (name.to_bytes() == bytes).then_some(name)

@@ -138,26 +138,47 @@ pub(crate) fn visible_at(context: &OpContext, resolved: &ResolvedPath) -> Result
     Ok(files.into_iter().max_by_key(|staged| staged.metadata.ctime))
 }
 
-/// Rejects writing in place to `existing` while it hides a partial upload of the account.
+/// A partial upload that was to replace an existing file, which hides it.
 ///
-/// A client that tries to resume that upload sees the size of the old file and would append the end of the new file to
-/// it.
-pub(crate) fn check_no_hidden_partial(
+/// A client that tries to resume that upload would write the end of the new file into the old one.
+#[derive(Clone, Copy)]
+pub(crate) struct HiddenPartial {
+    size: u64,
+    /// Set for a rewrite that is idle but was not released. It may be one of several connections that edit the file, so
+    /// only a write at this offset, which is the end of the file, counts as resuming.
+    only_at: Option<u64>,
+}
+
+impl HiddenPartial {
+    /// Fails if a handle whose first write is at `offset` may be resuming the upload.
+    pub(crate) fn check_first_write(self, offset: u64) -> Result<(), VfsError> {
+        if offset == 0 || self.only_at.is_some_and(|end| end != offset) {
+            return Ok(());
+        }
+        Err(VfsError::Interrupted(self.size))
+    }
+}
+
+/// Returns the partial upload of the account that `existing` hides, if any.
+pub(crate) fn hidden_by(
     context: &OpContext,
     resolved: &ResolvedPath,
     existing: &Metadata,
-) -> Result<(), VfsError> {
+) -> Result<Option<HiddenPartial>, VfsError> {
     let Some(folder) = staging_folder(&resolved.root, context.session.account())? else {
-        return Ok(());
+        return Ok(None);
     };
-    let hidden = all_visible_at(context, resolved, &folder)?.into_iter();
+    let mut hidden = all_visible_at(context, resolved, &folder)?;
+    hidden.retain(|staged| !staged.name.rewrite || staged.metadata.attributes.size > 0);
     // A file that was created or changed after the upload's last write is not the one that the upload was to replace.
+    hidden.retain(|staged| staged.last_write() >= existing.ctime);
     let last = hidden
-        .filter(|staged| staged.last_write() >= existing.ctime)
-        .max_by_key(StagedFile::last_write);
-    last.map_or(Ok(()), |staged| {
-        Err(VfsError::Interrupted(staged.metadata.attributes.size))
-    })
+        .iter()
+        .max_by_key(|staged| (!staged.name.rewrite, staged.last_write()));
+    Ok(last.map(|staged| HiddenPartial {
+        size: staged.metadata.attributes.size,
+        only_at: staged.name.rewrite.then_some(existing.attributes.size),
+    }))
 }
 
 /// Returns up to `max` visible partial uploads in the folder `listed`, ordered by target name and starting after
@@ -301,7 +322,7 @@ fn take_over_target(
             resolved,
             (folder, new_name, file, identity),
             WrittenRanges::with_prefix(contiguous_len),
-            (None, resumable.take()),
+            (None, resumable.take(), None),
         )));
     }
     Err(VfsError::TakenOver)

@@ -5,6 +5,7 @@
 //! source. If the client disconnects before the copy is complete, the next attempt to resume the upload continues the
 //! copy, on any node.
 
+use std::ops::Range;
 use std::os::fd::OwnedFd;
 use std::time::{Duration, Instant};
 
@@ -315,40 +316,55 @@ fn copy(
 ) -> Result<bool, VfsError> {
     let start = read_metadata(new)?.attributes.size;
     let mut done = start;
-    let mut use_kernel_copy = true;
-    let mut buffer = Vec::new();
+    let mut copier = Copier::default();
     while done < length {
         if done > start && !should_continue() {
             return Ok(false);
         }
         // Stop once the free space falls below the storage's reserve.
         check_reserve(new, mounted.storage.spec.reserve.0)?;
-        let step = usize::try_from(length - done).map_or(COPY_STEP_BYTES, |rest| rest.min(COPY_STEP_BYTES));
-        if use_kernel_copy {
-            match kernel_copy(context, (old, new), done, step) {
-                Ok(0) => use_kernel_copy = false,
-                Ok(copied) => done += copied as u64,
-                Err(Errno::INTR) => {}
-                Err(Errno::XDEV | Errno::INVAL | Errno::NOSYS | Errno::OPNOTSUPP | Errno::PERM) => {
-                    use_kernel_copy = false
-                }
-                Err(errno) => return Err(map_errno("copying the partial upload", errno)),
-            }
-            continue;
-        }
-        buffer.resize(step.min(COPY_BUFFER_BYTES), 0);
-        match rustix::io::pread(old, &mut buffer[..], done) {
+        match copier.step(context, (old, new), &(done..length))? {
             // The previous holder has truncated the file in the meantime.
-            Ok(0) => break,
-            Ok(read) => {
-                write_all(new, done, &buffer[..read])?;
-                done += read as u64;
-            }
-            Err(Errno::INTR) => {}
-            Err(errno) => return Err(map_errno("reading the partial upload", errno)),
+            0 => break,
+            copied => done += copied,
         }
     }
     Ok(true)
+}
+
+/// Copies a staged file incrementally, through a buffer if the kernel cannot do it.
+#[derive(Default)]
+pub(super) struct Copier {
+    kernel_copy_failed: bool,
+    buffer: Vec<u8>,
+}
+
+impl Copier {
+    /// Copies at most [`COPY_STEP_BYTES`] from the start of `range` in `old` to the same offset in `new`. Returns the
+    /// number of bytes, which is 0 at the end of `old`.
+    pub(super) fn step(
+        &mut self,
+        context: &OpContext,
+        (old, new): (&OwnedFd, &OwnedFd),
+        range: &Range<u64>,
+    ) -> Result<u64, VfsError> {
+        let step = usize::try_from(range.end - range.start).map_or(COPY_STEP_BYTES, |rest| rest.min(COPY_STEP_BYTES));
+        while !self.kernel_copy_failed {
+            match kernel_copy(context, (old, new), range.start, step) {
+                Ok(0) | Err(Errno::XDEV | Errno::INVAL | Errno::NOSYS | Errno::OPNOTSUPP | Errno::PERM) => {
+                    self.kernel_copy_failed = true;
+                }
+                Ok(copied) => return Ok(copied as u64),
+                Err(Errno::INTR) => {}
+                Err(errno) => return Err(map_errno("copying the partial upload", errno)),
+            }
+        }
+        self.buffer.resize(step.min(COPY_BUFFER_BYTES), 0);
+        let read = rustix::io::retry_on_intr(|| rustix::io::pread(old, &mut self.buffer[..], range.start))
+            .map_err(|errno| map_errno("reading the partial upload", errno))?;
+        write_all(new, range.start, &self.buffer[..read])?;
+        Ok(read as u64)
+    }
 }
 
 fn kernel_copy(

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use futures_util::FutureExt;
 
 use super::fixture::{Fixture, User, path, resuming};
-use crate::AttributeChange;
+use crate::{AttributeChange, OpenOptions};
 
 #[tokio::test]
 async fn records_changes_after_client_disconnects() {
@@ -60,4 +60,25 @@ async fn records_changes_after_client_disconnects() {
         let matching = operations.iter().filter(|((name, _), _)| *name == event);
         assert_eq!(matching.map(|(_, count)| count).sum::<u64>(), expected, "{event}");
     }
+}
+
+#[tokio::test]
+async fn rejected_resume_is_not_recorded_as_download() {
+    let fixture = Fixture::new();
+    fixture.write_file("f", b"old content");
+    let journal = Journal::default();
+    let alice = User::new(&fixture, &fixture.node_with_journal(journal.clone()), "alice");
+    let interrupted = alice.open("/f", &resuming()).await.unwrap();
+    interrupted.write_at(0, Bytes::from_static(b"new")).await.unwrap();
+    alice.interrupt(interrupted).await;
+    let options = OpenOptions {
+        read: true,
+        ..resuming()
+    };
+    let file = alice.open("/f", &options).await.unwrap();
+    file.write_at(3, Bytes::from_static(b"x")).await.unwrap_err();
+    file.commit().await.unwrap_err();
+    let operations = journal.counters().counts().operations;
+    let count = |event| operations.iter().filter(|((name, _), _)| *name == event).count();
+    assert_eq!((count("file-uploaded"), count("file-downloaded")), (1, 0));
 }

@@ -376,6 +376,8 @@ async fn copy_requires_read_and_write_permission() {
     };
     let source = alice.open("/a", &reading()).await.unwrap();
     let target = alice.open("/b", &in_place).await.unwrap();
+    // Makes it an edit, which unlike an upload can continue after a rejected write.
+    target.resume_at(0).await.unwrap();
     let check = async |allow: &[Operation], expected: Result<u64, VfsError>| {
         fixture.set_grants(vec![grant("/", allow)]);
         assert_eq!(source.copy_to(0, None, &target, 0).await, expected);

@@ -35,6 +35,12 @@ async fn interrupted_replace() -> (Fixture, User) {
     (fixture, alice)
 }
 
+/// Opens `/big` and writes at the end of the old file.
+async fn resume_at_end(user: &User, options: &OpenOptions) -> Result<(), VfsError> {
+    let file = user.open("/big", options).await?;
+    file.write_at(OLD.len() as u64, Bytes::from_static(b"rest")).await
+}
+
 /// Asserts that `/big` contains `content` and that both nodes can append to it.
 async fn assert_appendable(fixture: &Fixture, content: &[u8]) {
     for node in [1, 2] {
@@ -56,7 +62,7 @@ async fn rejects_resuming_into_old_file_on_any_node() {
     };
     for user in [&alice, &User::new(&fixture, &fixture.node(2), "alice")] {
         for options in [resuming(), appending(), existing.clone()] {
-            let error = user.open("/big", &options).await.err();
+            let error = resume_at_end(user, &options).await.err();
             assert_eq!(error, Some(VfsError::Interrupted(5)), "{options:?}");
         }
         assert_eq!(user.download("/big").await.unwrap(), OLD);
@@ -141,10 +147,10 @@ async fn open_upload_blocks_old_file_only_once_idle() {
     alice.upload("/big", OLD).await.unwrap();
     let _upload = alice.start_upload("/big", b"12345").await;
     let other = User::new(&fixture, &fixture.node(2), "alice");
-    assert_eq!(other.open("/big", &resuming()).await.err(), None);
+    assert_eq!(other.open("/big", &appending()).await.err(), None);
     fixture.clock = Clock::fixed(UnixMillis(Clock::system().now().0 + 60_000));
     let later = User::new(&fixture, &fixture.node(2), "alice");
-    let error = later.open("/big", &resuming()).await.err();
+    let error = resume_at_end(&later, &resuming()).await.err();
     assert_eq!(error, Some(VfsError::Interrupted(5)));
 }
 

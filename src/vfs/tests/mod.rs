@@ -21,6 +21,7 @@ mod renamed;
 mod restricted;
 mod resumable;
 mod resume;
+mod rewrite;
 mod staged_dir;
 mod takeover;
 mod uploads;
