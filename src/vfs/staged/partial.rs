@@ -103,10 +103,10 @@ pub(crate) fn find_resumable(folder: &OwnedFd, id: u128) -> Result<Option<Staged
     newest(folder, Target::resumable(id))
 }
 
-/// Finds the account's newest staged file for a target.
+/// Finds the account's newest staged file for a target, other than an active rewrite.
 pub(super) fn newest(folder: &OwnedFd, target: Target) -> Result<Option<StagedFile>, VfsError> {
     for _ in 0..MAX_ATTEMPTS {
-        let names = names_in(folder, |name| name.target.matches(target))?;
+        let names = names_in(folder, |name| !name.rewrite && name.target.matches(target))?;
         let count = names.len();
         let files = stat_all(folder, names);
         // Otherwise a file has just been renamed, which happens when its upload is interrupted.
@@ -118,13 +118,16 @@ pub(super) fn newest(folder: &OwnedFd, target: Target) -> Result<Option<StagedFi
 }
 
 /// Returns the visible partial uploads for a path. They are shown only if no published file exists there.
+///
+/// An active rewrite belongs to its original, which may have been renamed or removed. It is therefore left out if the
+/// path has no file.
 fn all_visible_at(context: &OpContext, resolved: &ResolvedPath, folder: &OwnedFd) -> Result<Vec<StagedFile>, VfsError> {
     // Filter by name first. Usually nothing matches, which saves a stat of the folder.
     let name_hash = hash(resolved.name());
     let mut names = names_in(folder, |name| name.target.name == name_hash)?;
     if !names.is_empty() {
         let target = target_of(resolved);
-        names.retain(|name| name.target.matches(target));
+        names.retain(|name| name.target.matches(target) && (!name.rewrite || resolved.stat.is_some()));
     }
     Ok(visible_files(context, &resolved.mounted.storage.name, folder, names))
 }
@@ -193,7 +196,7 @@ pub(crate) fn visible_in(
         return Ok(Vec::new());
     };
     let mut names = names_in(&folder, |name| {
-        name.target.folder.matches(listed) && name.target_name.as_slice() > after
+        !name.rewrite && name.target.folder.matches(listed) && name.target_name.as_slice() > after
     })?;
     names.sort_unstable_by(|left, right| left.target_name.cmp(&right.target_name));
     let newest = |same_name: &[StagedName]| {

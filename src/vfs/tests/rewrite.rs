@@ -212,6 +212,21 @@ async fn delete_by_another_session_affects_only_an_edit() {
 }
 
 #[tokio::test]
+async fn edit_stays_with_a_file_that_another_session_renames() {
+    let (mut fixture, alice) = with_old_file();
+    let edit = start(&alice, &[Write(0, "AAA")]).await;
+    fixture.clock = Clock::fixed(UnixMillis(Clock::system().now().0 + 60_000));
+    let other = User::new(&fixture, &fixture.node(2), "alice");
+    other.rename("/f", "/g", false).await.unwrap();
+    assert_eq!(other.size("/f").await, Err(VfsError::NotFound));
+    assert_eq!(other.remove("/f").await, Err(VfsError::NotFound));
+    start(&other, &[Write(0, "B")]).await.commit().await.unwrap();
+    edit.commit().await.unwrap();
+    assert_eq!(content(&fixture), "B");
+    assert_eq!(fixture.read_file("g").unwrap(), b"AAAooo");
+}
+
+#[tokio::test]
 async fn mode_and_times_take_effect_with_the_content() {
     let change = AttributeChange {
         mode: Some(0o600),
