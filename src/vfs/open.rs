@@ -137,7 +137,9 @@ fn open_resolved(
         slot,
         fs_kind: resolved.root.fs_kind,
     };
-    apply_own_rewrite(context, &resolved)?;
+    // A failed write that a rewrite has already reported must not make this open fail too.
+    let has_failed = own_upload(context, &resolved).is_some_and(|staged| staged.error.lock().is_some());
+    apply_own_rewrite(context, &resolved).or_else(|error| if has_failed { Ok(()) } else { Err(error) })?;
     if let Some(staged) = own_upload(context, &resolved) {
         if exclusive {
             return Err(VfsError::Exists);

@@ -302,6 +302,7 @@ async fn interrupted_rewrite_cannot_be_resumed_in_old_file() {
         let file = start(&alice, &[]).await;
         assert_eq!(write(&file, offset, "N").await, Err(VfsError::Interrupted(2)));
         assert_eq!(write(&file, offset + 1, "N").await, Err(VfsError::Interrupted(2)));
+        assert_eq!(alice.download("/f").await.unwrap(), OLD.as_bytes());
         file.commit().await.unwrap_err();
     }
     assert_eq!(content(&fixture), OLD);
