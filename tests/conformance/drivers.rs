@@ -57,7 +57,12 @@ const ERRORS: [(ErrorKind, u64, u64, u64, &[&str]); 9] = [
         3,
         550,
         403,
-        &["lacks the", "may not", "permission denied", "root folder cannot be deleted"],
+        &[
+            "lacks the",
+            "may not",
+            "permission denied",
+            "root folder cannot be deleted",
+        ],
     ),
     (
         ErrorKind::IsFolder,

@@ -35,7 +35,8 @@ impl FolderReader {
     pub async fn next_batch(&mut self, now: UnixMillis) -> Result<Vec<NameEntry>, VfsError> {
         let missing = ENTRIES_PER_REPLY.saturating_sub(self.pending.len());
         let entries = self.listing.next(missing).await?;
-        self.pending.extend(entries.iter().map(|entry| name_entry(entry, &self.account, now)));
+        self.pending
+            .extend(entries.iter().map(|entry| name_entry(entry, &self.account, now)));
         let rest = self.pending.split_off(count_fitting(&self.pending));
         Ok(std::mem::replace(&mut self.pending, rest))
     }

@@ -84,7 +84,11 @@ impl LsOutput<'_> {
         let mut lines = Vec::new();
         for entry in entries {
             let target = self.link_target(&entry).await;
-            lines.extend(full_time_line(&entry, self.context.session.account(), target.as_deref()));
+            lines.extend(full_time_line(
+                &entry,
+                self.context.session.account(),
+                target.as_deref(),
+            ));
             lines.push(b'\n');
         }
         Ok(lines)
