@@ -94,14 +94,15 @@ const HTTP_CLIENTS: &[Client] = &[
 ];
 
 /// These clients consist of several processes. `$CONTAINED` runs a script whose processes and mounts all end with it.
+/// A final `exit` keeps Bash from replacing itself with the writer, which would die first and let sshfs close the file.
 const DESKTOP_CLIENTS: &[Client] = &[
     (
         "sftp",
-        "$CONTAINED 'sshfs ${SSH/-P/-p} $ACCOUNT@$HOST:/ mnt && cp --sparse=never new mnt/a.part'",
+        "$CONTAINED 'sshfs ${SSH/-P/-p} $ACCOUNT@$HOST:/ mnt && cp --sparse=never new mnt/a.part; exit'",
     ),
     (
         "sftp",
-        "$CONTAINED 'sshfs ${SSH/-P/-p} $ACCOUNT@$HOST:/ mnt && dd conv=notrunc bs=64K if=new of=mnt/a.part'",
+        "$CONTAINED 'sshfs ${SSH/-P/-p} $ACCOUNT@$HOST:/ mnt && dd conv=notrunc bs=64K if=new of=mnt/a.part; exit'",
     ),
     (
         "sftp",
