@@ -249,11 +249,11 @@ impl OpenFile {
         commit
     }
 
-    /// Returns whether the handle has written the beginning of an existing file but not the rest. A commit would treat
-    /// that as an edit, which is right only if the client has finished.
+    /// Returns whether the handle has started to rewrite an existing file, but has not completed it to a size that it
+    /// has set. A commit would treat that as an edit, which is right only if the client has finished.
     pub fn is_partial_rewrite(&self) -> bool {
         let staged = self.inner.as_ref().and_then(|file| file.staged.as_ref());
-        staged.is_some_and(|staged| staged.is_partial_rewrite())
+        staged.is_some_and(|staged| staged.has_deferred_changes())
     }
 
     /// Returns the number of bytes read and written through this handle.

@@ -89,14 +89,6 @@ impl StagedUpload {
         })
     }
 
-    /// Returns whether applying this rewrite now would leave a mix of old and new content.
-    pub(crate) fn is_partial_rewrite(&self) -> bool {
-        self.undecided().is_some_and(|rewrite| {
-            let size = rewrite.deferred.lock().size.unwrap_or(rewrite.size_at_open);
-            self.has_deferred_changes() && self.contiguous_len() < size
-        })
-    }
-
     fn contiguous_len(&self) -> u64 {
         self.written_ranges().contiguous_len()
     }
