@@ -35,6 +35,7 @@ pub mod machine;
 pub mod node;
 mod node_id;
 pub mod outcome;
+mod peer_address;
 mod raft;
 #[cfg(any(test, feature = "sim"))]
 #[allow(clippy::unwrap_used, clippy::panic, reason = "test support")]
@@ -53,3 +54,4 @@ pub use node::{
 };
 pub use node_id::NodeId;
 pub use outcome::{Committed, ProposeError, ReadError, RequestId};
+pub use peer_address::{PeerAddress, PeerAddressError};

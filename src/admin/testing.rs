@@ -61,7 +61,7 @@ impl FakeCluster {
     fn new() -> Arc<Self> {
         let member = |name: &str| Member {
             name: name.to_owned(),
-            peer_address: ([127, 0, 0, 1], 7400).into(),
+            peer_address: std::net::SocketAddr::from(([127, 0, 0, 1], 7400)).into(),
             fingerprint: [0xab; 32],
             voter: true,
         };

@@ -225,7 +225,7 @@ pub enum Event {
         #[serde(serialize_with = "json::truncated")]
         target: String,
         target_id: u64,
-        address: SocketAddr,
+        address: String,
     },
     /// A learner caught up and became a voter.
     NodePromoted {

@@ -213,7 +213,7 @@ fn node_events() -> Vec<(u32, &'static str, Event)> {
     let admitted = Event::NodeAdmitted {
         target: target.clone(),
         target_id,
-        address,
+        address: address.to_string(),
     };
     let promoted = Event::NodePromoted {
         target: target.clone(),

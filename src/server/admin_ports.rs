@@ -79,13 +79,9 @@ fn lazy_tls_source(cluster: Cluster<Catalog>, names: Vec<String>) -> TlsSource {
 /// Returns the subject alternative names for the admin certificate: every name and address that a client might connect
 /// to.
 fn subject_alt_names(config: &NodeConfig) -> Vec<String> {
-    let mut names = vec!["localhost".to_owned(), config.name.clone()];
+    let mut names = vec!["localhost".to_owned(), config.name.clone(), config.peer_address.host()];
     names.extend(rustix::system::uname().nodename().to_str().ok().map(str::to_owned));
-    let addresses = [
-        config.admin_address.ip(),
-        config.peer_address.ip(),
-        config.service_address,
-    ];
+    let addresses = [config.admin_address.ip(), config.service_address];
     names.extend(
         addresses
             .into_iter()

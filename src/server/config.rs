@@ -7,6 +7,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use argosy_cluster::PeerAddress;
 use argosy_model::units::TimeSpan;
 use ipnet::IpNet;
 use serde::Deserialize;
@@ -40,8 +41,8 @@ pub struct NodeConfig {
     /// Node name, unique in the cluster. Cannot change after the node is created.
     pub name: String,
     /// Address at which other nodes reach this one. Recorded in the Raft membership.
-    pub peer_address: SocketAddr,
-    /// Address to listen on for other nodes. Defaults to `peer_address`.
+    pub peer_address: PeerAddress,
+    /// Address to listen on for other nodes. Defaults to `peer_address`, or to all IPv4 addresses if that is a DNS name.
     pub peer_listen: SocketAddr,
     /// Listen address for services that do not set their own.
     pub service_address: IpAddr,
@@ -113,7 +114,7 @@ pub enum ParseError {
 #[serde(deny_unknown_fields)]
 struct RawConfig {
     name: Option<String>,
-    peer_address: Option<SocketAddr>,
+    peer_address: Option<PeerAddress>,
     peer_listen: Option<SocketAddr>,
     service_address: Option<IpAddr>,
     admin_address: Option<SocketAddr>,
@@ -176,8 +177,8 @@ impl NodeConfig {
         Ok(Self {
             data_dir: data_dir.to_owned(),
             name: raw.name.ok_or(ParseError::MissingKey("name"))?,
+            peer_listen: raw.peer_listen.unwrap_or(peer_address.default_listen()),
             peer_address,
-            peer_listen: raw.peer_listen.unwrap_or(peer_address),
             service_address: raw.service_address.ok_or(ParseError::MissingKey("service_address"))?,
             admin_address: raw.admin_address.ok_or(ParseError::MissingKey("admin_address"))?,
             admin_proxy_networks: raw.admin_proxy_networks.unwrap_or_default(),
@@ -213,6 +214,11 @@ impl NodeConfig {
             Some(delay) => format!("shutdown_delay = \"{}\"", TimeSpan(delay)),
             None => "# shutdown_delay = \"30s\"".to_owned(),
         };
+        let peer_listen = if self.peer_listen == self.peer_address.default_listen() {
+            format!("# peer_listen = \"0.0.0.0:{}\"", self.peer_address.port())
+        } else {
+            format!("peer_listen = \"{}\"", self.peer_listen)
+        };
         format!(
             "# Settings for this node only. All other configuration is shared by the cluster; see `argosy --help`.\n\
             # Environment variables override keys, for example ARGOSY_SERVICE_ADDRESS. Restart the node to apply changes.\n\
@@ -220,11 +226,12 @@ impl NodeConfig {
             # Node name, unique in the cluster. It is recorded in the cluster membership; do not change it.\n\
             name = {name}\n\
             \n\
-            # Address at which other nodes reach this one. To change it, remove the node from the cluster and rejoin.\n\
+            # IP address or DNS name, and port, at which other nodes reach this one. To change it, remove the node and rejoin.\n\
             peer_address = \"{peer}\"\n\
             \n\
             # Address to listen on for other nodes, if it differs from peer_address (for example behind NAT).\n\
-            # peer_listen = \"0.0.0.0:{peer_port}\"\n\
+            # If peer_address is a DNS name, the default is all IPv4 addresses.\n\
+            {peer_listen}\n\
             \n\
             # Listen address for services that do not set their own. \"0.0.0.0\" or \"::\" means all addresses.\n\
             service_address = \"{service}\"\n\
@@ -253,7 +260,6 @@ impl NodeConfig {
             {shutdown_delay}\n",
             name = toml::Value::from(self.name.as_str()),
             peer = self.peer_address,
-            peer_port = self.peer_address.port(),
             service = self.service_address,
             admin = self.admin_address,
             proxies = self
@@ -299,6 +305,20 @@ mod tests {
             };
             let read = NodeConfig::parse(Path::new("/d"), &written.render(), &|_| None).unwrap();
             assert_eq!(read, written);
+        }
+    }
+
+    #[test]
+    fn dns_peer_address_round_trips_with_default_or_explicit_listen_address() {
+        for (peer_listen, is_default) in [("0.0.0.0:7400", true), ("[::]:7400", false)] {
+            let written = NodeConfig {
+                peer_address: "node-1.example.com:7400".parse().unwrap(),
+                peer_listen: peer_listen.parse().unwrap(),
+                ..config()
+            };
+            let text = written.render();
+            assert_eq!(text.contains("# peer_listen"), is_default, "{text}");
+            assert_eq!(NodeConfig::parse(Path::new("/d"), &text, &|_| None).unwrap(), written);
         }
     }
 

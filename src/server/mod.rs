@@ -120,7 +120,7 @@ impl Node {
         registry
             .slots()
             .set_leader_client(Arc::new(accounts::session_slots::SlotLeaderClient(cluster.clone())));
-        if let Some(advice) = cluster::address::describe_mismatch(config.peer_address, &cluster.status()) {
+        if let Some(advice) = cluster::address::describe_mismatch(&config.peer_address, &cluster.status()) {
             tracing::error!("{advice}");
         }
         let view: ViewSource = {

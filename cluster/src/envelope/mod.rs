@@ -139,7 +139,7 @@ pub struct MembershipV1 {
 pub struct NodeV1 {
     /// Node name.
     pub name: String,
-    /// Address for connections from other nodes, as `ip:port`.
+    /// Address for connections from other nodes, as `host:port`.
     pub peer_address: String,
     /// SHA-256 of the node's certificate.
     pub fingerprint: [u8; 32],

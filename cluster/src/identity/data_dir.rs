@@ -7,7 +7,6 @@
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read, Write};
-use std::net::SocketAddr;
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
@@ -20,7 +19,7 @@ use serde::{Deserialize, Serialize};
 use super::key_file::{self, SecretsV1};
 use super::seal::SealingKey;
 use super::{ClusterId, decode_hex, limits};
-use crate::{NodeError, NodeId};
+use crate::{NodeError, NodeId, PeerAddress};
 
 /// An invalid identity file.
 #[derive(Debug, thiserror::Error)]
@@ -34,7 +33,7 @@ enum IdentityFileError {
     #[error("invalid node ID: {0}")]
     NodeId(#[source] std::num::ParseIntError),
     #[error("invalid address: {0}")]
-    Address(#[source] std::net::AddrParseError),
+    Address(#[source] crate::PeerAddressError),
     #[error("invalid peer line {0:?}")]
     Peer(String),
     #[error(transparent)]
@@ -51,7 +50,7 @@ const CA_CERTIFICATE_FILE: &str = "ca.crt";
 pub(crate) struct KnownPeer {
     pub(crate) node: NodeId,
     /// Address for connections from other nodes.
-    pub(crate) address: SocketAddr,
+    pub(crate) address: PeerAddress,
     /// SHA-256 of the member's certificate.
     pub(crate) fingerprint: [u8; 32],
 }
@@ -63,7 +62,7 @@ pub(crate) struct Identity {
     pub(crate) node: NodeId,
     pub(crate) name: String,
     /// Address at which other nodes reach this node.
-    pub(crate) peer_address: SocketAddr,
+    pub(crate) peer_address: PeerAddress,
     /// Members that were known when this node was created.
     pub(crate) peers: Vec<KnownPeer>,
     pub(crate) certificate: CertificateDer<'static>,

@@ -2,8 +2,8 @@
 
 /// Maximum length of a node name, in bytes. Matches the length of a DNS label.
 pub const MAX_NODE_NAME_BYTES: usize = 63;
-/// Maximum length of a join token, in characters. A token with eight IPv6 addresses needs about 400.
-pub const MAX_TOKEN_CHARS: usize = 1024;
+/// Maximum length of a join token, in characters. A token with eight of the longest DNS names needs about 2,900.
+pub const MAX_TOKEN_CHARS: usize = 3072;
 /// Maximum number of addresses in a join token.
 pub const MAX_TOKEN_ADDRESSES: usize = 8;
 /// Maximum size of an identity or certificate file, in bytes.

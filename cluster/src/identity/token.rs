@@ -3,14 +3,13 @@
 //! The replicated state determines whether a token is still valid. It stores only a hash of the secret.
 
 use std::fmt;
-use std::net::{IpAddr, SocketAddr};
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use zeroize::Zeroizing;
 
 use super::{ClusterId, limits, sha256};
-use crate::NodeError;
+use crate::{NodeError, PeerAddress};
 
 const PREFIX: &str = "argosy-join-";
 const VERSION: u8 = 1;
@@ -27,7 +26,7 @@ pub(crate) struct JoinToken {
     /// Secret that authenticates the joining node.
     pub(crate) secret: Zeroizing<[u8; 32]>,
     /// Addresses of the members to contact, in order.
-    pub(crate) addresses: Vec<SocketAddr>,
+    pub(crate) addresses: Vec<PeerAddress>,
 }
 
 impl fmt::Debug for JoinToken {
@@ -48,7 +47,7 @@ pub(crate) fn secret_hash(secret: &[u8; 32]) -> [u8; 32] {
 impl JoinToken {
     /// Encodes the token as text for the administrator to copy.
     pub(crate) fn encode(&self) -> Zeroizing<String> {
-        let mut bytes = Zeroizing::new(Vec::with_capacity(128));
+        let mut bytes = Zeroizing::new(Vec::with_capacity(limits::MAX_TOKEN_CHARS));
         bytes.push(VERSION);
         bytes.extend_from_slice(&self.cluster.0);
         bytes.extend_from_slice(&self.ca_fingerprint);
@@ -57,17 +56,8 @@ impl JoinToken {
         let addresses = &self.addresses[..self.addresses.len().min(limits::MAX_TOKEN_ADDRESSES)];
         bytes.push(u8::try_from(addresses.len()).unwrap_or(0));
         for address in addresses {
-            match address.ip() {
-                IpAddr::V4(ip) => {
-                    bytes.push(4);
-                    bytes.extend_from_slice(&ip.octets());
-                }
-                IpAddr::V6(ip) => {
-                    bytes.push(6);
-                    bytes.extend_from_slice(&ip.octets());
-                }
-            }
-            bytes.extend_from_slice(&address.port().to_be_bytes());
+            bytes.extend_from_slice(address.to_string().as_bytes());
+            bytes.push(0);
         }
         let checksum = crc32c::crc32c(&bytes);
         bytes.extend_from_slice(&checksum.to_be_bytes());
@@ -132,13 +122,11 @@ impl Reader<'_> {
         Some(*bytes)
     }
 
-    fn address(&mut self) -> Option<SocketAddr> {
-        let ip = match self.take::<1>()? {
-            [4] => IpAddr::from(self.take::<4>()?),
-            [6] => IpAddr::from(self.take::<16>()?),
-            _ => return None,
-        };
-        Some(SocketAddr::new(ip, u16::from_be_bytes(self.take()?)))
+    /// Reads a NUL-terminated address.
+    fn address(&mut self) -> Option<PeerAddress> {
+        let text = std::ffi::CStr::from_bytes_until_nul(self.0).ok()?.to_str().ok()?;
+        self.0 = &self.0[text.len() + 1..];
+        text.parse().ok()
     }
 }
 
@@ -152,7 +140,11 @@ mod tests {
             ca_fingerprint: [2; 32],
             id: [3; 16],
             secret: Zeroizing::new([0x5a; 32]),
-            addresses: vec!["10.0.0.1:7400".parse().unwrap(), "[fd00::1]:7401".parse().unwrap()],
+            addresses: vec![
+                "10.0.0.1:7400".parse().unwrap(),
+                "[fd00::1]:7401".parse().unwrap(),
+                "node-3.example.com:7400".parse().unwrap(),
+            ],
         }
     }
 
@@ -172,7 +164,7 @@ mod tests {
         check("");
         check("argosy-join-");
         check("join me");
-        check(&"argosy-join-A".repeat(200));
+        check(&"argosy-join-A".repeat(400));
         for length in 0..valid.len() {
             check(&valid[..length]);
         }

@@ -2,7 +2,6 @@
 //!
 //! The replicated state validates tokens, and `membership` promotes the new learner to a voter.
 
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -24,7 +23,7 @@ use crate::identity::{
 };
 use crate::raft::{CoreError, NodeRecord};
 use crate::transport::{CallError, Lane, StatusError, join_request};
-use crate::{NodeId, StateMachine};
+use crate::{NodeId, PeerAddress, StateMachine};
 
 /// Status returned by a node that is not the leader.
 const NOT_LEADER: u16 = 421;
@@ -40,8 +39,8 @@ impl<M: StateMachine> Node<M> {
                 limits::MAX_TOKEN_TTL.as_secs() / 86_400
             )));
         }
-        let mut addresses = vec![self.identity.peer_address];
-        addresses.extend(self.peers.borrow().values().map(|peer| peer.address));
+        let mut addresses = vec![self.identity.peer_address.clone()];
+        addresses.extend(self.peers.borrow().values().map(|peer| peer.address.clone()));
         let token = JoinToken {
             cluster: self.identity.cluster,
             ca_fingerprint: fingerprint(&self.identity.ca_certificate),
@@ -69,7 +68,7 @@ impl<M: StateMachine> Node<M> {
     /// Routes a join request to the leader.
     pub(super) async fn admit(self: &Arc<Self>, request: JoinRequestV1) -> Result<Bytes, StatusError> {
         check_node_name(&request.name).map_err(|e| StatusError::new(REJECTED, e.to_string()))?;
-        check_peer_address(request.peer_address).map_err(|e| StatusError::new(REJECTED, e.to_string()))?;
+        check_peer_address(&request.peer_address).map_err(|e| StatusError::new(REJECTED, e.to_string()))?;
         self.check_token(&request).await?;
         // Joins are rare, so each node handles only one at a time.
         let Ok(_guard) = self.admission_slot.try_acquire() else {
@@ -192,7 +191,7 @@ impl<M: StateMachine> Node<M> {
             .map_err(|e| StatusError::new(REJECTED, e.to_string()))?;
         let record = NodeRecord {
             name: request.name.clone(),
-            peer_address: request.peer_address,
+            peer_address: request.peer_address.clone(),
             fingerprint: fingerprint(&certificate),
         };
         self.core.add_learner(node, record).await.map_err(map_core_error)?;
@@ -212,12 +211,12 @@ impl<M: StateMachine> Node<M> {
 }
 
 /// Checks that `address` is one that other nodes can connect to.
-pub(super) fn check_peer_address(address: SocketAddr) -> Result<(), NodeError> {
-    if address.port() != 0 && !address.ip().is_unspecified() {
+pub(super) fn check_peer_address(address: &PeerAddress) -> Result<(), NodeError> {
+    if address.port() != 0 && !address.ip().is_some_and(|ip| ip.is_unspecified()) {
         return Ok(());
     }
     Err(NodeError(format!(
-        "other nodes cannot connect to {address}; specify this machine's IP address and a port"
+        "other nodes cannot connect to {address}; specify this machine's IP address or DNS name, and a port"
     )))
 }
 
@@ -226,7 +225,7 @@ pub(super) async fn join(options: &JoinOptions) -> Result<NodeId, NodeError> {
     let token = JoinToken::parse(&options.token)?;
     check_empty(&options.dir)?;
     check_node_name(&options.name)?;
-    check_peer_address(options.peer_address)?;
+    check_peer_address(&options.peer_address)?;
     let key = NodeKey::generate()?;
     let passphrase = options.passphrase.clone();
     // Do everything that can fail locally before contacting the cluster.
@@ -235,7 +234,7 @@ pub(super) async fn join(options: &JoinOptions) -> Result<NodeId, NodeError> {
         token: token.id,
         secret: *token.secret,
         name: options.name.clone(),
-        peer_address: options.peer_address,
+        peer_address: options.peer_address.clone(),
         csr: Blob(key.create_csr()?.into()),
     };
     let reply = request_join(&token, &request).await?;
@@ -252,7 +251,7 @@ pub(super) async fn join(options: &JoinOptions) -> Result<NodeId, NodeError> {
         cluster: token.cluster,
         node: reply.node,
         name: options.name.clone(),
-        peer_address: options.peer_address,
+        peer_address: options.peer_address.clone(),
         peers: reply.members,
         certificate,
         ca_certificate,
@@ -271,7 +270,7 @@ async fn request_join(token: &JoinToken, request: &JoinRequestV1) -> Result<Join
             tokio::time::sleep(limits::JOIN_RETRY_DELAY).await;
         }
         for address in &token.addresses {
-            match request_join_at(*address, token, request).await {
+            match request_join_at(address, token, request).await {
                 Ok(reply) => return Ok(reply),
                 Err(CallError::Rejected {
                     status: REJECTED,
@@ -291,7 +290,7 @@ async fn request_join(token: &JoinToken, request: &JoinRequestV1) -> Result<Join
 }
 
 async fn request_join_at(
-    address: SocketAddr,
+    address: &PeerAddress,
     token: &JoinToken,
     request: &JoinRequestV1,
 ) -> Result<JoinReplyV1, CallError> {

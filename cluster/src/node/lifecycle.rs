@@ -107,7 +107,7 @@ impl Drop for ConsensusRuntime {
 /// See [`Cluster::init`](crate::Cluster::init).
 pub(super) fn init(options: &InitOptions) -> Result<(), NodeError> {
     check_node_name(&options.name)?;
-    check_peer_address(options.peer_address)?;
+    check_peer_address(&options.peer_address)?;
     check_empty(&options.dir)?;
     let (cluster, node) = (ClusterId(random()?), NodeId(1));
     let ca = CertificateAuthority::generate(cluster)?;
@@ -117,7 +117,7 @@ pub(super) fn init(options: &InitOptions) -> Result<(), NodeError> {
         cluster,
         node,
         name: options.name.clone(),
-        peer_address: options.peer_address,
+        peer_address: options.peer_address.clone(),
         peers: Vec::new(),
         certificate: sign_csr(&ca, cluster, node, &key.create_csr()?)?,
         ca_certificate: ca.certificate().clone(),
@@ -290,7 +290,7 @@ impl<M: StateMachine> Node<M> {
         let data_key = self.key_store.ring().ids().first().copied().unwrap_or_default();
         let record = NodeRecord {
             name: self.identity.name.clone(),
-            peer_address: self.identity.peer_address,
+            peer_address: self.identity.peer_address.clone(),
             fingerprint: fingerprint(&self.identity.certificate),
         };
         let bootstrap = self.core.bootstrap(record, M::MAX_FEATURE_LEVEL, data_key);
@@ -356,7 +356,7 @@ impl<M: StateMachine> Node<M> {
         let metrics = self.core.metrics();
         let known = metrics.members.iter().map(|(id, record)| KnownPeer {
             node: *id,
-            address: record.peer_address,
+            address: record.peer_address.clone(),
             fingerprint: record.fingerprint,
         });
         known.collect()
@@ -388,14 +388,14 @@ impl<M: StateMachine> Node<M> {
 
 fn to_peer(record: &NodeRecord) -> Peer {
     Peer {
-        address: record.peer_address,
+        address: record.peer_address.clone(),
         fingerprint: record.fingerprint,
     }
 }
 
 fn peer_table(known: &[KnownPeer]) -> PeerTable {
     let peer = |known: &KnownPeer| Peer {
-        address: known.address,
+        address: known.address.clone(),
         fingerprint: known.fingerprint,
     };
     known.iter().map(|known| (known.node, peer(known))).collect()

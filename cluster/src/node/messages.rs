@@ -5,10 +5,10 @@
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroize;
 
-use crate::NodeId;
 use crate::envelope::Blob;
 use crate::envelope::wire::framed;
 use crate::identity::KnownPeer;
+use crate::{NodeId, PeerAddress};
 
 /// Reply to a forwarded proposal.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -63,7 +63,7 @@ pub(crate) struct JoinRequestV1 {
     /// Requested node name.
     pub(crate) name: String,
     /// Address at which other nodes will reach the new node.
-    pub(crate) peer_address: std::net::SocketAddr,
+    pub(crate) peer_address: PeerAddress,
     /// Certificate signing request.
     pub(crate) csr: Blob,
 }

@@ -38,7 +38,7 @@ use serde::{Deserialize, Serialize};
 use crate::error::NodeError;
 use crate::identity::Passphrase;
 use crate::node_id::NodeId;
-use crate::{Committed, ProposeError, ReadError, RequestId, StateMachine};
+use crate::{Committed, PeerAddress, ProposeError, ReadError, RequestId, StateMachine};
 
 /// A node in the cluster membership.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -46,7 +46,7 @@ pub struct Member {
     /// Name chosen by the administrator, unique within the cluster.
     pub name: String,
     /// Address at which other nodes reach this member (TCP, mutual TLS).
-    pub peer_address: SocketAddr,
+    pub peer_address: PeerAddress,
     /// SHA-256 of the member's DER certificate. A peer that presents a different certificate is rejected.
     pub fingerprint: [u8; 32],
     /// Set if the member is a voter in every voter set of the committed membership. Any majority of these members is a
@@ -226,7 +226,7 @@ pub struct InitOptions {
     /// Name of this node.
     pub name: String,
     /// Address at which other nodes will reach this node.
-    pub peer_address: SocketAddr,
+    pub peer_address: PeerAddress,
     /// Passphrase to seal the key file with. If `None`, the file is stored unencrypted.
     pub passphrase: Option<Passphrase>,
 }
@@ -239,7 +239,7 @@ pub struct JoinOptions {
     /// Name of this node.
     pub name: String,
     /// Address at which other nodes will reach this node.
-    pub peer_address: SocketAddr,
+    pub peer_address: PeerAddress,
     /// Token printed by `join-token create`. Contains the cluster ID, CA fingerprint, addresses and a single-use
     /// secret.
     pub token: String,

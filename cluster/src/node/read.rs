@@ -131,7 +131,7 @@ impl<M: StateMachine> Node<M> {
         let members = metrics.members.iter().map(|(id, record)| {
             let member = Member {
                 name: record.name.clone(),
-                peer_address: record.peer_address,
+                peer_address: record.peer_address.clone(),
                 fingerprint: record.fingerprint,
                 voter: metrics.settled_voters.contains(id),
             };

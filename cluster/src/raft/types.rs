@@ -4,12 +4,13 @@
 
 use std::fmt::{Debug, Formatter};
 use std::marker::PhantomData;
-use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
+use std::net::{Ipv4Addr, SocketAddr};
 
 use openraft::impls::{BoxedErrorSource, Entry, EntryPayload, InlineBatch, OneshotResponder, Vote, leader_id_adv};
 use openraft::{AsyncRuntime, RaftTypeConfig};
 use serde::{Deserialize, Serialize};
 
+use crate::PeerAddress;
 use crate::envelope::{ApplyResult, Blob};
 
 /// Node metadata stored in the membership.
@@ -18,7 +19,7 @@ pub struct NodeRecord {
     /// Node name, unique within the cluster.
     pub name: String,
     /// Address at which peers reach the node.
-    pub peer_address: SocketAddr,
+    pub peer_address: PeerAddress,
     /// SHA-256 hash of the node's DER-encoded certificate.
     pub fingerprint: [u8; 32],
 }
@@ -27,7 +28,7 @@ impl Default for NodeRecord {
     fn default() -> Self {
         Self {
             name: String::new(),
-            peer_address: SocketAddr::V4(SocketAddrV4::new(Ipv4Addr::UNSPECIFIED, 0)),
+            peer_address: SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0)).into(),
             fingerprint: [0; 32],
         }
     }

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::Stream;
+use futures_util::stream::{FuturesUnordered, StreamExt};
 use http_body_util::{BodyExt, Limited};
 use hyper::client::conn::http2;
 use hyper::{Request, Response};
@@ -31,7 +32,7 @@ use super::reachability::Reachability;
 use super::stream::{RequestBody, full_body, upload_body};
 use super::{CallError, Lane, NOT_A_MEMBER, Peer, PeerTable, PeerTableReceiver, TlsCredentials, limits, tls};
 use crate::identity::{ClusterId, server_name};
-use crate::{NodeError, NodeId};
+use crate::{NodeError, NodeId, PeerAddress};
 
 /// A failure to connect to another node.
 #[derive(Debug, thiserror::Error)]
@@ -42,6 +43,8 @@ enum ConnectError {
     NotMember(NodeId),
     #[error("the connection attempt to node {0} was cancelled")]
     Cancelled(NodeId),
+    #[error("cannot resolve the name: {0}")]
+    Resolve(#[source] std::io::Error),
     #[error("connection timed out")]
     NoResponse,
     #[error("the peer's certificate differs from the one it joined with")]
@@ -53,7 +56,7 @@ enum ConnectError {
     #[error("node {node} at {address}: {source}")]
     Attempt {
         node: NodeId,
-        address: SocketAddr,
+        address: PeerAddress,
         source: Arc<ConnectError>,
     },
     #[error(transparent)]
@@ -311,12 +314,11 @@ async fn connect_slot(
     mut slot: OwnedMutexGuard<SlotState>,
     reachability: Arc<Reachability>,
 ) -> Result<Sender, ConnectError> {
-    let attempt = timeout(
-        limits::CONNECT_TIMEOUT,
-        connect_peer(&shared, (node, lane), &peer, &reachability),
-    )
+    let attempt = connect_any(&peer.address, |address| {
+        connect_peer(&shared, (node, lane), &peer, address, &reachability)
+    })
     .await;
-    match attempt.unwrap_or(Err(ConnectError::NoResponse)) {
+    match attempt {
         Ok(sender) => {
             slot.last_failure = None;
             slot.connection = Some((peer, sender.clone()));
@@ -344,13 +346,39 @@ async fn connect_slot(
     }
 }
 
+/// Resolves `address`, runs `connect` for all of its IP addresses concurrently, and returns the first success. A name may
+/// have addresses that drop packets or that belong to another node by now.
+async fn connect_any<T, F: Future<Output = Result<T, ConnectError>>>(
+    address: &PeerAddress,
+    connect: impl Fn(SocketAddr) -> F,
+) -> Result<T, ConnectError> {
+    let resolved = timeout(limits::RESOLVE_TIMEOUT, address.resolve()).await;
+    let resolved = resolved
+        .unwrap_or_else(|elapsed| Err(elapsed.into()))
+        .map_err(ConnectError::Resolve)?;
+    let mut attempts = FuturesUnordered::new();
+    for address in resolved.into_iter().take(limits::MAX_RESOLVED_ADDRESSES) {
+        attempts.push(timeout(limits::CONNECT_TIMEOUT, connect(address)));
+    }
+    let mut last_error = ConnectError::NoResponse;
+    while let Some(attempt) = attempts.next().await {
+        match attempt {
+            Ok(Ok(connected)) => return Ok(connected),
+            Ok(Err(error)) => last_error = error,
+            Err(_) => {}
+        }
+    }
+    Err(last_error)
+}
+
 async fn connect_peer(
     shared: &Arc<Shared>,
     (node, lane): (NodeId, Lane),
     peer: &Peer,
+    address: SocketAddr,
     reachability: &Arc<Reachability>,
 ) -> Result<Sender, ConnectError> {
-    let tls = connect_tls(peer.address, shared.tls.clone(), server_name(shared.cluster, node)?).await?;
+    let tls = connect_tls(address, shared.tls.clone(), server_name(shared.cluster, node)?).await?;
     let chain = tls.get_ref().1.peer_certificates().unwrap_or_default();
     if tls::peer_identity(shared.cluster, chain)? != (node, peer.fingerprint) {
         return Err(ConnectError::CertificateMismatch);
@@ -486,7 +514,7 @@ fn format_error_chain(error: &dyn std::error::Error) -> String {
 
 /// Sends a join request to `address`, trusting only the CA with the given fingerprint.
 pub(crate) async fn join_request(
-    address: SocketAddr,
+    address: &PeerAddress,
     cluster: ClusterId,
     ca_fingerprint: [u8; 32],
     body: Bytes,
@@ -504,7 +532,7 @@ pub(crate) async fn join_request(
 }
 
 async fn post_pinned(
-    address: SocketAddr,
+    address: &PeerAddress,
     cluster: ClusterId,
     ca_fingerprint: [u8; 32],
     path: &str,
@@ -512,13 +540,12 @@ async fn post_pinned(
     deadline: Instant,
 ) -> Result<Bytes, CallError> {
     let config = tls::pinned_client_config(cluster, ca_fingerprint).map_err(|e| CallError::NotSent(e.to_string()))?;
-    let attempt = async {
-        let name = ServerName::IpAddress(address.ip().into());
-        handshake(connect_tls(address, config, name).await?, limits::KEEP_ALIVE_TIMEOUT).await
+    let attempt = |address: SocketAddr| {
+        let tls = connect_tls(address, config.clone(), ServerName::IpAddress(address.ip().into()));
+        async move { handshake(tls.await?, limits::KEEP_ALIVE_TIMEOUT).await }
     };
-    let (sender, connection) = timeout(limits::CONNECT_TIMEOUT, attempt)
+    let (sender, connection) = connect_any(address, attempt)
         .await
-        .unwrap_or(Err(ConnectError::NoResponse))
         .map_err(|error| CallError::NotSent(format!("{address}: {error}")))?;
     let connection_task = tokio::spawn(connection);
     let response = exchange(sender, path, full_body(body), deadline).await;
@@ -529,7 +556,7 @@ async fn post_pinned(
 /// Posts to an arbitrary path without a client certificate, to test unauthenticated access.
 #[cfg(test)]
 pub(super) async fn post_without_certificate(
-    address: SocketAddr,
+    address: &PeerAddress,
     cluster: ClusterId,
     ca_fingerprint: [u8; 32],
     path: &str,

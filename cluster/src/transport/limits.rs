@@ -6,6 +6,10 @@ use std::time::Duration;
 pub const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout for a connection attempt, including the TCP, TLS and HTTP/2 handshakes.
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+/// Timeout for resolving a DNS name. It lets the system resolver give up on two name servers and ask a third.
+pub const RESOLVE_TIMEOUT: Duration = Duration::from_secs(12);
+/// Maximum number of addresses of one DNS name that are tried.
+pub const MAX_RESOLVED_ADDRESSES: usize = 8;
 /// Delay after the first failed connection attempt. It doubles up to [`MAX_BACKOFF`].
 pub const MIN_BACKOFF: Duration = Duration::from_millis(50);
 /// Maximum delay between connection attempts, which limits how long it takes to reconnect to a recovered node.

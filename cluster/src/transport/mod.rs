@@ -31,7 +31,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::NodeId;
+use crate::{NodeId, PeerAddress};
 
 /// Future returned by the methods of a [`Service`].
 pub(crate) type ResponseFuture<'a> = Pin<Box<dyn Future<Output = Result<Bytes, StatusError>> + Send + 'a>>;
@@ -40,7 +40,7 @@ pub(crate) type ResponseFuture<'a> = Pin<Box<dyn Future<Output = Result<Bytes, S
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Peer {
     /// Address of the member's peer listener.
-    pub(crate) address: SocketAddr,
+    pub(crate) address: PeerAddress,
     /// SHA-256 of the member's certificate.
     pub(crate) fingerprint: [u8; 32],
 }

@@ -3,8 +3,9 @@
 //!
 //! See `tls` for the TLS configuration.
 
+use std::collections::BTreeMap;
 use std::convert::Infallible;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,6 +15,7 @@ use hyper::body::Incoming as Body;
 use hyper::service::service_fn;
 use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use parking_lot::Mutex;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
 use tokio::task::{JoinHandle, JoinSet};
@@ -93,6 +95,7 @@ pub(crate) async fn listen(
         service,
         member_connections: Arc::new(Semaphore::new(limits::MAX_MEMBER_CONNECTIONS)),
         handshake_limiter: HandshakeLimiter::default(),
+        member_sources: Arc::default(),
     };
     let task = tokio::spawn(server.accept_loop(listener));
     Ok(PeerListener { address, task })
@@ -106,6 +109,8 @@ struct Server {
     service: Arc<dyn Service>,
     member_connections: Arc<Semaphore>,
     handshake_limiter: HandshakeLimiter,
+    /// Source address of each member's latest connection. It stands in for a peer address that is a DNS name.
+    member_sources: Arc<Mutex<BTreeMap<NodeId, IpAddr>>>,
 }
 
 /// Body of a successful response, either complete or a message stream.
@@ -154,7 +159,12 @@ impl Server {
     fn is_member_address(&self, remote: SocketAddr) -> bool {
         let ip = remote.ip().to_canonical();
         let peers = self.peers.borrow();
-        peers.values().any(|peer| peer.address.ip().to_canonical() == ip)
+        let mut sources = self.member_sources.lock();
+        sources.retain(|node, _| peers.contains_key(node));
+        let mut addresses = peers
+            .iter()
+            .filter_map(|(node, peer)| peer.address.ip().or(sources.get(node).copied()));
+        addresses.any(|address| address.to_canonical() == ip)
     }
 
     async fn handle_connection(self, stream: TcpStream, remote: SocketAddr, handshake_permit: HandshakePermit) {
@@ -180,6 +190,7 @@ impl Server {
                     return tracing::warn!(%node, "too many peer connections; closing the connection");
                 };
                 drop(handshake_permit);
+                self.member_sources.lock().insert(node, remote.ip());
                 let mut peers = self.peers.clone();
                 let removed = async {
                     let is_removed = |table: &Arc<PeerTable>| check_member(table, node, fingerprint).is_err();

@@ -118,7 +118,7 @@ async fn node(authority: &CertificateAuthority, id: u64) -> Node {
 impl Node {
     fn peer(&self) -> Peer {
         Peer {
-            address: self.listener.address(),
+            address: self.listener.address().into(),
             fingerprint: fingerprint(&self.credentials.certificate),
         }
     }
@@ -219,7 +219,7 @@ async fn rejects_foreign_ca_in_both_directions() {
     let table = PeerTable::from([(
         b.id,
         Peer {
-            address: foreign.listener.address(),
+            address: foreign.listener.address().into(),
             ..b.peer()
         },
     )]);
@@ -233,7 +233,7 @@ async fn client_rejects_server_with_wrong_identity() {
     let swapped = PeerTable::from([(
         b.id,
         Peer {
-            address: a.listener.address(),
+            address: a.listener.address().into(),
             ..b.peer()
         },
     )]);
@@ -265,7 +265,10 @@ async fn closes_connections_of_removed_member() {
 #[tokio::test]
 async fn only_join_is_allowed_without_certificate() {
     let (authority, a, _b) = pair().await;
-    let (address, pin) = (a.listener.address(), fingerprint(authority.certificate()));
+    let (address, pin) = (
+        &crate::PeerAddress::from(a.listener.address()),
+        fingerprint(authority.certificate()),
+    );
     let response = join_request(address, CLUSTER, pin, Bytes::from_static(b"me"), TIMEOUT)
         .await
         .unwrap();
@@ -331,7 +334,7 @@ async fn join_trusts_only_pinned_ca_and_cluster() {
     let (authority, a, _b) = pair().await;
     let pin = fingerprint(authority.certificate());
     let check = async |cluster, pin| {
-        let response = join_request(a.listener.address(), cluster, pin, Bytes::new(), TIMEOUT).await;
+        let response = join_request(&a.listener.address().into(), cluster, pin, Bytes::new(), TIMEOUT).await;
         assert!(matches!(response, Err(CallError::NotSent(_))), "{response:?}");
     };
     check(CLUSTER, [0; 32]).await;
@@ -472,7 +475,7 @@ async fn distinguishes_unsent_from_interrupted_requests() {
     // One fast attempt is enough, since a busy machine can delay any of them.
     for _ in 0..10 {
         let listener = listen(
-            peer.address,
+            peer.address.default_listen(),
             &stopped.credentials,
             table.clone(),
             Arc::new(Echo::default()),
@@ -532,7 +535,7 @@ async fn time_to_detect_dead_peer(a: &Node, b: &Node) -> Duration {
     a.peers.send_replace(Arc::new(PeerTable::from([(
         b.id,
         Peer {
-            address: relay_address,
+            address: relay_address.into(),
             ..b.peer()
         },
     )])));
@@ -576,7 +579,7 @@ async fn slow_proxy(target: SocketAddr) -> SocketAddr {
 #[tokio::test]
 async fn bulk_transfers_on_slow_link_do_not_delay_heartbeats() {
     let (_, a, b) = pair().await;
-    let address = slow_proxy(b.listener.address()).await;
+    let address = slow_proxy(b.listener.address()).await.into();
     let peer = Peer { address, ..b.peer() };
     a.peers.send_replace(Arc::new(PeerTable::from([(b.id, peer)])));
     // Use the fastest attempt, since a busy machine can delay any of them.

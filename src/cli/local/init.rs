@@ -8,7 +8,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use argosy_cluster::{Cluster, InitOptions, Passphrase, StartOptions};
+use argosy_cluster::{Cluster, InitOptions, Passphrase, PeerAddress, StartOptions};
 use argosy_model::catalog::{
     AdminRole, Administrator, ApiToken, Catalog, Command, HostKey, Kind, Outcome, SETTINGS_NAME, Secret, Service,
     Settings, Spec, Transaction,
@@ -55,9 +55,12 @@ pub struct NewNodeArgs {
     /// Name of the node; must be unique in the cluster and cannot be changed
     #[arg(long, value_name = "NAME", value_parser = parse::name)]
     name: String,
-    /// Address at which other nodes reach this node (mutual TLS)
+    /// IP address or DNS name at which other nodes reach this node (mutual TLS)
+    #[arg(long, value_name = "HOST:PORT")]
+    peer: PeerAddress,
+    /// Address to listen on for other nodes [default: --peer, or 0.0.0.0 if that is a DNS name]
     #[arg(long, value_name = "IP:PORT")]
-    peer: SocketAddr,
+    peer_listen: Option<SocketAddr>,
     /// Address that services such as SFTP listen on; 0.0.0.0 listens on all addresses
     #[arg(long, value_name = "IP", default_value = "0.0.0.0")]
     service_address: IpAddr,
@@ -77,8 +80,8 @@ impl NewNodeArgs {
         let config = NodeConfig {
             data_dir: data.to_owned(),
             name: self.name.clone(),
-            peer_address: self.peer,
-            peer_listen: self.peer,
+            peer_address: self.peer.clone(),
+            peer_listen: self.peer_listen.unwrap_or(self.peer.default_listen()),
             service_address: self.service_address,
             admin_address: self.admin,
             admin_proxy_networks: Vec::new(),
@@ -195,7 +198,7 @@ fn create_node(config: &NodeConfig, sftp_port: u16, passphrase: Option<Passphras
     let options = InitOptions {
         dir,
         name: config.name.clone(),
-        peer_address: config.peer_address,
+        peer_address: config.peer_address.clone(),
         passphrase: passphrase.clone(),
     };
     Cluster::<Catalog>::init(&options).map_err(CliError::other)?;

@@ -36,7 +36,7 @@ pub fn run(
     let options = JoinOptions {
         dir: config.cluster_dir(),
         name: config.name.clone(),
-        peer_address: config.peer_address,
+        peer_address: config.peer_address.clone(),
         token: token.to_owned(),
         passphrase,
     };

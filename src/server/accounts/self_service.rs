@@ -140,7 +140,7 @@ mod tests {
         let options = InitOptions {
             dir: cluster_dir.clone(),
             name: "node-1".to_owned(),
-            peer_address: ([127, 0, 0, 1], 7400).into(),
+            peer_address: std::net::SocketAddr::from(([127, 0, 0, 1], 7400)).into(),
             passphrase: None,
         };
         Cluster::<Catalog>::init(&options).unwrap();

@@ -117,7 +117,7 @@ impl StatusTracker {
                 events.push(Event::NodeAdmitted {
                     target: target.clone(),
                     target_id,
-                    address: member.peer_address,
+                    address: member.peer_address.to_string(),
                 });
             }
             if member.voter && !before.is_some_and(|before| before.voter) {

@@ -61,7 +61,7 @@ fn init_machine(tmpfs: &Tmpfs) -> Machine {
     let options = InitOptions {
         dir: machine.folder.clone(),
         name: "node-1".into(),
-        peer_address: machine.address,
+        peer_address: machine.address.into(),
         passphrase: None,
     };
     Cluster::<Map>::init(&options).unwrap();

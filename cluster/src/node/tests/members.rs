@@ -60,7 +60,7 @@ async fn duplicate_name_is_rejected_without_consuming_token() {
     let options = JoinOptions {
         dir: cluster.folder.path().join("twin"),
         name: "node-1".into(),
-        peer_address: free_address(),
+        peer_address: free_address().into(),
         token: token.clone(),
         passphrase: None,
     };
@@ -92,7 +92,7 @@ async fn invalid_token_does_not_need_admission_slot() {
             token: id,
             secret,
             name: "node-2".into(),
-            peer_address: free_address(),
+            peer_address: free_address().into(),
             csr: crate::envelope::Blob(Bytes::new()),
         };
         let rejected = node.admit(request).await.unwrap_err();
@@ -314,7 +314,7 @@ async fn stale_member_list_does_not_readmit_removed_node() {
     }
     let known_peer = |node| crate::identity::KnownPeer {
         node,
-        address: member.peer_address,
+        address: member.peer_address.clone(),
         fingerprint: member.fingerprint,
     };
     // Also list a node that the survivor cannot know yet, which must be accepted.

@@ -187,7 +187,7 @@ impl TestCluster {
         let options = InitOptions {
             dir: machine.folder.clone(),
             name: "node-1".into(),
-            peer_address: machine.address,
+            peer_address: machine.address.into(),
             passphrase: None,
         };
         Cluster::<Map>::init(&options).unwrap();
@@ -240,7 +240,7 @@ impl TestCluster {
         let options = JoinOptions {
             dir: machine.folder.clone(),
             name: format!("node-{}", machine.number),
-            peer_address: machine.address,
+            peer_address: machine.address.into(),
             token: token.to_owned(),
             passphrase: None,
         };
