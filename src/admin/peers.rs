@@ -66,6 +66,9 @@ pub struct EnforcementReport {
     /// The node's data directory and the directories in it, with symbolic links resolved. No storage may overlap them.
     #[serde(default)]
     pub data_dirs: Vec<String>,
+    /// Whether the node is drained, so that the leader moves its leases to other nodes.
+    #[serde(default)]
+    pub drained: bool,
 }
 
 /// Callback that returns this node's report. Must be cheap.

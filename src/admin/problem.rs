@@ -149,7 +149,7 @@ impl Problem {
             Rejection::InUse { key, by } => Self::new(ProblemKind::InUse, detail)
                 .with("object", object(key))
                 .with("used_by", object(by)),
-            Rejection::Locked { .. } => Self::new(ProblemKind::InUse, detail),
+            Rejection::Locked { .. } | Rejection::LeaseLost { .. } => Self::new(ProblemKind::InUse, detail),
             Rejection::Forbidden(_) => Self::new(ProblemKind::Forbidden, detail),
             Rejection::Invalid(_) => Self::new(ProblemKind::Invalid, detail),
         }

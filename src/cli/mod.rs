@@ -31,7 +31,7 @@ use clap::{Parser, Subcommand};
 use self::catalog::{apply, export, get, history, rollback, watch};
 use self::client::target::GlobalArgs;
 use self::client::{Client, profile};
-use self::cluster::{node, session};
+use self::cluster::{job, node, session};
 use self::error::{CliError, EXIT_CODES};
 use self::local::{init, join, node_key, serve, unlock};
 use self::output::Format;
@@ -97,6 +97,9 @@ enum Command {
     /// Manage cluster nodes
     #[command(subcommand)]
     Node(node::NodeCommand),
+    /// List, pause and resume background jobs, such as scheduled backups
+    #[command(subcommand)]
+    Job(job::JobCommand),
     /// Create or update objects atomically from a JSON or YAML file
     Apply(apply::ApplyArgs),
     /// Print objects in the format that `argosy apply` accepts
@@ -246,6 +249,7 @@ async fn run_api_command(context: &Context, command: Command) -> Result<(), CliE
         Command::Resource(command) => command.run(context).await,
         Command::Session(command) => command.run(context).await,
         Command::Node(command) => command.run(context).await,
+        Command::Job(command) => command.run(context).await,
         Command::Apply(args) => args.run(context).await,
         Command::Export(args) => args.run(context).await,
         Command::History(args) => args.run(context).await,

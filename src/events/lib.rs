@@ -239,6 +239,13 @@ pub enum Event {
         target: String,
         target_id: u64,
     },
+    /// A job failed and will be retried. Repeated failures for the same reason are recorded once.
+    JobFailed {
+        #[serde(serialize_with = "json::truncated")]
+        job: String,
+        #[serde(serialize_with = "json::truncated")]
+        reason: String,
+    },
     /// A leader was elected, possibly the same node again.
     LeaderChanged {
         #[serde(serialize_with = "json::truncated")]
@@ -289,6 +296,7 @@ impl Event {
             Self::BanEnded { .. } => 56,
             Self::CertificateExpiring { .. } => 57,
             Self::RevocationFetchFailed { .. } => 58,
+            Self::JobFailed { .. } => 120,
             Self::StorageUnhealthy { .. } => 60,
             Self::StorageRecovered { .. } => 61,
             Self::NodeAdmitted { .. } => 70,

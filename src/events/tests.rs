@@ -238,6 +238,14 @@ fn node_events() -> Vec<(u32, &'static str, Event)> {
         (56, "ban-ended", lifted),
         (57, "certificate-expiring", expiring),
         (58, "revocation-fetch-failed", fetch),
+        (
+            120,
+            "job-failed",
+            Event::JobFailed {
+                job: text(),
+                reason: text(),
+            },
+        ),
         (60, "storage-unhealthy", unhealthy),
         (61, "storage-recovered", Event::StorageRecovered { storage: name() }),
         (70, "node-admitted", admitted),

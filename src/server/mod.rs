@@ -6,6 +6,7 @@ pub mod cert_expiry;
 mod cluster;
 pub mod config;
 mod crl_refresh;
+pub mod jobs;
 pub mod limits;
 mod listeners;
 pub mod metrics;
@@ -352,6 +353,7 @@ fn enforcement_source(
             listening: current.listening.clone(),
             advice,
             data_dirs: data_dirs.clone(),
+            drained: false,
         }
     })
 }
@@ -431,6 +433,7 @@ fn register_state_metrics(
         metrics::storages(samples, view.storages.keys(), |name| unhealthy.contains(name));
         accounts::bans::report_metrics(samples, &view, clocks.cluster.now());
         cert_expiry::report_metrics(samples, &view);
+        jobs::report_metrics(samples, &view);
         clocks.report_metrics(samples);
     });
 }

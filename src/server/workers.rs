@@ -16,6 +16,7 @@ use super::accounts::{bans, last_used, session_slots};
 use super::cluster::clock_skew::Clocks;
 use super::cluster::{cluster_events, data_dirs, reseal};
 use super::crl_refresh::CrlRefresher;
+use super::jobs::{Job, JobContext, runner, scheduler};
 use super::staging_gc;
 use super::supervisor::WorkerKind::{Essential, Housekeeping};
 use super::supervisor::{StopSignal, Supervisor, until_stopped};
@@ -74,10 +75,30 @@ pub fn start_housekeeping(supervisor: &Supervisor, context: WorkerContext, stop:
     workers.spawn("ban-expiry", |cx, stop| {
         bans::remove_expired(cx.cluster, cx.clocks.cluster, cx.node, stop)
     });
+    workers.spawn("job-scheduler", |cx, stop| {
+        until_stopped(stop, scheduler::run(job_context(&cx)))
+    });
+    workers.spawn("job-runner", |cx, stop| {
+        until_stopped(stop, runner::run(job_context(&cx), cx.journal))
+    });
     workers.spawn("staging-gc", move |cx, stop| {
         staging_gc::run(cx.vfs, cx.cluster, cx.clocks, jump_detector.clone(), stop)
     });
     workers.tasks
+}
+
+/// Returns the kinds of job.
+fn jobs(_cx: &WorkerContext) -> Vec<Arc<dyn Job>> {
+    vec![]
+}
+
+fn job_context(cx: &WorkerContext) -> JobContext {
+    JobContext {
+        cluster: cx.cluster.clone(),
+        clock: cx.clocks.cluster.clone(),
+        node: cx.node.clone(),
+        kinds: jobs(cx),
+    }
 }
 
 struct Spawner<'a> {

@@ -355,8 +355,8 @@ impl<M: StateMachine> Cluster<M> {
             .await
     }
 
-    /// Reads state machine rows, including [disk-only](StateMachine::is_disk_only) ones, from a consistent snapshot of
-    /// this node's applied state. Runs on a blocking thread.
+    /// Reads state machine rows, including [disk-only](StateMachine::is_disk_only) ones, from a snapshot of this node's
+    /// applied state. A disk-only value may be newer than the snapshot. Runs on a blocking thread.
     ///
     /// The result is limited in both rows and bytes, so fewer rows than requested do not indicate the end. Continue
     /// after the last row until the result is empty.

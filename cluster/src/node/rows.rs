@@ -7,7 +7,7 @@ use std::sync::Arc;
 use super::lifecycle::Node;
 use super::{Row, RowQuery};
 use crate::limits::{MAX_READ_BYTES, MAX_READ_ROWS};
-use crate::raft::{AppliedStore, MACHINE_ROWS, OnDiskPredicate, Rows, on_disk, stub};
+use crate::raft::{AppliedStore, MACHINE_ROWS, OnDiskPredicate, Rows, on_disk};
 use crate::{ReadError, StateMachine};
 
 impl<M: StateMachine> Node<M> {
@@ -34,9 +34,8 @@ fn read(rows: &Rows, query: &RowQuery, on_disk: OnDiskPredicate, store: &dyn App
         if !on_disk(key) {
             return Ok(Some(in_memory.clone()));
         }
-        // Skip a row that was removed after this snapshot of the state was taken.
-        let value = store.value(key)?;
-        Ok(value.filter(|value| **in_memory == stub(key, value)))
+        // The row may have been removed or overwritten since this snapshot of the state was taken.
+        store.value(key)
     };
     if query.reverse {
         collect_rows(entries.rev(), query.limit, value)

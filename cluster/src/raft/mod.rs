@@ -44,7 +44,7 @@ pub use fatal::FatalLatch;
 pub use index_watch::IndexWatch;
 pub use network::{AppendStream, CallError, Peer, PeerTransport, ReplyStream, Rpc};
 pub use state::applied_store::{
-    AppliedStore, OnDiskPredicate, StateReplacement, StateSnapshot, ValueSnapshot, in_memory_value, stub,
+    AppliedStore, OnDiskPredicate, StateReplacement, StateSnapshot, ValueSnapshot, in_memory_value,
 };
 pub use state::machine::RecoveredState;
 #[cfg(test)]

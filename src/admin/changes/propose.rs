@@ -8,8 +8,8 @@ use argosy_auth::ssh_algorithms::{self, SshSettingsError};
 use argosy_cluster::{Committed, ProposeError, RequestId};
 use argosy_events::Event;
 use argosy_model::catalog::{
-    Ban, BanTarget, Command, Kind, ObjectKey, Outcome, Precondition, Rejection, Service, ServiceKind, Spec,
-    Transaction, View, codec, feature_level,
+    Ban, BanTarget, Command, Kind, ObjectKey, OperationalOp, Outcome, Precondition, Rejection, Service, ServiceKind,
+    Spec, Transaction, View, codec, feature_level,
 };
 use argosy_model::ids::Name;
 use axum::response::{IntoResponse, Response};
@@ -415,7 +415,12 @@ fn record_outcome(
                 .iter()
                 .chain(join_tokens)
                 .map(|key| format!("delete {key}"));
-            let objects = puts.chain(deletes).collect();
+            let jobs = transaction.operational.iter().filter_map(|operation| match operation {
+                OperationalOp::Pause { .. } => Some("pause jobs".to_owned()),
+                OperationalOp::Resume => Some("resume jobs".to_owned()),
+                _ => None,
+            });
+            let objects = puts.chain(deletes).chain(jobs).collect();
             Event::CatalogChanged {
                 actor: actor.clone(),
                 from: from.clone(),

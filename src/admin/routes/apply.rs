@@ -66,8 +66,7 @@ async fn apply(QueryParams(options): QueryParams<PlanQuery>, write: WriteRequest
         expected: request.expected,
         puts: Vec::new(),
         deletes: request.deletes,
-        last_used: Vec::new(),
-        ephemeral_ops: Vec::new(),
+        ..Transaction::default()
     };
     let secrets = add_puts(&mut transaction, built);
     let view = api.cluster.view();

@@ -4,6 +4,7 @@ pub mod apply;
 pub mod export;
 pub mod health;
 pub mod history;
+pub mod job;
 pub mod join_token;
 pub mod node;
 pub mod object;
@@ -63,6 +64,7 @@ pub fn all() -> Vec<Route> {
         status::routes(),
         session::routes(),
         node::routes(),
+        job::routes(),
         join_token::routes(),
         watch::routes(),
         openapi::routes(),

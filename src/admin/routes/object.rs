@@ -392,8 +392,7 @@ async fn remove(
         expected: vec![(key.clone(), expected)],
         puts: Vec::new(),
         deletes: vec![key],
-        last_used: Vec::new(),
-        ephemeral_ops: Vec::new(),
+        ..Transaction::default()
     };
     let change = Change {
         transaction,

@@ -76,7 +76,7 @@ async fn status(State(api): State<Arc<AdminApi>>) -> Response {
     };
     let reports: Vec<MemberResponse<EnforcementReport>> = broadcast(&api, ENFORCED, &request).await;
     let view = api.cluster.view();
-    let (mut nodes, mut problems) = (Vec::new(), Vec::new());
+    let (mut nodes, mut problems) = (Vec::new(), super::job::problems(&view));
     for MemberResponse { id, member, result } in reports {
         let mut node = member_to_json(&status, id, &member);
         let services = view.services.iter().map(|(name, service)| {

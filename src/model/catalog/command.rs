@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 
-use super::{EphemeralOp, ObjectKey, Rejection, Spec};
+use super::{EphemeralOp, ObjectKey, OperationalOp, Rejection, Spec};
 use crate::clock::UnixMillis;
 use crate::ids::Name;
 
@@ -73,6 +73,9 @@ pub struct Transaction {
     /// revision and are not recorded in the history.
     #[serde(rename = "ephemeral", skip_serializing_if = "Vec::is_empty")]
     pub ephemeral_ops: Vec<EphemeralOp>,
+    /// Changes to leases and to the state of jobs. They change no object revision and are not recorded in the history.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub operational: Vec<OperationalOp>,
 }
 
 /// A precondition on an object.

@@ -70,6 +70,12 @@ pub const MAX_REVOKED_SESSIONS_PER_ACCOUNT: usize = 5_000;
 pub const MAX_EPHEMERAL_OPS: usize = 100;
 /// Maximum number of expired locks and web sessions purged by one transaction that changes the ephemeral state.
 pub const PURGE_BATCH_SIZE: usize = 100;
+/// Maximum number of changes to operational state in one transaction.
+pub const MAX_OPERATIONAL_OPS: usize = 1_000;
+/// Maximum length of a key in the state of a job, in bytes.
+pub const MAX_JOB_STATE_KEY_BYTES: usize = 1024;
+/// Maximum size of a value in the state of a job, in bytes.
+pub const MAX_JOB_STATE_VALUE_BYTES: usize = 64 * 1024;
 /// Maximum number of accounts in one usage report.
 pub const MAX_USAGE_REPORT_ACCOUNTS: usize = 10_000;
 /// Capacity of a node's cache of recently decoded accounts. It is sized to fit the accounts of all sessions.

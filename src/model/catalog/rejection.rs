@@ -9,7 +9,7 @@ use super::limits::{
     MAX_BANS, MAX_EPHEMERAL_OPS, MAX_INHERITED, MAX_JOIN_TOKENS, MAX_LOCK_OWNER_BYTES, MAX_LOCKS,
     MAX_LOCKS_PER_ACCOUNT, MAX_REVOKED_SESSIONS_PER_ACCOUNT, MAX_TRANSACTION_STEPS, MAX_USAGE_REPORT_ACCOUNTS,
 };
-use super::{AdminRole, AuthorityKind, CredentialKind, Kind, ObjectKey};
+use super::{AdminRole, AuthorityKind, CredentialKind, JobId, Kind, ObjectKey};
 use crate::ids::Name;
 
 /// The reason why a command was rejected.
@@ -49,6 +49,12 @@ pub enum Rejection {
         /// The token of that lock.
         token: u128,
     },
+    /// The fencing token is not the current one of the job's lease (HTTP 409).
+    #[error("the lease of job {job} has been reassigned")]
+    LeaseLost {
+        /// The job.
+        job: JobId,
+    },
     /// The actor is not authorized (HTTP 403).
     #[error(transparent)]
     Forbidden(#[from] Denial),
@@ -85,6 +91,8 @@ pub enum Denial {
     },
     #[error("only nodes may report account usage")]
     UsageReportByNonNode,
+    #[error("only owners may pause and resume jobs, and only nodes may change their leases and state")]
+    OperationalChange,
     #[error("{actor} may not change the locks or web sessions of accounts")]
     EphemeralByViewer { actor: String },
     #[error("account `{account}` may change only its own locks and web sessions, and nothing else in the same change")]
@@ -108,6 +116,8 @@ pub enum Violation {
     UsageReportTooLarge,
     #[error("a transaction must not contain more than {MAX_EPHEMERAL_OPS} changes to locks or web sessions")]
     TooManyEphemeralOps,
+    #[error("a change to the state of a job is too large")]
+    JobStateTooLarge,
     #[error("{key} appears twice in one transaction")]
     DuplicateKey { key: ObjectKey },
     #[error("only one {kind} object can exist, and it must be named `{}`", kind.metadata().singleton.unwrap_or_default())]

@@ -238,6 +238,8 @@ macro_rules! registry {
             pub last_used: imbl::OrdMap<Name, u32>,
             /// WebDAV locks and revoked web sessions.
             pub ephemeral: EphemeralState,
+            /// The leases of jobs.
+            pub operational: $crate::catalog::OperationalState,
             /// The history of automatic bans, of which less is retained, is complete after this revision.
             pub ban_history_complete_after: u64,
             /// Recently deleted objects.

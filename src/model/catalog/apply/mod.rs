@@ -17,7 +17,7 @@ use super::history::{self, HistoryRetention, Record};
 use super::{
     Account, Actor, AdminRole, Ban, Command, CredentialKind, Denial, EncodedCommand, JoinToken, Kind, Object,
     ObjectKey, Outcome, Precondition, Rejection, Spec, Tombstones, Transaction, View, Violation, codec, feature_level,
-    limits,
+    limits, operational,
 };
 use crate::clock::UnixMillis;
 use crate::ids::Name;
@@ -64,7 +64,7 @@ impl StateMachine for Catalog {
     }
 
     fn is_disk_only(key: &[u8]) -> bool {
-        key.starts_with(history::ROW_PREFIX)
+        key.starts_with(history::ROW_PREFIX) || key.starts_with(operational::STATE_PREFIX.as_bytes())
     }
 
     fn restore(rows: &mut dyn Iterator<Item = StoredRow<'_>>) -> Result<Self, RestoreError> {
@@ -77,7 +77,7 @@ impl StateMachine for Catalog {
                 catalog.view.last_used.insert(account, day);
             } else if let Some(key) = codec::parse_ephemeral_key(key) {
                 codec::restore_ephemeral(&mut catalog.view.ephemeral, key, row)?;
-            } else {
+            } else if !catalog.view.operational.restore(key, row)? {
                 let key = codec::parse_row_key(key)?;
                 let object = codec::decode_row(key.kind, row)?;
                 if object.name != key.name {
@@ -159,9 +159,9 @@ impl Catalog {
         delete_invalid_join_tokens(&self.view, &mut next, command.at, &mut touched);
         integrity::check(&next, &touched)?;
         let ephemeral = change_ephemeral(&mut next, command, &touched)?;
+        let mut changes = change_operational(&mut next, revision, command)?;
 
         let before = std::mem::replace(&mut self.view, next);
-        let mut changes = Vec::new();
         for (key, _) in touched.iter().filter(|(_, put)| put.is_none()) {
             self.view.deleted.add(revision, key.clone());
             if key.kind == Kind::Account && self.view.last_used.remove(&key.name).is_some() {
@@ -300,6 +300,17 @@ fn change_ephemeral(
     Ok(changed)
 }
 
+/// Changes leases and the state of jobs, and returns the final value of each changed row.
+fn change_operational(next: &mut View, revision: u64, command: &Command) -> Result<Vec<Change>, Rejection> {
+    let mut changes = Vec::new();
+    for operation in &command.transaction.operational {
+        next.operational.apply(operation, revision, command.at, &mut changes)?;
+    }
+    let mut rows = BTreeMap::new();
+    rows.extend(changes.into_iter().map(|change| (change.key, change.value)));
+    Ok(rows.into_iter().map(|(key, value)| Change { key, value }).collect())
+}
+
 /// Returns the role that `actor` has in `view` at the time `at`.
 pub fn actor_role(view: &View, actor: &Actor, at: UnixMillis) -> Result<AdminRole, Denial> {
     let (name, token, secret_hash) = match actor {
@@ -337,6 +348,12 @@ fn authorize(view: &View, command: &Command) -> Result<(), Denial> {
     let transaction = &command.transaction;
     if !transaction.last_used.is_empty() && !matches!(command.actor, Actor::Root { .. }) {
         return Err(Denial::UsageReportByNonNode);
+    }
+    if !transaction.operational.is_empty() && !matches!(command.actor, Actor::Root { .. }) {
+        let is_owner = actor_role(view, &command.actor, command.at) == Ok(AdminRole::Owner);
+        if !is_owner || !transaction.operational.iter().all(|change| change.is_administrative()) {
+            return Err(Denial::OperationalChange);
+        }
     }
     if let Actor::Account { name } = &command.actor {
         return authorize_account(view, name, transaction, command.at);
@@ -426,6 +443,9 @@ fn check_limits(transaction: &Transaction) -> Result<(), Violation> {
     }
     if transaction.ephemeral_ops.len() > limits::MAX_EPHEMERAL_OPS {
         return Err(Violation::TooManyEphemeralOps);
+    }
+    if transaction.operational.len() > limits::MAX_OPERATIONAL_OPS {
+        return Err(Violation::JobStateTooLarge);
     }
     let puts = transaction.puts.iter().map(|(name, spec)| ObjectKey {
         kind: spec.kind(),

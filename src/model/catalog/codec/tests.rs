@@ -344,6 +344,7 @@ fn command() -> Command {
             deletes: vec![key(&objects[3])],
             last_used: vec![(Name::parse("alice").unwrap(), 20_000)],
             ephemeral_ops: ephemeral_ops(),
+            operational: Vec::new(),
             puts: objects.into_iter().map(|object| (object.name, object.spec)).collect(),
         },
     }

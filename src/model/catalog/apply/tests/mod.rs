@@ -9,6 +9,7 @@ mod bans;
 mod crls;
 mod ephemeral;
 mod join_tokens;
+mod operational;
 mod rejections;
 mod self_service;
 

@@ -1,0 +1,101 @@
+use argosy_cluster::NodeId;
+
+use super::*;
+
+fn job() -> JobId {
+    JobId::new("backup", &name("nightly"))
+}
+
+fn only(operation: OperationalOp) -> Transaction {
+    Transaction {
+        operational: vec![operation],
+        ..Transaction::default()
+    }
+}
+
+fn assign(token: Option<u64>, node: u64) -> Transaction {
+    let (job, node) = (job(), Some(NodeId(node)));
+    only(OperationalOp::Assign { job, token, node })
+}
+
+fn store(token: u64, value: &str) -> OperationalOp {
+    OperationalOp::Store {
+        job: job(),
+        token,
+        key: "cursor".to_owned(),
+        value: Some(value.to_owned()),
+    }
+}
+
+#[test]
+fn only_the_current_token_can_write() {
+    let mut fixture = Fixture::new();
+    let history = fixture.catalog.history.clone();
+    let lost = Outcome::Rejected(Rejection::LeaseLost { job: job() });
+    assert_eq!(fixture.apply_as_root(assign(None, 1)), Outcome::Applied);
+    let first = fixture.revision;
+    assert_eq!(fixture.apply_as_root(assign(None, 2)), lost);
+    assert_eq!(fixture.apply_as_root(only(store(first, "1"))), Outcome::Applied);
+    assert_eq!(fixture.apply_as_root(assign(Some(first), 2)), Outcome::Applied);
+    let second = fixture.revision;
+
+    assert_eq!(fixture.apply_as_root(only(store(first, "2"))), lost);
+    let late_change = Transaction {
+        operational: vec![OperationalOp::Check {
+            job: job(),
+            token: first,
+        }],
+        ..put("late", storage())
+    };
+    assert_eq!(fixture.apply_as_root(late_change), lost);
+    assert!(!fixture.catalog.view.storages.contains_key("late"));
+    let row = job().state_row("cursor");
+    assert_eq!(&*fixture.rows[&row], b"1");
+    assert!(Catalog::is_disk_only(&row));
+
+    let oversized = store(second, &"x".repeat(limits::MAX_JOB_STATE_VALUE_BYTES + 1));
+    let rejected = Outcome::Rejected(Violation::JobStateTooLarge.into());
+    assert_eq!(fixture.apply_as_root(only(oversized)), rejected);
+    let batch = Transaction {
+        operational: vec![store(second, "3"), store(second, "4")],
+        ..Transaction::default()
+    };
+    assert_eq!(fixture.apply_as_root(batch), Outcome::Applied);
+    assert_eq!(&*fixture.rows[&row], b"4");
+    assert_eq!(fixture.catalog.history, history);
+}
+
+#[test]
+fn reset_revokes_leases_pauses_jobs_and_keeps_their_state() {
+    let mut fixture = Fixture::new();
+    fixture.apply_as_root(assign(None, 1));
+    let token = fixture.revision;
+    fixture.apply_as_root(only(store(token, "1")));
+    let reason = "restored".to_owned();
+    assert_eq!(
+        fixture.apply_as_root(only(OperationalOp::Reset { reason })),
+        Outcome::Applied
+    );
+    assert_ne!(fixture.apply_as_root(only(store(token, "2"))), Outcome::Applied);
+
+    let mut rows = fixture.rows.iter().map(|(key, value)| (&key[..], value));
+    let restored = Catalog::restore(&mut rows).unwrap().view.operational;
+    assert_eq!(restored, fixture.catalog.view.operational);
+    assert_eq!(restored.leases[&job()].node, None);
+    assert_eq!(restored.pause.unwrap().reason, "restored");
+    assert_eq!(&*fixture.rows[&job().state_row("cursor")], b"1");
+}
+
+#[test]
+fn an_account_cannot_change_operational_state() {
+    let mut fixture = Fixture::new();
+    fixture.apply_as_root(put("alice", account("files")));
+    let transaction = Transaction {
+        operational: vec![OperationalOp::Resume],
+        ..put("alice", account("files"))
+    };
+    assert_eq!(
+        fixture.apply_as(Actor::Account { name: name("alice") }, transaction),
+        Outcome::Rejected(Denial::OperationalChange.into())
+    );
+}

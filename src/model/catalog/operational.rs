@@ -1,0 +1,233 @@
+//! Operational state: the leases of jobs, and the state that jobs keep between runs.
+//!
+//! A job is background work that must run on one node at a time. Operational state is replicated, but has no history
+//! and is not exported. Leases are in the [`View`](super::View), because apply checks them. The state of jobs is stored
+//! only on disk.
+
+use std::fmt;
+
+use argosy_cluster::{Change, CodecError, NodeId};
+use imbl::OrdMap;
+use serde::{Deserialize, Serialize};
+
+use super::limits::{MAX_JOB_STATE_KEY_BYTES, MAX_JOB_STATE_VALUE_BYTES};
+use super::{Rejection, Violation, codec};
+use crate::clock::UnixMillis;
+use crate::ids::Name;
+
+/// Key prefix of the rows that hold the state of jobs. `KIND/NAME/KEY` follows.
+pub(super) const STATE_PREFIX: &str = "job-state/";
+/// Key prefix of lease rows. `KIND/NAME` follows.
+const LEASE_PREFIX: &str = "lease/";
+/// Key of the row that exists while jobs are paused.
+const PAUSE_KEY: &str = "jobs-paused";
+
+/// Identifies a job, as `KIND/NAME`.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct JobId(String);
+
+impl JobId {
+    /// Returns the ID of the job of this kind that works for the object `name`. `kind` must not contain `/`.
+    pub fn new(kind: &str, name: &Name) -> Self {
+        Self(format!("{kind}/{name}"))
+    }
+
+    /// Returns the kind of job.
+    pub fn kind(&self) -> &str {
+        self.0.split_once('/').map_or(&self.0, |(kind, _)| kind)
+    }
+
+    /// Returns `KIND/NAME`.
+    pub fn as_str(&self) -> &str {
+        &self.0
+    }
+
+    /// Returns the key of the row that holds this job's state under `key`.
+    pub fn state_row(&self, key: &str) -> Vec<u8> {
+        format!("{STATE_PREFIX}{self}/{key}").into_bytes()
+    }
+}
+
+impl fmt::Display for JobId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+/// The right of one node to run a job.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LeaseRecord {
+    /// The holder, or `None` if no node may run the job.
+    pub node: Option<NodeId>,
+    /// The fencing token: the log index at which the lease was last assigned.
+    pub token: u64,
+    /// The time of that assignment.
+    pub since: UnixMillis,
+    /// Why the job is failing, if it is.
+    pub error: Option<String>,
+}
+
+/// Why and since when no job runs.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Pause {
+    /// A description for the operator.
+    pub reason: String,
+    /// The time at which the jobs were paused.
+    pub since: UnixMillis,
+}
+
+/// The part of the operational state that is in memory. Cloning is cheap.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct OperationalState {
+    /// The lease of each job. A job that has state always has an entry.
+    pub leases: OrdMap<JobId, LeaseRecord>,
+    /// Set while all jobs are paused.
+    pub pause: Option<Pause>,
+}
+
+/// A change to the operational state. Each `token` must be the lease's current one, or the transaction is rejected.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case", deny_unknown_fields)]
+#[expect(missing_docs, reason = "the variants describe their fields")]
+pub enum OperationalOp {
+    /// Gives the lease to `node` under a new token. `token` is `None` for a job that has no lease yet.
+    Assign {
+        job: JobId,
+        token: Option<u64>,
+        node: Option<NodeId>,
+    },
+    /// Changes nothing, but makes the transaction depend on the lease.
+    Check { job: JobId, token: u64 },
+    /// Writes or removes one value of the job's state.
+    Store {
+        job: JobId,
+        token: u64,
+        key: String,
+        value: Option<String>,
+    },
+    /// Records why the job is failing, or that it works.
+    Report {
+        job: JobId,
+        token: u64,
+        error: Option<String>,
+    },
+    /// Removes the lease of a job that no longer exists, after its state has been removed.
+    Remove { job: JobId, token: u64 },
+    /// Stops all jobs until they are resumed.
+    Pause { reason: String },
+    /// Lets jobs run again.
+    Resume,
+    /// Revokes all leases and pauses all jobs, because the cluster continues from a state that may be out of date.
+    Reset { reason: String },
+}
+
+impl OperationalOp {
+    /// Returns whether an administrator may request this change. Only nodes may request the others.
+    pub(super) fn is_administrative(&self) -> bool {
+        matches!(self, Self::Pause { .. } | Self::Resume)
+    }
+}
+
+impl OperationalState {
+    /// Applies `operation` at log index `revision`, and appends the changed rows to `changes`.
+    pub(super) fn apply(
+        &mut self,
+        operation: &OperationalOp,
+        revision: u64,
+        at: UnixMillis,
+        changes: &mut Vec<Change>,
+    ) -> Result<(), Rejection> {
+        let assigned = |node, previous: Option<&LeaseRecord>| LeaseRecord {
+            node,
+            token: revision,
+            since: at,
+            error: previous.and_then(|lease| lease.error.clone()),
+        };
+        let pause = |reason: &String| Pause {
+            reason: reason.clone(),
+            since: at,
+        };
+        match operation {
+            OperationalOp::Assign { job, token, node } => {
+                let lease = assigned(*node, self.check(job, *token)?);
+                changes.push(self.set_lease(job, Some(lease)));
+            }
+            OperationalOp::Check { job, token } => {
+                self.check(job, Some(*token))?;
+            }
+            OperationalOp::Store { job, token, key, value } => {
+                self.check(job, Some(*token))?;
+                let size = value.as_ref().map_or(0, String::len);
+                if key.len() > MAX_JOB_STATE_KEY_BYTES || size > MAX_JOB_STATE_VALUE_BYTES {
+                    return Err(Violation::JobStateTooLarge.into());
+                }
+                changes.push(Change {
+                    key: job.state_row(key),
+                    value: value.as_ref().map(|value| value.as_bytes().into()),
+                });
+            }
+            OperationalOp::Report { job, token, error } => {
+                let lease = self.check(job, Some(*token))?.map(|lease| LeaseRecord {
+                    error: error.clone(),
+                    ..lease.clone()
+                });
+                changes.push(self.set_lease(job, lease));
+            }
+            OperationalOp::Remove { job, token } => {
+                self.check(job, Some(*token))?;
+                changes.push(self.set_lease(job, None));
+            }
+            OperationalOp::Pause { reason } => {
+                let pause = self.pause.clone().unwrap_or_else(|| pause(reason));
+                changes.push(self.set_pause(Some(pause)));
+            }
+            OperationalOp::Resume => changes.push(self.set_pause(None)),
+            OperationalOp::Reset { reason } => {
+                for (job, lease) in &self.leases.clone() {
+                    changes.push(self.set_lease(job, Some(assigned(None, Some(lease)))));
+                }
+                changes.push(self.set_pause(Some(pause(reason))));
+            }
+        }
+        Ok(())
+    }
+
+    /// Loads a stored row. Returns `false` if the row is not part of the operational state.
+    pub(super) fn restore(&mut self, key: &[u8], row: &[u8]) -> Result<bool, CodecError> {
+        if let Some(job) = key.strip_prefix(LEASE_PREFIX.as_bytes()) {
+            let job = JobId(String::from_utf8_lossy(job).into_owned());
+            self.leases.insert(job, codec::decode("lease", row)?);
+        } else if key == PAUSE_KEY.as_bytes() {
+            self.pause = Some(codec::decode("job pause", row)?);
+        } else {
+            return Ok(key.starts_with(STATE_PREFIX.as_bytes()));
+        }
+        Ok(true)
+    }
+
+    fn check(&self, job: &JobId, token: Option<u64>) -> Result<Option<&LeaseRecord>, Rejection> {
+        let lease = self.leases.get(job);
+        if lease.map(|lease| lease.token) != token {
+            return Err(Rejection::LeaseLost { job: job.clone() });
+        }
+        Ok(lease)
+    }
+
+    fn set_lease(&mut self, job: &JobId, lease: Option<LeaseRecord>) -> Change {
+        let value = lease.as_ref().map(|lease| codec::encode(lease).into());
+        match lease {
+            Some(lease) => self.leases.insert(job.clone(), lease),
+            None => self.leases.remove(job),
+        };
+        let key = format!("{LEASE_PREFIX}{job}").into_bytes();
+        Change { key, value }
+    }
+
+    fn set_pause(&mut self, pause: Option<Pause>) -> Change {
+        let value = pause.as_ref().map(|pause| codec::encode(pause).into());
+        self.pause = pause;
+        let key = PAUSE_KEY.into();
+        Change { key, value }
+    }
+}

@@ -1,0 +1,210 @@
+//! Assigns the leases of jobs to nodes, and deletes the state of jobs that no longer exist. Acts only on the leader.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use argosy_admin::peers::{self, ENFORCED, EnforcedRequest, EnforcementReport};
+use argosy_cluster::{Cluster, ClusterStatus, NodeId, RowQuery};
+use argosy_model::catalog::limits::MAX_OPERATIONAL_OPS;
+use argosy_model::catalog::{Catalog, JobId, LeaseRecord, OperationalOp, OperationalState};
+use futures_util::future::join_all;
+
+use super::{JobContext, LEASE_EXPIRY, LeaseError, POLL_INTERVAL};
+
+/// Timeout for a node's response to a poll.
+const POLL_TIMEOUT: Duration = Duration::from_millis(1500);
+
+/// Whether a member can run jobs. A member that has been silent for [`LEASE_EXPIRY`] has no availability.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Availability {
+    /// A voter that responds and is not drained.
+    Available,
+    /// A drained node or a learner. Its leases move as soon as another node is available.
+    Unwilling,
+    /// A node that did not respond to the latest poll. It keeps its leases but gets no new ones.
+    Silent,
+}
+
+/// Schedules jobs whenever this node is the leader.
+pub async fn run(context: JobContext) {
+    // When each member last responded. A new leader starts afresh, since it cannot know what the previous one saw.
+    let (mut last_response, mut term) = (BTreeMap::new(), 0);
+    loop {
+        tokio::time::sleep(POLL_INTERVAL).await;
+        let status = context.cluster.status();
+        let view = context.cluster.view();
+        let jobs: Vec<_> = context.configured(&view).into_keys().collect();
+        let is_leader = status.leader == Some(status.node) && status.quorum;
+        let is_active = is_leader && !(jobs.is_empty() && view.operational.leases.is_empty());
+        if !is_active || status.term != term {
+            (last_response, term) = (BTreeMap::new(), status.term);
+        }
+        if !is_active {
+            continue;
+        }
+        let nodes = poll(&context.cluster, &status, &mut last_response).await;
+        if let Err(error) = reconcile(&context, &jobs, &view.operational, &nodes).await {
+            tracing::debug!(%error, "failed to change the leases; will retry");
+        }
+    }
+}
+
+async fn reconcile(
+    context: &JobContext,
+    jobs: &[JobId],
+    state: &OperationalState,
+    nodes: &BTreeMap<NodeId, Availability>,
+) -> Result<(), LeaseError> {
+    for batch in plan(jobs, state, nodes).chunks(MAX_OPERATIONAL_OPS) {
+        context.commit_operations(batch.to_vec()).await?;
+    }
+    for (job, lease) in &state.leases {
+        // A job of an unknown kind belongs to a newer release.
+        if jobs.binary_search(job).is_err() && context.kinds.iter().any(|kind| kind.kind() == job.kind()) {
+            context
+                .commit_operations(removal_step(context, job, lease).await?)
+                .await?;
+        }
+    }
+    Ok(())
+}
+
+async fn poll(
+    cluster: &Cluster<Catalog>,
+    status: &ClusterStatus,
+    last_response: &mut BTreeMap<NodeId, Instant>,
+) -> BTreeMap<NodeId, Availability> {
+    let reports = join_all(status.members.keys().map(|node| query(cluster, *node))).await;
+    let mut nodes = BTreeMap::new();
+    for ((node, member), report) in status.members.iter().zip(reports) {
+        let last_response = last_response.entry(*node).or_insert_with(Instant::now);
+        let availability = match report {
+            Some(report) => {
+                *last_response = Instant::now();
+                match member.voter && !report.drained {
+                    true => Availability::Available,
+                    false => Availability::Unwilling,
+                }
+            }
+            None if last_response.elapsed() < LEASE_EXPIRY => Availability::Silent,
+            None => continue,
+        };
+        nodes.insert(*node, availability);
+    }
+    nodes
+}
+
+async fn query(cluster: &Cluster<Catalog>, node: NodeId) -> Option<EnforcementReport> {
+    let request = EnforcedRequest {
+        revision: 0,
+        wait_millis: 0,
+    };
+    let response = cluster.call(node, ENFORCED, peers::encode(&request).ok()?, POLL_TIMEOUT);
+    peers::decode(ENFORCED, &response.await.ok()?).ok()
+}
+
+/// Returns the assignments that give each job without a suitable holder to the available node with the fewest jobs.
+///
+/// Running jobs are not moved just to even out the load, because that would interrupt them.
+fn plan(jobs: &[JobId], state: &OperationalState, nodes: &BTreeMap<NodeId, Availability>) -> Vec<OperationalOp> {
+    let held_by = |node| state.leases.values().filter(|lease| lease.node == Some(node)).count();
+    let available = nodes.iter().filter(|(_, state)| **state == Availability::Available);
+    let mut loads: Vec<_> = available.map(|(node, _)| (held_by(*node), *node)).collect();
+    let mut operations = Vec::new();
+    for job in jobs {
+        let lease = state.leases.get(job);
+        let holder = lease.and_then(|lease| lease.node);
+        let node = match (holder.and_then(|node| nodes.get(&node)), loads.iter_mut().min()) {
+            (Some(Availability::Available | Availability::Silent), _) | (Some(Availability::Unwilling), None) => {
+                continue;
+            }
+            (_, Some((load, node))) => {
+                *load += 1;
+                Some(*node)
+            }
+            (None, None) if lease.is_some() && holder.is_none() => continue,
+            (None, None) => None,
+        };
+        let (job, token) = (job.clone(), lease.map(|lease| lease.token));
+        operations.push(OperationalOp::Assign { job, token, node });
+    }
+    operations
+}
+
+/// Returns the next step of removing a job: revoke its lease, delete its state in batches, and remove the lease.
+async fn removal_step(
+    context: &JobContext,
+    job: &JobId,
+    lease: &LeaseRecord,
+) -> Result<Vec<OperationalOp>, LeaseError> {
+    let (job, token) = (job.clone(), lease.token);
+    if lease.node.is_some() {
+        let token = Some(token);
+        return Ok(vec![OperationalOp::Assign { job, token, node: None }]);
+    }
+    let prefix = job.state_row("");
+    let query = RowQuery {
+        prefix: prefix.clone(),
+        limit: MAX_OPERATIONAL_OPS,
+        ..RowQuery::default()
+    };
+    let rows = context.cluster.rows(query).await?;
+    if rows.is_empty() {
+        return Ok(vec![OperationalOp::Remove { job, token }]);
+    }
+    let deletions = rows.iter().map(|row| OperationalOp::Store {
+        job: job.clone(),
+        token,
+        key: String::from_utf8_lossy(&row.key[prefix.len()..]).into_owned(),
+        value: None,
+    });
+    Ok(deletions.collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use argosy_model::clock::UnixMillis;
+    use argosy_model::ids::Name;
+
+    use super::Availability::{Available, Silent, Unwilling};
+    use super::*;
+
+    /// Returns the holder of each job after one round. Nodes are numbered from 1, and 0 means no holder.
+    fn holders_after_planning(holders: &[u64], nodes: &[Availability]) -> Vec<u64> {
+        let job = |index| JobId::new("test", &Name::parse(&format!("{index}")).unwrap());
+        let jobs: Vec<_> = (0..holders.len()).map(job).collect();
+        let mut state = OperationalState::default();
+        for (job, holder) in jobs.iter().zip(holders).filter(|(_, holder)| **holder > 0) {
+            let lease = LeaseRecord {
+                node: Some(NodeId(*holder)),
+                token: 7,
+                since: UnixMillis(0),
+                error: None,
+            };
+            state.leases.insert(job.clone(), lease);
+        }
+        let nodes = (1..).map(NodeId).zip(nodes.iter().copied()).collect();
+        let mut holders = holders.to_vec();
+        for operation in plan(&jobs, &state, &nodes) {
+            let OperationalOp::Assign { job, token, node } = operation else {
+                panic!("{operation:?}");
+            };
+            assert_eq!(token, state.leases.get(&job).map(|lease| lease.token));
+            holders[jobs.binary_search(&job).unwrap()] = node.map_or(0, |node| node.0);
+        }
+        holders
+    }
+
+    #[test]
+    fn leases_spread_and_move_only_when_necessary() {
+        let check = |case: &str, before: &[u64], nodes: &[Availability], after: &[u64]| {
+            assert_eq!(holders_after_planning(before, nodes), after, "{case}");
+        };
+        check("new jobs", &[1, 0, 0, 0], &[Available; 3], &[1, 2, 3, 1]);
+        check("uneven load", &[1, 1], &[Available; 2], &[1, 1]);
+        check("silent holder", &[1, 0], &[Silent, Available], &[1, 2]);
+        check("lost holder", &[3, 1], &[Available; 2], &[2, 1]);
+        check("drained holder", &[1], &[Unwilling, Available], &[2]);
+        check("no available node", &[1, 3, 0], &[Unwilling, Silent], &[1, 0, 0]);
+    }
+}
