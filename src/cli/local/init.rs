@@ -27,6 +27,9 @@ use crate::server::config::{self, LogFormat, NodeConfig};
 /// Timeout for committing the initial objects in the single-node cluster.
 const INITIAL_COMMIT_TIMEOUT: Duration = Duration::from_secs(20);
 
+/// The systemd unit that the Debian package installs.
+const PACKAGED_UNIT: &str = "/lib/systemd/system/argosy.service";
+
 /// The names and algorithms of the first service's host keys. Some clients support only one of these.
 const HOST_KEYS: [(&str, &str); 3] = [
     ("ed25519", "ssh-ed25519"),
@@ -75,7 +78,7 @@ pub struct NewNodeArgs {
 impl NewNodeArgs {
     /// Creates and locks the data directory, and returns the new node's configuration together with the lock.
     ///
-    /// Fails if `data` already contains a node.
+    /// Root continues as the owner of `data`. Fails if `data` already contains a node.
     pub fn prepare(&self, data: &Path) -> Result<(NodeConfig, File), CliError> {
         let config = NodeConfig {
             data_dir: data.to_owned(),
@@ -90,6 +93,7 @@ impl NewNodeArgs {
             passphrase_file: self.unlock.absolute_passphrase_file()?,
             shutdown_delay: None,
         };
+        super::owner::switch_to_owner(data)?;
         create_data_dir(data)?;
         // Lock first, so that a node that another command is still creating is not reported as unfinished.
         let lock = lock_data_dir(data)?;
@@ -178,7 +182,7 @@ pub fn run(data: &Path, args: &InitArgs, passphrase: Option<Passphrase>, format:
     }
     message += "The token will not be shown again. For remote commands, pass the fingerprint above to --ca. To start the node, \
          run:\n";
-    message += &format!("  argosy serve --data {data}");
+    message += &format!("  {}", start_command(&config.data_dir));
     let output_value = json!({
         "node": name,
         "data": data,
@@ -290,6 +294,14 @@ async fn propose_initial_objects(
             "failed to commit the initial objects: {error}"
         ))),
     }
+}
+
+/// Returns the command that starts the node in `data`.
+pub fn start_command(data: &Path) -> String {
+    if data == Path::new(crate::cli::DEFAULT_DATA_DIR) && Path::new(PACKAGED_UNIT).exists() {
+        return "sudo systemctl enable --now argosy".to_owned();
+    }
+    format!("argosy serve --data {}", data.display())
 }
 
 /// Returns whether `data` contains a fully initialized node.

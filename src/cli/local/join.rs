@@ -7,7 +7,7 @@ use argosy_cluster::{Cluster, JoinOptions, Passphrase};
 use argosy_model::catalog::Catalog;
 use serde_json::json;
 
-use super::init::{NewNodeArgs, write_config};
+use super::init::{NewNodeArgs, start_command, write_config};
 use crate::cli::error::CliError;
 use crate::cli::output::{self, Format};
 use crate::cli::sys;
@@ -52,7 +52,8 @@ pub fn run(
     write_config(&config)?;
     let (name, data) = (&config.name, config.data_dir.display().to_string());
     let mut message = format!(
-        "Created node `{name}` with ID {id} in {data}. To start the node, run:\n  argosy serve --data {data}\n"
+        "Created node `{name}` with ID {id} in {data}. To start the node, run:\n  {}\n",
+        start_command(&config.data_dir)
     );
     if sealed {
         message += "The node key is sealed. The passphrase is required at every start.\n";

@@ -3,5 +3,6 @@
 pub mod init;
 pub mod join;
 pub mod node_key;
+pub mod owner;
 pub mod serve;
 pub mod unlock;

@@ -58,6 +58,7 @@ pub fn run(data: &Path, command: &NodeKeyCommand, format: Format) -> Result<(), 
     };
     let current_passphrase = unlock.current_passphrase(config.passphrase_file.as_deref())?;
     let new_passphrase = seal_args.map(SealArgs::passphrase).transpose()?;
+    super::owner::switch_to_owner(data)?;
     Cluster::<Catalog>::reseal(
         &config.cluster_dir(),
         current_passphrase.as_ref(),

@@ -3,6 +3,7 @@
 use std::error::Error;
 use std::path::Path;
 
+use sd_notify::NotifyState;
 use tokio::signal::unix::{SignalKind, signal};
 use tracing_subscriber::EnvFilter;
 
@@ -32,16 +33,20 @@ pub fn run(data: &Path, unlock: &UnlockArgs) -> Result<(), Box<dyn Error>> {
     let config = NodeConfig::load(data, &|key| std::env::var(key).ok())?;
     log_to_stderr(&config)?;
     let passphrase = unlock.current_passphrase(config.passphrase_file.as_deref())?;
+    super::owner::switch_to_owner(data)?;
     let runtime = sys::runtime()?;
     let result: Result<(), Box<dyn Error>> = runtime.block_on(async {
         let mut terminate = signal(SignalKind::terminate()).map_err(ServeError::Signal)?;
         let mut interrupt = signal(SignalKind::interrupt()).map_err(ServeError::Signal)?;
         let node = Node::start(config, passphrase).await?;
+        // Readiness for clients is not awaited: a drained node, or the first node after an outage, must start too.
+        notify_systemd(NotifyState::Ready);
         let reason = tokio::select! {
             _ = terminate.recv() => Ok("SIGTERM"),
             _ = interrupt.recv() => Ok("SIGINT"),
             failure = node.failed() => Err(failure),
         };
+        notify_systemd(NotifyState::Stopping);
         let reason = match reason {
             Ok(signal) => tokio::select! {
                 () = node.announce_shutdown() => Ok(signal),
@@ -66,6 +71,13 @@ pub fn run(data: &Path, unlock: &UnlockArgs) -> Result<(), Box<dyn Error>> {
     // Do not wait for blocking tasks: a hung disk must not keep the process alive.
     runtime.shutdown_background();
     result
+}
+
+/// Reports `state` to systemd, if systemd started the node.
+fn notify_systemd(state: NotifyState<'_>) {
+    if let Err(error) = sd_notify::notify(&[state]) {
+        tracing::warn!(%error, "failed to notify systemd");
+    }
 }
 
 fn log_to_stderr(config: &NodeConfig) -> Result<(), ServeError> {
