@@ -49,8 +49,11 @@ pub struct OverrideArgs {
     /// Address advertised to FTP clients for passive data connections
     #[arg(long, value_name = "ADDRESS")]
     passive_address: Option<String>,
+    /// First and last port for passive FTP data connections, such as 50000-50099
+    #[arg(long, value_name = "RANGE")]
+    passive_ports: Option<String>,
     /// Remove all overrides for this node
-    #[arg(long, conflicts_with_all = ["address", "port", "enabled", "proxy_network", "passive_address"])]
+    #[arg(long, conflicts_with_all = ["address", "port", "enabled", "proxy_network", "passive_address", "passive_ports"])]
     clear: bool,
 }
 
@@ -62,6 +65,7 @@ impl OverrideArgs {
         put(&mut overrides, "enabled", self.enabled);
         put(&mut overrides, "proxy_networks", parse::list(self.proxy_network));
         put(&mut overrides, "passive_address", self.passive_address);
+        put(&mut overrides, "passive_ports", self.passive_ports);
         let overrides = if self.clear { Value::Null } else { overrides.into() };
         let nodes = Fields::from_iter([(node, overrides)]);
         Fields::from_iter([("nodes".to_owned(), nodes.into())])

@@ -74,7 +74,7 @@ fn published_flags_keep_their_names() {
                    max-connections-per-address drain allowed-network proxy-network account group user-authority \
                    ssh-policy key-exchange cipher mac host-key-algorithm signature-algorithm legacy-dsa rekey-size \
                    rekey-interval certificate tls-min-version tls-min tls-max-version tls-max cipher-suite tls-group \
-                   client-certificates tls-authority trust passive-ports passive-address passive-network active \
+                   client-certificates tls-authority trust passive-ports passive-address passive-network active epsv \
                    data-peer require-tls-control require-tls-data allow-missing-close-notify data-idle minimum-rate \
                    file-manager file-api webdav redirect-port hsts header-timeout body-idle max-body-size web-session \
                    portal-name";

@@ -122,6 +122,7 @@ pub fn one_of_each() -> Vec<Object<Spec>> {
             enabled: Some(false),
             proxy_networks: Some(vec!["10.1.0.0/16".parse().unwrap()]),
             passive_address: Some(PassiveAddress::Name("ftp.example.org".to_owned())),
+            passive_ports: None,
         },
     );
     let specs = vec![

@@ -223,6 +223,12 @@ impl Service {
             .unwrap_or(&self.ftp.passive_address)
     }
 
+    /// Returns the first and last port for passive data connections on `node`.
+    pub fn passive_ports_on(&self, node: &str) -> (u16, u16) {
+        let overridden = self.nodes.get(node).and_then(|overrides| overrides.passive_ports);
+        overridden.map_or(self.ftp.passive_ports, |ports| ports.0)
+    }
+
     /// Returns whether the service is enabled on `node`.
     pub fn is_enabled_on(&self, node: &str) -> bool {
         let overridden = self.nodes.get(node).and_then(|overrides| overrides.enabled);
@@ -294,7 +300,15 @@ pub struct ServiceOverride {
     pub proxy_networks: Option<Vec<Network>>,
     /// The address to announce for passive FTP data connections.
     pub passive_address: Option<PassiveAddress>,
+    /// First and last port for passive FTP data connections, by which a load balancer can tell the nodes apart.
+    #[schemars(with = "Option<String>", extend("pattern" = "^[0-9]{4,5}-[0-9]{4,5}$"))]
+    pub passive_ports: Option<PortRange>,
 }
+
+/// A first and a last port, written `50000-50999`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct PortRange(#[serde(serialize_with = "serialize_ports", deserialize_with = "deserialize_ports")] pub (u16, u16));
 
 /// SSH algorithms and rekeying. An empty list means the algorithms of the policy.
 #[derive(Debug, Clone, PartialEq, Eq, SmartDefault, Serialize, Deserialize, JsonSchema)]
@@ -421,6 +435,9 @@ pub struct FtpSettings {
     /// Allow active mode (PORT and EPRT).
     #[default(true)]
     pub active: bool,
+    /// Allow EPSV over IPv4. Turn it off if data connections bypass a load balancer, because EPSV announces no address.
+    #[default(true)]
+    pub epsv: bool,
     /// Which peers may open a session's passive data connections.
     pub data_peer: DataPeer,
     /// Require AUTH TLS before login. The default is false for the kind `ftp`.

@@ -181,7 +181,8 @@ impl Connection {
             balancers: self.balancers.clone(),
         };
         let passive_ports = &self.service.shared.passive_ports;
-        let leased = passive_ports.lease(local_addr.ip().to_canonical(), ftp.passive_ports, expected);
+        let range = self.settings.spec.passive_ports_on(&self.service.node.name);
+        let leased = passive_ports.lease(local_addr.ip().to_canonical(), range, expected);
         let lease = leased.map_err(|error| {
             if let Some(suppressed) = passive_ports.log_limiter.try_acquire() {
                 tracing::warn!(service = %self.service.name, %error, suppressed, "failed to allocate a passive port");

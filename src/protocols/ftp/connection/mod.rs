@@ -153,6 +153,8 @@ impl Connection {
             require_tls_control: spec.ftp.require_tls_control && spec.kind != ServiceKind::Ftp,
             require_tls_data: spec.ftp.require_tls_data && spec.kind != ServiceKind::Ftp,
             allow_active: spec.ftp.active,
+            // PASV cannot replace EPSV over IPv6.
+            allow_epsv: spec.ftp.epsv || accepted.peer.ip().to_canonical().is_ipv6(),
             peer: accepted.peer.ip(),
         };
         Some(Self {

@@ -36,6 +36,8 @@ pub struct SessionPolicy {
     pub require_tls_data: bool,
     /// Active mode (PORT and EPRT) is allowed.
     pub allow_active: bool,
+    /// Whether EPSV is allowed.
+    pub allow_epsv: bool,
     /// The client's address.
     pub peer: IpAddr,
 }

@@ -6,6 +6,7 @@ fn policy(tls: TlsMode) -> SessionPolicy {
         require_tls_control: false,
         require_tls_data: false,
         allow_active: true,
+        allow_epsv: true,
         peer: "192.0.2.7".parse().unwrap(),
     }
 }

@@ -72,7 +72,7 @@ async fn epsv_works_when_pasv_address_is_unresolvable() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn ipv6_requires_epsv_or_eprt() {
-    let fixture = Fixture::bind("[::1]:0", ServiceKind::Ftp, |_| {});
+    let fixture = Fixture::bind("[::1]:0", ServiceKind::Ftp, |service| service.ftp.epsv = false);
     fixture.write_file("f", b"content");
     let mut client = fixture.alice().await;
     assert_eq!(client.code("PASV").await, 425);

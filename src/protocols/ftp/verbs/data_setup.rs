@@ -20,6 +20,9 @@ impl SessionState {
     }
 
     pub(in crate::ftp) fn epsv(&mut self, argument: EpsvArgument) -> Action {
+        if !self.policy.allow_epsv {
+            return Action::Reply(Reply::new(502, "EPSV is disabled; use PASV."));
+        }
         let control_family = AddressFamily::from_ip(self.policy.peer);
         match argument {
             EpsvArgument::All => {

@@ -105,7 +105,9 @@ impl SessionState {
         if self.policy.allow_active {
             features.push("EPRT".to_owned());
         }
-        features.push("EPSV".to_owned());
+        if self.policy.allow_epsv {
+            features.push("EPSV".to_owned());
+        }
         let format_hash =
             |(name, hash): &(&str, HashAlgorithm)| format!("{name}{}", if *hash == self.hash { "*" } else { "" });
         let hashes: Vec<String> = HASHES.iter().map(format_hash).collect();

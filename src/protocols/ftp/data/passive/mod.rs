@@ -28,8 +28,8 @@ pub struct ExpectedPeer {
     pub client: IpAddr,
     /// Policy for how closely the data connection's address must match `client`.
     pub policy: DataPeer,
-    /// If set, the control connection came with a PROXY header from one of these networks, and the data connection must
-    /// do the same. If `None`, neither connection has a header.
+    /// If set, the control connection came with a PROXY header from one of these networks, and a data connection from
+    /// them must have one too; the client may also connect directly. If `None`, neither connection has a header.
     pub balancers: Option<Arc<[IpNet]>>,
 }
 
@@ -48,7 +48,7 @@ impl ExpectedPeer {
     /// could be mistaken for the other's load balancer.
     fn conflicts_with(&self, other: &Self) -> bool {
         let looks_like_balancer =
-            |client: &Self, other: &Self| client.balancers.is_none() && other.trusts_balancer(client.client);
+            |client: &Self, other: &Self| !client.trusts_balancer(client.client) && other.trusts_balancer(client.client);
         match (self.policy, other.policy) {
             _ if looks_like_balancer(self, other) || looks_like_balancer(other, self) => true,
             (DataPeer::Resumed, _) | (_, DataPeer::Resumed) => true,
@@ -224,7 +224,8 @@ impl PassivePorts {
         let is_match = |waiter: &Waiter| {
             let route_matches = match balancer {
                 Some(balancer) => waiter.expected.trusts_balancer(balancer),
-                None => waiter.expected.balancers.is_none(),
+                // Without a header, a connection from a balancer could be that of any client behind it.
+                None => !waiter.expected.trusts_balancer(client),
             };
             route_matches && waiter.expected.allows(client)
         };

@@ -190,6 +190,25 @@ async fn reads_proxy_header_only_if_control_had_one() {
 }
 
 #[tokio::test]
+async fn client_behind_balancer_may_connect_directly() {
+    let (ports, range) = (Arc::new(PassivePorts::default()), free_port_range());
+    let expected = ExpectedPeer {
+        balancers: Some(vec!["127.0.0.9/32".parse().unwrap()].into()),
+        ..expected("127.0.0.2", DataPeer::SameAddress)
+    };
+    let mut lease = ports.lease(LOCALHOST, range, expected).unwrap();
+    let forged_header = &b"PROXY TCP4 127.0.0.2 198.51.100.9 5 6\r\n"[..];
+    for (from, bytes) in [("127.0.0.3", forged_header), ("127.0.0.9", b"no header\r\n")] {
+        let mut thief = connect(from, lease.port).await;
+        let _ = thief.write_all(bytes).await;
+        assert!(is_closed(&thief).await, "admitted {from}");
+    }
+    let _client = connect("127.0.0.2", lease.port).await;
+    let data_socket = with_timeout(lease.accept()).await.unwrap();
+    assert_eq!(data_socket.client.to_string(), "127.0.0.2");
+}
+
+#[tokio::test]
 async fn resumed_policy_delivers_limited_candidates() {
     let (ports, range) = (Arc::new(PassivePorts::default()), free_port_range());
     let mut lease = ports
