@@ -54,4 +54,5 @@ pub use node::{
 };
 pub use node_id::NodeId;
 pub use outcome::{Committed, ProposeError, ReadError, RequestId};
+pub use raft::PeerLink;
 pub use peer_address::{PeerAddress, PeerAddressError};

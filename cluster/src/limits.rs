@@ -2,9 +2,13 @@
 
 use std::time::Duration;
 
-/// Default heartbeat interval. The election timeout is 3 to 6 times as long. The chaos harness simulates the same
-/// value, which must also work between distant datacenters.
+/// Default heartbeat interval. The leader lease is ten times as long. The chaos harness simulates the same value.
 pub const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(100);
+/// Longest supported round trip between two members. The leader lease must cover two round trips and a heartbeat
+/// interval, with time to spare.
+pub const MAX_ROUND_TRIP: Duration = Duration::from_millis(300);
+/// Number of probes whose median is the measured round trip to a member.
+pub const ROUND_TRIP_SAMPLES: usize = 3;
 /// Maximum size of an encoded command, in bytes. Enough for an `apply` of a few thousand objects, but not for file
 /// contents.
 pub const MAX_COMMAND_BYTES: usize = 4 * 1024 * 1024;

@@ -222,6 +222,7 @@ impl ClusterHandle for FakeCluster {
             quorum,
             replicated: BTreeMap::new(),
             members: self.members.lock().clone(),
+            peers: BTreeMap::new(),
             feature_level: self.feature_level.load(Ordering::SeqCst),
             state_hash: String::new(),
             log_fsyncs: 0,

@@ -91,5 +91,7 @@ pub const ACCOUNT_SESSIONS_TIMEOUT: Duration = Duration::from_secs(1);
 pub const SELF_SERVICE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Interval at which the cluster status is polled for events.
 pub const CLUSTER_EVENT_POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// Time without contact with a quorum after which it is reported as lost. An election takes less than this.
+/// Time without contact with a quorum after which it is reported as lost. An election on a LAN takes less.
 pub const QUORUM_LOSS_THRESHOLD: Duration = Duration::from_secs(1);
+/// Number of round trips between nodes that are added to [`QUORUM_LOSS_THRESHOLD`].
+pub const ELECTION_ROUND_TRIPS: u32 = 6;

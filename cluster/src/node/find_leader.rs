@@ -14,6 +14,7 @@ use super::lifecycle::Node;
 use super::messages::PingReplyV1;
 use super::{limits, serve};
 use crate::envelope::wire::Framed;
+use crate::limits::MAX_ROUND_TRIP;
 use crate::raft::Role;
 use crate::transport::{CallError, Lane};
 use crate::{NodeId, StateMachine};
@@ -80,7 +81,11 @@ impl<M: StateMachine> Node<M> {
             } else if last_probe.is_none_or(|probed_at| probed_at.elapsed() >= limits::PING_TIMEOUT) {
                 last_probe = Some(Instant::now());
                 let voters = metrics.voters.iter().copied().collect();
-                let found = self.probe(&voters).await?;
+                // A ping to a dead node runs until its timeout, and an election may end before that.
+                let found = tokio::select! {
+                    found = self.probe(&voters) => found?,
+                    leader = self.wait_for_new_leader(metrics.leader) => Some(leader),
+                };
                 if let Some(leader) = found {
                     search.avoid = None;
                     return Ok(leader);
@@ -90,6 +95,26 @@ impl<M: StateMachine> Node<M> {
                 return Err(NoLeaderError::Timeout);
             }
             tokio::time::sleep(limits::LEADER_POLL_INTERVAL).await;
+        }
+    }
+
+    /// Waits until this node is in contact with a leader other than `previous`.
+    async fn wait_for_new_leader(&self, previous: Option<NodeId>) -> NodeId {
+        loop {
+            tokio::time::sleep(limits::LEADER_POLL_INTERVAL).await;
+            let status = self.core.status();
+            if let Some(leader) = status.leader.filter(|_| status.quorum && status.leader != previous) {
+                return leader;
+            }
+        }
+    }
+
+    /// Extends a timeout that suits a LAN for a call to `node`: by two round trips, which is what opening a connection
+    /// takes, or by the longest supported round trip if none has been measured yet.
+    pub(super) fn timeout_for(&self, node: NodeId, timeout: Duration) -> Duration {
+        match self.core.link(node).and_then(|link| link.round_trip) {
+            Some(_) => timeout + self.core.longest_round_trip([node]) * 2,
+            None => timeout + MAX_ROUND_TRIP,
         }
     }
 
@@ -124,12 +149,11 @@ impl<M: StateMachine> Node<M> {
 
     /// Pings a member over the Raft connection, which stays open between all members.
     ///
-    /// Opening a new connection takes three round trips. On a slow link that would use nearly all of
-    /// [`limits::PING_TIMEOUT`], and a late member counts as unreachable.
+    /// `timeout` is extended for a distant member.
     pub(super) async fn ping(&self, node: NodeId, timeout: Duration) -> Result<PingReplyV1, CallError> {
         let response = self
             .client
-            .call(node, Lane::Consensus, serve::PING, Bytes::new(), timeout)
+            .call(node, Lane::Consensus, serve::PING, Bytes::new(), self.timeout_for(node, timeout))
             .await?;
         PingReplyV1::decode(&response).map_err(|e| CallError::Broken(e.to_string()))
     }

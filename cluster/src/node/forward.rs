@@ -154,7 +154,7 @@ impl<M: StateMachine> Node<M> {
 
     /// Proposes a local or forwarded command on this node, which must be the leader.
     pub(super) async fn propose_as_leader(&self, envelope: Bytes) -> ForwardReplyV1 {
-        if let Err(reason) = self.check_leader_quorum()
+        if let Err(reason) = self.confirm_leader_quorum().await
             && !injected_bugs::is_active(Bug::StaleLeaderAcks)
         {
             return ForwardReplyV1::Unavailable(reason.to_string());
@@ -166,6 +166,21 @@ impl<M: StateMachine> Node<M> {
                 CoreError::Unavailable { reason } | CoreError::Membership { reason } | CoreError::Message { reason },
             ) => ForwardReplyV1::Unavailable(reason),
             Err(CoreError::Unknown { reason } | CoreError::Stopped { reason }) => ForwardReplyV1::Unknown(reason),
+        }
+    }
+
+    /// Like [`check_leader_quorum`](Self::check_leader_quorum), but waits for heartbeats that are still in transit, as
+    /// they are after an election.
+    pub(super) async fn confirm_leader_quorum(&self) -> Result<(), NoLeaderError> {
+        let started = Instant::now();
+        loop {
+            let result = self.check_leader_quorum();
+            if !matches!(result, Err(NoLeaderError::Unconfirmed))
+                || started.elapsed() >= self.core.longest_round_trip(self.core.status().voters) * 2
+            {
+                return result;
+            }
+            tokio::time::sleep(limits::LEADER_POLL_INTERVAL).await;
         }
     }
 

@@ -10,7 +10,7 @@ pub const MAX_FORWARD_BATCH: usize = 64;
 pub const MAX_FORWARD_BYTES: usize = 1024 * 1024;
 /// Maximum number of forwarding messages in flight.
 pub const MAX_FORWARDS_IN_FLIGHT: usize = 2;
-/// Timeout for a ping.
+/// Timeout for a ping on a LAN.
 pub const PING_TIMEOUT: Duration = Duration::from_millis(300);
 /// Delay between attempts to find the leader.
 pub const LEADER_POLL_INTERVAL: Duration = Duration::from_millis(20);

@@ -192,7 +192,7 @@ impl<M: StateMachine> Node<M> {
                     Lane::Consensus,
                     serve::SUCCESSOR,
                     Bytes::new(),
-                    limits::PING_TIMEOUT,
+                    self.timeout_for(voter, limits::PING_TIMEOUT),
                 )
                 .await;
             let eligible = match response {
@@ -361,6 +361,8 @@ pub(super) async fn step_down<M: StateMachine>(node: &Node<M>, max_wait: Duratio
     node.stopping.store(true, Ordering::Relaxed);
     let metrics = node.core.metrics();
     if metrics.role == Role::Leader && metrics.voters.len() > 1 && metrics.quorum {
+        // Choosing the successor, its election and its first heartbeat take up to four round trips.
+        let max_wait = max_wait + node.core.longest_round_trip(metrics.voters.iter().copied()) * 4;
         let _ = timeout(max_wait, node.transfer_leadership(None, &metrics)).await;
     }
 }

@@ -61,7 +61,7 @@ pub struct StartOptions {
     pub dir: PathBuf,
     /// Address to listen on for connections from other nodes.
     pub peer_listen: SocketAddr,
-    /// Heartbeat interval. The election timeout is 3 to 6 times as long. Defaults to
+    /// Heartbeat interval. The leader lease is ten times as long. Defaults to
     /// [`limits::HEARTBEAT_INTERVAL`](crate::limits::HEARTBEAT_INTERVAL).
     pub heartbeat: Duration,
     /// Number of log entries between snapshots. A large state uses a multiple of this. Defaults to 5,000.
@@ -159,7 +159,7 @@ pub struct ClusterStatus {
     pub node: NodeId,
     /// `leader`, `follower`, `candidate`, `learner` or `stopped`.
     pub role: &'static str,
-    /// Current leader, if known.
+    /// Current leader. `None` once this node has had no contact with a leader that has a quorum for an election timeout.
     pub leader: Option<NodeId>,
     /// Current Raft term.
     pub term: u64,
@@ -175,6 +175,8 @@ pub struct ClusterStatus {
     pub replicated: BTreeMap<NodeId, u64>,
     /// All members.
     pub members: BTreeMap<NodeId, Member>,
+    /// This node's link to each other member. A member is missing until its first probe has ended.
+    pub peers: BTreeMap<NodeId, crate::PeerLink>,
     /// Active feature level.
     pub feature_level: u32,
     /// State hash at `applied`, in hexadecimal.
@@ -382,7 +384,8 @@ impl<M: StateMachine> Cluster<M> {
         self.node().id
     }
 
-    /// Calls the [`PeerService`] of a member, which may be this node. Bypasses the log.
+    /// Calls the [`PeerService`] of a member, which may be this node. Bypasses the log. `timeout` is extended for a
+    /// distant member.
     pub async fn call(&self, node: NodeId, route: &str, request: Bytes, timeout: Duration) -> Result<Bytes, PeerError> {
         self.node().call_app(node, route, request, timeout).await
     }

@@ -33,7 +33,8 @@ enum ReadIndexError {
 impl<M: StateMachine> Node<M> {
     /// See [`Cluster::linearize`](crate::Cluster::linearize).
     pub(super) async fn linearize(&self, timeout: Duration) -> Result<u64, ReadError> {
-        let deadline = Instant::now() + timeout;
+        // One round trip to the leader, and up to two for its heartbeat.
+        let deadline = Instant::now() + timeout + self.core.longest_round_trip(self.core.status().voters) * 3;
         let mut search = LeaderSearch::default();
         loop {
             let leader = self
@@ -80,7 +81,7 @@ impl<M: StateMachine> Node<M> {
 
     /// Returns the commit index, confirmed by a quorum, if this node is the leader.
     pub(super) async fn read_index_as_leader(&self) -> ReadReplyV1 {
-        if let Err(reason) = self.check_leader_quorum() {
+        if let Err(reason) = self.confirm_leader_quorum().await {
             return ReadReplyV1::Unavailable(reason.to_string());
         }
         match self.core.read_index().await {
@@ -128,6 +129,9 @@ impl<M: StateMachine> Node<M> {
             Role::Stopped => false,
             _ => metrics.quorum && self.has_recent_leader_contact(),
         };
+        // Raft remembers a leader until another one is elected, which never happens without a quorum.
+        let has_leader = quorum || self.leader_contact.age() < self.max_election_timeout;
+        let peers = metrics.members.keys().filter_map(|id| Some((*id, self.core.link(*id)?)));
         let members = metrics.members.iter().map(|(id, record)| {
             let member = Member {
                 name: record.name.clone(),
@@ -141,7 +145,7 @@ impl<M: StateMachine> Node<M> {
             cluster: self.identity.cluster.to_string(),
             node: self.id,
             role: metrics.role.as_str(),
-            leader: metrics.leader,
+            leader: metrics.leader.filter(|_| has_leader),
             term: metrics.term,
             committed: metrics.committed,
             applied: metrics.applied,
@@ -149,6 +153,7 @@ impl<M: StateMachine> Node<M> {
             quorum,
             replicated: metrics.replicated.clone(),
             members: members.collect::<BTreeMap<_, _>>(),
+            peers: peers.collect(),
             feature_level: metrics.feature_level,
             state_hash: hex::encode(metrics.state_hash),
             log_fsyncs,

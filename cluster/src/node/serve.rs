@@ -239,6 +239,7 @@ impl<M: StateMachine> Node<M> {
                 .map_err(timed_out)?;
             response.map_err(|StatusError { status, message: text }| CallError::Rejected { status, message: text })
         } else {
+            let max_wait = self.timeout_for(node, max_wait);
             self.client
                 .call(node, Lane::Peer, &format!("{APP_PREFIX}{route}"), request, max_wait)
                 .await

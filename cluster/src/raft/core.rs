@@ -23,6 +23,7 @@ use super::snapshot::{SnapshotData, SnapshotReader, SnapshotSink, SnapshotStore}
 use super::state::applied_store::AppliedStore;
 use super::state::machine::{Machine, PublishedState, RecoveredState, to_raft_snapshot};
 use super::state::repair::LocalHealth;
+use super::timing::PeerLinks;
 use super::types::{NodeRecord, TypeConfig};
 use super::{ClusterRows, CoreConfig, CoreError, Role, Rows, convert, setup};
 use crate::envelope::wire::{
@@ -67,6 +68,7 @@ pub(super) struct Inner<RT: AsyncRuntime, M: StateMachine> {
     pub(super) fatal: FatalLatch,
     stopping: AtomicBool,
     pub(super) last_leader_contact: Mutex<Option<RT::Instant>>,
+    pub(super) links: Mutex<PeerLinks>,
     pub(super) health: Mutex<LocalHealth>,
     /// Transport for the RPCs that do not go through openraft (state reports and repair).
     pub(super) peer_transport: Box<dyn DynPeerTransport>,
@@ -112,12 +114,14 @@ impl<RT: AsyncRuntime, M: StateMachine> Core<RT, M> {
                 fatal,
                 stopping: AtomicBool::new(false),
                 last_leader_contact: Mutex::new(None),
+                links: Mutex::default(),
                 health: Mutex::default(),
                 peer_transport,
             }),
         };
         drop(TypeConfig::<RT>::spawn(core.clone().watch_for_failure()));
         drop(TypeConfig::<RT>::spawn(core.clone().run_state_checks()));
+        drop(TypeConfig::<RT>::spawn(core.clone().run_timers()));
         Ok(core)
     }
 
@@ -190,8 +194,7 @@ impl<RT: AsyncRuntime, M: StateMachine> Core<RT, M> {
     /// Proposes an encoded [`Envelope`] and waits until this node has applied and published it. Only the leader accepts
     /// proposals.
     ///
-    /// A leader that has not reached a quorum within the maximum election timeout rejects the proposal before appending
-    /// it.
+    /// A leader that has lost contact with its quorum rejects the proposal before appending it.
     ///
     /// Application commands are rejected while node states have diverged or disk space is low. Cluster commands are
     /// still accepted, because they are needed to recover.
@@ -208,6 +211,11 @@ impl<RT: AsyncRuntime, M: StateMachine> Core<RT, M> {
         #[cfg(feature = "injected-bugs")]
         if let Some(result) = self.result_without_quorum(&envelope) {
             return Ok(result);
+        }
+        // openraft makes the same check, but only once its longer lease has expired.
+        let status = self.status();
+        if status.role == Role::Leader && !status.quorum {
+            return Err(no_quorum_error());
         }
         match self.inner.raft.client_write(Blob(envelope)).await {
             Ok(response) => Ok(response.data),
@@ -462,11 +470,15 @@ impl<RT: AsyncRuntime, M: StateMachine> Core<RT, M> {
     }
 }
 
+fn no_quorum_error() -> CoreError {
+    CoreError::Unavailable {
+        reason: "no quorum: the leader has not reached a majority within the election timeout".to_owned(),
+    }
+}
+
 fn forward_error<RT: AsyncRuntime>(forward: &ForwardToLeader<TypeConfig<RT>>) -> CoreError {
     match forward.reason {
-        ForwardReason::LeaseExpired => CoreError::Unavailable {
-            reason: "no quorum: the leader has not reached a majority within the election timeout".to_owned(),
-        },
+        ForwardReason::LeaseExpired => no_quorum_error(),
         ForwardReason::NotLeader | ForwardReason::LeadershipTransfer => CoreError::NotLeader {
             leader: forward.leader_id.map(NodeId),
         },

@@ -26,21 +26,22 @@ impl<RT: AsyncRuntime, M: StateMachine> Core<RT, M> {
     }
 
     fn has_quorum(&self, role: Role, raft: &RaftMetrics<TypeConfig<RT>>) -> bool {
-        let lease = self.inner.config.max_election_timeout();
         match role {
             Role::Leader => {
                 let mut voters = raft.membership_config.membership().voter_ids();
                 let is_only_voter = voters.next() == Some(self.inner.config.node.0) && voters.next().is_none();
+                let timeout = self.contact_timeout(raft.membership_config.membership().voter_ids().map(NodeId));
                 is_only_voter
                     || raft
                         .last_quorum_acked
                         .as_ref()
-                        .is_some_and(|acked| acked.elapsed() < lease)
+                        .is_some_and(|acked| acked.elapsed() < timeout)
             }
             Role::Stopped => false,
             _ => {
                 let last_contact = *self.inner.last_leader_contact.lock();
-                raft.current_leader.is_some() && last_contact.is_some_and(|last_contact| last_contact.elapsed() < lease)
+                let timeout = self.contact_timeout(raft.current_leader.map(NodeId));
+                raft.current_leader.is_some() && last_contact.is_some_and(|last_contact| last_contact.elapsed() < timeout)
             }
         }
     }

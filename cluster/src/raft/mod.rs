@@ -32,6 +32,7 @@ mod snapshot_policy;
 mod state;
 #[cfg(test)]
 mod tests;
+mod timing;
 mod types;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -54,6 +55,7 @@ pub use state::rows::{ClusterRows, MACHINE as MACHINE_ROWS, is_request_row};
 pub use state::state_check::StateVerdict;
 
 pub use snapshot::{SnapshotData, SnapshotReader, SnapshotSink, SnapshotStore, SnapshotWriteFuture, TempSnapshotFile};
+pub use timing::PeerLink;
 pub use types::NodeRecord;
 #[cfg(test)]
 pub use types::TypeConfig;
@@ -65,7 +67,7 @@ use crate::NodeId;
 pub struct CoreConfig {
     /// ID of this node.
     pub node: NodeId,
-    /// Interval between the leader's heartbeats. The election timeout is 3 to 6 times as long.
+    /// Interval between the leader's heartbeats. The other Raft timers are multiples of it.
     pub heartbeat: Duration,
     /// Number of log entries between snapshots, at least 1. A large state uses a multiple of this value.
     pub snapshot_interval: u64,
@@ -76,14 +78,14 @@ pub struct CoreConfig {
 }
 
 impl CoreConfig {
-    /// Returns the minimum election timeout: three heartbeat intervals.
+    /// Returns the minimum election timeout, which is also the timeout of a vote request: nine heartbeat intervals.
     pub fn min_election_timeout(&self) -> Duration {
-        self.heartbeat * 3
+        self.heartbeat * 9
     }
 
-    /// Returns the maximum election timeout, which is also the leader lease: six heartbeat intervals.
+    /// Returns the maximum election timeout, which is also the leader lease: ten heartbeat intervals.
     pub fn max_election_timeout(&self) -> Duration {
-        self.heartbeat * 6
+        self.heartbeat * 10
     }
 }
 
@@ -199,8 +201,8 @@ pub struct Metrics {
     /// Last index purged from the local log.
     #[cfg_attr(not(test), expect(dead_code, reason = "for tests and debuggers"))]
     pub purged: u64,
-    /// On the leader, true if a quorum responded within the maximum election timeout. On other nodes, true if the
-    /// leader made contact within that time.
+    /// On the leader, true if a quorum responded within six heartbeat intervals plus two round trips. On other nodes,
+    /// true if the leader made contact within that time.
     pub quorum: bool,
     /// Highest log index that each member has persisted. Only set on the leader.
     pub replicated: BTreeMap<NodeId, u64>,

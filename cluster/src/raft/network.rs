@@ -232,10 +232,6 @@ impl<RT: AsyncRuntime, T: PeerTransport> Connection<RT, T> {
 }
 
 /// Returns the timeout for a request of `bytes` bytes.
-///
-/// For a heartbeat, openraft allows one heartbeat interval and recommends using three quarters of it. That would be
-/// shorter than the round trip between data centers that are 40 ms apart, and an idle leader would consider itself
-/// partitioned. Callers therefore pass the full interval.
 fn timeout_for_size(bytes: usize, requested: Duration) -> Duration {
     if bytes > MAX_HEARTBEAT_BYTES {
         requested.max(APPEND_TIMEOUT)

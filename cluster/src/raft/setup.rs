@@ -12,7 +12,8 @@ fn millis(duration: std::time::Duration) -> u64 {
 pub(super) fn raft_config(config: &CoreConfig) -> Result<Config, ConfigError> {
     Config {
         cluster_name: "argosy".to_owned(),
-        heartbeat_interval: millis(config.heartbeat),
+        // In effect the timeout of a heartbeat, because `timing` triggers heartbeats more often.
+        heartbeat_interval: millis(config.heartbeat * 8),
         election_timeout_min: millis(config.min_election_timeout()),
         election_timeout_max: millis(config.max_election_timeout()),
         install_snapshot_timeout: millis(SNAPSHOT_SEND_TIMEOUT),

@@ -17,9 +17,9 @@ use hyper::client::conn::http2;
 use hyper::{Request, Response};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use parking_lot::Mutex as StdMutex;
-use rustix::net::sockopt::set_socket_send_buffer_size;
 use rustls::ClientConfig;
 use rustls_pki_types::ServerName;
+use socket2::SockRef;
 use tokio::net::TcpStream;
 use tokio::runtime::Handle;
 use tokio::sync::{Mutex, OwnedMutexGuard};
@@ -378,6 +378,7 @@ async fn connect_peer(
     address: SocketAddr,
     reachability: &Arc<Reachability>,
 ) -> Result<Sender, ConnectError> {
+    let started = Instant::now();
     let tls = connect_tls(address, shared.tls.clone(), server_name(shared.cluster, node)?).await?;
     let chain = tls.get_ref().1.peer_certificates().unwrap_or_default();
     if tls::peer_identity(shared.cluster, chain)? != (node, peer.fingerprint) {
@@ -386,8 +387,9 @@ async fn connect_peer(
     let keep_alive_timeout = match lane {
         Lane::Snapshot => limits::BUSY_KEEP_ALIVE_TIMEOUT,
         Lane::Consensus | Lane::Peer => {
-            set_socket_send_buffer_size(tls.get_ref().0, limits::SEND_BUFFER_BYTES).map_err(std::io::Error::from)?;
-            limits::KEEP_ALIVE_TIMEOUT
+            SockRef::from(tls.get_ref().0).set_tcp_notsent_lowat(limits::MAX_UNSENT_BYTES)?;
+            // The handshakes took two round trips, which is also about what a lost packet costs.
+            limits::KEEP_ALIVE_TIMEOUT + started.elapsed()
         }
     };
     let (sender, connection) = handshake(tls, keep_alive_timeout).await?;

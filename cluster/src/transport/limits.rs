@@ -16,16 +16,17 @@ pub const MIN_BACKOFF: Duration = Duration::from_millis(50);
 pub const MAX_BACKOFF: Duration = Duration::from_millis(250);
 /// Interval between HTTP/2 keep-alive pings on a silent connection.
 pub const KEEP_ALIVE_INTERVAL: Duration = Duration::from_millis(300);
-/// Time after which a connection with an unacknowledged keep-alive ping is closed.
+/// Time after which a connection with an unacknowledged keep-alive ping is closed. The duration of the connection's
+/// handshake is added to it.
 pub const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_millis(700);
 /// Keep-alive timeout for snapshot connections, and for the server, which does not know a connection's lane.
 ///
 /// On these connections a ping can queue behind all in-flight data, which takes seconds on a slow link.
 pub const BUSY_KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(10);
-/// Socket send buffer size for all lanes except snapshots. The kernel doubles this value.
+/// Maximum unsent data in the socket buffer, for all lanes except snapshots. Heartbeats and pings queue behind it.
 ///
-/// The buffer is small because heartbeats and pings queue behind its contents.
-pub const SEND_BUFFER_BYTES: usize = 64 * 1024;
+/// Limiting the whole buffer instead would also limit the data in flight, and so the throughput over a long distance.
+pub const MAX_UNSENT_BYTES: u32 = 64 * 1024;
 
 /// Maximum number of open connections from members, enough for 64 members with three lanes each.
 pub const MAX_MEMBER_CONNECTIONS: usize = 192;

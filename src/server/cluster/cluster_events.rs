@@ -95,13 +95,15 @@ impl StatusTracker {
             });
         }
         let since_quorum = now.saturating_duration_since(self.last_quorum_contact);
+        let round_trip = status.peers.values().filter_map(|link| link.round_trip).max();
+        let threshold = limits::QUORUM_LOSS_THRESHOLD + round_trip.unwrap_or_default() * limits::ELECTION_ROUND_TRIPS;
         if status.quorum {
             if std::mem::take(&mut self.quorum_lost) {
                 let duration_ms = u64::try_from(since_quorum.as_millis()).unwrap_or(u64::MAX);
                 events.push(Event::QuorumRegained { duration_ms });
             }
             self.last_quorum_contact = now;
-        } else if since_quorum >= limits::QUORUM_LOSS_THRESHOLD && !self.quorum_lost {
+        } else if since_quorum >= threshold && !self.quorum_lost {
             self.quorum_lost = true;
             events.push(Event::QuorumLost);
         }
@@ -164,6 +166,7 @@ pub(in crate::server) mod tests {
             quorum,
             replicated: BTreeMap::new(),
             members: members.iter().map(member).collect(),
+            peers: BTreeMap::new(),
             feature_level: 1,
             state_hash: String::new(),
             log_fsyncs: 0,

@@ -28,6 +28,12 @@ pub fn cluster(samples: &mut Samples, status: &ClusterStatus) {
         status.leader == Some(status.node),
     );
     samples.gauge(
+        "argosy_raft_has_leader",
+        "1 if this node is, or is in contact with, a leader that has a quorum.",
+        &[],
+        status.leader.is_some(),
+    );
+    samples.gauge(
         "argosy_raft_leader_id",
         "Node ID of the leader, or 0 if no leader is known.",
         &[],
@@ -72,9 +78,29 @@ pub fn cluster(samples: &mut Samples, status: &ClusterStatus) {
             count as f64,
         );
     }
-    for (id, index) in &status.replicated {
+    let name_of = |id: &argosy_cluster::NodeId| {
         let member = status.members.get(id);
-        let name = member.map_or_else(|| id.to_string(), |member| member.name.clone());
+        member.map_or_else(|| id.to_string(), |member| member.name.clone())
+    };
+    for (id, link) in &status.peers {
+        let name = name_of(id);
+        samples.gauge(
+            "argosy_peer_reachable",
+            "1 if the member responded to this node's last probe. Every node probes every other member once per second.",
+            &[("peer", &name)],
+            link.reachable,
+        );
+        if let Some(round_trip) = link.round_trip.filter(|_| link.reachable) {
+            samples.gauge(
+                "argosy_peer_round_trip_seconds",
+                "Round trip from this node to each reachable member: the median of the last three probes.",
+                &[("peer", &name)],
+                round_trip.as_secs_f64(),
+            );
+        }
+    }
+    for (id, index) in &status.replicated {
+        let name = name_of(id);
         samples.gauge(
             "argosy_raft_replicated_index",
             "Highest log index replicated to each member. Reported by the leader only.",

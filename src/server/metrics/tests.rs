@@ -36,6 +36,12 @@ fn scrape_reports_state_and_counters() {
         quorum: true,
         replicated: [(argosy_cluster::NodeId(2), 9)].into(),
         members: Default::default(),
+        peers: [(2, true), (3, false)]
+            .map(|(id, reachable)| {
+                let round_trip = Some(Duration::from_millis(250));
+                (argosy_cluster::NodeId(id), argosy_cluster::PeerLink { reachable, round_trip })
+            })
+            .into(),
         feature_level: 1,
         state_hash: String::new(),
         log_fsyncs: 5,
@@ -61,6 +67,10 @@ fn scrape_reports_state_and_counters() {
         "argosy_raft_term 4",
         "argosy_clock_offset_seconds -90.5",
         "argosy_raft_is_leader 1",
+        "argosy_raft_has_leader 1",
+        "argosy_peer_reachable{peer=\"2\"} 1",
+        "argosy_peer_reachable{peer=\"3\"} 0",
+        "argosy_peer_round_trip_seconds{peer=\"2\"} 0.25",
         "argosy_raft_committed_index 10",
         "argosy_raft_applied_index 8",
         "argosy_raft_apply_lag_entries 2",

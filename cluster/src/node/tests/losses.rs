@@ -75,9 +75,21 @@ async fn quorum_loss_fails_writes_fast_and_allows_local_reads() {
     assert_eq!(node.view().get("a").unwrap(), "1");
     assert!(node.linearize(TIMEOUT).await.is_err());
     cluster.wait_until("the quorum is lost", |status| !status.quorum).await;
+    cluster
+        .wait_until("no leader and no reachable peer", |status| {
+            let unreachable = status.peers.values().filter(|link| !link.reachable);
+            status.leader.is_none() && unreachable.count() == 2
+        })
+        .await;
     // Restarting one node restores the quorum.
     cluster.machines[leader].start().await;
     cluster.wait_until("a quorum of two", |status| status.quorum).await;
+    cluster
+        .wait_until("a leader and one reachable peer", |status| {
+            let reachable = status.peers.values().filter(|link| link.reachable && link.round_trip.is_some());
+            status.leader.is_some() && reachable.count() == 1
+        })
+        .await;
     put(cluster.machines[follower].node(), "a", "3").await;
     cluster.wait_for_value("a", "3").await;
 }

@@ -148,6 +148,7 @@ impl<RT: AsyncRuntime, M: StateMachine> Core<RT, M> {
 
     async fn compare_states(&self, metrics: &Metrics) {
         let local_id = self.inner.config.node;
+        self.inner.links.lock().retain(|id| metrics.members.contains_key(id));
         let peers = metrics.members.iter().filter(|(id, _)| **id != local_id);
         let requests = peers.map(|(id, record)| async move {
             let peer = Peer {
@@ -155,11 +156,14 @@ impl<RT: AsyncRuntime, M: StateMachine> Core<RT, M> {
                 record: record.clone(),
             };
             let timeout = self.inner.config.max_election_timeout();
+            let sent = TypeConfig::<RT>::now();
             let response = self
                 .inner
                 .peer_transport
                 .call(peer, Rpc::Report, Bytes::new(), timeout)
                 .await;
+            let elapsed = response.is_ok().then(|| openraft::Instant::elapsed(&sent));
+            self.inner.links.lock().record(*id, elapsed);
             Some((*id, StateReportV1::decode(&response.ok()?).ok()?))
         });
         let mut reports: BTreeMap<_, _> = join_all(requests).await.into_iter().flatten().collect();
