@@ -18,8 +18,8 @@ pub const FILE_NAME: &str = "argosy.toml";
 /// Default log filter: `info` for Argosy, and only warnings and errors for noisy dependencies.
 ///
 /// openraft warns about every failed heartbeat, vote request and snapshot transfer. Argosy logs each outage of a peer once instead.
-pub const DEFAULT_LOG_FILTER: &str =
-    "info,openraft=error,openraft::replication::snapshot_transmitter=off,russh=warn,sled=warn,raft_log=warn";
+/// It also reports a damaged Raft log (`chunked_wal::chunk`) itself, with advice.
+pub const DEFAULT_LOG_FILTER: &str = "info,openraft=error,openraft::replication::snapshot_transmitter=off,russh=warn,sled=warn,raft_log=warn,chunked_wal::chunk=off";
 
 /// Maximum value of `shutdown_delay`.
 pub const MAX_SHUTDOWN_DELAY: TimeSpan = TimeSpan(Duration::from_secs(600));

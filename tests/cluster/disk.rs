@@ -74,6 +74,29 @@ fn raft_log_fsync_failure_stops_node_without_data_loss() {
 }
 
 #[test]
+fn damaged_raft_log_stops_node_with_advice() {
+    let _guard = concurrent_guard();
+    let cluster = Cluster::start(1);
+    let node = &cluster.nodes[0];
+    node.kill();
+    let files = std::fs::read_dir(node.data_dir.join("cluster/log")).unwrap();
+    let newest = files.map(|file| file.unwrap().path()).max().unwrap();
+    let mut bytes = std::fs::read(&newest).unwrap();
+    let middle = bytes.len() / 2;
+    bytes[middle] ^= 0xff;
+    std::fs::write(&newest, bytes).unwrap();
+
+    node.start();
+    let exit_status = node.process().as_mut().unwrap().wait(limits::START);
+    assert!(!exit_status.success());
+    let output = node.log_text();
+    for expected in ["cluster/log is damaged", "argosy node remove", "argosy backup restore"] {
+        assert!(output.contains(expected), "`{expected}` is missing:\n{output}");
+    }
+    assert!(!output.contains("chunk"), "a library message was logged:\n{output}");
+}
+
+#[test]
 fn node_serves_when_stderr_is_unwritable() {
     let _guard = concurrent_guard();
     let cluster = Cluster::start(1);

@@ -148,7 +148,7 @@ fn rebuilds_state_from_snapshot_and_purged_log() {
         let error = store::open(folder.path(), on_disk::<Ledger>, &FatalLatch::default())
             .err()
             .unwrap();
-        for advice in ["join a new one", "apply the latest export"] {
+        for advice in ["join a new one", "backup restore"] {
             assert!(error.0.contains(advice), "{error}");
         }
     });
@@ -166,6 +166,7 @@ fn fails_to_open_with_snapshot_but_no_log() {
         }
         stop_node(core, log, true, folder.path()).await;
         fs::remove_dir_all(folder.path().join("log")).unwrap();
+        fs::remove_file(folder.path().join("log.synced")).unwrap();
         // The first attempt creates an empty log, which the second attempt must reject too.
         for _ in 0..2 {
             let opened = store::open(folder.path(), on_disk::<Ledger>, &FatalLatch::default());

@@ -16,7 +16,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use crate::NodeError;
-use crate::raft::log::DiskLog;
+use crate::raft::log::{DiskLog, OpenLogError};
 use crate::raft::{DiskReserve, FatalLatch, OnDiskPredicate, StateParts};
 
 pub use applied::SledStore;
@@ -57,7 +57,17 @@ pub fn open(dir: &Path, on_disk: OnDiskPredicate, fatal: &FatalLatch) -> Result<
     };
     let snapshot_dir = snapshots.clone();
     let log = DiskLog::open(&dir.join("log"), reserve.clone(), fatal.clone())
-        .map_err(|error| open_error("log", &error))?
+        .map_err(|error| match error {
+            OpenLogError::Io(_) => NodeError(format!(
+                "the Raft log in {} {error}; check the permissions and the disk (journalctl -k, smartctl), then \
+                 start the node again",
+                dir.join("log").display()
+            )),
+            OpenLogError::Incomplete | OpenLogError::Corrupt(_) => {
+                tracing::debug!(?error, "failed to open the Raft log");
+                damaged_log_error(dir, &error)
+            }
+        })?
         .with_retention(move || snapshot_dir.previous_snapshot_index());
     let recovered_index = restored.head.last.map(|id| id.index);
     let problem = if recovered_index < log.purged() {
@@ -74,13 +84,7 @@ pub fn open(dir: &Path, on_disk: OnDiskPredicate, fatal: &FatalLatch) -> Result<
         None
     };
     if let Some(problem) = problem {
-        return Err(NodeError(format!(
-            "the log in {} {problem}; this node cannot recover automatically. If the cluster has other \
-                 members, remove this node and join a new one. Do not restore an old copy of the data directory: \
-                 it lacks later votes and entries, so acknowledged changes could be lost. If this was the only \
-                 node, create a new cluster and apply the latest export",
-            dir.display(),
-        )));
+        return Err(damaged_log_error(dir, &problem));
     }
     Ok(Storage {
         log,
@@ -91,6 +95,18 @@ pub fn open(dir: &Path, on_disk: OnDiskPredicate, fatal: &FatalLatch) -> Result<
             snapshots: Arc::new(snapshots),
         },
     })
+}
+
+/// Returns the error for a log that has lost data. `problem` continues a sentence whose subject is the log.
+fn damaged_log_error(dir: &Path, problem: &dyn std::fmt::Display) -> NodeError {
+    NodeError(format!(
+        "the Raft log in {} {problem}. This node cannot start, because it may have lost changes that it \
+         acknowledged. Check the disk (journalctl -k, smartctl). If the cluster has other members, replace this \
+         node: run `argosy node remove` on another one, move this data directory away and join a new one. If this \
+         is the only node, run `argosy backup restore` with an empty data directory. Do not delete log files or \
+         start from an old copy of the data directory. See docs/operations/damaged-log.md",
+        dir.join("log").display(),
+    ))
 }
 
 fn sync_dir(dir: &Path) -> io::Result<()> {

@@ -5,8 +5,10 @@
 //! The node must stop after a failed write or fsync, because the kernel may have dropped the data and report success
 //! the next time. This module raises the [`FatalLatch`], and `node` exits the process.
 
+mod damage;
+
 use std::fmt::{Debug, Display};
-use std::io;
+use std::io::{self, Read};
 use std::ops::{Bound, RangeBounds};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -20,9 +22,11 @@ use openraft::type_config::TypeConfigExt;
 use openraft::{AsyncRuntime, OptionalSend};
 use parking_lot::{Mutex, MutexGuard};
 use raft_log::api::raft_log_writer::RaftLogWriter;
-use raft_log::codeq::{Decode, Encode};
-use raft_log::{RaftLog, Types};
+use raft_log::codeq::{Decode, Encode, OffsetSize};
+use raft_log::{RaftLog, Segment, Types};
 
+pub use self::damage::OpenLogError;
+use self::damage::SyncedOffset;
 use super::convert;
 use super::disk_reserve::DiskReserve;
 use super::fatal::FatalLatch;
@@ -98,8 +102,12 @@ impl Encode for Blob {
 }
 
 impl Decode for Blob {
-    fn decode<R: io::Read>(input: R) -> Result<Self, io::Error> {
-        let mut bytes = Vec::<u8>::decode(input)?;
+    fn decode<R: io::Read>(mut input: R) -> Result<Self, io::Error> {
+        let length = u64::from(u32::decode(&mut input)?);
+        let mut bytes = Vec::new();
+        if (input.take(length).read_to_end(&mut bytes)? as u64) < length {
+            return Err(damage::short_entry_error(&bytes));
+        }
         // The vector grew by doubling, and it stays in memory for as long as its log file is the newest one.
         bytes.shrink_to_fit();
         Ok(Self(Bytes::from(bytes)))
@@ -113,6 +121,9 @@ impl Decode for Blob {
 struct FlushCallback {
     on_flushed: Option<Box<dyn FnOnce(io::Result<()>) + Send>>,
     reporter: Arc<FailureReporter>,
+    /// Offset in the log at which the write ends.
+    end: u64,
+    synced: Arc<SyncedOffset>,
 }
 
 impl FlushCallback {
@@ -124,8 +135,9 @@ impl FlushCallback {
             Ok(()) if self.reporter.fail_fsync.load(Ordering::SeqCst) => Err(io::Error::from_raw_os_error(5)),
             other => other,
         };
-        if let Err(error) = &result {
-            self.reporter.raise("fsync", error);
+        match &result {
+            Ok(()) => self.synced.record(self.end),
+            Err(error) => self.reporter.raise("fsync", error),
         }
         on_flushed(result);
     }
@@ -175,6 +187,7 @@ pub struct DiskLog {
     log: Arc<Mutex<RaftLog<Wal>>>,
     reporter: Arc<FailureReporter>,
     reserve: Arc<DiskReserve>,
+    synced: Arc<SyncedOffset>,
     /// Bytes appended since preallocation was last checked.
     appended: Arc<AtomicUsize>,
     /// True while a commit index is waiting to be written, either with the next entries or after a short delay.
@@ -202,17 +215,26 @@ fn lock(log: &Mutex<RaftLog<Wal>>) -> MutexGuard<'_, RaftLog<Wal>> {
 
 impl DiskLog {
     /// Opens or creates the log in `folder`. The directory stays locked until the last handle is dropped.
-    pub fn open(folder: &Path, reserve: Arc<DiskReserve>, fatal: FatalLatch) -> io::Result<Self> {
+    pub fn open(folder: &Path, reserve: Arc<DiskReserve>, fatal: FatalLatch) -> Result<Self, OpenLogError> {
         std::fs::create_dir_all(folder)?;
+        damage::check_files(folder)?;
         let mut config = raft_log::Config::new(folder.display());
         config.wal.chunk_max_size = Some(LOG_CHUNK_BYTES);
         config.wal.flush_batch_wait = Some(LOG_SYNC_WAIT);
         config.log_cache_capacity = Some(LOG_CACHE_BYTES);
         config.log_cache_max_items = Some(LOG_CACHE_ENTRIES);
-        let log = RaftLog::open(Arc::new(config))?;
+        let log = RaftLog::<Wal>::open(Arc::new(config))?;
+        // Without the oldest file, the log opens but lacks its first entries.
+        let first = log.log_state().purged().map_or(0, |purged| purged.index + 1);
+        let has_entries = log.log_state().last().is_some_and(|last| last.index >= first);
+        if has_entries && log.read(first, first + 1).next().is_none() {
+            return Err(OpenLogError::Incomplete);
+        }
+        let synced = Arc::new(SyncedOffset::open(folder));
         reserve.preallocate();
         Ok(Self {
             reserve,
+            synced,
             appended: Arc::default(),
             commit_pending: Arc::default(),
             retain_after: None,
@@ -257,17 +279,19 @@ impl DiskLog {
     fn write_and_sync(
         &self,
         operation: &str,
-        write: impl FnOnce(&mut RaftLog<Wal>) -> io::Result<()>,
+        write: impl FnOnce(&mut RaftLog<Wal>) -> io::Result<Segment>,
         on_flushed: impl FnOnce(io::Result<()>) + Send + 'static,
     ) -> io::Result<()> {
-        let flush_callback = FlushCallback {
+        let mut flush_callback = FlushCallback {
             on_flushed: Some(Box::new(on_flushed)),
             reporter: self.reporter.clone(),
+            end: 0,
+            synced: self.synced.clone(),
         };
         let mut log = lock(&self.log);
         // Report the error before `flush_callback` is dropped. The drop reports only a generic error, and the latch
         // retains the first reason.
-        self.reporter.check(operation, write(&mut log))?;
+        flush_callback.end = self.reporter.check(operation, write(&mut log))?.end().0;
         self.reporter.check(operation, log.flush(true, Some(flush_callback)))
     }
 
@@ -369,7 +393,7 @@ impl<RT: AsyncRuntime> RaftLogStorage<TypeConfig<RT>> for DiskLog {
         let (sender, synced) = TypeConfig::<RT>::oneshot::<io::Result<()>>();
         self.write_and_sync(
             "save the vote in",
-            |log| log.save_vote(vote).map(drop),
+            |log| log.save_vote(vote),
             move |result| {
                 drop(sender.send(result));
             },
@@ -413,7 +437,7 @@ impl<RT: AsyncRuntime> RaftLogStorage<TypeConfig<RT>> for DiskLog {
         });
         let appended = self.write_and_sync(
             "append to",
-            |log| log.append(entries).map(drop),
+            |log| log.append(entries),
             move |result| callback.io_completed(result),
         );
         if self.appended.fetch_add(bytes, Ordering::Relaxed) + bytes >= LOG_PREALLOCATE_INTERVAL_BYTES {
@@ -443,7 +467,7 @@ impl<RT: AsyncRuntime> RaftLogStorage<TypeConfig<RT>> for DiskLog {
         let retain_after = self.retain_after.as_ref().and_then(|retain_after| retain_after());
         let purge = |log: &mut RaftLog<Wal>| {
             let end = last_entry_to_purge(log, upto, retain_after)?;
-            log.purge(end).map(drop)
+            log.purge(end)
         };
         self.write_and_sync("purge", purge, |_| ())
     }

@@ -1,5 +1,7 @@
 //! Runs openraft's storage test suite against the disk and simulation stores, and tests disk failures.
 
+use std::fs;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,7 +12,7 @@ use openraft::testing::log::{StoreBuilder, Suite};
 use openraft::type_config::TypeConfigExt;
 use openraft_rt_tokio::TokioRuntime;
 
-use super::DiskLog;
+use super::{DiskLog, OpenLogError};
 use crate::envelope::Blob;
 use crate::raft::memory_log::MemoryLog;
 use crate::raft::state::machine::{Machine, RecoveredState};
@@ -70,10 +72,14 @@ fn entry(index: u64) -> LogEntry {
     )
 }
 
-fn open(folder: &std::path::Path) -> (DiskLog, FatalLatch) {
+fn try_open(folder: &Path, fatal: FatalLatch) -> Result<DiskLog, OpenLogError> {
+    let reserve = Arc::new(DiskReserve::new(folder.join("log"), folder.join("reserve")));
+    DiskLog::open(&folder.join("log"), reserve, fatal)
+}
+
+fn open(folder: &Path) -> (DiskLog, FatalLatch) {
     let fatal = FatalLatch::default();
-    let reserve = Arc::new(DiskReserve::new(folder.to_owned(), folder.join("reserve")));
-    (DiskLog::open(folder, reserve, fatal.clone()).unwrap(), fatal)
+    (try_open(folder, fatal.clone()).unwrap(), fatal)
 }
 
 #[test]
@@ -177,5 +183,106 @@ fn limited_read_respects_byte_limit_but_is_never_empty() {
             .unwrap();
         assert_eq!(log.entries(0..10, 7).unwrap().len(), 2);
         assert_eq!(log.entries(0..10, 1).unwrap().len(), 1);
+    });
+}
+
+/// Payload of the entries in [`write_three_files`].
+const PAYLOAD: &[u8] = b"\x01\x02\x03 payload of an entry";
+
+/// Writes a log of three files with ten committed entries each, and returns the files in order.
+async fn write_three_files(folder: &Path) -> Vec<PathBuf> {
+    let files = || {
+        let paths = fs::read_dir(folder.join("log"))
+            .unwrap()
+            .map(|entry| entry.unwrap().path());
+        let mut files: Vec<_> = paths.filter(|path| path.extension().is_some()).collect();
+        files.sort();
+        files
+    };
+    for first in [0, 10, 20] {
+        if first > 0 {
+            // After an interrupted write, the log continues in a new file.
+            edit(files().last().unwrap(), |bytes| bytes.push(0));
+        }
+        let (mut log, _) = open(folder);
+        for index in first..first + 10 {
+            let mut entry = entry(index);
+            entry.payload = openraft::EntryPayload::Normal(Blob(PAYLOAD.into()));
+            let id = crate::raft::convert::log_id_to_wire(&entry.log_id);
+            RaftLogStorageExt::<Config>::blocking_append(&mut log, [entry])
+                .await
+                .unwrap();
+            super::RaftLogWriter::commit(&mut *log.log.lock(), id).unwrap();
+        }
+        RaftLogStorage::<Config>::save_vote(&mut log, &RaftVote::new(first + 1, 1))
+            .await
+            .unwrap();
+    }
+    files()
+}
+
+fn edit(file: &Path, change: impl FnOnce(&mut Vec<u8>)) {
+    let mut bytes = fs::read(file).unwrap();
+    change(&mut bytes);
+    fs::write(file, bytes).unwrap();
+}
+
+/// Returns the offset of the first payload in a log file. Its record starts 32 bytes earlier.
+fn first_payload(bytes: &[u8]) -> usize {
+    bytes.windows(PAYLOAD.len()).position(|bytes| bytes == PAYLOAD).unwrap()
+}
+
+#[test]
+fn damage_is_detected_but_interrupted_write_is_not_damage() {
+    type Damage = fn(&Path);
+    let remove: Damage = |file| fs::remove_file(file).unwrap();
+    let truncate: Damage = |file| edit(file, |bytes| bytes.truncate(bytes.len() / 2));
+    let corrupt_payload: Damage = |file| {
+        edit(file, |bytes| {
+            let payload = first_payload(bytes);
+            bytes[payload] ^= 1;
+        });
+    };
+    let corrupt_length: Damage = |file| {
+        edit(file, |bytes| {
+            let payload = first_payload(bytes);
+            bytes[payload - 3] ^= 1;
+        });
+    };
+    let append_partial_entry: Damage = |file| {
+        edit(file, |bytes| {
+            let payload = first_payload(bytes);
+            bytes.extend_from_within(payload - 32..payload + 5);
+        });
+    };
+    let append_zeros: Damage = |file| edit(file, |bytes| bytes.extend([0; 4096]));
+    let cases = [
+        (0, remove, "incomplete"),
+        (1, remove, "incomplete"),
+        (2, remove, "incomplete"),
+        (1, truncate, "incomplete"),
+        (2, truncate, "incomplete"),
+        (0, corrupt_payload, "corrupt"),
+        (2, corrupt_payload, "corrupt"),
+        (0, corrupt_length, "corrupt"),
+        (2, corrupt_length, "corrupt"),
+        (2, append_partial_entry, "30 entries"),
+        (2, append_zeros, "30 entries"),
+    ];
+    Config::run(async move {
+        for (number, (file, damage, expected)) in cases.into_iter().enumerate() {
+            let folder = tempfile::tempdir().unwrap();
+            damage(&write_three_files(folder.path()).await[file]);
+            // A failed attempt must not modify the log in a way that hides the damage.
+            for _ in 0..2 {
+                let outcome = match try_open(folder.path(), FatalLatch::default()) {
+                    Ok(log) => format!("{} entries", log.entries(.., usize::MAX).unwrap().len()),
+                    Err(OpenLogError::Incomplete) => "incomplete".to_owned(),
+                    Err(OpenLogError::Corrupt(_)) => "corrupt".to_owned(),
+                    Err(error) => error.to_string(),
+                };
+                assert_eq!(outcome, expected, "case {number}");
+            }
+        }
     });
 }
