@@ -17,6 +17,7 @@ mod cluster;
 mod conformance;
 mod files;
 mod ftp;
+mod packaging;
 mod serial;
 mod ssh;
 mod support;

@@ -125,6 +125,10 @@ impl CliError {
 
 /// Returns the message for a problem, with advice for the command line instead of the API.
 fn describe_problem(problem: &Value) -> Option<String> {
+    if let (Some(false), Some(reasons)) = (problem["ready"].as_bool(), problem["reasons"].as_array()) {
+        let reasons: Vec<_> = reasons.iter().filter_map(Value::as_str).collect();
+        return Some(format!("the node is not ready: {}", reasons.join(", ")));
+    }
     let detail = problem["detail"].as_str().or(problem["title"].as_str())?;
     let (what, _) = split_hint(detail);
     let key = |member: &str| Some((problem[member]["kind"].as_str()?, problem[member]["name"].as_str()?));

@@ -21,6 +21,13 @@ pub const MAX_STREAM_EVENT_BYTES: usize = 16 * 1024 * 1024;
 /// Idle timeout of a stream. Nodes send heartbeats at a shorter interval.
 pub const STREAM_IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
+/// Interval at which nodes look for requests and tokens in the bootstrap directory.
+pub const BOOTSTRAP_POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// How long a new node waits for a join token in the bootstrap directory.
+pub const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(120);
+/// Lifetime of a join token in the bootstrap directory.
+pub const BOOTSTRAP_TOKEN_TTL: &str = "5m";
+
 /// Maximum number of attempts at a change that conflicts with concurrent changes.
 pub const MAX_CONFLICT_ATTEMPTS: usize = 5;
 /// Number of objects requested per page.

@@ -9,6 +9,7 @@ mod completion;
 mod confirm;
 mod demo;
 pub mod error;
+mod health;
 mod help;
 mod input;
 mod kinds;
@@ -79,6 +80,10 @@ enum Command {
     /// Add this machine to an existing cluster
     Join(join::JoinArgs),
     /// Run the node on this machine
+    ///
+    /// If the data directory has no node and ARGOSY_BOOTSTRAP is `init`, `join` or `join-learner`, the node is first
+    /// created from ARGOSY_NAME and ARGOSY_PEER_ADDRESS. A join token is read from ARGOSY_JOIN_TOKEN_FILE, or requested
+    /// from the nodes that share ARGOSY_BOOTSTRAP_DIR.
     Serve(unlock::UnlockArgs),
     /// Manage the passphrase of this node's key file
     ///
@@ -89,6 +94,10 @@ enum Command {
     Demo(demo::DemoArgs),
     /// Show the cluster's quorum, leader and nodes
     Status,
+    /// Check that a node is ready for clients
+    ///
+    /// Exits with 0 if it is ready, and with 1 otherwise. Unlike `status`, this does not depend on the other nodes.
+    Health,
     #[command(flatten)]
     Resource(resource::ResourceCommand),
     /// List and close sessions
@@ -246,6 +255,7 @@ async fn run_api_command(context: &Context, command: Command) -> Result<(), CliE
         | Command::Version
         | Command::Completion(_) => Ok(()),
         Command::Status => status::run(context).await,
+        Command::Health => health::run(context).await,
         Command::Resource(command) => command.run(context).await,
         Command::Session(command) => command.run(context).await,
         Command::Node(command) => command.run(context).await,

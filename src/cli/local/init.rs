@@ -116,7 +116,7 @@ impl NewNodeArgs {
 }
 
 /// Creates the data directory, and checks that this user can write to it.
-fn create_data_dir(data: &Path) -> Result<(), CliError> {
+pub fn create_data_dir(data: &Path) -> Result<(), CliError> {
     let is_denied = match sys::create_private_dir(data) {
         Ok(()) => rustix::fs::access(data, rustix::fs::Access::WRITE_OK) == Err(rustix::io::Errno::ACCESS),
         Err(sys::SysError::CreateDir(_, error)) if error.kind() == std::io::ErrorKind::PermissionDenied => true,
@@ -135,7 +135,7 @@ fn create_data_dir(data: &Path) -> Result<(), CliError> {
 /// Prevents other commands from creating a node in `data` until the returned file is dropped.
 ///
 /// A command that fails deletes the partially created node, which must not belong to another command.
-fn lock_data_dir(data: &Path) -> Result<File, CliError> {
+pub fn lock_data_dir(data: &Path) -> Result<File, CliError> {
     let path = data.display();
     let dir = File::open(data)
         .map_err(|error| CliError::failed(format!("failed to open directory {path}")).with_source(error))?;
@@ -159,16 +159,21 @@ pub fn write_config(config: &NodeConfig) -> Result<(), sys::SysError> {
     )
 }
 
-/// Runs `argosy init`. The node's key file is sealed with `passphrase`, if there is one.
-pub fn run(data: &Path, args: &InitArgs, passphrase: Option<Passphrase>, format: Format) -> Result<(), CliError> {
+/// Creates the first node of a cluster in `data`, and returns its configuration and the first API token.
+pub fn create(data: &Path, args: &InitArgs, passphrase: Option<Passphrase>) -> Result<(NodeConfig, String), CliError> {
     let (config, _lock) = args.node.prepare(data)?;
-    let sealed = passphrase.is_some();
     let result = create_node(&config, args.sftp_port, passphrase);
     if result.is_err() {
         // Nothing has been acknowledged yet, and a partially created node would block the next attempt.
         let _ = std::fs::remove_dir_all(config.cluster_dir());
     }
-    let token = result?;
+    Ok((config, result?))
+}
+
+/// Runs `argosy init`. The node's key file is sealed with `passphrase`, if there is one.
+pub fn run(data: &Path, args: &InitArgs, passphrase: Option<Passphrase>, format: Format) -> Result<(), CliError> {
+    let sealed = passphrase.is_some();
+    let (config, token) = create(data, args, passphrase)?;
     let authority = trust::fingerprint_of_file(&config.cluster_dir().join("ca.crt")).ok();
     let authority = authority.map(|fingerprint| fingerprint.to_string());
     let (name, data) = (&config.name, config.data_dir.display().to_string());

@@ -3,7 +3,7 @@
 
 use std::path::Path;
 
-use argosy_cluster::{Cluster, JoinOptions, Passphrase};
+use argosy_cluster::{Cluster, JoinOptions, NodeId, Passphrase};
 use argosy_model::catalog::Catalog;
 use serde_json::json;
 
@@ -11,6 +11,7 @@ use super::init::{NewNodeArgs, start_command, write_config};
 use crate::cli::error::CliError;
 use crate::cli::output::{self, Format};
 use crate::cli::sys;
+use crate::server::config::NodeConfig;
 
 /// Options of `argosy join`.
 #[derive(Debug, Clone, clap::Args)]
@@ -24,15 +25,13 @@ pub struct JoinArgs {
 
 /// Creates a node in `data` and joins it to the cluster that issued `token`. The node's key file is sealed with
 /// `passphrase`, if there is one.
-pub fn run(
+pub fn create(
     data: &Path,
     args: &JoinArgs,
     token: &str,
     passphrase: Option<Passphrase>,
-    format: Format,
-) -> Result<(), CliError> {
+) -> Result<(NodeConfig, NodeId), CliError> {
     let (config, _lock) = args.node.prepare(data)?;
-    let sealed = passphrase.is_some();
     let options = JoinOptions {
         dir: config.cluster_dir(),
         name: config.name.clone(),
@@ -50,6 +49,19 @@ pub fn run(
         }
     };
     write_config(&config)?;
+    Ok((config, id))
+}
+
+/// Runs `argosy join`.
+pub fn run(
+    data: &Path,
+    args: &JoinArgs,
+    token: &str,
+    passphrase: Option<Passphrase>,
+    format: Format,
+) -> Result<(), CliError> {
+    let sealed = passphrase.is_some();
+    let (config, id) = create(data, args, token, passphrase)?;
     let (name, data) = (&config.name, config.data_dir.display().to_string());
     let mut message = format!(
         "Created node `{name}` with ID {id} in {data}. To start the node, run:\n  {}\n",

@@ -7,6 +7,7 @@ use sd_notify::NotifyState;
 use tokio::signal::unix::{SignalKind, signal};
 use tracing_subscriber::EnvFilter;
 
+use super::bootstrap;
 use super::unlock::UnlockArgs;
 use crate::cli::sys;
 use crate::server::Node;
@@ -30,6 +31,7 @@ enum ServeError {
 /// SIGTERM or SIGINT starts a graceful shutdown. A second signal skips the rest of the shutdown delay, which gives load
 /// balancers time to notice.
 pub fn run(data: &Path, unlock: &UnlockArgs) -> Result<(), Box<dyn Error>> {
+    bootstrap::create_node_if_missing(data, unlock)?;
     let config = NodeConfig::load(data, &|key| std::env::var(key).ok())?;
     log_to_stderr(&config)?;
     let passphrase = unlock.current_passphrase(config.passphrase_file.as_deref())?;
@@ -41,6 +43,7 @@ pub fn run(data: &Path, unlock: &UnlockArgs) -> Result<(), Box<dyn Error>> {
         let node = Node::start(config, passphrase).await?;
         // Readiness for clients is not awaited: a drained node, or the first node after an outage, must start too.
         notify_systemd(NotifyState::Ready);
+        bootstrap::on_node_started(data);
         let reason = tokio::select! {
             _ = terminate.recv() => Ok("SIGTERM"),
             _ = interrupt.recv() => Ok("SIGINT"),

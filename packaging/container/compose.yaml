@@ -1,0 +1,107 @@
+# Three Argosy nodes behind HAProxy, on one machine:
+#
+#   docker compose up --detach
+#   docker compose exec node-1 argosy account create alice --home-storage files --password
+#   sftp -P 2022 alice@127.0.0.1
+#
+# See "Installation" in the manual.
+
+name: argosy
+
+x-node: &node
+  image: localhost/argosy
+  pull_policy: never
+  restart: unless-stopped
+  read_only: true
+  cap_drop: [ALL]
+  security_opt: ["no-new-privileges:true"]
+  stop_grace_period: 90s
+
+services:
+  node-1:
+    <<: *node
+    build:
+      context: ../..
+      dockerfile: packaging/container/Containerfile
+    environment:
+      ARGOSY_NAME: node-1
+      ARGOSY_PEER_ADDRESS: node-1:7400
+      ARGOSY_BOOTSTRAP: init
+      ARGOSY_BOOTSTRAP_APPLY: /etc/argosy/objects.yaml
+      ARGOSY_BOOTSTRAP_DIR: /run/argosy
+    volumes:
+      - node-1:/var/lib/argosy
+      - files:/srv/argosy
+      - bootstrap:/run/argosy
+      - ./objects.yaml:/etc/argosy/objects.yaml:ro
+    networks:
+      default: { ipv4_address: 172.29.74.11 }
+
+  node-2:
+    <<: *node
+    depends_on: [node-1]
+    environment:
+      ARGOSY_NAME: node-2
+      ARGOSY_PEER_ADDRESS: node-2:7400
+      ARGOSY_BOOTSTRAP: join
+      ARGOSY_BOOTSTRAP_DIR: /run/argosy
+    volumes:
+      - node-2:/var/lib/argosy
+      - files:/srv/argosy
+      - bootstrap:/run/argosy
+    networks:
+      default: { ipv4_address: 172.29.74.12 }
+
+  node-3:
+    <<: *node
+    depends_on: [node-1]
+    environment:
+      ARGOSY_NAME: node-3
+      ARGOSY_PEER_ADDRESS: node-3:7400
+      ARGOSY_BOOTSTRAP: join
+      ARGOSY_BOOTSTRAP_DIR: /run/argosy
+    volumes:
+      - node-3:/var/lib/argosy
+      - files:/srv/argosy
+      - bootstrap:/run/argosy
+    networks:
+      default: { ipv4_address: 172.29.74.13 }
+
+  haproxy:
+    image: docker.io/library/haproxy:lts
+    command: [haproxy, -W, -db, -f, /usr/local/etc/haproxy/haproxy.cfg]
+    restart: unless-stopped
+    environment:
+      NODE_1: 172.29.74.11
+      NODE_2: 172.29.74.12
+      NODE_3: 172.29.74.13
+      PUBLIC_HTTPS_PORT: "8444"
+      PUBLIC_FTPS_PORT: "2121"
+    # HAProxy sizes its tables by this limit, which Docker may leave at a billion.
+    ulimits:
+      nofile: 65536
+    volumes:
+      - ../haproxy/haproxy.cfg:/usr/local/etc/haproxy/haproxy.cfg:ro
+    # Remove `127.0.0.1:` to accept clients from other machines.
+    ports:
+      - 127.0.0.1:2022:2022
+      - 127.0.0.1:8444:8444
+      - 127.0.0.1:2121:2121
+      - 127.0.0.1:50000-50299:50000-50299
+    networks:
+      # objects.yaml trusts PROXY headers from this address.
+      default: { ipv4_address: 172.29.74.10 }
+
+networks:
+  default:
+    ipam:
+      config:
+        - subnet: 172.29.74.0/24
+
+volumes:
+  node-1:
+  node-2:
+  node-3:
+  files:
+  # Whoever can write to this volume can join the cluster.
+  bootstrap:
