@@ -66,9 +66,61 @@ pub struct EnforcementReport {
     /// The node's data directory and the directories in it, with symbolic links resolved. No storage may overlap them.
     #[serde(default)]
     pub data_dirs: Vec<String>,
+    /// The result of the latest probe of each storage.
+    #[serde(default)]
+    pub storages: BTreeMap<Name, StorageReport>,
+    /// The revision whose storages are listed in `storages`, or `None` if the node does not probe them.
+    #[serde(default)]
+    pub storages_revision: Option<u64>,
     /// Whether the node is drained, so that the leader moves its leases to other nodes.
     #[serde(default)]
     pub drained: bool,
+}
+
+/// The result of a node's latest probe of a storage.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StorageReport {
+    /// What the probe found.
+    pub state: StorageState,
+    /// The details, unless the storage is healthy or pending.
+    pub reason: Option<String>,
+}
+
+/// The state of a storage on one node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum StorageState {
+    /// The storage has not been probed since it was created or changed.
+    Pending,
+    /// The storage passed the probe.
+    Healthy,
+    /// The storage works, but has no space for uploads.
+    Full,
+    /// The storage is missing or does not respond.
+    Unreachable,
+    /// The storage can be read but not written.
+    Unwritable,
+    /// The other nodes do not see the files that this node writes.
+    NotShared,
+}
+
+impl StorageState {
+    /// Returns the name used in the API and in metrics.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Pending => "pending",
+            Self::Healthy => "healthy",
+            Self::Full => "full",
+            Self::Unreachable => "unreachable",
+            Self::Unwritable => "unwritable",
+            Self::NotShared => "not-shared",
+        }
+    }
+
+    /// Returns whether the node cannot use the storage. A full storage still serves downloads and deletions.
+    pub fn is_failure(self) -> bool {
+        matches!(self, Self::Unreachable | Self::Unwritable | Self::NotShared)
+    }
 }
 
 /// Callback that returns this node's report. Must be cheap.

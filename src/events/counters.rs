@@ -19,14 +19,13 @@ const TRANSFERS: [&str; 5] = [
 /// Counters and histograms of a node's activity since it started.
 #[derive(Debug)]
 pub struct Counters {
-    logins: CounterVec<2>,
-    operations: CounterVec<2>,
+    logins: CounterVec<4>,
+    operations: CounterVec<5>,
     transfer_duration: HistogramVec<1>,
     operation_duration: HistogramVec<1>,
     fsync_duration: HistogramVec<1>,
     connections_rejected: Counter,
-    bytes_in: Counter,
-    bytes_out: Counter,
+    bytes: CounterVec<3>,
     changes: Counter,
     journal_failures: Counter,
 }
@@ -43,18 +42,18 @@ impl Counters {
         let bytes = metrics.counter_vec(
             "argosy_transferred_bytes_total",
             "Bytes of file content received from clients (in) and sent to clients (out).",
-            ["direction"],
+            ["direction", "protocol", "service"],
         );
         Self {
             logins: metrics.counter_vec(
                 "argosy_logins_total",
                 "Login attempts by authentication method and result.",
-                ["method", "result"],
+                ["method", "protocol", "result", "service"],
             ),
             operations: metrics.counter_vec(
                 "argosy_operations_total",
-                "File and folder operations by outcome.",
-                ["operation", "outcome"],
+                "File and folder operations by outcome. The cause is that of the event, or none.",
+                ["cause", "operation", "outcome", "protocol", "service"],
             ),
             transfer_duration: metrics.histogram_vec(
                 "argosy_transfer_duration_seconds",
@@ -75,8 +74,7 @@ impl Counters {
                 "argosy_connections_rejected_total",
                 "Connections rejected before login.",
             ),
-            bytes_in: bytes.with(["in"]),
-            bytes_out: bytes.with(["out"]),
+            bytes,
             changes: metrics.counter(
                 "argosy_catalog_changes_total",
                 "Configuration changes made through this node.",
@@ -90,12 +88,27 @@ impl Counters {
 
     pub(super) fn count(&self, event: &Event) {
         match event {
-            Event::LoginAccepted { method, .. } => self.logins.with([method, "accepted"]).add(1),
-            Event::LoginFailed { method, .. } => self.logins.with([method, "failed"]).add(1),
+            Event::LoginAccepted {
+                method,
+                protocol,
+                service,
+                ..
+            } => self
+                .logins
+                .with([method, protocol, "accepted", service.as_str()])
+                .add(1),
+            Event::LoginFailed {
+                method,
+                protocol,
+                service,
+                ..
+            } => self.logins.with([method, protocol, "failed", service.as_str()]).add(1),
             Event::ConnectionRejected { .. } | Event::ConnectionBanned { .. } => self.connections_rejected.add(1),
             Event::FileOperation(operation) => {
                 let name = operation.verb.into();
-                self.operations.with([name, operation.outcome.as_str()]).add(1);
+                let (cause, outcome) = (operation.cause.unwrap_or("none"), operation.outcome.as_str());
+                let labels = [cause, name, outcome, operation.protocol, operation.service.as_str()];
+                self.operations.with(labels).add(1);
                 if operation.outcome == EventOutcome::Success {
                     let histogram = if TRANSFERS.contains(&name) {
                         &self.transfer_duration
@@ -116,13 +129,13 @@ impl Counters {
     }
 
     /// Counts bytes written to a file. Called during the transfer, so that long transfers show up before they finish.
-    pub fn received(&self, bytes: u64) {
-        self.bytes_in.add(bytes);
+    pub fn received(&self, protocol: &'static str, service: &Name, bytes: u64) {
+        self.bytes.with(["in", protocol, service.as_str()]).add(bytes);
     }
 
     /// Counts bytes of a file sent to a client.
-    pub fn sent(&self, bytes: u64) {
-        self.bytes_out.add(bytes);
+    pub fn sent(&self, protocol: &'static str, service: &Name, bytes: u64) {
+        self.bytes.with(["out", protocol, service.as_str()]).add(bytes);
     }
 
     pub(super) fn journal_failed(&self) {
@@ -132,16 +145,28 @@ impl Counters {
     /// Returns the current values.
     #[cfg(any(test, feature = "testing"))]
     pub fn counts(&self) -> Counts {
-        let pairs = |counters: &CounterVec<2>| counters.values().into_iter().map(|(key, n)| (key.into(), n)).collect();
+        use std::collections::BTreeMap;
+
+        fn sum_by<const N: usize, K: Ord>(
+            counters: &CounterVec<N>,
+            key: impl Fn([&'static str; N]) -> K,
+        ) -> BTreeMap<K, u64> {
+            let mut sums = BTreeMap::new();
+            for (labels, count) in counters.values() {
+                *sums.entry(key(labels)).or_default() += count;
+            }
+            sums
+        }
+        let bytes = sum_by(&self.bytes, |[direction, ..]| direction);
         Counts {
-            logins: pairs(&self.logins),
-            operations: pairs(&self.operations),
+            logins: sum_by(&self.logins, |[method, _, result, _]| (method, result)),
+            operations: sum_by(&self.operations, |[_, operation, outcome, ..]| (operation, outcome)),
             transfers: self.transfer_duration.values(),
             durations: self.operation_duration.values(),
             fsyncs: self.fsync_duration.values(),
             connections_rejected: self.connections_rejected.get(),
-            bytes_in: self.bytes_in.get(),
-            bytes_out: self.bytes_out.get(),
+            bytes_in: bytes.get("in").copied().unwrap_or(0),
+            bytes_out: bytes.get("out").copied().unwrap_or(0),
             journal_failures: self.journal_failures.get(),
         }
     }

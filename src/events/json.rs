@@ -104,6 +104,8 @@ mod tests {
             session: SessionId(1),
             bytes: 5,
             duration_us: 2_500,
+            service: Name::parse("ssh").unwrap(),
+            cause: None,
             outcome,
             path: VirtualPath::parse(path).unwrap(),
             target: target.map(|target| VirtualPath::parse(target).unwrap()),
@@ -118,6 +120,7 @@ mod tests {
     fn file_events_preserve_hostile_and_non_utf8_paths() {
         let shared = concat!(
             r#"{"time":"now","node":"n1","number":23,"event":"renamed","account":"alice","peer":"192.0.2.7:50000","#,
+            r#""service":"ssh","#,
             r#""protocol":"sftp","session":"00000000000000000000000000000001","bytes":5,"duration_us":2500,"#,
         );
         for (event, expected) in [

@@ -211,13 +211,13 @@ pub enum Event {
         #[serde(serialize_with = "json::truncated")]
         reason: String,
     },
-    /// A storage failed. Recorded once until it recovers.
+    /// A storage failed a probe or an operation. Recorded once until it recovers.
     StorageUnhealthy {
         storage: Name,
         #[serde(serialize_with = "json::truncated")]
         reason: String,
     },
-    /// An unhealthy storage accepted an upload, or its missing root reappeared.
+    /// An unhealthy storage passed a probe again, or accepted an upload after a failed operation.
     StorageRecovered { storage: Name },
     // Every node records the following cluster events as it observes them.
     /// A node joined the cluster as a learner.
@@ -356,6 +356,7 @@ pub struct FileOperation {
     pub verb: FileVerb,
     pub account: Name,
     pub peer: SocketAddr,
+    pub service: Name,
     pub protocol: &'static str,
     #[serde(serialize_with = "json::display")]
     pub session: SessionId,
@@ -363,6 +364,10 @@ pub struct FileOperation {
     pub bytes: u64,
     /// The duration in microseconds; for a transfer, from open to close.
     pub duration_us: u64,
+    /// Why the operation did not complete: `permission`, `limit`, `not-found`, `conflict`, `invalid`, `interrupted`,
+    /// `stale`, `storage-full`, `storage-denied` or `storage-error`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cause: Option<&'static str>,
     #[serde(flatten)]
     pub outcome: EventOutcome,
     #[serde(flatten, serialize_with = "json::path")]

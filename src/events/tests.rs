@@ -18,6 +18,8 @@ fn operation(verb: FileVerb) -> Event {
         target: None,
         bytes: 0,
         duration_us: 0,
+        service: name(),
+        cause: Some("permission"),
         outcome: EventOutcome::Denied(text()),
     })
 }

@@ -19,6 +19,18 @@ pub const STAGING_GC_INTERVAL: Duration = Duration::from_secs(3600);
 pub const DATA_DIR_POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// Timeout for querying another node's data directories.
 pub const DATA_DIR_QUERY_TIMEOUT: Duration = Duration::from_millis(500);
+/// Interval between probes of a healthy storage.
+pub const STORAGE_PROBE_INTERVAL: Duration = Duration::from_secs(5);
+/// Interval between probes of a storage that has failed.
+pub const STORAGE_RETRY_INTERVAL: Duration = Duration::from_secs(1);
+/// Time after which a storage that has not responded to a probe is unreachable.
+pub const STORAGE_ACCESS_TIMEOUT: Duration = Duration::from_secs(10);
+/// Timeout for asking another node about a storage.
+pub const STORAGE_QUERY_TIMEOUT: Duration = Duration::from_secs(2);
+/// Time after which a node answers that it cannot tell. Leaves the rest of [`STORAGE_QUERY_TIMEOUT`] for the network.
+pub const STORAGE_ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
+/// Maximum number of storages about which this node asks the others at once.
+pub const MAX_CONCURRENT_STORAGE_QUERIES: usize = 16;
 /// Interval between comparisons of the nodes' clocks.
 pub const CLOCK_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// Timeout for querying another node's clock.

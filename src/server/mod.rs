@@ -14,6 +14,7 @@ mod ready;
 pub mod reconcile;
 mod shutdown_delay;
 mod staging_gc;
+mod storage_probe;
 pub mod supervisor;
 pub(crate) mod workers;
 
@@ -36,6 +37,7 @@ use argosy_vfs::Vfs;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
+use self::storage_probe::StorageProbes;
 use self::supervisor::{RestartPolicy, StopSignal, Supervisor, WorkerKind, until_stopped};
 use crate::server::config::NodeConfig;
 use crate::server::reconcile::bans::BanTracker;
@@ -100,12 +102,14 @@ impl Node {
         let supervisor = Supervisor::new(RestartPolicy::default(), &metrics);
         let (replica_problems, problems_rx) = watch::channel(Vec::new());
         let data_dirs = cluster::data_dirs::of_this_node(&config);
+        let probes = StorageProbes::default();
         let enforcement = enforcement_source(
             enforced_rx.clone(),
             problems_rx,
             clocks.clone(),
             supervisor.clone(),
             &data_dirs,
+            probes.clone(),
         );
 
         let options = StartOptions {
@@ -114,8 +118,13 @@ impl Node {
         };
         let coordinator = accounts::bans::BanCoordinator::new(clock.clone(), config.name.clone());
         let peers = PeerHandler::new(registry.clone(), enforcement.clone());
-        let peers =
-            accounts::bans::PeerDispatcher::new(peers, coordinator.clone(), journal.clone(), clocks.system.clone());
+        let peers = accounts::bans::PeerDispatcher::new(
+            peers,
+            coordinator.clone(),
+            journal.clone(),
+            clocks.system.clone(),
+            probes.clone(),
+        );
         let cluster = Cluster::<Catalog>::start(options, peers).await?;
         coordinator.set_cluster(cluster.clone());
         registry
@@ -217,7 +226,14 @@ impl Node {
             journal: journal.clone(),
             clock: clock.clone(),
             node: config.name.clone(),
-            health: shutdown_delay.wrap_health(node_health(&cluster, &enforced_rx, &config.name, &supervisor, metrics)),
+            health: shutdown_delay.wrap_health(node_health(
+                &cluster,
+                &enforced_rx,
+                &config.name,
+                &supervisor,
+                &probes,
+                metrics,
+            )),
             banned: ban_check,
         });
         let change_recorder = admin.change_recorder.clone();
@@ -235,6 +251,7 @@ impl Node {
             locks: lock_service,
             enforced: enforced_rx,
             replica_problems,
+            probes,
         };
         tasks.extend(workers::start_housekeeping(&supervisor, context, stopped));
 
@@ -341,11 +358,13 @@ fn enforcement_source(
     clocks: cluster::clock_skew::Clocks,
     supervisor: Supervisor,
     data_dirs: &[PathBuf],
+    probes: StorageProbes,
 ) -> EnforcementSource {
     let data_dirs: Vec<_> = data_dirs.iter().map(|dir| dir.display().to_string()).collect();
     Arc::new(move || {
         let mut advice = replica_problems.borrow().clone();
         advice.extend(clocks.skew_warning().into_iter().chain(supervisor.failures()));
+        let (storages_revision, storages) = probes.reports();
         let current = enforced.borrow();
         EnforcementReport {
             revision: current.revision,
@@ -353,6 +372,8 @@ fn enforcement_source(
             listening: current.listening.clone(),
             advice,
             data_dirs: data_dirs.clone(),
+            storages,
+            storages_revision: Some(storages_revision),
             drained: false,
         }
     })
@@ -390,11 +411,12 @@ fn node_health(
     enforced: &watch::Receiver<EnforcementStatus>,
     node: &str,
     supervisor: &Supervisor,
+    probes: &StorageProbes,
     metrics: Metrics,
 ) -> NodeHealth {
     let ready = {
         let (enforced, cluster, node) = (enforced.clone(), cluster.clone(), node.to_owned());
-        let supervisor = supervisor.clone();
+        let (supervisor, probes) = (supervisor.clone(), probes.clone());
         move || {
             let mut reasons: Vec<_> = cluster.status().health.not_ready.into_iter().collect();
             let (view, enforced) = (cluster.view(), enforced.borrow());
@@ -402,9 +424,15 @@ fn node_health(
                 cluster.leader_contact_age()
             }));
             reasons.extend(supervisor.not_ready_reasons());
+            reasons.extend(probes.not_ready_reasons());
             Readiness { reasons }
         }
     };
+    let (readiness, probes) = (ready.clone(), probes.clone());
+    metrics.on_scrape("health", move |samples| {
+        metrics::ready(samples, readiness().reasons.is_empty());
+        probes.report_metrics(samples);
+    });
     let supervisor = supervisor.clone();
     NodeHealth {
         ready: Arc::new(ready),
@@ -424,12 +452,18 @@ fn register_state_metrics(
 ) {
     let (cluster, registry, vfs) = (cluster.clone(), registry.clone(), vfs.clone());
     let (enforced, clocks) = (enforced.clone(), clocks.clone());
+    metrics::process::register(metrics);
     metrics.on_scrape("node", move |samples| {
         let (view, unhealthy) = (cluster.view(), vfs.unhealthy_storages());
         metrics::build(samples);
         metrics::cluster(samples, &cluster.status());
         metrics::enforcement(samples, &enforced.borrow());
-        metrics::sessions(samples, registry.list().iter().map(|session| session.protocol()));
+        let sessions = registry.list();
+        metrics::sessions(
+            samples,
+            &view,
+            sessions.iter().map(|session| (session.protocol(), &session.service)),
+        );
         metrics::storages(samples, view.storages.keys(), |name| unhealthy.contains(name));
         accounts::bans::report_metrics(samples, &view, clocks.cluster.now());
         cert_expiry::report_metrics(samples, &view);

@@ -27,9 +27,13 @@ pub fn not_ready_reasons(
     let services = view.services.iter();
     let services = services.filter(|(_, service)| service.spec.is_enabled_on(node));
     let mut failed = services.map(|(name, _)| enforced.failures.contains_key(&format!("service/{name}")));
+    let first_failed = failed.next();
+    if first_failed.is_none() && enforced.revision > 0 {
+        reasons.push("no service is enabled on this node".to_owned());
+    }
     // Report failures only if every service has failed. Otherwise one service whose port is in use on every node would
     // take all nodes out of rotation.
-    if failed.next() == Some(true) && failed.all(|failed| failed) {
+    if first_failed == Some(true) && failed.all(|failed| failed) {
         let failures = enforced.failures.iter();
         reasons.extend(failures.map(|(object, reason)| format!("{object}: {reason}")));
     }
@@ -43,6 +47,18 @@ mod tests {
     use argosy_model::units::TimeSpan;
 
     use super::*;
+
+    #[test]
+    fn not_ready_if_all_services_are_off() {
+        let (mut view, mut enforced) = (View::default(), EnforcementStatus::default());
+        enforced.revision = 1;
+        let mut service = Service::sftp(22, Vec::new());
+        service.enabled = false;
+        let service = object("sftp", service);
+        view.services.insert(service.name.clone(), service);
+        let reasons = not_ready_reasons(&view, &enforced, "node-1", || Duration::ZERO);
+        assert_eq!(reasons, ["no service is enabled on this node"]);
+    }
 
     #[test]
     fn ready_while_any_login_is_possible() {

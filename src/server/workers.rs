@@ -18,6 +18,7 @@ use super::cluster::{cluster_events, data_dirs, reseal};
 use super::crl_refresh::CrlRefresher;
 use super::jobs::{Job, JobContext, runner, scheduler};
 use super::staging_gc;
+use super::storage_probe::StorageProbes;
 use super::supervisor::WorkerKind::{Essential, Housekeeping};
 use super::supervisor::{StopSignal, Supervisor, until_stopped};
 use crate::server::reconcile::{EnforcementStatus, Reconciler};
@@ -33,6 +34,7 @@ pub struct WorkerContext {
     pub vfs: Vfs,
     pub locks: Arc<LockService>,
     pub enforced: watch::Receiver<EnforcementStatus>,
+    pub probes: StorageProbes,
     pub replica_problems: watch::Sender<Vec<String>>,
 }
 
@@ -61,10 +63,21 @@ pub fn start_housekeeping(supervisor: &Supervisor, context: WorkerContext, stop:
         CrlRefresher::new(cx.cluster, cx.clocks.cluster, cx.journal, &cx.node).run(stop)
     });
     workers.spawn("cluster-events", |cx, stop| {
-        cluster_events::record(cx.cluster, cx.vfs, cx.journal, cx.enforced, cx.replica_problems, stop)
+        cluster_events::record(
+            cx.cluster,
+            cx.vfs,
+            cx.probes,
+            cx.journal,
+            cx.enforced,
+            cx.replica_problems,
+            stop,
+        )
     });
     workers.spawn("data-dirs", |cx, stop| {
         until_stopped(stop, data_dirs::run(cx.cluster, cx.vfs))
+    });
+    workers.spawn("storage-probe", |cx, stop| {
+        until_stopped(stop, cx.probes.run(cx.cluster, cx.vfs))
     });
     workers.spawn("lock-expiry", |cx, stop| {
         lock_service::remove_expired(cx.cluster, cx.clocks.cluster, cx.node, stop)

@@ -35,6 +35,30 @@ impl From<&VfsError> for EventOutcome {
     }
 }
 
+/// Returns the `cause` of a failed operation in events and metrics.
+fn cause(error: &VfsError) -> &'static str {
+    match error {
+        VfsError::Denied(_)
+        | VfsError::OutOfTokenScope(_)
+        | VfsError::Forbidden(_)
+        | VfsError::OutOfMount
+        | VfsError::Filtered(_)
+        | VfsError::Revoked(_) => "permission",
+        VfsError::Limit(_) | VfsError::Busy(_) => "limit",
+        VfsError::NotFound => "not-found",
+        VfsError::Exists | VfsError::NotEmpty | VfsError::TakenOver | VfsError::Interrupted(_) => "conflict",
+        VfsError::IsFolder
+        | VfsError::NotFolder
+        | VfsError::Unsupported(_)
+        | VfsError::CrossesStorages
+        | VfsError::InvalidName(_) => "invalid",
+        VfsError::Stale(_) => "stale",
+        VfsError::Full => "storage-full",
+        VfsError::StorageDenied => "storage-denied",
+        VfsError::Io(_) => "storage-error",
+    }
+}
+
 impl OpContext {
     /// Records an operation that transfers no data and passes its result through.
     pub(super) fn record_result<T>(
@@ -63,12 +87,14 @@ impl OpContext {
             verb,
             account: self.session.account().clone(),
             peer: self.peer,
+            service: self.session.service.clone(),
             protocol: self.protocol,
             session: self.session.id,
             path: path.clone(),
             target: target.cloned(),
             bytes,
             duration_us: u64::try_from(self.age().as_micros()).unwrap_or(u64::MAX),
+            cause: error.map(cause).or((!succeeded).then_some("interrupted")),
             outcome: match (error, verb) {
                 (Some(error), _) => error.into(),
                 (None, FileVerb::UploadAborted) => {

@@ -1,7 +1,8 @@
 //! Tracks which storages are unhealthy.
 //!
 //! Only the first failure produces an event. A storage recovers when an upload succeeds or, depending on the fault,
-//! when its root reappears, a cleanup succeeds, or no read has failed for a while.
+//! when its root reappears, a cleanup succeeds, or no read has failed for a while. After a failed
+//! probe, only a successful probe counts.
 
 use std::collections::BTreeMap;
 use std::time::Instant;
@@ -30,6 +31,8 @@ enum Fault {
     CleanupFailed,
     /// A write or sync failed. Only a successful upload clears this.
     Failing,
+    /// The latest probe failed. Uploads do not clear this, because they also succeed on a storage that is not shared.
+    ProbeFailed,
 }
 
 impl Health {
@@ -58,6 +61,15 @@ impl Health {
         self.clear_if(storage, |fault| fault == Fault::CleanupFailed, journal);
     }
 
+    /// Records the result of a probe. Success also clears a missing-root fault.
+    pub(super) fn record_probe(&self, storage: &Name, failure: Option<&str>, journal: &Journal) {
+        let is_resolved = |fault: Fault| matches!(fault, Fault::ProbeFailed | Fault::Missing);
+        match failure {
+            Some(reason) => self.mark(storage, Fault::ProbeFailed, reason, journal),
+            None => self.clear_if(storage, is_resolved, journal),
+        }
+    }
+
     /// Records the result of opening a storage's root.
     ///
     /// Success clears a missing-root fault, and a read fault older than [`READ_FAULT_TTL`]. Some storages never receive
@@ -69,18 +81,19 @@ impl Health {
         let is_resolved = |fault: Fault| match fault {
             Fault::Missing => true,
             Fault::ReadFailed(last) => last.elapsed() >= READ_FAULT_TTL,
-            Fault::CleanupFailed | Fault::Failing => false,
+            Fault::CleanupFailed | Fault::Failing | Fault::ProbeFailed => false,
         };
         self.clear_if(storage, is_resolved, journal);
     }
 
-    fn mark(&self, storage: &Name, fault: Fault, error: &VfsError, journal: &Journal) {
+    fn mark(&self, storage: &Name, fault: Fault, error: impl std::fmt::Display, journal: &Journal) {
         let mut faults = self.lock();
         let previous = faults.get(storage).copied();
         let is_first = previous.is_none();
         let supersedes = match fault {
             Fault::Missing | Fault::CleanupFailed => false,
-            Fault::ReadFailed(_) | Fault::Failing => previous != Some(Fault::Failing),
+            Fault::ReadFailed(_) | Fault::Failing => !matches!(previous, Some(Fault::Failing | Fault::ProbeFailed)),
+            Fault::ProbeFailed => true,
         };
         if is_first || supersedes {
             faults.insert(storage.clone(), fault);
@@ -95,9 +108,9 @@ impl Health {
         }
     }
 
-    /// Clears any fault after an upload has been published.
+    /// Clears any fault but that of a probe after an upload has been published.
     pub(super) fn record_upload_success(&self, storage: &Name, journal: &Journal) {
-        self.clear_if(storage, |_| true, journal);
+        self.clear_if(storage, |fault| fault != Fault::ProbeFailed, journal);
     }
 
     /// Clears the storage's fault if `is_resolved` returns true for it.
@@ -187,7 +200,7 @@ mod tests {
         let check = |faults: &[Fault], healthy: bool| {
             let health = Health::default();
             for fault in faults {
-                health.mark(&disk, *fault, &VfsError::Full, &journal);
+                health.mark(&disk, *fault, VfsError::Full, &journal);
             }
             health.record_root_check(&disk, None, &journal);
             assert_eq!(health.unhealthy(), std::slice::from_ref(&disk));

@@ -101,6 +101,10 @@ pub const COPY_STEP_BYTES: usize = 8 * 1024 * 1024;
 pub const COPY_BUFFER_BYTES: usize = 1024 * 1024;
 /// How long a storage stays unhealthy after a failed read, unless an upload succeeds first.
 pub const READ_FAULT_TTL: Duration = Duration::from_secs(600);
+/// Maximum number of threads that probe one storage. A storage that hangs cannot block more than these.
+pub const MAX_PROBE_THREADS: usize = 4;
+/// Age in milliseconds at which a cleanup removes the marker of an interrupted probe.
+pub const ABANDONED_MARKER_MILLIS: i64 = 3_600_000;
 /// How long a cleanup waits for each storage. A slower cleanup continues in the background.
 pub const CLEANUP_TIMEOUT: Duration = Duration::from_secs(20);
 /// Age at which an incompletely written resumable upload record is considered abandoned by a killed process.

@@ -411,6 +411,8 @@ mod tests {
             list_partial_uploads: false,
             reserve: ByteSize(0),
             case_insensitive: false,
+            read_only: false,
+            required: true,
         };
         let at_revision = |revision| Object {
             revision,

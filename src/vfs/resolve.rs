@@ -402,7 +402,8 @@ impl OpContext {
             Err(error) => *error == VfsError::NotFound,
         };
         let mount_folder_exists = |root: &Root| matches!(root.lstat(mounted.folder_rel()), Ok(Some(_)));
-        if missing && !mounted.folder.is_root() && !mount_folder_exists(&root) {
+        let may_create = !mounted.folder.is_root() && !mounted.storage.spec.read_only;
+        if missing && may_create && !mount_folder_exists(&root) {
             root.create_folder_all(mounted.folder_rel(), MOUNT_FOLDER_MODE, |folder| {
                 self.sync_folder(&mounted.storage, folder)
             })?;

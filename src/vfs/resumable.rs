@@ -386,7 +386,7 @@ async fn with_upload<T: Send + 'static>(
     Err(last_error.unwrap_or(VfsError::NotFound))
 }
 
-/// Returns one mount of the account for each of its storages.
+/// Returns one mount of the account for each of its writable storages.
 fn one_mount_per_storage(context: &OpContext) -> Result<Vec<MountedPath>, VfsError> {
     let access = context.access()?;
     let mut mounts: Vec<MountedPath> = Vec::new();
@@ -395,6 +395,7 @@ fn one_mount_per_storage(context: &OpContext) -> Result<Vec<MountedPath>, VfsErr
             mounts.extend(locate_in_mount(access.view(), mount, &mount.path));
         }
     }
+    mounts.retain(|mounted| !mounted.storage.spec.read_only);
     Ok(mounts)
 }
 

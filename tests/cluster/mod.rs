@@ -9,3 +9,4 @@ mod observability;
 mod paused_nodes;
 pub(super) mod secrets;
 mod services;
+mod storage_probe;

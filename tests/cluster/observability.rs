@@ -22,8 +22,8 @@ fn metrics_match_client_activity() {
         });
     };
     let (sessions, key_logins) = (
-        "argosy_sessions{protocol=\"sftp\"}",
-        "argosy_logins_total{method=\"publickey\",result=\"accepted\"}",
+        "argosy_sessions{protocol=\"sftp\",service=\"sftp\"}",
+        "argosy_logins_total{method=\"publickey\",protocol=\"sftp\",result=\"accepted\",service=\"sftp\"}",
     );
     check(sessions, 0.0);
     check(key_logins, 0.0);
@@ -43,15 +43,30 @@ fn metrics_match_client_activity() {
         .python("failed_logins.py", arguments)
         .assert_ok();
     check(key_logins, 2.0);
-    check("argosy_logins_total{method=\"password\",result=\"failed\"}", 1.0);
-    check("argosy_transferred_bytes_total{direction=\"in\"}", UPLOAD_BYTES as f64);
     check(
-        "argosy_transferred_bytes_total{direction=\"out\"}",
+        "argosy_logins_total{method=\"password\",protocol=\"sftp\",result=\"failed\",service=\"sftp\"}",
+        1.0,
+    );
+    check(
+        "argosy_transferred_bytes_total{direction=\"in\",protocol=\"sftp\",service=\"sftp\"}",
+        UPLOAD_BYTES as f64,
+    );
+    check(
+        "argosy_transferred_bytes_total{direction=\"out\",protocol=\"sftp\",service=\"sftp\"}",
         2.0 * DOWNLOAD_BYTES as f64,
     );
-    let operations = |name: &str| format!("argosy_operations_total{{operation=\"{name}\",outcome=\"success\"}}");
-    check(&operations("file-uploaded"), 1.0);
-    check(&operations("file-downloaded"), 2.0);
+    login.sftp("rm /missing").assert_failed();
+    let operations = |cause: &str, name: &str, outcome: &str| {
+        let labels = format!("cause=\"{cause}\",operation=\"{name}\",outcome=\"{outcome}\"");
+        format!("argosy_operations_total{{{labels},protocol=\"sftp\",service=\"sftp\"}}")
+    };
+    check(&operations("none", "file-uploaded", "success"), 1.0);
+    check(&operations("none", "file-downloaded", "success"), 2.0);
+    check(&operations("not-found", "file-deleted", "error"), 1.0);
+    std::fs::rename(cluster.path("files"), cluster.path("away")).unwrap();
+    login.sftp("rm /missing").assert_failed();
+    check(&operations("storage-error", "file-deleted", "error"), 1.0);
+    std::fs::rename(cluster.path("away"), cluster.path("files")).unwrap();
     check(sessions, 0.0);
     let transfers =
         |suffix: &str, name: &str| format!("argosy_transfer_duration_seconds_{suffix}{{operation=\"{name}\"}}");
@@ -64,6 +79,13 @@ fn metrics_match_client_activity() {
         "argosy_storage_fsync_duration_seconds_sum{storage=\"files\"}",
         "argosy_raft_log_fsyncs_total",
         "argosy_raft_log_fsync_seconds_total",
+        "process_cpu_seconds_total",
+        "process_max_fds",
+        "process_open_fds",
+        "process_resident_memory_bytes",
+        "process_start_time_seconds",
+        "process_threads",
+        "process_virtual_memory_bytes",
     ] {
         assert!(metric(&cluster, 0, line) > 0.0, "{line} is zero");
     }

@@ -237,6 +237,8 @@ fn service_supports_per_node_overrides() {
         .put("/api/v1/services/sftp?wait=enforced", &service)
         .assert_enforced();
     assert!(!is_listening(cluster.nodes[1].socket_addr(override_port)));
+    let ready = [0, 1].map(|node| cluster.api(node).get("/health/ready").status);
+    assert_eq!(ready, [200, 503]);
     assert!(is_listening(cluster.nodes[0].socket_addr(cluster::SFTP_PORT)));
 }
 

@@ -104,7 +104,7 @@ fn stalled_sftp_clients_use_bounded_memory_and_block_no_others() {
         "another account cannot log in while the clients are stalled"
     );
     let growth = memory_kib(cluster, 1).saturating_sub(before);
-    let sessions = metric(cluster, 1, "argosy_sessions{protocol=\"sftp\"} ");
+    let sessions = metric(cluster, 1, "argosy_sessions{protocol=\"sftp\",service=\"sftp\"} ");
     println!("{CLIENTS} stalled clients use {growth} KiB");
     assert!(sessions > CLIENTS as f64, "only {sessions} sessions remain");
     assert!(growth < MAX_MEMORY_KIB, "{CLIENTS} stalled clients used {growth} KiB");

@@ -12,7 +12,7 @@ use futures_util::future::join_all;
 use serde_json::{Map, Value, json};
 use tokio::time::Instant;
 
-use crate::peers::{ENFORCED, EnforcedRequest, EnforcementReport, decode, encode};
+use crate::peers::{ENFORCED, EnforcedRequest, EnforcementReport, StorageState, decode, encode};
 use crate::{AdminApi, limits};
 
 /// The condition to wait for.
@@ -50,7 +50,7 @@ pub fn affected_objects(view: &View, transaction: &Transaction) -> BTreeSet<Stri
 pub enum MemberState {
     /// The member has swapped its view, closed sessions and tried to open its ports.
     Enforced,
-    /// The member has not reached the revision yet.
+    /// The member has not reached the revision yet, or is still probing a storage.
     Pending(String),
     /// The member tried to enforce the revision, but a step failed.
     Failed(String),
@@ -88,7 +88,7 @@ async fn member_state(api: &AdminApi, node: NodeId, target: &EnforcementTarget, 
         match state {
             MemberState::Enforced | MemberState::Failed(_) => return state,
             _ if remaining.is_zero() => return state,
-            MemberState::Pending(_) => {}
+            MemberState::Pending(_) => tokio::time::sleep(limits::ENFORCED_POLL_INTERVAL.min(remaining)).await,
             MemberState::Unreachable(_) => tokio::time::sleep(limits::RETRY_DELAY.min(remaining)).await,
         }
     }
@@ -112,14 +112,31 @@ async fn query_member(api: &AdminApi, node: NodeId, target: &EnforcementTarget, 
         Err(PeerError::Rejected(reason)) => return MemberState::Failed(reason),
         Err(PeerError::Unreachable(reason)) => return MemberState::Unreachable(reason),
     };
-    if report.revision < revision {
+    evaluate(&report, target)
+}
+
+fn evaluate(report: &EnforcementReport, target: &EnforcementTarget) -> MemberState {
+    if report.revision < target.revision {
         return MemberState::Pending(format!("has only enforced revision {}", report.revision));
     }
     let failures = report
         .failures
         .iter()
         .filter(|(object, _)| target.objects.contains(*object));
-    let failures: Vec<_> = failures.map(|(object, reason)| format!("{object}: {reason}")).collect();
+    let mut failures: Vec<_> = failures.map(|(object, reason)| format!("{object}: {reason}")).collect();
+    for object in &target.objects {
+        let Some(name) = object.strip_prefix("storage/") else {
+            continue;
+        };
+        let is_behind = report.storages_revision.is_some_and(|probed| probed < target.revision);
+        let storage = report.storages.get(name);
+        if is_behind || storage.is_some_and(|storage| storage.state == StorageState::Pending) {
+            return MemberState::Pending(format!("{object}: the probe has not finished"));
+        }
+        let failed = storage.filter(|storage| storage.state.is_failure());
+        let reason = failed.and_then(|storage| storage.reason.as_ref());
+        failures.extend(reason.map(|reason| format!("{object}: {reason}")));
+    }
     match failures.is_empty() {
         true => MemberState::Enforced,
         false => MemberState::Failed(failures.join("; ")),

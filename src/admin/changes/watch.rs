@@ -212,6 +212,8 @@ mod tests {
                 list_partial_uploads: false,
                 reserve: ByteSize(0),
                 case_insensitive: false,
+                read_only: false,
+                required: true,
             },
             revision,
             changed_by: "anna".to_owned(),

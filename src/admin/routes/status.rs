@@ -40,7 +40,24 @@ pub fn routes() -> Vec<Route> {
         service["properties"][field] = json!({ "type": ["string", "null"] });
     }
     let services = json!({ "type": "object", "additionalProperties": service });
-    let member = object_schema(&[("id", number()), ("name", text()), ("services", services)]);
+    let states = [
+        "healthy",
+        "full",
+        "unreachable",
+        "unwritable",
+        "not-shared",
+        "pending",
+        "unknown",
+    ];
+    let mut storage = object_schema(&[("state", json!({ "type": "string", "enum": states }))]);
+    storage["properties"]["reason"] = json!({ "type": ["string", "null"] });
+    let storages = json!({ "type": "object", "additionalProperties": storage });
+    let member = object_schema(&[
+        ("id", number()),
+        ("name", text()),
+        ("services", services),
+        ("storages", storages),
+    ]);
     let schema = object_schema(&[
         ("version", text()),
         ("cluster", text()),
@@ -84,6 +101,15 @@ async fn status(State(api): State<Arc<AdminApi>>) -> Response {
             (name.to_string(), state)
         });
         node["services"] = Value::Object(services.collect());
+        let storages = view.storages.keys().map(|name| {
+            let state = match result.as_ref().map(|report| report.storages.get(name)) {
+                Ok(Some(storage)) => json!(storage),
+                Ok(None) => json!({ "state": "pending" }),
+                Err(_) => json!({ "state": "unknown" }),
+            };
+            (name.to_string(), state)
+        });
+        node["storages"] = Value::Object(storages.collect());
         match result {
             Ok(report) => {
                 let failures = report.failures.iter();

@@ -22,7 +22,12 @@ pub fn customize(kind: Kind, extension: &mut Extension) {
         Kind::HostKey => extension.describe = |fields| remove(fields, &["private_set"]),
         Kind::Service => {
             (extension.rows, extension.describe) = (service_rows, describe_service);
-            extension.add_status = |context, services| Box::pin(add_service_status(context, services));
+            extension.add_status = |context, services| Box::pin(add_node_states(context, "services", services));
+        }
+        Kind::Storage => {
+            extension.rows = storage_rows;
+            extension.describe = |fields| fields["nodes"] = fields["status"]["nodes"].take();
+            extension.add_status = |context, storages| Box::pin(add_node_states(context, "storages", storages));
         }
         _ => {}
     }
@@ -149,21 +154,36 @@ fn describe_certificate(fields: &mut Value) {
     remove(fields, &["chain", "issued"]);
 }
 
-/// Sets `status.nodes` of each service to its state on every node.
-async fn add_service_status(context: &Context, services: &mut [Value]) -> Result<(), CliError> {
+/// Sets `status.nodes` of each object to its state on every node, which the cluster status lists under `field`.
+async fn add_node_states(context: &Context, field: &str, objects: &mut [Value]) -> Result<(), CliError> {
     let cluster = context.client.get("/api/v1/status").await?.body;
-    for service in services {
-        let name = service["name"].as_str().unwrap_or_default();
+    for object in objects {
+        let name = object["name"].as_str().unwrap_or_default();
         let nodes = items(&cluster["nodes"]).iter().map(|node| {
-            // After a failover, the responding node may not know the service yet.
+            // After a failover, the responding node may not know the object yet.
             let unknown = || json!({ "state": "pending" });
-            let mut state = node["services"].get(name).cloned().unwrap_or_else(unknown);
+            let mut state = node[field].get(name).cloned().unwrap_or_else(unknown);
             state["name"] = node["name"].clone();
             state
         });
-        service["status"] = json!({ "nodes": nodes.collect::<Vec<_>>() });
+        object["status"] = json!({ "nodes": nodes.collect::<Vec<_>>() });
     }
     Ok(())
+}
+
+/// Names the nodes on which the storage is not healthy.
+fn storage_rows(mut row: Value) -> Vec<Value> {
+    let nodes = items(&row["status"]["nodes"]).iter();
+    let states: Vec<_> = nodes
+        .filter(|node| node["state"] != "healthy")
+        .map(|node| format!("{} on {}", format_scalar(&node["state"]), format_scalar(&node["name"])))
+        .collect();
+    row["state"] = if states.is_empty() {
+        "healthy".into()
+    } else {
+        states.join(", ").into()
+    };
+    vec![row]
 }
 
 /// Returns one row for each node.

@@ -17,6 +17,8 @@
 //! An account grant therefore overrides a group grant, whether it allows or denies. Between two groups a denial wins.
 //! Without a denial, a member of both may do whatever either of them allows.
 //!
+//! On a read-only storage, everything except reading and listing is denied, whatever the grants say.
+//!
 //! # Tokens
 //!
 //! A client that authenticates with an account's token has the account's permissions, limited to the token's scope.
@@ -212,7 +214,8 @@ impl Access {
         let Some(effective) = effective else {
             return Decision::NoMount;
         };
-        if !self.is_valid {
+        let changes = !matches!(operation, Operation::Read | Operation::List);
+        if !self.is_valid || changes && self.is_read_only(effective.mount) {
             return Decision::Deny;
         }
         match self.evaluate(effective, operation, |scope, denies| {
@@ -221,6 +224,11 @@ impl Access {
             Some(true) => Decision::Allow,
             _ => Decision::Deny,
         }
+    }
+
+    fn is_read_only(&self, mount: &Mount) -> bool {
+        let storage = self.view.storages.get(mount.storage.name());
+        storage.is_some_and(|storage| storage.spec.read_only)
     }
 
     /// Evaluates all tiers. Returns `Some(false)` if a grant denies `operation`, and `None` if nothing allows it.

@@ -28,6 +28,7 @@ use tokio::time::Instant;
 use super::session_slots;
 use crate::server::cluster::clock_skew;
 use crate::server::limits;
+use crate::server::storage_probe::{self, StorageProbes};
 
 /// A failure of a catalog change that the node proposes itself.
 #[derive(Debug, thiserror::Error)]
@@ -140,6 +141,7 @@ pub struct PeerDispatcher {
     journal: Journal,
     /// The system clock, which other nodes compare with their own.
     system_clock: Clock,
+    probes: StorageProbes,
     /// Rate limit for journaling rejected joins, because any unauthenticated client can send any number of them.
     join_rejections: LogLimiter,
 }
@@ -151,12 +153,14 @@ impl PeerDispatcher {
         coordinator: Arc<BanCoordinator>,
         journal: Journal,
         system_clock: Clock,
+        probes: StorageProbes,
     ) -> Arc<Self> {
         Arc::new(Self {
             admin,
             coordinator,
             journal,
             system_clock,
+            probes,
             join_rejections: LogLimiter::default(),
         })
     }
@@ -178,6 +182,9 @@ impl PeerService for PeerDispatcher {
                 session_slots::handle_request(&self.coordinator, registry, from, route, &request)
             });
         }
+        if route == storage_probe::ROUTE {
+            return Box::pin(async move { Ok(self.probes.handle_request(&request).await?) });
+        }
         if route != LOGIN_FAILED_ROUTE {
             return self.admin.call(from, route, request);
         }
@@ -188,7 +195,7 @@ impl PeerService for PeerDispatcher {
     }
 
     fn may_wait(&self, route: &str) -> bool {
-        self.admin.may_wait(route)
+        route == storage_probe::ROUTE || self.admin.may_wait(route)
     }
 
     fn on_join_rejected(&self, rejected: RejectedJoin) {
@@ -358,6 +365,7 @@ mod tests {
             BanCoordinator::new(Clock::system(), "n".to_owned()),
             journal,
             Clock::system(),
+            Default::default(),
         );
         for _ in 0..1_000 {
             peers.on_join_rejected(RejectedJoin {

@@ -150,6 +150,7 @@ mod tests {
             BanCoordinator::new(Clock::system(), "n".to_owned()),
             journal.clone(),
             Clock::system(),
+            Default::default(),
         );
         let options = StartOptions::new(cluster_dir, ([127, 0, 0, 1], 0).into());
         let cluster = Cluster::<Catalog>::start(options, peers).await.unwrap();

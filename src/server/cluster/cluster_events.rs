@@ -14,6 +14,7 @@ use tokio::time::Instant;
 
 use crate::server::limits;
 use crate::server::reconcile::EnforcementStatus;
+use crate::server::storage_probe::StorageProbes;
 
 /// Polls the cluster status every [`limits::CLUSTER_EVENT_POLL_INTERVAL`] until `stop` is set.
 ///
@@ -24,6 +25,7 @@ use crate::server::reconcile::EnforcementStatus;
 pub async fn record(
     cluster: Cluster<Catalog>,
     vfs: Vfs,
+    probes: StorageProbes,
     journal: Journal,
     mut enforced: watch::Receiver<EnforcementStatus>,
     problems: watch::Sender<Vec<String>>,
@@ -39,7 +41,9 @@ pub async fn record(
         let mut current = replica_problems(&status.health);
         for storage in vfs.unhealthy_storages() {
             if cluster.view().storages.contains_key(&storage) {
-                current.push(format!("storage/{storage}: unhealthy; the node's log has the cause"));
+                let cause = probes.problem(&storage);
+                let cause = cause.as_deref().unwrap_or("the node's log has the cause");
+                current.push(format!("storage/{storage}: unhealthy: {cause}"));
             }
         }
         problems.send_replace(current);

@@ -1,9 +1,12 @@
 //! Metrics that are read from the state of the node at each scrape.
 
+pub mod process;
+
 use std::collections::BTreeMap;
 
 use argosy_cluster::ClusterStatus;
 use argosy_events::metrics::Samples;
+use argosy_model::catalog::{ServiceKind, View};
 use argosy_model::ids::Name;
 
 use crate::server::reconcile::EnforcementStatus;
@@ -162,17 +165,32 @@ pub fn enforcement(samples: &mut Samples, enforced: &EnforcementStatus) {
     );
 }
 
-/// Reports the number of open sessions, given the protocol of each.
-pub fn sessions(samples: &mut Samples, protocols: impl Iterator<Item = &'static str>) {
-    let mut counts = BTreeMap::from([("sftp", 0)]);
-    for protocol in protocols {
-        *counts.entry(protocol).or_default() += 1;
+/// Reports whether the node is ready.
+pub fn ready(samples: &mut Samples, is_ready: bool) {
+    samples.gauge("argosy_ready", "1 if the node is ready for clients.", &[], is_ready);
+}
+
+/// Reports the number of open sessions, given the protocol and the service of each. Every service has a series.
+pub fn sessions<'a>(samples: &mut Samples, view: &'a View, sessions: impl Iterator<Item = (&'static str, &'a Name)>) {
+    let mut counts = BTreeMap::new();
+    for (name, service) in &view.services {
+        let protocol = match service.spec.kind {
+            ServiceKind::Sftp => "sftp",
+            ServiceKind::Ftp => "ftp",
+            ServiceKind::Ftps | ServiceKind::FtpsImplicit => "ftps",
+            ServiceKind::Http => "http",
+            ServiceKind::Https => "https",
+        };
+        counts.insert((protocol, name), 0);
     }
-    for (protocol, count) in counts {
+    for session in sessions {
+        *counts.entry(session).or_default() += 1;
+    }
+    for ((protocol, service), count) in counts {
         samples.gauge(
             "argosy_sessions",
             "Open sessions on this node.",
-            &[("protocol", protocol)],
+            &[("protocol", protocol), ("service", service.as_str())],
             count,
         );
     }
@@ -187,7 +205,7 @@ pub fn storages<'a>(
     for name in names {
         samples.gauge(
             "argosy_storage_unhealthy",
-            "1 if the storage is unresponsive or missing, or failed when this node last used it.",
+            "1 if the storage failed its latest probe, or failed when this node last used it.",
             &[("storage", name.as_str())],
             is_unhealthy(name),
         );

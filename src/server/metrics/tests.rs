@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use argosy_events::Journal;
 use argosy_events::metrics::Metrics;
-use argosy_model::catalog::View;
+use argosy_model::catalog::Service;
+use argosy_model::catalog::testing::object;
 use argosy_model::clock::{Clock, UnixMillis};
 
 use super::*;
@@ -14,7 +15,14 @@ use crate::server::cluster::clock_skew::Clocks;
 fn scrape_reports_state_and_counters() {
     let (metrics, dir) = (Metrics::default(), tempfile::tempdir().unwrap());
     let journal = Journal::open_with_metrics(dir.path(), "n", Clock::system(), &metrics).unwrap();
-    journal.counters().sent(6);
+    let (ftp, ssh) = (
+        Name::parse("ftp").unwrap(),
+        object("ssh", Service::sftp(22, Vec::new())),
+    );
+    let mut view = View::default();
+    view.services.insert(ssh.name.clone(), ssh);
+    journal.counters().received("ftp", &ftp, 0);
+    journal.counters().sent("ftp", &ftp, 6);
     journal
         .counters()
         .fsynced(&Name::parse("disk").unwrap(), Duration::from_millis(250));
@@ -39,7 +47,10 @@ fn scrape_reports_state_and_counters() {
         peers: [(2, true), (3, false)]
             .map(|(id, reachable)| {
                 let round_trip = Some(Duration::from_millis(250));
-                (argosy_cluster::NodeId(id), argosy_cluster::PeerLink { reachable, round_trip })
+                (
+                    argosy_cluster::NodeId(id),
+                    argosy_cluster::PeerLink { reachable, round_trip },
+                )
             })
             .into(),
         feature_level: 1,
@@ -56,7 +67,7 @@ fn scrape_reports_state_and_counters() {
         build(samples);
         cluster(samples, &status);
         enforcement(samples, &enforced);
-        sessions(samples, ["ftp", "ftp"].into_iter());
+        sessions(samples, &view, [("ftp", &ftp); 2].into_iter());
         storages(samples, names.iter(), |name| name.as_str() == "disk");
         clocks.report_metrics(samples);
         crate::server::accounts::bans::report_metrics(samples, &View::default(), UnixMillis(0));
@@ -80,11 +91,11 @@ fn scrape_reports_state_and_counters() {
         "argosy_data_dir_low_space 0",
         "argosy_leader_last_contact_seconds 0",
         "argosy_enforced_revision 8",
-        "argosy_sessions{protocol=\"ftp\"} 2",
-        "argosy_sessions{protocol=\"sftp\"} 0",
+        "argosy_sessions{protocol=\"ftp\",service=\"ftp\"} 2",
+        "argosy_sessions{protocol=\"sftp\",service=\"ssh\"} 0",
         "argosy_bans{target=\"account\"} 0",
-        "argosy_transferred_bytes_total{direction=\"in\"} 0",
-        "argosy_transferred_bytes_total{direction=\"out\"} 6",
+        "argosy_transferred_bytes_total{direction=\"in\",protocol=\"ftp\",service=\"ftp\"} 0",
+        "argosy_transferred_bytes_total{direction=\"out\",protocol=\"ftp\",service=\"ftp\"} 6",
         "argosy_storage_fsync_duration_seconds_bucket{storage=\"disk\",le=\"0.1\"} 0",
         "argosy_storage_fsync_duration_seconds_bucket{storage=\"disk\",le=\"0.5\"} 1",
         "argosy_storage_fsync_duration_seconds_sum{storage=\"disk\"} 0.25",

@@ -227,7 +227,8 @@ impl OpenFileInner {
             .session
             .bytes_out
             .fetch_add(bytes as u64, Ordering::Relaxed);
-        self.context.inner.journal.counters().sent(bytes as u64);
+        let counters = self.context.inner.journal.counters();
+        counters.sent(self.context.protocol, &self.context.session.service, bytes as u64);
     }
 
     fn stored_error(&self) -> MutexGuard<'_, Option<VfsError>> {
@@ -364,7 +365,8 @@ impl OpenFileInner {
                 let bytes = written.end - written.start;
                 self.io_state.written.fetch_add(bytes, Ordering::Relaxed);
                 self.context.session.bytes_in.fetch_add(bytes, Ordering::Relaxed);
-                self.context.inner.journal.counters().received(bytes);
+                let counters = self.context.inner.journal.counters();
+                counters.received(self.context.protocol, &self.context.session.service, bytes);
                 self.write_queue.start_writeback(self, written.end);
                 Ok(result)
             }

@@ -15,7 +15,7 @@ use super::{
     stat_at, takeover,
 };
 use crate::limits::{CLEANUP_TIMEOUT, MAX_CLEANUP_ENTRIES};
-use crate::{Inner, Vfs, VfsError, local};
+use crate::{Inner, Vfs, VfsError, local, probe};
 
 /// Result of a cleanup.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -61,7 +61,10 @@ impl Vfs {
                         return Ok(CleanupStats::default());
                     };
                     inner.probe_case(&root, &storage);
-                    let stats = job(&inner, &storage)?;
+                    let stats = match storage.spec.read_only {
+                        true => CleanupStats::default(),
+                        false => job(&inner, &storage)?,
+                    };
                     // Record success inside the job, because the caller may have timed out.
                     inner.health.record_cleanup_success(&storage.name, &inner.journal);
                     Ok(stats)
@@ -95,7 +98,7 @@ impl Vfs {
 pub(crate) fn clean_leftovers(inner: &Inner, storage: &Object<Storage>) -> Result<CleanupStats, VfsError> {
     let mut stats = CleanupStats::default();
     let root = Root::open(&storage.spec.root, &inner.data_dirs)?;
-    for_each_account(&root, |folder| {
+    for_each_account(inner, &root, |folder| {
         let is_from_earlier_run = |name: &StagedName| name.nonce >> 32 != u64::from(inner.instance_id);
         let own = names_in(folder, |name| {
             name.node == inner.node && !name.retained && is_from_earlier_run(name)
@@ -141,7 +144,7 @@ pub(crate) fn clean_expired(
     let mut stats = CleanupStats::default();
     let age = i64::try_from(age.as_millis()).unwrap_or(i64::MAX);
     let root = Root::open(&storage.spec.root, &inner.data_dirs)?;
-    for_each_account(&root, |folder| {
+    for_each_account(inner, &root, |folder| {
         let (expired, unexpired) = resume_record::expire(folder, &storage.name, inner.clock.now())?;
         stats.removed += expired;
         let theirs = |name: &StagedName| !members.contains(&name.node) && name.node != inner.node;
@@ -174,8 +177,12 @@ fn remove(folder: &OwnedFd, name: &StagedName) -> bool {
     local::remove_all(folder, &name.to_bytes()).is_ok()
 }
 
-/// Calls `visit` for every account's staging folder and removes the empty ones.
-fn for_each_account(root: &Root, mut visit: impl FnMut(&OwnedFd) -> Result<(), VfsError>) -> Result<(), VfsError> {
+/// Calls `visit` for every account's staging folder. Removes the empty ones, and abandoned probe markers.
+fn for_each_account(
+    inner: &Inner,
+    root: &Root,
+    mut visit: impl FnMut(&OwnedFd) -> Result<(), VfsError>,
+) -> Result<(), VfsError> {
     let staging = match root.open_at(STAGING_FOLDER, OFlags::PATH | OFlags::DIRECTORY, 0) {
         Ok(staging) => staging,
         Err(rustix::io::Errno::NOENT) => return Ok(()),
@@ -188,6 +195,7 @@ fn for_each_account(root: &Root, mut visit: impl FnMut(&OwnedFd) -> Result<(), V
         if matches!(name.to_bytes(), b"." | b"..") {
             continue;
         }
+        probe::remove_if_abandoned(&staging, name.to_bytes(), inner.clock.now());
         let rel = [STAGING_FOLDER, b"/", name.to_bytes()].concat();
         let Ok(folder) = root.open_folder(&rel) else { continue };
         visit(&folder)?;

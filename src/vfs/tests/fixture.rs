@@ -90,6 +90,8 @@ impl Fixture {
             list_partial_uploads: false,
             reserve: ByteSize(0),
             case_insensitive: false,
+            read_only: false,
+            required: true,
         };
         fixture.update_view(|view| {
             view.storages.insert(name("disk"), object("disk", storage));

@@ -16,6 +16,7 @@ mod mixed;
 mod moved;
 mod names;
 mod permissions;
+mod probe;
 mod reads;
 mod renamed;
 mod restricted;

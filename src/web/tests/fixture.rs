@@ -74,6 +74,8 @@ fn storage(folder: &TempDir) -> Storage {
         list_partial_uploads: false,
         reserve: ByteSize(0),
         case_insensitive: false,
+        read_only: false,
+        required: true,
     }
 }
 

@@ -32,7 +32,7 @@ fn product_code(path: &Path) -> String {
 pub fn page() -> String {
     let code = product_code(&repository_path("src"));
     let call = r#"\.(gauge|counter|histogram)(?:_vec)?\([ \n]*"#;
-    let arguments = r#""(argosy_[a-z_0-9]+)",[ \n]*"([^"]+)"(?:,[ \n]*&?\[([^\]]*)\])?"#;
+    let arguments = r#""((?:argosy|process)_[a-z_0-9]+)",[ \n]*"([^"]+)"(?:,[ \n]*&?\[([^\]]*)\])?"#;
     let (definition, label) = (
         Regex::new(&format!("{call}{arguments}")).unwrap(),
         Regex::new(r#""([a-z_]+)"|\(([a-z_]+),"#).unwrap(),

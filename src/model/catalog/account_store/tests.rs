@@ -202,6 +202,8 @@ fn transaction(step: &Step) -> Transaction {
                 list_partial_uploads: false,
                 reserve: ByteSize(0),
                 case_insensitive: false,
+                read_only: false,
+                required: true,
             }),
         ),
         Step::Delete(kind, name) => Transaction {

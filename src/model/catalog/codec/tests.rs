@@ -163,6 +163,8 @@ pub fn one_of_each() -> Vec<Object<Spec>> {
                 list_partial_uploads: false,
                 reserve: ByteSize(1 << 40),
                 case_insensitive: false,
+                read_only: false,
+                required: true,
             }),
         ),
         ("cluster", Spec::Settings(Settings::default())),

@@ -32,6 +32,12 @@ pub struct Storage {
     pub reserve: ByteSize,
     /// The file system ignores case, as SMB and vfat do, so a rule for `/secret` also applies to `/SECRET`.
     pub case_insensitive: bool,
+    /// Never write to the storage. Accounts can only list and download, whatever their grants allow, and the nodes do
+    /// not verify that they share it.
+    pub read_only: bool,
+    /// A node is not ready while the storage has failed on it and is healthy on another node.
+    #[default(true)]
+    pub required: bool,
 }
 
 /// The failures that an acknowledged upload survives.
@@ -52,6 +58,7 @@ impl Resource for Storage {
             ("ROOT", "spec.root"),
             ("DURABILITY", "spec.durability"),
             ("RESERVE", "spec.reserve"),
+            ("STATE", "state"),
         ],
         example: "Example:\n  argosy storage create files --root /srv/files/argosy --wait",
         ..KindMetadata::new("storage", "storages", "Manage the storages that hold files")

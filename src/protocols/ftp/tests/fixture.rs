@@ -82,6 +82,8 @@ impl Fixture {
             list_partial_uploads: false,
             reserve: ByteSize(0),
             case_insensitive: false,
+            read_only: false,
+            required: true,
         };
         let mut service = Service::ftp(kind, 21);
         // Below the kernel's ephemeral range, so that client sockets cannot occupy these ports.

@@ -48,6 +48,8 @@ fn storage() -> Spec {
         list_partial_uploads: false,
         reserve: ByteSize(0),
         case_insensitive: false,
+        read_only: false,
+        required: true,
     })
 }
 

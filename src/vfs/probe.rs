@@ -1,0 +1,197 @@
+//! The storage accesses of a health probe.
+//!
+//! A node proves that it shares a storage with another node by creating a *marker* with a random name, which the other
+//! node looks up. The name is new each time, so a copy of the storage cannot contain it and no cache has an entry for
+//! it.
+
+use std::io::Write;
+use std::os::fd::OwnedFd;
+use std::sync::Arc;
+
+use argosy_model::catalog::{Object, Storage};
+use argosy_model::clock::UnixMillis;
+use argosy_model::ids::Name;
+use futures_util::future::BoxFuture;
+use rustix::fs::{AtFlags, OFlags};
+use rustix::io::Errno;
+use tokio::sync::{Semaphore, oneshot};
+
+use super::limits::{ABANDONED_MARKER_MILLIS, MAX_PROBE_THREADS};
+use super::local::{self, FaultPoint, Root, STAGING_FOLDER, map_errno};
+use super::staged::random_bits;
+use super::{Inner, Vfs, VfsError};
+
+/// The start of a marker's name. Markers are files in the staging folder, which clients cannot reach.
+const MARKER_PREFIX: &str = "probe-";
+
+/// A failed access of a probe.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum ProbeError {
+    /// The storage is missing or cannot be read.
+    #[error("{0}")]
+    Unreachable(String),
+    /// The storage can be read but not written.
+    #[error("{0}; if the storage is only for downloads, set `read_only`")]
+    Unwritable(String),
+    /// The storage works but has no space for uploads.
+    #[error("the storage is full, or has less free space than its `reserve`")]
+    Full,
+}
+
+/// The operations that a probe needs from a storage.
+///
+/// They never block the caller's thread, but may never complete, so the caller must set a timeout.
+pub trait ProbeTarget: Send + Sync {
+    /// Checks that the storage responds and, unless it is read-only, has space for uploads. Writes nothing.
+    fn check(&self) -> BoxFuture<'_, Result<(), ProbeError>>;
+
+    /// Writes a new marker and returns its ID. Must not be called for a read-only storage.
+    fn create_marker(&self) -> BoxFuture<'_, Result<u64, ProbeError>>;
+
+    /// Returns whether the marker exists, bypassing caches.
+    fn has_marker(&self, marker: u64) -> BoxFuture<'_, Result<bool, ProbeError>>;
+
+    /// Removes a marker.
+    fn remove_marker(&self, marker: u64) -> BoxFuture<'_, Result<(), ProbeError>>;
+}
+
+impl Vfs {
+    /// Returns the means to probe `storage`.
+    pub fn probe_target(&self, storage: &Arc<Object<Storage>>) -> Arc<dyn ProbeTarget> {
+        Arc::new(PosixTarget {
+            inner: self.inner.clone(),
+            storage: storage.clone(),
+            threads: Arc::new(Semaphore::new(MAX_PROBE_THREADS)),
+        })
+    }
+
+    /// Records the result of a probe. After a `failure`, the storage is unhealthy until a probe succeeds.
+    pub fn record_probe(&self, storage: &Name, failure: Option<&str>) {
+        self.inner.health.record_probe(storage, failure, &self.inner.journal);
+    }
+}
+
+struct PosixTarget {
+    inner: Arc<Inner>,
+    storage: Arc<Object<Storage>>,
+    threads: Arc<Semaphore>,
+}
+
+impl PosixTarget {
+    /// Opens the root and runs `job` on a new thread. On the storage's pool, a queue of transfers would look like a
+    /// failure.
+    fn run<T: Send + 'static>(
+        &self,
+        job: impl FnOnce(&Root) -> Result<T, ProbeError> + Send + 'static,
+    ) -> BoxFuture<'_, Result<T, ProbeError>> {
+        Box::pin(async move {
+            let permit = self.threads.clone().acquire_owned().await.map_err(unreachable)?;
+            let (inner, storage) = (self.inner.clone(), self.storage.clone());
+            let (sender, result) = oneshot::channel();
+            let work = move || {
+                let root = Root::open(&storage.spec.root, &inner.data_dirs).map_err(unreachable);
+                let _ = sender.send(root.and_then(|root| job(&root)));
+                drop(permit);
+            };
+            let thread = std::thread::Builder::new().name("storage-probe".to_owned());
+            thread.spawn(work).map_err(unreachable)?;
+            result.await.map_err(unreachable)?
+        })
+    }
+}
+
+impl ProbeTarget for PosixTarget {
+    fn check(&self) -> BoxFuture<'_, Result<(), ProbeError>> {
+        let spec = &self.storage.spec;
+        let reserve = if spec.read_only { 0 } else { spec.reserve.0 };
+        self.run(move |root| {
+            let failed = |error| match error {
+                VfsError::Full => ProbeError::Full,
+                error => ProbeError::Unreachable(format!("failed to read the storage root: {error}")),
+            };
+            let folder = root.open_folder(b"").map_err(failed)?;
+            local::stat_uncached(&folder, b".").map_err(|errno| failed(map_errno("reading its metadata", errno)))?;
+            local::check_reserve(&folder, reserve).map_err(failed)
+        })
+    }
+
+    fn create_marker(&self) -> BoxFuture<'_, Result<u64, ProbeError>> {
+        let faults = self.inner.faults.clone();
+        self.run(move |root| {
+            let created = faults.check(FaultPoint::Write).and_then(|()| write_marker(root));
+            created.map_err(unwritable)
+        })
+    }
+
+    fn has_marker(&self, marker: u64) -> BoxFuture<'_, Result<bool, ProbeError>> {
+        self.run(move |root| {
+            let open = |rel: &[u8]| root.open_at(rel, OFlags::PATH | OFlags::DIRECTORY, 0);
+            // NFS may have cached that the staging folder does not exist.
+            let found = open(b"")
+                .and_then(|top| local::stat_uncached(top, STAGING_FOLDER))
+                .and_then(|_| open(STAGING_FOLDER))
+                .and_then(|staging| local::stat_uncached(staging, marker_name(marker).as_bytes()));
+            match found {
+                Ok(_) => Ok(true),
+                Err(Errno::NOENT) => Ok(false),
+                Err(errno) => Err(unreachable(errno)),
+            }
+        })
+    }
+
+    fn remove_marker(&self, marker: u64) -> BoxFuture<'_, Result<(), ProbeError>> {
+        self.run(move |root| {
+            let staging = root.open_folder(STAGING_FOLDER).map_err(unwritable)?;
+            rustix::fs::unlinkat(&staging, marker_name(marker), AtFlags::empty())
+                .map_err(|errno| unwritable(map_errno("removing the probe file", errno)))
+        })
+    }
+}
+
+fn marker_name(marker: u64) -> String {
+    format!("{MARKER_PREFIX}{marker:016x}")
+}
+
+fn write_marker(root: &Root) -> Result<u64, VfsError> {
+    let marker = u64::from(random_bits()?) << 32 | u64::from(random_bits()?);
+    let staging = match root.open_folder(STAGING_FOLDER) {
+        Err(VfsError::NotFound) => {
+            root.create_folder_all(STAGING_FOLDER, 0o700, |_| Ok(()))?;
+            root.open_folder(STAGING_FOLDER)?
+        }
+        opened => opened?,
+    };
+    let name = marker_name(marker);
+    let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL;
+    let file = root
+        .open_at(&local::join(STAGING_FOLDER, name.as_bytes()), flags, 0o600)
+        .map_err(|errno| map_errno("creating a probe file", errno))?;
+    // Not synced: that could wait behind large uploads for longer than a probe may take.
+    let written = std::fs::File::from(file).write_all(name.as_bytes());
+    if let Err(error) = written {
+        let _ = rustix::fs::unlinkat(&staging, &name, AtFlags::empty());
+        let errno = Errno::from_io_error(&error).unwrap_or(Errno::IO);
+        return Err(map_errno("writing a probe file", errno));
+    }
+    Ok(marker)
+}
+
+/// Removes the entry `name` of the staging folder if it is a marker that an interrupted probe left behind.
+pub(super) fn remove_if_abandoned(staging: &OwnedFd, name: &[u8], now: UnixMillis) {
+    if name.starts_with(MARKER_PREFIX.as_bytes())
+        && local::stat_at(staging, name).is_ok_and(|stat| now.0.saturating_sub(stat.ctime.0) >= ABANDONED_MARKER_MILLIS)
+    {
+        let _ = rustix::fs::unlinkat(staging, name, AtFlags::empty());
+    }
+}
+
+fn unreachable(error: impl std::fmt::Display) -> ProbeError {
+    ProbeError::Unreachable(error.to_string())
+}
+
+fn unwritable(error: VfsError) -> ProbeError {
+    match error {
+        VfsError::Full => ProbeError::Full,
+        error => ProbeError::Unwritable(format!("failed to write to the storage: {error}")),
+    }
+}

@@ -1,0 +1,177 @@
+//! The storage probe, and its effect on `--wait`, `status`, readiness, events and metrics.
+
+use std::os::unix::fs::symlink;
+use std::path::Path;
+
+use serde_json::json;
+
+use crate::admin::events::read_journal;
+use crate::auth::preauth::metric;
+use crate::support::process::{self, Process};
+use crate::support::{Account, Cluster, Login, concurrent_guard, eventually, limits};
+
+/// Starts three nodes, each in its own working directory. Returns a path that each node resolves to the entry `root` in
+/// that directory, so that they can have different folders at the same path.
+fn start_with_private_roots() -> (Cluster, String) {
+    let cluster = Cluster::start(3);
+    for (index, node) in cluster.nodes.iter().enumerate() {
+        let directory = cluster.path(&format!("cwd{index}"));
+        std::fs::create_dir(&directory).unwrap();
+        node.stop();
+        node.start_with(|command| {
+            command.current_dir(&directory);
+        });
+        cluster.wait_ready(index);
+    }
+    let root = cluster.path("root");
+    symlink("/proc/self/cwd/root", &root).unwrap();
+    (cluster, root.to_str().unwrap().to_owned())
+}
+
+/// Atomically makes the root of `node` lead to `folder`.
+fn point_root(cluster: &Cluster, node: usize, folder: &Path) {
+    symlink(folder, cluster.path("link")).unwrap();
+    std::fs::rename(cluster.path("link"), cluster.path(&format!("cwd{node}/root"))).unwrap();
+}
+
+/// Waits until each node has the given state of the storage `nas` and the given readiness status.
+#[track_caller]
+fn await_nodes(cluster: &Cluster, expected: &[(&str, u16)]) {
+    eventually(&format!("{expected:?}"), limits::START, || {
+        let status = cluster.api(0).get("/api/v1/status").json();
+        let state = |node: usize| status["nodes"][node]["storages"]["nas"]["state"].as_str().unwrap_or("");
+        let found: Vec<_> = (0..expected.len())
+            .map(|node| (state(node), cluster.api(node).get("/health/ready").status))
+            .collect();
+        (found == expected).then_some(()).ok_or_else(|| format!("{found:?}"))
+    });
+}
+
+#[test]
+fn storage_that_is_missing_or_not_shared_is_reported() {
+    let _guard = concurrent_guard();
+    let (cluster, root) = start_with_private_roots();
+    let write = |args: &[&str]| {
+        let args = [&["storage"], args, &["--wait", "--wait-timeout", "30"]].concat();
+        cluster.cli(0, &args, b"")
+    };
+    let missing = write(&["create", "nas", "--root", &root, "--reserve", "0"]);
+    assert_eq!(missing.status.code(), Some(6), "{}", missing.combined());
+    assert!(missing.combined().contains("mounted?"), "{}", missing.combined());
+    await_nodes(&cluster, &[("unreachable", 200); 3]);
+
+    // Three copies of a storage that has been in use. The nodes share the fault, so all stay ready.
+    let copies = ["a", "b", "c"].map(|name| cluster.path(name));
+    for (node, copy) in copies.iter().enumerate() {
+        std::fs::create_dir_all(copy.join(".argosy-staging")).unwrap();
+        point_root(&cluster, node, copy);
+    }
+    await_nodes(&cluster, &[("not-shared", 200); 3]);
+    let separate = write(&["set", "nas", "--durability", "relaxed"]).assert_failed();
+    assert!(
+        separate.combined().contains("not visible on n2, n3"),
+        "{}",
+        separate.combined()
+    );
+
+    // Two nodes share a folder, so the third one is wrong.
+    point_root(&cluster, 1, &copies[0]);
+    await_nodes(&cluster, &[("healthy", 200), ("healthy", 200), ("not-shared", 503)]);
+    let series = "argosy_storage_probe_failed{cause=\"not-shared\",storage=\"nas\"}";
+    assert_eq!([0, 2].map(|node| metric(&cluster, node, series)), [0.0, 1.0]);
+    assert_eq!([0, 2].map(|node| metric(&cluster, node, "argosy_ready ")), [1.0, 0.0]);
+    let status = cluster.cli(0, &["status"], b"");
+    assert_eq!(status.status.code(), Some(7));
+    let problem = "n3: storage/nas: unhealthy: a file written by this node is not visible on n1, n2";
+    assert!(status.stdout.contains(problem), "{}", status.stdout);
+    let listed = cluster.cli(0, &["storage", "list"], b"").assert_ok().stdout;
+    assert!(listed.contains("not-shared on n3"), "{listed}");
+
+    write(&["set", "nas", "--required", "false"]).assert_failed();
+    await_nodes(&cluster, &[("healthy", 200), ("healthy", 200), ("not-shared", 200)]);
+
+    point_root(&cluster, 2, &copies[0]);
+    await_nodes(&cluster, &[("healthy", 200); 3]);
+    eventually("the failure and the recovery are recorded", limits::LINE, || {
+        let mut events = read_journal(&cluster, 2);
+        events.retain(|event| event["storage"] == "nas");
+        let names: Vec<_> = events.iter().map(|event| event["event"].as_str().unwrap()).collect();
+        let recorded = names.first() == Some(&"storage-unhealthy") && names.last() == Some(&"storage-recovered");
+        recorded.then_some(()).ok_or_else(|| format!("{names:?}"))
+    });
+
+    // A full storage is usable.
+    write(&["set", "nas", "--required", "true", "--reserve", "1000TiB"]).assert_ok();
+    await_nodes(&cluster, &[("full", 200); 3]);
+    eventually("no probe file is left", limits::LINE, || {
+        match std::fs::read_dir(copies[0].join(".argosy-staging")).unwrap().count() {
+            0 => Ok(()),
+            count => Err(format!("{count} files")),
+        }
+    });
+
+    let archive = cluster.path("archive");
+    std::fs::create_dir(&archive).unwrap();
+    write(&[
+        "create",
+        "archive",
+        "--root",
+        archive.to_str().unwrap(),
+        "--read-only",
+        "true",
+    ])
+    .assert_ok();
+    assert_eq!(std::fs::read_dir(&archive).unwrap().count(), 0);
+}
+
+/// Detaches a FUSE mount on drop.
+struct Unmount<'a>(&'a Path);
+
+impl Drop for Unmount<'_> {
+    fn drop(&mut self) {
+        let mut command = process::command("fusermount3");
+        command.args(["-u", "-z"]).arg(self.0);
+        let _ = process::run(command, b"");
+    }
+}
+
+#[test]
+#[ignore = "full: needs FUSE and waits 15 s"]
+fn hung_mount_takes_only_its_node_out_of_rotation() {
+    let _guard = concurrent_guard();
+    let (cluster, root) = start_with_private_roots();
+    let (export, mount_point) = (cluster.path("export"), cluster.path("mount"));
+    std::fs::create_dir_all(export.join("argosy")).unwrap();
+    std::fs::create_dir(&mount_point).unwrap();
+    let _unmount = Unmount(&mount_point);
+    // Like NFS with its default options, this mount caches attributes and missing names for a minute.
+    let mut command = process::command("sh");
+    let script = r#"
+        mkfifo "$0.requests" "$0.responses"
+        /usr/lib/openssh/sftp-server <"$0.requests" >"$0.responses" &
+        caches=dir_cache=no,attr_timeout=60,entry_timeout=60,negative_timeout=60
+        exec sshfs -f -o "passive,$caches" ":$1" "$0" >"$0.requests" <"$0.responses"
+    "#;
+    command.args(["-c", script]).arg(&mount_point).arg(&export);
+    let sshfs = Process::start("sshfs", command, &cluster.path("sshfs.log"));
+    eventually("the mount", limits::LINE, || {
+        std::fs::metadata(mount_point.join("argosy")).map_err(|error| error.to_string())
+    });
+    for (node, folder) in [&export, &export, &mount_point].into_iter().enumerate() {
+        point_root(&cluster, node, &folder.join("argosy"));
+    }
+    let spec = json!({"root": root, "reserve": 0});
+    cluster
+        .api(0)
+        .put("/api/v1/storages/nas?wait=enforced&timeout=30s", &spec)
+        .assert_enforced();
+    let account = Account::create(&cluster);
+
+    sshfs.pause();
+    await_nodes(&cluster, &[("healthy", 200), ("healthy", 200), ("unreachable", 503)]);
+    Login::new(&cluster, &account, 2)
+        .sftp("put /etc/hostname /other-storage")
+        .assert_ok();
+    sshfs.resume();
+    await_nodes(&cluster, &[("healthy", 200); 3]);
+}
