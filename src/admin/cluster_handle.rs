@@ -45,6 +45,7 @@ pub trait ClusterHandle: Send + Sync + 'static {
     fn known_nodes(&self) -> BTreeMap<NodeId, String>;
     fn remove_node(&self, node: NodeId) -> BoxFuture<'_, Result<(), NodeError>>;
     fn transfer_leadership(&self, node: Option<NodeId>) -> BoxFuture<'_, Result<(), NodeError>>;
+    fn set_voter(&self, node: NodeId, voter: bool) -> BoxFuture<'_, Result<(), NodeError>>;
     fn seal(&self, context: &[u8], secret: &[u8]) -> Result<Vec<u8>, NodeError>;
     fn unseal<'a>(
         &'a self,
@@ -127,6 +128,10 @@ impl ClusterHandle for Cluster<Catalog> {
 
     fn transfer_leadership(&self, node: Option<NodeId>) -> BoxFuture<'_, Result<(), NodeError>> {
         Box::pin(Self::transfer_leadership(self, node))
+    }
+
+    fn set_voter(&self, node: NodeId, voter: bool) -> BoxFuture<'_, Result<(), NodeError>> {
+        Box::pin(Self::set_voter(self, node, voter))
     }
 
     fn seal(&self, context: &[u8], secret: &[u8]) -> Result<Vec<u8>, NodeError> {

@@ -64,6 +64,7 @@ impl FakeCluster {
             peer_address: std::net::SocketAddr::from(([127, 0, 0, 1], 7400)).into(),
             fingerprint: [0xab; 32],
             voter: true,
+            permanent_learner: false,
         };
         Arc::new(Self {
             state: Mutex::new((Catalog::default(), 0)),
@@ -290,6 +291,13 @@ impl ClusterHandle for FakeCluster {
 
     fn transfer_leadership(&self, _node: Option<NodeId>) -> BoxFuture<'_, Result<(), NodeError>> {
         Box::pin(async move { Err(NodeError("node-2 is not up to date".to_owned())) })
+    }
+
+    fn set_voter(&self, node: NodeId, voter: bool) -> BoxFuture<'_, Result<(), NodeError>> {
+        if let Some(member) = self.members.lock().get_mut(&node) {
+            (member.voter, member.permanent_learner) = (voter, !voter);
+        }
+        Box::pin(async { Ok(()) })
     }
 
     /// Returns the key ID, the context and the secret, which is XOR-masked so that a search for the plaintext fails.

@@ -34,6 +34,10 @@ fn print(status: &Value) -> Result<(), CliError> {
         ("Cluster", text("cluster")),
         ("Leader", format!("{leader} (term {})", text("term"))),
         (
+            "Failure tolerance",
+            format!("{} (voters: {})", text("failure_tolerance"), text("voters")),
+        ),
+        (
             "Revision",
             format!("{} (committed: {})", text("applied"), text("committed")),
         ),
@@ -43,14 +47,14 @@ fn print(status: &Value) -> Result<(), CliError> {
     output::emit(&(describe::align(&summary, "") + "\n"))?;
     let rows: Vec<_> = nodes(status).map(|node| node_row(status, node)).collect();
     output::print_rows(Format::Table, COLUMNS, &rows, status)?;
-    let problems = status["problems"].as_array().into_iter().flatten();
-    let problems: String = problems
-        .map(|problem| format!("  {}\n", format_scalar(problem)))
-        .collect();
-    match problems.is_empty() {
-        true => Ok(()),
-        false => output::emit(&format!("\nProblems:\n{problems}")),
+    for (heading, field) in [("Problems", "problems"), ("Warnings", "warnings")] {
+        let items = status[field].as_array().into_iter().flatten();
+        let lines: String = items.map(|item| format!("  {}\n", format_scalar(item))).collect();
+        if !lines.is_empty() {
+            output::emit(&format!("\n{heading}:\n{lines}"))?;
+        }
     }
+    Ok(())
 }
 
 fn nodes(status: &Value) -> impl Iterator<Item = &Value> {

@@ -125,6 +125,14 @@ pub enum Event {
         #[serde(serialize_with = "json::truncated")]
         target: String,
     },
+    /// Making the node `target` a `voter` or a `learner` was requested.
+    NodeRoleRequested {
+        #[serde(flatten)]
+        request: AdminRequest,
+        #[serde(serialize_with = "json::truncated")]
+        target: String,
+        role: &'static str,
+    },
     /// Closing a session was requested. `target` is the node on which it was found.
     SessionCloseRequested {
         #[serde(flatten)]
@@ -233,6 +241,12 @@ pub enum Event {
         target: String,
         target_id: u64,
     },
+    /// A voter became a permanent learner.
+    NodeDemoted {
+        #[serde(serialize_with = "json::truncated")]
+        target: String,
+        target_id: u64,
+    },
     /// A node left the cluster.
     NodeLeft {
         #[serde(serialize_with = "json::truncated")]
@@ -302,6 +316,8 @@ impl Event {
             Self::NodeAdmitted { .. } => 70,
             Self::NodePromoted { .. } => 71,
             Self::NodeLeft { .. } => 72,
+            Self::NodeDemoted { .. } => 77,
+            Self::NodeRoleRequested { .. } => 48,
             Self::LeaderChanged { .. } => 73,
             Self::QuorumLost => 74,
             Self::QuorumRegained { .. } => 75,

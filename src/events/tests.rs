@@ -161,6 +161,15 @@ fn change_events() -> Vec<(u32, &'static str, Event)> {
         (43, "node-removed", removed),
         (44, "leadership-transferred", moved),
         (45, "session-close-requested", closed),
+        (
+            48,
+            "node-role-requested",
+            Event::NodeRoleRequested {
+                request: request(),
+                target: text(),
+                role: "voter",
+            },
+        ),
         (46, "credential-changed", credential),
         (47, "change-outcome-unknown", unknown),
     ]
@@ -257,6 +266,14 @@ fn node_events() -> Vec<(u32, &'static str, Event)> {
         (74, "quorum-lost", Event::QuorumLost),
         (75, "quorum-regained", Event::QuorumRegained { duration_ms: 1 }),
         (76, "join-rejected", join),
+        (
+            77,
+            "node-demoted",
+            Event::NodeDemoted {
+                target: text(),
+                target_id,
+            },
+        ),
     ]
 }
 

@@ -62,7 +62,7 @@ async fn close_on_stop(listener: Listener, mut stop: watch::Receiver<bool>) {
 }
 
 /// Returns the TLS source of the admin port. The certificate is issued on first use, because a joining node does not
-/// have the CA key until it becomes a voter.
+/// have the CA key yet.
 fn lazy_tls_source(cluster: Cluster<Catalog>, names: Vec<String>) -> TlsSource {
     let cached = OnceLock::new();
     Arc::new(move || {

@@ -47,6 +47,8 @@ const OTHER_ROUTES: [(&str, &str, &str); 22] = [
     ("GET", "/api/v1/nodes", "viewer"),
     ("DELETE", "/api/v1/nodes/{id}", "owner"),
     ("POST", "/api/v1/nodes/{id}/transfer-leader", "owner"),
+    ("POST", "/api/v1/nodes/{id}/promote", "owner"),
+    ("POST", "/api/v1/nodes/{id}/demote", "owner"),
     ("POST", "/api/v1/join-tokens", "owner"),
     ("GET", "/api/v1/join-tokens", "viewer"),
     ("GET", "/api/v1/join-tokens/{name}", "viewer"),

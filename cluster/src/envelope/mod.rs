@@ -30,6 +30,7 @@ const KIND_ADMIT_NODE: u8 = 12;
 const KIND_SET_DATA_KEY: u8 = 13;
 const KIND_SET_FEATURE_LEVEL: u8 = 14;
 const KIND_FORGET_NODE: u8 = 15;
+const KIND_SET_PERMANENT_LEARNER: u8 = 20;
 
 /// Payload of a log entry.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -100,6 +101,13 @@ pub enum ClusterCommand {
     SetFeatureLevel {
         /// New feature level. Never decreases.
         level: u32,
+    },
+    /// Sets whether a node is exempt from automatic promotion.
+    SetPermanentLearner {
+        /// ID of the node.
+        node: u64,
+        /// If set, the node becomes a voter only on request.
+        permanent: bool,
     },
     /// Releases the name of a removed node. Its ID is never reused.
     ForgetNode {
@@ -239,6 +247,7 @@ impl ClusterCommand {
             Self::AdmitNode(admit) => pack(KIND_ADMIT_NODE, admit),
             Self::SetDataKey { key_id } => pack(KIND_SET_DATA_KEY, key_id),
             Self::SetFeatureLevel { level } => pack(KIND_SET_FEATURE_LEVEL, level),
+            Self::SetPermanentLearner { node, permanent } => pack(KIND_SET_PERMANENT_LEARNER, &(node, permanent)),
             Self::ForgetNode { node } => pack(KIND_FORGET_NODE, node),
         }
     }
@@ -270,6 +279,10 @@ impl ClusterCommand {
             KIND_SET_FEATURE_LEVEL => Self::SetFeatureLevel {
                 level: unpack(ITEM, body)?,
             },
+            KIND_SET_PERMANENT_LEARNER => {
+                let (node, permanent) = unpack(ITEM, body)?;
+                Self::SetPermanentLearner { node, permanent }
+            }
             KIND_FORGET_NODE => Self::ForgetNode {
                 node: unpack(ITEM, body)?,
             },

@@ -1,6 +1,6 @@
 //! Joining a cluster: issuing tokens, admission on the leader, and the joining node's side.
 //!
-//! The replicated state validates tokens, and `membership` promotes the new learner to a voter.
+//! The replicated state validates tokens, and `membership` promotes the new learner to a voter unless it is permanent.
 
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -194,6 +194,9 @@ impl<M: StateMachine> Node<M> {
             peer_address: request.peer_address.clone(),
             fingerprint: fingerprint(&certificate),
         };
+        if request.learner {
+            self.set_permanent_learner(node, true).await.map_err(map_core_error)?;
+        }
         self.core.add_learner(node, record).await.map_err(map_core_error)?;
         self.refresh_peers();
         tracing::info!(%node, name = request.name, address = %request.peer_address, "node admitted");
@@ -235,6 +238,7 @@ pub(super) async fn join(options: &JoinOptions) -> Result<NodeId, NodeError> {
         secret: *token.secret,
         name: options.name.clone(),
         peer_address: options.peer_address.clone(),
+        learner: options.learner,
         csr: Blob(key.create_csr()?.into()),
     };
     let reply = request_join(&token, &request).await?;

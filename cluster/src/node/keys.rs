@@ -52,7 +52,7 @@ impl<M: StateMachine> Node<M> {
     pub(super) fn lacks_keys(&self) -> bool {
         let metrics = self.core.metrics();
         let lacks_data_key = metrics.data_key_id != 0 && self.key_store.ring().secret(metrics.data_key_id).is_none();
-        let lacks_ca_key = metrics.voters.contains(&self.id) && self.key_store.ca_key().is_none();
+        let lacks_ca_key = metrics.members.contains_key(&self.id) && self.key_store.ca_key().is_none();
         // A node that has just joined has neither keys nor replicated state, so it keeps pulling until it has a key.
         lacks_data_key || lacks_ca_key || self.key_store.ring().ids().is_empty()
     }
@@ -149,7 +149,7 @@ impl<M: StateMachine> Node<M> {
         let keys = missing_ids
             .filter_map(|id| ring.secret(id).map(|key| (id, **key)))
             .collect();
-        let ca_key = (request.needs_ca_key && metrics.voters.contains(&from))
+        let ca_key = (request.needs_ca_key && is_member)
             .then(|| self.key_store.ca_key())
             .flatten();
         let reply = KeysReplyV1 {

@@ -1,4 +1,4 @@
-//! Membership changes made by the leader: node removal with key rotation, leadership transfer and learner promotion.
+//! Membership changes made by the leader: node removal with key rotation, leadership transfer, promotion and demotion.
 //!
 //! Admission is implemented in `join` and key distribution in `keys`.
 
@@ -41,11 +41,28 @@ enum RemoveNodeError {
     Core(#[from] CoreError),
 }
 
+/// A failure to promote or demote a node.
+#[derive(Debug, thiserror::Error)]
+enum RoleChangeError {
+    #[error("it is not a member")]
+    NotMember,
+    #[error("it is the only voter")]
+    OnlyVoter,
+    #[error("the cluster would have no quorum: {reachable} of {voters} voters are reachable; nothing was changed")]
+    WouldLoseQuorum { reachable: usize, voters: usize },
+    #[error("it is unreachable or has not caught up, so nothing was changed; start it and retry")]
+    NotReady,
+    #[error("{0}; retry to resume the change")]
+    Core(#[from] CoreError),
+}
+
 impl<M: StateMachine> Node<M> {
     /// Routes a membership change to the leader.
     pub(super) async fn change_membership(self: &Arc<Self>, request: MembershipRequestV1) -> Result<(), NodeError> {
         let action = match &request {
             MembershipRequestV1::Remove(node) => format!("remove node {node}"),
+            MembershipRequestV1::Promote(node) => format!("promote node {node}"),
+            MembershipRequestV1::Demote(node) => format!("demote node {node}"),
             MembershipRequestV1::Transfer(Some(to)) => format!("transfer leadership to node {to}"),
             MembershipRequestV1::Transfer(None) => "transfer leadership".to_owned(),
         };
@@ -130,19 +147,126 @@ impl<M: StateMachine> Node<M> {
             return MembershipReplyV1::NotLeader(metrics.leader);
         }
         match request {
-            MembershipRequestV1::Transfer(to) => self.transfer_leadership(to, &metrics).await,
-            // A leader does not remove itself. It transfers leadership, and its successor performs the removal.
-            MembershipRequestV1::Remove(node) if node == self.id => {
-                match self.transfer_leadership(None, &metrics).await {
-                    MembershipReplyV1::Done => MembershipReplyV1::NotLeader(None),
-                    other => other,
+            MembershipRequestV1::Transfer(to) => {
+                if let Some(to) = to.filter(|to| *to != self.id)
+                    && let Err(CallError::Rejected {
+                        status: serve::DRAINED, ..
+                    }) = self.ask_to_lead(to).await
+                {
+                    return MembershipReplyV1::Failed("it is drained; run `argosy node undrain` first".into());
                 }
+                self.transfer_leadership(to, &metrics).await
             }
+            MembershipRequestV1::Promote(node) => {
+                let result = self.promote_as_leader(node, &metrics).await;
+                result.unwrap_or_else(|error| MembershipReplyV1::Failed(error.to_string()))
+            }
+            MembershipRequestV1::Demote(node) => {
+                let result = self.demote_as_leader(node, &metrics).await;
+                result.unwrap_or_else(|error| MembershipReplyV1::Failed(error.to_string()))
+            }
+            MembershipRequestV1::Remove(node) if node == self.id => self.defer_to_successor(&metrics).await,
             MembershipRequestV1::Remove(node) => match self.remove_as_leader(node, &metrics).await {
                 Ok(()) => MembershipReplyV1::Done,
                 Err(reason) => MembershipReplyV1::Failed(reason.to_string()),
             },
         }
+    }
+
+    /// Transfers leadership so that the successor makes the change. A leader does not remove or demote itself.
+    async fn defer_to_successor(&self, metrics: &Metrics) -> MembershipReplyV1 {
+        match self.transfer_leadership(None, metrics).await {
+            MembershipReplyV1::Done => MembershipReplyV1::NotLeader(None),
+            other => other,
+        }
+    }
+
+    async fn promote_as_leader(&self, node: NodeId, metrics: &Metrics) -> Result<MembershipReplyV1, RoleChangeError> {
+        if !metrics.members.contains_key(&node) {
+            return Err(RoleChangeError::NotMember);
+        }
+        if !metrics.settled_voters.contains(&node) {
+            // If the present voters have a quorum, so do they together with one more that is reachable.
+            self.check_quorum(&Vec::from_iter(metrics.voters.iter().copied()))
+                .await?;
+            let deadline = Instant::now() + limits::QUORUM_CHECK_TIMEOUT;
+            while !self.is_promotable(node, &self.core.metrics()).await {
+                if Instant::now() >= deadline {
+                    return Err(RoleChangeError::NotReady);
+                }
+                tokio::time::sleep(limits::LEADER_POLL_INTERVAL).await;
+            }
+            self.core.promote(node).await?;
+            tracing::info!(%node, "promoted learner to voter");
+        }
+        if self.core.cluster_rows().is_permanent_learner(node) {
+            self.set_permanent_learner(node, false).await?;
+        }
+        Ok(MembershipReplyV1::Done)
+    }
+
+    async fn demote_as_leader(&self, node: NodeId, metrics: &Metrics) -> Result<MembershipReplyV1, RoleChangeError> {
+        if !metrics.members.contains_key(&node) {
+            return Err(RoleChangeError::NotMember);
+        }
+        let mut voters = Vec::from_iter(metrics.voters.iter().copied());
+        self.check_quorum(&voters).await?;
+        voters.retain(|voter| *voter != node);
+        if voters.is_empty() {
+            return Err(RoleChangeError::OnlyVoter);
+        }
+        self.check_quorum(&voters).await?;
+        if node == self.id {
+            return Ok(self.defer_to_successor(metrics).await);
+        }
+        // Mark the node first, or a later leader could promote it again.
+        self.set_permanent_learner(node, true).await?;
+        if metrics.voters.contains(&node) {
+            self.core.demote(node).await?;
+            tracing::info!(%node, "demoted voter to learner");
+        }
+        Ok(MembershipReplyV1::Done)
+    }
+
+    /// Checks that a majority of `voters` is reachable.
+    async fn check_quorum(&self, voters: &[NodeId]) -> Result<(), RoleChangeError> {
+        let (reachable, voters) = (self.count_reachable(voters).await, voters.len());
+        if reachable <= voters / 2 {
+            return Err(RoleChangeError::WouldLoseQuorum { reachable, voters });
+        }
+        Ok(())
+    }
+
+    /// Commits whether `node` is exempt from automatic promotion. The caller must hold `membership_lock`.
+    pub(super) async fn set_permanent_learner(&self, node: NodeId, permanent: bool) -> Result<(), CoreError> {
+        let command = ClusterCommand::SetPermanentLearner {
+            node: node.0,
+            permanent,
+        };
+        self.core.propose_cluster(command).await.map(drop)
+    }
+
+    /// Returns `true` if the learner `node` has caught up, is reachable and [`can_vote`].
+    async fn is_promotable(&self, node: NodeId, metrics: &Metrics) -> bool {
+        let matched = metrics.replicated.get(&node).copied().unwrap_or(0);
+        if matched == 0 || matched + limits::MAX_PROMOTION_LAG < metrics.last_log {
+            return false;
+        }
+        let ping = self.ping(node, limits::PING_TIMEOUT).await;
+        ping.is_ok_and(|ping| can_vote(&ping, metrics.data_key_id, metrics.feature_level))
+    }
+
+    /// Asks whether `voter` is able to take over leadership.
+    async fn ask_to_lead(&self, voter: NodeId) -> Result<Bytes, CallError> {
+        self.client
+            .call(
+                voter,
+                Lane::Consensus,
+                serve::SUCCESSOR,
+                Bytes::new(),
+                self.timeout_for(voter, limits::PING_TIMEOUT),
+            )
+            .await
     }
 
     async fn transfer_leadership(&self, to: Option<NodeId>, metrics: &Metrics) -> MembershipReplyV1 {
@@ -172,7 +296,7 @@ impl<M: StateMachine> Node<M> {
         )
     }
 
-    /// Chooses the voter with the longest log among those that are caught up, reachable and not stopping.
+    /// Chooses the voter with the longest log among those that are caught up, reachable, not stopping and not drained.
     ///
     /// Returns `None` if no voter qualifies. Transferring to any voter is then still better than leaving without a
     /// transfer.
@@ -185,17 +309,7 @@ impl<M: StateMachine> Node<M> {
             }
         }
         let requests = candidates.into_iter().map(|(matched, voter)| async move {
-            let response = self
-                .client
-                .call(
-                    voter,
-                    Lane::Consensus,
-                    serve::SUCCESSOR,
-                    Bytes::new(),
-                    self.timeout_for(voter, limits::PING_TIMEOUT),
-                )
-                .await;
-            let eligible = match response {
+            let eligible = match self.ask_to_lead(voter).await {
                 Ok(_) => true,
                 // An older release lacks this route, but the response shows that the node is running.
                 Err(CallError::Rejected { status, .. }) => status == serve::NO_SUCH_ROUTE,
@@ -237,13 +351,13 @@ impl<M: StateMachine> Node<M> {
         Ok(())
     }
 
-    /// Counts the reachable `voters`, including this node. Retries for a while if they are not a majority.
+    /// Counts the reachable `voters`, which may include this node. Retries for a while if they are not a majority.
     async fn count_reachable(&self, voters: &[NodeId]) -> usize {
         let deadline = Instant::now() + limits::QUORUM_CHECK_TIMEOUT;
         loop {
             let others = voters.iter().filter(|voter| **voter != self.id);
             let pings = join_all(others.map(|voter| self.ping(*voter, limits::PING_TIMEOUT))).await;
-            let reachable = 1 + pings.iter().filter(|ping| ping.is_ok()).count();
+            let reachable = usize::from(voters.contains(&self.id)) + pings.iter().filter(|ping| ping.is_ok()).count();
             if reachable > voters.len() / 2 || Instant::now() >= deadline {
                 return reachable;
             }
@@ -261,8 +375,8 @@ impl<M: StateMachine> Node<M> {
 
     /// Runs one reconciliation pass on the leader.
     ///
-    /// Completes changes that an earlier leader left unfinished, promotes each learner that has caught up and
-    /// [`can_vote`], and raises the feature level once all members support a higher one.
+    /// Completes changes that an earlier leader left unfinished, hands over leadership if this node is drained,
+    /// promotes each learner that is ready and not permanent, and raises the feature level once all members support a higher one.
     pub(super) async fn reconcile_members(&self) -> Result<(), CoreError> {
         let metrics = self.core.metrics();
         if metrics.role != Role::Leader || !metrics.quorum {
@@ -272,22 +386,28 @@ impl<M: StateMachine> Node<M> {
         let Ok(_guard) = self.membership_lock.try_lock() else {
             return Ok(());
         };
+        // Read the metrics again, because a change may have completed before the lock was acquired.
+        let metrics = self.core.metrics();
+        if metrics.applied_term != metrics.term {
+            // The entries of earlier leaders, which may have marked a permanent learner, are not all applied yet.
+            return Ok(());
+        }
         if metrics.voters != metrics.settled_voters {
             // No change is running, so an earlier leader stopped between the two steps of a joint consensus change.
             return self.core.finish_joint_consensus().await;
         }
+        if self.app.is_drained()
+            && let Some(successor) = self.choose_successor(&metrics).await
+            && self.transfer_leadership(Some(successor), &metrics).await == MembershipReplyV1::Done
+        {
+            tracing::info!(%successor, "transferred leadership because this node is drained");
+            return Ok(());
+        }
         self.remove_expired_orphan(&metrics, Instant::now()).await;
         for node in metrics.members.keys().filter(|node| !metrics.voters.contains(node)) {
-            let matched = metrics.replicated.get(node).copied().unwrap_or(0);
-            if matched == 0 || matched + limits::MAX_PROMOTION_LAG < metrics.last_log {
-                continue;
-            }
-            match self.ping(*node, limits::PING_TIMEOUT).await {
-                Ok(ping) if can_vote(&ping, metrics.data_key_id, metrics.feature_level) => {
-                    self.core.promote(*node).await?;
-                    tracing::info!(%node, "promoted learner to voter");
-                }
-                _ => {}
+            if !self.core.cluster_rows().is_permanent_learner(*node) && self.is_promotable(*node, &metrics).await {
+                self.core.promote(*node).await?;
+                tracing::info!(%node, "promoted learner to voter");
             }
         }
         if metrics.feature_level < M::MAX_FEATURE_LEVEL && metrics.feature_level > 0 {

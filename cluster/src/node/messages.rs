@@ -64,6 +64,8 @@ pub(crate) struct JoinRequestV1 {
     pub(crate) name: String,
     /// Address at which other nodes will reach the new node.
     pub(crate) peer_address: PeerAddress,
+    /// Set if the node is to stay a learner.
+    pub(crate) learner: bool,
     /// Certificate signing request.
     pub(crate) csr: Blob,
 }
@@ -91,7 +93,7 @@ pub(crate) struct JoinReplyV1 {
 pub(crate) struct KeysRequestV1 {
     /// IDs of the data keys that the member already has.
     pub(crate) known_ids: Vec<u32>,
-    /// Set if the member lacks the CA key, which only voters receive.
+    /// Set if the member lacks the CA key.
     pub(crate) needs_ca_key: bool,
 }
 
@@ -100,7 +102,7 @@ pub(crate) struct KeysRequestV1 {
 pub(crate) struct KeysReplyV1 {
     /// Data keys by ID.
     pub(crate) keys: Vec<(u32, [u8; 32])>,
-    /// Private key of the CA, if a voter requested it.
+    /// Private key of the CA, if it was requested.
     pub(crate) ca_key: Option<Vec<u8>>,
     /// Members known to the responding node, which a newly joined node may not know yet.
     pub(crate) members: Vec<KnownPeer>,
@@ -133,6 +135,10 @@ pub(crate) enum MembershipRequestV1 {
     Remove(NodeId),
     /// Transfers leadership to the given node, or to any up-to-date voter.
     Transfer(Option<NodeId>),
+    /// Makes a learner a voter.
+    Promote(NodeId),
+    /// Makes a member a permanent learner.
+    Demote(NodeId),
 }
 
 /// Reply to a [`MembershipRequestV1`].

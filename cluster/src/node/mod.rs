@@ -52,6 +52,8 @@ pub struct Member {
     /// Set if the member is a voter in every voter set of the committed membership. Any majority of these members is a
     /// quorum. Unset for learners and for members whose role is being changed.
     pub voter: bool,
+    /// Set if the member is a learner that is not promoted automatically.
+    pub permanent_learner: bool,
 }
 
 /// Options for starting a node whose data directory was created by [`Cluster::init`] or [`Cluster::join`].
@@ -99,6 +101,11 @@ pub trait PeerService: Send + Sync + 'static {
     /// Returns `true` if requests on `route` may block waiting for an event. Such requests have a separate concurrency
     /// limit, so they never delay others.
     fn may_wait(&self, _route: &str) -> bool {
+        false
+    }
+
+    /// Returns `true` while this node should lead only if no other voter can. It still votes. Must not block.
+    fn is_drained(&self) -> bool {
         false
     }
 
@@ -189,6 +196,22 @@ pub struct ClusterStatus {
     pub health: NodeHealth,
 }
 
+impl ClusterStatus {
+    /// Returns the number of voters.
+    pub fn voters(&self) -> usize {
+        self.members.values().filter(|member| member.voter).count()
+    }
+
+    /// Returns how many of the reachable voters can fail without losing the quorum.
+    pub fn failure_tolerance(&self, is_reachable: impl Fn(NodeId) -> bool) -> usize {
+        let reachable = self
+            .members
+            .iter()
+            .filter(|(id, member)| member.voter && is_reachable(**id));
+        reachable.count().saturating_sub(self.voters() / 2 + 1)
+    }
+}
+
 /// Conditions of a node that matter to an operator or a load balancer.
 #[derive(Debug, Clone, Default, Serialize)]
 pub struct NodeHealth {
@@ -245,6 +268,8 @@ pub struct JoinOptions {
     /// Token printed by `join-token create`. Contains the cluster ID, CA fingerprint, addresses and a single-use
     /// secret.
     pub token: String,
+    /// Keeps the node a learner until it is [promoted](Cluster::set_voter).
+    pub learner: bool,
     /// Passphrase to seal the key file with. If `None`, the file is stored unencrypted.
     pub passphrase: Option<Passphrase>,
 }
@@ -269,7 +294,7 @@ impl<M: StateMachine> Cluster<M> {
     ///
     /// Generates the private key locally and requests a certificate and node ID from a member listed in the token,
     /// which also pins the CA. The node joins as a learner and becomes a voter once it has been started with
-    /// [`start`](Self::start) and has caught up.
+    /// [`start`](Self::start) and has caught up, unless [`JoinOptions::learner`] is set.
     pub async fn join(options: &JoinOptions) -> Result<NodeId, NodeError> {
         join::join(options).await
     }
@@ -416,6 +441,19 @@ impl<M: StateMachine> Cluster<M> {
             .await
     }
 
+    /// Promotes `node` to a voter, or demotes it to a permanent learner. A leader that is demoted transfers leadership
+    /// first. Idempotent.
+    ///
+    /// Fails without changing anything if too few voters are reachable for a quorum before or after the change, or if a
+    /// learner to promote is unreachable or has not caught up.
+    pub async fn set_voter(&self, node: NodeId, voter: bool) -> Result<(), NodeError> {
+        let request = match voter {
+            true => messages::MembershipRequestV1::Promote(node),
+            false => messages::MembershipRequestV1::Demote(node),
+        };
+        self.node().change_membership(request).await
+    }
+
     /// Transfers leadership to `node`, or to any up-to-date voter if it is `None`.
     pub async fn transfer_leadership(&self, node: Option<NodeId>) -> Result<(), NodeError> {
         self.node()
@@ -443,7 +481,7 @@ impl<M: StateMachine> Cluster<M> {
     /// Returns a TLS server configuration, without ALPN, with a new certificate from the cluster CA for `names` (DNS
     /// names and IP addresses).
     ///
-    /// Fails until this node has the CA key, which every voter receives.
+    /// Fails until this node has the CA key, which every member receives.
     pub fn server_tls(&self, names: Vec<String>) -> Result<Arc<rustls::ServerConfig>, NodeError> {
         self.node().server_tls(names)
     }

@@ -132,12 +132,15 @@ impl<M: StateMachine> Node<M> {
         // Raft remembers a leader until another one is elected, which never happens without a quorum.
         let has_leader = quorum || self.leader_contact.age() < self.max_election_timeout;
         let peers = metrics.members.keys().filter_map(|id| Some((*id, self.core.link(*id)?)));
+        let rows = self.core.cluster_rows();
         let members = metrics.members.iter().map(|(id, record)| {
+            let voter = metrics.settled_voters.contains(id);
             let member = Member {
                 name: record.name.clone(),
                 peer_address: record.peer_address.clone(),
                 fingerprint: record.fingerprint,
-                voter: metrics.settled_voters.contains(id),
+                voter,
+                permanent_learner: !voter && rows.is_permanent_learner(*id),
             };
             (*id, member)
         });

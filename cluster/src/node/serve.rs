@@ -42,6 +42,8 @@ pub(super) const JOIN: &str = "/node/join";
 pub(super) const MEMBERSHIP: &str = "/node/membership";
 /// Status for an unknown route, which a node running a different release may return.
 pub(super) const NO_SUCH_ROUTE: u16 = 404;
+/// Status of a [`SUCCESSOR`] request to a drained node.
+pub(super) const DRAINED: u16 = 409;
 /// Prefix of the application's routes.
 pub(super) const APP_PREFIX: &str = "/app/";
 
@@ -92,6 +94,11 @@ impl AppDispatcher {
             .await
             .map_err(|e| StatusError::new(500, format!("the request handler was aborted: {e}")))?;
         response.map_err(|error| StatusError::new(422, error.to_string()))
+    }
+
+    /// See [`PeerService::is_drained`].
+    pub(super) fn is_drained(&self) -> bool {
+        self.service.is_drained()
     }
 
     /// Notifies the application of a rejected join request and waits for the callback to return.
@@ -169,6 +176,7 @@ impl<M: StateMachine> Node<M> {
             SUCCESSOR if self.stopping.load(Ordering::Relaxed) => {
                 Err(StatusError::new(503, "this node is also stopping"))
             }
+            SUCCESSOR if self.app.is_drained() => Err(StatusError::new(DRAINED, "this node is drained")),
             PING | SUCCESSOR => self.handle_ping().map(|ping| ping.encode()),
             PROPOSE => Ok(self.propose_forwarded(&body).await?.encode()),
             READ => Ok(self.read_index_as_leader().await.encode()),

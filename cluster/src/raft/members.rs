@@ -24,19 +24,35 @@ impl<RT: AsyncRuntime, M: StateMachine> Core<RT, M> {
             .await
     }
 
+    /// Demotes a voter to a learner and waits until the change is committed.
+    pub async fn demote(&self, node: NodeId) -> Result<(), CoreError> {
+        let change = ChangeMembers::RemoveVoters(BTreeSet::from([node.0]));
+        let result = self.inner.raft.change_membership(change, true).await;
+        result.map(drop).map_err(write_error)
+    }
+
     /// Completes a membership change that a previous leader left in joint consensus. Until then, a quorum requires a
     /// majority of both the old and the new voters.
     pub async fn finish_joint_consensus(&self) -> Result<(), CoreError> {
-        self.change_membership(ChangeMembers::AddVoterIds(BTreeSet::new()))
-            .await
+        // A voter that is being demoted stays a member, and one that is being removed does not.
+        let (metrics, rows) = (self.metrics(), self.cluster_rows());
+        let is_demotion = metrics
+            .voters
+            .difference(&metrics.settled_voters)
+            .any(|node| rows.is_permanent_learner(*node));
+        let change = ChangeMembers::AddVoterIds(BTreeSet::new());
+        let result = self.inner.raft.change_membership(change, is_demotion).await;
+        result.map(drop).map_err(write_error)
     }
 
-    /// Leaves the promotion of `node` in joint consensus, as if the leader had crashed during the change.
+    /// Leaves the promotion or demotion of the voter `node` in joint consensus, as if the leader had crashed during the
+    /// change.
     #[cfg(test)]
-    pub async fn promote_partially(&self, node: NodeId) -> Result<(), CoreError> {
+    pub async fn change_role_partially(&self, node: NodeId, to_voter: bool) -> Result<(), CoreError> {
         let metrics = self.metrics();
-        let new_voters: BTreeSet<u64> = metrics.voters.iter().map(|voter| voter.0).collect();
-        let old_voters = &new_voters - &BTreeSet::from([node.0]);
+        let with: BTreeSet<u64> = metrics.voters.iter().map(|voter| voter.0).collect();
+        let without = &with - &BTreeSet::from([node.0]);
+        let (old_voters, new_voters) = if to_voter { (without, with) } else { (with, without) };
         let nodes = metrics.members.iter().map(|(id, record)| (id.0, record.clone()));
         let nodes: std::collections::BTreeMap<_, _> = nodes.collect();
         let joint = super::types::Membership::new(vec![old_voters, new_voters], nodes);

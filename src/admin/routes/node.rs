@@ -1,4 +1,4 @@
-//! `GET /api/v1/nodes`, `DELETE /api/v1/nodes/ID` and `POST /api/v1/nodes/ID/transfer-leader`: cluster membership.
+//! `/api/v1/nodes`: lists, removes, promotes and demotes members, and transfers leadership.
 //!
 //! The cluster crate implements the operations. This module also reseals the catalog's secrets after a node is removed.
 
@@ -51,7 +51,12 @@ pub fn routes() -> Vec<Route> {
     ]);
     let removed = OperationDoc::new("Remove a node permanently", removed);
     let transfer = OperationDoc::new("Transfer leadership to a node", object_schema(&[("leader", text())]));
+    let role = || object_schema(&[("name", text()), ("voter", type_schema("boolean"))]);
+    let promoted = OperationDoc::new("Make a learner a voter", role());
+    let demoted = OperationDoc::new("Make a node a permanent learner", role());
     vec![
+        Route::new("POST", "/api/v1/nodes/{id}/promote", post(set_voter::<true>), promoted),
+        Route::new("POST", "/api/v1/nodes/{id}/demote", post(set_voter::<false>), demoted),
         Route::new("GET", "/api/v1/nodes", get(self::list_nodes), nodes),
         Route::new("DELETE", "/api/v1/nodes/{id}", delete(self::remove), removed),
         Route::new(
@@ -267,6 +272,38 @@ async fn transfer_leadership(api: &AdminApi, caller: &Caller, segment: &PathSegm
     let id = resolve_node(api, segment)?;
     let result = api.cluster.transfer_leadership(Some(id)).await;
     result.map_err(|error| operation_failed(&error))?;
+    Ok(member_name(&api.cluster.status(), id))
+}
+
+async fn set_voter<const VOTER: bool>(
+    State(api): State<Arc<AdminApi>>,
+    Extension(caller): Extension<Caller>,
+    segment: PathSegment,
+) -> Result<Response, Problem> {
+    let task = async move {
+        let result = change_role(&api, &caller, &segment, VOTER).await;
+        api.journal.record(Event::NodeRoleRequested {
+            request: caller.audit(&result),
+            target: result.as_ref().map_or_else(|_| truncate(&segment), String::clone),
+            role: if VOTER { "voter" } else { "learner" },
+        });
+        result
+    };
+    let name = propose::run_to_completion(task).await?;
+    Ok(propose::json_response(
+        StatusCode::OK,
+        &json!({ "name": name, "voter": VOTER }),
+    ))
+}
+
+/// Promotes or demotes the node that `segment` identifies, and returns its name.
+async fn change_role(api: &AdminApi, caller: &Caller, segment: &PathSegment, voter: bool) -> Result<String, Problem> {
+    caller.confirm_role(api, AdminRole::Owner).await?;
+    let id = resolve_node(api, segment)?;
+    let result = api.cluster.set_voter(id, voter).await;
+    result.map_err(|error| operation_failed(&error))?;
+    // Catch up, so that the caller's next request sees the new role. The change is committed even if this fails.
+    let _ = api.cluster.linearize(limits::READ_DEADLINE).await;
     Ok(member_name(&api.cluster.status(), id))
 }
 

@@ -70,6 +70,9 @@ pub fn routes() -> Vec<Route> {
             json!({ "type": "string", "enum": ["healthy", "degraded", "no-quorum"] }),
         ),
         ("problems", array_schema(text())),
+        ("warnings", array_schema(text())),
+        ("voters", number()),
+        ("failure_tolerance", number()),
         ("term", number()),
         ("committed", number()),
         ("applied", number()),
@@ -93,6 +96,9 @@ async fn status(State(api): State<Arc<AdminApi>>) -> Response {
     };
     let reports: Vec<MemberResponse<EnforcementReport>> = broadcast(&api, ENFORCED, &request).await;
     let view = api.cluster.view();
+    let failure_tolerance =
+        status.failure_tolerance(|id| reports.iter().any(|report| report.id == id && report.result.is_ok()));
+    let warnings = warnings(&status);
     let (mut nodes, mut problems) = (Vec::new(), super::job::problems(&view));
     for MemberResponse { id, member, result } in reports {
         let mut node = member_to_json(&status, id, &member);
@@ -141,6 +147,9 @@ async fn status(State(api): State<Arc<AdminApi>>) -> Response {
         "quorum": status.quorum,
         "state": state,
         "problems": problems,
+        "warnings": warnings,
+        "voters": status.voters(),
+        "failure_tolerance": failure_tolerance,
         "term": status.term,
         "committed": status.committed,
         "applied": status.applied,
@@ -153,6 +162,19 @@ async fn status(State(api): State<Arc<AdminApi>>) -> Response {
         "nodes": nodes,
     });
     propose::json_response(StatusCode::OK, &body)
+}
+
+/// Returns the conditions that an operator should know about, but that do not make the cluster degraded.
+fn warnings(status: &ClusterStatus) -> Vec<String> {
+    let mut warnings = Vec::new();
+    let voters = status.voters();
+    if voters > 0 && voters.is_multiple_of(2) {
+        warnings.push(format!(
+            "{voters} voters tolerate no more failures than {}; add a voter, or run `argosy node demote` for one",
+            voters - 1
+        ));
+    }
+    warnings
 }
 
 /// Returns the state of a service on `node`. `report` is `None` if the node did not respond.
@@ -181,6 +203,7 @@ pub fn member_to_json(status: &ClusterStatus, id: NodeId, member: &Member) -> Va
         "peer_address": member.peer_address,
         "fingerprint": fingerprint,
         "voter": member.voter,
+        "permanent_learner": member.permanent_learner,
         "leader": status.leader == Some(id),
         "replicated": status.replicated.get(&id),
     })

@@ -45,6 +45,8 @@ const FIXED: &[(&str, &str, Requirement)] = &[
     ("GET", "/api/v1/nodes", role(Viewer)),
     ("DELETE", "/api/v1/nodes/{id}", role(Owner)),
     ("POST", "/api/v1/nodes/{id}/transfer-leader", role(Owner)),
+    ("POST", "/api/v1/nodes/{id}/promote", role(Owner)),
+    ("POST", "/api/v1/nodes/{id}/demote", role(Owner)),
     ("POST", "/api/v1/join-tokens", role(Owner)),
 ];
 

@@ -33,6 +33,21 @@ pub enum NodeCommand {
         #[command(flatten)]
         confirm: ConfirmArgs,
     },
+    /// Make a learner a voter
+    ///
+    /// The node must be running and have caught up.
+    Promote {
+        /// Node ID or name, as shown by `node list`
+        node: String,
+    },
+    /// Make a node a learner, which does not vote
+    ///
+    /// The node still serves clients and holds every secret. The command is rejected if too few of the remaining voters
+    /// are reachable to form a quorum.
+    Demote {
+        /// Node ID or name, as shown by `node list`
+        node: String,
+    },
     /// Transfer leadership to a node
     ///
     /// Use this before restarting the current leader.
@@ -60,6 +75,8 @@ impl Run for NodeCommand {
                 output::print_message(context.format, &format!("node {name} removed"), &response)?;
                 check_resealed(&response)
             }
+            Self::Promote { node } => change_role(context, &node, "promote", "voter").await,
+            Self::Demote { node } => change_role(context, &node, "demote", "learner").await,
             Self::TransferLeader { node } => {
                 let path = format!("/api/v1/nodes/{}/transfer-leader", percent_encode(&node));
                 let response = context.client.send(Method::POST, &path, &[], None).await?.body;
@@ -68,6 +85,13 @@ impl Run for NodeCommand {
             }
         }
     }
+}
+
+async fn change_role(context: &Context, node: &str, verb: &str, role: &str) -> Result<(), CliError> {
+    let path = format!("/api/v1/nodes/{}/{verb}", percent_encode(node));
+    let response = context.client.send(Method::POST, &path, &[], None).await?.body;
+    let name = response["name"].as_str().unwrap_or(node);
+    output::print_message(context.format, &format!("node {name} is a {role}"), &response)
 }
 
 /// Reports a partial success if a host key was not resealed after the removal of a node.

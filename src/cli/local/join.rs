@@ -21,6 +21,9 @@ pub struct JoinArgs {
     /// Read the token from `argosy join-token create` from the first line of standard input instead of --token-file
     #[arg(long, conflicts_with = "token_file")]
     pub token_stdin: bool,
+    /// Stay a non-voting node until `argosy node promote`; a learner serves clients and holds every secret
+    #[arg(long)]
+    pub learner: bool,
 }
 
 /// Creates a node in `data` and joins it to the cluster that issued `token`. The node's key file is sealed with
@@ -37,6 +40,7 @@ pub fn create(
         name: config.name.clone(),
         peer_address: config.peer_address.clone(),
         token: token.to_owned(),
+        learner: args.learner,
         passphrase,
     };
     let runtime = sys::runtime()?;
@@ -70,7 +74,10 @@ pub fn run(
     if sealed {
         message += "The node key is sealed. The passphrase is required at every start.\n";
     }
-    message += "The node becomes a voter once it has caught up. Check its progress with `argosy status`.";
-    let output_value = json!({ "node": name, "id": id.0, "data": data, "sealed": sealed });
+    message += match args.learner {
+        true => "The node stays a learner until you run `argosy node promote`.",
+        false => "The node becomes a voter once it has caught up. Check its progress with `argosy status`.",
+    };
+    let output_value = json!({ "node": name, "id": id.0, "data": data, "sealed": sealed, "learner": args.learner });
     output::print_message(format, &message, &output_value)
 }

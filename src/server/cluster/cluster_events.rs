@@ -1,4 +1,4 @@
-//! Journals cluster changes as this node observes them: members joining, being promoted and leaving, leader changes,
+//! Journals cluster changes as this node observes them: members joining, changing roles and leaving, leader changes,
 //! and quorum loss.
 //!
 //! Administrator requests are recorded by the admin API. A rejected join is recorded by the node that received it.
@@ -128,6 +128,8 @@ impl StatusTracker {
             }
             if member.voter && !before.is_some_and(|before| before.voter) {
                 events.push(Event::NodePromoted { target, target_id });
+            } else if member.permanent_learner && before.is_some_and(|before| before.voter) {
+                events.push(Event::NodeDemoted { target, target_id });
             }
         }
         let removed = self.members.iter().filter(|(id, _)| !members.contains_key(*id));
@@ -155,6 +157,7 @@ pub(in crate::server) mod tests {
                 peer_address: format!("10.0.0.{id}:7400").parse().unwrap(),
                 fingerprint: [0; 32],
                 voter: *voter,
+                permanent_learner: false,
             };
             (NodeId(*id), member)
         };

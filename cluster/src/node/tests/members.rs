@@ -58,6 +58,7 @@ async fn duplicate_name_is_rejected_without_consuming_token() {
         .unwrap()
         .text;
     let options = JoinOptions {
+        learner: false,
         dir: cluster.folder.path().join("twin"),
         name: "node-1".into(),
         peer_address: free_address().into(),
@@ -89,6 +90,7 @@ async fn invalid_token_does_not_need_admission_slot() {
         (token.id, *token.secret, 503),
     ] {
         let request = messages::JoinRequestV1 {
+            learner: false,
             token: id,
             secret,
             name: "node-2".into(),
@@ -217,7 +219,7 @@ async fn offline_node_learns_of_removal_from_single_member() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn learner_gets_data_keys_but_ca_key_only_once_promoted() {
+async fn learner_gets_data_keys_and_ca_key_before_promotion() {
     let mut cluster = TestCluster::single_node().await;
     let leader = cluster.machines[0].node().node().clone();
     let token = cluster.machines[0]
@@ -249,15 +251,13 @@ async fn learner_gets_data_keys_but_ca_key_only_once_promoted() {
             learner.node().key_store.ring().ids() == leader.key_store.ring().ids()
         })
         .await;
-    assert_eq!(shared_keys(), (1, false));
-    assert!(learner.node().key_store.ca_key().is_none());
-    drop(change_guard);
     cluster
-        .wait_until("the voter has the CA key", |_| {
+        .wait_until("the learner has the CA key", |_| {
             learner.node().key_store.ca_key().is_some()
         })
         .await;
     assert_eq!(shared_keys(), (1, true));
+    drop(change_guard);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -436,7 +436,7 @@ async fn leader_completes_interrupted_promotion() {
         // Only the leader can promote a node, and on a busy machine the leader may have changed, so try every node.
         for node in cluster.running() {
             let change_guard = node.node().membership_lock.lock().await;
-            if node.node().core.promote_partially(id).await.is_ok() {
+            if node.node().core.change_role_partially(id, true).await.is_ok() {
                 break 'promote change_guard;
             }
         }

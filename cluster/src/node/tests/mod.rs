@@ -3,6 +3,7 @@
 mod full_disk;
 mod losses;
 mod members;
+mod roles;
 mod serving;
 
 use std::collections::BTreeMap;
@@ -236,12 +237,17 @@ impl TestCluster {
     }
 
     async fn join(&mut self, token: &str) -> Result<NodeId, NodeError> {
+        self.join_as(token, false).await
+    }
+
+    async fn join_as(&mut self, token: &str, learner: bool) -> Result<NodeId, NodeError> {
         let machine = self.add_machine();
         let options = JoinOptions {
             dir: machine.folder.clone(),
             name: format!("node-{}", machine.number),
             peer_address: machine.address.into(),
             token: token.to_owned(),
+            learner,
             passphrase: None,
         };
         Cluster::<Map>::join(&options).await

@@ -62,12 +62,24 @@ pub(in crate::raft) fn apply<M: StateMachine>(
             check_level(*level, max_feature_level)?;
             settings.feature_level = *level;
         }
+        ClusterCommand::SetPermanentLearner { node, permanent } => {
+            if !writer.rows().contains_key(&*rows::node_key(*node)) {
+                return reject(CommandRejection::NodeUnknown);
+            }
+            if *permanent {
+                writer.put_raw(rows::permanent_learner_key(*node), [1_u8].as_slice().into());
+            } else {
+                writer.remove(rows::permanent_learner_key(*node));
+            }
+            return Ok(ApplyResult::Done { revision });
+        }
         ClusterCommand::ForgetNode { node } => {
             let Some(row) = rows::get::<NodeRowV1>(writer.rows(), &rows::node_key(*node))? else {
                 return reject(CommandRejection::NodeUnknown);
             };
             writer.remove(rows::node_key(*node));
             writer.remove(rows::name_key(&row.name));
+            writer.remove(rows::permanent_learner_key(*node));
             return Ok(ApplyResult::Done { revision });
         }
     }

@@ -17,6 +17,7 @@ pub const MACHINE: u8 = b'm';
 const SETTINGS: u8 = b's';
 const NODE: u8 = b'n';
 const NAME: u8 = b'u';
+const PERMANENT_LEARNER: u8 = b'l';
 const TOKEN: u8 = b't';
 const REQUEST: u8 = b'r';
 
@@ -87,6 +88,11 @@ pub(in crate::raft) fn node_key(node: u64) -> Vec<u8> {
     key(NODE, &node.to_be_bytes())
 }
 
+/// Returns the key of the row whose presence marks `node` as a permanent learner.
+pub(in crate::raft) fn permanent_learner_key(node: u64) -> Vec<u8> {
+    key(PERMANENT_LEARNER, &node.to_be_bytes())
+}
+
 pub(in crate::raft) fn name_key(name: &str) -> Vec<u8> {
     key(NAME, name.as_bytes())
 }
@@ -133,6 +139,11 @@ impl ClusterRows {
     pub fn node_name(&self, node: u64) -> Option<String> {
         let row: NodeRowV1 = self.get(&node_key(node)).ok()??;
         Some(row.name)
+    }
+
+    /// Returns `true` if `node` is exempt from automatic promotion.
+    pub fn is_permanent_learner(&self, node: NodeId) -> bool {
+        self.0.contains_key(&*permanent_learner_key(node.0))
     }
 
     /// Returns the IDs and names of all admitted nodes that were not removed.
