@@ -26,6 +26,8 @@ pub const READ_DEADLINE: Duration = Duration::from_secs(2);
 pub const RESOLVE_ROOT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Time limit for a call to another node.
 pub const PEER_DEADLINE: Duration = Duration::from_secs(2);
+/// Timeout for a node to store its drain state and to close or open its ports.
+pub const NODE_DRAIN_DEADLINE: Duration = Duration::from_secs(10);
 /// Maximum `timeout` of `wait=enforced`, in seconds.
 pub const MAX_WAIT_SECONDS: u64 = 60;
 /// Default `timeout` of `wait=enforced`, in seconds.

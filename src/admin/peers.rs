@@ -1,4 +1,4 @@
-//! Node-to-node requests outside the Raft log: listing and closing sessions, and querying enforced revisions.
+//! Node-to-node requests outside the Raft log: listing and closing sessions, draining, and querying enforced revisions.
 //!
 //! Requests and responses are JSON. The cluster crate transports them and accepts them only from members.
 
@@ -14,6 +14,7 @@ use argosy_cluster::{NodeId, PeerService, PeerServiceError};
 use argosy_model::ids::{Name, SessionId};
 use argosy_session::{CloseReason, Registry, Session};
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -35,6 +36,8 @@ pub enum PeerMessageError {
     UnknownRoute(String),
     #[error("`{0}` is not a session ID")]
     InvalidSessionId(String),
+    #[error(transparent)]
+    Drain(std::io::Error),
 }
 
 /// Route that lists sessions.
@@ -43,6 +46,8 @@ pub const SESSIONS: &str = "sessions";
 pub const CLOSE_SESSION: &str = "close-session";
 /// Route that reports the enforced revision.
 pub const ENFORCED: &str = "enforced";
+/// Route that changes or reports the drain state.
+pub const DRAIN: &str = "drain";
 
 /// Route that lists an account's sessions on behalf of that account.
 pub const ACCOUNT_SESSIONS: &str = "own-sessions";
@@ -264,16 +269,51 @@ pub struct EnforcedRequest {
     pub wait_millis: u64,
 }
 
+/// Request for [`DRAIN`]. The response is a [`DrainProgress`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum DrainRequest {
+    /// Changes nothing.
+    Query,
+    /// Drains the node and lets its transfers finish.
+    Drain,
+    /// Drains the node and closes all its client connections now.
+    Force,
+    /// Returns the node to service.
+    Undrain,
+}
+
+/// Response to [`DRAIN`].
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DrainProgress {
+    /// Whether the node is drained.
+    pub drained: bool,
+    /// The number of remaining client connections, or `None` while the node accepts new ones.
+    pub connections: Option<usize>,
+}
+
+/// Changes and reports the drain state of this node.
+pub trait DrainControl: Send + Sync {
+    /// Carries out `request`. Fails if the new state cannot be stored.
+    fn handle(self: Arc<Self>, request: DrainRequest) -> BoxFuture<'static, std::io::Result<DrainProgress>>;
+}
+
 /// Handles requests from other members about this node.
 pub struct PeerHandler {
     registry: Arc<Registry>,
     enforcement: EnforcementSource,
+    drain: Option<Arc<dyn DrainControl>>,
 }
 
 impl PeerHandler {
     /// Creates a handler that responds with data from `registry` and `enforcement`.
     pub fn new(registry: Arc<Registry>, enforcement: EnforcementSource) -> Arc<Self> {
-        Arc::new(Self { registry, enforcement })
+        Arc::new(Self { registry, enforcement, drain: None })
+    }
+
+    /// Like [`new`](Self::new), for a node that can be drained.
+    pub fn with_drain(registry: Arc<Registry>, enforcement: EnforcementSource, drain: Arc<dyn DrainControl>) -> Arc<Self> {
+        Arc::new(Self { registry, enforcement, drain: Some(drain) })
     }
 
     /// Returns this node's session registry.
@@ -342,6 +382,10 @@ impl PeerHandler {
                 let closed = target.map(|session| session.close(close_reason())).is_some();
                 encode(&CloseSessionResponse { closed })
             }
+            DRAIN => {
+                let drain = self.drain.clone().ok_or_else(|| PeerMessageError::UnknownRoute(DRAIN.to_owned()))?;
+                encode(&drain.handle(decode(route, body)?).await.map_err(PeerMessageError::Drain)?)
+            }
             ENFORCED => encode(&self.enforced(&decode(route, body)?).await),
             unknown => Err(PeerMessageError::UnknownRoute(unknown.escape_debug().to_string())),
         }
@@ -359,7 +403,11 @@ impl PeerService for PeerHandler {
     }
 
     fn may_wait(&self, route: &str) -> bool {
-        route == ENFORCED
+        route == ENFORCED || route == DRAIN
+    }
+
+    fn is_drained(&self) -> bool {
+        (self.enforcement)().drained
     }
 }
 

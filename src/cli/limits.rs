@@ -49,3 +49,11 @@ pub const MAX_SECRET_BYTES: u64 = 64 * 1024;
 pub const MAX_NAMES_IN_SUMMARY: usize = 8;
 /// Minimum width of a column that is truncated to fit the terminal, in characters.
 pub const MIN_COLUMN_WIDTH: usize = 8;
+/// Interval at which `node drain` polls for progress.
+pub const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// Interval at which `node drain` repeats its progress line if nothing has changed.
+pub const DRAIN_REPORT_INTERVAL: Duration = Duration::from_secs(30);
+/// How long `node drain --force` waits for the connections to close.
+pub const DRAIN_FORCE_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long `node drain` keeps polling while the requests for progress fail.
+pub const DRAIN_RETRY_TIMEOUT: Duration = Duration::from_secs(15);

@@ -73,6 +73,8 @@ fn node_state(status: &Value, node: &Value) -> &'static str {
         "unreachable"
     } else if problems.any(|problem| problem.starts_with(&prefix)) {
         "unhealthy"
+    } else if node["drained"] == true {
+        "drained"
     } else {
         "healthy"
     }

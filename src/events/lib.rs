@@ -133,6 +133,18 @@ pub enum Event {
         target: String,
         role: &'static str,
     },
+    /// Changing the drain state of the node `target` was requested. `action` is `drain`, `force` or `undrain`.
+    DrainRequested {
+        #[serde(flatten)]
+        request: AdminRequest,
+        #[serde(serialize_with = "json::truncated")]
+        target: String,
+        action: &'static str,
+    },
+    /// This node was drained.
+    NodeDrained,
+    /// This node was returned to service after a drain.
+    NodeUndrained,
     /// Closing a session was requested. `target` is the node on which it was found.
     SessionCloseRequested {
         #[serde(flatten)]
@@ -318,6 +330,9 @@ impl Event {
             Self::NodeLeft { .. } => 72,
             Self::NodeDemoted { .. } => 77,
             Self::NodeRoleRequested { .. } => 48,
+            Self::DrainRequested { .. } => 49,
+            Self::NodeDrained => 3,
+            Self::NodeUndrained => 4,
             Self::LeaderChanged { .. } => 73,
             Self::QuorumLost => 74,
             Self::QuorumRegained { .. } => 75,

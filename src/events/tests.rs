@@ -161,6 +161,7 @@ fn change_events() -> Vec<(u32, &'static str, Event)> {
         (43, "node-removed", removed),
         (44, "leadership-transferred", moved),
         (45, "session-close-requested", closed),
+        (49, "drain-requested", Event::DrainRequested { request: request(), target: text(), action: "drain" }),
         (
             48,
             "node-role-requested",
@@ -242,6 +243,8 @@ fn node_events() -> Vec<(u32, &'static str, Event)> {
     vec![
         (1, "node-started", Event::NodeStarted { version: "x" }),
         (2, "node-stopped", Event::NodeStopped { reason: text() }),
+        (3, "node-drained", Event::NodeDrained),
+        (4, "node-undrained", Event::NodeUndrained),
         (50, "service-opened", opened),
         (51, "service-closed", closed),
         (52, "service-failed", failed),

@@ -87,7 +87,9 @@ impl Admission {
             state: Arc::default(),
             drain: drain.clone(),
         };
+        let token = self.connections.token();
         tokio::spawn(async move {
+            let _token = token;
             let service = admission.recorder.service();
             match AssertUnwindSafe(drain.run_until_deadline(admission.run(pending), DRAIN_GRACE))
                 .catch_unwind()

@@ -1,18 +1,23 @@
 //! Graceful shutdown of a listener's connections.
 //!
 //! Each connection is signalled and closes in the way its protocol requires. One that is still open after the deadline
-//! and a grace period is dropped.
+//! and a grace period is dropped. The gentler form, for a drained node, closes only idle connections and has no deadline.
 
 use std::future::Future;
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 
+use crate::limits::DRAINED_IDLE_TIMEOUT;
+
 /// The shutdown state of a listener's connections.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Phase {
     Serving,
+    /// Connections must close once they have been idle for [`DRAINED_IDLE_TIMEOUT`].
+    ClosingIdle,
     /// Connections must close by this deadline.
     Draining(Instant),
 }
@@ -21,12 +26,15 @@ enum Phase {
 #[derive(Debug)]
 pub(super) struct Connections {
     phase: watch::Sender<Phase>,
+    /// Has one additional reference for each connection.
+    tokens: Arc<()>,
 }
 
 impl Connections {
     pub(super) fn new() -> Self {
         Self {
             phase: watch::Sender::new(Phase::Serving),
+            tokens: Arc::default(),
         }
     }
 
@@ -35,8 +43,21 @@ impl Connections {
         Drain(self.phase.subscribe())
     }
 
+    /// Returns a token that adds one to [`count`](Self::count) until it is dropped.
+    pub(super) fn token(&self) -> Arc<()> {
+        self.tokens.clone()
+    }
+
     pub(super) fn count(&self) -> usize {
-        self.phase.receiver_count()
+        Arc::strong_count(&self.tokens) - 1
+    }
+
+    /// Starts or stops closing idle connections. Has no effect once a deadline is set.
+    pub(super) fn set_closing_idle(&self, enabled: bool) {
+        let wanted = if enabled { Phase::ClosingIdle } else { Phase::Serving };
+        self.phase.send_if_modified(|phase| {
+            !matches!(phase, Phase::Draining(_)) && std::mem::replace(phase, wanted) != wanted
+        });
     }
 
     /// Signals all connections to close within `timeout`. A later call can only bring the deadline forward.
@@ -78,7 +99,28 @@ impl Drain {
 
     /// Returns `true` if draining has started.
     pub fn has_started(&self) -> bool {
-        *self.0.borrow() != Phase::Serving
+        matches!(*self.0.borrow(), Phase::Draining(_))
+    }
+
+    /// Returns `true` while idle connections are being closed.
+    pub fn is_closing_idle(&self) -> bool {
+        *self.0.borrow() == Phase::ClosingIdle
+    }
+
+    /// Returns a future that resolves when a connection that has been idle since `last_active` must close.
+    pub fn idle_expired(&self, last_active: Instant) -> impl Future<Output = ()> + Send + use<> {
+        let mut drain = self.clone();
+        async move {
+            loop {
+                if drain.0.wait_for(|phase| *phase == Phase::ClosingIdle).await.is_err() {
+                    std::future::pending::<()>().await;
+                }
+                sleep_until(last_active + DRAINED_IDLE_TIMEOUT).await;
+                if drain.is_closing_idle() {
+                    return;
+                }
+            }
+        }
     }
 
     /// Runs `future` until it completes or until `grace` after the drain deadline. Returns `true` if it completed.
@@ -132,6 +174,19 @@ mod tests {
         assert!(!unresponsive.await.unwrap());
         let elapsed = start.elapsed();
         assert!(elapsed >= GRACE * 2 && elapsed < Duration::from_secs(60), "{elapsed:?}");
+    }
+
+    #[tokio::test]
+    async fn idle_connections_expire_only_while_closing_idle() {
+        let connections = Connections::new();
+        let drain = connections.subscribe();
+        let long_ago = Instant::now() - DRAINED_IDLE_TIMEOUT;
+        for enabled in [true, false] {
+            connections.set_closing_idle(enabled);
+            assert!(!drain.has_started());
+            let expired = tokio::time::timeout(GRACE, drain.idle_expired(long_ago)).await;
+            assert_eq!(expired.is_ok(), enabled);
+        }
     }
 
     #[tokio::test]

@@ -169,7 +169,17 @@ pub struct RemainingConnections {
 impl RemainingConnections {
     /// Returns `true` if all connections have closed.
     pub fn is_empty(&self) -> bool {
-        self.connections.count() == 0
+        self.len() == 0
+    }
+
+    /// Returns the number of open connections.
+    pub fn len(&self) -> usize {
+        self.connections.count()
+    }
+
+    /// Starts or stops closing the connections that have been idle for [`limits::DRAINED_IDLE_TIMEOUT`].
+    pub fn set_closing_idle(&self, enabled: bool) {
+        self.connections.set_closing_idle(enabled);
     }
 
     /// Signals the connections to close within `timeout`. Any that are still open [`limits::DRAIN_GRACE`] after that

@@ -95,3 +95,5 @@ pub const MIN_DISCARDED_BODY_BYTES: usize = 4096;
 pub const DISCARD_IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum time for which the body of a rejected request is discarded. Equal to nginx's `lingering_time`.
 pub const MAX_DISCARD_TIME: Duration = Duration::from_secs(30);
+/// Idle time after which a drained node closes a connection. It is longer than a client's pause between two files.
+pub const DRAINED_IDLE_TIMEOUT: Duration = Duration::from_secs(10);

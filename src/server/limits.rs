@@ -107,3 +107,8 @@ pub const CLUSTER_EVENT_POLL_INTERVAL: Duration = Duration::from_millis(100);
 pub const QUORUM_LOSS_THRESHOLD: Duration = Duration::from_secs(1);
 /// Number of round trips between nodes that are added to [`QUORUM_LOSS_THRESHOLD`].
 pub const ELECTION_ROUND_TRIPS: u32 = 6;
+/// Number of successful readiness probes within [`BALANCER_PROBE_WINDOW`] that makes a drain wait for a load balancer.
+/// HAProxy sends clients to a node that has just started after this many.
+pub const MIN_DRAIN_PROBES: usize = 2;
+/// How long a request to drain or undrain waits for the ports to close or open before it responds.
+pub const DRAIN_APPLY_TIMEOUT: Duration = Duration::from_secs(1);

@@ -6,6 +6,7 @@ pub mod cert_expiry;
 mod cluster;
 pub mod config;
 mod crl_refresh;
+pub mod drain;
 pub mod jobs;
 pub mod limits;
 mod listeners;
@@ -79,6 +80,7 @@ pub struct Node {
     registry: Arc<Registry>,
     journal: Journal,
     shutdown_delay: Arc<shutdown_delay::ShutdownDelay>,
+    drain: Arc<drain::NodeDrain>,
     stop: watch::Sender<bool>,
     reconciler: JoinHandle<()>,
     tasks: Vec<JoinHandle<()>>,
@@ -103,7 +105,11 @@ impl Node {
         let (replica_problems, problems_rx) = watch::channel(Vec::new());
         let data_dirs = cluster::data_dirs::of_this_node(&config);
         let probes = StorageProbes::default();
+        let shutdown_delay = Arc::new(shutdown_delay::ShutdownDelay::new(config.shutdown_delay));
+        let drain = drain::NodeDrain::load(&config.data_dir, shutdown_delay.clone(), enforced_rx.clone(), journal.clone());
+        drain.register_metrics(&metrics);
         let enforcement = enforcement_source(
+            drain.clone(),
             enforced_rx.clone(),
             problems_rx,
             clocks.clone(),
@@ -117,7 +123,7 @@ impl Node {
             ..StartOptions::new(config.cluster_dir(), config.peer_listen)
         };
         let coordinator = accounts::bans::BanCoordinator::new(clock.clone(), config.name.clone());
-        let peers = PeerHandler::new(registry.clone(), enforcement.clone());
+        let peers = PeerHandler::with_drain(registry.clone(), enforcement.clone(), drain.clone());
         let peers = accounts::bans::PeerDispatcher::new(
             peers,
             coordinator.clone(),
@@ -208,6 +214,7 @@ impl Node {
                 config.name.clone(),
                 config.service_address,
             ),
+            drain: drain.subscribe(),
             bans: BanTracker::new(journal.clone(), clock.clone()),
             expiries: ExpiryMonitor::new(journal.clone(), clock.clone()),
             enforced: enforced_tx,
@@ -219,14 +226,13 @@ impl Node {
         let reconciler = workers::start_reconcilers(&supervisor, reconciler, prepare, stopped.clone());
 
         register_state_metrics(&metrics, &cluster, &registry, &vfs, &enforced_rx, &clocks);
-        let shutdown_delay = Arc::new(shutdown_delay::ShutdownDelay::new(config.shutdown_delay));
         let admin = AdminApi::new(AdminApiDeps {
             cluster: Arc::new(cluster.clone()),
             registry: registry.clone(),
             journal: journal.clone(),
             clock: clock.clone(),
             node: config.name.clone(),
-            health: shutdown_delay.wrap_health(node_health(
+            health: drain.wrap_health(node_health(
                 &cluster,
                 &enforced_rx,
                 &config.name,
@@ -264,6 +270,7 @@ impl Node {
             registry,
             journal,
             shutdown_delay,
+            drain,
             stop,
             reconciler,
             tasks,
@@ -292,6 +299,8 @@ impl Node {
     /// Dropping the future skips the rest of the delay.
     pub async fn announce_shutdown(&self) {
         let delay = self.shutdown_delay.start(Instant::now());
+        // Load balancers have already had time to notice a drain.
+        let delay = self.drain.remaining_delay().unwrap_or(delay);
         if delay.is_zero() {
             return;
         }
@@ -353,6 +362,7 @@ fn build_ban_check(view: &ViewSource, clock: &Clock) -> BanCheck {
 
 /// Builds the source of the enforcement report that this node sends to other members.
 fn enforcement_source(
+    drain: Arc<drain::NodeDrain>,
     enforced: watch::Receiver<EnforcementStatus>,
     replica_problems: watch::Receiver<Vec<String>>,
     clocks: cluster::clock_skew::Clocks,
@@ -374,7 +384,7 @@ fn enforcement_source(
             data_dirs: data_dirs.clone(),
             storages,
             storages_revision: Some(storages_revision),
-            drained: false,
+            drained: drain.is_drained(),
         }
     })
 }

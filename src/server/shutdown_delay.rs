@@ -54,12 +54,18 @@ impl ShutdownDelay {
     /// Marks the node as not ready and returns how long it should keep serving.
     pub fn start(&self, now: Instant) -> Duration {
         self.started.store(true, Ordering::Relaxed);
+        self.duration(now, limits::MIN_BALANCER_PROBES)
+    }
+
+    /// Returns how long load balancers need to notice that the node is not ready. Unless a delay is configured, this is
+    /// zero if there were fewer than `min_probes` recent probes.
+    pub fn duration(&self, now: Instant, min_probes: usize) -> Duration {
         let probes = *self.probes.lock();
         // A person or a startup script probes only a few times, whereas a load balancer probes continuously.
         let recent = |probe: &Option<Instant>| {
             probe.is_some_and(|probe| now.saturating_duration_since(probe) <= limits::BALANCER_PROBE_WINDOW)
         };
-        let default_delay = if probes.iter().all(recent) {
+        let default_delay = if probes.iter().take(min_probes).all(recent) {
             limits::DEFAULT_SHUTDOWN_DELAY
         } else {
             Duration::ZERO

@@ -5,15 +5,16 @@
 use std::future::poll_fn;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::Duration;
 
 use argosy_model::catalog::{ClientCertificates, HttpSettings, Object, Service};
 use argosy_model::x509::ClientCertificate;
 use argosy_net::http::{LingeringStream, RequestLimiter, RequestPool};
-use argosy_net::limits::{DISCARD_IDLE_TIMEOUT, MAX_DISCARD_TIME};
+use argosy_net::limits::{DISCARD_IDLE_TIMEOUT, DRAINED_IDLE_TIMEOUT, MAX_DISCARD_TIME};
 use argosy_net::{AcceptedConnection, BulkTransfers};
 use argosy_vfs::Vfs;
+use futures_util::FutureExt;
 use http::request::Parts;
 use http::{Method, Request, StatusCode, Version, header};
 use http_body_util::BodyExt;
@@ -57,6 +58,8 @@ pub struct Connection {
     failures: AtomicU32,
     /// Notified when the maximum number of failed logins is reached.
     too_many_failures: Notify,
+    /// Set once a request has arrived over HTTP/2.
+    is_http2: AtomicBool,
 }
 
 impl Connection {
@@ -151,14 +154,26 @@ pub async fn serve(service: Arc<HttpService>, settings: Arc<Object<Service>>, ac
         limiter: RequestLimiter::new(&REQUEST_POOL, Some(permit)),
         accepted_credentials: Mutex::new(None),
         failures: AtomicU32::new(0),
+        is_http2: AtomicBool::new(false),
         too_many_failures: Notify::new(),
     });
     let spec = &connection.settings.spec;
     let builder = builder(spec);
     let handler = connection.clone();
+    let handler_drain = drain.clone();
     let http_service = service_fn(move |request: Request<Incoming>| {
-        let (limiter, connection) = (handler.limiter.clone(), handler.clone());
-        limiter.serve(request, move |request| handle(connection, request))
+        let (limiter, connection, drain) = (handler.limiter.clone(), handler.clone(), handler_drain.clone());
+        let is_http2 = request.version() == Version::HTTP_2;
+        connection.is_http2.store(is_http2, Ordering::Relaxed);
+        limiter.serve(request, move |request| {
+            handle(connection, request).map(move |mut response| {
+                // Announce the close, so that the client sends its next request on a new connection.
+                if !is_http2 && drain.is_closing_idle() {
+                    response.headers_mut().insert(header::CONNECTION, http::HeaderValue::from_static("close"));
+                }
+                response
+            })
+        })
     });
     let serving = builder.serve_connection(
         TokioIo::new(CountingStream::new(LingeringStream::new(stream), activity.clone())),
@@ -188,6 +203,10 @@ pub async fn serve(service: Arc<HttpService>, settings: Arc<Object<Service>>, ac
             _ = drain.started(), if !shutting_down => true,
             () = tokio::time::sleep(WATCHDOG_INTERVAL) => {
                 let now = Instant::now();
+                let is_drained = drain.is_closing_idle();
+                // The end of a response may still be buffered, so the shutdown itself gets the normal timeout.
+                let drained_idle = (is_drained && !shutting_down).then_some(DRAINED_IDLE_TIMEOUT);
+                let idle = idle.into_iter().chain(drained_idle).min();
                 match watchdog.check(&activity, now, idle, stall) {
                     Liveness::Stalled => {
                         tracing::debug!(%peer, "closing stalled HTTP connection");
@@ -196,6 +215,8 @@ pub async fn serve(service: Arc<HttpService>, settings: Arc<Object<Service>>, ac
                     // Idle again after the graceful shutdown started: the peer does not even read the final response.
                     Liveness::Idle if shutting_down => return,
                     Liveness::Idle => true,
+                    // GOAWAY lets the running requests finish.
+                    Liveness::Active if is_drained && connection.is_http2.load(Ordering::Relaxed) => true,
                     Liveness::Active => now >= login_deadline && !connection.is_authenticated() || connection.lacks_certificate(),
                 }
             }

@@ -1,6 +1,7 @@
 //! The routes of the admin API, with one module per resource. `route_authz` defines the role that each route requires.
 
 pub mod apply;
+pub mod drain;
 pub mod export;
 pub mod health;
 pub mod history;
@@ -64,6 +65,7 @@ pub fn all() -> Vec<Route> {
         status::routes(),
         session::routes(),
         node::routes(),
+        drain::routes(),
         job::routes(),
         join_token::routes(),
         watch::routes(),

@@ -106,7 +106,7 @@ async fn list_nodes(
 }
 
 /// Resolves a node ID or name to a member, or to a node whose removal was interrupted.
-fn resolve_node(api: &AdminApi, segment: &PathSegment) -> Result<NodeId, Problem> {
+pub(super) fn resolve_node(api: &AdminApi, segment: &PathSegment) -> Result<NodeId, Problem> {
     find_node(&api.cluster.known_nodes(), segment)
 }
 
@@ -131,7 +131,7 @@ fn find_node(known: &BTreeMap<NodeId, String>, segment: &PathSegment) -> Result<
 }
 
 /// Truncates a path segment for use in messages and events.
-fn truncate(segment: &PathSegment) -> String {
+pub(super) fn truncate(segment: &PathSegment) -> String {
     segment.0.chars().take(128).collect()
 }
 

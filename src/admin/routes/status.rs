@@ -34,7 +34,7 @@ pub fn routes() -> Vec<Route> {
         ("restarts", number()),
         ("last_error", json!({ "type": ["string", "null"] })),
     ]);
-    let states = ["listening", "disabled", "failed", "pending", "unreachable"];
+    let states = ["listening", "disabled", "drained", "failed", "pending", "unreachable"];
     let mut service = object_schema(&[("state", json!({ "type": "string", "enum": states }))]);
     for field in ["address", "reason"] {
         service["properties"][field] = json!({ "type": ["string", "null"] });
@@ -56,6 +56,7 @@ pub fn routes() -> Vec<Route> {
         ("id", number()),
         ("name", text()),
         ("services", services),
+        ("drained", json!({ "type": ["boolean", "null"] })),
         ("storages", storages),
     ]);
     let schema = object_schema(&[
@@ -98,7 +99,7 @@ async fn status(State(api): State<Arc<AdminApi>>) -> Response {
     let view = api.cluster.view();
     let failure_tolerance =
         status.failure_tolerance(|id| reports.iter().any(|report| report.id == id && report.result.is_ok()));
-    let warnings = warnings(&status);
+    let warnings = warnings(&status, &reports);
     let (mut nodes, mut problems) = (Vec::new(), super::job::problems(&view));
     for MemberResponse { id, member, result } in reports {
         let mut node = member_to_json(&status, id, &member);
@@ -107,6 +108,7 @@ async fn status(State(api): State<Arc<AdminApi>>) -> Response {
             (name.to_string(), state)
         });
         node["services"] = Value::Object(services.collect());
+        node["drained"] = result.as_ref().ok().map(|report| report.drained).into();
         let storages = view.storages.keys().map(|name| {
             let state = match result.as_ref().map(|report| report.storages.get(name)) {
                 Ok(Some(storage)) => json!(storage),
@@ -165,7 +167,7 @@ async fn status(State(api): State<Arc<AdminApi>>) -> Response {
 }
 
 /// Returns the conditions that an operator should know about, but that do not make the cluster degraded.
-fn warnings(status: &ClusterStatus) -> Vec<String> {
+fn warnings(status: &ClusterStatus, reports: &[MemberResponse<EnforcementReport>]) -> Vec<String> {
     let mut warnings = Vec::new();
     let voters = status.voters();
     if voters > 0 && voters.is_multiple_of(2) {
@@ -173,6 +175,10 @@ fn warnings(status: &ClusterStatus) -> Vec<String> {
             "{voters} voters tolerate no more failures than {}; add a voter, or run `argosy node demote` for one",
             voters - 1
         ));
+    }
+    let mut reachable = reports.iter().filter_map(|response| response.result.as_ref().ok()).peekable();
+    if reachable.peek().is_some() && reachable.all(|report| report.drained) {
+        warnings.push("every reachable node is drained, so no client can connect; run `argosy node undrain`".to_owned());
     }
     warnings
 }
@@ -189,6 +195,7 @@ fn service_state(service: &Object<Service>, node: &str, report: Option<&Enforcem
         _ if !service.spec.is_enabled_on(node) => ("disabled", None),
         Some(reason) => ("failed", Some(reason)),
         None if address.is_some() => ("listening", None),
+        None if report.drained => ("drained", None),
         None => ("pending", None),
     };
     json!({ "state": state, "address": address, "reason": reason })

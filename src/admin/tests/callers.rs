@@ -316,6 +316,7 @@ async fn cluster_operations_confirm_callers_role() {
         ("DELETE", "/api/v1/nodes/2".to_owned()),
         ("POST", "/api/v1/nodes/1/transfer-leader".to_owned()),
         ("POST", "/api/v1/nodes/1/demote".to_owned()),
+        ("POST", "/api/v1/nodes/1/drain".to_owned()),
         ("POST", format!("/api/v1/sessions/{ID}/close")),
     ] {
         let response = remote_request(&node, method, &path, &[&header]).await;

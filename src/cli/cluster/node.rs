@@ -4,6 +4,7 @@ use clap::Subcommand;
 use http::Method;
 use serde_json::Value;
 
+use super::drain::{self, DrainArgs};
 use crate::cli::client::percent_encode;
 use crate::cli::confirm::ConfirmArgs;
 use crate::cli::error::{CliError, Exit};
@@ -32,6 +33,19 @@ pub enum NodeCommand {
         node: String,
         #[command(flatten)]
         confirm: ConfirmArgs,
+    },
+    /// Take a node out of service and wait for its transfers
+    ///
+    /// The node reports not ready, gives up leadership and jobs, and closes its service ports once load balancers have
+    /// had time to notice. Idle connections are closed, and running transfers continue. The node stays drained, even
+    /// after a restart, until `node undrain`. The exit code is 6 if transfers are still running at the timeout.
+    Drain(DrainArgs),
+    /// Return a drained node to service
+    ///
+    /// This works without a quorum.
+    Undrain {
+        /// Node ID or name [default: the node that receives the command]
+        node: Option<String>,
     },
     /// Make a learner a voter
     ///
@@ -75,6 +89,8 @@ impl Run for NodeCommand {
                 output::print_message(context.format, &format!("node {name} removed"), &response)?;
                 check_resealed(&response)
             }
+            Self::Drain(args) => drain::drain(context, args).await,
+            Self::Undrain { node } => drain::undrain(context, node).await,
             Self::Promote { node } => change_role(context, &node, "promote", "voter").await,
             Self::Demote { node } => change_role(context, &node, "demote", "learner").await,
             Self::TransferLeader { node } => {

@@ -109,6 +109,7 @@ pub(super) async fn serve(service: Arc<SshService>, prepared: Arc<PreparedConfig
     let mut supervisor = Supervisor {
         control: control.clone(),
         flow,
+        vfs: service.node.vfs.clone(),
         idle_timeout: settings.idle.0,
         login_deadline,
         permit: Some(permit),
@@ -161,6 +162,7 @@ async fn send_disconnect(handle: &Handle, code: Disconnect, text: String) {
 struct Supervisor {
     control: Arc<SocketControl>,
     flow: Arc<FlowControl>,
+    vfs: argosy_vfs::Vfs,
     /// Zero disables the idle timeout.
     idle_timeout: Duration,
     login_deadline: Instant,
@@ -175,6 +177,8 @@ impl Supervisor {
     /// Waits until the connection must be closed.
     async fn watch(&mut self) -> Termination {
         let mut drain_deadline = None;
+        // When a drained node last found the connection silent but in a transfer. This does not reset the idle timeout.
+        let mut last_busy = None;
         loop {
             let session = self.registered.as_ref().map(|registered| registered.session().clone());
             let logged_in = session.is_some();
@@ -190,6 +194,8 @@ impl Supervisor {
             let quiet_at = self.control.last_active() + DRAIN_QUIET_PERIOD;
             let quiet_at =
                 drain_deadline.map(|deadline: Instant| if logged_in { deadline.min(quiet_at) } else { quiet_at });
+            let last_active = self.control.last_active();
+            let idle_expired = self.drain.idle_expired(last_active.max(last_busy.unwrap_or(last_active)));
             tokio::select! {
                 reason = closed => return Termination::session_closed(&reason),
                 deadline = self.drain.started(), if drain_deadline.is_none() => drain_deadline = Some(deadline),
@@ -200,6 +206,14 @@ impl Supervisor {
                     } else if expired || self.control.last_active() + DRAIN_QUIET_PERIOD <= Instant::now() {
                         return Termination::by_server(Disconnect::ByApplication, "the service is shutting down");
                     }
+                }
+                () = idle_expired => {
+                    // A transfer may pause for any time, for example while a slow client empties its buffers.
+                    let has_open_files = self.registered.as_ref().is_some_and(|registered| self.vfs.has_open_handles(registered.session()));
+                    if !self.flow.is_busy() && !has_open_files && self.control.last_active() == last_active {
+                        return Termination::by_server(Disconnect::ByApplication, "the node is drained; please reconnect");
+                    }
+                    last_busy = Some(Instant::now()).filter(|_| self.control.last_active() == last_active);
                 }
                 Some(notification) = self.notifications.recv() => match notification {
                     Notification::LoggedIn(registered) => {

@@ -198,6 +198,10 @@ impl PeerService for PeerDispatcher {
         route == storage_probe::ROUTE || self.admin.may_wait(route)
     }
 
+    fn is_drained(&self) -> bool {
+        self.admin.is_drained()
+    }
+
     fn on_join_rejected(&self, rejected: RejectedJoin) {
         let RejectedJoin { from, name, reason } = rejected;
         self.join_rejections

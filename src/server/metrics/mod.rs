@@ -85,6 +85,14 @@ pub fn cluster(samples: &mut Samples, status: &ClusterStatus) {
         let member = status.members.get(id);
         member.map_or_else(|| id.to_string(), |member| member.name.clone())
     };
+    samples.gauge("argosy_raft_voters", "Number of voters.", &[], status.voters() as f64);
+    let is_reachable = |id| id == status.node || status.peers.get(&id).is_some_and(|link| link.reachable);
+    samples.gauge(
+        "argosy_raft_failure_tolerance",
+        "How many of the voters that this node can reach may fail without losing the quorum.",
+        &[],
+        status.failure_tolerance(is_reachable) as f64,
+    );
     for (id, link) in &status.peers {
         let name = name_of(id);
         samples.gauge(

@@ -20,6 +20,8 @@ use argosy_model::ids::Name;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use crate::server::drain::DrainMode;
+
 /// The enforcement status of this node.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct EnforcementStatus {
@@ -29,6 +31,8 @@ pub struct EnforcementStatus {
     pub failures: BTreeMap<String, String>,
     /// The address of each open port, by service.
     pub listening: BTreeMap<Name, SocketAddr>,
+    /// The number of remaining client connections, if a drain has closed the ports.
+    pub drained_connections: Option<usize>,
 }
 
 /// Brings the node in line with the latest view until it is stopped.
@@ -45,6 +49,8 @@ pub struct Reconciler {
     pub tls_configs: tls::TlsConfigCache,
     /// Opens and closes ports.
     pub ports: ports::PortReconciler,
+    /// Whether the node is drained.
+    pub drain: watch::Receiver<DrainMode>,
     /// Journals the start and end of bans.
     pub bans: bans::BanTracker,
     /// Warns about expiring certificates.
@@ -69,6 +75,7 @@ impl Reconciler {
                 revision: view.revision,
                 failures: self.pass(&view).await,
                 listening: self.ports.listening(),
+                drained_connections: self.ports.drained_connections(),
             };
             loop {
                 publish(&self.enforced, &attempted, *sessions_checked.borrow_and_update());
@@ -76,6 +83,7 @@ impl Reconciler {
                     // Progress on sessions is published without a new pass.
                     Ok(()) = sessions_checked.changed() => continue,
                     _ = self.revisions.changed() => {}
+                    Ok(()) = self.drain.changed() => {}
                     _ = timer.tick() => {}
                     _ = stop.changed() => {}
                 }
@@ -91,6 +99,8 @@ impl Reconciler {
         self.bans.pass(view);
         self.expiries.pass(view);
         // Close ports first, because unsealing keys may block.
+        let stage = self.drain.borrow_and_update().stage();
+        self.ports.apply_drain(stage).await;
         self.ports.close_disabled(view).await;
         let (mut failures, tls_failures) = tokio::join!(self.host_keys.pass(view), self.tls_configs.pass(view));
         failures.extend(tls_failures);

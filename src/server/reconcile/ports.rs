@@ -1,6 +1,7 @@
 //! Opens, moves and closes ports to match the services in the view.
 //!
 //! Existing sessions continue when a port moves. They are drained when their service is disabled or the node stops.
+//! A drained node has no open ports.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -17,6 +18,7 @@ use futures_util::future::BoxFuture;
 
 use super::tls::TlsConfigCache;
 use super::{host_keys, limits};
+use crate::server::drain::DrainStage;
 
 /// A failure to open the port of a service.
 #[derive(Debug, thiserror::Error)]
@@ -97,6 +99,7 @@ pub struct PortReconciler {
     /// bound the length.
     remaining_connections: Vec<(Name, RemainingConnections)>,
     failed: BTreeMap<Name, (SocketAddr, String)>,
+    drain_stage: DrainStage,
 }
 
 impl PortReconciler {
@@ -110,6 +113,7 @@ impl PortReconciler {
             open: BTreeMap::new(),
             remaining_connections: Vec::new(),
             failed: BTreeMap::new(),
+            drain_stage: DrainStage::Accepting,
         }
     }
 
@@ -117,6 +121,29 @@ impl PortReconciler {
     pub fn listening(&self) -> BTreeMap<Name, SocketAddr> {
         let ports = self.open.iter();
         ports.map(|(name, port)| (name.clone(), port.address)).collect()
+    }
+
+    /// Closes all ports if the node is drained, and tells their connections when to close. Does not need any keys.
+    pub async fn apply_drain(&mut self, stage: DrainStage) {
+        self.drain_stage = stage;
+        if stage != DrainStage::Accepting {
+            self.failed.clear();
+            for name in self.open.keys().cloned().collect::<Vec<_>>() {
+                self.close(&name, "the node is drained").await;
+            }
+        }
+        for (_, remaining) in &self.remaining_connections {
+            match stage {
+                DrainStage::ClosingAll => remaining.drain(Duration::ZERO),
+                stage => remaining.set_closing_idle(stage == DrainStage::ClosingIdle),
+            }
+        }
+    }
+
+    /// Returns the number of remaining connections if a drain has closed the ports.
+    pub fn drained_connections(&self) -> Option<usize> {
+        let counts = self.remaining_connections.iter().map(|(_, remaining)| remaining.len());
+        (self.drain_stage != DrainStage::Accepting).then(|| counts.sum())
     }
 
     /// Closes the ports of services that are disabled on this node and drains their connections. Does not need any
@@ -198,6 +225,9 @@ impl PortReconciler {
 
     fn desired_ports(&mut self, view: &View, loaded: &LoadedKeys<'_>) -> BTreeMap<Name, DesiredPort> {
         let mut desired = BTreeMap::new();
+        if self.drain_stage != DrainStage::Accepting {
+            return desired;
+        }
         for (name, object) in &view.services {
             #[cfg(feature = "injected-bugs")]
             if object.spec.kind == ServiceKind::Ftps

@@ -120,6 +120,7 @@ impl Fixture {
                 Clock::system(),
             ),
             ports: PortReconciler::new(opener, Journal::default(), node, "127.0.0.1".parse().unwrap()),
+            drain: watch::channel(crate::server::drain::DrainMode::Serving).1,
             bans: super::bans::BanTracker::new(Journal::default(), Clock::system()),
             expiries: super::expiry::ExpiryMonitor::new(Journal::default(), Clock::system()),
             enforced: enforced_tx,

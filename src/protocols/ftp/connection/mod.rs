@@ -104,6 +104,8 @@ enum ConnectionEvent {
     SessionClosed(CloseReason),
     /// The service or node is shutting down. A running job may continue until this deadline.
     DrainStarted(Instant),
+    /// The node is drained, and the connection has been idle for long enough to be closed.
+    IdleExpired,
     /// The connection has lost its permit to another one.
     Evicted,
     /// A deadline may have passed, or a data connection handshake has made progress.
@@ -255,6 +257,7 @@ impl Connection {
         };
         let can_read = !self.peer_closed && self.queued_lines.len() < MAX_QUEUED_LINES;
         let is_draining = self.drain_deadline.is_some();
+        let (idle_expired, is_idle) = (self.drain.idle_expired(self.last_activity), self.job.is_none());
         let (job, control, drain) = (&mut self.job, &mut self.control, &mut self.drain);
         let data_endpoint = &mut self.data_endpoint;
         let job_event = async {
@@ -276,6 +279,7 @@ impl Connection {
             event = job_event => event,
             deadline = drain.started(), if !is_draining => ConnectionEvent::DrainStarted(deadline),
             () = self.admission.evicted(), if self.permit.is_some() => ConnectionEvent::Evicted,
+            () = idle_expired, if is_idle => ConnectionEvent::IdleExpired,
             () = sleep_until(wake_at) => ConnectionEvent::Tick,
             () = data_handshake => ConnectionEvent::Tick,
             // Polled last, so that a client that sends continuously cannot starve the other branches.
@@ -293,6 +297,7 @@ impl Connection {
                 self.drain_deadline = Some(deadline);
                 self.close_if_draining().await
             }
+            ConnectionEvent::IdleExpired => Err(self.disconnect("the node is drained; please reconnect").await),
             ConnectionEvent::Evicted => Err(self.disconnect(BUSY_MESSAGE).await),
             ConnectionEvent::Tick => self.check_timeouts().await,
         }
