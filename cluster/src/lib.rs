@@ -43,16 +43,17 @@ pub mod sim;
 mod store;
 mod transport;
 
+pub use envelope::PreviousCa;
 pub use error::NodeError;
 pub use identity::Passphrase;
 pub use machine::{
     Applied, ApplyContext, Change, CodecError, RestoreError, StateMachine, StoredRow, TokenRedemption, interlaced,
 };
 pub use node::{
-    Cluster, ClusterStatus, InitOptions, IssuedJoinToken, JoinOptions, Member, NodeHealth, PeerError, PeerService,
-    PeerServiceError, RejectedJoin, Row, RowQuery, StartOptions,
+    CaError, Cluster, ClusterCertificates, ClusterStatus, InitOptions, IssuedJoinToken, JoinOptions, Member,
+    NodeHealth, PeerError, PeerService, PeerServiceError, RejectedJoin, Row, RowQuery, StartOptions,
 };
 pub use node_id::NodeId;
 pub use outcome::{Committed, ProposeError, ReadError, RequestId};
-pub use raft::PeerLink;
 pub use peer_address::{PeerAddress, PeerAddressError};
+pub use raft::PeerLink;

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use argosy_cluster::{
-    Cluster, ClusterStatus, Committed, IssuedJoinToken, NodeError, NodeId, PeerError, ProposeError, ReadError,
-    RequestId, Row, RowQuery,
+    CaError, Cluster, ClusterCertificates, ClusterStatus, Committed, IssuedJoinToken, NodeError, NodeId, PeerError,
+    ProposeError, ReadError, RequestId, Row, RowQuery,
 };
 use argosy_model::catalog::{Catalog, Command, Outcome, View};
 use bytes::Bytes;
@@ -53,6 +53,10 @@ pub trait ClusterHandle: Send + Sync + 'static {
         sealed: &'a [u8],
     ) -> BoxFuture<'a, Result<Zeroizing<Vec<u8>>, NodeError>>;
     fn data_key_id(&self) -> u32;
+    fn certificates(&self) -> ClusterCertificates;
+    fn rotate_ca(&self, overlap: Duration) -> BoxFuture<'_, Result<Vec<String>, CaError>>;
+    fn retire_previous_ca(&self) -> BoxFuture<'_, Result<Vec<String>, CaError>>;
+    fn rotate_node_key(&self, node: NodeId) -> BoxFuture<'_, Result<[u8; 32], NodeError>>;
 }
 
 impl ClusterHandle for Cluster<Catalog> {
@@ -94,6 +98,22 @@ impl ClusterHandle for Cluster<Catalog> {
 
     fn status(&self) -> ClusterStatus {
         Self::status(self)
+    }
+
+    fn certificates(&self) -> ClusterCertificates {
+        Self::certificates(self)
+    }
+
+    fn rotate_ca(&self, overlap: Duration) -> BoxFuture<'_, Result<Vec<String>, CaError>> {
+        Box::pin(Self::rotate_ca(self, overlap))
+    }
+
+    fn retire_previous_ca(&self) -> BoxFuture<'_, Result<Vec<String>, CaError>> {
+        Box::pin(Self::retire_previous_ca(self))
+    }
+
+    fn rotate_node_key(&self, node: NodeId) -> BoxFuture<'_, Result<[u8; 32], NodeError>> {
+        Box::pin(Self::rotate_node_key(self, node))
     }
 
     fn feature_level(&self) -> u32 {

@@ -22,6 +22,10 @@ pub const REQUEST_DEADLINE: Duration = Duration::from_secs(120);
 pub const PROPOSE_DEADLINE: Duration = Duration::from_secs(10);
 /// Time limit for confirming a linearizable read.
 pub const READ_DEADLINE: Duration = Duration::from_secs(2);
+/// Default time for which clients can rely on the previous cluster CA after a rotation.
+pub const DEFAULT_CA_OVERLAP: Duration = Duration::from_secs(30 * 86_400);
+/// Maximum time for which clients can rely on the previous cluster CA after a rotation.
+pub const MAX_CA_OVERLAP: Duration = Duration::from_secs(365 * 86_400);
 /// Time limit for resolving the symbolic links in the root of a new storage.
 pub const RESOLVE_ROOT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Time limit for a call to another node.

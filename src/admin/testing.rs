@@ -147,6 +147,27 @@ impl ClusterHandle for FakeCluster {
         Box::pin(async move { self.propose_now(request, body_hash, &command) })
     }
 
+    fn certificates(&self) -> argosy_cluster::ClusterCertificates {
+        argosy_cluster::ClusterCertificates {
+            generation: 1,
+            ca: vec![1],
+            node: vec![2],
+            previous: None,
+        }
+    }
+
+    fn rotate_ca(&self, _overlap: Duration) -> BoxFuture<'_, Result<Vec<String>, argosy_cluster::CaError>> {
+        Box::pin(async { Ok(vec!["node-2".to_owned()]) })
+    }
+
+    fn retire_previous_ca(&self) -> BoxFuture<'_, Result<Vec<String>, argosy_cluster::CaError>> {
+        Box::pin(async { Ok(Vec::new()) })
+    }
+
+    fn rotate_node_key(&self, _node: NodeId) -> BoxFuture<'_, Result<[u8; 32], NodeError>> {
+        Box::pin(async { Ok([0xcd; 32]) })
+    }
+
     fn view(&self) -> Arc<View> {
         let state = self.state.lock();
         Arc::new(state.0.view(state.1))

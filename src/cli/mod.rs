@@ -109,6 +109,9 @@ enum Command {
     /// List, pause and resume background jobs, such as scheduled backups
     #[command(subcommand)]
     Job(job::JobCommand),
+    /// Show and rotate the cluster CA
+    #[command(subcommand)]
+    ClusterCa(cluster::ca::ClusterCaCommand),
     /// Create or update objects atomically from a JSON or YAML file
     Apply(apply::ApplyArgs),
     /// Print objects in the format that `argosy apply` accepts
@@ -260,6 +263,7 @@ async fn run_api_command(context: &Context, command: Command) -> Result<(), CliE
         Command::Session(command) => command.run(context).await,
         Command::Node(command) => command.run(context).await,
         Command::Job(command) => command.run(context).await,
+        Command::ClusterCa(command) => command.run(context).await,
         Command::Apply(args) => args.run(context).await,
         Command::Export(args) => args.run(context).await,
         Command::History(args) => args.run(context).await,

@@ -145,6 +145,24 @@ pub enum Event {
     NodeDrained,
     /// This node was returned to service after a drain.
     NodeUndrained,
+    /// A new key for the node `target` was requested.
+    NodeKeyRotated {
+        #[serde(flatten)]
+        request: AdminRequest,
+        #[serde(serialize_with = "json::truncated")]
+        target: String,
+    },
+    /// A new cluster CA was requested. Clients that trust the previous one keep working for `overlap_seconds`.
+    ClusterCaRotated {
+        #[serde(flatten)]
+        request: AdminRequest,
+        overlap_seconds: u64,
+    },
+    /// Ending the overlap of the previous cluster CA was requested.
+    ClusterCaRetired {
+        #[serde(flatten)]
+        request: AdminRequest,
+    },
     /// Closing a session was requested. `target` is the node on which it was found.
     SessionCloseRequested {
         #[serde(flatten)]
@@ -315,6 +333,9 @@ impl Event {
             Self::SessionCloseRequested { .. } => 45,
             Self::CredentialChanged { .. } => 46,
             Self::ChangeOutcomeUnknown { .. } => 47,
+            Self::NodeKeyRotated { .. } => 90,
+            Self::ClusterCaRotated { .. } => 91,
+            Self::ClusterCaRetired { .. } => 92,
             Self::ServiceOpened { .. } => 50,
             Self::ServiceClosed { .. } => 51,
             Self::ServiceFailed { .. } => 52,

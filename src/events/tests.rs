@@ -173,6 +173,23 @@ fn change_events() -> Vec<(u32, &'static str, Event)> {
         ),
         (46, "credential-changed", credential),
         (47, "change-outcome-unknown", unknown),
+        (
+            90,
+            "node-key-rotated",
+            Event::NodeKeyRotated {
+                request: request(),
+                target: text(),
+            },
+        ),
+        (
+            91,
+            "cluster-ca-rotated",
+            Event::ClusterCaRotated {
+                request: request(),
+                overlap_seconds: 1,
+            },
+        ),
+        (92, "cluster-ca-retired", Event::ClusterCaRetired { request: request() }),
     ]
 }
 

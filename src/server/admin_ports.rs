@@ -2,27 +2,25 @@
 //!
 //! The HTTPS port rejects connections until this node has a certificate.
 
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 use argosy_admin::security::authn;
 use argosy_admin::serve::{self, AdminService};
 use argosy_admin::{AdminApi, limits};
-use argosy_cluster::Cluster;
-use argosy_model::catalog::Catalog;
 use argosy_model::ids::Name;
-use argosy_net::tls::TlsConfigError;
 use argosy_net::{Listener, ListenerContext, TlsSource};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use super::StartError;
+use super::admin_tls::AdminTls;
 use super::supervisor::{Supervisor, WorkerKind};
 use crate::server::config::NodeConfig;
 
 /// Binds both endpoints and serves them until `stop` is set.
 pub fn open(
     admin: &Arc<AdminApi>,
-    cluster: &Cluster<Catalog>,
+    tls: Arc<AdminTls>,
     config: &NodeConfig,
     listener_context: ListenerContext,
     supervisor: &Supervisor,
@@ -35,7 +33,7 @@ pub fn open(
         ban_check: Arc::new(|_| None),
         ..listener_context
     };
-    let tls = lazy_tls_source(cluster.clone(), subject_alt_names(config));
+    let tls: TlsSource = Arc::new(move || tls.server_config());
     let service = AdminService::new(admin.router(), tls, config.admin_proxy_networks.clone());
     let name = Name::parse(authn::SERVICE_NAME)?;
     let listener = Listener::open(config.admin_address, name, service, listener_context).map_err(|error| {
@@ -59,42 +57,4 @@ async fn close_on_stop(listener: Listener, mut stop: watch::Receiver<bool>) {
     let remaining = listener.stop().await;
     remaining.drain(limits::DRAIN_DEADLINE);
     remaining.closed().await;
-}
-
-/// Returns the TLS source of the admin port. The certificate is issued on first use, because a joining node does not
-/// have the CA key yet.
-fn lazy_tls_source(cluster: Cluster<Catalog>, names: Vec<String>) -> TlsSource {
-    let cached = OnceLock::new();
-    Arc::new(move || {
-        if let Some(tls) = cached.get() {
-            return Ok(Arc::clone(tls));
-        }
-        let tls = cluster
-            .server_tls(names.clone())
-            .map_err(|error| TlsConfigError::Issue(Arc::new(error)))?;
-        Ok(cached.get_or_init(|| tls).clone())
-    })
-}
-
-/// Returns the subject alternative names for the admin certificate: every name and address that a client might connect
-/// to.
-fn subject_alt_names(config: &NodeConfig) -> Vec<String> {
-    let mut names = vec!["localhost".to_owned(), config.name.clone(), config.peer_address.host()];
-    names.extend(rustix::system::uname().nodename().to_str().ok().map(str::to_owned));
-    let addresses = [config.admin_address.ip(), config.service_address];
-    names.extend(
-        addresses
-            .into_iter()
-            .filter(|address| !address.is_unspecified())
-            .map(|address| address.to_string()),
-    );
-    names.push("127.0.0.1".to_owned());
-    // A node name may contain characters that are not valid in a certificate.
-    names.retain(|name| {
-        name.bytes()
-            .all(|byte| byte.is_ascii_alphanumeric() || b".-_:".contains(&byte))
-    });
-    names.sort();
-    names.dedup();
-    names
 }

@@ -2,10 +2,12 @@
 //!
 //! The times are exported as metrics here. `reconcile` records advance warnings in the journal.
 
+use argosy_cluster::ClusterCertificates;
 use argosy_events::metrics::Samples;
 use argosy_model::catalog::View;
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
+use argosy_model::x509::Certificate;
 
 /// An expiry: the metric label, the object's name, and the Unix time in seconds.
 pub type Expiry = (&'static str, Name, i64);
@@ -13,12 +15,7 @@ pub type Expiry = (&'static str, Name, i64);
 /// Reports the expiry times of the certificates and revocation lists in `view`.
 pub fn report_metrics(samples: &mut Samples, view: &View) {
     for (kind, name, expires_at) in certificate_expiries(view) {
-        samples.gauge(
-            "argosy_certificate_expiry_timestamp_seconds",
-            "Earliest expiry of a certificate chain, host certificate or authority, as Unix time.",
-            &[(kind, name.as_str())],
-            expires_at as f64,
-        );
+        report_expiry(samples, kind, name.as_str(), expires_at);
     }
     for (kind, name, expires_at) in crl_expiries(view) {
         samples.gauge(
@@ -28,6 +25,33 @@ pub fn report_metrics(samples: &mut Samples, view: &View) {
             expires_at as f64,
         );
     }
+}
+
+/// Reports the expiry times of the cluster CA, this node's certificate and `admin`, the DER certificate of its admin
+/// port. For a previous CA, it reports the end of the overlap.
+pub fn report_internal(samples: &mut Samples, certificates: &ClusterCertificates, admin: &[u8]) {
+    for (name, der) in [
+        ("cluster-ca", &certificates.ca[..]),
+        ("node", &certificates.node[..]),
+        ("admin", admin),
+    ] {
+        if let Some(metadata) = Certificate::from_stored(der).metadata() {
+            report_expiry(samples, "internal", name, metadata.not_after.0.div_euclid(1000));
+        }
+    }
+    if let Some(previous) = &certificates.previous {
+        let until = i64::try_from(previous.until_ms / 1000).unwrap_or(i64::MAX);
+        report_expiry(samples, "internal", "previous-cluster-ca", until);
+    }
+}
+
+fn report_expiry(samples: &mut Samples, kind: &'static str, name: &str, expires_at: i64) {
+    samples.gauge(
+        "argosy_certificate_expiry_timestamp_seconds",
+        "Earliest expiry of a certificate chain, host certificate, authority or internal certificate, as Unix time.",
+        &[(kind, name)],
+        expires_at as f64,
+    );
 }
 
 /// Returns the earliest expiry of each server certificate chain, SSH host certificate and trusted CA.

@@ -10,6 +10,7 @@ use std::time::Duration;
 use argosy_cluster::PeerAddress;
 use argosy_model::units::TimeSpan;
 use ipnet::IpNet;
+use rustls_pki_types::ServerName;
 use serde::Deserialize;
 
 /// Name of the configuration file in the data directory.
@@ -48,6 +49,8 @@ pub struct NodeConfig {
     pub service_address: IpAddr,
     /// Listen address of the admin API (HTTPS).
     pub admin_address: SocketAddr,
+    /// Additional DNS names and IP addresses in the certificate that the cluster CA issues for the admin port.
+    pub admin_names: Vec<String>,
     /// Networks of the load balancers in front of the admin API. Connections from these networks must start with a
     /// PROXY header, and all others must not.
     pub admin_proxy_networks: Vec<IpNet>,
@@ -104,6 +107,9 @@ pub enum ParseError {
     /// A required key is missing.
     #[error("the key `{0}` is missing")]
     MissingKey(&'static str),
+    /// An item of `admin_names` cannot be used in a certificate.
+    #[error("`admin_names` contains {0:?}; use DNS names or IP addresses, without a port or wildcard")]
+    AdminName(String),
     /// `shutdown_delay` exceeds [`MAX_SHUTDOWN_DELAY`].
     #[error("`shutdown_delay` must not exceed {MAX_SHUTDOWN_DELAY}")]
     ShutdownDelayTooLong,
@@ -118,6 +124,7 @@ struct RawConfig {
     peer_listen: Option<SocketAddr>,
     service_address: Option<IpAddr>,
     admin_address: Option<SocketAddr>,
+    admin_names: Option<Vec<String>>,
     admin_proxy_networks: Option<Vec<IpNet>>,
     log_format: Option<LogFormat>,
     log_filter: Option<String>,
@@ -161,17 +168,26 @@ impl NodeConfig {
                 table.insert(key.to_owned(), toml::Value::String(value));
             }
         }
-        if let Some(value) = environment("ARGOSY_ADMIN_PROXY_NETWORKS") {
-            let networks = value.split(',').map(str::trim).filter(|network| !network.is_empty());
-            let networks = networks
-                .map(|network| toml::Value::String(network.to_owned()))
-                .collect();
-            table.insert("admin_proxy_networks".to_owned(), toml::Value::Array(networks));
+        for key in ["admin_proxy_networks", "admin_names"] {
+            if let Some(value) = environment(&format!("ARGOSY_{}", key.to_uppercase())) {
+                let items = value.split(',').map(str::trim).filter(|item| !item.is_empty());
+                table.insert(
+                    key.to_owned(),
+                    toml::Value::Array(items.map(toml::Value::from).collect()),
+                );
+            }
         }
         let raw: RawConfig = table.try_into().map_err(invalid)?;
         let shutdown_delay = raw.shutdown_delay.map(|delay| delay.0);
         if shutdown_delay > Some(MAX_SHUTDOWN_DELAY.0) {
             return Err(ParseError::ShutdownDelayTooLong);
+        }
+        let admin_names = raw.admin_names.unwrap_or_default();
+        if let Some(name) = admin_names
+            .iter()
+            .find(|name| ServerName::try_from(name.as_str()).is_err())
+        {
+            return Err(ParseError::AdminName(name.clone()));
         }
         let peer_address = raw.peer_address.ok_or(ParseError::MissingKey("peer_address"))?;
         Ok(Self {
@@ -181,6 +197,7 @@ impl NodeConfig {
             peer_address,
             service_address: raw.service_address.ok_or(ParseError::MissingKey("service_address"))?,
             admin_address: raw.admin_address.ok_or(ParseError::MissingKey("admin_address"))?,
+            admin_names,
             admin_proxy_networks: raw.admin_proxy_networks.unwrap_or_default(),
             log_format: raw.log_format.unwrap_or(LogFormat::Text),
             log_filter: raw.log_filter.unwrap_or_else(|| DEFAULT_LOG_FILTER.to_owned()),
@@ -239,6 +256,10 @@ impl NodeConfig {
             # Listen address of the admin API, /metrics and /health (HTTPS, with a certificate from the cluster CA).\n\
             admin_address = \"{admin}\"\n\
             \n\
+            # More DNS names and IP addresses for that certificate, for example [\"argosy.example.org\"]. It already has the\n\
+            # node name, the host name, localhost and the addresses above.\n\
+            admin_names = {admin_names:?}\n\
+            \n\
             # Networks of load balancers that send a PROXY header (version 1 or 2) to the admin API, for example\n\
             # [\"10.0.0.5/32\"]. The header is required from these networks and rejected from all others.\n\
             # In the environment variable, separate the networks with commas.\n\
@@ -262,6 +283,7 @@ impl NodeConfig {
             peer = self.peer_address,
             service = self.service_address,
             admin = self.admin_address,
+            admin_names = self.admin_names,
             proxies = self
                 .admin_proxy_networks
                 .iter()
@@ -283,6 +305,7 @@ mod tests {
             peer_listen: "127.0.0.1:7400".parse().unwrap(),
             service_address: "127.0.0.1".parse().unwrap(),
             admin_address: "127.0.0.1:8443".parse().unwrap(),
+            admin_names: vec!["argosy.example.org".to_owned(), "2001:db8::1".to_owned()],
             admin_proxy_networks: vec!["10.0.0.5/32".parse().unwrap()],
             log_format: LogFormat::Text,
             log_filter: DEFAULT_LOG_FILTER.to_owned(),
@@ -351,6 +374,7 @@ mod tests {
         for (text, expected) in [
             ("nmae = \"x\"", "nmae"),
             ("peer_address = \"nowhere\"", "peer_address"),
+            ("admin_names = [\"a.example:8443\"]", "admin_names"),
             ("log_format = \"xml\"", "xml"),
             ("admin_proxy_networks = [\"10.0.0.5\"]", "admin_proxy_networks"),
             ("shutdown_delay = \"soon\"", "shutdown_delay"),

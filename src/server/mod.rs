@@ -2,6 +2,7 @@
 
 mod accounts;
 mod admin_ports;
+mod admin_tls;
 pub mod cert_expiry;
 mod cluster;
 pub mod config;
@@ -198,6 +199,14 @@ impl Node {
         );
 
         let (stop, stopped) = watch::channel(false);
+        let tls_configs = TlsConfigCache::new(unseal_fn(&cluster), shared_secret(&cluster), clock.clone());
+        let admin_tls = Arc::new(admin_tls::AdminTls::new(
+            cluster.clone(),
+            &config,
+            tls_configs.admin_identity(),
+        ));
+        let scraped = admin_tls.clone();
+        metrics.on_scrape("admin-tls", move |samples| scraped.report_metrics(samples));
         let reconciler = Reconciler {
             view: view.clone(),
             revisions: cluster.revisions(),
@@ -207,7 +216,7 @@ impl Node {
                 node: config.name.clone(),
             },
             host_keys: HostKeyCache::new(unseal_fn(&cluster)),
-            tls_configs: TlsConfigCache::new(unseal_fn(&cluster), shared_secret(&cluster), clock.clone()),
+            tls_configs,
             ports: PortReconciler::new(
                 Arc::new(opener),
                 journal.clone(),
@@ -246,7 +255,7 @@ impl Node {
         supervisor.spawn("watch-follower", WorkerKind::Housekeeping, until_dropped, move |stop| {
             until_stopped(stop, change_recorder.clone().run())
         });
-        let mut tasks = admin_ports::open(&admin, &cluster, &config, listener_context, &supervisor, &stopped)?;
+        let mut tasks = admin_ports::open(&admin, admin_tls, &config, listener_context, &supervisor, &stopped)?;
         let context = workers::WorkerContext {
             cluster: cluster.clone(),
             node: config.name.clone(),

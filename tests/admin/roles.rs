@@ -28,7 +28,7 @@ const KINDS: [(&str, &str); 12] = [
 ];
 
 /// All other routes, each with the minimum role that may use it.
-const OTHER_ROUTES: [(&str, &str, &str); 22] = [
+const OTHER_ROUTES: [(&str, &str, &str); 26] = [
     ("GET", "/health/live", "nobody"),
     ("GET", "/health/ready", "nobody"),
     ("GET", "/health/cluster", "nobody"),
@@ -53,6 +53,10 @@ const OTHER_ROUTES: [(&str, &str, &str); 22] = [
     ("POST", "/api/v1/nodes/{id}/promote", "owner"),
     ("POST", "/api/v1/nodes/{id}/demote", "owner"),
     ("POST", "/api/v1/join-tokens", "owner"),
+    ("POST", "/api/v1/nodes/{id}/rotate-key", "owner"),
+    ("GET", "/api/v1/cluster-ca", "viewer"),
+    ("POST", "/api/v1/cluster-ca/retire", "owner"),
+    ("POST", "/api/v1/cluster-ca/rotate", "owner"),
     ("GET", "/api/v1/join-tokens", "viewer"),
     ("GET", "/api/v1/join-tokens/{name}", "viewer"),
     ("DELETE", "/api/v1/join-tokens/{name}", "owner"),
@@ -116,7 +120,8 @@ fn every_route_requires_expected_role() {
         role => client_with_role(&owner, role),
     });
     for (method, path, min_role) in expected_routes() {
-        // No object has these names, so permitted requests change nothing.
+        // No object has these names, so permitted requests change nothing. The CA is retired before it is rotated, so
+        // the overlap lets these clients continue.
         let uri = path
             .replace("{name}", "nobody")
             .replace("{id}", &"0".repeat(32))

@@ -31,6 +31,7 @@ const KIND_SET_DATA_KEY: u8 = 13;
 const KIND_SET_FEATURE_LEVEL: u8 = 14;
 const KIND_FORGET_NODE: u8 = 15;
 const KIND_SET_PERMANENT_LEARNER: u8 = 20;
+const KIND_SET_CA: u8 = 24;
 
 /// Payload of a log entry.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -109,11 +110,37 @@ pub enum ClusterCommand {
         /// If set, the node becomes a voter only on request.
         permanent: bool,
     },
+    /// Activates a new CA and invalidates all join tokens, or ends the overlap of the active CA.
+    SetCa(CaV1),
     /// Releases the name of a removed node. Its ID is never reused.
     ForgetNode {
         /// ID of the node.
         node: u64,
     },
+}
+
+/// The cluster CA after a rotation. The first CA is not replicated this way.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CaV1 {
+    /// Generation of the CA. Never decreases.
+    pub generation: u32,
+    /// The CA certificate, in DER.
+    pub certificate: Vec<u8>,
+    /// The private key, sealed with a data key.
+    pub sealed_key: Vec<u8>,
+    /// The CA that this one replaced, unless it was retired.
+    pub previous: Option<PreviousCa>,
+}
+
+/// A replaced CA, through which clients can still verify the application's servers for some time.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PreviousCa {
+    /// Its certificate, in DER.
+    pub certificate: Vec<u8>,
+    /// The certificate that it issued for the current CA, in DER.
+    pub cross_certificate: Vec<u8>,
+    /// End of the overlap, in Unix milliseconds.
+    pub until_ms: u64,
 }
 
 /// Command that admits a joining node, built by the member that handles the join request.
@@ -149,8 +176,10 @@ pub struct NodeV1 {
     pub name: String,
     /// Address for connections from other nodes, as `host:port`.
     pub peer_address: String,
-    /// SHA-256 of the node's certificate.
+    /// SHA-256 of the node's public key.
     pub fingerprint: [u8; 32],
+    /// SHA-256 of the key that the node is changing to, if any.
+    pub next_fingerprint: Option<[u8; 32]>,
 }
 
 /// Stored form of a log ID. Ordered as in Raft: by term, leader and index.
@@ -248,6 +277,7 @@ impl ClusterCommand {
             Self::SetDataKey { key_id } => pack(KIND_SET_DATA_KEY, key_id),
             Self::SetFeatureLevel { level } => pack(KIND_SET_FEATURE_LEVEL, level),
             Self::SetPermanentLearner { node, permanent } => pack(KIND_SET_PERMANENT_LEARNER, &(node, permanent)),
+            Self::SetCa(ca) => pack(KIND_SET_CA, ca),
             Self::ForgetNode { node } => pack(KIND_FORGET_NODE, node),
         }
     }
@@ -283,6 +313,7 @@ impl ClusterCommand {
                 let (node, permanent) = unpack(ITEM, body)?;
                 Self::SetPermanentLearner { node, permanent }
             }
+            KIND_SET_CA => Self::SetCa(unpack(ITEM, body)?),
             KIND_FORGET_NODE => Self::ForgetNode {
                 node: unpack(ITEM, body)?,
             },

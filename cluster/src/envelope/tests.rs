@@ -10,6 +10,7 @@ fn membership() -> MembershipV1 {
         name: "north".to_owned(),
         peer_address: "10.0.0.1:7400".to_owned(),
         fingerprint: [9; 32],
+        next_fingerprint: None,
     };
     MembershipV1 {
         voters: vec![BTreeSet::from([1, 2]), BTreeSet::from([1])],
@@ -41,6 +42,16 @@ fn one_of_each() -> Vec<Envelope> {
             name: "south".to_owned(),
             peer_address: "10.0.0.2:7400".to_owned(),
             request_hash: [4; 32],
+        })),
+        Envelope::Cluster(ClusterCommand::SetCa(CaV1 {
+            generation: 2,
+            certificate: vec![3],
+            sealed_key: vec![4],
+            previous: Some(PreviousCa {
+                certificate: vec![5],
+                cross_certificate: vec![6],
+                until_ms: 7,
+            }),
         })),
         Envelope::Cluster(ClusterCommand::SetDataKey { key_id: 300 }),
         Envelope::Cluster(ClusterCommand::SetFeatureLevel { level: 2 }),

@@ -1,18 +1,20 @@
 //! The cluster CA, node keys, certificate signing requests (CSRs) and node certificates.
 //!
-//! A certificate only identifies a peer; its membership is checked separately on every connection. Certificates
-//! therefore effectively never expire, and removing a node from the membership revokes its access.
+//! Members authenticate each other by the public keys in the membership. The CA vouches for nodes only to those that
+//! do not know the membership: joining nodes and clients of the admin port. Certificates effectively never expire;
+//! access ends when a node is removed or when a key is rotated.
 
 use rcgen::{
     BasicConstraints, CertificateParams, CertificateSigningRequestParams, DistinguishedName, DnType,
     ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, PKCS_ED25519,
+    PublicKeyData,
 };
 use rustls_pki_types::{CertificateDer, CertificateSigningRequestDer, PrivatePkcs8KeyDer};
 use x509_parser::extensions::GeneralName;
 use x509_parser::prelude::{FromDer, X509Certificate};
 use zeroize::Zeroizing;
 
-use super::{ClusterId, limits};
+use super::{ClusterId, fingerprint, limits, sha256};
 use crate::{NodeError, NodeId};
 
 /// A certificate that does not identify a node of the cluster.
@@ -51,6 +53,18 @@ impl NodeKey {
         Ok(Self { key_pair })
     }
 
+    /// Restores a stored key.
+    pub(crate) fn restore(pkcs8: &PrivatePkcs8KeyDer<'_>) -> Result<Self, NodeError> {
+        let key_pair = KeyPair::from_pkcs8_der_and_sign_algo(pkcs8, &PKCS_ECDSA_P256_SHA256)
+            .map_err(|e| rcgen_error("read the node key", e))?;
+        Ok(Self { key_pair })
+    }
+
+    /// Returns the [`fingerprint`] of every certificate for this key.
+    pub(crate) fn fingerprint(&self) -> [u8; 32] {
+        sha256(&self.key_pair.subject_public_key_info())
+    }
+
     /// Returns the private key as PKCS #8 DER.
     pub(crate) fn to_pkcs8(&self) -> Zeroizing<Vec<u8>> {
         Zeroizing::new(self.key_pair.serialize_der())
@@ -77,10 +91,24 @@ pub(crate) struct CertificateAuthority {
 impl CertificateAuthority {
     /// Generates the CA of a new cluster.
     pub(crate) fn generate(cluster: ClusterId) -> Result<Self, NodeError> {
+        Self::self_signed(ca_params(cluster, 1))
+    }
+
+    /// Generates the next CA. Also returns its cross-certificate: the new name and key, signed by this CA.
+    pub(crate) fn successor(&self, cluster: ClusterId) -> Result<(Self, CertificateDer<'static>), NodeError> {
+        let mut params = ca_params(cluster, ca_generation(&self.certificate).saturating_add(1));
+        let next = Self::self_signed(params.clone())?;
+        params.use_authority_key_identifier_extension = true;
+        let issuer = Issuer::from_ca_cert_der(&self.certificate, &self.key_pair)
+            .map_err(|e| rcgen_error("read the CA certificate", e))?;
+        let cross_certificate = params
+            .signed_by(&next.key_pair, &issuer)
+            .map_err(|e| rcgen_error("sign the new CA certificate", e))?;
+        Ok((next, cross_certificate.der().clone()))
+    }
+
+    fn self_signed(params: CertificateParams) -> Result<Self, NodeError> {
         let key_pair = KeyPair::generate_for(&PKCS_ED25519).map_err(|e| rcgen_error("generate the CA key", e))?;
-        let mut params = params_for_subject(format!("Argosy cluster {cluster}"));
-        params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
-        params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::DigitalSignature];
         let certificate = params
             .self_signed(&key_pair)
             .map_err(|e| rcgen_error("create the CA certificate", e))?;
@@ -94,6 +122,9 @@ impl CertificateAuthority {
     pub(crate) fn restore(certificate: CertificateDer<'static>, pkcs8: &[u8]) -> Result<Self, NodeError> {
         let key_pair = KeyPair::from_pkcs8_der_and_sign_algo(&PrivatePkcs8KeyDer::from(pkcs8), &PKCS_ED25519)
             .map_err(|e| rcgen_error("read the CA key", e))?;
+        if fingerprint(&certificate) != sha256(&key_pair.subject_public_key_info()) {
+            return Err(NodeError("the CA key does not match the CA certificate".into()));
+        }
         Ok(Self { certificate, key_pair })
     }
 
@@ -131,6 +162,23 @@ impl CertificateAuthority {
             PrivatePkcs8KeyDer::from(key_pair.serialize_der()),
         ))
     }
+}
+
+fn ca_params(cluster: ClusterId, generation: u32) -> CertificateParams {
+    let mut params = params_for_subject(format!("Argosy cluster {cluster} CA {generation}"));
+    params.serial_number = Some(u64::from(generation).into());
+    // The one intermediate certificate is the cross-certificate of the next CA.
+    params.is_ca = IsCa::Ca(BasicConstraints::Constrained(1));
+    params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::DigitalSignature];
+    params
+}
+
+/// Returns the generation of a cluster CA, which is its serial number: 1 for the first CA, and one more after each
+/// rotation. Returns 0 for any other certificate.
+pub(crate) fn ca_generation(certificate: &[u8]) -> u32 {
+    let parsed = X509Certificate::from_der(certificate).ok();
+    let serial = parsed.and_then(|(_, parsed)| u32::try_from(&parsed.serial).ok());
+    serial.unwrap_or(0)
 }
 
 /// Issues the certificate of `node` from a CSR. Only the public key is used; all other contents of the CSR are ignored.
@@ -244,6 +292,19 @@ mod tests {
         let restored = CertificateAuthority::restore(original.certificate().clone(), &original.to_pkcs8()).unwrap();
         let csr = NodeKey::generate().unwrap().create_csr().unwrap();
         assert!(sign_csr(&restored, CLUSTER, NodeId(1), &csr).is_ok());
+    }
+
+    #[test]
+    fn rotation_raises_generation_and_keeps_node_fingerprint() {
+        let first = CertificateAuthority::generate(CLUSTER).unwrap();
+        let (second, _) = first.successor(CLUSTER).unwrap();
+        let key = NodeKey::generate().unwrap();
+        for (ca, generation) in [(&first, 1), (&second, 2)] {
+            assert_eq!(ca_generation(ca.certificate()), generation);
+            let certificate = sign_csr(ca, CLUSTER, NodeId(1), &key.create_csr().unwrap()).unwrap();
+            assert_eq!(fingerprint(&certificate), key.fingerprint());
+        }
+        assert!(CertificateAuthority::restore(second.certificate().clone(), &first.to_pkcs8()).is_err());
     }
 
     #[test]

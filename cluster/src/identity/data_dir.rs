@@ -51,8 +51,10 @@ pub(crate) struct KnownPeer {
     pub(crate) node: NodeId,
     /// Address for connections from other nodes.
     pub(crate) address: PeerAddress,
-    /// SHA-256 of the member's certificate.
+    /// SHA-256 of the member's public key.
     pub(crate) fingerprint: [u8; 32],
+    /// SHA-256 of the key that the member is changing to, if any.
+    pub(crate) next_fingerprint: Option<[u8; 32]>,
 }
 
 /// Public identity of this node. Contains no secrets.
@@ -199,7 +201,19 @@ fn read_certificate(path: &Path) -> Result<CertificateDer<'static>, NodeError> {
     CertificateDer::from_pem_slice(&bytes).map_err(|e| to_error(e.to_string()))
 }
 
-fn to_pem(certificate: &CertificateDer<'_>) -> String {
+/// Replaces `node.crt` and `ca.crt`, unless they already contain these certificates.
+pub(super) fn update_certificates(dir: &Path, node: &[u8], ca: &[u8]) -> Result<(), NodeError> {
+    for (name, certificate) in [(NODE_CERTIFICATE_FILE, node), (CA_CERTIFICATE_FILE, ca)] {
+        let path = dir.join(name);
+        if !read_certificate(&path).is_ok_and(|stored| *stored == *certificate) {
+            write_atomically(&path, to_pem(certificate).as_bytes(), 0o644)?;
+        }
+    }
+    Ok(())
+}
+
+/// Encodes a DER certificate as PEM.
+pub(crate) fn to_pem(certificate: &[u8]) -> String {
     let text = STANDARD.encode(certificate);
     let lines: Vec<&str> = text
         .as_bytes()
@@ -219,10 +233,11 @@ fn format_identity(identity: &Identity) -> String {
     );
     for peer in identity.peers.iter().take(limits::MAX_KNOWN_PEERS) {
         text += &format!(
-            "peer {} {} {}\n",
+            "peer {} {} {} {}\n",
             peer.node,
             peer.address,
-            hex::encode(peer.fingerprint)
+            hex::encode(peer.fingerprint),
+            peer.next_fingerprint.map_or_else(|| "-".to_owned(), hex::encode)
         );
     }
     text
@@ -271,10 +286,11 @@ fn parse_identity(
 fn parse_peer(line: &str) -> Result<KnownPeer, IdentityFileError> {
     let invalid = || IdentityFileError::Peer(line.to_owned());
     match line.split(' ').collect::<Vec<_>>().as_slice() {
-        ["peer", node, address, fingerprint] => Ok(KnownPeer {
+        ["peer", node, address, fingerprint, next] => Ok(KnownPeer {
             node: NodeId(node.parse().map_err(|_| invalid())?),
             address: address.parse().map_err(|_| invalid())?,
             fingerprint: decode_hex(fingerprint)?,
+            next_fingerprint: (*next != "-").then(|| decode_hex(next)).transpose()?,
         }),
         _ => Err(invalid()),
     }
@@ -305,6 +321,7 @@ pub(super) mod tests {
                 node: NodeId(1),
                 address: "[fd00::1]:7400".parse().unwrap(),
                 fingerprint: [8; 32],
+                next_fingerprint: Some([7; 32]),
             }],
             certificate,
             ca_certificate: ca.certificate().clone(),

@@ -13,10 +13,10 @@ use rustls_pki_types::{CertificateDer, PrivatePkcs8KeyDer};
 use serde::{Deserialize, Serialize};
 use zeroize::{Zeroize, Zeroizing};
 
-use super::data_dir::{IDENTITY_FILE, read_bounded, write_atomically};
+use super::data_dir::{IDENTITY_FILE, read_bounded, update_certificates, write_atomically};
 use super::keyring::DataKey;
 use super::seal::{Passphrase, SealingKey};
-use super::{CertificateAuthority, KeyRing, limits};
+use super::{CertificateAuthority, KeyRing, NodeKey, limits};
 use crate::NodeError;
 
 pub(super) const SECRET_FILE: &str = "node.key";
@@ -30,6 +30,9 @@ pub(crate) struct SecretsV1 {
     node_key: Vec<u8>,
     ca_key: Option<Vec<u8>>,
     data_keys: BTreeMap<u32, [u8; 32]>,
+    /// The certificates of `node_key` and `ca_key`, once either key has been rotated. They are stored here so that one
+    /// atomic write replaces keys and certificates; `node.crt` and `ca.crt` are then copies.
+    certificates: Option<(Vec<u8>, Vec<u8>)>,
 }
 
 impl SecretsV1 {
@@ -39,6 +42,7 @@ impl SecretsV1 {
             node_key: node_key.to_vec(),
             ca_key: ca_key.map(<[u8]>::to_vec),
             data_keys: data_key.map(|(id, key)| (id, **key)).into_iter().collect(),
+            certificates: None,
         }
     }
 }
@@ -65,12 +69,15 @@ pub(crate) struct KeyStore {
 
 impl KeyStore {
     /// Reads the secrets from a directory created by [`Identity::create`](super::Identity::create) and locks it against
-    /// other processes.
+    /// other processes. Completes an interrupted rotation, so load the identity afterwards.
     ///
     /// Unsealing is slow, so do not call this on an async runtime thread.
     pub(crate) fn open(dir: &Path, passphrase: Option<&Passphrase>) -> Result<Self, NodeError> {
         let lock_file = lock_dir(dir)?;
         let (secrets, seal) = read(dir, passphrase)?;
+        if let Some((node, ca)) = &secrets.certificates {
+            update_certificates(dir, node, ca)?;
+        }
         let ring = KeyRing::new(secrets.data_keys.iter().map(|(id, key)| (*id, Zeroizing::new(*key))));
         Ok(Self {
             dir: dir.to_owned(),
@@ -109,11 +116,36 @@ impl KeyStore {
         self.lock().ca_key.clone().map(Zeroizing::new)
     }
 
-    /// Returns the CA, if this node has its private key.
-    pub(crate) fn ca(&self, certificate: &CertificateDer<'static>) -> Result<Option<CertificateAuthority>, NodeError> {
-        self.ca_key()
-            .map(|key| CertificateAuthority::restore(certificate.clone(), &key))
+    /// Returns the current CA, if this node has its private key. `initial` is its certificate before any rotation.
+    pub(crate) fn ca(&self, initial: &CertificateDer<'static>) -> Result<Option<CertificateAuthority>, NodeError> {
+        let secrets = self.lock().clone();
+        let rotated = secrets.certificates.as_ref().map(|(_, ca)| ca.clone().into());
+        let certificate = rotated.unwrap_or_else(|| initial.clone());
+        let key = secrets.ca_key.as_deref();
+        key.map(|key| CertificateAuthority::restore(certificate, key))
             .transpose()
+    }
+
+    /// Returns the certificates of the node and of the CA, if either key has been rotated on this node.
+    pub(crate) fn rotated_certificates(&self) -> Option<(Vec<u8>, Vec<u8>)> {
+        self.lock().certificates.clone()
+    }
+
+    /// Replaces the node's key, its certificate and the CA in one atomic step. Blocks on fsyncs.
+    pub(crate) fn rotate(&self, key: &NodeKey, certificate: &[u8], ca: &CertificateAuthority) -> Result<(), NodeError> {
+        let _guard = self.update_lock.lock();
+        let mut secrets = self.lock().clone();
+        secrets.node_key.zeroize();
+        secrets.ca_key.zeroize();
+        secrets.node_key = key.to_pkcs8().to_vec();
+        secrets.ca_key = Some(ca.to_pkcs8().to_vec());
+        secrets.certificates = Some((certificate.to_vec(), ca.certificate().to_vec()));
+        write(&self.dir, &secrets, self.seal.as_ref())?;
+        *self.lock() = secrets;
+        if let Err(error) = update_certificates(&self.dir, certificate, ca.certificate()) {
+            tracing::error!(%error, "node.crt or ca.crt is out of date; fix the cause and restart the node");
+        }
+        Ok(())
     }
 
     /// Stores a data key durably and then makes it available. Blocks on an fsync.
@@ -136,11 +168,11 @@ impl KeyStore {
         Ok(())
     }
 
-    /// Stores the private key of the CA. Blocks on an fsync.
+    /// Stores the private key of the CA, unless a rotation has stored one. Blocks on an fsync.
     pub(crate) fn set_ca_key(&self, key: &[u8]) -> Result<(), NodeError> {
         let _guard = self.update_lock.lock();
         let mut secrets = self.lock().clone();
-        if secrets.ca_key.as_deref() == Some(key) {
+        if secrets.certificates.is_some() || secrets.ca_key.as_deref() == Some(key) {
             return Ok(());
         }
         secrets.ca_key.zeroize();
@@ -295,6 +327,34 @@ mod tests {
         assert_eq!(mode & 0o777, 0o600);
         let key_store = KeyStore::open(dir, Some(&passphrase("right"))).unwrap();
         assert_eq!(key_store.ring().ids(), [1, 2]);
+    }
+
+    #[test]
+    fn sealed_rotation_completes_after_crash_between_files() {
+        let dir = tempfile::tempdir().unwrap();
+        let dir = dir.path();
+        let old = create_test_node(dir);
+        reseal(dir, None, Some(&passphrase("right"))).unwrap();
+        let key_store = KeyStore::open(dir, Some(&passphrase("right"))).unwrap();
+        let first = key_store.ca(&old.ca_certificate).unwrap().unwrap();
+        let (ca, _) = first.successor(old.cluster).unwrap();
+        let key = NodeKey::generate().unwrap();
+        let certificate = super::super::sign_csr(&ca, old.cluster, old.node, &key.create_csr().unwrap()).unwrap();
+        key_store.rotate(&key, &certificate, &ca).unwrap();
+        // A response to an earlier request for the old CA key arrives late.
+        key_store.set_ca_key(&first.to_pkcs8()).unwrap();
+        drop(key_store);
+        assert!(!dir_contains(dir, &key.to_pkcs8()) && !dir_contains(dir, &ca.to_pkcs8()));
+
+        update_certificates(dir, &old.certificate, &old.ca_certificate).unwrap();
+        let key_store = KeyStore::open(dir, Some(&passphrase("right"))).unwrap();
+        let new = super::super::Identity::load(dir).unwrap();
+        assert_eq!(
+            (&new.certificate, &new.ca_certificate),
+            (&certificate, ca.certificate())
+        );
+        assert_eq!(key_store.node_key().secret_pkcs8_der(), &key.to_pkcs8()[..]);
+        assert_eq!(key_store.ca_key(), Some(ca.to_pkcs8()));
     }
 
     #[test]

@@ -11,9 +11,9 @@ pub(crate) mod seal;
 pub(crate) mod token;
 
 pub(crate) use authority::{
-    CertificateAuthority, NodeCertificateError, NodeKey, node_of_certificate, server_name, sign_csr,
+    CertificateAuthority, NodeCertificateError, NodeKey, ca_generation, node_of_certificate, server_name, sign_csr,
 };
-pub(crate) use data_dir::{Identity, KnownPeer, check_empty};
+pub(crate) use data_dir::{Identity, KnownPeer, check_empty, to_pem};
 pub(crate) use key_file::{KeyStore, SecretsV1, reseal};
 pub(crate) use keyring::{DataKey, KeyRing, UnsealError, new_data_key};
 pub use seal::Passphrase;
@@ -49,9 +49,15 @@ impl FromStr for ClusterId {
     }
 }
 
-/// Returns the SHA-256 digest of a DER-encoded certificate.
+/// Returns the SHA-256 digest of the public key (SubjectPublicKeyInfo) in a DER-encoded certificate. It stays the same
+/// when another CA signs the key.
+///
+/// The parser is the one that verifies handshake signatures. Data that it rejects is hashed as it is.
 pub(crate) fn fingerprint(der: &[u8]) -> [u8; 32] {
-    sha256(der)
+    match rustls::server::ParsedCertificate::try_from(&rustls_pki_types::CertificateDer::from(der)) {
+        Ok(certificate) => sha256(&certificate.subject_public_key_info()),
+        Err(_) => sha256(der),
+    }
 }
 
 pub(crate) fn sha256(bytes: &[u8]) -> [u8; 32] {

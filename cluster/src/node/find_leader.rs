@@ -153,7 +153,13 @@ impl<M: StateMachine> Node<M> {
     pub(super) async fn ping(&self, node: NodeId, timeout: Duration) -> Result<PingReplyV1, CallError> {
         let response = self
             .client
-            .call(node, Lane::Consensus, serve::PING, Bytes::new(), self.timeout_for(node, timeout))
+            .call(
+                node,
+                Lane::Consensus,
+                serve::PING,
+                Bytes::new(),
+                self.timeout_for(node, timeout),
+            )
             .await?;
         PingReplyV1::decode(&response).map_err(|e| CallError::Broken(e.to_string()))
     }

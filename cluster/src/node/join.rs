@@ -39,11 +39,15 @@ impl<M: StateMachine> Node<M> {
                 limits::MAX_TOKEN_TTL.as_secs() / 86_400
             )));
         }
+        // The token must pin the newest CA.
+        let confirmed = self.linearize(limits::TOKEN_ISSUE_TIMEOUT).await;
+        confirmed.map_err(|error| NodeError(format!("failed to issue a join token: {error}")))?;
+        self.adopt_ca().await?;
         let mut addresses = vec![self.identity.peer_address.clone()];
         addresses.extend(self.peers.borrow().values().map(|peer| peer.address.clone()));
         let token = JoinToken {
             cluster: self.identity.cluster,
-            ca_fingerprint: fingerprint(&self.identity.ca_certificate),
+            ca_fingerprint: fingerprint(&self.certificates().ca),
             id: random()?,
             secret: Zeroizing::new(random()?),
             addresses,
@@ -152,7 +156,7 @@ impl<M: StateMachine> Node<M> {
     }
 
     /// Redeems the token, allocates a node ID, signs the certificate and adds the node as a learner.
-    async fn add_member(&self, request: &JoinRequestV1) -> Result<JoinReplyV1, StatusError> {
+    async fn add_member(self: &Arc<Self>, request: &JoinRequestV1) -> Result<JoinReplyV1, StatusError> {
         let _guard = self.membership_lock.lock().await;
         let metrics = self.core.metrics();
         if metrics.leader != Some(self.id) {
@@ -164,11 +168,8 @@ impl<M: StateMachine> Node<M> {
                 format!("the cluster already has {} members", metrics.members.len()),
             ));
         }
-        let ca = self
-            .key_store
-            .ca(&self.identity.ca_certificate)
-            .map_err(|e| StatusError::new(500, e.to_string()))?;
-        let ca = ca.ok_or_else(|| StatusError::new(503, "the leader does not have the CA key yet"))?;
+        let ca = self.adopt_ca().await.and_then(|()| self.authority());
+        let ca = ca.map_err(|e| StatusError::new(503, e.to_string()))?;
         let command = AdmitNode {
             token: request.token,
             secret_hash: token_secret_hash(&request.secret),
@@ -193,6 +194,7 @@ impl<M: StateMachine> Node<M> {
             name: request.name.clone(),
             peer_address: request.peer_address.clone(),
             fingerprint: fingerprint(&certificate),
+            next_fingerprint: None,
         };
         if request.learner {
             self.set_permanent_learner(node, true).await.map_err(map_core_error)?;
@@ -203,7 +205,7 @@ impl<M: StateMachine> Node<M> {
         Ok(JoinReplyV1 {
             node,
             certificate: Blob(certificate.to_vec().into()),
-            ca_certificate: Blob(self.identity.ca_certificate.to_vec().into()),
+            ca_certificate: Blob(ca.certificate().to_vec().into()),
             members: self
                 .known_peers()
                 .into_iter()
@@ -288,7 +290,7 @@ async fn request_join(token: &JoinToken, request: &JoinRequestV1) -> Result<Join
     }
     Err(NodeError(format!(
         "none of the token's {} addresses accepted the join request (last error: {last_error}); check that \
-             the cluster is running and reachable from this machine",
+             the cluster is running and reachable from this machine, and create a new token if the cluster CA was rotated",
         token.addresses.len()
     )))
 }
@@ -323,7 +325,7 @@ fn map_core_error(error: CoreError) -> StatusError {
     StatusError::new(status, error.to_string())
 }
 
-fn now_ms() -> u64 {
+pub(super) fn now_ms() -> u64 {
     let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     u64::try_from(since_epoch.as_millis()).unwrap_or(u64::MAX)
 }

@@ -18,7 +18,7 @@ use super::messages::{KeyOfferV1, KeysReplyV1, KeysRequestV1};
 use super::{limits, serve};
 use crate::envelope::wire::Framed;
 use crate::error::NodeError;
-use crate::identity::{DataKey, UnsealError};
+use crate::identity::{CertificateAuthority, DataKey, UnsealError};
 use crate::transport::{CallError, Lane, NOT_A_MEMBER, REMOVED_PREFIX, StatusError};
 use crate::{NodeId, StateMachine};
 
@@ -121,7 +121,9 @@ impl<M: StateMachine> Node<M> {
     async fn store_keys(&self, mut reply: KeysReplyV1) -> Result<(), NodeError> {
         self.learn_members(&reply.members);
         let keys: Vec<(u32, DataKey)> = reply.keys.iter().map(|(id, key)| (*id, Zeroizing::new(*key))).collect();
-        let ca_key = reply.ca_key.take().map(Zeroizing::new);
+        // The peer may use an older or a newer CA than this node.
+        let is_ours = |key: &[u8]| CertificateAuthority::restore(self.certificates().ca.into(), key).is_ok();
+        let ca_key = reply.ca_key.take().map(Zeroizing::new).filter(|key| is_ours(key));
         let key_store = self.key_store.clone();
         run_blocking(move || {
             for (id, key) in &keys {

@@ -40,7 +40,14 @@ pub(super) type NodeCore<M> = Core<TokioRuntime, M>;
 /// State shared by all tasks of a node.
 pub(super) struct Node<M: StateMachine> {
     pub(super) id: NodeId,
+    /// The identity at startup. [`certificates`](Self::certificates) returns the current certificates.
     pub(super) identity: Identity,
+    /// The certificate and key that this node presents to its peers.
+    pub(super) credentials: TlsCredentials,
+    /// Held while the node key or the CA is being replaced.
+    pub(super) credentials_lock: Mutex<()>,
+    /// Held during a rotation of this node's key.
+    pub(super) key_rotation_slot: Semaphore,
     pub(super) key_store: Arc<KeyStore>,
     pub(super) core: NodeCore<M>,
     pub(super) client: Arc<Client>,
@@ -153,19 +160,21 @@ impl<M: StateMachine> RunningNode<M> {
 
     /// Builds the node and spawns its tasks. Runs on the Raft runtime.
     async fn assemble(options: StartOptions, app: AppDispatcher) -> Result<(Arc<Node<M>>, PeerListener), NodeError> {
-        let identity = Identity::load(&options.dir)?;
+        Identity::load(&options.dir)?;
         let (dir, passphrase) = (options.dir.clone(), options.passphrase.clone());
         let key_store = keys::run_blocking(move || KeyStore::open(&dir, passphrase.as_ref())).await?;
         if options.passphrase.is_some() && !key_store.is_sealed() {
             tracing::warn!("a passphrase was given, but node.key is not sealed; run `argosy node-key seal` to seal it");
         }
         let key_store = Arc::new(key_store);
-        let credentials = TlsCredentials {
-            cluster: identity.cluster,
-            certificate: identity.certificate.clone(),
-            authority: identity.ca_certificate.clone(),
-            key: key_store.node_key(),
-        };
+        // Opening the key store may have updated the certificates.
+        let identity = Identity::load(&options.dir)?;
+        let credentials = TlsCredentials::new(
+            identity.cluster,
+            identity.certificate.clone(),
+            identity.ca_certificate.clone(),
+            key_store.node_key(),
+        )?;
         let (peers, table) = watch::channel(Arc::new(peer_table(&identity.peers)));
         let client = Arc::new(Client::new(&credentials, table.clone())?);
         let leads_with_quorum = Arc::new(AtomicBool::new(false));
@@ -187,6 +196,9 @@ impl<M: StateMachine> RunningNode<M> {
         let core = core.map_err(|e| NodeError(format!("failed to start Raft: {e}")))?;
         let node = Arc::new(Node {
             id: identity.node,
+            credentials: credentials.clone(),
+            credentials_lock: Mutex::new(()),
+            key_rotation_slot: Semaphore::new(1),
             key_store,
             client,
             app,
@@ -217,6 +229,7 @@ impl<M: StateMachine> RunningNode<M> {
         node.spawn_critical("revision publisher", relay_revisions(node.clone()));
         node.spawn_critical("peer table refresh", peer_refresh_loop(node.clone()));
         node.spawn_critical("key pull", keys::key_pull_loop(node.clone()));
+        node.spawn_critical("rotation", super::cluster_ca::rotation_loop(node.clone()));
         node.spawn_critical("membership reconciler", membership::reconcile_loop(node.clone()));
         node.spawn_critical("disk monitor", disk_monitor_loop(node.clone(), disk_reserve));
         tracing::info!(
@@ -292,6 +305,7 @@ impl<M: StateMachine> Node<M> {
             name: self.identity.name.clone(),
             peer_address: self.identity.peer_address.clone(),
             fingerprint: fingerprint(&self.identity.certificate),
+            next_fingerprint: None,
         };
         let bootstrap = self.core.bootstrap(record, M::MAX_FEATURE_LEVEL, data_key);
         bootstrap
@@ -313,16 +327,20 @@ impl<M: StateMachine> Node<M> {
             .map(|(id, record)| (*id, to_peer(record)))
             .collect();
         let is_member = table.contains_key(&self.id);
+        let rows = self.core.cluster_rows();
         if !is_member {
+            let was_admitted = rows.node_name(self.id.0).is_some() || rows.was_removed(self.id);
             // The membership does not include this node yet, so use the members from the join response.
             for (id, peer) in peer_table(&self.identity.peers) {
-                table.entry(id).or_insert(peer);
+                // The log before this node's admission may contain keys that have been rotated since.
+                if !was_admitted || !table.contains_key(&id) {
+                    table.insert(id, peer);
+                }
             }
         }
         if is_member && metrics.quorum {
             learned_peers.clear();
         }
-        let rows = self.core.cluster_rows();
         for (id, peer) in peer_table(&learned_peers) {
             // A peer that was offline during a removal still reports the removed node.
             if !rows.was_removed(id) {
@@ -358,6 +376,7 @@ impl<M: StateMachine> Node<M> {
             node: *id,
             address: record.peer_address.clone(),
             fingerprint: record.fingerprint,
+            next_fingerprint: record.next_fingerprint,
         });
         known.collect()
     }
@@ -390,6 +409,7 @@ fn to_peer(record: &NodeRecord) -> Peer {
     Peer {
         address: record.peer_address.clone(),
         fingerprint: record.fingerprint,
+        next_fingerprint: record.next_fingerprint,
     }
 }
 
@@ -397,6 +417,7 @@ fn peer_table(known: &[KnownPeer]) -> PeerTable {
     let peer = |known: &KnownPeer| Peer {
         address: known.address.clone(),
         fingerprint: known.fingerprint,
+        next_fingerprint: known.next_fingerprint,
     };
     known.iter().map(|known| (known.node, peer(known))).collect()
 }

@@ -20,6 +20,12 @@ pub const KEYS_TIMEOUT: Duration = Duration::from_secs(3);
 pub const UNSEAL_TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout for a membership change, from the first request to the last commit.
 pub const MEMBERSHIP_TIMEOUT: Duration = Duration::from_secs(20);
+/// Timeout for one step of a rotation of the CA or a node key: a commit, or the confirmation by all members.
+pub const ROTATION_STEP_TIMEOUT: Duration = Duration::from_secs(8);
+/// Timeout for a node to announce a new key and switch to it.
+pub const KEY_ROTATION_TIMEOUT: Duration = Duration::from_secs(60);
+/// Time after which a node completes the rotation of its key, if the node that requested it has not.
+pub const KEY_ROTATION_RESUME_DELAY: Duration = Duration::from_secs(1);
 /// Timeout for confirming that a join token does not exist. Allows time for an election.
 pub const TOKEN_LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout for issuing a join token.

@@ -128,11 +128,23 @@ impl Drop for KeyOfferV1 {
     }
 }
 
+/// A change of the keys with which a member may authenticate.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct KeyChangeV1 {
+    pub(crate) node: NodeId,
+    /// The fingerprint and next fingerprint that the member's record must have.
+    pub(crate) from: ([u8; 32], Option<[u8; 32]>),
+    /// The values that replace them.
+    pub(crate) to: ([u8; 32], Option<[u8; 32]>),
+}
+
 /// Request for a membership change, which only the leader can make.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum MembershipRequestV1 {
     /// Permanently removes a member.
     Remove(NodeId),
+    /// Changes the keys of a member.
+    ChangeKey(KeyChangeV1),
     /// Transfers leadership to the given node, or to any up-to-date voter.
     Transfer(Option<NodeId>),
     /// Makes a learner a voter.
@@ -162,6 +174,7 @@ framed! {
     85 "keys request" KeysRequestV1,
     86 "keys reply" KeysReplyV1,
     87 "key offer" KeyOfferV1,
+    99 "key change" KeyChangeV1,
     88 "membership request" MembershipRequestV1,
     89 "membership reply" MembershipReplyV1,
 }

@@ -2,6 +2,7 @@
 //!
 //! Consensus is implemented in `raft`, networking in `transport` and secrets in `identity`.
 
+mod cluster_ca;
 mod find_leader;
 mod forward;
 mod forward_batch;
@@ -12,6 +13,7 @@ mod lifecycle;
 pub(crate) mod limits;
 mod membership;
 mod messages;
+mod node_key;
 mod orphans;
 mod peer_log;
 mod raft_transport;
@@ -19,7 +21,6 @@ mod read;
 mod replication;
 mod rows;
 mod serve;
-mod server_tls;
 #[cfg(test)]
 mod tests;
 
@@ -35,6 +36,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+pub use self::cluster_ca::{CaError, ClusterCertificates};
 use crate::error::NodeError;
 use crate::identity::Passphrase;
 use crate::node_id::NodeId;
@@ -47,7 +49,7 @@ pub struct Member {
     pub name: String,
     /// Address at which other nodes reach this member (TCP, mutual TLS).
     pub peer_address: PeerAddress,
-    /// SHA-256 of the member's DER certificate. A peer that presents a different certificate is rejected.
+    /// SHA-256 of the member's public key (SubjectPublicKeyInfo). A peer that presents a different key is rejected.
     pub fingerprint: [u8; 32],
     /// Set if the member is a voter in every voter set of the committed membership. Any majority of these members is a
     /// quorum. Unset for learners and for members whose role is being changed.
@@ -476,14 +478,6 @@ impl<M: StateMachine> Cluster<M> {
     /// Unseals a secret sealed by any member. Fetches the data key from other members if it is missing.
     pub async fn unseal(&self, context: &[u8], sealed: &[u8]) -> Result<zeroize::Zeroizing<Vec<u8>>, NodeError> {
         self.node().unseal(context, sealed).await
-    }
-
-    /// Returns a TLS server configuration, without ALPN, with a new certificate from the cluster CA for `names` (DNS
-    /// names and IP addresses).
-    ///
-    /// Fails until this node has the CA key, which every member receives.
-    pub fn server_tls(&self, names: Vec<String>) -> Result<Arc<rustls::ServerConfig>, NodeError> {
-        self.node().server_tls(names)
     }
 
     /// Returns the active feature level in this node's applied state. Cheaper than [`status`](Self::status).

@@ -36,6 +36,10 @@ pub(super) const READ: &str = "/node/read";
 pub(super) const KEYS: &str = "/node/keys";
 /// Offer of a new data key.
 pub(super) const KEY_OFFER: &str = "/node/key";
+/// Request to switch to the CA of a revision.
+pub(super) const ADOPT_CA: &str = "/node/adopt-ca";
+/// Request to switch to a new node key.
+pub(super) const SWITCH_KEY: &str = "/node/switch-key";
 /// Forwarded join request.
 pub(super) const JOIN: &str = "/node/join";
 /// Membership change, handled by the leader.
@@ -182,6 +186,11 @@ impl<M: StateMachine> Node<M> {
             READ => Ok(self.read_index_as_leader().await.encode()),
             KEYS => self.handle_keys_request(from, &body),
             KEY_OFFER => self.handle_key_offer(&body).await,
+            ADOPT_CA => self.handle_adopt_ca(&body).await,
+            SWITCH_KEY => match self.switch_key().await {
+                Ok(last_step) => Ok(last_step.encode()),
+                Err(error) => Err(StatusError::new(409, error.to_string())),
+            },
             JOIN => {
                 let request = JoinRequestV1::decode(&body).map_err(|e| StatusError::new(400, e.to_string()))?;
                 self.admit_as_leader(&request).await.map(|reply| reply.encode())
@@ -266,11 +275,13 @@ impl<M: StateMachine> Node<M> {
     }
 }
 
-/// Checks that a forwarded command is an application command or a new join token. All other cluster commands originate
-/// on the leader.
+/// Checks that a forwarded command is an application command, a new join token or a CA. All other cluster commands
+/// originate on the leader.
 pub(super) fn check_forwarded(body: &Bytes) -> Result<(), StatusError> {
     match Envelope::decode(body).map_err(|e| StatusError::new(400, e.to_string()))? {
-        Envelope::App(_) | Envelope::Cluster(ClusterCommand::IssueJoinToken { .. }) => Ok(()),
+        Envelope::App(_) | Envelope::Cluster(ClusterCommand::IssueJoinToken { .. } | ClusterCommand::SetCa(_)) => {
+            Ok(())
+        }
         _ => Err(StatusError::new(400, "this kind of command cannot be forwarded")),
     }
 }

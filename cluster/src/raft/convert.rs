@@ -72,6 +72,7 @@ pub fn membership_to_wire(membership: &Membership) -> MembershipV1 {
                         name: node.name.clone(),
                         peer_address: node.peer_address.to_string(),
                         fingerprint: node.fingerprint,
+                        next_fingerprint: node.next_fingerprint,
                     },
                 )
             })
@@ -101,6 +102,7 @@ pub fn membership_from_wire(stored: &MembershipV1) -> Result<Membership, CodecEr
                 name: node.name.clone(),
                 peer_address,
                 fingerprint: node.fingerprint,
+                next_fingerprint: node.next_fingerprint,
             },
         );
     }

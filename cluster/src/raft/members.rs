@@ -18,6 +18,13 @@ impl<RT: AsyncRuntime, M: StateMachine> Core<RT, M> {
         result.map(drop).map_err(write_error)
     }
 
+    /// Replaces the record of a member, and returns the log index of the change once it is committed.
+    pub async fn replace_record(&self, node: NodeId, record: NodeRecord) -> Result<u64, CoreError> {
+        let change = ChangeMembers::SetNodes([(node.0, record)].into());
+        let result = self.inner.raft.change_membership(change, false).await;
+        result.map(|response| response.log_id.index).map_err(write_error)
+    }
+
     /// Promotes a learner to a voter and waits until the change is committed.
     pub async fn promote(&self, node: NodeId) -> Result<(), CoreError> {
         self.change_membership(ChangeMembers::AddVoterIds(BTreeSet::from([node.0])))

@@ -41,7 +41,8 @@ impl<RT: AsyncRuntime, M: StateMachine> Core<RT, M> {
             _ => {
                 let last_contact = *self.inner.last_leader_contact.lock();
                 let timeout = self.contact_timeout(raft.current_leader.map(NodeId));
-                raft.current_leader.is_some() && last_contact.is_some_and(|last_contact| last_contact.elapsed() < timeout)
+                raft.current_leader.is_some()
+                    && last_contact.is_some_and(|last_contact| last_contact.elapsed() < timeout)
             }
         }
     }

@@ -20,8 +20,10 @@ pub struct NodeRecord {
     pub name: String,
     /// Address at which peers reach the node.
     pub peer_address: PeerAddress,
-    /// SHA-256 hash of the node's DER-encoded certificate.
+    /// SHA-256 hash of the node's public key.
     pub fingerprint: [u8; 32],
+    /// SHA-256 hash of the key that the node is changing to, if any. Peers accept both keys.
+    pub next_fingerprint: Option<[u8; 32]>,
 }
 
 impl Default for NodeRecord {
@@ -30,6 +32,7 @@ impl Default for NodeRecord {
             name: String::new(),
             peer_address: SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0)).into(),
             fingerprint: [0; 32],
+            next_fingerprint: None,
         }
     }
 }

@@ -47,7 +47,7 @@ enum ConnectError {
     Resolve(#[source] std::io::Error),
     #[error("connection timed out")]
     NoResponse,
-    #[error("the peer's certificate differs from the one it joined with")]
+    #[error("the peer's key differs from the one in the membership")]
     CertificateMismatch,
     #[error("TLS: {0}")]
     Tls(#[source] std::io::Error),
@@ -381,7 +381,8 @@ async fn connect_peer(
     let started = Instant::now();
     let tls = connect_tls(address, shared.tls.clone(), server_name(shared.cluster, node)?).await?;
     let chain = tls.get_ref().1.peer_certificates().unwrap_or_default();
-    if tls::peer_identity(shared.cluster, chain)? != (node, peer.fingerprint) {
+    let (named, fingerprint) = tls::peer_identity(shared.cluster, chain)?;
+    if named != node || !peer.has_key(fingerprint) {
         return Err(ConnectError::CertificateMismatch);
     }
     let keep_alive_timeout = match lane {
@@ -396,7 +397,10 @@ async fn connect_peer(
     let (mut peers, peer, reachability) = (shared.peers.clone(), peer.clone(), reachability.clone());
     let generation = reachability.record_connected();
     shared.runtime.spawn(async move {
-        let peer_changed = |table: &Arc<PeerTable>| table.get(&node) != Some(&peer);
+        let peer_changed = |table: &Arc<PeerTable>| {
+            let current = table.get(&node);
+            !current.is_some_and(|current| current.address == peer.address && current.has_key(fingerprint))
+        };
         tokio::select! {
             result = connection => if let Err(error) = result {
                 tracing::debug!(%node, %error, "connection to peer failed");

@@ -3,8 +3,8 @@
 //! The transport knows nothing about Raft, commands or tokens. The membership is supplied as a [`PeerTable`], and a
 //! [`Service`] handles the requests.
 //!
-//! A peer is accepted if its certificate is signed by the cluster CA *and* the table lists its node ID with that
-//! certificate's fingerprint. Clients without a certificate can only use `POST /join`.
+//! A peer is accepted if the table lists the node ID in its certificate with the fingerprint of that certificate's
+//! key. Clients without a certificate can only use `POST /join`.
 
 mod client;
 mod handshake_limits;
@@ -41,8 +41,17 @@ pub(crate) type ResponseFuture<'a> = Pin<Box<dyn Future<Output = Result<Bytes, S
 pub(crate) struct Peer {
     /// Address of the member's peer listener.
     pub(crate) address: PeerAddress,
-    /// SHA-256 of the member's certificate.
+    /// SHA-256 of the member's public key.
     pub(crate) fingerprint: [u8; 32],
+    /// SHA-256 of the key that the member is changing to, if any.
+    pub(crate) next_fingerprint: Option<[u8; 32]>,
+}
+
+impl Peer {
+    /// Returns whether the member may use the key with this fingerprint.
+    fn has_key(&self, fingerprint: [u8; 32]) -> bool {
+        self.fingerprint == fingerprint || self.next_fingerprint == Some(fingerprint)
+    }
 }
 
 /// The members that this node accepts and connects to. The whole table is replaced when the membership changes.

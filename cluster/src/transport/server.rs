@@ -37,7 +37,7 @@ use crate::{NodeError, NodeId};
 enum NotMemberError {
     #[error("node {0} is not a member of this cluster")]
     Unknown(NodeId),
-    #[error("the certificate of node {0} differs from the one it joined with")]
+    #[error("the key of node {0} differs from the one in the membership")]
     CertificateMismatch(NodeId),
 }
 
@@ -121,7 +121,7 @@ type ResponseBody = Either<Bytes, MessageBody>;
 enum Caller {
     /// A member, with its node ID and certificate fingerprint.
     Member(NodeId, [u8; 32]),
-    /// A client whose certificate is signed by the cluster CA but does not identify a member. Holds the reason to
+    /// A client whose certificate does not identify a member. Holds the reason to
     /// return to it.
     Rejected(String),
     /// A client without a certificate, which may only request to join.
@@ -198,7 +198,7 @@ impl Server {
                 };
                 tokio::select! {
                     () = self.serve(tls, caller) => {}
-                    () = removed => tracing::info!(%node, "peer is no longer a member; closing its connection"),
+                    () = removed => tracing::info!(%node, "peer was removed or has a new key; closing its connection"),
                 }
             }
             Caller::Rejected(_) | Caller::Anonymous(_) => {
@@ -281,7 +281,7 @@ impl Server {
 fn check_member(peers: &PeerTable, node: NodeId, fingerprint: [u8; 32]) -> Result<(), NotMemberError> {
     match peers.get(&node) {
         None => Err(NotMemberError::Unknown(node)),
-        Some(peer) if peer.fingerprint != fingerprint => Err(NotMemberError::CertificateMismatch(node)),
+        Some(peer) if !peer.has_key(fingerprint) => Err(NotMemberError::CertificateMismatch(node)),
         Some(_) => Ok(()),
     }
 }

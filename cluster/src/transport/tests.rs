@@ -82,12 +82,9 @@ struct Node {
 
 fn credentials(authority: &CertificateAuthority, id: NodeId) -> TlsCredentials {
     let key = NodeKey::generate().unwrap();
-    TlsCredentials {
-        cluster: CLUSTER,
-        certificate: sign_csr(authority, CLUSTER, id, &key.create_csr().unwrap()).unwrap(),
-        authority: authority.certificate().clone(),
-        key: key.to_pkcs8().to_vec().into(),
-    }
+    let certificate = sign_csr(authority, CLUSTER, id, &key.create_csr().unwrap()).unwrap();
+    let (authority, key) = (authority.certificate().clone(), key.to_pkcs8().to_vec().into());
+    TlsCredentials::new(CLUSTER, certificate, authority, key).unwrap()
 }
 
 async fn node(authority: &CertificateAuthority, id: u64) -> Node {
@@ -119,7 +116,8 @@ impl Node {
     fn peer(&self) -> Peer {
         Peer {
             address: self.listener.address().into(),
-            fingerprint: fingerprint(&self.credentials.certificate),
+            fingerprint: self.credentials.fingerprint(),
+            next_fingerprint: None,
         }
     }
 
@@ -225,6 +223,30 @@ async fn rejects_foreign_ca_in_both_directions() {
     )]);
     a.peers.send_replace(Arc::new(table));
     assert!(matches!(a.call(&b, "/x", "hi").await, Err(CallError::NotSent(_))));
+}
+
+#[tokio::test]
+async fn accepts_both_keys_during_rotation_and_only_new_key_afterwards() {
+    let (authority, a, old) = pair().await;
+    let new = node(&authority, 2).await;
+    new.set_peers(&[&a]);
+    let both = Peer {
+        next_fingerprint: Some(new.credentials.fingerprint()),
+        ..old.peer()
+    };
+    a.peers.send_replace(Arc::new(PeerTable::from([(old.id, both)])));
+    old.call(&a, "/x", "").await.unwrap();
+    new.call(&a, "/x", "").await.unwrap();
+    a.call(&old, "/x", "").await.unwrap();
+
+    let only_new = Peer {
+        fingerprint: new.credentials.fingerprint(),
+        ..old.peer()
+    };
+    a.peers.send_replace(Arc::new(PeerTable::from([(old.id, only_new)])));
+    new.call(&a, "/x", "").await.unwrap();
+    assert!(old.call(&a, "/x", "").await.is_err());
+    assert!(matches!(a.call(&old, "/x", "").await, Err(CallError::NotSent(_))));
 }
 
 #[tokio::test]
@@ -339,7 +361,7 @@ async fn join_trusts_only_pinned_ca_and_cluster() {
     };
     check(CLUSTER, [0; 32]).await;
     check(crate::identity::ClusterId([5; 16]), pin).await;
-    check(CLUSTER, fingerprint(&a.credentials.certificate)).await;
+    check(CLUSTER, a.credentials.fingerprint()).await;
 }
 
 #[tokio::test]

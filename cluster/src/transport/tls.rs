@@ -4,10 +4,13 @@
 
 use std::sync::Arc;
 
+use arc_swap::ArcSwap;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::client::{Resumption, WebPkiServerVerifier, verify_server_cert_signed_by_trust_anchor};
+use rustls::client::{ResolvesClientCert, Resumption, verify_server_cert_signed_by_trust_anchor};
 use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms, aws_lc_rs, verify_tls13_signature};
-use rustls::server::{NoServerSessionStorage, ParsedCertificate, WebPkiClientVerifier};
+use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
+use rustls::server::{ClientHello, NoServerSessionStorage, ParsedCertificate, ResolvesServerCert};
+use rustls::sign::CertifiedKey;
 use rustls::{
     CertificateError, ClientConfig, DigitallySignedStruct, DistinguishedName, Error, RootCertStore, ServerConfig,
     SignatureScheme,
@@ -20,37 +23,48 @@ use crate::{NodeError, NodeId};
 
 const ALPN: &[u8] = b"h2";
 
-/// This node's TLS identity and the CA that it trusts.
+/// This node's TLS identity. Clones and the configurations built from it share one certificate, which can be replaced.
+#[derive(Debug, Clone)]
 pub(crate) struct TlsCredentials {
     /// ID of the cluster that peer certificates must name.
     pub(crate) cluster: ClusterId,
-    /// This node's certificate.
-    pub(crate) certificate: CertificateDer<'static>,
-    /// Certificate of the cluster CA. It is included in the chain so that a joining node can compare it with the
-    /// fingerprint in its token.
-    pub(crate) authority: CertificateDer<'static>,
-    /// This node's private key.
-    pub(crate) key: PrivatePkcs8KeyDer<'static>,
+    presented: Arc<ArcSwap<CertifiedKey>>,
 }
 
 impl TlsCredentials {
-    fn chain(&self) -> Vec<CertificateDer<'static>> {
-        vec![self.certificate.clone(), self.authority.clone()]
+    /// Creates credentials. The CA certificate is included in the chain so that a joining node can compare it with the
+    /// fingerprint in its token.
+    pub(crate) fn new(
+        cluster: ClusterId,
+        certificate: CertificateDer<'static>,
+        authority: CertificateDer<'static>,
+        key: PrivatePkcs8KeyDer<'static>,
+    ) -> Result<Self, NodeError> {
+        let presented = CertifiedKey::from_der(vec![certificate, authority], key.into(), &provider());
+        Ok(Self {
+            cluster,
+            presented: Arc::new(ArcSwap::from_pointee(presented.map_err(config_error)?)),
+        })
     }
 
-    /// Builds the server configuration. Client certificates are optional, but must be signed by the cluster CA if
-    /// presented.
+    /// Presents the certificate of `other` in all later handshakes.
+    pub(crate) fn replace(&self, other: &Self) {
+        self.presented.store(other.presented.load_full());
+    }
+
+    /// Returns the fingerprint of the key in use.
+    pub(crate) fn fingerprint(&self) -> [u8; 32] {
+        let presented = self.presented.load();
+        presented.cert.first().map(|leaf| fingerprint(leaf)).unwrap_or_default()
+    }
+
+    /// Builds the server configuration. Client certificates are optional.
     pub(super) fn server_config(&self) -> Result<Arc<ServerConfig>, NodeError> {
-        let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots(&self.authority)?), provider())
-            .allow_unauthenticated()
-            .build()
-            .map_err(config_error)?;
         let mut config = ServerConfig::builder_with_provider(provider())
             .with_protocol_versions(&[&rustls::version::TLS13])
             .map_err(config_error)?
-            .with_client_cert_verifier(verifier)
-            .with_single_cert(self.chain(), self.key.clone_key().into())
-            .map_err(config_error)?;
+            .with_client_cert_verifier(PeerVerifier::new(None))
+            .with_cert_resolver(Arc::new(self.clone()));
         config.alpn_protocols = vec![ALPN.to_vec()];
         // Disable resumption, because a resumed handshake would skip certificate verification.
         config.session_storage = Arc::new(NoServerSessionStorage {});
@@ -60,18 +74,31 @@ impl TlsCredentials {
 
     /// Builds the client configuration.
     pub(super) fn client_config(&self) -> Result<Arc<ClientConfig>, NodeError> {
-        let verifier = WebPkiServerVerifier::builder_with_provider(Arc::new(roots(&self.authority)?), provider())
-            .build()
-            .map_err(config_error)?;
         let mut config = ClientConfig::builder_with_provider(provider())
             .with_protocol_versions(&[&rustls::version::TLS13])
             .map_err(config_error)?
-            .with_webpki_verifier(verifier)
-            .with_client_auth_cert(self.chain(), self.key.clone_key().into())
-            .map_err(config_error)?;
+            .dangerous()
+            .with_custom_certificate_verifier(PeerVerifier::new(None))
+            .with_client_cert_resolver(Arc::new(self.clone()));
         config.alpn_protocols = vec![ALPN.to_vec()];
         config.resumption = Resumption::disabled();
         Ok(Arc::new(config))
+    }
+}
+
+impl ResolvesServerCert for TlsCredentials {
+    fn resolve(&self, _hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
+        Some(self.presented.load_full())
+    }
+}
+
+impl ResolvesClientCert for TlsCredentials {
+    fn resolve(&self, _issuers: &[&[u8]], _schemes: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
+        Some(self.presented.load_full())
+    }
+
+    fn has_certs(&self) -> bool {
+        true
     }
 }
 
@@ -81,24 +108,19 @@ pub(super) fn pinned_client_config(
     cluster: ClusterId,
     ca_fingerprint: [u8; 32],
 ) -> Result<Arc<ClientConfig>, NodeError> {
-    let provider = provider();
-    let verifier = PinnedCaVerifier {
-        cluster,
-        ca_fingerprint,
-        algorithms: provider.signature_verification_algorithms,
-    };
-    let mut config = ClientConfig::builder_with_provider(provider)
+    let mut config = ClientConfig::builder_with_provider(provider())
         .with_protocol_versions(&[&rustls::version::TLS13])
         .map_err(config_error)?
         .dangerous()
-        .with_custom_certificate_verifier(Arc::new(verifier))
+        .with_custom_certificate_verifier(PeerVerifier::new(Some((cluster, ca_fingerprint))))
         .with_no_client_auth();
     config.alpn_protocols = vec![ALPN.to_vec()];
     config.resumption = Resumption::disabled();
     Ok(Arc::new(config))
 }
 
-/// Returns the node ID and fingerprint of the leaf certificate of an already verified chain.
+/// Returns the node ID and fingerprint that the leaf certificate claims. Only the peer table confirms that they belong
+/// together.
 pub(super) fn peer_identity(
     cluster: ClusterId,
     chain: &[CertificateDer<'_>],
@@ -114,15 +136,66 @@ pub(super) fn peer_identity(
     Ok((node, fingerprint(certificate)))
 }
 
-/// Accepts a server certificate that names the cluster and is signed by the CA with the pinned fingerprint.
+/// Verifies that a peer holds the private key of its certificate.
+///
+/// Between members, the issuer is irrelevant: the caller must look up [`peer_identity`] in the peer table before it
+/// sends or handles a request. A member that missed a rotation of the CA can therefore still connect.
 #[derive(Debug)]
-struct PinnedCaVerifier {
-    cluster: ClusterId,
-    ca_fingerprint: [u8; 32],
+struct PeerVerifier {
+    /// For a joining node, the cluster that the server must name and the fingerprint of the CA that must have signed it.
+    pinned_ca: Option<(ClusterId, [u8; 32])>,
     algorithms: WebPkiSupportedAlgorithms,
 }
 
-impl ServerCertVerifier for PinnedCaVerifier {
+impl PeerVerifier {
+    fn new(pinned_ca: Option<(ClusterId, [u8; 32])>) -> Arc<Self> {
+        let algorithms = provider().signature_verification_algorithms;
+        Arc::new(Self { pinned_ca, algorithms })
+    }
+}
+
+impl ClientCertVerifier for PeerVerifier {
+    fn client_auth_mandatory(&self) -> bool {
+        false
+    }
+
+    fn root_hint_subjects(&self) -> &[DistinguishedName] {
+        &[]
+    }
+
+    fn verify_client_cert(
+        &self,
+        _end_entity: &CertificateDer<'_>,
+        _intermediates: &[CertificateDer<'_>],
+        _now: UnixTime,
+    ) -> Result<ClientCertVerified, Error> {
+        Ok(ClientCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        ServerCertVerifier::verify_tls12_signature(self, message, certificate, signature)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        verify_tls13_signature(message, certificate, signature, &self.algorithms)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.algorithms.supported_schemes()
+    }
+}
+
+impl ServerCertVerifier for PeerVerifier {
     fn verify_server_cert(
         &self,
         end_entity: &CertificateDer<'_>,
@@ -131,16 +204,19 @@ impl ServerCertVerifier for PinnedCaVerifier {
         _ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
+        let Some((pinned_cluster, ca_fingerprint)) = self.pinned_ca else {
+            return Ok(ServerCertVerified::assertion());
+        };
         let pinned = intermediates
             .iter()
-            .find(|certificate| fingerprint(certificate) == self.ca_fingerprint)
+            .find(|certificate| fingerprint(certificate) == ca_fingerprint)
             .ok_or(Error::InvalidCertificate(CertificateError::UnknownIssuer))?;
         let mut roots = RootCertStore::empty();
         roots.add(pinned.clone().into_owned())?;
         let parsed = ParsedCertificate::try_from(end_entity)?;
         verify_server_cert_signed_by_trust_anchor(&parsed, &roots, &[], now, self.algorithms.all)?;
         match node_of_certificate(end_entity) {
-            Ok((cluster, _)) if cluster == self.cluster => Ok(ServerCertVerified::assertion()),
+            Ok((cluster, _)) if cluster == pinned_cluster => Ok(ServerCertVerified::assertion()),
             _ => Err(Error::InvalidCertificate(CertificateError::NotValidForName)),
         }
     }
@@ -170,12 +246,6 @@ impl ServerCertVerifier for PinnedCaVerifier {
     fn root_hint_subjects(&self) -> Option<&[DistinguishedName]> {
         None
     }
-}
-
-fn roots(authority: &CertificateDer<'static>) -> Result<RootCertStore, NodeError> {
-    let mut roots = RootCertStore::empty();
-    roots.add(authority.clone()).map_err(config_error)?;
-    Ok(roots)
 }
 
 fn provider() -> Arc<CryptoProvider> {

@@ -47,9 +47,19 @@ pub fn routes() -> Vec<Route> {
     let force = "Close the ports and all client connections now, even if transfers fail.";
     let drain_doc = doc("Start draining a node").query("force", flag(), force);
     vec![
-        Route::new("GET", "/api/v1/nodes/{id}/drain", get(progress), doc("Get the progress of a drain")),
+        Route::new(
+            "GET",
+            "/api/v1/nodes/{id}/drain",
+            get(progress),
+            doc("Get the progress of a drain"),
+        ),
         Route::new("POST", "/api/v1/nodes/{id}/drain", post(drain), drain_doc),
-        Route::new("POST", "/api/v1/nodes/{id}/undrain", post(undrain), doc("Return a drained node to service")),
+        Route::new(
+            "POST",
+            "/api/v1/nodes/{id}/undrain",
+            post(undrain),
+            doc("Return a drained node to service"),
+        ),
     ]
 }
 
@@ -97,7 +107,9 @@ async fn change(
     let task_api = api.clone();
     let task = async move {
         let result = authorize_and_send(&task_api, &caller, &segment, request).await;
-        let target = result.as_ref().map(|(id, _)| member_name(&task_api.cluster.status(), *id));
+        let target = result
+            .as_ref()
+            .map(|(id, _)| member_name(&task_api.cluster.status(), *id));
         task_api.journal.record(Event::DrainRequested {
             request: caller.audit(&result),
             target: target.unwrap_or_else(|_| truncate(&segment)),
@@ -153,7 +165,12 @@ async fn respond(api: &AdminApi, id: NodeId, progress: DrainProgress) -> Respons
         }
     }
     let (status, view) = (api.cluster.status(), api.cluster.view());
-    let leases = view.operational.leases.values().filter(|lease| lease.node == Some(id)).count();
+    let leases = view
+        .operational
+        .leases
+        .values()
+        .filter(|lease| lease.node == Some(id))
+        .count();
     let leader = status.leader == Some(id);
     let can_move = other_voter && status.quorum;
     let (mut waiting_for, mut warnings) = (Vec::new(), Vec::new());
@@ -172,7 +189,8 @@ async fn respond(api: &AdminApi, id: NodeId, progress: DrainProgress) -> Respons
             }
         }
         if !other_server {
-            warnings.push("no other node accepts clients; the service is unavailable until a node is undrained".to_owned());
+            warnings
+                .push("no other node accepts clients; the service is unavailable until a node is undrained".to_owned());
         }
     }
     let body = json!({

@@ -1,6 +1,7 @@
 //! The routes of the admin API, with one module per resource. `route_authz` defines the role that each route requires.
 
 pub mod apply;
+pub mod cluster_keys;
 pub mod drain;
 pub mod export;
 pub mod health;
@@ -67,6 +68,7 @@ pub fn all() -> Vec<Route> {
         node::routes(),
         drain::routes(),
         job::routes(),
+        cluster_keys::routes(),
         join_token::routes(),
         watch::routes(),
         openapi::routes(),

@@ -176,9 +176,13 @@ fn warnings(status: &ClusterStatus, reports: &[MemberResponse<EnforcementReport>
             voters - 1
         ));
     }
-    let mut reachable = reports.iter().filter_map(|response| response.result.as_ref().ok()).peekable();
+    let mut reachable = reports
+        .iter()
+        .filter_map(|response| response.result.as_ref().ok())
+        .peekable();
     if reachable.peek().is_some() && reachable.all(|report| report.drained) {
-        warnings.push("every reachable node is drained, so no client can connect; run `argosy node undrain`".to_owned());
+        warnings
+            .push("every reachable node is drained, so no client can connect; run `argosy node undrain`".to_owned());
     }
     warnings
 }

@@ -51,6 +51,10 @@ const FIXED: &[(&str, &str, Requirement)] = &[
     ("POST", "/api/v1/nodes/{id}/promote", role(Owner)),
     ("POST", "/api/v1/nodes/{id}/demote", role(Owner)),
     ("POST", "/api/v1/join-tokens", role(Owner)),
+    ("POST", "/api/v1/nodes/{id}/rotate-key", role(Owner)),
+    ("GET", "/api/v1/cluster-ca", role(Viewer)),
+    ("POST", "/api/v1/cluster-ca/rotate", role(Owner)),
+    ("POST", "/api/v1/cluster-ca/retire", role(Owner)),
 ];
 
 /// Returns the method, path and requirement of every route. Viewers can read all kinds, and writing requires the kind's

@@ -313,6 +313,9 @@ async fn cluster_operations_confirm_callers_role() {
     let header = format!("Bearer {token}");
     for (method, path) in [
         ("POST", "/api/v1/join-tokens".to_owned()),
+        ("POST", "/api/v1/cluster-ca/rotate".to_owned()),
+        ("POST", "/api/v1/cluster-ca/retire".to_owned()),
+        ("POST", "/api/v1/nodes/1/rotate-key".to_owned()),
         ("DELETE", "/api/v1/nodes/2".to_owned()),
         ("POST", "/api/v1/nodes/1/transfer-leader".to_owned()),
         ("POST", "/api/v1/nodes/1/demote".to_owned()),

@@ -236,7 +236,7 @@ impl Endpoint {
             }
             (_, Some(rustls::Error::InvalidCertificate(_))) => {
                 "check that the CA is this cluster's (DATA/cluster/ca.crt on any node) and that the node's \
-                 certificate covers the host name"
+                 certificate covers the host name (see `admin_names` in argosy.toml)"
             }
             _ => "check that the node is running and that this is its admin port",
         };

@@ -136,7 +136,7 @@ fn profile_row(name: &str, profile: &Profile, current: Option<&String>) -> Value
         "name": name,
         "in_use": current.is_some_and(|current| current == name),
         "servers": profile.servers,
-        "authority": profile.ca_fingerprint.clone().or(file),
+        "authority": profile.ca_fingerprint.clone().or(file).or(profile.ca_system.then(|| "system".to_owned())),
         "token": token,
     })
 }
@@ -185,6 +185,7 @@ async fn add(global: &GlobalArgs, store: &ProfileStore, args: AddArgs) -> Result
             })?;
     }
     match anchor {
+        TrustAnchor::System => profile.ca_system = true,
         TrustAnchor::Pin(pin) => profile.ca_fingerprint = Some(pin.to_string()),
         TrustAnchor::Pem(_, pem) => {
             let file = PathBuf::from(format!("{name}.ca.crt"));
@@ -234,7 +235,7 @@ async fn choose_trust_source(global: &GlobalArgs, args: &AddArgs, servers: &[Str
             Ok(TrustSource::Pin(fingerprint))
         }
         None => Err(CliError::usage(
-            "a profile requires --ca FILE, --ca sha256:... or --trust-first-use",
+            "a profile requires --ca FILE, --ca sha256:..., --ca system or --trust-first-use",
         )),
     }
 }

@@ -42,6 +42,9 @@ pub struct Profile {
     /// The CA certificate file. A relative path is resolved against the configuration directory.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ca_file: Option<PathBuf>,
+    /// Whether the CAs of the operating system are trusted instead.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub ca_system: bool,
     /// The token file. A relative path is resolved against the configuration directory.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub token_file: Option<PathBuf>,
@@ -136,13 +139,14 @@ impl ProfileStore {
 
     /// Returns the CA file or fingerprint that `profile` trusts.
     pub fn trust(&self, profile: &Profile) -> Result<TrustSource, CliError> {
-        match (&profile.ca_fingerprint, &profile.ca_file) {
-            (Some(text), None) => Fingerprint::parse(text)
+        match (&profile.ca_fingerprint, &profile.ca_file, profile.ca_system) {
+            (None, None, true) => Ok(TrustSource::System),
+            (Some(text), None, false) => Fingerprint::parse(text)
                 .map(TrustSource::Pin)
                 .ok_or_else(|| CliError::failed(format!("the profile's ca_fingerprint `{text}` is invalid"))),
-            (None, Some(file)) => Ok(TrustSource::File(self.path(file))),
+            (None, Some(file), false) => Ok(TrustSource::File(self.path(file))),
             _ => Err(CliError::failed(
-                "the profile must have exactly one of ca_fingerprint and ca_file; recreate it with `argosy \
+                "the profile must have exactly one of ca_fingerprint, ca_file and ca_system; recreate it with `argosy \
                      profile add`",
             )),
         }

@@ -23,7 +23,7 @@ pub struct GlobalArgs {
     /// Connect to a remote node at https://HOST:PORT; repeat to add fallback servers
     #[arg(long, global = true, value_name = "URL", help_heading = "Global options")]
     pub server: Vec<String>,
-    /// The cluster's CA: a certificate file (DATA/cluster/ca.crt on any node) or its fingerprint (sha256:...)
+    /// The CA to trust: a file (DATA/cluster/ca.crt on any node), its fingerprint (sha256:...), or `system`
     #[arg(long, global = true, value_name = "CA", value_parser = TrustSource::parse, help_heading = "Global options")]
     pub ca: Option<TrustSource>,
     /// Read the API token from this file instead of ARGOSY_TOKEN
@@ -59,7 +59,7 @@ impl GlobalArgs {
             let trust = self.ca.as_ref().ok_or_else(|| {
                 CliError::usage(
                     "--server requires --ca; pass the cluster's CA certificate (DATA/cluster/ca.crt on any \
-                         node) or the fingerprint (sha256:...) that `argosy init` printed",
+                         node) or the fingerprint (sha256:...) that `argosy init` printed, or `system` for a publicly trusted certificate",
                 )
             })?;
             let token = self

@@ -1,5 +1,5 @@
 //! Server verification. A server is trusted if its certificate is signed by a CA that is given as a file or pinned by
-//! fingerprint. The system trust store is never used.
+//! fingerprint. The system trust store is used only with `--ca system`.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -65,6 +65,8 @@ pub fn fingerprint_of_file(path: &Path) -> Result<Fingerprint, rustls_pki_types:
 pub enum TrustAnchor {
     /// The path and content of a PEM file with CA certificates.
     Pem(PathBuf, Vec<u8>),
+    /// The CAs of the operating system.
+    System,
     /// The fingerprint of one certificate.
     Pin(Fingerprint),
 }
@@ -74,13 +76,18 @@ pub enum TrustAnchor {
 pub enum TrustSource {
     /// A PEM file with CA certificates.
     File(PathBuf),
+    /// The CAs of the operating system.
+    System,
     /// The fingerprint of a CA certificate or of a server's own certificate.
     Pin(Fingerprint),
 }
 
 impl TrustSource {
-    /// Parses a file path or a `sha256:...` fingerprint.
+    /// Parses `system`, a file path or a `sha256:...` fingerprint.
     pub fn parse(text: &str) -> Result<Self, ValueError> {
+        if text == "system" {
+            return Ok(Self::System);
+        }
         if !text.starts_with("sha256:") {
             return Ok(Self::File(PathBuf::from(text)));
         }
@@ -99,6 +106,7 @@ impl TrustSource {
                 })?;
                 Ok(TrustAnchor::Pem(path.clone(), pem))
             }
+            Self::System => Ok(TrustAnchor::System),
             Self::Pin(pin) => Ok(TrustAnchor::Pin(*pin)),
         }
     }
@@ -114,6 +122,7 @@ impl TrustAnchor {
             .map_err(failed)?;
         let builder = match self {
             Self::Pem(path, pem) => builder.with_root_certificates(parse_roots(path, pem)?),
+            Self::System => builder.with_root_certificates(system_roots()?),
             Self::Pin(pin) => {
                 let verifier = Arc::new(PinnedVerifier::new(*pin, provider));
                 builder.dangerous().with_custom_certificate_verifier(verifier)
@@ -121,6 +130,17 @@ impl TrustAnchor {
         };
         Ok(Arc::new(builder.with_no_client_auth()))
     }
+}
+
+/// Loads the CAs of the operating system, or those in `SSL_CERT_FILE` and `SSL_CERT_DIR` if they are set.
+fn system_roots() -> Result<RootCertStore, CliError> {
+    let mut roots = RootCertStore::empty();
+    roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+    if roots.is_empty() {
+        let message = "this system has no trusted CAs; install the package ca-certificates, or use --ca FILE";
+        return Err(CliError::failed(message));
+    }
+    Ok(roots)
 }
 
 /// Parses the CA certificates in `pem`, which was read from `path`.

@@ -62,6 +62,13 @@ pub enum NodeCommand {
         /// Node ID or name, as shown by `node list`
         node: String,
     },
+    /// Replace the key with which a node authenticates to other nodes
+    ///
+    /// All nodes must be running. No restart is needed. If the node is the leader, it transfers leadership first.
+    RotateKey {
+        /// Node ID or name, as shown by `node list`
+        node: String,
+    },
     /// Transfer leadership to a node
     ///
     /// Use this before restarting the current leader.
@@ -93,6 +100,12 @@ impl Run for NodeCommand {
             Self::Undrain { node } => drain::undrain(context, node).await,
             Self::Promote { node } => change_role(context, &node, "promote", "voter").await,
             Self::Demote { node } => change_role(context, &node, "demote", "learner").await,
+            Self::RotateKey { node } => {
+                let path = format!("/api/v1/nodes/{}/rotate-key", percent_encode(&node));
+                let response = context.client.send(Method::POST, &path, &[], None).await?.body;
+                let name = response["name"].as_str().unwrap_or(&node);
+                output::print_message(context.format, &format!("node {name} has a new key"), &response)
+            }
             Self::TransferLeader { node } => {
                 let path = format!("/api/v1/nodes/{}/transfer-leader", percent_encode(&node));
                 let response = context.client.send(Method::POST, &path, &[], None).await?.body;

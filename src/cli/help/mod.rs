@@ -18,7 +18,7 @@ use super::output::{self, Format};
 /// The headings of `argosy --help`, each with its commands. A command that is not listed appears under the last one.
 pub(super) const SUBJECTS: &[(&str, &str)] = &[
     ("Setup commands", "demo init join serve node-key"),
-    ("Cluster commands", "status health node join-token job"),
+    ("Cluster commands", "status health node join-token cluster-ca job"),
     ("Account commands", "account group role session ban"),
     (
         "Service commands",

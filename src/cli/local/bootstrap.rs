@@ -80,7 +80,9 @@ impl Creation {
             let text = error.to_string();
             let reason = text.lines().next().unwrap_or_default().trim_start_matches("error: ");
             let usage = CliError::usage(reason);
-            NODE_VARIABLES.iter().fold(usage, |usage, (name, flag, _)| usage.rename(flag, name))
+            NODE_VARIABLES
+                .iter()
+                .fold(usage, |usage, (name, flag, _)| usage.rename(flag, name))
         })
     }
 
@@ -234,7 +236,9 @@ async fn answer_requests(dir: &Path, client: &Client) -> Result<(), CliError> {
         // Only one node succeeds in removing the request.
         if std::fs::remove_file(&request).is_ok() {
             let body = json!({ "ttl": limits::BOOTSTRAP_TOKEN_TTL });
-            let response = client.send(Method::POST, "/api/v1/join-tokens", &[], Some(&body)).await?;
+            let response = client
+                .send(Method::POST, "/api/v1/join-tokens", &[], Some(&body))
+                .await?;
             let token = response.body["token"].as_str().unwrap_or_default();
             sys::write_file(&request.with_extension("token"), token.as_bytes(), 0o600)?;
         }
@@ -259,7 +263,10 @@ mod tests {
         let peer = Some("10.0.0.1:7400");
         assert!(matches!(creation("init", false, peer), Ok(Creation::Init(_))));
         for (mode, cluster_exists) in [("init", true), ("join", false), ("join-learner", false)] {
-            assert!(matches!(creation(mode, cluster_exists, peer), Ok(Creation::Join(_))), "{mode}");
+            assert!(
+                matches!(creation(mode, cluster_exists, peer), Ok(Creation::Join(_))),
+                "{mode}"
+            );
         }
         for (mode, peer, expected) in [
             ("yes", peer, "ARGOSY_BOOTSTRAP"),

@@ -87,6 +87,7 @@ impl NewNodeArgs {
             peer_listen: self.peer_listen.unwrap_or(self.peer.default_listen()),
             service_address: self.service_address,
             admin_address: self.admin,
+            admin_names: Vec::new(),
             admin_proxy_networks: Vec::new(),
             log_format: LogFormat::Text,
             log_filter: config::DEFAULT_LOG_FILTER.to_owned(),

@@ -62,6 +62,17 @@ impl Identity {
         })
     }
 
+    /// Returns the chain and key if the certificate covers `server_name`, the name that a client requested with SNI.
+    pub fn key_for(&self, server_name: &str) -> Option<Arc<CertifiedKey>> {
+        let matches = self.matches_name(&server_name.to_ascii_lowercase());
+        matches.then(|| self.key.clone())
+    }
+
+    /// Returns whether the certificate has a DNS name. Clients do not send IP addresses with SNI.
+    pub fn has_dns_name(&self) -> bool {
+        !self.names.is_empty()
+    }
+
     fn matches_name(&self, server_name: &str) -> bool {
         self.names.iter().any(|name| match name.strip_prefix("*.") {
             Some(parent) => server_name.split_once('.').is_some_and(|(_, rest)| rest == parent),

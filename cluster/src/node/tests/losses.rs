@@ -86,7 +86,10 @@ async fn quorum_loss_fails_writes_fast_and_allows_local_reads() {
     cluster.wait_until("a quorum of two", |status| status.quorum).await;
     cluster
         .wait_until("a leader and one reachable peer", |status| {
-            let reachable = status.peers.values().filter(|link| link.reachable && link.round_trip.is_some());
+            let reachable = status
+                .peers
+                .values()
+                .filter(|link| link.reachable && link.round_trip.is_some());
             status.leader.is_some() && reachable.count() == 1
         })
         .await;

@@ -316,6 +316,7 @@ async fn stale_member_list_does_not_readmit_removed_node() {
         node,
         address: member.peer_address.clone(),
         fingerprint: member.fingerprint,
+        next_fingerprint: None,
     };
     // Also list a node that the survivor cannot know yet, which must be accepted.
     survivor.learn_members(&[known_peer(id), known_peer(NodeId(9))]);

@@ -4,6 +4,7 @@ mod full_disk;
 mod losses;
 mod members;
 mod roles;
+mod rotation;
 mod serving;
 
 use std::collections::BTreeMap;

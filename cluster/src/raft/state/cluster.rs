@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 
 use super::replica::RowWriter;
 use super::rows::{self, NodeRowV1, TokenRowV1, TokenUseV1};
-use crate::envelope::{AdmitNode, ApplyResult, ClusterCommand, CommandRejection};
+use crate::envelope::{AdmitNode, ApplyResult, CaV1, ClusterCommand, CommandRejection};
 use crate::limits::MAX_JOIN_TOKENS;
 use crate::{ApplyContext, CodecError, StateMachine, TokenRedemption};
 
@@ -73,6 +73,7 @@ pub(in crate::raft) fn apply<M: StateMachine>(
             }
             return Ok(ApplyResult::Done { revision });
         }
+        ClusterCommand::SetCa(ca) => return set_ca(writer, revision, ca),
         ClusterCommand::ForgetNode { node } => {
             let Some(row) = rows::get::<NodeRowV1>(writer.rows(), &rows::node_key(*node))? else {
                 return reject(CommandRejection::NodeUnknown);
@@ -99,6 +100,27 @@ pub(in crate::raft) fn check_level(level: u32, max_level: u32) -> Result<(), Cod
                  release that the other nodes run and restart this node"
         ),
     })
+}
+
+/// Stores a newer CA, or retires the predecessor of the stored one. Repeating either command changes nothing.
+fn set_ca<M: StateMachine>(writer: &mut RowWriter<'_, M>, revision: u64, ca: &CaV1) -> Result<ApplyResult, CodecError> {
+    match rows::get::<CaV1>(writer.rows(), &rows::ca_key())? {
+        Some(stored) if stored.certificate == ca.certificate => {
+            if ca.previous.is_none() {
+                writer.put(rows::ca_key(), ca);
+            }
+        }
+        Some(stored) if stored.generation >= ca.generation => {
+            return Ok(ApplyResult::Rejected(CommandRejection::StaleValue));
+        }
+        _ => {
+            // A node would reveal such a token to anyone who holds the key of the old CA.
+            let tokens: Vec<_> = rows::tokens(writer.rows()).map(|(key, _)| key.to_vec()).collect();
+            tokens.into_iter().for_each(|key| writer.remove(key));
+            writer.put(rows::ca_key(), ca);
+        }
+    }
+    Ok(ApplyResult::Done { revision })
 }
 
 fn register_node<M: StateMachine>(writer: &mut RowWriter<'_, M>, node: u64, name: &str) {

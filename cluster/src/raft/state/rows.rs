@@ -8,13 +8,14 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::replica::{Rows, range};
-use crate::envelope::Blob;
 use crate::envelope::wire::{Framed, framed};
+use crate::envelope::{Blob, CaV1};
 use crate::{CodecError, NodeId};
 
 /// Key prefix of the application state machine's rows.
 pub const MACHINE: u8 = b'm';
 const SETTINGS: u8 = b's';
+const CA: u8 = b'c';
 const NODE: u8 = b'n';
 const NAME: u8 = b'u';
 const PERMANENT_LEARNER: u8 = b'l';
@@ -67,6 +68,7 @@ framed! {
     61 "node row" NodeRowV1,
     62 "join token row" TokenRowV1,
     63 "request row" RequestRowV1,
+    68 "CA row" CaV1,
 }
 
 fn key(prefix: u8, rest: &[u8]) -> Vec<u8> {
@@ -82,6 +84,10 @@ pub(in crate::raft) fn machine_key(machine_key: &[u8]) -> Vec<u8> {
 
 pub(in crate::raft) fn settings_key() -> Vec<u8> {
     key(SETTINGS, &[])
+}
+
+pub(in crate::raft) fn ca_key() -> Vec<u8> {
+    key(CA, &[])
 }
 
 pub(in crate::raft) fn node_key(node: u64) -> Vec<u8> {
@@ -127,6 +133,11 @@ impl ClusterRows {
     /// Returns the ID of the newest data key, or 0 before bootstrap.
     pub fn data_key_id(&self) -> u32 {
         self.settings().map_or(0, |settings| settings.data_key_id)
+    }
+
+    /// Returns the cluster CA, if it has ever been rotated.
+    pub fn rotated_ca(&self) -> Option<CaV1> {
+        self.get(&ca_key()).ok()?
     }
 
     /// Returns the number of retained request IDs.

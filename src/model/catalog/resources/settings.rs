@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use smart_default::SmartDefault;
 
 use crate::catalog::limits::{MAX_NETWORKS, MAX_PASSWORD_HISTORY};
-use crate::catalog::{FieldError, KindMetadata, Network, Resource};
+use crate::catalog::{Certificate, FieldError, KindMetadata, Network, Ref, Resource};
 use crate::units::TimeSpan;
 
 /// The name of the only settings object.
@@ -38,6 +38,9 @@ pub struct Settings {
     /// An account that has not been used for this time cannot log in. Use is tracked in whole days.
     #[schemars(extend("x-min" = "1d", "x-max" = "3650d"))]
     pub max_inactivity: Option<TimeSpan>,
+    /// The admin port presents this certificate to clients that connect by one of its DNS names. All other clients get
+    /// the certificate from the cluster CA.
+    pub admin_certificate: Option<Ref<Certificate>>,
     /// Password policy for accounts.
     #[schemars(title = "Passwords", extend("x-flag-prefix" = "password"))]
     pub passwords: PasswordRules,

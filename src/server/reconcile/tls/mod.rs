@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
-use argosy_model::catalog::{Certificate, Kind, Secret, Service, ServiceKind, TlsSettings, View};
+use argosy_model::catalog::{Certificate, Kind, SETTINGS_NAME, Secret, Service, ServiceKind, TlsSettings, View};
 use argosy_model::clock::Clock;
 use argosy_model::ids::Name;
 use argosy_net::TlsSource;
@@ -16,6 +16,7 @@ use tokio::time::Instant;
 
 use super::host_keys::{LoadKeyError, UnsealFn};
 use super::limits;
+use crate::server::admin_tls::CustomIdentity;
 
 /// The TLS configuration of each service that uses TLS, or the error from building it.
 type ConfigsByService = BTreeMap<Name, Result<Arc<rustls::ServerConfig>, TlsConfigError>>;
@@ -43,6 +44,7 @@ pub struct TlsConfigCache {
     failed: BTreeMap<Name, u64>,
     configs: BTreeMap<Name, BuiltConfig>,
     current: Arc<ArcSwap<ConfigsByService>>,
+    admin: CustomIdentity,
 }
 
 impl TlsConfigCache {
@@ -56,6 +58,7 @@ impl TlsConfigCache {
             failed: BTreeMap::new(),
             configs: BTreeMap::new(),
             current: Arc::default(),
+            admin: Arc::default(),
         }
     }
 
@@ -69,9 +72,29 @@ impl TlsConfigCache {
         })
     }
 
+    /// Returns the cell that holds the custom certificate of the admin port.
+    pub(in crate::server) fn admin_identity(&self) -> CustomIdentity {
+        self.admin.clone()
+    }
+
+    /// Publishes the custom certificate of the admin port. Returns a failure if no client would ever get it.
+    fn publish_admin_identity(&self, view: &View) -> Option<(String, String)> {
+        let selected = view.settings().admin_certificate;
+        let loaded = selected.as_ref().and_then(|name| self.identities.get(name.name()));
+        self.admin.store(loaded.map(|loaded| loaded.identity.clone()));
+        let name = selected.as_ref()?.name();
+        if loaded.is_some_and(|loaded| loaded.identity.has_dns_name()) {
+            return None;
+        }
+        let reason =
+            format!("the admin port does not use certificate `{name}`, which must be signed and have a DNS name");
+        Some((format!("settings/{SETTINGS_NAME}"), reason))
+    }
+
     /// Loads new and changed keys, rebuilds the affected configurations, and returns the failures.
     pub async fn pass(&mut self, view: &View) -> BTreeMap<String, String> {
         let mut failures = self.load_all(view).await;
+        failures.extend(self.publish_admin_identity(view));
         self.configs
             .retain(|name, _| view.services.get(name).is_some_and(|service| uses_tls(&service.spec)));
         let mut changed = false;
