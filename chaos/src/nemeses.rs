@@ -54,6 +54,7 @@ pub const ALL: &[(&str, &[Fault], &[Nemesis])] = &[
         &[Fault::Delay],
         &[Nemesis::SlowLinks, Nemesis::LinkLatency],
     ),
+    ("distant datacenters", &[], &[Nemesis::Distant, Nemesis::DistantKillLeader]),
     ("slow or stalled log disk", &[Fault::SlowDisk, Fault::StalledDisk], &[]),
     (
         "disk error or full disk",
@@ -63,6 +64,7 @@ pub const ALL: &[(&str, &[Fault], &[Nemesis])] = &[
     ("stalled storage", &[Fault::StalledStorage], &[Nemesis::StalledStorage]),
     ("clock skew", &[Fault::ClockSkew], &[Nemesis::ClockJump]),
     ("membership change", &[Fault::NodeReplacement], &[Nemesis::Membership]),
+    ("learners", &[Fault::RoleChange], &[Nemesis::Learners]),
     (
         "leadership transfer or rolling restart",
         &[Fault::LeadershipTransfer],

@@ -27,6 +27,14 @@ fn leader_keeps_quorum_at_40_ms_latency() {
 }
 
 #[test]
+fn round_trip_of_300_ms_causes_no_election_and_no_rejection() {
+    for seed in [1, 2] {
+        let report = run(&Scenario::DistantNoFault.plan(seed)).0.unwrap();
+        assert_eq!((report.terms, report.rejected), (1, 0), "seed {seed}");
+    }
+}
+
+#[test]
 #[ignore = "full: simulates an hour"]
 fn default_timeouts_cause_no_election_at_40_ms_latency() {
     let (result, _) = run(&Scenario::HighLatency.plan(1));

@@ -88,6 +88,10 @@ pub struct ClusterOptions<'a> {
     pub folder: &'a Path,
     /// Number of voters.
     pub nodes: usize,
+    /// Number of learners.
+    pub learners: usize,
+    /// Round trip between any two nodes. Requires `loopback` unless it is zero.
+    pub round_trip: Duration,
     /// Use loopback addresses behind proxies even if network namespaces are available.
     pub loopback: bool,
     /// Put the storage and each data directory on a dedicated file system.
@@ -163,14 +167,14 @@ fn last_word(text: &str) -> Option<String> {
 }
 
 impl Cluster {
-    /// Starts all voters, waits until they are ready, and creates the storage, account and services for the workload.
+    /// Starts all nodes, waits until they are ready, and creates the storage, account and services for the workload.
     ///
     /// # Errors
     /// Returns the error of the first step that fails.
     pub fn start(options: &ClusterOptions<'_>) -> Result<Self, HarnessError> {
         let folder = options.folder;
         let mut cluster = Self {
-            net: Network::new(options.loopback)?,
+            net: Network::new(options.loopback, options.round_trip)?,
             nodes: Vec::new(),
             folder: folder.to_owned(),
             disks: Vec::new(),
@@ -184,8 +188,8 @@ impl Cluster {
         if options.disks {
             cluster.disks.push(Disk::new(&root, STORAGE_DISK_BYTES)?);
         }
-        for index in 0..options.nodes {
-            cluster.add_node(index, options.disks)?;
+        for index in 0..options.nodes + options.learners {
+            cluster.add_node(index, options)?;
         }
         cluster.put("/api/v1/storages/files", &json!({"root": root, "reserve": 0}))?;
         generate_key(&cluster.key_file())?;
@@ -208,11 +212,11 @@ impl Cluster {
         Ok(cluster)
     }
 
-    fn add_node(&mut self, index: usize, disk: bool) -> Result<(), HarnessError> {
+    fn add_node(&mut self, index: usize, options: &ClusterOptions<'_>) -> Result<(), HarnessError> {
         self.net.add_node(index)?;
         let name = format!("n{}", index + 1);
         let node_dir = self.folder.join(&name);
-        if disk {
+        if options.disks {
             self.disks.push(Disk::new(&node_dir, NODE_DISK_BYTES)?);
         }
         self.nodes.push(Node {
@@ -234,19 +238,22 @@ impl Cluster {
                 .map_err(|error| harness_error!("{}: {error}", self.ca_file().display()))?;
             return self.serve(index);
         }
-        self.join(index, 0)?;
+        if index >= options.nodes {
+            return self.join(index, 0, &["--learner"]);
+        }
+        self.join(index, 0, &[])?;
         self.wait_voters(0, index + 1)
     }
 
-    /// Joins node `index` to the cluster with a token from node `via`, and starts it.
+    /// Joins node `index` to the cluster with a token from node `via`, and starts it. `flags` are passed to `join`.
     ///
     /// # Errors
     /// Returns the error of the first step that fails.
-    pub fn join(&self, index: usize, via: usize) -> Result<(), HarnessError> {
+    pub fn join(&self, index: usize, via: usize, flags: &[&str]) -> Result<(), HarnessError> {
         let data = self.nodes[via].data.display().to_string();
         let output = self.run_cli(via, &["join-token", "create", "--data", &data], "")?;
         let token = last_word(&output).ok_or("no join token was printed")?;
-        self.run_setup(index, "join", &["--token-stdin"], &format!("{token}\n"))?;
+        self.run_setup(index, "join", &[&["--token-stdin"], flags].concat(), &format!("{token}\n"))?;
         self.serve(index)
     }
 

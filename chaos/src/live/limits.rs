@@ -22,7 +22,13 @@ pub const HTTPS_PORT: u16 = 7444;
 pub const START_TIMEOUT: Duration = Duration::from_secs(40);
 /// Time allowed for a graceful shutdown. The listeners alone may take 16 s.
 pub const STOP_TIMEOUT: Duration = Duration::from_secs(40);
-/// Time a client waits for one response.
+/// Round trip between the nodes in the scenarios with distant datacenters.
+pub const DISTANT_ROUND_TRIP: Duration = Duration::from_millis(250);
+/// Number of admin API clients.
+pub const ADMIN_CLIENTS: u64 = 6;
+/// Number of admin API clients with distant datacenters, where more are needed to keep every node busy.
+pub const DISTANT_ADMIN_CLIENTS: u64 = 24;
+/// Time a client waits for one response. The workload adds four round trips between the nodes.
 pub const RESPONSE_TIMEOUT: Duration = Duration::from_millis(1_500);
 /// Time allowed for establishing a connection.
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -67,6 +73,8 @@ pub const MAX_REVOCATION_DELAY: Duration = Duration::from_millis(1_000);
 pub const MAX_HOST_STALL: Duration = Duration::from_millis(300);
 /// Bytes that a proxy forwards at once; roughly one packet on a virtual link.
 pub const PROXY_CHUNK_BYTES: usize = 16 * 1024;
+/// Maximum number of chunks that a proxy holds for one direction of a connection.
+pub const MAX_PROXY_CHUNKS: usize = 32;
 /// Interval at which a proxy checks whether a cut link has been restored.
 pub const PROXY_POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// Delay before a lost packet is retransmitted; the kernel's minimum retransmission timeout.

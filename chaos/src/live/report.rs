@@ -33,7 +33,7 @@ fn page(options: &RunOptions, result: &RunResult) -> String {
         Uploads: {acknowledged} acknowledged, {failed} failed, {verified} read back intact, {failed_downloads} not read back. \
         Logins: {} succeeded, {} failed. Longest host stall: {}. Peak CPU usage of other processes: {} %.</p>\n\
         {}{}{}{}{}{}{}{}",
-        options.nodes,
+        options.nodes + options.nemesis.learners(),
         format_seconds(result.duration),
         result.operations.len(),
         result.logins.0,

@@ -12,7 +12,7 @@ use super::check::CheckContext;
 use super::cluster::{ACCOUNT, Cluster, ClusterOptions};
 use super::faults::fault_loop::{self, FaultLoopResult, FaultRecord};
 use super::faults::nemesis::Nemesis;
-use super::limits::MAX_REVOCATION_DELAY;
+use super::limits::{ADMIN_CLIENTS, DISTANT_ADMIN_CLIENTS, MAX_REVOCATION_DELAY};
 use super::monitor::{self, HostLoad, NodeObservations};
 use super::recovery::RecoveryTime;
 use super::workload::files::{FileWorkload, TransferCounts};
@@ -37,7 +37,7 @@ pub struct RunOptions {
     pub seed: u64,
     /// Duration of the load and the faults.
     pub duration: Duration,
-    /// Number of nodes.
+    /// Number of voters.
     pub nodes: usize,
     /// Use loopback addresses behind proxies even if network namespaces are available.
     pub loopback: bool,
@@ -176,16 +176,19 @@ pub fn run(options: &RunOptions) -> Result<RunResult, HarnessError> {
         program: &options.program,
         folder: &options.folder,
         nodes: options.nodes,
+        learners: options.nemesis.learners(),
+        round_trip: options.nemesis.round_trip(),
         loopback: options.loopback || options.nemesis.needs_proxies(),
         disks: options.nemesis.needs_disks(),
         clocks: options.nemesis.needs_clocks(),
     })?;
-    let apis = (0..options.nodes)
+    let apis = (0..cluster.nodes.len())
         .map(|index| cluster.api(index))
         .collect::<Result<_, _>>()?;
-    let addresses = (0..options.nodes).map(|index| cluster.net.address(index)).collect();
+    let addresses = (0..cluster.nodes.len()).map(|index| cluster.net.address(index)).collect();
     let files = FileWorkload::new(addresses, options.folder.clone(), cluster.key_file());
-    let load = LoadContext::new(apis);
+    let mut load = LoadContext::new(apis);
+    load.timeout += options.nemesis.round_trip() * 4;
     let home = options.folder.join("files").join(ACCOUNT);
     let baseline = resource_usage::measure_nodes(&cluster);
     let mut result = RunResult::default();
@@ -275,7 +278,9 @@ fn run_under_load(
     let host_load = Mutex::new(HostLoad::default());
     let faults = std::thread::scope(|scope| {
         let _stop_guard = StopOnDrop(&load.stop);
-        for process in 0..6 {
+        let is_lan = options.nemesis.round_trip().is_zero();
+        let clients = if is_lan { ADMIN_CLIENTS } else { DISTANT_ADMIN_CLIENTS };
+        for process in 0..clients {
             scope.spawn(move || load.run_admin_client(process, options.seed));
         }
         for process in 1..=2 {

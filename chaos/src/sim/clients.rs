@@ -5,7 +5,7 @@ use std::time::Duration;
 use argosy_cluster::sim::{SimCluster, SimRng, now, sleep};
 use argosy_cluster::{ProposeError, RequestId};
 
-use super::limits::{ATTEMPT_TIMEOUT, MAX_ATTEMPTS};
+use super::limits::MAX_ATTEMPTS;
 use super::machine::{Put, PutOutcome, Registers, RegistersView};
 use crate::oracle::{Action, History, Operation, Outcome, RegisterPool, RegisterValue};
 
@@ -23,6 +23,8 @@ pub struct Client {
     pub process: u64,
     /// Maximum pause between two operations.
     pub max_pause: Duration,
+    /// Timeout of one attempt.
+    pub timeout: Duration,
 }
 
 impl Client {
@@ -96,7 +98,7 @@ impl Client {
 
     async fn read(&mut self, key: u64) -> (u64, Outcome, u32) {
         let via = self.random_node();
-        let outcome = match self.cluster.read::<RegistersView>(via, ATTEMPT_TIMEOUT).await {
+        let outcome = match self.cluster.read::<RegistersView>(via, self.timeout).await {
             Ok(view) => Outcome::Read(view.registers.get(&key).copied()),
             Err(error) => Outcome::Failed(error.to_string()),
         };
@@ -121,7 +123,7 @@ impl Client {
             via = self.random_node();
             match self
                 .cluster
-                .propose::<Registers<2>>(via, request, &put, ATTEMPT_TIMEOUT)
+                .propose::<Registers<2>>(via, request, &put, self.timeout)
                 .await
             {
                 Ok(applied) => {

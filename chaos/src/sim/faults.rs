@@ -53,13 +53,15 @@ pub enum Fault {
     LeadershipTransfer,
     /// A node is removed and a new one joins.
     NodeReplacement,
+    /// A follower is demoted, and a random learner is promoted in its place.
+    RoleChange,
     /// All nodes take snapshots under load.
     Snapshots,
 }
 
 impl Fault {
     /// All faults.
-    pub const ALL: [Self; 22] = [
+    pub const ALL: [Self; 23] = [
         Self::LeaderLosesPower,
         Self::LeaderKilled,
         Self::NodeLosesPower,
@@ -81,6 +83,7 @@ impl Fault {
         Self::ClockSkew,
         Self::LeadershipTransfer,
         Self::NodeReplacement,
+        Self::RoleChange,
         Self::Snapshots,
     ];
 
@@ -160,6 +163,7 @@ pub async fn inject(fault: Fault, cluster: &SimCluster, rng: &mut SimRng, next_i
             *next_id += 1;
             replace(cluster, leader, removed, *next_id).await;
         }
+        Fault::RoleChange => swap_roles(cluster, leader, rng).await,
         Fault::Snapshots => {
             for id in all {
                 drop(cluster.snapshot(id).await);
@@ -205,8 +209,22 @@ pub async fn heal(cluster: &SimCluster) -> Result<(), HarnessError> {
     Ok(())
 }
 
-/// Permanently removes a member, and adds a node with a new ID as a voter.
+/// Demotes a follower and promotes a learner, which may be the same node.
+async fn swap_roles(cluster: &SimCluster, leader: u64, rng: &mut SimRng) {
+    let Some(status) = cluster.status(leader) else { return };
+    let followers: Vec<u64> = status.voters.iter().copied().filter(|id| *id != leader).collect();
+    let Some(demoted) = rng.pick(&followers).copied() else { return };
+    let result = cluster.demote(leader, demoted).await;
+    sleep(Duration::from_millis(rng.below(1_000))).await;
+    let mut learners = status.members;
+    // If the demotion may have failed, promoting another node could add a voter.
+    learners.retain(|id| *id == demoted || (result.is_ok() && !status.voters.contains(id)));
+    finish_joining(cluster, rng.pick(&learners).copied().unwrap_or(demoted), true).await;
+}
+
+/// Permanently removes a member, and adds a node with a new ID and the same role.
 async fn replace(cluster: &SimCluster, leader: u64, removed: u64, new_id: u64) {
+    let is_voter = cluster.status(leader).is_none_or(|status| status.voters.contains(&removed));
     let deadline = now() + MEMBERSHIP_TIMEOUT;
     let mut via = leader;
     while cluster.remove(via, removed).await.is_err() && now() < deadline {
@@ -222,17 +240,17 @@ async fn replace(cluster: &SimCluster, leader: u64, removed: u64, new_id: u64) {
     cluster.destroy_node(removed);
     cluster.add_node::<Registers<2>>(new_id);
     drop(cluster.start(new_id).await);
-    finish_joining(cluster, new_id).await;
+    finish_joining(cluster, new_id, is_voter).await;
 }
 
-/// Makes a node a voter, resuming from whichever step of joining it has reached.
-pub async fn finish_joining(cluster: &SimCluster, new_id: u64) {
+/// Makes a node a voter or a learner, resuming from whichever step of joining it has reached.
+pub async fn finish_joining(cluster: &SimCluster, new_id: u64, is_voter: bool) {
     let deadline = now() + MEMBERSHIP_TIMEOUT;
     while now() < deadline {
         if let Some(via) = cluster.leaders().last().copied()
             && let Some(status) = cluster.status(via)
         {
-            if status.voters.contains(&new_id) {
+            if status.voters.contains(&new_id) || (!is_voter && status.members.contains(&new_id)) {
                 return;
             }
             if !status.members.contains(&new_id) {

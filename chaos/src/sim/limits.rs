@@ -13,7 +13,7 @@ pub const TRAILING_LOGS: u64 = 20;
 pub const STATE_CHECK_INTERVAL: Duration = Duration::from_millis(200);
 /// Sync latency of a healthy disk.
 pub const SYNC_LATENCY: Duration = Duration::from_millis(2);
-/// Timeout of one client attempt.
+/// Timeout of one client attempt, to which four round trips between datacenters are added.
 pub const ATTEMPT_TIMEOUT: Duration = Duration::from_millis(700);
 /// Maximum number of attempts with the same request ID.
 pub const MAX_ATTEMPTS: u32 = 6;
@@ -27,3 +27,5 @@ pub const MEMBERSHIP_TIMEOUT: Duration = Duration::from_secs(10);
 pub const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Longest client pause that still detects in time that every node is serving.
 pub const MAX_LIVENESS_PAUSE: Duration = Duration::from_millis(150);
+/// Number of clients with that pause which are added for the liveness check if the others are slower.
+pub const LIVENESS_CLIENTS: u64 = 8;

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use argosy_cluster::harness_error;
+use argosy_cluster::limits::MAX_ROUND_TRIP;
 use argosy_cluster::sim::{self, HarnessError, SimCluster, SimConfig, SimRng, now, sleep};
 use parking_lot::Mutex;
 
@@ -24,19 +25,23 @@ use crate::oracle::{AppliedWrites, History, Outcome, RegisterPool};
 pub struct Plan {
     /// Seed for all random choices.
     pub seed: u64,
-    /// Number of nodes.
+    /// Number of voters.
     pub nodes: u64,
+    /// Number of learners.
+    pub learners: u64,
     /// Number of clients.
     pub clients: u64,
     /// Maximum pause between two operations of a client.
     pub max_pause: Duration,
     /// Duration of the fault phase.
     pub fault_phase: Duration,
-    /// One-way latency between datacenters. Each node is in its own datacenter.
+    /// One-way latency between datacenters.
     pub wan_latency: Duration,
+    /// Number of nodes in the first datacenter. Every other node has its own.
+    pub near_nodes: u64,
     /// Faults to choose from.
     pub faults: Vec<Fault>,
-    /// Whether the last node runs the older release until the middle of the run.
+    /// Whether the last voter runs the older release until the middle of the run.
     pub mixed_versions: bool,
     /// Whether to print each fault when it is injected.
     pub trace: bool,
@@ -49,6 +54,8 @@ impl Plan {
         Self {
             seed,
             nodes: if rng.below(4) == 0 { 5 } else { 3 },
+            learners: 0,
+            near_nodes: 1,
             clients: 4,
             max_pause: Duration::from_millis(60 + rng.below(60)),
             fault_phase: Duration::from_secs(50),
@@ -74,6 +81,13 @@ pub enum Scenario {
     HighLatencyShort,
     /// One minute with stalled storage as the only fault.
     StalledStorage,
+    /// One minute of random faults at a round trip of 250 ms. With an even seed, two nodes share a datacenter.
+    Distant,
+    /// Two minutes without faults at a round trip of 300 ms, the longest that is supported. With an even seed, two
+    /// nodes share a datacenter.
+    DistantNoFault,
+    /// One minute of random faults, with one or two learners.
+    Learners,
 }
 
 impl Scenario {
@@ -94,6 +108,23 @@ impl Scenario {
             Self::HighLatency => fault_free(3, 3_600),
             Self::HighLatencyFiveNodes => fault_free(5, 3_600),
             Self::HighLatencyShort => fault_free(3, 30),
+            Self::Distant => Plan {
+                // Operations are slow, so more clients are needed to keep every node busy.
+                clients: 16,
+                wan_latency: Duration::from_millis(125),
+                near_nodes: 2 - seed % 2,
+                ..Plan::minute(seed)
+            },
+            Self::DistantNoFault => Plan {
+                wan_latency: MAX_ROUND_TRIP / 2,
+                near_nodes: 2 - seed % 2,
+                ..fault_free(3, 120)
+            },
+            Self::Learners => Plan {
+                learners: 1 + seed % 2,
+                clients: 6,
+                ..Plan::minute(seed)
+            },
             Self::StalledStorage => Plan {
                 faults: vec![Fault::StalledStorage],
                 ..Plan::minute(seed)
@@ -174,7 +205,7 @@ impl Run {
             rng: SimRng::new(plan.seed.wrapping_mul(31)),
             history: History::default(),
             monitor: Arc::default(),
-            next_id: plan.nodes,
+            next_id: plan.nodes + plan.learners,
             gaps: BTreeMap::new(),
             injected_faults: Vec::new(),
             violations: Vec::new(),
@@ -238,7 +269,7 @@ impl Run {
     async fn run_phases(&mut self) -> Result<(), HarnessError> {
         self.form_cluster().await?;
         let registers = RegisterPool::new(OPERATIONS_PER_KEY);
-        self.spawn_clients(0, self.plan.max_pause, &registers);
+        self.spawn_clients(0..self.plan.clients, self.plan.max_pause, &registers);
         sim::spawn(monitor_nodes(self.cluster.clone(), self.monitor.clone()));
         let deadline = now() + self.plan.fault_phase;
         let initial_term = self.plan.faults.is_empty().then(|| self.newest_term());
@@ -255,15 +286,15 @@ impl Run {
         }
         if self.plan.max_pause > MAX_LIVENESS_PAUSE {
             // Slow clients would take too long to reach every node, which would overstate the recovery time.
-            self.spawn_clients(self.plan.clients, MAX_LIVENESS_PAUSE, &registers);
+            self.spawn_clients(self.plan.clients..self.plan.clients + LIVENESS_CLIENTS, MAX_LIVENESS_PAUSE, &registers);
         }
         self.check_liveness().await?;
         self.check_final_state().await
     }
 
-    /// Spawns as many clients as the plan specifies, with IDs starting at `first`.
-    fn spawn_clients(&self, first: u64, max_pause: Duration, registers: &RegisterPool) {
-        for process in first..first + self.plan.clients {
+    /// Spawns a client for each of `ids`.
+    fn spawn_clients(&self, ids: std::ops::Range<u64>, max_pause: Duration, registers: &RegisterPool) {
+        for process in ids {
             let client = Client {
                 cluster: self.cluster.clone(),
                 history: self.history.clone(),
@@ -271,15 +302,22 @@ impl Run {
                 rng: SimRng::new(self.plan.seed ^ ((process + 1) << 40)),
                 process,
                 max_pause,
+                timeout: ATTEMPT_TIMEOUT + self.round_trip() * 4,
             };
             sim::spawn(client.run());
         }
     }
 
+    fn round_trip(&self) -> Duration {
+        self.plan.wan_latency * 2
+    }
+
     /// Bootstraps the cluster on the first node and joins the others.
     async fn form_cluster(&self) -> Result<(), HarnessError> {
-        for id in 1..=self.plan.nodes {
-            self.cluster.net.set_datacenter(id, id);
+        let members = self.plan.nodes + self.plan.learners;
+        self.cluster.net.set_wan_latency(self.plan.wan_latency);
+        for id in 1..=members {
+            self.cluster.net.set_datacenter(id, id.max(self.plan.near_nodes));
             match self.plan.mixed_versions && id == self.plan.nodes {
                 true => self.cluster.add_node::<Registers<1>>(id),
                 false => self.cluster.add_node::<Registers<2>>(id),
@@ -290,10 +328,9 @@ impl Run {
             .bootstrap(1)
             .await
             .map_err(|error| harness_error!("failed to bootstrap the cluster: {error}"))?;
-        for id in 2..=self.plan.nodes {
-            faults::finish_joining(&self.cluster, id).await;
+        for id in 2..=members {
+            faults::finish_joining(&self.cluster, id, id <= self.plan.nodes).await;
         }
-        self.cluster.net.set_wan_latency(self.plan.wan_latency);
         if !self.plan.mixed_versions {
             let raised = self.cluster.raise_feature_level(1, 2).await;
             raised.map_err(|error| harness_error!("failed to raise the feature level: {error}"))?;
@@ -351,7 +388,7 @@ impl Run {
             let violations = leader_stability::check(&fault.name(), term, self.newest_term());
             self.violations.extend(violations);
             self.violations
-                .extend(leader_stability::check_gap(&fault.name(), self.gap_since(started)));
+                .extend(leader_stability::check_gap(&fault.name(), self.gap_since(started), self.round_trip()));
         }
         faults::heal(&self.cluster).await?;
         self.injected_faults.push((started, now(), fault));

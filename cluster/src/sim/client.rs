@@ -218,6 +218,14 @@ impl SimCluster {
         self.run_admin_request(node, |member| member.promote(NodeId(id))).await
     }
 
+    /// Demotes voter `id` to learner. `node` must be the leader.
+    ///
+    /// # Errors
+    /// Returns an error if `node` is down, rejects the request or times out.
+    pub async fn demote(&self, node: u64, id: u64) -> Result<(), HarnessError> {
+        self.run_admin_request(node, |member| member.demote(NodeId(id))).await
+    }
+
     /// Removes member `id`. `node` must be the leader.
     ///
     /// # Errors

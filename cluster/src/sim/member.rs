@@ -35,6 +35,7 @@ pub(crate) trait SimMember: Send + Sync {
     fn bootstrap(&self, record: NodeRecord) -> CoreFuture<()>;
     fn add_learner(&self, node: NodeId, record: NodeRecord) -> CoreFuture<()>;
     fn promote(&self, node: NodeId) -> CoreFuture<()>;
+    fn demote(&self, node: NodeId) -> CoreFuture<()>;
     fn remove(&self, node: NodeId) -> CoreFuture<()>;
     fn transfer_leadership(&self, to: NodeId) -> CoreFuture<()>;
     fn snapshot(&self) -> CoreFuture<()>;
@@ -102,6 +103,11 @@ impl<M: StateMachine> SimMember for Core<ScopedRuntime, M> {
     fn promote(&self, node: NodeId) -> CoreFuture<()> {
         let core = self.clone();
         async move { core.promote(node).await }.boxed()
+    }
+
+    fn demote(&self, node: NodeId) -> CoreFuture<()> {
+        let core = self.clone();
+        async move { core.demote(node).await }.boxed()
     }
 
     fn remove(&self, node: NodeId) -> CoreFuture<()> {

@@ -1,4 +1,4 @@
-//! Administrative changes made under load: replacing a member, and rotating host keys and certificates.
+//! Administrative changes made under load: replacing a member, changing its role, and rotating host keys and certificates.
 //!
 //! The node and admin API certificates are issued by the cluster's own CA and cannot be rotated on demand.
 
@@ -41,8 +41,29 @@ pub fn join_replacement(cluster: &Cluster, index: usize, via: usize) -> Result<(
     let node = &cluster.nodes[index];
     node.kill();
     std::fs::remove_dir_all(&node.data).map_err(|error| harness_error!("{}: {error}", node.data.display()))?;
-    cluster.join(index, via)?;
+    cluster.join(index, via, &[])?;
     cluster.wait_voters(via, cluster.nodes.len())
+}
+
+/// Returns the index of a learner.
+///
+/// # Errors
+/// Fails if the first node reports none.
+pub fn find_learner(cluster: &Cluster) -> Result<usize, HarnessError> {
+    let list = cluster.api(0)?.get("/api/v1/nodes", CHANGE_TIMEOUT)?;
+    let mut members = list["nodes"].as_array().into_iter().flatten();
+    let learner = members.find(|member| member["voter"] == false);
+    let index = learner.and_then(|learner| cluster.nodes.iter().position(|node| learner["name"] == node.name.as_str()));
+    index.ok_or_else(|| harness_error!("there is no learner: {list}"))
+}
+
+/// Promotes or demotes node `index` through its own admin API.
+///
+/// # Errors
+/// Fails if the change is rejected.
+pub fn change_role(cluster: &Cluster, index: usize, verb: &str) -> Result<(), HarnessError> {
+    let path = format!("/api/v1/nodes/{}/{verb}", cluster.nodes[index].name);
+    cluster.change(index, "POST", &path, None).map(drop)
 }
 
 /// Host key rotation in progress: the service offers both the new key and the old ones.

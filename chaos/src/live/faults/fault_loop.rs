@@ -144,7 +144,7 @@ impl FaultLoop<'_> {
             let (name, after) = (nemesis.name(), self.cluster.term());
             result.violations.extend(leader_stability::check(&name, term, after));
             let gap = longest_write_gap(&self.load.history.operations(), from, self.now());
-            result.violations.extend(leader_stability::check_gap(&name, gap));
+            result.violations.extend(leader_stability::check_gap(&name, gap, nemesis.round_trip()));
         }
         let reverted = fault.revert(self.cluster, rng, &mut result.violations);
         reverted.map_err(with_time)?;

@@ -15,7 +15,7 @@ use super::disk::Disk;
 use super::{clocks, links, syscall_faults};
 use crate::invariants::Violation;
 use crate::live::cluster::{Cluster, Node};
-use crate::live::limits::{EXIT_TIMEOUT, PROBE_INTERVAL};
+use crate::live::limits::{DISTANT_ROUND_TRIP, EXIT_TIMEOUT, PROBE_INTERVAL};
 
 /// Fault that can be injected into a real cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, clap::ValueEnum)]
@@ -46,6 +46,10 @@ pub enum Nemesis {
     SlowLinks,
     /// Add latency to all links, as between distant datacenters.
     LinkLatency,
+    /// Run the load without any fault, at a round trip of 250 ms from the first join on.
+    Distant,
+    /// Send SIGKILL to the leader, at a round trip of 250 ms from the first join on.
+    DistantKillLeader,
     /// Restart the nodes one at a time.
     RollingRestart,
     /// Fail the leader's fsync calls.
@@ -62,6 +66,8 @@ pub enum Nemesis {
     ClockJump,
     /// Remove a member permanently and join a replacement.
     Membership,
+    /// Promote a learner, demote a random voter, then send SIGKILL to that node and to another one.
+    Learners,
     /// Rotate host keys and certificates, offering the old and new keys together for a while.
     Certificate,
     /// Run the load without any fault.
@@ -70,7 +76,7 @@ pub enum Nemesis {
 
 impl Nemesis {
     /// All faults.
-    pub const ALL: [Self; 23] = [
+    pub const ALL: [Self; 26] = [
         Self::KillLeader,
         Self::KillNode,
         Self::KillMinority,
@@ -84,6 +90,8 @@ impl Nemesis {
         Self::Loss,
         Self::SlowLinks,
         Self::LinkLatency,
+        Self::Distant,
+        Self::DistantKillLeader,
         Self::RollingRestart,
         Self::FailedFsync,
         Self::Eio,
@@ -92,6 +100,7 @@ impl Nemesis {
         Self::FullDisk,
         Self::ClockJump,
         Self::Membership,
+        Self::Learners,
         Self::Certificate,
         Self::NoFault,
     ];
@@ -118,6 +127,19 @@ impl Nemesis {
         }
     }
 
+    /// Returns the number of learners that join after the voters.
+    pub fn learners(self) -> usize {
+        usize::from(self == Self::Learners)
+    }
+
+    /// Returns the round trip between any two nodes throughout the run.
+    pub fn round_trip(self) -> Duration {
+        match self {
+            Self::Distant | Self::DistantKillLeader => DISTANT_ROUND_TRIP,
+            _ => Duration::ZERO,
+        }
+    }
+
     /// Returns `true` if the storage and each data directory need a dedicated file system.
     pub fn needs_disks(self) -> bool {
         matches!(self, Self::FullDisk | Self::StalledStorage)
@@ -131,7 +153,7 @@ impl Nemesis {
     /// Returns `true` if the fault needs the harness's proxies, because the kernel's packet filter cannot delay
     /// packets.
     pub fn needs_proxies(self) -> bool {
-        self == Self::LinkLatency
+        self == Self::LinkLatency || !self.round_trip().is_zero()
     }
 
     /// Returns `true` if the fault is a network partition.
@@ -146,13 +168,13 @@ impl Nemesis {
     pub fn spares_leader(self) -> bool {
         matches!(
             self,
-            Self::LinkLatency | Self::EioFiles | Self::StalledStorage | Self::Certificate | Self::NoFault
+            Self::LinkLatency | Self::Distant | Self::EioFiles | Self::StalledStorage | Self::Certificate | Self::NoFault
         )
     }
 
-    /// Returns `true` if exactly one node is lost and all others stay healthy.
+    /// Returns `true` if at most one voter on a LAN is lost and all others stay healthy.
     pub fn loses_one_node(self) -> bool {
-        matches!(self, Self::KillLeader | Self::KillNode)
+        matches!(self, Self::KillLeader | Self::KillNode | Self::Learners)
     }
 
     /// Returns `true` if the fault pauses processes.
@@ -162,7 +184,7 @@ impl Nemesis {
 
     /// Returns `true` if no transfer may fail during the fault.
     pub fn spares_transfers(self) -> bool {
-        matches!(self, Self::Certificate | Self::NoFault)
+        matches!(self, Self::Distant | Self::Certificate | Self::NoFault)
     }
 }
 
@@ -223,7 +245,7 @@ pub fn inject(
     let random_node = usize::try_from(rng.below(count as u64)).unwrap_or(0);
     let leader = || cluster.leader().unwrap_or(random_node);
     match nemesis {
-        Nemesis::KillLeader => *fault = kill(cluster, vec![leader()]),
+        Nemesis::KillLeader | Nemesis::DistantKillLeader => *fault = kill(cluster, vec![leader()]),
         Nemesis::KillNode => *fault = kill(cluster, vec![random_node]),
         Nemesis::KillMinority => *fault = kill(cluster, links::minority(count, leader())),
         Nemesis::KillAll => *fault = kill(cluster, (0..count).collect()),
@@ -244,7 +266,8 @@ pub fn inject(
         Nemesis::ClockJump => clock_jump(cluster, random_node, rng, fault)?,
         Nemesis::Membership => *fault = remove_member(cluster, random_node, rng).unwrap_or_else(failed_injection),
         Nemesis::Certificate => *fault = rotate_keys(cluster, random_node, rng).unwrap_or_else(failed_injection),
-        Nemesis::NoFault => {}
+        Nemesis::Learners => *fault = swap_roles_and_kill(cluster, rng).unwrap_or_else(failed_injection),
+        Nemesis::Distant | Nemesis::NoFault => {}
     }
     Ok(())
 }
@@ -372,6 +395,15 @@ fn remove_member(cluster: &Cluster, random_node: usize, rng: &mut SimRng) -> Res
         undo: vec![UndoStep::Join(random_node)],
         ..ActiveFault::default()
     })
+}
+
+/// Kills a new learner and a voter. The other voters have a quorum only if the learner does not count.
+fn swap_roles_and_kill(cluster: &Cluster, rng: &mut SimRng) -> Result<ActiveFault, HarnessError> {
+    let promoted = changes::find_learner(cluster)?;
+    let demoted = random_other_node(cluster, promoted, rng);
+    changes::change_role(cluster, promoted, "promote")?;
+    changes::change_role(cluster, demoted, "demote")?;
+    Ok(kill(cluster, vec![demoted, random_other_node(cluster, demoted, rng)]))
 }
 
 fn rotate_keys(cluster: &Cluster, random_node: usize, rng: &mut SimRng) -> Result<ActiveFault, HarnessError> {

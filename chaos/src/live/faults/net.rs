@@ -3,6 +3,7 @@
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::process::{Command, Stdio};
+use std::time::Duration;
 
 use argosy_cluster::harness_error;
 use argosy_cluster::sim::HarnessError;
@@ -70,13 +71,14 @@ impl Default for Network {
 }
 
 impl Network {
-    /// Creates the network, using namespaces if they are available and `loopback` is `false`.
+    /// Creates the network, using namespaces if they are available and `loopback` is `false`. `round_trip` applies
+    /// only with `loopback`.
     ///
     /// # Errors
     /// Currently never fails: without namespaces it falls back to loopback addresses.
-    pub fn new(loopback: bool) -> Result<Self, HarnessError> {
+    pub fn new(loopback: bool, round_trip: Duration) -> Result<Self, HarnessError> {
         if loopback {
-            return Ok(Self::default());
+            return Ok(Self::Loopback(Loopback::with_latency(round_trip / 2)));
         }
         match Namespaces::new() {
             Ok(namespaces) => Ok(Self::Namespaces(namespaces)),

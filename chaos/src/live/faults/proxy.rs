@@ -11,14 +11,14 @@ use std::io::{Read, Write};
 use std::net::{Ipv4Addr, Shutdown, SocketAddr, SocketAddrV4, TcpListener, TcpStream};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use argosy_cluster::harness_error;
 use argosy_cluster::sim::{HarnessError, SimRng};
 use parking_lot::{Mutex, MutexGuard};
 
 use super::net::LinkFault;
-use crate::live::limits::{CONNECT_TIMEOUT, PEER_PORT, PROXY_CHUNK_BYTES, PROXY_POLL_INTERVAL, RETRANSMIT_DELAY};
+use crate::live::limits::{CONNECT_TIMEOUT, MAX_PROXY_CHUNKS, PEER_PORT, PROXY_CHUNK_BYTES, PROXY_POLL_INTERVAL, RETRANSMIT_DELAY};
 
 /// Percentage of lost packets that break the connection.
 const DISCONNECT_PERCENT: u64 = 3;
@@ -32,6 +32,8 @@ pub struct Loopback {
 
 #[derive(Default)]
 struct Links {
+    /// One-way latency of every connection, with or without a fault.
+    latency: Duration,
     faults: Mutex<BTreeMap<(usize, usize), LinkFault>>,
     /// Number of times that traffic hit a link fault.
     hits: AtomicU64,
@@ -51,6 +53,18 @@ fn loopback_address(second_octet: u8, index: usize) -> Ipv4Addr {
 }
 
 impl Loopback {
+    /// Creates a network that delays all traffic between nodes by `latency` in each direction.
+    pub fn with_latency(latency: Duration) -> Self {
+        let links = Links {
+            latency,
+            ..Links::default()
+        };
+        Self {
+            links: Arc::new(links),
+            proxied_nodes: Mutex::default(),
+        }
+    }
+
     /// Returns the address of node `index` itself.
     pub fn address(&self, index: usize) -> Ipv4Addr {
         loopback_address(87, index)
@@ -127,6 +141,8 @@ impl Links {
         if !self.apply_fault((from, to), 0, &mut SimRng::new(number)) {
             return;
         }
+        // The TCP handshake takes a round trip.
+        std::thread::sleep(self.delay((from, to)) + self.delay((to, from)));
         // If the node is down and refuses the connection, the proxy closes the client's connection.
         let Ok(node) = TcpStream::connect_timeout(&node_addr, CONNECT_TIMEOUT) else {
             return;
@@ -141,25 +157,45 @@ impl Links {
         drop(upstream.join());
     }
 
-    /// Forwards bytes in one direction until the connection closes.
-    fn pump(&self, mut from: TcpStream, mut to: TcpStream, link: (usize, usize), mut rng: SimRng) {
-        let mut chunk = vec![0; PROXY_CHUNK_BYTES];
-        loop {
-            let read = from.read(&mut chunk).unwrap_or(0);
-            // EOF is subject to the link fault too.
-            if !self.apply_fault(link, read, &mut rng) {
-                drop((from.shutdown(Shutdown::Both), to.shutdown(Shutdown::Both)));
-                return;
-            }
-            let sent = chunk.get(..read).filter(|bytes| !bytes.is_empty());
-            if sent.is_none_or(|bytes| to.write_all(bytes).is_err()) {
-                drop((from.shutdown(Shutdown::Read), to.shutdown(Shutdown::Write)));
-                return;
-            }
+    fn delay(&self, link: (usize, usize)) -> Duration {
+        match self.fault(link) {
+            Some(LinkFault::Delay(millis)) => self.latency + Duration::from_millis(millis),
+            _ => self.latency,
         }
     }
 
-    /// Blocks for as long as the link's fault delays a chunk of `bytes` bytes. Returns `false` if the fault breaks the
+    /// Forwards bytes in one direction until the connection closes.
+    fn pump(&self, from: TcpStream, mut to: TcpStream, link: (usize, usize), mut rng: SimRng) {
+        let (sender, chunks) = std::sync::mpsc::sync_channel(MAX_PROXY_CHUNKS);
+        let mut reader = &from;
+        std::thread::scope(|scope| {
+            // Read on another thread, so that the delays of consecutive chunks overlap.
+            scope.spawn(move || {
+                let mut buffer = vec![0; PROXY_CHUNK_BYTES];
+                loop {
+                    let read = reader.read(&mut buffer).unwrap_or(0);
+                    let chunk = (Instant::now() + self.delay(link), buffer[..read].to_vec());
+                    if sender.send(chunk).is_err() || read == 0 {
+                        return;
+                    }
+                }
+            });
+            for (due, bytes) in chunks {
+                std::thread::sleep(due.saturating_duration_since(Instant::now()));
+                // EOF is subject to the link fault too.
+                if !self.apply_fault(link, bytes.len(), &mut rng) {
+                    drop((from.shutdown(Shutdown::Both), to.shutdown(Shutdown::Both)));
+                    return;
+                }
+                if bytes.is_empty() || to.write_all(&bytes).is_err() {
+                    drop((from.shutdown(Shutdown::Read), to.shutdown(Shutdown::Write)));
+                    return;
+                }
+            }
+        });
+    }
+
+    /// Blocks for as long as a cut, loss or throttle holds up a chunk of `bytes` bytes. Returns `false` if the fault breaks the
     /// connection.
     fn apply_fault(&self, link: (usize, usize), bytes: usize, rng: &mut SimRng) -> bool {
         if link.0 == link.1 {
@@ -187,9 +223,7 @@ impl Links {
                 let seconds = bytes as f64 / rate.max(1) as f64;
                 std::thread::sleep(Duration::from_secs_f64(seconds));
             }
-            // Data that arrives during the delay waits with the next chunk.
-            Some(LinkFault::Delay(millis)) => std::thread::sleep(Duration::from_millis(millis)),
-            Some(LinkFault::Cut) | None => {}
+            Some(LinkFault::Cut | LinkFault::Delay(_)) | None => {}
         }
         true
     }
@@ -232,7 +266,6 @@ fn inode(table: &str, local: SocketAddrV4, remote: SocketAddrV4) -> Option<u64> 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::time::Instant;
 
     /// Starts an echo server as node `index` and connects to it through its proxy. This process acts as node 1.
     fn echo(index: usize) -> (Loopback, TcpStream) {

@@ -29,6 +29,8 @@ pub struct LoadContext {
     pub stop: Arc<AtomicBool>,
     /// Admin API client for each node.
     pub apis: Arc<Vec<AdminClient>>,
+    /// Time that a client waits for one response.
+    pub timeout: Duration,
     registers: RegisterPool,
 }
 
@@ -73,6 +75,7 @@ impl LoadContext {
             started: Instant::now(),
             stop: Arc::default(),
             apis: Arc::new(apis),
+            timeout: RESPONSE_TIMEOUT,
             registers: RegisterPool::new(OPERATIONS_PER_KEY),
         }
     }
@@ -128,7 +131,7 @@ impl LoadContext {
         let outcome = self.execute_numbered(number, (process, node), &key, Action::Write { expected: None }, rng);
         if matches!(outcome, Outcome::Written { .. }) && rng.below(2) == 0 {
             // The outcome is already known. The effect of this duplicate is checked in the nodes' histories.
-            drop(WriteRequest::new(number, &key, None).send(&self.apis[self.random_node(rng)], RESPONSE_TIMEOUT));
+            drop(WriteRequest::new(number, &key, None).send(&self.apis[self.random_node(rng)], self.timeout));
         }
     }
 
@@ -203,7 +206,7 @@ impl LoadContext {
 
     fn read(&self, node: usize, key: &str) -> Outcome {
         let path = format!("/api/v1/groups/{key}");
-        let response = match self.apis[node].request("GET", &path, &[], None, RESPONSE_TIMEOUT) {
+        let response = match self.apis[node].request("GET", &path, &[], None, self.timeout) {
             Ok(response) => response,
             Err(error) => return Outcome::Failed(error.to_string()),
         };
@@ -222,7 +225,7 @@ impl LoadContext {
     fn write(&self, node: usize, request: &WriteRequest, rng: &mut SimRng) -> (usize, Outcome, u32) {
         let (mut unknown, mut last_error, mut via) = (None, String::new(), node);
         for tries in 1..=MAX_WRITE_ATTEMPTS {
-            match request.send(&self.apis[via], RESPONSE_TIMEOUT) {
+            match request.send(&self.apis[via], self.timeout) {
                 Ok(response) => match response.status {
                     200..300 => {
                         let revision = response.body["revision"].as_u64().unwrap_or(0);
