@@ -2,6 +2,7 @@
 
 import http.client
 import json
+import os
 import re
 import signal
 import ssl
@@ -10,9 +11,10 @@ import subprocess
 import sys
 import time
 
+from relay import Relay
 from servers import ARGOSY, pss_bytes, run
 
-ADMIN_PORT, PEER_PORT, SFTP_PORT = 7443, 7401, 7422
+ADMIN_PORT, PEER_PORT, RELAY_PORT, SFTP_PORT = 7443, 7401, 7402, 7422
 
 # Each writer sends its next request after it receives the previous response.
 WRK_SCRIPT = """
@@ -45,9 +47,11 @@ def wait_until(condition, probe, seconds=60, interval=0.1):
 class Argosy:
     name = "argosy"
 
-    def __init__(self, folder, network="127.0.9"):
+    def __init__(self, folder, network="127.0.9", round_trip=0):
+        """`round_trip` is the delay between any two nodes, in seconds."""
         self.folder, self.processes = folder, []
         self.addresses = ["%s.%d" % (network, index) for index in (1, 2, 3)]
+        self.round_trip, self.relays = round_trip, {}
         init = run(ARGOSY, "init", *self.node_flags(0), "--sftp-port", SFTP_PORT)
         self.token = next(line[7:].strip() for line in init.stdout.splitlines() if line.startswith("token: "))
         self.processes.append(self.start_node(0))
@@ -67,13 +71,18 @@ class Argosy:
 
     def node_flags(self, index):
         address = self.addresses[index]
+        peer_port = RELAY_PORT if self.round_trip else PEER_PORT
         return ["--data", self.data_dir(index), "--name", "n%d" % (index + 1),
-                "--peer", "%s:%d" % (address, PEER_PORT), "--service-address", address,
+                "--peer", "%s:%d" % (address, peer_port), "--service-address", address,
                 "--admin", "%s:%d" % (address, ADMIN_PORT)]
 
     def start_node(self, index):
+        # The relay starts only now, because `init` and `join` check that the peer address is free.
+        if self.round_trip and index not in self.relays:
+            self.relays[index] = Relay(self.addresses[index], PEER_PORT, self.round_trip, RELAY_PORT)
+        env = dict(os.environ, ARGOSY_PEER_LISTEN="%s:%d" % (self.addresses[index], PEER_PORT))
         log = open(self.folder / ("n%d.log" % (index + 1)), "a")
-        return subprocess.Popen([ARGOSY, "serve", "--data", self.data_dir(index)], stdout=log, stderr=log)
+        return subprocess.Popen([ARGOSY, "serve", "--data", self.data_dir(index)], stdout=log, stderr=log, env=env)
 
     def wait_until_up(self, index):
         wait_until("node %d to start" % index, lambda: run(ARGOSY, "node", "list", "--data", self.data_dir(index)))
@@ -116,6 +125,8 @@ class Argosy:
             process.send_signal(signal.SIGTERM)
         for process in self.processes:
             process.wait(60)
+        for relay in self.relays.values():
+            relay.stop()
 
     def target(self, index):
         return "https://%s:%d" % (self.addresses[index], ADMIN_PORT)

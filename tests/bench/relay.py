@@ -55,7 +55,12 @@ def deliver(destination, chunks, spare_buffers):
 def serve(listener, server_address, delay):
     spare_buffers = queue.LifoQueue()
     while True:
-        ends = listener.accept()[0], socket.create_connection(server_address)
+        client = listener.accept()[0]
+        try:
+            ends = client, socket.create_connection(server_address)
+        except OSError:
+            client.close()
+            continue
         for source, destination in ends, reversed(ends):
             destination.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             chunks = queue.Queue(MAX_QUEUED_READS)
@@ -66,8 +71,8 @@ def serve(listener, server_address, delay):
 class Relay:
     """A process that listens on another port of the server's address and adds `round_trip` seconds of delay."""
 
-    def __init__(self, host, port, round_trip):
-        with socket.create_server((host, 0)) as listener:
+    def __init__(self, host, port, round_trip, listen_port=0):
+        with socket.create_server((host, listen_port)) as listener:
             self.port = listener.getsockname()[1]
             self.process = multiprocessing.Process(target=serve, args=(listener, (host, port), round_trip / 2),
                                                    daemon=True)
