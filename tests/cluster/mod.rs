@@ -4,6 +4,7 @@ mod bootstrap;
 mod cluster_events;
 mod disk;
 mod live_reconfig;
+mod members;
 mod node_key;
 mod observability;
 mod paused_nodes;
